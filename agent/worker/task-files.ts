@@ -62,7 +62,7 @@ export function createTaskFiles(options: TaskFilesOptions): HostedTaskFiles {
     try {
       mountMemory(folder)
     } catch (cause) {
-      const text = `secrets and configs are kept in memory only, and this node has no place there: ${reasonOf(cause)}; run the agent as root with CAP_SYS_ADMIN`
+      const text = `secrets and configs are kept in memory only, and this node has no place there: ${reasonOf(cause)}`
       throw new CodedError('failed-precondition', text, { cause })
     }
   }

@@ -287,7 +287,8 @@ t.test('both CLIs read all forms of a reference alike', async (t) => {
     ['--config', 'source=settings,gid=wheel'],
     ['--config', ''],
   ]
-  const create = ['service', 'create', '--detach', '--replicas', '0', '--name', 'form']
+  // Ours would say besides why no registry answers.
+  const create = 'service create --detach --no-resolve-image --replicas 0 --name form'.split(' ')
   for (const form of forms) {
     const [theirs, asked] = await outcomeOf(() => node.docker(...create, ...form, shell))
     const [ours, got] = await outcomeOf(() => node.agent.cli(...create, ...form, shell))
@@ -424,7 +425,7 @@ t.test('where nothing can be mounted a task is refused, and nothing is written',
   await node.must('swarm', 'init')
   await node.must('secret', 'create', 'pw', passwordFile)
   await node.create('web', '--restart-condition', 'none', '--secret', 'pw', shell)
-  await node.awaitPs('web', /Rejected .*kept in memory only.* EPERM .*run the agent as root/)
+  await node.awaitPs('web', /Rejected .*kept in memory only.* not permitted .*run as root/)
   const found = await run('grep', ['-rlF', '-e', password, node.host.folder], { timeoutMs: 60_000 })
   t.equal(found.stdout, '')
   await node.remove('web')

@@ -279,7 +279,7 @@ t.test('a failed sync ends it: said once, never tried again', async (t) => {
   const before = syncs
   const first = wal.save({ entries: entriesOf(1, 1) })
   const second = wal.save({ entries: entriesOf(2, 2) })
-  await t.rejects(first, { code: 'damaged-data', message: /EIO/ })
+  await t.rejects(first, { code: 'damaged-data', message: /the disk does not read or write/ })
   await t.rejects(second, { code: 'damaged-data' })
   isBad = false
   await t.rejects(wal.save({ entries: entriesOf(3, 3) }), { code: 'damaged-data' })
