@@ -14,11 +14,18 @@ import {
   machineParts,
   type UsualMachine,
 } from '../../scripts/machines.ts'
-import { type Ended, run } from '../../scripts/process.ts'
+import type { Ended } from '../../scripts/process.ts'
 import { savedImage } from '../support/image-store.ts'
 import { imageArchive, webImage } from '../support/images.ts'
 import { type Lab, openLab } from '../support/lab.ts'
 import { type Machine, startMachine } from '../support/machine.ts'
+import {
+  awaitKeeper,
+  awaitPage,
+  freshPackage,
+  startNotes,
+  waitMs,
+} from '../support/machine-story.ts'
 import { releasedExecutable, releasedLack } from '../support/released.ts'
 import { waitFor } from '../support/wait.ts'
 
@@ -39,7 +46,6 @@ PERL5LIB=$lib/perl-base $lib/ld-linux-x86-64.so.2 --library-path $lib /machine/b
   while (defined $socket->recv(my $text, 99)) { $socket->send("heard $text") }' &
 sleep 1000000 & wait
 `
-const waitMs = 10 * 60_000
 /** All kinds are asked for, and there is time. */
 const isThorough = process.env['MACHINES'] !== undefined
 
@@ -63,9 +69,7 @@ async function tell(t: Test, name: UsualMachine): Promise<void> {
   const plan = { ...page, files: [...(page.files ?? []), script] }
   const config = { Cmd: plan.command }
   writeFileSync(images, savedImage({ layers: [imageArchive(plan)], names: [web], config }))
-  const started = performance.now()
-  const note = (done: string): void =>
-    t.comment(`${((performance.now() - started) / 1000).toFixed(0)} s: ${done}`)
+  const note = startNotes(t)
 
   const first = await startMachine(lab, { number: 1, parts })
   note('the machine is up')
@@ -259,10 +263,7 @@ async function withSecond(t: Test, { lab, first, parts, agent, note }: Scene): P
 
 async function withPackage(t: Test, machine: Machine, note: Scene['note']): Promise<void> {
   await t.test('apt brings it as a package, and takes it away', async (t) => {
-    const root = join(import.meta.dirname, '../..')
-    const built = await run(process.execPath, [join(root, 'scripts/deb.ts')], { timeoutMs: waitMs })
-    const path = /^package: (\S+\.deb),/m.exec(built.stdout)?.[1]
-    if (path === undefined) throw new Error(`${built.stderr}${built.stdout}`)
+    const path = await freshPackage('x64')
     await machine.must('rm /usr/local/bin/agent')
     await machine.copy(path, 'skep.deb')
     await machine.must('apt-get install --yes ./skep.deb')
@@ -323,25 +324,4 @@ async function awaitServers(machine: Machine, count: number): Promise<void> {
   await waitFor({ what, timeoutMs: waitMs, everyMs: 500 }, async () => {
     return (await machine.must('pgrep -c -x httpd')) === String(count) || undefined
   })
-}
-
-/** Waits until a stranger gets the page there, and returns it. */
-function awaitPage(lab: Lab, machine: Machine): Promise<string> {
-  const url = `http://${machine.address}:8080/`
-  const curl = ['curl', '--silent', '--show-error', '--fail', '--max-time', '20', url]
-  const describe = async (): Promise<string> =>
-    (await machine.run('agent service ps web-fe; journalctl -u skep | tail -n 40')).stdout
-  return waitFor({ what: url, timeoutMs: waitMs, everyMs: 200, describe }, async () => {
-    const got = await lab.runOnSwitch(curl)
-    if (got.code !== 0) throw new Error(got.stderr)
-    return got.stdout
-  })
-}
-
-/** Waits until the container that notes its end runs there; returns its process. */
-function awaitKeeper(machine: Machine): Promise<string> {
-  const what = `container of keeper on ${machine.name}`
-  return waitFor({ what, timeoutMs: waitMs, everyMs: 500 }, () =>
-    machine.must('pgrep -f "^sleep 1000000"'),
-  )
 }

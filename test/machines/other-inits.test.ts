@@ -12,18 +12,23 @@ import {
   machineParts,
   otherInits,
 } from '../../scripts/machines.ts'
-import { run } from '../../scripts/process.ts'
 import { savedImage } from '../support/image-store.ts'
 import { imageArchive, webImage } from '../support/images.ts'
 import { type Lab, openLab } from '../support/lab.ts'
 import { type Machine, startMachine } from '../support/machine.ts'
+import {
+  awaitKeeper,
+  awaitPage,
+  freshPackage,
+  startNotes,
+  waitMs,
+} from '../support/machine-story.ts'
 import { narrowOutput, narrowProgram } from '../support/narrow-program.ts'
 import { waitFor } from '../support/wait.ts'
 
 const asked = (process.env['MACHINES'] ?? '').split(' ')
 const web = 'nigelpoulton/ddd-web:1.0'
 const keeper = "trap 'echo told >>/notes/log; exit 0' TERM; sleep 1000000 & wait"
-const waitMs = 8 * 60_000
 const programs = {
   sysvinit: '/usr/local/bin/agent',
   selinux: '/root/agent',
@@ -36,10 +41,8 @@ for (const name of otherInits) {
   const isAsked = asked.includes('all') || asked.includes(name)
   const skip = machineLack() ?? (isAsked ? false : 'part of "make machines"')
   await t.test(machineKinds[name].about, { skip }, async (t) => {
-    const started = performance.now()
-    const note = (done: string): void =>
-      t.comment(`${((performance.now() - started) / 1000).toFixed(0)} s: ${done}`)
-    const agent = name === 'arm64' ? await arm64Package() : await freshAgent()
+    const note = startNotes(t)
+    const agent = name === 'arm64' ? await freshPackage('arm64') : await freshAgent()
     const parts = await machineParts(name)
     const lab = await openLab({ hosts: 0 })
     t.teardown(() => lab.close())
@@ -77,16 +80,6 @@ for (const name of otherInits) {
     t.equal((await machine.run(`ls -d ${left.join(' ')} ${starters} 2>/dev/null`)).stdout, '')
     t.equal((await machine.run('pgrep -x agent')).stdout, '')
   })
-}
-
-/** The package for the other architecture. */
-async function arm64Package(): Promise<string> {
-  await freshAgent('arm64')
-  const script = join(import.meta.dirname, '../../scripts/deb.ts')
-  const built = await run(process.execPath, [script, '--arch', 'arm64'], { timeoutMs: waitMs })
-  const path = /^package: (\S+\.deb),/m.exec(built.stdout)?.[1]
-  if (path === undefined) throw new Error(`${built.stderr}${built.stdout}`)
-  return path
 }
 
 interface Scene {
@@ -163,25 +156,4 @@ async function checkScript(t: Test, lab: Lab, machine: Machine, said: string): P
   t.equal((await machine.run('pgrep -f "^sleep 1000000"')).code, 1)
   await machine.must('service skep start')
   await awaitKeeper(machine)
-}
-
-/** Waits until a stranger gets the page there, and returns it. */
-function awaitPage(lab: Lab, machine: Machine): Promise<string> {
-  const url = `http://${machine.address}:8080/`
-  const curl = ['curl', '--silent', '--show-error', '--fail', '--max-time', '20', url]
-  const describe = async (): Promise<string> =>
-    (await machine.run('agent service ps web-fe; agent node logs self | tail -n 40')).stdout
-  return waitFor({ what: url, timeoutMs: waitMs, everyMs: 200, describe }, async () => {
-    const got = await lab.runOnSwitch(curl)
-    if (got.code !== 0) throw new Error(got.stderr)
-    return got.stdout
-  })
-}
-
-/** Waits until the container that notes its end runs there; returns its process. */
-function awaitKeeper(machine: Machine): Promise<string> {
-  const what = `container of keeper on ${machine.name}`
-  return waitFor({ what, timeoutMs: waitMs, everyMs: 500 }, () =>
-    machine.must('pgrep -f "^sleep 1000000"'),
-  )
 }

@@ -1,0 +1,50 @@
+// What the stories on real machines have in common: README's page, a container that notes its end, the package.
+
+import { join } from 'node:path'
+import type { Test } from 'tap'
+import { freshAgent } from '../../scripts/fresh-agent.ts'
+import type { Architecture } from '../../scripts/node-binary.ts'
+import { run } from '../../scripts/process.ts'
+import type { Lab } from './lab.ts'
+import type { Machine } from './machine.ts'
+import { waitFor } from './wait.ts'
+
+/** For one step on an emulated machine that shares its processor. */
+export const waitMs = 10 * 60_000
+
+/** Returns what writes a step into the test's output, with the seconds since now. */
+export function startNotes(t: Test): (done: string) => void {
+  const started = performance.now()
+  return (done) => t.comment(`${((performance.now() - started) / 1000).toFixed(0)} s: ${done}`)
+}
+
+/** Path of the .deb, built now. */
+export async function freshPackage(arch: Architecture): Promise<string> {
+  await freshAgent(arch)
+  const script = join(import.meta.dirname, '../../scripts/deb.ts')
+  const built = await run(process.execPath, [script, '--arch', arch], { timeoutMs: waitMs })
+  const path = /^package: (\S+\.deb),/m.exec(built.stdout)?.[1]
+  if (path === undefined) throw new Error(`${built.stderr}${built.stdout}`)
+  return path
+}
+
+/** Waits until a stranger gets the page there, and returns it. */
+export function awaitPage(lab: Lab, machine: Machine): Promise<string> {
+  const url = `http://${machine.address}:8080/`
+  const curl = ['curl', '--silent', '--show-error', '--fail', '--max-time', '20', url]
+  const describe = async (): Promise<string> =>
+    (await machine.run('agent service ps web-fe; agent node logs self | tail -n 40')).stdout
+  return waitFor({ what: url, timeoutMs: waitMs, everyMs: 200, describe }, async () => {
+    const got = await lab.runOnSwitch(curl)
+    if (got.code !== 0) throw new Error(got.stderr)
+    return got.stdout
+  })
+}
+
+/** Waits until the container that notes its end runs there; returns its process. */
+export function awaitKeeper(machine: Machine): Promise<string> {
+  const what = `container of keeper on ${machine.name}`
+  return waitFor({ what, timeoutMs: waitMs, everyMs: 500 }, () =>
+    machine.must('pgrep -f "^sleep 1000000"'),
+  )
+}
