@@ -144,11 +144,12 @@ const timeoutMs = 15 * 60_000
 /**
  * Emulated whole, for few machines of continuous integration have KVM: some ten times slower than this one, as a
  * small board is. One processor: with two, qemu may run code that the other is just changing, and Linux ends
- * ("Oops: int3"). A saved state fits only what it was saved on.
+ * ("Oops: int3"). A saved state fits only what it was saved on. The processors are those of small boxes: one without
+ * AVX and AES, and that of a Raspberry Pi 5. What newer ones can do besides is slow to emulate.
  */
 const processors: Readonly<Record<Architecture, readonly string[]>> = {
-  x64: ['qemu-system-x86_64', '-machine', 'pc', '-accel', 'tcg', '-cpu', 'max'],
-  arm64: ['qemu-system-aarch64', '-machine', 'virt', '-accel', 'tcg', '-cpu', 'max'],
+  x64: ['qemu-system-x86_64', '-machine', 'pc', '-accel', 'tcg', '-cpu', 'Nehalem'],
+  arm64: ['qemu-system-aarch64', '-machine', 'virt', '-accel', 'tcg', '-cpu', 'cortex-a76'],
 }
 const board = [
   ...['-smp', '1', '-m', '1024', '-nodefaults', '-display', 'none', '-device', 'virtio-rng-pci'],

@@ -23,8 +23,8 @@ import {
   awaitKeeper,
   awaitPage,
   freshPackage,
+  patience,
   startNotes,
-  waitMs,
 } from '../support/machine-story.ts'
 import { releasedExecutable, releasedLack } from '../support/released.ts'
 import { waitFor } from '../support/wait.ts'
@@ -189,7 +189,7 @@ async function withStandstill(t: Test, { lab, first, note }: Scene): Promise<voi
     const before = await first.must(pidOf)
     await first.must(`kill -STOP ${before}`)
     const from = performance.now()
-    await waitFor({ what: 'another agent', timeoutMs: waitMs, everyMs: 500 }, async () => {
+    await waitFor({ what: 'another agent', ...patience }, async () => {
       return ![before, '0'].includes(await first.must(pidOf)) || undefined
     })
     const seconds = (performance.now() - from) / 1000
@@ -293,13 +293,13 @@ async function openPorts(t: Test, machine: Machine, said: Ended): Promise<void> 
 async function awaitTraffic(lab: Lab, machine: Machine): Promise<void> {
   const what = `way out of ${machine.name}`
   const get = inKeeper('wget -q -O - http://10.99.0.1:8000/outside')
-  await waitFor({ what, timeoutMs: waitMs, everyMs: 200 }, async () => {
+  await waitFor({ what, ...patience }, async () => {
     return (await machine.must(get)) === 'outside' || undefined
   })
   for (const port of [9000, 9001]) {
     const ask = `exec 3<>/dev/udp/${machine.address}/${port}; echo bee >&3; head -n 1 <&3`
     const what = `answer by UDP on port ${port} of ${machine.name}`
-    await waitFor({ what, timeoutMs: waitMs, everyMs: 200 }, async () => {
+    await waitFor({ what, ...patience }, async () => {
       const { stdout } = await lab.runOnSwitch(['timeout', '3', 'bash', '-c', ask])
       return stdout === 'heard bee\n' || undefined
     })
@@ -313,7 +313,7 @@ function inKeeper(words: string): string {
 
 /** Waits until the agent there has logged such an event since it was started. */
 async function awaitLog(machine: Machine, event: string): Promise<void> {
-  await waitFor({ what: event, timeoutMs: waitMs, everyMs: 500 }, () =>
+  await waitFor({ what: event, ...patience }, () =>
     machine.must(`journalctl -u skep | grep -F ${event}`),
   )
 }
@@ -321,7 +321,7 @@ async function awaitLog(machine: Machine, event: string): Promise<void> {
 /** Waits until so many containers with the page run there. */
 async function awaitServers(machine: Machine, count: number): Promise<void> {
   const what = `${count} pages on ${machine.name}`
-  await waitFor({ what, timeoutMs: waitMs, everyMs: 500 }, async () => {
+  await waitFor({ what, ...patience }, async () => {
     return (await machine.must('pgrep -c -x httpd')) === String(count) || undefined
   })
 }

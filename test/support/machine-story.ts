@@ -11,6 +11,8 @@ import { waitFor } from './wait.ts'
 
 /** For one step on an emulated machine that shares its processor. */
 export const waitMs = 10 * 60_000
+/** A look costs the machine half a second, which what is waited for needs too. */
+export const patience = { timeoutMs: waitMs, everyMs: 2_000 } as const
 
 /** Returns what writes a step into the test's output, with the seconds since now. */
 export function startNotes(t: Test): (done: string) => void {
@@ -34,7 +36,7 @@ export function awaitPage(lab: Lab, machine: Machine): Promise<string> {
   const curl = ['curl', '--silent', '--show-error', '--fail', '--max-time', '20', url]
   const describe = async (): Promise<string> =>
     (await machine.run('agent service ps web-fe; agent node logs self | tail -n 40')).stdout
-  return waitFor({ what: url, timeoutMs: waitMs, everyMs: 200, describe }, async () => {
+  return waitFor({ what: url, ...patience, describe }, async () => {
     const got = await lab.runOnSwitch(curl)
     if (got.code !== 0) throw new Error(got.stderr)
     return got.stdout
@@ -44,7 +46,5 @@ export function awaitPage(lab: Lab, machine: Machine): Promise<string> {
 /** Waits until the container that notes its end runs there; returns its process. */
 export function awaitKeeper(machine: Machine): Promise<string> {
   const what = `container of keeper on ${machine.name}`
-  return waitFor({ what, timeoutMs: waitMs, everyMs: 500 }, () =>
-    machine.must('pgrep -f "^sleep 1000000"'),
-  )
+  return waitFor({ what, ...patience }, () => machine.must('pgrep -f "^sleep 1000000"'))
 }

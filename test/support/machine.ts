@@ -171,7 +171,7 @@ export class Machine {
     const { hardware, kernel, initrd, words } = this.#plan.parts
     const path = join(this.#lab.folder, `${this.name}.monitor`)
     const format = this.#plan.isFirst === true ? 'raw' : 'qcow2'
-    const line = `root=/dev/vda rw console=ttyS0 ${words} ${this.#kernelWords}`
+    const line = `root=/dev/vda rw console=ttyS0 mitigations=off ${words} ${this.#kernelWords}`
     const qemu = this.#lab.startOnSwitch(this.name, [
       ...hardware,
       ...['-kernel', kernel, '-initrd', initrd, '-append', line],
