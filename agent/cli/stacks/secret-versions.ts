@@ -102,13 +102,17 @@ export async function findOutside(
   return found
 }
 
+/** The secrets of a stack, or its configs. */
+export interface WantedFiles {
+  readonly stack: string
+  readonly file: ComposeFile
+  readonly contents: Contents
+  readonly kind: DataObjectKind
+}
+
 export async function deployFiles(
   context: CommandContext,
-  options: {
-    readonly stack: string
-    readonly file: ComposeFile
-    readonly contents: Contents
-    readonly kind: DataObjectKind
+  options: WantedFiles & {
     /** Those that others made. */
     readonly outside: ReadonlyMap<string, NamedId>
   },

@@ -24,12 +24,12 @@ import { type Colour, paint } from '../output/colour.ts'
 import type { DataObjectKind } from '../secrets/secrets-and-configs.ts'
 import { loadFiles, writeIgnored } from './compose-files.ts'
 import {
-  type Contents,
   contentChangeRefusal,
   findObjects,
   isVersion,
   readContents,
   versionOf,
+  type WantedFiles,
 } from './secret-versions.ts'
 import { checkStack } from './stack-check.ts'
 import { checkStackName, stackObjects } from './stack-list.ts'
@@ -102,17 +102,11 @@ function diffNetworks({ stack, file }: Plan, existing: readonly NetworkJson[]): 
 /** Which secrets or configs are new, and under which names the services will find them. */
 async function diffFiles(
   context: CommandContext,
-  options: {
-    readonly stack: string
-    readonly file: ComposeFile
-    readonly contents: Contents
-    readonly kind: DataObjectKind
-  },
+  { stack, file, contents, kind }: WantedFiles,
 ): Promise<{
   readonly current: ReadonlyMap<string, NamedId>
   readonly changes: readonly Change[]
 }> {
-  const { stack, file, contents, kind } = options
   const objects = file[`${kind}s`] ?? {}
   const current = new Map(
     Object.entries(objects).map(([key, { name = key }]) => [key, { name, id: '' }]),
