@@ -115,10 +115,10 @@ export function sorted<T>(record: Readonly<Record<string, T>>): Readonly<Record<
   return Object.fromEntries(keys.map((key) => [key, record[key] as T]))
 }
 
-/** `host:ip`, `host=ip`, or a mapping of them, as a list of `host:ip`. */
+/** `host:ip`, `host=ip`, or a mapping of hosts to one address or several, as a list of `host:ip`. */
 export const hosts: Reader<readonly string[]> = (value, spot) => {
   const pairs = isMapping(value)
-    ? Object.entries(value).map(([host, ip]) => `${host}:${ip}`)
+    ? Object.entries(value).flatMap(([host, ips]) => [ips].flat().map((ip) => `${host}:${ip}`))
     : list(text)(value, spot)
   const read = pairs?.map((pair) => {
     const [, host, ip = ''] = /^([^=:]*)[=:](.*)$/.exec(pair) ?? []

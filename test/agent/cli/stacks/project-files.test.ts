@@ -225,3 +225,10 @@ configs: {motd: {content: "hi \${TOKEN}"}}
   const { out } = await run(['stack', 'config', '-c', 'a.yml'], { files, env: { TOKEN: 'xyz' } })
   t.match(out, 'environment: TOKEN', 'a printed file has no secret in it')
 })
+
+t.test('a host with several addresses has an entry for each', async (t) => {
+  const { out } = await config({
+    'a.yml': 'services: {web: {extra_hosts: {h: [10.0.0.1, "::1"]}}}',
+  })
+  t.match(out, /- h:10\.0\.0\.1\n +- h:::1\n/)
+})
