@@ -10,7 +10,8 @@
 import { limits } from '../base/limits.ts'
 import type { ComposeFile, ComposeService } from './compose-file.ts'
 import { mergeService } from './merge.ts'
-import { misplaced } from './place.ts'
+import { type DocumentPath, misplaced } from './place.ts'
+import { placesBelow, withoutPlaces } from './reset.ts'
 import { absolutePath, withWholePaths } from './resolve.ts'
 
 /** A service of another file that is asked for. */
@@ -20,10 +21,17 @@ export interface WantedService {
   readonly service: string
 }
 
+/** A file, and the places where it takes back what its services extend (reset.ts). */
+export interface ExtendingFile {
+  readonly file: ComposeFile
+  readonly resets: readonly DocumentPath[]
+}
+
 /** A service, and the file that it stands in. */
 interface Link extends WantedService {
   readonly folder: string
   readonly said: ComposeService
+  readonly resets: readonly DocumentPath[]
 }
 
 interface Place {
@@ -32,22 +40,25 @@ interface Place {
 }
 
 /**
- * Resolves `extends` in all services of a file. Yields each service of other files that it needs, and is given it;
- * undefined when there is none of that name. Throws invalid-argument with the place in this file.
+ * Resolves `extends` in all services of a file. Yields each service of other files that it needs, and is given a file
+ * with it; undefined when there is none of that name. Throws invalid-argument with the place in this file.
  */
 export function* extendServices(
-  file: ComposeFile,
+  own: ExtendingFile,
   at: Place,
-): Generator<WantedService, ComposeFile, ComposeService | undefined> {
+): Generator<WantedService, ComposeFile, ExtendingFile | undefined> {
+  const { file } = own
   const services: Record<string, ComposeService> = {}
   for (const name of Object.keys(file.services)) {
-    const chain = yield* followExtends(name, { file, at })
-    services[name] = chain
-      .map(({ path, folder, said }) => {
+    const chain = yield* followExtends(name, { own, at })
+    services[name] = chain.reduceRight<ComposeService>(
+      (base, { path, folder, service, said, resets }) => {
         const { extends: _, ...rest } = said
-        return path === at.path ? rest : withWholePaths(rest, folder)
-      })
-      .reduceRight((base, later) => mergeService(base, later))
+        const kept = withoutPlaces(base, placesBelow(resets, ['services', service]))
+        return mergeService(kept, path === at.path ? rest : withWholePaths(rest, folder))
+      },
+      {},
+    )
   }
   return { ...file, services }
 }
@@ -55,10 +66,11 @@ export function* extendServices(
 /** From the service itself to the one that all begins with. */
 function* followExtends(
   name: string,
-  { file, at }: { readonly file: ComposeFile; readonly at: Place },
-): Generator<WantedService, readonly Link[], ComposeService | undefined> {
+  { own, at }: { readonly own: ExtendingFile; readonly at: Place },
+): Generator<WantedService, readonly Link[], ExtendingFile | undefined> {
+  const { file, resets } = own
   const wrong = (why: string): Error => misplaced(['services', name, 'extends'], why)
-  let last: Link = { ...at, service: name, said: file.services[name] ?? {} }
+  let last: Link = { ...at, service: name, said: file.services[name] ?? {}, resets }
   const chain = [last]
   while (last.said.extends !== undefined) {
     const { file: other, service } = last.said.extends
@@ -73,11 +85,11 @@ function* followExtends(
     if (chain.length > limits.composeDepthMax) {
       throw wrong(`goes over more than ${limits.composeDepthMax} services`)
     }
-    const said: ComposeService | undefined =
-      path === at.path ? file.services[service] : yield { path, service }
-    if (said === undefined) throw wrong(`there is no ${shown}`)
+    const found: ExtendingFile | undefined = path === at.path ? own : yield { path, service }
+    const said: ComposeService | undefined = found?.file.services[service]
+    if (found === undefined || said === undefined) throw wrong(`there is no ${shown}`)
     const folder = other === undefined ? last.folder : absolutePath(path, '..')
-    last = { path, service, folder, said }
+    last = { path, service, folder, said, resets: found.resets }
     chain.push(last)
   }
   return chain

@@ -71,7 +71,8 @@ const special: Readonly<Record<string, Merge>> = {
   'service.logging': mergeLogging,
 }
 
-function mergeMappings(old: Mapping, later: Mapping, path: string): Mapping {
+/** Field by field; `path` says of what, as in the table above. */
+export function mergeMappings(old: Mapping, later: Mapping, path: string): Mapping {
   const merged: Record<string, unknown> = { ...old }
   for (const [key, value] of Object.entries(later)) {
     const before = merged[key]

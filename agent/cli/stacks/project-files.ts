@@ -3,13 +3,18 @@
 
 import { CodedError } from '../../../core/base/error.ts'
 import { limits } from '../../../core/base/limits.ts'
-import type { ComposeFile, ComposeService } from '../../../core/compose/compose-file.ts'
-import { extendServices, type WantedService } from '../../../core/compose/extend.ts'
+import type { ComposeFile } from '../../../core/compose/compose-file.ts'
+import {
+  type ExtendingFile,
+  extendServices,
+  type WantedService,
+} from '../../../core/compose/extend.ts'
 import { includedFiles } from '../../../core/compose/include.ts'
 import { type Environment, substitute } from '../../../core/compose/interpolate.ts'
-import { placeOf } from '../../../core/compose/place.ts'
+import { type DocumentPath, placeOf } from '../../../core/compose/place.ts'
 import { type ReadFile, readComposeFile } from '../../../core/compose/read.ts'
 import { isMapping } from '../../../core/compose/reader.ts'
+import { applyResets, emptiedPlaces } from '../../../core/compose/reset.ts'
 import { absolutePath } from '../../../core/compose/resolve.ts'
 import type { CliIo } from '../cli-io.ts'
 import { exitError } from '../command.ts'
@@ -18,6 +23,7 @@ import { type FoundVariables, withVariables } from './project-variables.ts'
 import {
   allWrong,
   formatFinding,
+  hasPlace,
   onceEach,
   type ReadSource,
   readSource,
@@ -34,6 +40,14 @@ export interface ProjectPart {
 /** One file of the stack, with what it extends. */
 export interface ProjectFile extends ProjectPart {
   readonly file: ComposeFile
+}
+
+/** How a file came to be read. */
+interface Inclusion {
+  /** The files whose includes have led here. */
+  readonly chain: readonly string[]
+  /** Where the files of its include begin: it resets nothing of those before. */
+  readonly firstIndex: number
 }
 
 export class ProjectFiles {
@@ -58,11 +72,12 @@ export class ProjectFiles {
     this.#isInterpolating = isInterpolating
   }
 
-  /**
-   * Reads a file and all that it needs. `chain`: the files whose includes have led here. Throws all that is wrong
-   * with one file as one error.
-   */
-  async add(path: string, part: ProjectPart, chain: readonly string[] = []): Promise<void> {
+  /** Reads a file and all that it needs. Throws all that is wrong with one file as one error. */
+  async add(
+    path: string,
+    part: ProjectPart,
+    { chain, firstIndex }: Inclusion = { chain: [], firstIndex: 0 },
+  ): Promise<void> {
     const { folder } = part
     const source = await this.#read(path)
     const isOwn = chain.length === 0
@@ -89,14 +104,29 @@ export class ProjectFiles {
         const isNamed = included.hasOwnEnvFiles
         env = await withVariables(this.#io, env, { path: file, isNamed, found: this.found })
       }
+      const inclusion = { chain: next, firstIndex: this.files.length }
       for (const one of included.paths) {
-        await this.add(one, { folder: included.folder, env }, next).catch((error: unknown) => {
+        await this.add(one, { folder: included.folder, env }, inclusion).catch((error: unknown) => {
           throw isMissing(error) ? fail(error.message) : error
         })
       }
     }
-    this.files.push({ ...part, file: await this.#extend(file, { source, path: whole, part }) })
+    const later = { ...part, file: await this.#extend(file, { source, path: whole, part }) }
+    const resets = this.#resetsOf(source, file)
+    this.files.push(...applyResets(this.files.splice(firstIndex), { later, resets }))
     this.sources.push({ source, variables })
+  }
+
+  /** What a file takes back of earlier ones. */
+  #resetsOf({ data, resets }: Source, file: ComposeFile): readonly DocumentPath[] {
+    // Docker's stacks pass over a later `false`; but neither they nor Compose would leave the service privileged.
+    const privileges = emptiedPlaces(data, file).filter((place) => place[2] === 'privileged')
+    // What is external has its key for a name, unless somebody wrote one.
+    const names = resets
+      .filter((place) => place[2] === 'external')
+      .map((place) => place.with(2, 'name'))
+      .filter((place) => !this.sources.some(({ source }) => hasPlace(source.data, place)))
+    return [...resets, ...privileges, ...names]
   }
 
   async #read(path: string): Promise<Source> {
@@ -120,7 +150,8 @@ export class ProjectFiles {
     file: ComposeFile,
     at: { readonly source: Source; readonly path: string; readonly part: ProjectPart },
   ): Promise<ComposeFile> {
-    const steps = extendServices(file, { path: at.path, folder: at.part.folder })
+    const resets = [...at.source.resets, ...emptiedPlaces(at.source.data, file)]
+    const steps = extendServices({ file, resets }, { path: at.path, folder: at.part.folder })
     try {
       let step = steps.next()
       while (step.done !== true) step = steps.next(await this.#serviceOf(step.value, at.part))
@@ -136,7 +167,7 @@ export class ProjectFiles {
   async #serviceOf(
     { path, service }: WantedService,
     part: ProjectPart,
-  ): Promise<ComposeService | undefined> {
+  ): Promise<ExtendingFile | undefined> {
     const source =
       this.#extended.get(path) ??
       (await this.#read(path).catch((error: unknown) => {
@@ -150,7 +181,7 @@ export class ProjectFiles {
     const data = { services: { [service]: services[service] } }
     const { file, variables } = this.#meaning(source, data, part)
     this.sources.push({ source, variables })
-    return file.services[service]
+    return { file, resets: [...source.resets, ...emptiedPlaces(data, file)] }
   }
 }
 

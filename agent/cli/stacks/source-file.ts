@@ -86,7 +86,8 @@ export function locate({ place, message }: Finding, files: readonly ReadSource[]
   return formatFinding(read.source, { place, message: `${message}${note}` })
 }
 
-function hasPlace(document: unknown, place: DocumentPath): boolean {
+/** Whether the document says anything there. */
+export function hasPlace(document: unknown, place: DocumentPath): boolean {
   let value = document
   for (const key of place) {
     if (typeof value !== 'object' || value === null || !Object.hasOwn(value, key)) return false

@@ -1,7 +1,8 @@
 // YAML as docker reads it, into plain data that knows its lines. The one file that has the parser.
 //
 // The parser gives nodes; what they mean is decided here: scalars keep their digits (core's numeral.ts),
-// an anchor is read once and shared by all its aliases, `<<` takes the keys of others.
+// an anchor is read once and shared by all its aliases, `<<` takes the keys of others. Of Compose's tags !reset and
+// !override the places are noted (core's reset.ts).
 
 import {
   type Document,
@@ -19,6 +20,7 @@ import {
 import { CodedError } from '../../../core/base/error.ts'
 import { Numeral, readPlain } from '../../../core/compose/numeral.ts'
 import type { DocumentPath } from '../../../core/compose/place.ts'
+import { isMapping } from '../../../core/compose/reader.ts'
 import { depthMax, explainSyntax, tooDeep } from './yaml-errors.ts'
 
 /** A text as it was read: its data, and where each part of it stands. */
@@ -26,6 +28,8 @@ export interface YamlText {
   readonly data: unknown
   /** The line of the deepest part of a place that exists. */
   readonly lineOf: (place: DocumentPath) => number | undefined
+  /** The keys whose values have !reset, which the data lacks, or !override. */
+  readonly resets: readonly DocumentPath[]
   readonly warnings: readonly { readonly line: number; readonly message: string }[]
 }
 
@@ -59,7 +63,8 @@ export function parseYaml(text: string): YamlText {
   }
   const reader = new NodeReader(lineAt)
   const data = document === undefined ? null : reader.read(document.contents, 0)
-  return { data, lineOf: (place) => reader.lineOf(data, place), warnings: reader.warnings }
+  const resets = reader.resetsIn(data)
+  return { data, resets, lineOf: (place) => reader.lineOf(data, place), warnings: reader.warnings }
 }
 
 function isFull({ contents }: Document): boolean {
@@ -76,7 +81,10 @@ type Key = string | number
 interface Anchored {
   readonly value: unknown
   readonly size: number
+  readonly tag: string | undefined
 }
+
+const resetTags: ReadonlySet<string | undefined> = new Set(['!reset', '!override'])
 
 /** Turns the nodes of one document into data. */
 class NodeReader {
@@ -86,6 +94,8 @@ class NodeReader {
   readonly #anchors = new Map<string, Anchored | undefined>()
   /** Where the keys and items of each mapping and list begin. */
   readonly #offsets = new WeakMap<object, ReadonlyMap<Key, number>>()
+  /** The keys of each mapping that have !reset or !override. */
+  readonly #resets = new WeakMap<object, ReadonlySet<string>>()
   #size = 0
 
   constructor(lineAt: (offset: number) => number) {
@@ -102,7 +112,8 @@ class NodeReader {
     const before = this.#size
     this.#count(here, 1)
     const value = this.#value(here, depth)
-    if (anchor !== undefined) this.#anchors.set(anchor, { value, size: this.#size - before })
+    const size = this.#size - before
+    if (anchor !== undefined) this.#anchors.set(anchor, { value, size, tag: here.tag })
     return value
   }
 
@@ -117,21 +128,44 @@ class NodeReader {
     return offset === undefined ? undefined : this.#lineAt(offset)
   }
 
+  /** Lists are not looked into: an item has no place in an earlier file. */
+  resetsIn(value: unknown): readonly DocumentPath[] {
+    if (!isMapping(value)) return []
+    const own = this.#resets.get(value) ?? new Set()
+    const deeper = Object.entries(value).flatMap(([key, item]) =>
+      own.has(key) ? [] : this.resetsIn(item).map((place) => [key, ...place]),
+    )
+    return [...[...own].map((key) => [key]), ...deeper]
+  }
+
+  /** An alias has the tag of its anchor. */
+  #tagOf(node: unknown): string | undefined {
+    return isAlias(node) ? this.#anchors.get(node.source)?.tag : (node as Node | null)?.tag
+  }
+
   #value(node: Node, depth: number): unknown {
     if (isScalar(node)) return this.#scalar(node)
     this.#checkTag(node)
     if (isMap(node)) return this.#mapping(node, depth)
     if (!isSeq(node)) throw this.#wrong(node, 'there is no value here')
-    const items = node.items.map((item) => this.read(item, depth + 1))
-    const starts = node.items.map((item, index) => [index, offsetOf(item) ?? 0] as const)
-    this.#offsets.set(items, new Map(starts))
+    const items: unknown[] = []
+    const offsets = new Map<Key, number>()
+    for (const item of node.items) {
+      const value = this.read(item, depth + 1)
+      if (this.#tagOf(item) === '!reset') continue
+      offsets.set(items.length, offsetOf(item) ?? 0)
+      items.push(value)
+    }
+    this.#offsets.set(items, offsets)
     return items
   }
 
   #scalar(node: Scalar): unknown {
     const text = String(node.value)
     const tag = node.tag?.replace('tag:yaml.org,2002:', '!!')
-    if (tag === undefined) return node.type === 'PLAIN' ? readPlain(text) : text
+    if (tag === undefined || resetTags.has(tag)) {
+      return node.type === 'PLAIN' ? readPlain(text) : text
+    }
     if (['!!int', '!!float', '!!bool', '!!null'].includes(tag)) return readPlain(text)
     this.#checkTag(node)
     return text
@@ -143,7 +177,7 @@ class NodeReader {
     const name = tag.replace('tag:yaml.org,2002:', '!!')
     if (name === '!!binary')
       throw this.#wrong(node, '!!binary is not supported: write the text itself')
-    if (name === '!' || name.startsWith('!!')) return
+    if (name === '!' || name.startsWith('!!') || resetTags.has(name)) return
     const message = `the tag ${name} is ignored; if it is text, put the whole value in quotes`
     this.warnings.push({ line: this.#lineAt(offsetOf(node) ?? 0), message })
   }
@@ -152,11 +186,13 @@ class NodeReader {
     const values = new Map<string, unknown>()
     const offsets = new Map<Key, number>()
     const merged = new Set<string>()
+    const resets = new Set<string>()
     for (const { key, value } of node.items) {
       const name = this.#key(key ?? node, depth)
       const offset = offsetOf(key) ?? 0
       if (name === '<<' && isScalar(key) && key.type === 'PLAIN') {
         for (const source of this.#sources(value, depth)) {
+          for (const each of this.#resets.get(source) ?? []) resets.add(each)
           for (const [each, item] of Object.entries(source)) {
             if (values.has(each)) continue
             values.set(each, item)
@@ -170,10 +206,14 @@ class NodeReader {
         const line = this.#lineAt(offsets.get(name) ?? 0)
         throw this.#wrong(key, `${name} stands here a second time, the first is in line ${line}`)
       }
-      values.set(name, this.read(value, depth + 1))
+      const read = this.read(value, depth + 1)
+      const tag = this.#tagOf(value)
+      if (resetTags.has(tag)) resets.add(name)
+      values.set(name, tag === '!reset' ? undefined : read)
       offsets.set(name, offset)
     }
-    const result = Object.fromEntries(values)
+    const result = Object.fromEntries([...values].filter(([, item]) => item !== undefined))
+    this.#resets.set(result, resets)
     this.#offsets.set(result, offsets)
     return result
   }

@@ -1,0 +1,95 @@
+// !reset and !override: two files mean the same as one that was written without what the second takes back.
+
+import t from 'tap'
+import { run } from '../support/memory-io.ts'
+
+const web = (fields: string): string => `services: {web: {${fields}}}`
+const extension = 'extends: {file: a.yml, service: web}'
+
+const cases = [
+  {
+    name: '!reset takes a value away, whatever stands behind it',
+    a: web('image: a, ports: ["80:80"], user: u'),
+    b: web('ports: !reset [], user: !reset other'),
+    want: web('image: a'),
+  },
+  {
+    name: '!override replaces lists and mappings, and a switch stays one',
+    a: web('ports: ["80:80"], labels: {a: b}, tty: true'),
+    b: web('ports: !override ["81:80"], labels: !override {c: d}, tty: !override false'),
+    want: web('ports: ["81:80"], labels: {c: d}'),
+  },
+  {
+    name: 'one entry goes, also of what was written as a list',
+    a: web('environment: [A=1, B=2], depends_on: [c, d], extra_hosts: ["h=::1"]'),
+    b: web('environment: {A: !reset ~}, depends_on: {c: !reset ~}, extra_hosts: {h: !reset ~}'),
+    want: web('environment: [B=2], depends_on: [d]'),
+  },
+  {
+    name: 'an item with !reset is left out, and takes nothing away',
+    a: web('dns: [10.0.0.1]'),
+    b: web('dns: [!reset 10.0.0.1, 10.0.0.2]'),
+    want: web('dns: [10.0.0.1, 10.0.0.2]'),
+  },
+  {
+    name: 'an env file that is reset is not read',
+    a: web('image: a, env_file: missing.env'),
+    b: web('env_file: !reset []'),
+    want: web('image: a'),
+  },
+  {
+    name: 'whole services go or are replaced',
+    a: 'services: {web: {user: u}, db: {image: d}}',
+    b: 'services: {web: !override {image: b}, db: !reset null}',
+    want: web('image: b'),
+  },
+  {
+    name: 'aliases and << bring their tags along',
+    a: web('user: u, cap_add: [A]'),
+    b: web('<<: {user: !reset null}, cap_drop: &c !override [B], cap_add: *c'),
+    want: web('cap_add: [B], cap_drop: [B]'),
+  },
+  {
+    name: 'the other fields of a network stay',
+    a: 'networks: {k: {internal: true, labels: {a: b}}, l: {external: true}}',
+    b: 'networks: {k: {labels: !reset {}}, l: {external: !reset null}}',
+    want: 'networks: {k: {internal: true}, l: {}}',
+  },
+  {
+    name: 'a secret changes its source',
+    a: 'secrets: {key: {file: key.txt, name: k}}',
+    b: 'secrets: {key: {file: !reset null, environment: KEY}}',
+    want: 'secrets: {key: {environment: KEY, name: k}}',
+  },
+  {
+    name: 'a later false takes privileges away, and nothing else',
+    a: web('privileged: true, read_only: true'),
+    b: web('privileged: false, read_only: false'),
+    want: web('read_only: true'),
+  },
+  {
+    name: 'a service takes back what it extends, also by false and an empty command',
+    a: web('image: a, user: u, cap_add: [A], tty: true, command: run'),
+    b: web(`${extension}, user: !reset null, cap_add: !override [B], tty: false, command: []`),
+    paths: 'b.yml',
+    want: web('image: a, cap_add: [B]'),
+  },
+  {
+    name: 'a file takes back what it includes',
+    a: web('image: a, user: u'),
+    b: `include: [a.yml]\n${web('user: !reset null')}`,
+    paths: 'b.yml',
+    want: web('image: a'),
+  },
+]
+
+for (const { name, a, b, paths = 'a.yml,b.yml', want } of cases) {
+  t.test(name, async (t) => {
+    const files = { '/app/a.yml': a, '/app/b.yml': b, '/app/want.yml': want }
+    const config = (names: string) =>
+      run(['stack', 'config', '-c', names.replaceAll(/[^,]+/g, '/app/$&')], { files })
+    const { out, err } = await config(paths)
+    t.equal(err, '')
+    t.equal(out, (await config('want.yml')).out)
+  })
+}
