@@ -110,7 +110,8 @@ export function missingImage(task: Task, failure: string | undefined): CodedErro
   if (failure === undefined) {
     return new CodedError('not-found', `No such image: ${image}`, { detail: { image } })
   }
-  const text = explainPull(image, { failure, login: sentLogin(task.registryAuth) })
+  const owner = task.hasClusterLogin === true ? 'cluster' : 'service'
+  const text = explainPull(image, { failure, login: sentLogin(task.registryAuth), owner })
   return new CodedError('not-found', text, { detail: { image, pullFailure: failure } })
 }
 

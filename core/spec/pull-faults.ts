@@ -82,7 +82,11 @@ interface Asked {
   readonly domain: string
   readonly login: RegistryLogin | undefined
   readonly logIn: string
+  readonly owner: LoginOwner
 }
+
+/** Whose login a registry was sent. That of a service or of a client goes before the cluster's. */
+type LoginOwner = 'cluster' | 'service' | 'client'
 
 /** What registries and engines say of an image, and what that means. The first that fits. */
 const refusals: readonly {
@@ -98,7 +102,7 @@ const refusals: readonly {
     text: ({ domain, login, ...asked }) =>
       login === undefined
         ? wantsLogin({ domain, login, ...asked })
-        : `${domain} refuses the login${login.user && ` of ${login.user}`}: log in again with ${asked.logIn}`,
+        : `${domain} refuses the login${login.user && ` of ${login.user}`}: ${renewal({ domain, login, ...asked })}`,
   },
   {
     // With a login it knows who asks, and gives nothing: whether there is such an image it does not say.
@@ -134,16 +138,27 @@ function wantsLogin({ name, domain, logIn }: Asked): string {
   return `${domain} wants a login for ${name}, or has no such image: check the name, or ${logIn}`
 }
 
+function renewal({ domain, logIn, owner }: Asked): string {
+  if (owner === 'cluster') return `log in again with ${logIn}`
+  const again = `log in again with docker login${domain === 'docker.io' ? '' : ` ${domain}`}`
+  return owner === 'client' ? again : `${again}, then update the service --with-registry-auth`
+}
+
 /** Why nobody has given an image; `login`: what its registry was sent. */
 export function explainPull(
   name: string,
-  { failure, login }: { readonly failure: string; readonly login: RegistryLogin | undefined },
+  pull: {
+    readonly failure: string
+    readonly login: RegistryLogin | undefined
+    readonly owner?: LoginOwner
+  },
 ): string {
+  const { failure, login, owner = 'cluster' } = pull
   const domain = parseImage(name)?.domain ?? 'docker.io'
   const logIn = domain === 'docker.io' ? 'agent login' : `agent login ${domain}`
   for (const { said, text } of refusals) {
     const [whole, ...parts] = said.exec(failure) ?? []
-    if (whole !== undefined) return text({ name, domain, login, logIn }, ...parts)
+    if (whole !== undefined) return text({ name, domain, login, logIn, owner }, ...parts)
   }
   return explainEngine(failure).text
 }

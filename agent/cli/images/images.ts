@@ -2,9 +2,9 @@
 
 import { CodedError } from '../../../core/base/error.ts'
 import { imageFault, parseImage } from '../../../core/spec/image.ts'
-import { explainEngine } from '../../../core/spec/pull-faults.ts'
-import { formatRegistryAuth } from '../../../core/spec/registry-login.ts'
-import { formatFilters } from '../api.ts'
+import { explainEngine, explainPull } from '../../../core/spec/pull-faults.ts'
+import { formatRegistryAuth, parseRegistryAuth } from '../../../core/spec/registry-login.ts'
+import { daemonPrefix, formatFilters } from '../api.ts'
 import type { CliIo, CliOutput } from '../cli-io.ts'
 import { type CommandContext, exitError, forEachName, messageOf } from '../command.ts'
 import { cut, filtersOf } from '../flags/key-value.ts'
@@ -63,16 +63,32 @@ export async function pullTo(
   const { name, isQuiet, platform } = options
   const reference = withDefaultTag(name)
   const at = reference.includes('@') ? reference.indexOf('@') : reference.lastIndexOf(':')
-  const answer = await api.stream('POST', '/images/create', {
-    query: {
-      ...{ fromImage: reference.slice(0, at), tag: reference.slice(at + 1) },
-      platform: platform || undefined,
-    },
-    headers: { 'X-Registry-Auth': await authIfAny(io, name) },
-  })
-  const progress = progressWriter(output, { isQuiet })
-  for await (const line of readProgress(answer.body)) showProgress(progress, line)
+  const auth = await authIfAny(io, name)
+  try {
+    const answer = await api.stream('POST', '/images/create', {
+      query: {
+        ...{ fromImage: reference.slice(0, at), tag: reference.slice(at + 1) },
+        platform: platform || undefined,
+      },
+      headers: { 'X-Registry-Auth': auth },
+    })
+    const progress = progressWriter(output, { isQuiet })
+    for await (const line of readProgress(answer.body)) showProgress(progress, line)
+  } catch (error) {
+    const failure = messageOf(error).replace(daemonPrefix, '')
+    if (!(error instanceof CodedError) || !withoutRemedy.test(failure)) throw error
+    const text = explainPull(reference, {
+      failure,
+      login: parseRegistryAuth(auth),
+      owner: 'client',
+    })
+    throw new CodedError(error.code, text, { cause: error, detail: error.detail })
+  }
 }
+
+/** What Docker says without naming who refuses, or what helps. Its other words stay, for scripts know them. */
+const withoutRemedy =
+  /^(unauthorized|toomanyrequests)|no basic auth credentials$|no space left on device/
 
 /** Most images are for all: a login that cannot be had is named, and what is asked for may come without. */
 async function authIfAny(io: CliIo, image: string): Promise<string> {

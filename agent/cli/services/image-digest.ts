@@ -41,7 +41,8 @@ export async function resolveImage(
     return { spec: placed(pinned, platformsOf(answer)), warnings: [] }
   } catch (error) {
     const failure = messageOf(error).replace(daemonPrefix, '')
-    const cause = explainPull(image, { failure, login: parseRegistryAuth(options.auth) })
+    const login = parseRegistryAuth(options.auth)
+    const cause = explainPull(image, { failure, login, owner: 'service' })
     return { spec: placed(image, []), warnings: [`${cause}\n${digestWarning(image)}`] }
   }
 }

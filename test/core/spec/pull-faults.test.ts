@@ -126,6 +126,15 @@ t.test('a login that is refused is named by its user, never by its password', as
   )
 })
 
+t.test("agent login is not advised where another login goes before the cluster's", async (t) => {
+  const refused = { failure: 'unauthorized', login: ann }
+  t.equal(
+    explainPull('reg.example/web:1', { ...refused, owner: 'service' }),
+    'reg.example refuses the login of ann: log in again with docker login reg.example, then update the service --with-registry-auth',
+  )
+  t.match(explainPull('web:1', { ...refused, owner: 'client' }), /again with docker login$/)
+})
+
 t.test('whether anybody was reached is known', async (t) => {
   t.ok(explainEngine(get('reg.example', `${lookup}: no such host`)).isUnreachable)
   t.ok(explainEngine('dial tcp 10.0.0.1:5000: i/o timeout').isUnreachable)

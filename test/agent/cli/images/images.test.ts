@@ -77,6 +77,17 @@ t.test('pull names the tag that it takes, and shows how it goes', async (t) => {
   })
 })
 
+t.test("a pull says what helps where Docker's words do not", async (t) => {
+  for (const [message, want] of [
+    ['unauthorized: authentication required', /^docker.io wants a login for a:1.*agent login/],
+    ['toomanyrequests: slow down', /^docker.io has had too many pulls/],
+    ['failed to register layer: write /f: no space left on device', /^no room for a:1/],
+  ] as const) {
+    const routes = { 'POST /images/create': () => ({ status: 500, body: { message } }) }
+    t.match(await ask(t, routes, 'pull', 'a:1'), { exitCode: 1, err: want })
+  }
+})
+
 t.test('an error in the middle of a pull ends it', async (t) => {
   const body = Buffer.from('{"status":"Downloading","id":"a"}\n{"error":"no space left"}')
   const { exitCode, err } = await ask(t, { 'POST /images/create': () => ({ body }) }, 'pull', 'a:1')
