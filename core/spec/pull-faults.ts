@@ -160,5 +160,7 @@ export function explainPull(
     const [whole, ...parts] = said.exec(failure) ?? []
     if (whole !== undefined) return text({ name, domain, login, logIn, owner }, ...parts)
   }
-  return explainEngine(failure).text
+  const { text } = explainEngine(failure)
+  if (domain !== 'localhost' || !/^localhost\S* refuses connections/.test(text)) return text
+  return `No such image: ${name}: no registry runs on localhost; check the name, or agent image push ${name}`
 }

@@ -1,5 +1,7 @@
 // The image of a service gets the digest that its registry knows, so that every node runs the same one.
 
+import { CodedError } from '../../../core/base/error.ts'
+import { parseImage } from '../../../core/spec/image.ts'
 import { explainPull } from '../../../core/spec/pull-faults.ts'
 import { parseRegistryAuth } from '../../../core/spec/registry-login.ts'
 import { type ApiClient, daemonPrefix } from '../api.ts'
@@ -40,10 +42,23 @@ export async function resolveImage(
     const pinned = digest === undefined ? image : withDigest(image, digest)
     return { spec: placed(pinned, platformsOf(answer)), warnings: [] }
   } catch (error) {
+    if (await isPushed(api, image)) return { spec: placed(image, []), warnings: [] }
     const failure = messageOf(error).replace(daemonPrefix, '')
     const login = parseRegistryAuth(options.auth)
     const cause = explainPull(image, { failure, login, owner: 'service' })
     return { spec: placed(image, []), warnings: [`${cause}\n${digestWarning(image)}`] }
+  }
+}
+
+/** A name that means no registry, of an image that the manager has: all nodes will run that one. */
+async function isPushed(api: ApiClient, image: string): Promise<boolean> {
+  if (parseImage(image)?.domain !== 'localhost') return false
+  try {
+    await api.get(`/images/${encodePath(image)}/json`)
+    return true
+  } catch (error) {
+    if (error instanceof CodedError) return false
+    throw error
   }
 }
 

@@ -124,6 +124,24 @@ await t.test(
     t.match(missing.stderr, /No such image: pushed:3/)
   },
 )
+
+await t.test('a pushed image of localhost is taken without a warning', async (t) => {
+  await importVersion(bare[0], 'localhost/web:2', 'pushed')
+  await push(withDocker.url, '--from', bare[0].url, 'localhost/web:2')
+  const words = ['service', 'create', '--detach', '--replicas', '0', '--name', 'local']
+  t.match(await withDocker.cli(...words, 'localhost/web:2'), { code: 0, stderr: /^$/ })
+  const other = await withDocker.cli(
+    'service',
+    'update',
+    '-d',
+    '--image',
+    'localhost/web:3',
+    'local',
+  )
+  t.match(other.stderr, /^No such image: localhost\/web:3: .*agent image push/)
+  await withDocker.mustCli('service', 'rm', 'local')
+})
+
 await t.test('one login for all nodes, with Docker and without', async (t) => {
   // Each host has the same registry on its own loopback, where it needs no certificate.
   const registries = [await startGuardedRegistry(withDocker.host)]
