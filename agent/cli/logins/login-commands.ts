@@ -11,6 +11,7 @@ export const loginCommands: readonly CliCommand[] = [
     arguments: between(0, 1),
     flags: [
       { name: 'username', short: 'u', kind: 'string', help: 'Username' },
+      { name: 'password', short: 'p', kind: 'string', help: 'Password or access token' },
       { name: 'password-stdin', kind: 'bool', help: 'Take the password from stdin' },
       { name: 'ls', kind: 'bool', help: 'List the logins that the cluster has, without passwords' },
     ],

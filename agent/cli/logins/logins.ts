@@ -4,7 +4,7 @@ import { registryOf } from '../../../core/spec/registry-login.ts'
 import { forbidCoreDumps } from '../../base/core-dump.ts'
 import type { CliIo } from '../cli-io.ts'
 import { type CommandContext, exitError } from '../command.ts'
-import { askSecretly, writeLine } from '../messages.ts'
+import { askSecretly, writeLine, writeWarning } from '../messages.ts'
 import { type ListForm, writeList } from '../output/list.ts'
 import { formatHumanDuration } from '../output/units.ts'
 
@@ -31,6 +31,7 @@ export async function logIn(context: CommandContext): Promise<undefined> {
   forbidCoreDumps()
   const login = await askForLogin(io, {
     ...{ registry, user: flags.text('username'), isPiped: flags.isOn('password-stdin') },
+    given: flags.text('password'),
   })
   await api.post('/skep/logins/create', { body: { ...login, serveraddress: registry } })
   writeLine(io.stdout, `Login Succeeded: all nodes pull from ${registry} as ${login.username}`)
@@ -57,9 +58,21 @@ async function listLogins({ api, io }: CommandContext): Promise<undefined> {
 
 async function askForLogin(
   io: CliIo,
-  asked: { readonly registry: string; readonly user: string; readonly isPiped: boolean },
+  asked: {
+    readonly registry: string
+    readonly user: string
+    readonly isPiped: boolean
+    readonly given: string
+  },
 ): Promise<{ readonly username: string; readonly password: string }> {
-  const { registry, user, isPiped } = asked
+  const { registry, user, isPiped, given } = asked
+  if (given !== '') {
+    if (isPiped)
+      throw exitError('conflicting options: cannot specify both --password and --password-stdin', 1)
+    if (user === '') throw exitError('--password needs a user: --username USER', 1)
+    writeWarning(io, 'other users of this machine can see --password: use --password-stdin')
+    return { username: user, password: given }
+  }
   if (isPiped && user === '') throw exitError('--password-stdin needs a user: --username USER', 1)
   if (!isPiped && !io.stdin.isTty) {
     throw exitError('there is no terminal to ask for the password: give it by --password-stdin', 1)

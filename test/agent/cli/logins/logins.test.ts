@@ -1,0 +1,22 @@
+// login: the ways in which scripts give a password.
+
+import t from 'tap'
+import { startApiServer } from '../support/api-server.ts'
+import { run } from '../support/memory-io.ts'
+
+const server = await startApiServer({ 'POST /skep/logins/create': () => ({ body: {} }) })
+t.teardown(server.close)
+const logIn = (...words: readonly string[]) =>
+  run(['-H', server.host, 'login', ...words, 'reg.example'], { input: '\ufeffhoney\r\n' })
+
+t.test('a password is read from a file that Windows has saved', async (t) => {
+  t.equal((await logIn('-u', 'bee', '--password-stdin')).err, '')
+  t.has(server.requests.at(-1)?.body, { username: 'bee', password: 'honey' })
+})
+
+t.test('-p is taken as docker takes it, with a warning', async (t) => {
+  t.match(await logIn('-u', 'bee', '-p', 'wax'), { exitCode: 0, err: /use --password-stdin/ })
+  t.has(server.requests.at(-1)?.body, { username: 'bee', password: 'wax' })
+  t.match(await logIn('-p', 'wax'), { exitCode: 1, err: /needs a user/ })
+  t.match(await logIn('-u', 'bee', '-p', 'wax', '--password-stdin'), { exitCode: 1, err: /both/ })
+})
