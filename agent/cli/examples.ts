@@ -54,6 +54,7 @@ const examples: Readonly<Record<string, readonly string[]>> = {
   'image tag': [`image tag ${image} shop/web:2`],
   info: ['info', "info --format '{{.Swarm.LocalNodeState}}'"],
   init: ['init', 'init --advertise-addr eth0', 'init --autolock --link metered'],
+  inspect: ['inspect web', "inspect --type task --format '{{.Status.Err}}' jhplx593vdc0"],
   join: [`join ${token}`, `join ${token} 192.0.2.10:2377`],
   licenses: ['licenses'],
   leave: ['leave', 'leave --force'],

@@ -17,6 +17,10 @@ const structs: Readonly<Record<string, string>> = {
     'ID:string @swarm.Meta Spec:swarm.ServiceSpec PreviousSpec:*swarm.ServiceSpec Endpoint:swarm.Endpoint UpdateStatus:*swarm.UpdateStatus ServiceStatus:*swarm.ServiceStatus JobStatus:*swarm.JobStatus',
   'swarm.ServiceSpec':
     '@swarm.Annotations TaskTemplate:swarm.TaskSpec Mode:swarm.ServiceMode UpdateConfig:*swarm.UpdateConfig RollbackConfig:*swarm.UpdateConfig Networks:[]swarm.NetworkAttachmentConfig EndpointSpec:*swarm.EndpointSpec',
+  'swarm.Task':
+    'ID:string @swarm.Meta @swarm.Annotations Spec:swarm.TaskSpec ServiceID:string Slot:int NodeID:string Status:swarm.TaskStatus DesiredState:string NetworksAttachments:[]any',
+  'swarm.TaskStatus':
+    'Timestamp:time State:string Message:string Err:string ContainerStatus:any PortStatus:any',
   'swarm.TaskSpec':
     'ContainerSpec:*swarm.ContainerSpec PluginSpec:any NetworkAttachmentSpec:any Resources:*swarm.ResourceRequirements RestartPolicy:*swarm.RestartPolicy Placement:*swarm.Placement Networks:[]swarm.NetworkAttachmentConfig LogDriver:*swarm.Driver ForceUpdate:uint64 Runtime:string',
   'swarm.ContainerSpec':

@@ -11,6 +11,8 @@ import { compileTemplate, runTemplate, withTemplateError } from './template.ts'
 export interface InspectedObject {
   readonly value: unknown
   readonly text: string
+  /** Its own Go type, where objects of several kinds are inspected. */
+  readonly type?: string
 }
 
 /**
@@ -38,8 +40,10 @@ export async function inspectAll(
   const errors: string[] = []
   for (const name of inspection.names) {
     try {
-      const { value, text } = await inspection.find(name)
-      found.push(template === undefined ? text : inspectOne(template, { value, ...inspection }))
+      const { value, text, type = inspection.type } = await inspection.find(name)
+      found.push(
+        template === undefined ? text : inspectOne(template, { ...inspection, value, type }),
+      )
     } catch (error) {
       errors.push(messageOf(error))
     }

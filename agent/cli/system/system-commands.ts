@@ -1,6 +1,6 @@
-// The rows of `agent events`, `agent info` and `agent version` in the table of commands.
+// The rows of `agent events`, `agent info`, `agent inspect` and `agent version` in the table of commands.
 
-import { type CliCommand, none } from '../command.ts'
+import { atLeast, type CliCommand, none } from '../command.ts'
 import { filterFlag, inspectFormatFlag, inspectFormatHelp } from '../flags/common-flags.ts'
 
 export const systemCommands: readonly CliCommand[] = [
@@ -26,6 +26,18 @@ export const systemCommands: readonly CliCommand[] = [
     arguments: none,
     flags: [inspectFormatFlag],
     run: async (context) => (await import('./info.ts')).showInfo(context),
+  },
+  {
+    type: 'command',
+    name: 'inspect',
+    usage: '[OPTIONS] NAME|ID [NAME|ID...]',
+    short: 'Display detailed information on objects of any kind',
+    arguments: atLeast(1),
+    flags: [
+      inspectFormatFlag,
+      { name: 'type', kind: 'string', help: 'Only inspect objects of the given type' },
+    ],
+    run: async (context) => (await import('./inspect-any.ts')).inspectAny(context),
   },
   {
     type: 'command',

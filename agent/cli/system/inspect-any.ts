@@ -1,0 +1,61 @@
+// inspect: an object of any kind, by its name or id. Tasks have no other command for it.
+
+import { CodedError, hasCode } from '../../../core/base/error.ts'
+import type { ApiClient } from '../api.ts'
+import { type CommandContext, exitError } from '../command.ts'
+import { type InspectedObject, inspectAll } from '../output/inspect.ts'
+
+interface Kind {
+  readonly name: string
+  /** The Go type that a template sees. */
+  readonly type: string
+  /** What follows the object's name in its address. */
+  readonly suffix?: string
+}
+
+/** In the order in which they are searched. */
+const kinds: readonly Kind[] = [
+  { name: 'container', type: 'container.InspectResponse', suffix: '/json' },
+  { name: 'image', type: 'image.InspectResponse', suffix: '/json' },
+  { name: 'network', type: 'network.Inspect' },
+  { name: 'volume', type: 'volume.Volume' },
+  { name: 'service', type: 'swarm.Service' },
+  { name: 'task', type: 'swarm.Task' },
+  { name: 'node', type: 'swarm.Node' },
+  { name: 'secret', type: 'swarm.Secret' },
+  { name: 'config', type: 'swarm.Config' },
+]
+
+/** inspect */
+export async function inspectAny({ api, args, flags, io }: CommandContext): Promise<undefined> {
+  const wanted = flags.text('type')
+  const only = kinds.find(({ name }) => name === wanted)
+  if (wanted !== '' && only === undefined) {
+    const known = kinds.map(({ name }) => name).join(', ')
+    throw exitError(`${JSON.stringify(wanted)} is not a valid value for --type: use ${known}`, 1)
+  }
+  await inspectAll(io.stdout, {
+    ...{ names: args, format: flags.text('format'), type: '', isRawToo: true },
+    find: (name) => (only === undefined ? search(api, name) : get(api, only, name)),
+  })
+  return undefined
+}
+
+async function search(api: ApiClient, name: string): Promise<InspectedObject> {
+  for (const kind of kinds) {
+    try {
+      return await get(api, kind, name)
+    } catch (error) {
+      // What cannot be the name of an image may be that of a service.
+      const isNoImage =
+        error instanceof CodedError && /invalid reference format/.test(error.message)
+      if (!hasCode(error, 'not-found') && !isNoImage) throw error
+    }
+  }
+  throw exitError(`No such object: ${name}`, 1)
+}
+
+async function get(api: ApiClient, kind: Kind, name: string): Promise<InspectedObject> {
+  const found = await api.getRaw(`/${kind.name}s/${encodeURIComponent(name)}${kind.suffix ?? ''}`)
+  return { ...found, type: kind.type }
+}
