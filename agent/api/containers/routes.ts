@@ -57,7 +57,7 @@ const loadInstead = 'do it on a machine with Docker, and bring the image here wi
 
 type Shared = { readonly parts: EngineParts }
 
-/** In the order in which they are tried. */
+/** In the order in which they are tried. `docker inspect` asks each kind for a name, also for one with slashes. */
 export const engineRoutes: readonly Route<Shared>[] = [
   { method: 'GET', path: '/_ping', handle: ping },
   { method: 'HEAD', path: '/_ping', handle: ping },
@@ -70,7 +70,7 @@ export const engineRoutes: readonly Route<Shared>[] = [
   { method: 'GET', path: '/containers/json', handle: listContainers },
   { method: 'POST', path: '/containers/create', handle: createContainer },
   { method: 'POST', path: '/containers/prune', handle: pruneContainers },
-  { method: 'GET', path: '/containers/{id}/json', handle: inspectContainer },
+  { method: 'GET', path: '/containers/{id*}/json', handle: inspectContainer },
   { method: 'POST', path: '/containers/{id}/start', handle: startContainer },
   { method: 'POST', path: '/containers/{id}/stop', handle: stopContainer },
   { method: 'POST', path: '/containers/{id}/restart', handle: restartContainer },
@@ -103,10 +103,10 @@ export const engineRoutes: readonly Route<Shared>[] = [
   { method: 'GET', path: '/volumes', handle: listVolumes },
   { method: 'POST', path: '/volumes/create', handle: createVolume },
   { method: 'POST', path: '/volumes/prune', handle: pruneVolumes },
-  { method: 'GET', path: '/volumes/{name}', handle: inspectVolume },
+  { method: 'GET', path: '/volumes/{name*}', handle: inspectVolume },
   { method: 'DELETE', path: '/volumes/{name}', handle: removeVolume },
   { method: 'GET', path: '/networks', handle: listNetworks },
-  { method: 'GET', path: '/networks/{id}', handle: inspectNetwork },
+  { method: 'GET', path: '/networks/{id*}', handle: inspectNetwork },
   { method: 'POST', path: '/networks/prune', handle: pruneNetworks },
   { method: 'POST', path: '/networks/create', handle: createNetwork },
   { method: 'DELETE', path: '/networks/{id}', handle: removeNetwork },
@@ -114,7 +114,7 @@ export const engineRoutes: readonly Route<Shared>[] = [
   { method: 'POST', path: '/networks/{id}/disconnect', handle: disconnectNetwork },
 
   { method: 'GET', path: '/plugins', handle: async (call) => sendJson(call, 200, []) },
-  { method: 'GET', path: '/plugins/{name}/json', handle: inspectPlugin },
+  { method: 'GET', path: '/plugins/{name*}/json', handle: inspectPlugin },
 
   { method: 'GET', path: '/images/json', handle: listImages },
   { method: 'POST', path: '/images/create', handle: createImage },

@@ -507,3 +507,9 @@ await t.test('what is not offered is said by its name', async (t) => {
   const built = await docker({ host: agent.url, input: context }, 'build', '-')
   t.match(built.stderr, /building images is not offered.*save and load/)
 })
+
+await t.test('inspect finds an image whose name has a slash', async (t) => {
+  await must('tag', 'shell:1', 'shop/shell:1')
+  t.match(await must('inspect', '--format', '{{.RepoTags}}', 'shop/shell:1'), 'shop/shell:1')
+  await must('rmi', 'shop/shell:1')
+})
