@@ -7,13 +7,16 @@
 //   input     is the owner's: what is closed is named, with the command that opens it.
 
 import { CodedError } from '../../core/base/error.ts'
+import { hasErrno } from '../../net/linux/ffi.ts'
+import type { PortRange } from '../../net/linux/nft-foreign.ts'
 import { inputInterface, outputInterface, verdict } from '../../net/linux/nft-match.ts'
-import { Nftables, type NftBaseChain } from '../../net/linux/nftables.ts'
+import { Nftables, type NftBaseChain, type NftTable } from '../../net/linux/nftables.ts'
 import { firewalldTable } from './firewalld.ts'
 
 /** By it we find our rules among those of others; `iptables -S` and `nft list ruleset` show it. */
 const comment = 'skep'
-const ownTables = /^(skep-|s[kt]-)/
+/** Our own, and those of firewalld, which is asked instead. */
+const knownTables = /^(skep-|s[kt]-|firewalld)/
 
 /**
  * Accepts what comes from these bridges and goes to them, in each chain that would drop it, and no longer what
@@ -61,12 +64,12 @@ export function closedPorts(ports: readonly number[]): readonly string[] {
     const strict = strictChains(nftables, 'input')
     const [first] = strict
     if (first === undefined && !hasFirewalld) return []
-    const rules = [...strict, ...(hasFirewalld ? [firewalldTable] : [])].flatMap((chain) =>
-      nftables.ruleBytes(chain),
+    const named = [...strict, ...(hasFirewalld ? [firewalldTable] : [])].flatMap(
+      ({ family, table }) => namedPorts(nftables, { family, table }),
     )
     const open = hasFirewalld ? byFirewalld : commandFor(nftables, strict)
     return [...new Set(ports)]
-      .filter((port) => !rules.some((rule) => names(rule, port)))
+      .filter((port) => !named.some(([from, to]) => from <= port && port <= to))
       .map((port) => {
         const command = open(port)
         return `no rule of this host's firewall names port ${port}: if others do not reach it, "${command}" opens it`
@@ -93,20 +96,35 @@ function commandFor(nftables: Nftables, [first, ...more]: readonly NftBaseChain[
   return (port) => `${rule(port, 'tcp')}; ${rule(port, 'udp')}`
 }
 
-/** Chains of others at this hook that drop what none of their rules knows. */
+/**
+ * Chains of others at this hook that refuse what none of their rules knows: by their policy, or by a last rule for
+ * all, as RHEL's iptables service has it.
+ */
 function strictChains(nftables: Nftables, hook: 'forward' | 'input'): readonly NftBaseChain[] {
+  const refusesAll = (chain: NftBaseChain): boolean =>
+    nftables.foreignRules(chain).some(({ isRefusal, isForAll }) => isRefusal && isForAll)
   return nftables
     .baseChains()
-    .filter((chain) => chain.hook === hook && chain.policy === 'drop')
-    .filter(({ family, table }) => ['ip', 'ip6', 'inet'].includes(family) && !ownTables.test(table))
+    .filter((chain) => chain.hook === hook && !knownTables.test(chain.table))
+    .filter(({ family }) => ['ip', 'ip6', 'inet'].includes(family))
+    .filter((chain) => chain.policy === 'drop' || refusesAll(chain))
 }
 
-/** True if the port stands in the rule: as packets have it, or as a match of iptables has it. */
-function names(rule: Buffer, port: number): boolean {
-  const bytes = Buffer.alloc(2)
-  bytes.writeUInt16BE(port)
-  if (rule.includes(bytes)) return true
-  return rule.includes(bytes.reverse())
+/** Ports that rules of the table ask for, and do not refuse. */
+function namedPorts(nftables: Nftables, table: NftTable): readonly PortRange[] {
+  const portsIn = (set: string): readonly PortRange[] => {
+    try {
+      return nftables.portsIn(table, set)
+    } catch (error) {
+      // Its owner is just writing them anew.
+      if (hasErrno(error, 'ENOENT')) return []
+      throw error
+    }
+  }
+  return nftables
+    .foreignRules(table)
+    .filter(({ isRefusal }) => !isRefusal)
+    .flatMap(({ ports, portSets }) => [...ports, ...portSets.flatMap(portsIn)])
 }
 
 function withNftables<T>(act: (nftables: Nftables) => T): T {

@@ -13,6 +13,7 @@
 
 import {
   type Attribute,
+  type Attributes,
   be32,
   be64,
   bytesAttribute,
@@ -37,6 +38,13 @@ import {
   type NftExpression,
   type NftVerdict,
 } from './nft-expression.ts'
+import {
+  type ForeignRule,
+  type ListedExpression,
+  type PortRange,
+  readForeignRule,
+  readPortSet,
+} from './nft-foreign.ts'
 import {
   decodeNftValues,
   encodeNftValues,
@@ -82,6 +90,11 @@ const hooks = {
 } as const
 
 export type NftHook = keyof typeof hooks
+
+/** A table, or one of its chains. */
+export interface NftRulePlace extends NftTable {
+  readonly chain?: string
+}
 
 /** A chain where packets come in, as it is there. */
 export interface NftBaseChain extends NftTable {
@@ -262,27 +275,36 @@ export class Nftables {
   }
 
   /** Rules of a table, or of one of its chains, in their order. */
-  rules(where: NftTable & { readonly chain?: string }): readonly ListedRule[] {
-    const filter = [text(1, where.table)]
-    if (where.chain !== undefined) filter.push(text(2, where.chain))
-    return this.#syscalls('rules', messages.getRule, { family: where.family, filter })
-      .map(decodeListedRule)
-      .filter((rule) => where.chain === undefined || rule.chain === where.chain)
+  rules(where: NftRulePlace): readonly ListedRule[] {
+    return this.ruleBytes(where).map(decodeListedRule)
   }
 
-  /** All rules of a table as the kernel has them. */
-  ruleBytes({ family, table }: NftTable): readonly Buffer[] {
-    return this.#syscalls('rules', messages.getRule, { family, filter: [text(1, table)] })
+  /** The same of another program, by what they mean. */
+  foreignRules(where: NftRulePlace): readonly ForeignRule[] {
+    return this.ruleBytes(where).map((body) =>
+      readForeignRule(expressionsOf(splitBody(body, nfgenBytes).attributes)),
+    )
+  }
+
+  /** The same as the kernel has them. */
+  ruleBytes({ family, table, chain }: NftRulePlace): readonly Buffer[] {
+    const filter = [text(1, table), ...(chain === undefined ? [] : [text(2, chain)])]
+    return this.#syscalls('rules', messages.getRule, { family, filter })
   }
 
   /** What is in a set; of a map of verdicts the keys alone. Throws ENOENT where there is none. */
   elements(set: NftSet): readonly NftElement[] {
-    const filter = [text(1, set.table), text(2, set.set)]
-    const bodies = this.#syscalls(`set ${set.set}`, messages.getElements, {
-      family: set.family,
-      filter,
-    })
-    return bodies.flatMap((body) => decodeElements(body, set))
+    return this.#elementBytes(set, set.set).flatMap((body) => decodeElements(body, set))
+  }
+
+  /** The ports in a set of another program's. Throws the same. */
+  portsIn(table: NftTable, set: string): readonly PortRange[] {
+    return readPortSet(this.#elementBytes(table, set).flatMap(elementsOf))
+  }
+
+  #elementBytes({ family, table }: NftTable, set: string): readonly Buffer[] {
+    const filter = [text(1, table), text(2, set)]
+    return this.#syscalls(`set ${set}`, messages.getElements, { family, filter })
   }
 
   #syscalls(
@@ -496,15 +518,8 @@ function encodeElement(set: NftSet, element: NftElement): readonly Attribute[] {
 /** Reads the body of a rule's message. Throws damaged-data. */
 export function decodeListedRule(body: Buffer): ListedRule {
   const { attributes } = splitBody(body, nfgenBytes)
-  const list = parseList(attributes.get(4) ?? Buffer.alloc(0)).map(([, one]) =>
-    parseAttributes(one),
-  )
-  const named = list.map((one) => ({
-    name: parseText(one.get(1) ?? Buffer.alloc(0)),
-    data: one.get(2),
-  }))
-  const counter = named.find((one) => one.name === 'counter')?.data
-  const counts = counter === undefined ? undefined : parseAttributes(counter)
+  const named = expressionsOf(attributes)
+  const counts = named.find((one) => one.name === 'counter')?.data
   const comment = parseComment(attributes.get(7))
   return {
     chain: parseText(attributes.get(2) ?? Buffer.alloc(0)),
@@ -517,6 +532,14 @@ export function decodeListedRule(body: Buffer): ListedRule {
   }
 }
 
+function expressionsOf(rule: Attributes): readonly ListedExpression[] {
+  const empty = Buffer.alloc(0)
+  return parseList(rule.get(4) ?? empty).map(([, bytes]) => {
+    const one = parseAttributes(bytes)
+    return { name: parseText(one.get(1) ?? empty), data: parseAttributes(one.get(2) ?? empty) }
+  })
+}
+
 function parseComment(bytes: Buffer | undefined): string | undefined {
   if (bytes === undefined || bytes.length < 2 || bytes[0] !== 0) return undefined
   return parseText(bytes.subarray(2, 2 + (bytes[1] ?? 0)))
@@ -524,9 +547,7 @@ function parseComment(bytes: Buffer | undefined): string | undefined {
 
 /** Reads the body of a message with elements of the set. Throws damaged-data. */
 export function decodeElements(body: Buffer, set: NftSet): readonly NftElement[] {
-  const { attributes } = splitBody(body, nfgenBytes)
-  return parseList(attributes.get(3) ?? Buffer.alloc(0)).map(([, bytes]) => {
-    const element = parseAttributes(bytes)
+  return elementsOf(body).map((element) => {
     const key = dataOf(element.get(1))
     const data = set.data === undefined || set.data === 'verdict' ? undefined : element.get(2)
     const kinds = set.data === undefined || set.data === 'verdict' ? [] : set.data
@@ -535,6 +556,11 @@ export function decodeElements(body: Buffer, set: NftSet): readonly NftElement[]
       ...(data === undefined ? {} : { data: decodeNftValues(kinds, dataOf(data)) }),
     }
   })
+}
+
+function elementsOf(body: Buffer): readonly Attributes[] {
+  const { attributes } = splitBody(body, nfgenBytes)
+  return parseList(attributes.get(3) ?? Buffer.alloc(0)).map(([, bytes]) => parseAttributes(bytes))
 }
 
 function dataOf(bytes: Buffer | undefined): Buffer {
