@@ -6,7 +6,7 @@ import { tmpdir } from 'node:os'
 import { Readable } from 'node:stream'
 import { constants, createGzip, createZstdCompress } from 'node:zlib'
 import { CodedError, reasonOf } from '../core/base/error.ts'
-import { systemWords } from '../core/base/system-faults.ts'
+import { codeOf, systemWords } from '../core/base/system-faults.ts'
 import type { ImageArchives } from './cli/cli-io.ts'
 import { readArchive } from './containers/images/image-archive.ts'
 import { parseImageDocument } from './containers/images/image-config.ts'
@@ -16,7 +16,6 @@ import { platformOf } from './containers/images/platform.ts'
 import { spoolUnnamed } from './containers/images/spool.ts'
 import type { FileRange } from './containers/images/unpack.ts'
 import { compressionOf, headOf, readRange } from './containers/images/unpacked.ts'
-import { errnoOf } from './storage/disk.ts'
 
 /** Quick above all: a network is often as fast as this. */
 const quickest = {
@@ -90,7 +89,7 @@ async function fileOf(
     }
     return await spoolUnnamed(stream, tmpdir(), isNeeded)
   } catch (error) {
-    const errno = errnoOf(error)
+    const errno = codeOf(error)
     if (errno === 'ENOSPC' || errno === 'EDQUOT') {
       const text = `no room for the image in ${tmpdir()}: make room there, or name another folder in TMPDIR`
       throw new CodedError('invalid-argument', text)
@@ -100,7 +99,7 @@ async function fileOf(
       const text = `the image cannot be put into ${tmpdir()} on its way (${reasonOf(error)}): name another folder in TMPDIR`
       throw new CodedError('invalid-argument', text, { cause: error })
     }
-    const words = error instanceof CodedError ? undefined : systemWords(errno ?? '')
+    const words = error instanceof CodedError ? undefined : systemWords(errno)
     if (words === undefined || typeof name !== 'string') throw error
     throw new CodedError('invalid-argument', `open ${name}: ${words}`)
   }

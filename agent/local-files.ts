@@ -4,14 +4,13 @@
 import { lstatSync, realpathSync, statSync } from 'node:fs'
 import { posix } from 'node:path'
 import { CodedError } from '../core/base/error.ts'
-import { systemWords } from '../core/base/system-faults.ts'
+import { codeOf, systemWords } from '../core/base/system-faults.ts'
 import type { LocalFiles } from './cli/cli-io.ts'
 import { LayerFolder, partsOf } from './containers/images/layer-folder.ts'
 import { LayerWriter } from './containers/images/layer-writer.ts'
 import { TarReader } from './containers/images/tar-reader.ts'
 import { packTree } from './containers/images/tar-tree.ts'
 import { tarEnd } from './containers/images/tar-writer.ts'
-import { errnoOf } from './storage/disk.ts'
 
 const bytesOf = (text: string): string => Buffer.from(text).toString('latin1')
 
@@ -82,8 +81,8 @@ function inFolder<T>(path: string, open: (path: string) => T): T {
   try {
     return open(`${path}/.`)
   } catch (error) {
-    const code = errnoOf(error)
-    if (code === undefined || error instanceof CodedError) throw error
+    const code = codeOf(error)
+    if (code === '' || error instanceof CodedError) throw error
     throw new CodedError('invalid-argument', `open ${path}: ${systemWords(code) ?? code}`)
   }
 }

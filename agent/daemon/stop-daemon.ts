@@ -10,13 +10,14 @@ import {
   statSync,
 } from 'node:fs'
 import { CodedError } from '../../core/base/error.ts'
+import { codeOf } from '../../core/base/system-faults.ts'
 import { lockOwner } from '../../net/linux/file.ts'
 import type { Clock } from '../base/clock.ts'
 import { defaultSocket } from '../base/config.ts'
 import { formatShellWords } from '../base/shell.ts'
 import { isListening } from '../base/sockets.ts'
 import { writeVolatile } from '../base/volatile-file.ts'
-import { errnoOf, isAbsent } from '../storage/disk.ts'
+import { isAbsent } from '../storage/disk.ts'
 import { lockPathOf } from '../storage/lock.ts'
 import { bootService } from './boot-service.ts'
 
@@ -147,7 +148,7 @@ function openLock(stateFolder: string): number | undefined {
     return openSync(lockPathOf(stateFolder), 'r')
   } catch (error) {
     if (isAbsent(error)) return undefined
-    if (errnoOf(error) !== 'EACCES') throw error
+    if (codeOf(error) !== 'EACCES') throw error
     const text = `permission denied while looking for the agent of ${stateFolder}: run the command as root`
     throw new CodedError('forbidden', text, { cause: error })
   }

@@ -7,7 +7,8 @@
 
 import { CodedError, hasCode, reasonOf } from '../../core/base/error.ts'
 import type { Log } from '../../core/base/log-record.ts'
-import { type Disk, errnoOf } from './disk.ts'
+import { codeOf } from '../../core/base/system-faults.ts'
+import type { Disk } from './disk.ts'
 import { LatestFile, parentOf, readWholeNow } from './files.ts'
 
 /** True for an error of reading: of what a file holds, or of the disk below it. */
@@ -93,7 +94,7 @@ export class Damages {
       this.#setAside = [...this.#present(), { path: now, text }]
     } catch (error) {
       // Somebody else has taken it away.
-      if (errnoOf(error) === 'ENOENT') return
+      if (codeOf(error) === 'ENOENT') return
       this.report({ path, reason: `${reason}; nor set aside: ${reasonOf(error)}`, remedy })
       throw error
     }

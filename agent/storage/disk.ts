@@ -21,6 +21,7 @@ import {
 import { chmod, type FileHandle, mkdir, open, rename, rm } from 'node:fs/promises'
 import { assert } from '../../core/base/assert.ts'
 import { CodedError } from '../../core/base/error.ts'
+import { codeOf } from '../../core/base/system-faults.ts'
 
 /** An open file. Positions and sizes in bytes. */
 export interface DiskFile {
@@ -94,7 +95,7 @@ function listNow(folder: string): readonly string[] {
   try {
     return readdirSync(folder).sort()
   } catch (error) {
-    if (errnoOf(error) === 'ENOENT') return []
+    if (codeOf(error) === 'ENOENT') return []
     throw error
   }
 }
@@ -167,18 +168,12 @@ function realFile(path: string, handle: FileHandle): DiskFile {
   }
 }
 
-/** The name of a system error ('ENOSPC'), or undefined if it is none. */
-export function errnoOf(error: unknown): string | undefined {
-  if (!(error instanceof Error) || !('code' in error)) return undefined
-  return typeof error.code === 'string' ? error.code : undefined
-}
-
 /** True if there is no such file; every other error says nothing of whether there is. */
 export function isAbsent(error: unknown): boolean {
-  return ['ENOENT', 'ENOTDIR'].includes(errnoOf(error) ?? '')
+  return ['ENOENT', 'ENOTDIR'].includes(codeOf(error))
 }
 
 /** True for errors that go away when somebody makes room or remounts: the disk itself is well. */
 export function isNoSpace(error: unknown): boolean {
-  return ['ENOSPC', 'EDQUOT', 'EROFS'].includes(errnoOf(error) ?? '')
+  return ['ENOSPC', 'EDQUOT', 'EROFS'].includes(codeOf(error))
 }

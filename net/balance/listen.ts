@@ -2,6 +2,7 @@
 
 import type { Server } from 'node:net'
 import { CodedError, reasonOf } from '../../core/base/error.ts'
+import { codeOf } from '../../core/base/system-faults.ts'
 import type { openTcpListener } from '../linux/socket.ts'
 
 /** Opens a socket for IPv6 and IPv4, or for IPv4 where there is no IPv6. Throws with the errno. */
@@ -43,13 +44,13 @@ async function listenOn(
 
 /** True if the host has no IPv6 to listen on. */
 function isWithoutIpv6(error: unknown): boolean {
-  return ['EAFNOSUPPORT', 'EADDRNOTAVAIL', 'EINVAL', 'EPROTONOSUPPORT'].includes(codeOf(error))
+  return ['EAFNOSUPPORT', 'EADDRNOTAVAIL', 'EINVAL', 'EPROTONOSUPPORT'].includes(errnoNameOf(error))
 }
 
 /** Why a port cannot be listened on, and what to do. */
 export function explainListen(port: number, protocol: 'tcp' | 'udp', error: unknown): string {
   const name = `port ${port}/${protocol}`
-  const code = codeOf(error)
+  const code = errnoNameOf(error)
   if (code === 'EADDRINUSE') {
     const option = protocol === 'tcp' ? '-ltnp' : '-lunp'
     return `${name} is taken by another program on this node (ss ${option} 'sport = :${port}' names it): stop it, or publish another port; tried again every second`
@@ -58,8 +59,6 @@ export function explainListen(port: number, protocol: 'tcp' | 'udp', error: unkn
   return `${name} cannot be listened on: ${reasonOf(error)}`
 }
 
-function codeOf(error: unknown): string {
-  if (error instanceof CodedError) return String(error.detail['name'] ?? '')
-  const code: unknown = error instanceof Error && 'code' in error ? error.code : undefined
-  return typeof code === 'string' ? code : ''
+function errnoNameOf(error: unknown): string {
+  return error instanceof CodedError ? String(error.detail['name'] ?? '') : codeOf(error)
 }

@@ -6,6 +6,7 @@
 import { fstatSync, lstatSync, readlinkSync, type Stats } from 'node:fs'
 import { posix } from 'node:path'
 import { CodedError, hasCode } from '../../../core/base/error.ts'
+import { codeOf } from '../../../core/base/system-faults.ts'
 import { formatTime } from '../../../core/base/time.ts'
 import { mountPoints } from '../../../net/linux/mount-points.ts'
 import { drained } from '../../base/drained.ts'
@@ -15,7 +16,6 @@ import { TarReader } from '../../containers/images/tar-reader.ts'
 import { isMadeUp, packTree } from '../../containers/images/tar-tree.ts'
 import { tarEnd } from '../../containers/images/tar-writer.ts'
 import type { StoppedFiles } from '../../containers/runtime/stopped-files.ts'
-import { errnoOf } from '../../storage/disk.ts'
 import { isOn, param, sendNothing } from '../request-context.ts'
 import { presentContainer } from './container-find.ts'
 import type { EngineRequestContext } from './request-context.ts'
@@ -102,7 +102,7 @@ export async function copyIn(call: EngineRequestContext): Promise<void> {
   try {
     await writeInto(call, view)
   } catch (error) {
-    if (errnoOf(error) !== 'EROFS') throw error
+    if (codeOf(error) !== 'EROFS') throw error
     throw new CodedError('conflict', `${call.query.get('path')} is read-only in the container`)
   } finally {
     view.close()

@@ -9,8 +9,8 @@ import { type IncomingMessage, ServerResponse } from 'node:http'
 import type { Socket } from 'node:net'
 import type { Duplex } from 'node:stream'
 import { CodedError, reasonOf } from '../../../core/base/error.ts'
+import { codeOf } from '../../../core/base/system-faults.ts'
 import { ownEngineVersion } from '../../base/api-version.ts'
-import { errnoOf } from '../../storage/disk.ts'
 import { createHttpListener } from '../http-listener.ts'
 import { answerRequest, type HttpApi } from '../request-handler.ts'
 import { pathOf, splitVersion } from '../version.ts'
@@ -80,7 +80,7 @@ function answerOn(socket: Duplex, request: IncomingMessage): ServerResponse | un
     response.assignSocket(socket as Socket)
     return response
   } catch (error) {
-    if (errnoOf(error) !== 'ERR_HTTP_SOCKET_ASSIGNED') throw error
+    if (codeOf(error) !== 'ERR_HTTP_SOCKET_ASSIGNED') throw error
     socket.destroy()
     return undefined
   }

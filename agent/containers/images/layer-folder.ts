@@ -22,8 +22,8 @@ import {
   unlinkSync,
 } from 'node:fs'
 import { CodedError, hasCode } from '../../../core/base/error.ts'
+import { codeOf } from '../../../core/base/system-faults.ts'
 import { O_PATH } from '../../../net/linux/constants.ts'
-import { errnoOf } from '../../storage/disk.ts'
 
 const folderFlags = constants.O_RDONLY | constants.O_DIRECTORY | constants.O_NOFOLLOW
 /** Files that are read whole: lists of users. */
@@ -96,7 +96,7 @@ export class LayerFolder {
       this.#steps.push(this.#open(name, this.place(name)))
       return true
     } catch (error) {
-      if (['ENOENT', 'ENOTDIR', 'ELOOP'].includes(errnoOf(error) ?? '')) return false
+      if (['ENOENT', 'ENOTDIR', 'ELOOP'].includes(codeOf(error))) return false
       throw error
     }
   }
@@ -120,7 +120,7 @@ export class LayerFolder {
         this.#steps.push(this.#open(name, place))
         return undefined
       } catch (error) {
-        const code = errnoOf(error)
+        const code = codeOf(error)
         if (code === 'ENOENT' && !isMade) make(name)
         else if (code === 'ENOTDIR' || code === 'ELOOP') return this.#readLink(name)
         else throw error
@@ -142,7 +142,7 @@ export class LayerFolder {
     try {
       return readlinkSync(this.place(name), 'latin1')
     } catch (error) {
-      if (errnoOf(error) !== 'EINVAL') throw error
+      if (codeOf(error) !== 'EINVAL') throw error
       throw refused(`${[...this.#steps.map((step) => step.name), name].join('/')} is no folder`)
     }
   }
@@ -188,7 +188,7 @@ export function openFile(place: string | Buffer): number | undefined {
   try {
     found = openSync(place, O_PATH | constants.O_NOFOLLOW)
   } catch (error) {
-    if (errnoOf(error) === 'ENOENT') return undefined
+    if (codeOf(error) === 'ENOENT') return undefined
     throw error
   }
   try {
@@ -236,7 +236,7 @@ function findBelow(root: string, path: string): number | undefined {
     return undefined
   } catch (error) {
     // Also what became something else between two looks.
-    const isMissing = ['ENOENT', 'ENOTDIR', 'EINVAL'].includes(errnoOf(error) ?? '')
+    const isMissing = ['ENOENT', 'ENOTDIR', 'EINVAL'].includes(codeOf(error))
     if (isMissing || hasCode(error, 'invalid-argument', 'not-found')) return undefined
     throw error
   } finally {
@@ -257,8 +257,8 @@ export function removeTree(place: string | Buffer, depth = 0): void {
   try {
     return unlinkSync(place)
   } catch (error) {
-    if (errnoOf(error) === 'ENOENT') return
-    if (errnoOf(error) !== 'EISDIR') throw error
+    if (codeOf(error) === 'ENOENT') return
+    if (codeOf(error) !== 'EISDIR') throw error
   }
   if (depth >= depthMax) throw refused(`more than ${depthMax} folders in each other`)
   const fd = openSync(place, folderFlags)

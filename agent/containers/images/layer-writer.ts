@@ -27,10 +27,10 @@ import {
   writeSync,
 } from 'node:fs'
 import { CodedError } from '../../../core/base/error.ts'
+import { codeOf } from '../../../core/base/system-faults.ts'
 import { hasErrno } from '../../../net/linux/ffi.ts'
 import { makeFifo, makeWhiteout, setAttribute } from '../../../net/linux/file.ts'
 import { overlayAttribute } from '../../../net/linux/user-namespace.ts'
-import { errnoOf } from '../../storage/disk.ts'
 import { LayerFolder, partsOf, removeTree } from './layer-folder.ts'
 import type { LayerRecorder } from './layer-record.ts'
 import { noRoom } from './spool.ts'
@@ -214,7 +214,7 @@ export class LayerWriter implements TarHandler {
     try {
       return make(place)
     } catch (error) {
-      if (errnoOf(error) !== 'EEXIST' && !hasErrno(error, 'EEXIST')) throw error
+      if (codeOf(error) !== 'EEXIST' && !hasErrno(error, 'EEXIST')) throw error
       this.#remove(name, entry, lstatSync(place))
       return make(place)
     }
@@ -325,7 +325,7 @@ function lengthen(fd: number, entry: TarEntry, size: number): void {
   try {
     ftruncateSync(fd, size)
   } catch (error) {
-    if (errnoOf(error) !== 'EFBIG') throw error
+    if (codeOf(error) !== 'EFBIG') throw error
     throw refused(entry, `${size} bytes with its holes are more than this file system takes`)
   }
 }

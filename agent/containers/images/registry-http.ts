@@ -4,9 +4,9 @@
 import type { Agent, AgentOptions, ClientRequest, IncomingMessage } from 'node:http'
 import type { LookupFunction } from 'node:net'
 import { CodedError } from '../../../core/base/error.ts'
+import { codeOf } from '../../../core/base/system-faults.ts'
 import { heeded } from '../../../net/linux/tcp-socket.ts'
 import type { RegistrySettings } from '../../base/registry-settings.ts'
-import { errnoOf } from '../../storage/disk.ts'
 import { untilAborted } from '../semaphore.ts'
 import { type ProxySettings, proxyFor } from './proxy-rules.ts'
 import { faultOf, type Way } from './registry-faults.ts'
@@ -147,7 +147,7 @@ export class RegistryHttp {
     } catch (cause) {
       options.signal.throwIfAborted()
       // It was closed while it lay idle, which says nothing of the host.
-      if (call.reusedSocket && errnoOf(cause) === 'ECONNRESET') {
+      if (call.reusedSocket && codeOf(cause) === 'ECONNRESET') {
         return await this.#send(line, url, options)
       }
       throw this.#forget({ ...line, url }, cause)

@@ -11,7 +11,7 @@ import {
   statfsSync,
 } from 'node:fs'
 import { CodedError } from '../../../core/base/error.ts'
-import { errnoOf } from '../../storage/disk.ts'
+import { codeOf } from '../../../core/base/system-faults.ts'
 import { type LayerFolder, openFile, partsOf } from './layer-folder.ts'
 import { paddingOf } from './tar-reader.ts'
 import { type TarHead, tarHeader } from './tar-writer.ts'
@@ -83,7 +83,7 @@ function unlessGone<T>(read: () => T): T | undefined {
     return read()
   } catch (error) {
     // EINVAL: the link has become something else.
-    if (!['ENOENT', 'EINVAL'].includes(errnoOf(error) ?? '')) throw error
+    if (!['ENOENT', 'EINVAL'].includes(codeOf(error))) throw error
     return undefined
   }
 }

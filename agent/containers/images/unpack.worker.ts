@@ -14,9 +14,9 @@ import { pipeline } from 'node:stream/promises'
 import { parentPort } from 'node:worker_threads'
 import { present, unreachable } from '../../../core/base/assert.ts'
 import { CodedError, reasonOf } from '../../../core/base/error.ts'
+import { codeOf } from '../../../core/base/system-faults.ts'
 import { syncFileSystem } from '../../../net/linux/file.ts'
 import { createSha256 } from '../../../net/secure/crypto.ts'
-import { errnoOf } from '../../storage/disk.ts'
 import { settleImplied } from './implied-folders.ts'
 import { LayerRecorder, layerParts } from './layer-record.ts'
 import { LayerWriter } from './layer-writer.ts'
@@ -107,7 +107,7 @@ function failureOf(error: unknown, job: UnpackJob): UnpackAnswer {
   if (error instanceof CodedError) {
     return { type: 'failed', code: error.code, message: error.message }
   }
-  const errno = errnoOf(error)
+  const errno = codeOf(error)
   const reason = reasonOf(error)
   if (errno === 'ENOSPC' || errno === 'EDQUOT') {
     const message = `no room to unpack the image (${reason}): ${makeRoom}`

@@ -10,13 +10,13 @@ import { closeSync, constants, openSync, rmSync } from 'node:fs'
 import { join } from 'node:path'
 import { CodedError, reasonOf } from '../../../core/base/error.ts'
 import type { Log } from '../../../core/base/log-record.ts'
+import { codeOf } from '../../../core/base/system-faults.ts'
 import { SIGKILL } from '../../../net/linux/constants.ts'
 import { waitForEnd } from '../../../net/linux/spawn.ts'
 import { readTextIfAny } from '../../../net/linux/text-file.ts'
 import { bootId } from '../../base/boot-id.ts'
 import type { Clock } from '../../base/clock.ts'
 import { writeVolatile } from '../../base/volatile-file.ts'
-import { errnoOf } from '../../storage/disk.ts'
 import { parseJson } from '../engine-json.ts'
 import type { Cgroups } from './cgroup.ts'
 import type { ContainerState, ResolvedConfig } from './container.ts'
@@ -274,7 +274,7 @@ export class ContainerSupervisor {
       process.kill(held.state.pid, signal)
     } catch (error) {
       // It has ended just now, and its launcher will say so.
-      if (errnoOf(error) !== 'ESRCH') throw error
+      if (codeOf(error) !== 'ESRCH') throw error
     }
     const isEnd = signal === SIGKILL || signal === stopSignal
     if (isEnd && cgroups.isFrozen(id)) cgroups.freeze(id, false)

@@ -2,10 +2,11 @@
 
 import { closeSync, constants, openSync, rmSync, statSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
+import { codeOf } from '../../../core/base/system-faults.ts'
 import { hasErrno } from '../../../net/linux/ffi.ts'
 import { openProgramFile, spawnProgram } from '../../../net/linux/spawn.ts'
 import { readPipe } from '../../base/sockets.ts'
-import { errnoOf, isAbsent } from '../../storage/disk.ts'
+import { isAbsent } from '../../storage/disk.ts'
 import { launchFiles, readStatus } from './launch-status.ts'
 
 export interface NotifyFifo {
@@ -47,7 +48,7 @@ export function findNotifyFifo(
     fd = openSync(join(folder, launchFiles.notify), constants.O_WRONLY | constants.O_NONBLOCK)
   } catch (error) {
     // Nobody reads there, or there never was a fifo.
-    if (errnoOf(error) === 'ENXIO' || isAbsent(error)) return undefined
+    if (codeOf(error) === 'ENXIO' || isAbsent(error)) return undefined
     throw error
   }
   try {

@@ -5,8 +5,9 @@
 // A folder that a program makes is a name too: it is gone after a cut, with all in it, unless the folder
 // above it was synced. Those that a test begins in stand for sure, and need not be made.
 
-import { type Disk, type DiskFile, errnoOf } from '../../../agent/storage/disk.ts'
+import type { Disk, DiskFile } from '../../../agent/storage/disk.ts'
 import { below, type Random } from '../../../core/base/random.ts'
+import { codeOf } from '../../../core/base/system-faults.ts'
 
 const sectorBytes = 512
 
@@ -96,7 +97,7 @@ function diskOf(root: Folder, pending: readonly NameChange[]): PowerDisk {
     try {
       return [...folderAt(path).names.keys()].sort()
     } catch (error) {
-      if (errnoOf(error) === 'ENOENT') return []
+      if (codeOf(error) === 'ENOENT') return []
       throw error
     }
   }

@@ -6,8 +6,8 @@ import { mkdirSync, mkdtempSync, rmSync, statfsSync, writeFileSync } from 'node:
 import { tmpdir } from 'node:os'
 import { setTimeout as sleep } from 'node:timers/promises'
 import t, { type Test } from 'tap'
-import { errnoOf } from '../../../agent/storage/disk.ts'
 import { CodedError } from '../../../core/base/error.ts'
+import { codeOf } from '../../../core/base/system-faults.ts'
 import { type Answer, commandOf, recordClients, refusalOf } from '../../sim/object-client.ts'
 import { type Act, findObjectAnomaly, type Seen } from '../../sim/objects.ts'
 import { configCommand } from '../../support/manager-member.ts'
@@ -146,7 +146,7 @@ function fill(root: string, { number }: MemberProcess): void {
   try {
     writeFileSync(`${path}/ballast`, new Uint8Array(bavail * bsize))
   } catch (error) {
-    if (errnoOf(error) !== 'ENOSPC') throw error
+    if (codeOf(error) !== 'ENOSPC') throw error
   }
 }
 
