@@ -69,8 +69,10 @@ export class UdpPort implements ProtocolPort {
    * without being drained move on to another with their next datagram.
    */
   wake(isDraining: (backend: TaskBackend) => boolean): void {
-    for (const flow of this.#flows.values()) {
-      if (!flow.backend.isChosen && !isDraining(flow.backend)) flow.destroy()
+    for (const backend of this.pool.all()) {
+      if (backend.isChosen || isDraining(backend)) continue
+      // Those that other nodes carry here are among them.
+      for (const flow of [...backend.flows]) flow.destroy()
     }
   }
 
@@ -85,7 +87,7 @@ export class UdpPort implements ProtocolPort {
 
   close(): void {
     this.#closing.abort()
-    for (const flow of this.#flows.values()) flow.destroy()
+    for (const flow of this.pool.all().flatMap(({ flows }) => [...flows])) flow.destroy()
     this.#socket?.close()
     this.#socket = undefined
   }

@@ -830,3 +830,21 @@ both('when a port is full, clients that have never spoken make room', async (t) 
   talker.write('y')
   t.equal(String((await once(talker, 'data'))[0]), 'y', 'who has spoken stays')
 })
+
+both('datagrams from another node end when their task leaves the table', async (t) => {
+  const ingress = open(t)
+  const task = backend('a', await freePort())
+  const udp = { ...row(await freePort(), task), protocol: 'udp' } as const
+  for (const next of [[{ ...udp, backends: [] }], []]) {
+    ingress.setTable([udp])
+    await listening(ingress)
+    let isEnded = false
+    const onFailed = (): void => {
+      isEnded = true
+    }
+    const to = { ...task, client: { address: '127.0.0.1', port: 4_000 } }
+    ingress.carryDatagrams(to, { onMessage: () => undefined, onFailed })
+    ingress.setTable(next)
+    t.ok(isEnded, next.length === 0 ? 'with its port' : 'alone')
+  }
+})
