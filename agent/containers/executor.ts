@@ -195,6 +195,8 @@ export interface ExistingContainer {
 
 export type ExecutorEvent =
   | { readonly type: 'exited'; readonly taskId: TaskId; readonly exit: Exit }
+  /** It has ended, and runs again by another hand. */
+  | { readonly type: 'restarted'; readonly taskId: TaskId; readonly started: Started }
   | { readonly type: 'health'; readonly taskId: TaskId; readonly health: ContainerHealth }
   /** The engine's socket does not answer. */
   | { readonly type: 'lost'; readonly reason: string }

@@ -24,6 +24,7 @@ import type { Clock } from '../base/clock.ts'
 import { createTurnstile } from '../base/turn-limiter.ts'
 import type { Executor, ExecutorEvent, Started } from '../containers/executor.ts'
 import { networksOf, type OverlayKeeper } from '../network/overlay-keeper.ts'
+import { ContainerEnds } from './container-ends.ts'
 
 /** What the worker needs of the ingress proxy. */
 export interface IngressPort {
@@ -67,6 +68,9 @@ export class WorkerHost {
   readonly #running = new Map<TaskId, AbortController>()
   readonly #closing = new AbortController()
   readonly #reports = new Map<TaskId, TaskReport>()
+  readonly #ends: ContainerEnds
+  /** Tasks whose clients are being waited for. */
+  readonly #draining = new Set<TaskId>()
   /** All that there are, if managers have not heard that. */
   #volumes: NodeVolumes | undefined
   #cancelReport: (() => void) | undefined
@@ -78,6 +82,10 @@ export class WorkerHost {
 
   constructor(options: WorkerHostOptions) {
     this.#options = options
+    this.#ends = new ContainerEnds({
+      clock: options.clock,
+      onEnd: (taskId, pid) => this.#processEnded(taskId, pid),
+    })
     this.#turn = createTurnstile(options.clock, 1)
     this.#networkTurn = createTurnstile(options.clock, 1)
   }
@@ -129,6 +137,7 @@ export class WorkerHost {
   /** Gives up what runs; containers are left as they are. */
   close(): void {
     this.#closing.abort()
+    this.#ends.close()
     this.#cancelReport?.()
     this.#cancelTimer?.()
     for (const controller of this.#running.values()) controller.abort()
@@ -228,6 +237,11 @@ export class WorkerHost {
         this.#options.overlay.ended(event.taskId)
         this.#dispatch({ type: 'exited', nowMs, taskId: event.taskId, exit: event.exit })
         return
+      case 'restarted':
+        this.#options.overlay.ended(event.taskId)
+        this.#follow(event.taskId, event.started)
+        this.#dispatch({ ...event, nowMs })
+        return
       case 'health':
         this.#dispatch({ type: 'healthChanged', nowMs, taskId: event.taskId, health: event.health })
         return
@@ -245,7 +259,7 @@ export class WorkerHost {
       const containers = new Map(found.map((container) => [container.taskId, container]))
       for (const { taskId, started } of found) {
         await this.#turn()
-        this.#onNetworks(taskId, started)
+        this.#follow(taskId, started)
       }
       this.#dispatch({ type: 'listed', nowMs: this.#nowMs(), containers })
     } catch (error) {
@@ -322,7 +336,7 @@ export class WorkerHost {
         const started = await executor.start(this.#expanded(task), signal)
         // Not behind those that are to start: it runs, and asks for names.
         await this.#networkTurn()
-        this.#onNetworks(task.id, started)
+        this.#follow(task.id, started)
         return { type: 'started', started }
       }
       case 'stop':
@@ -342,8 +356,19 @@ export class WorkerHost {
     return { ...task, spec: { ...task.spec, container } }
   }
 
-  #onNetworks(id: TaskId, started: Started | undefined): void {
-    if (started === undefined || started.endpoints.length === 0) return
+  #processEnded(taskId: TaskId, pid: number): void {
+    const nowMs = this.#nowMs()
+    this.#dispatch({ type: 'processEnded', nowMs, taskId, pid })
+    // Datagrams would go on to its address until the grace is over.
+    if (this.#draining.has(taskId)) void this.#options.ingress.drain(taskId, nowMs)
+  }
+
+  /** A container runs: its end is watched for, and it gets names and VIPs on its networks. */
+  #follow(id: TaskId, started: Started | undefined): void {
+    if (started === undefined || this.#closing.signal.aborted) return
+    // Our own runtime frees an address only once it has seen the end.
+    if (this.#options.executor.kind === 'docker') this.#ends.watch(id, started.container)
+    if (started.endpoints.length === 0) return
     const networks = started.endpoints.map(({ networkId }) => networkId)
     const { container, resolvers } = started
     this.#options.overlay.started({ id, pid: container.pid, networks, resolvers })
@@ -356,7 +381,9 @@ export class WorkerHost {
     const lateMs = isLeased(task) ? this.#options.leaseOverMs() : 0
     const graceMs = Math.max(0, stopGraceMsOf(task) - lateMs)
     const beganMs = clock.steadyMs()
+    this.#draining.add(task.id)
     await ingress.drain(task.id, clock.nowMs() + graceMs * (1 - stopShare))
+    this.#draining.delete(task.id)
     const leftMs = Math.max(graceMs * stopShare, graceMs - (clock.steadyMs() - beganMs))
     await executor.stop(task, Math.round(leftMs) * nsPerMs, signal)
   }

@@ -63,6 +63,8 @@ export interface TaskDriver {
   readonly isSeen: boolean
   readonly started?: StartedFacts
   readonly exit?: ExitFacts
+  /** This first process of its container is gone; how it ended, the engine has yet to say. */
+  readonly endedPid?: number
   readonly health: HealthFacts
   /** Why we are stopping it, if it was not told to end. */
   readonly fault?: string
@@ -123,6 +125,8 @@ export function isRunning(driver: TaskDriver): boolean {
 
 /** True for a task that answers requests: it runs, is healthy, and is not about to be stopped. */
 export function isServing(driver: TaskDriver): boolean {
+  // Its address may be another container's by now.
+  if (driver.endedPid === driver.started?.container.pid) return false
   return driver.status.state === 'running' && isRunning(driver) && !mustEnd(driver)
 }
 
@@ -204,6 +208,11 @@ export function end(driver: TaskDriver, result: OperationResult, nowMs: number):
 export function exited(driver: TaskDriver, exit: ExitFacts, nowMs: number): TaskDriver {
   if (driver.exit !== undefined) return driver
   return settle({ ...driver, exit }, nowMs)
+}
+
+/** Somebody has started the container again before we heard of its end: it may have other addresses. */
+export function restarted(driver: TaskDriver, started: StartedFacts): TaskDriver {
+  return isRunning(driver) ? { ...driver, started } : driver
 }
 
 /** The health check has a new verdict. */

@@ -16,6 +16,7 @@ import type {
   HealthFacts,
   OperationName,
   OperationResult,
+  StartedFacts,
 } from './task-driver.ts'
 
 export type WorkerEvent =
@@ -53,6 +54,19 @@ export type WorkerEvent =
       readonly nowMs: number
       readonly taskId: TaskId
       readonly exit: ExitFacts
+    }
+  /** The kernel's word, mostly before `exited`: the first process of the task's container is gone. */
+  | {
+      readonly type: 'processEnded'
+      readonly nowMs: number
+      readonly taskId: TaskId
+      readonly pid: number
+    }
+  | {
+      readonly type: 'restarted'
+      readonly nowMs: number
+      readonly taskId: TaskId
+      readonly started: StartedFacts
     }
   | {
       readonly type: 'healthChanged'

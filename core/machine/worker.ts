@@ -29,6 +29,7 @@ import {
   type OperationName,
   reassign,
   renew,
+  restarted,
   type TaskDriver,
   waitFor,
 } from './task-driver.ts'
@@ -162,6 +163,12 @@ export class WorkerMachine {
         return
       case 'exited':
         this.#update(event.taskId, (driver) => exited(driver, event.exit, event.nowMs))
+        return
+      case 'processEnded':
+        this.#update(event.taskId, (driver) => ({ ...driver, endedPid: event.pid }))
+        return
+      case 'restarted':
+        this.#update(event.taskId, (driver) => restarted(driver, event.started))
         return
       case 'healthChanged':
         this.#update(event.taskId, (driver) => healthChanged(driver, event.health, event.nowMs))

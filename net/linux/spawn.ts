@@ -114,7 +114,7 @@ export function openSocketPair(): { readonly own: number; readonly other: number
 export function takeDescriptorOf(process: { readonly pid: number; readonly fd: number }): number {
   const what = `descriptor ${process.fd} of process ${process.pid}`
   const { syscall } = libc()
-  const pidFd = checked(what, Number(syscall(pidfdOpen, BigInt(process.pid), 0n, 0n, 0n, 0n, 0n)))
+  const pidFd = openPidFd(process.pid)
   try {
     return checked(
       what,
@@ -123,4 +123,10 @@ export function takeDescriptorOf(process: { readonly pid: number; readonly fd: n
   } finally {
     closeFd(pidFd)
   }
+}
+
+/** A descriptor that stands for the process (Linux 5.3). Throws with ESRCH for one that is gone, ENOSYS. */
+export function openPidFd(pid: number): number {
+  const fd = libc().syscall(pidfdOpen, BigInt(pid), 0n, 0n, 0n, 0n, 0n)
+  return checked(`descriptor of process ${pid}`, Number(fd))
 }

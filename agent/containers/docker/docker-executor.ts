@@ -371,7 +371,7 @@ class DockerExecutor {
   }
 
   async *#watch(signal: AbortSignal): AsyncIterable<ExecutorEvent> {
-    const queue = createAsyncQueue<ExecutorEvent | Promise<ExecutorEvent | undefined>>({
+    const queue = createAsyncQueue<ExecutorEvent | Promise<ExecutorEvent>>({
       ...{ signal, itemsMax: watchEventsMax, summary: { type: 'connected' } },
     })
     const stop = this.#events.listen((event) => {
@@ -379,7 +379,7 @@ class DockerExecutor {
       else if (event.type !== 'destroyed') queue.push(event)
     })
     try {
-      for await (const event of queue) if (event !== undefined) yield event
+      for await (const event of queue) yield event
     } finally {
       stop()
     }
@@ -389,12 +389,14 @@ class DockerExecutor {
     taskId: TaskId,
     event: { readonly containerId: string; readonly exitCode: number },
     signal: AbortSignal,
-  ): Promise<ExecutorEvent | undefined> {
+  ): Promise<ExecutorEvent> {
     const fallback = { exitCode: event.exitCode, isOomKilled: false }
     try {
-      const exit = await this.#ended(taskId, event.containerId, fallback, signal)
-      // Still there and running: it was started again by another hand. Nothing has ended.
-      return exit === undefined ? undefined : { type: 'exited', taskId, exit }
+      const found = await this.#inspects.run(() => this.#inspect(event.containerId, signal), signal)
+      if (found === undefined || found.state === 'ended') {
+        return { type: 'exited', taskId, exit: found?.exit ?? fallback }
+      }
+      return { type: 'restarted', taskId, started: startedOf(found, this.#overlayOf) }
     } catch {
       return { type: 'exited', taskId, exit: fallback }
     }

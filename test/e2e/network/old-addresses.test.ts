@@ -1,0 +1,112 @@
+// The engine gives the address of a container that has ended to the next one, and may tell us late or never.
+// A published port leads there for as long as the task's container lives, and no longer.
+
+import { connect, createServer, type Socket } from 'node:net'
+import { join } from 'node:path'
+import t from 'tap'
+import { startAgent } from '../../support/agent.ts'
+import { mustDocker } from '../../support/docker-cli.ts'
+import { startEngine } from '../../support/engine.ts'
+import { importImage, webImage } from '../../support/images.ts'
+import { openLab } from '../../support/lab.ts'
+import { waitFor } from '../../support/wait.ts'
+import { web1, web2 } from '../support/one-node.ts'
+
+t.setTimeout(300_000)
+const lab = await openLab({ hosts: 1 })
+const host = lab.host(0)
+const engine = await startEngine(host)
+for (const version of ['1.0', '2.0'] as const) await importImage(engine, webImage(version))
+
+/** The agent reaches its engine by this relay, which can hold back what the engine says. */
+let held: Promise<void> = Promise.resolve()
+const relay = createServer((near: Socket) => {
+  const far = connect(engine.socket)
+  for (const end of [near, far]) end.on('error', () => undefined)
+  near.on('close', () => far.destroy()).pipe(far)
+  far.on('data', (bytes) => void held.then(() => near.write(bytes)))
+  far.on('close', () => void held.then(() => near.end()))
+}).listen(join(host.folder, 'relay.sock'))
+t.teardown(async () => {
+  relay.close()
+  await lab.close()
+})
+
+const agent = await startAgent(host, { flags: ['--docker-host', `unix://${relay.address()}`] })
+await agent.mustCli('init')
+await agent.mustCli(
+  ...['service', 'create', '--detach', '--name', 'web', '--publish', '8080:8080'],
+  ...['--restart-delay', '100ms', '--stop-grace-period', '1s', web1],
+)
+
+function docker(...args: readonly string[]): Promise<string> {
+  return mustDocker({ host: engine.url }, ...args)
+}
+
+async function pageOf(address: string): Promise<string> {
+  return (await host.run(['curl', '-s', '-m', '2', `http://${address}:8080/`])).stdout
+}
+
+function awaitPage(address: string, version: string): Promise<boolean> {
+  const wait = { what: `page ${version}`, timeoutMs: 60_000, describe: () => agent.log() }
+  return waitFor(wait, async () => (await pageOf(address)).includes(`version ${version}`))
+}
+
+function addressOf(id: string): Promise<string> {
+  return docker('inspect', '--format', '{{.NetworkSettings.Networks.bridge.IPAddress}}', id)
+}
+
+/** Does something to the task's container, of which the agent hears nothing until it is done. */
+async function unheard(act: (id: string, address: string) => Promise<void>): Promise<void> {
+  await awaitPage(host.address, '1.0')
+  const id = await docker('ps', '--quiet', '--filter', 'name=web')
+  const { promise, resolve } = Promise.withResolvers<void>()
+  held = promise
+  await act(id, await addressOf(id)).finally(resolve)
+  await awaitPage(host.address, '1.0')
+}
+
+/** Starts containers of somebody else until one has that address. */
+async function giveAway(address: string): Promise<void> {
+  await waitFor({ what: `a stranger at ${address}`, timeoutMs: 60_000 }, async () => {
+    const id = await docker('run', '--detach', '--stop-timeout', '1', web2)
+    return (await addressOf(id)) === address
+  })
+  await awaitPage(address, '2.0')
+}
+
+t.test('a task serves without its engine, and no stranger does after the restart', (t) =>
+  unheard(async (_id, address) => {
+    await engine.kill()
+    t.match(await pageOf(host.address), 'version 1.0')
+    await engine.start()
+    await giveAway(address)
+    t.equal(await pageOf(host.address), '')
+  }),
+)
+
+t.test('no stranger is reached while the news of an end is late', (t) =>
+  unheard(async (id, address) => {
+    await docker('kill', id)
+    await giveAway(address)
+    t.equal(await pageOf(host.address), '')
+  }),
+)
+
+t.test('a container that somebody starts again is reached at its new address', (t) =>
+  unheard(async (id, address) => {
+    await docker('kill', id)
+    await giveAway(address)
+    await docker('start', id)
+    t.not(await addressOf(id), address)
+  }),
+)
+
+t.test('a task serves on when the agent knows that its engine is away', async (t) => {
+  const from = agent.log().length
+  await engine.kill()
+  await waitFor({ what: 'loss', timeoutMs: 30_000 }, () =>
+    agent.log().includes('engine.lost', from),
+  )
+  t.match(await pageOf(host.address), 'version 1.0')
+})
