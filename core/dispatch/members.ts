@@ -22,6 +22,7 @@ export function nextMemberStep(
     readonly membership: Membership
     readonly committed: Membership
     readonly leaderId: string
+    readonly isReachable: (memberId: string) => boolean
   },
 ): MemberStep | undefined {
   const { members, removed } = raft.membership
@@ -32,7 +33,10 @@ export function nextMemberStep(
     if (!isIn && isOver) return { type: 'retire', id, memberId }
   }
   const wanted = new Set<string>()
-  for (const { spec, memberId: id, managerAddress: address } of view.all('node')) {
+  // Learners that do not answer hold up no other's vote; those that never came hold up nothing.
+  let silent: MemberStep | undefined
+  let neverCame: MemberStep | undefined
+  for (const { spec, description, memberId: id, managerAddress: address } of view.all('node')) {
     if (spec.role !== 'manager' || id === undefined || address === undefined) continue
     wanted.add(id)
     if (removed.includes(id)) continue
@@ -41,11 +45,23 @@ export function nextMemberStep(
     if (member.address !== address) {
       return { type: 'change', change: { type: 'changeAddress', id, address } }
     }
-    if (!member.isVoter) return { type: 'change', change: { type: 'promote', id } }
+    if (member.isVoter) continue
+    const promotion: MemberStep = { type: 'change', change: { type: 'promote', id } }
+    if (raft.isReachable(id)) return promotion
+    if (description === undefined) neverCame = promotion
+    else silent = promotion
   }
   // Removals come last, so that a replacement counts before the old member goes.
+  return silent ?? nextRemoval(raft.membership, wanted, raft.leaderId) ?? neverCame
+}
+
+function nextRemoval(
+  { members }: Membership,
+  wanted: ReadonlySet<string>,
+  leaderId: string,
+): MemberStep | undefined {
   const leaving = members.filter((member) => !wanted.has(member.id))
-  const other = leaving.find((member) => member.id !== raft.leaderId)
+  const other = leaving.find((member) => member.id !== leaderId)
   if (other !== undefined) return { type: 'change', change: { type: 'remove', id: other.id } }
   return leaving.length > 0 && wanted.size > 0 ? { type: 'transfer' } : undefined
 }

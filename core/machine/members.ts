@@ -83,7 +83,8 @@ export class Members {
     const [agreed, nodesIndex] = [this.#agreed, this.#nodesIndex]
     const isSame = agreed?.raft[0] === membership && agreed.raft[1] === committed
     if (isSame && agreed.nodesIndex === nodesIndex) return
-    const step = nextMemberStep(store.committed, { membership, committed, leaderId })
+    const isReachable = (id: string): boolean => this.isReachable(id)
+    const step = nextMemberStep(store.committed, { membership, committed, leaderId, isReachable })
     this.#agreed = step === undefined ? { nodesIndex, raft: [membership, committed] } : undefined
     if (step === undefined) return
     this.#retryAtMs = nowMs + retryMs

@@ -338,3 +338,13 @@ t.test("what a worker says is taken by the cluster's clock, not by its own", asy
   made.advance(60_000)
   t.equal(made.view.get('service', id)?.updateStatus?.state, 'completed', 'an update goes on')
 })
+
+t.test('a manager that joined and never came holds up no other change of members', async (t) => {
+  const made = new SeveralManagers(['n1', 'n2', 'n3'])
+  made.submit('n1', joinOf('n8'))
+  made.submit('n1', joinOf('n9'))
+  made.submit('n1', setRole(made, 'n3', 'worker'))
+  made.advance(10_000)
+  const ids = made.leader().machine.raft.membership.members.map(({ id }) => id)
+  t.same(ids, ['n1', 'n2', 'n8', 'n9'])
+})
