@@ -150,7 +150,7 @@ export async function giveUpState(folder: string, damages: Damages): Promise<voi
   await eraseState(folder)
 }
 
-/** There while a first manager makes its cluster: until that is done, the folder is no node's. */
+/** There while init, join or restore make a node: until that is done, the folder is no node's. */
 function unfinishedPathOf(folder: string): string {
   return `${folder}/unfinished`
 }
@@ -164,10 +164,10 @@ export async function markFinished(folder: string): Promise<void> {
   await realDisk.syncFolder(folder)
 }
 
-/** No init lasts so long. */
+/** None of them lasts so long. */
 const initMsMax = 10 * 60_000
 
-/** Erases a cluster that an agent was making when it was killed; true if there was one. */
+/** Erases a node that an agent was making when it was killed; true if there was one. */
 export async function eraseUnfinished(folder: string): Promise<boolean> {
   if (!existsSync(unfinishedPathOf(folder))) return false
   if (hasGoneOn(folder)) {
@@ -182,8 +182,10 @@ export async function eraseUnfinished(folder: string): Promise<boolean> {
 function hasGoneOn(folder: string): boolean {
   const begunMs = statSync(unfinishedPathOf(folder)).mtimeMs
   const log = join(folder, 'raft')
-  const files = existsSync(log) ? readdirSync(log) : []
-  return files.some((name) => statSync(join(log, name)).mtimeMs > begunMs + initMsMax)
+  const files = existsSync(log) ? readdirSync(log).map((name) => join(log, name)) : []
+  // A worker has no log.
+  const written = [...files, pathOf(folder), ...workerFiles.map((name) => join(folder, name))]
+  return written.some((path) => existsSync(path) && statSync(path).mtimeMs > begunMs + initMsMax)
 }
 
 /** Makes the state folder that of a node of no cluster. */

@@ -20,7 +20,13 @@ import { type KeyPlace, removeManagerKeys } from '../storage/keystore.ts'
 import { forgetStarts } from '../storage/starts.ts'
 import { markStateFolder } from '../storage/state-folder.ts'
 import { addHandlers, type Handlers, type HandlerTable, removeHandlers } from './handler-table.ts'
-import { type Manager, type ManagerOptions, openManager, type Recovery } from './manager.ts'
+import {
+  beginLog,
+  type Manager,
+  type ManagerOptions,
+  openManager,
+  type Recovery,
+} from './manager.ts'
 
 /**
  * The manager's keys of the folder; undefined where they cannot be read: then this node does not vote, and
@@ -120,8 +126,20 @@ export class ManagerLifecycle {
 
   /** Promoted: makes keys; the certificate for them comes with the next welcome. */
   async makeKeys(): Promise<void> {
-    const { stateFolder: folder } = this.#options
-    this.#keys ??= await ManagerKeys.make({ disk: realDisk, folder })
+    if (this.#keys !== undefined) return
+    const place = { disk: realDisk, folder: this.#options.stateFolder }
+    // An agent that ended on its way here may have named its key already, and managers take no second one.
+    const earlier = await ManagerKeys.load(place).catch((error: unknown) => {
+      if (!isUnreadable(error)) throw error
+    })
+    this.#keys = earlier?.isLocked === false ? earlier : await ManagerKeys.make(place)
+  }
+
+  /** Promoted, and certified: see `beginLog`. */
+  async beginLog(initialState: Restored): Promise<void> {
+    const { stateFolder: folder, clock } = this.#options
+    const { dataKeys } = present(this.#keys, 'the keys of the manager')
+    await beginLog(initialState, { folder, dataKeys, clock })
   }
 
   /** Opens the log and answers as a manager. Throws what `openManager` does. */

@@ -2,6 +2,7 @@
 // it, and how other managers and nodes reach it. A node opens one when it creates a cluster, when it
 // starts and its keys are open, when it is unlocked, and when it is promoted.
 
+import { rmSync } from 'node:fs'
 import { equal } from '../../core/base/equal.ts'
 import { CodedError } from '../../core/base/error.ts'
 import type { NodeId } from '../../core/base/id.ts'
@@ -268,6 +269,39 @@ async function restore(storage: RaftStorage, options: ManagerOptions): Promise<R
   }
   await storage.begin(initialState)
   return initialState
+}
+
+/** The log of a manager that does not run, to be written and closed. */
+export function openIdleLog(
+  folder: string,
+  keys: DataKeys,
+  { soon }: Pick<Clock, 'soon'>,
+): Promise<RaftStorage> {
+  return openRaftStorage({
+    ...{ disk: realDisk, folder: `${folder}/raft`, keys, soon },
+    log: () => undefined,
+    onFatal: () => undefined,
+    onSpace: () => undefined,
+    snapshotsInUse: () => [],
+    levels: levelsOf(realDisk, folder),
+  })
+}
+
+/**
+ * Writes the first log of a manager to be, in place of that of an earlier try. It comes before the identity calls the
+ * node a manager: one without a log may have lost it, and never votes. Throws disk-full.
+ */
+export async function beginLog(
+  initialState: Restored,
+  { folder, dataKeys, clock }: Pick<ManagerOptions, 'folder' | 'dataKeys' | 'clock'>,
+): Promise<void> {
+  rmSync(`${folder}/raft`, { recursive: true, force: true })
+  const storage = await openIdleLog(folder, dataKeys, clock)
+  try {
+    await storage.begin(initialState)
+  } finally {
+    await storage.close()
+  }
 }
 
 async function readObjects(

@@ -3,6 +3,7 @@
 // What comes back is the very manager that was saved, with its keys, in a new epoch: as after
 // `agent recover`, it goes on alone, workers follow it, and the other managers of then do not.
 
+import { existsSync, readdirSync } from 'node:fs'
 import { CodedError } from '../../core/base/error.ts'
 import { makeId, type NodeId } from '../../core/base/id.ts'
 import { seededRandom } from '../../core/base/random.ts'
@@ -11,7 +12,15 @@ import { joinState, recoverState } from '../../core/raft/bootstrap.ts'
 import type { SnapshotHead } from '../../core/raft/types.ts'
 import type { Clock } from '../base/clock.ts'
 import { stateLevel, version } from '../base/version.ts'
-import { type Addresses, type NodeIdentity, saveIdentity } from '../keys/identity.ts'
+import {
+  type Addresses,
+  eraseState,
+  markFinished,
+  markUnfinished,
+  type NodeIdentity,
+  saveIdentity,
+} from '../keys/identity.ts'
+import { openIdleLog } from '../manager/manager.ts'
 import { decodeBackup, encodeBackup } from '../storage/backup-file.ts'
 import { makeDataKey } from '../storage/data-key.ts'
 import { realDisk } from '../storage/disk.ts'
@@ -21,8 +30,6 @@ import {
   saveManagerKeys,
   saveNodeKeys,
 } from '../storage/keystore.ts'
-import { openRaftStorage } from '../storage/raft-storage.ts'
-import { levelsOf } from '../storage/state-folder.ts'
 import { levelOfObjects } from '../storage/state-level.ts'
 
 /** What stands in front of the objects. */
@@ -70,8 +77,8 @@ export interface Restored {
 
 /**
  * Makes the state folder of the manager that was saved; it is started like any other then. Throws
- * bad-request for another key, damaged-data, not-supported for a newer format. What a failure leaves
- * behind is no node yet: its identity is written last.
+ * bad-request for another key, damaged-data, not-supported for a newer format, conflict where a log is.
+ * Leaves nothing behind when it throws; what it leaves when it is killed, the next agent erases.
  */
 export async function restoreBackup(
   folder: string,
@@ -80,6 +87,35 @@ export async function restoreBackup(
 ): Promise<Restored> {
   const [first, ...objects] = decodeBackup(key, bytes)
   const head = checkHead(first)
+  const log = `${folder}/raft`
+  // Before its keys are written over.
+  if (existsSync(log) && readdirSync(log).length > 0) {
+    throw new CodedError(
+      'conflict',
+      `${log} has a log already: move that folder away, and restore again`,
+    )
+  }
+  try {
+    await markUnfinished(folder)
+    const restored = await writeManager(folder, { head, objects, addresses }, clock)
+    await markFinished(folder)
+    return restored
+  } catch (error) {
+    await eraseState(folder)
+    throw error
+  }
+}
+
+interface OpenedBackup extends Pick<RestoreRequest, 'addresses'> {
+  readonly head: BackupHead
+  readonly objects: readonly unknown[]
+}
+
+async function writeManager(
+  folder: string,
+  { head, objects, addresses }: OpenedBackup,
+  clock: Pick<Clock, 'randomBytes' | 'soon'>,
+): Promise<Restored> {
   const { identity, snapshot } = head
   const place = { disk: realDisk, folder }
   const dataKeys = [makeDataKey()] as const
@@ -89,18 +125,8 @@ export async function restoreBackup(
   await saveNodeKeys(place, head.nodeKeys)
   const keys = { ...head.managerKeys, dataKeys }
   await saveManagerKeys(place, { keys, unlockKey })
-  const storage = await openRaftStorage({
-    ...{ disk: realDisk, folder: `${folder}/raft`, keys: dataKeys, soon: clock.soon },
-    log: () => undefined,
-    onFatal: () => undefined,
-    onSpace: () => undefined,
-    snapshotsInUse: () => [],
-    levels: levelsOf(realDisk, folder),
-  })
+  const storage = await openIdleLog(folder, dataKeys, clock)
   try {
-    if (storage.restored !== undefined) {
-      throw new CodedError('conflict', `${folder}/raft has a log already: restore to an empty one`)
-    }
     // As a joining manager that was sent a snapshot, and then goes on alone.
     const { hardState } = joinState(snapshot.epoch)
     const { term, index } = snapshot

@@ -12,10 +12,17 @@ import { type JoinAddress, joinPort, parseJoinToken } from '../../net/secure/joi
 import { parseHostPort } from '../base/addresses.ts'
 import type { Clock } from '../base/clock.ts'
 import { stateLevel, version } from '../base/version.ts'
-import { eraseState, type NodeIdentity, saveIdentity } from '../keys/identity.ts'
+import {
+  eraseState,
+  markFinished,
+  markUnfinished,
+  type NodeIdentity,
+  saveIdentity,
+} from '../keys/identity.ts'
 import { ManagerKeys } from '../keys/manager-keys.ts'
 import { NodeKeys } from '../keys/node-keys.ts'
 import { type JoinGrant, type JoinRequestMessage, readGrant } from '../manager/join-service.ts'
+import { beginLog } from '../manager/manager.ts'
 import { realDisk } from '../storage/disk.ts'
 import { makeManagerKeys, type StoredManagerKeys } from '../storage/keystore.ts'
 import { saveMembers } from '../storage/members.ts'
@@ -71,6 +78,7 @@ export async function joinCluster(
   const peers = createJoiningPeers(options)
   let node: ClusterNode | undefined
   try {
+    await markUnfinished(folder)
     const nodeKeys = await NodeKeys.make(place, { nowMs: clock.nowMs(), keys: joining.keys })
     const managerKeys = await ManagerKeys.make(place, joining.managerKeys)
     const call = { addresses, keys: joining.keys, token, kind: 'join' }
@@ -80,13 +88,17 @@ export async function joinCluster(
     await peers.close()
     const isManager = grant.role === 'manager'
     const identity = identityOf(joining.nodeId, { request, reply, grant, options })
-    if (!isManager) await managerKeys.remove()
+    const initialState = isManager ? joinState(grant.epoch) : undefined
+    if (initialState === undefined) await managerKeys.remove()
+    else await beginLog(initialState, { folder, dataKeys: managerKeys.dataKeys, clock })
     await saveMembers(folder, grant.table)
     await saveIdentity(folder, identity)
+    // Before it opens: from then on it may vote, and must not be erased.
+    await markFinished(folder)
     const keys = isManager ? { nodeKeys, managerKeys } : { nodeKeys }
     node = new ClusterNode(options, { identity, ...keys })
     node.trust.take(grant.table)
-    await node.open(isManager ? joinState(grant.epoch) : undefined)
+    await node.open(initialState)
     return { node, warnings: grant.warnings }
   } catch (error) {
     await node?.close()

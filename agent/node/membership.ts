@@ -33,7 +33,7 @@ export interface MembershipOptions {
   readonly rotation: Pick<KeyRotation, 'setMaxAge' | 'followTable' | 'hasNext' | 'refused'>
   readonly lifecycle: Pick<
     ManagerLifecycle,
-    'manager' | 'keys' | 'isLocked' | 'makeKeys' | 'close' | 'clear' | 'awaitRelease'
+    'manager' | 'keys' | 'isLocked' | 'makeKeys' | 'beginLog' | 'close' | 'clear' | 'awaitRelease'
   >
   readonly peers: Pick<Peers, 'list' | 'disconnect'>
   readonly openManager: (start: ManagerStart) => Promise<unknown>
@@ -203,14 +203,15 @@ export class Membership {
   }
 
   async #becomeManager(certificate: Uint8Array): Promise<void> {
-    const { trust, certificates, openManager, log } = this.#options
+    const { trust, certificates, lifecycle, openManager, log } = this.#options
     const { nodeId, manager } = this.#identity
     const member = trust.member(nodeId)
     if (manager !== undefined || member?.role !== 'manager') return
     const memberId = memberIdOf(member)
-    await certificates.setIdentity({ ...this.#identity, manager: { certificate, memberId } })
     const epoch = present(this.#identity.epoch, 'the epoch of the cluster')
-    await openManager({ initialState: joinState(epoch) })
+    await lifecycle.beginLog(joinState(epoch))
+    await certificates.setIdentity({ ...this.#identity, manager: { certificate, memberId } })
+    await openManager({})
     this.reconnect()
     log('info', 'manager.opened', { node: nodeId, member: memberId })
   }

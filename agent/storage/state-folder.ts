@@ -6,7 +6,7 @@
 //   node.key     the worker's keys, manager.key the manager's, see keystore.ts
 //   raft/        a manager's log and snapshots
 //   worker/      a worker's assignments, its sealed secrets, and which volumes its tasks have had
-//   unfinished   there while the first manager makes a cluster, see agent/keys/identity.ts
+//   unfinished   there while init, join or restore make a node, see agent/keys/identity.ts
 //   damaged.json what could not be read and was set aside, see damage.ts
 //
 // All of it is for root's eyes: folders 0700, files 0600.

@@ -46,3 +46,13 @@ t.test('what a released agent has gone on with stays', async (t) => {
   t.ok(existsSync(log))
   t.equal(await eraseUnfinished(folder), false)
 })
+
+t.test('a worker that a released agent has joined with stays', async (t) => {
+  await begin()
+  const identity = join(folder, 'node.state')
+  const later = new Date(statSync(join(folder, 'unfinished')).mtimeMs + 3_600_000)
+  writeFileSync(identity, 'a worker')
+  utimesSync(identity, later, later)
+  t.equal(await eraseUnfinished(folder), false)
+  t.ok(existsSync(identity))
+})

@@ -1,0 +1,76 @@
+// An agent is killed on its way to be a manager: by a join, a promotion or a restore. When it is back it is one,
+// or the same command makes it one.
+
+import { watch, writeFileSync } from 'node:fs'
+import { join } from 'node:path'
+import t from 'tap'
+import { startAgent } from '../../support/agent.ts'
+import { openLab } from '../../support/lab.ts'
+import { waitFor } from '../../support/wait.ts'
+
+t.setTimeout(400_000)
+const lab = await openLab({ hosts: 2 })
+t.teardown(() => lab.close())
+const flags = ['--runtime', 'embedded']
+const first = await startAgent(lab.host(0), { flags })
+const second = await startAgent(lab.host(1), { flags })
+await first.mustCli('init')
+
+/** Kills the second agent as soon as it has written that, and starts it again. */
+async function killAt(file: string, ask: () => Promise<unknown>): Promise<void> {
+  const { promise: killed, resolve } = Promise.withResolvers<void>()
+  const { pid, stateFolder } = second
+  const watcher = watch(stateFolder, (_event, name) => {
+    if (name !== file || pid === undefined) return
+    process.kill(pid, 'SIGKILL')
+    watcher.close()
+    resolve(second.kill())
+  })
+  await Promise.all([ask(), killed])
+  await second.start()
+}
+
+function info(field: string): Promise<string> {
+  return second.mustCli('info', '--format', `{{.Swarm.${field}}}`)
+}
+
+/** Waits until it is a manager that has a vote, and makes it an empty machine again. */
+async function awaitVoteAndLeave(): Promise<void> {
+  const describe = (): string => second.log().slice(-1_500)
+  const format = ['--format', '{{.Self}} {{.Status}} {{.ManagerStatus}}']
+  try {
+    await waitFor({ what: 'its vote', timeoutMs: 30_000, everyMs: 500, describe }, async () =>
+      /true Ready (Reachable|Leader)/.test(await second.mustCli('node', 'ls', ...format)),
+    )
+  } finally {
+    await second.mustCli('leave', '--force')
+  }
+}
+
+for (const file of ['members.state', 'starts']) {
+  t.test(`a join that is killed at ${file} is done, or can be repeated`, async () => {
+    const words = ['join', await first.mustCli('token', 'manager', '-q')]
+    await killAt(file, () => second.cli(...words))
+    if ((await info('LocalNodeState')) === 'inactive') await second.mustCli(...words)
+    await awaitVoteAndLeave()
+  })
+}
+
+t.test('a promotion that is killed goes on', async () => {
+  await second.mustCli('join', await first.mustCli('token', 'worker', '-q'))
+  const id = await info('NodeID')
+  await killAt('raft', () => first.mustCli('node', 'promote', id))
+  await awaitVoteAndLeave()
+})
+
+t.test('a restore that is killed is done, or can be repeated', async () => {
+  const [backup, key] = [join(lab.folder, 'backup'), join(lab.folder, 'key')]
+  writeFileSync(key, /SWMKEY-1-\S+/.exec(await first.mustCli('backup', backup))?.[0] ?? '')
+  await first.kill()
+  const words = ['restore', '--key-file', key, backup]
+  for (const file of ['raft', 'node.state.new', 'node.state']) {
+    await killAt(file, () => second.cli(...words))
+    if ((await info('LocalNodeState')) === 'inactive') await second.mustCli(...words)
+    await awaitVoteAndLeave()
+  }
+})
