@@ -69,7 +69,11 @@ const initCommandRow: CliCommand = {
   flags: [...initFlags, dryRunFlag, ...hostFlagRows, serviceFlag],
   ...startingAgent(async () => {
     const { initRequest, initSwarm } = await import('./cli/swarm/swarm.ts')
-    return { run: initSwarm, check: async (call) => void (await initRequest(call)) }
+    return {
+      run: initSwarm,
+      check: async (call) => void (await initRequest(call)),
+      needsPort: true,
+    }
   }),
 }
 
@@ -264,6 +268,8 @@ interface StartingCommand {
   readonly run: CliCommand['run']
   /** Throws for what can be seen to be wrong without an agent: none is started then. */
   readonly check: (call: CommandContext) => Promise<void>
+  /** It fails where the port between nodes is taken; a worker does without. */
+  readonly needsPort?: boolean
   /** True if it may still come to what was asked, so that the agent has to remember it. */
   readonly isOpen?: (error: unknown) => boolean
 }
@@ -273,7 +279,7 @@ function startingAgent(
   load: () => Promise<StartingCommand>,
 ): Pick<CliCommand, 'isAgentStarter' | 'run'> {
   const run: CliCommand['run'] = async (call) => {
-    const { dismissDaemon, ensureDaemon } = await import('./daemon/ensure-daemon.ts')
+    const { checkPort, dismissDaemon, ensureDaemon } = await import('./daemon/ensure-daemon.ts')
     const given = socketValues(call)
     const listen = given['listen-addr']
     const flags =
@@ -281,11 +287,12 @@ function startingAgent(
     const command = await load()
     const check = async (config: DaemonConfig): Promise<void> => {
       const { ownAddresses } = await import('./daemon/local-address.ts')
-      ownAddresses(namedAddresses(call.flags), {
+      const { listenOn } = ownAddresses(namedAddresses(call.flags), {
         listen: config.listenAddress,
         advertise: config.advertiseAddress,
       })
       await command.check(call)
+      if (command.needsPort === true) await checkPort(listenOn, config)
       const { worstFault } = await import('./doctor/doctor.ts')
       const worst = await worstFault(await placesOf(config))
       if (worst !== undefined) writeLine(call.io.stderr, `WARNING: ${worst}`)

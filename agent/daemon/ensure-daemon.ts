@@ -5,6 +5,8 @@
 import { readFileSync } from 'node:fs'
 import { dirname } from 'node:path'
 import { CodedError } from '../../core/base/error.ts'
+import { checkListening } from '../../net/cluster/listener.ts'
+import { parseHostPort } from '../base/addresses.ts'
 import { isExecutable } from '../base/assets.ts'
 import type { Clock } from '../base/clock.ts'
 import {
@@ -18,6 +20,7 @@ import {
 import { logPathIn } from '../base/log-file.ts'
 import { formatShellWords } from '../base/shell.ts'
 import { isListening } from '../base/sockets.ts'
+import { hasIdentity } from '../keys/identity.ts'
 import { type BootService, bootService, removeBootService } from './boot-service.ts'
 import { startableProgram } from './selinux.ts'
 import { startInBackground } from './service-unit.ts'
@@ -88,6 +91,11 @@ export async function ensureDaemon(options: EnsureDaemonOptions): Promise<boolea
     await clock.sleep(25 + ms / 20) // On a slow machine each look takes time from the start.
   }
   return true
+}
+
+/** Throws unavailable if a new node could not listen there. One that is a node already has its own address. */
+export async function checkPort(listenOn: string, { stateFolder }: DaemonConfig): Promise<void> {
+  if (!hasIdentity(stateFolder)) await checkListening(parseHostPort(listenOn))
 }
 
 /** Takes back what ensureDaemon has done, for a machine that has not become a node after all. */

@@ -120,6 +120,11 @@ function readAddresses(value: unknown): Addresses {
   }
 }
 
+/** True for the folder of a node, whether or not it can be read. */
+export function hasIdentity(folder: string): boolean {
+  return existsSync(pathOf(folder))
+}
+
 /** Writes it down, whole or not at all. Throws disk-full. */
 export async function saveIdentity(folder: string, identity: NodeIdentity): Promise<void> {
   await saveState(realDisk, pathOf(folder), { value: identity })

@@ -112,6 +112,17 @@ export async function openListener(options: ListenerOptions): Promise<Listener> 
   }
 }
 
+/** Listens for a moment, and rejects as `openListener` would. */
+export async function checkListening(address: Address): Promise<void> {
+  const server = makeTcpServer({
+    noDelay: true,
+    onConnection: (socket) => socket.destroy(),
+    onError: () => undefined,
+  })
+  await listen(server, address)
+  await new Promise((resolve) => server.close(resolve))
+}
+
 /** Checks the tokens of newcomers, and knows which connection had a wrong one. */
 function countWrongTokens(admitGuest: ListenerOptions['admitGuest']) {
   let wrongCount = 0

@@ -185,9 +185,15 @@ t.test('init starts the agent where none runs, whatever flags it has', async (t)
   t.teardown(() => type('uninstall', '--force', ...where))
   const init = ['init', '--no-service', '--runtime', 'embedded', ...where]
   const joining = ['join', ...init.slice(1)]
+  const taker = host.start('taker', ['busybox', 'httpd', '-f', '-p', '2399', '-h', host.folder])
+  t.teardown(() => taker.kill())
+  await waitFor({ what: 'listener on 2399', timeoutMs: 10_000 }, async () =>
+    (await host.run(['ss', '-ltn'])).stdout.includes(':2399'),
+  )
   const mistyped: readonly (readonly [readonly string[], RegExp])[] = [
     [[...init, '--advertise-addr', 'bogus'], /bogus/],
     [[...init, '--listen-addr', 'bogus'], /bogus/],
+    [[...init, '--listen-addr', ':2399'], /:2399: the address is in use by busybox/],
     [[...init, '--data-path-addr', 'bogus'], /^data path address must be .*: bogus$/m],
     [[...init, '--availability', 'bogus'], /^invalid availability "bogus"/],
     [[...init, '--default-addr-pool', 'bogus'], /bogus/],
@@ -203,6 +209,7 @@ t.test('init starts the agent where none runs, whatever flags it has', async (t)
     t.notMatch(refused.stderr, 'Started the agent', words.join(' '))
     t.not(refused.code, 0)
   }
+  t.notOk(existsSync(state), 'nothing was written')
   const unknown = `SWMTKN-1-${'1'.repeat(50)}-${'1'.repeat(25)}`
   const refused = await type(...joining, unknown)
   t.match(refused.stderr, /Stopped the agent again\.\n.*names no address of a manager/)
