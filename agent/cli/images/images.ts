@@ -36,7 +36,9 @@ interface ProgressJson {
   readonly status?: string
   readonly stream?: string
   readonly id?: string
+  /** Deprecated since API 1.48, for `errorDetail`. */
   readonly error?: string
+  readonly errorDetail?: { readonly message?: string }
   readonly progressDetail?: { readonly current?: number; readonly total?: number }
 }
 
@@ -281,7 +283,8 @@ export async function pruneImages({ api, flags, io }: CommandContext): Promise<u
 /** Reads progress. An error of the daemon in the middle of it is thrown there. */
 export async function* readProgress(body: AsyncIterable<Uint8Array>): AsyncGenerator<ProgressJson> {
   for await (const { value } of readJsonLines<ProgressJson>(body)) {
-    if (value.error !== undefined) throw new CodedError('engine', explainEngine(value.error).text)
+    const failure = value.errorDetail?.message ?? value.error
+    if (failure !== undefined) throw new CodedError('engine', explainEngine(failure).text)
     yield value
   }
 }

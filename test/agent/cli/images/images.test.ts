@@ -84,6 +84,12 @@ t.test('an error in the middle of a pull ends it', async (t) => {
   t.equal(err, 'no space left\n')
 })
 
+t.test('so does one that an engine tells by errorDetail alone', async (t) => {
+  const body = Buffer.from('{"errorDetail":{"message":"no space left"}}')
+  const ended = await ask(t, { 'POST /images/create': () => ({ body }) }, 'pull', 'a:1')
+  t.match(ended, { exitCode: 1, err: 'no space left\n' })
+})
+
 t.test('rm removes what it can and tells what it could not', async (t) => {
   const { exitCode, out, err } = await ask(
     t,
