@@ -158,6 +158,18 @@ t.test('a network that this node is on shows its containers, peers and services'
   t.notOk('Services' in (await api.json('GET', '/networks/uber-net')))
 })
 
+t.test(
+  'a service without a virtual address has an empty one, which strict clients read',
+  async (t) => {
+    const { api } = await start(t)
+    const { Id } = await api.json('POST', '/networks/create', overlay('uber-net'))
+    const body = { ...serviceBody('web'), EndpointSpec: { Mode: 'dnsrr' } }
+    body.TaskTemplate.Networks = [{ Target: Id }]
+    await api.json('POST', '/services/create', body)
+    t.equal((await api.json('GET', '/networks/uber-net?verbose=true')).Services.web.VIP, '')
+  },
+)
+
 t.test("networks of a Swarm that the engine is in are not ours, and in nobody's way", async (t) => {
   const { api, engine } = await start(t)
   engine.push({ Name: 'shop_front', Id: 'e'.repeat(25), Scope: 'swarm', Driver: 'overlay' })

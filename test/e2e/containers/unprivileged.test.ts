@@ -42,13 +42,15 @@ mount -t proc proc /proc; mount -t cgroup2 none /sys/fs/cgroup
 mount -t tmpfs tmpfs /run; mount -t tmpfs tmpfs /var/lib
 ip link set lo up
 export HOME=/run
-${agent} init --no-service
+setpriv --bounding-set -sys_time ${agent} init --no-service
 trap "${agent} uninstall --force" EXIT
 ${agent} image load -i ${images}
 docker="docker --host unix:///run/skep/agent.sock"
 $docker run --detach --name one --device /dev/zero:/dev/my/zero ${web} sh -c "rm /version; sleep 1000"
 $docker exec one sh -c "head -c 2 /dev/my/zero | od -A n -t x1; echo x >/dev/null; test ! -e /version"
 $docker run --rm --privileged --tty ${web} tty
+$docker run --rm --cap-add ALL ${web} true
+$docker run --rm --cap-add SYS_TIME ${web} true 2>&1 || true
 $docker run --rm --user 1000 ${web} id -u
 ${agent} service create --name web ${web}`
   const [, root = ''] = / (\S+) cgroup2 /.exec(readFileSync('/proc/mounts', 'utf8')) ?? []
@@ -57,6 +59,7 @@ ${agent} service create --name web ${web}`
   t.equal(ended.code, 0, ended.stderr)
   t.match(ended.stdout, / 00 00\n/)
   t.match(ended.stdout, '/dev/pts/0')
+  t.match(ended.stdout, 'SYS_TIME: this machine has not got it itself')
   t.match(ended.stdout, /^1000$/m)
   t.match(ended.stdout, /verify: Service \w+ converged/)
 })

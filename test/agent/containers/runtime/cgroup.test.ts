@@ -58,3 +58,24 @@ t.test(
     t.same(cgroups.discarded({ pids: 5 }), [])
   },
 )
+
+t.test('cgroups that a container has made go with its own', async (t) => {
+  const { root, cgroups } = openTree('pids\n')
+  mkdirSync(join(root, 'skep/c3/system.slice/cron.service'), { recursive: true })
+  t.equal(cgroups.remove('c3'), true)
+  t.notOk(readdirSync(join(root, 'skep')).includes('c3'))
+})
+
+const ownCgroup = /^0::(.+)$/m.exec(readFileSync('/proc/self/cgroup', 'utf8'))?.[1] ?? ''
+
+t.test(
+  'a container that hands controllers on is entered where its first process is',
+  { skip: ownCgroup === '' && 'no cgroup2' },
+  async (t) => {
+    const { root, cgroups } = openTree('pids\n')
+    const whole = cgroups.make({ id: 'c4', limits: {} })
+    t.same(cgroups.procsFiles('c4', process.pid), whole)
+    writeFileSync(join(root, 'skep/c4/cgroup.subtree_control'), 'pids\n')
+    t.same(cgroups.procsFiles('c4', process.pid), [join(root, ownCgroup, 'cgroup.procs')])
+  },
+)

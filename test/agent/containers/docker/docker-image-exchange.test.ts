@@ -1,0 +1,49 @@
+// An image of another node that the engine cannot load: each way in which engines say so is heard.
+
+import { once } from 'node:events'
+import { mkdtempSync, rmSync } from 'node:fs'
+import { createServer } from 'node:http'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { Readable } from 'node:stream'
+import t from 'tap'
+import { DockerClient } from '../../../../agent/containers/docker/docker-client.ts'
+import { createDockerImageExchange } from '../../../../agent/containers/docker/docker-image-exchange.ts'
+import { realDisk } from '../../../../agent/storage/disk.ts'
+import { present } from '../../../../core/base/assert.ts'
+import { parseImage } from '../../../../core/spec/image.ts'
+import { savedImage } from '../../../support/image-store.ts'
+
+const failures = [
+  { error: 'no room' },
+  { errorDetail: { message: 'no room' } },
+  { stream: 'Error unpacking image app:1: no room\n' },
+]
+
+for (const line of failures) {
+  t.test(`a load that fails by ${Object.keys(line)} leaves no image`, async (t) => {
+    const folder = mkdtempSync(join(tmpdir(), 'skep-exchange-'))
+    const asked: string[] = []
+    const engine = createServer((request, response) => {
+      asked.push(`${request.method} ${request.url}`)
+      response.writeHead(request.url?.endsWith('/json') ? 404 : 200, { 'api-version': '1.44' })
+      request.resume().on('end', () => response.end(`${JSON.stringify(line)}\n`))
+    }).listen(join(folder, 's'))
+    await once(engine, 'listening')
+    const client = new DockerClient(join(folder, 's'))
+    t.teardown(async () => {
+      await client.close()
+      engine.close()
+      rmSync(folder, { recursive: true })
+    })
+    const archive = savedImage({ layers: [new Uint8Array(1_024)], names: ['app:1'] })
+    const image = present(parseImage('app:1'), 'an image')
+    const images = createDockerImageExchange(client, { disk: realDisk, folder })
+    const options = { image, isTrusted: true, signal: AbortSignal.timeout(30_000) }
+    await t.rejects(images.take(Readable.from([archive]), options), {
+      code: 'engine',
+      message: /no room/,
+    })
+    t.match(asked.at(-1), /^DELETE .*app%3A1$/)
+  })
+}
