@@ -18,7 +18,7 @@ t.setTimeout(20 * 60_000)
 
 let lab: Lab
 t.before(async () => {
-  if (skip === false) lab = await openLab({ hosts: 2, root: await engineRoot('trixie') })
+  if (skip === false) lab = await openLab({ hosts: 3, root: await engineRoot('trixie') })
 })
 t.teardown(() => lab?.close())
 
@@ -103,13 +103,13 @@ t.test('npm installs it, packed and from a git address', { skip }, async (t) => 
   const packed = await must([...npm, 'pack', root, '--pack-destination', host.folder])
   const sources = [join(host.folder, packed.split('\n').at(-1) ?? ''), `git+file://${root}`]
   const { version } = JSON.parse(readFileSync(join(root, 'package.json'), 'utf8'))
-  const agents: string[] = []
   for (const [index, source] of sources.entries()) {
-    const prefix = join(host.folder, `npm-${index}`)
+    const machine = lab.host(1 + index)
+    const prefix = join(machine.folder, 'npm')
     mkdirSync(prefix)
     await must([...npm, 'install', '--global', '--prefix', prefix, source])
-    agents.push(join(prefix, 'bin/agent'))
-    t.equal(await must([agents[index] ?? '', '--version'], host), `Skep agent version ${version}`)
+    const agent = join(prefix, 'bin/agent')
+    t.equal(await must([agent, '--version'], machine), `Skep agent version ${version}`)
+    await serve(machine, agent)
   }
-  await serve(host, agents[0] ?? '')
 })
