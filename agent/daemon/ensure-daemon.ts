@@ -5,7 +5,6 @@
 import { readFileSync } from 'node:fs'
 import { dirname } from 'node:path'
 import { CodedError } from '../../core/base/error.ts'
-import { checkListening } from '../../net/cluster/listener.ts'
 import { parseHostPort } from '../base/addresses.ts'
 import { isExecutable } from '../base/assets.ts'
 import type { Clock } from '../base/clock.ts'
@@ -20,7 +19,6 @@ import {
 import { logPathIn } from '../base/log-file.ts'
 import { formatShellWords } from '../base/shell.ts'
 import { isListening } from '../base/sockets.ts'
-import { hasIdentity } from '../keys/identity.ts'
 import { type BootService, bootService, removeBootService } from './boot-service.ts'
 import { startableProgram } from './selinux.ts'
 import { startInBackground } from './service-unit.ts'
@@ -95,6 +93,9 @@ export async function ensureDaemon(options: EnsureDaemonOptions): Promise<boolea
 
 /** Throws unavailable if a new node could not listen there. One that is a node already has its own address. */
 export async function checkPort(listenOn: string, { stateFolder }: DaemonConfig): Promise<void> {
+  // With them comes the whole protocol between nodes, which a command needs for nothing else.
+  const { hasIdentity } = await import('../keys/identity.ts')
+  const { checkListening } = await import('../../net/cluster/listener.ts')
   if (!hasIdentity(stateFolder)) await checkListening(parseHostPort(listenOn))
 }
 
