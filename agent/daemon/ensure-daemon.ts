@@ -5,6 +5,7 @@
 import { readFileSync } from 'node:fs'
 import { dirname } from 'node:path'
 import { CodedError } from '../../core/base/error.ts'
+import { parseHostPort } from '../base/addresses.ts'
 import { isExecutable } from '../base/assets.ts'
 import type { Clock } from '../base/clock.ts'
 import {
@@ -88,6 +89,14 @@ export async function ensureDaemon(options: EnsureDaemonOptions): Promise<boolea
     await clock.sleep(25 + ms / 20) // On a slow machine each look takes time from the start.
   }
   return true
+}
+
+/** Throws unavailable if a new node could not listen there. One that is a node already has its own address. */
+export async function checkPort(listenOn: string, { stateFolder }: DaemonConfig): Promise<void> {
+  // With them comes the whole protocol between nodes, which a command needs for nothing else.
+  const { hasIdentity } = await import('../keys/identity.ts')
+  const { checkListening } = await import('../../net/cluster/listener.ts')
+  if (!hasIdentity(stateFolder)) await checkListening(parseHostPort(listenOn))
 }
 
 /** Takes back what ensureDaemon has done, for a machine that has not become a node after all. */
