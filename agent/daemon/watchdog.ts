@@ -9,12 +9,14 @@ import type { Log } from '../../core/base/log-record.ts'
 import { notifyService } from '../../net/linux/service-notify.ts'
 import type { Clock } from '../base/clock.ts'
 
-/** Without a word for so long the agent is ended and started again, on a usual machine. */
+/** Who has stood still for so long is ended and started again, on a usual machine. */
 const silenceMsMin = 30_000
 /** As long as the unit gives the start. */
 const silenceMsMax = 300_000
 /** In starts: on a slow machine all that the main loop does at once takes longer, as the start did. */
 const silenceStarts = 5
+/** The last word may be so old when the main loop stops: systemd waits that much longer. */
+const speakMs = 5_000
 
 /** What systemd has given this process, by names of its environment (sd_watchdog_enabled(3)). */
 export interface WatchdogOptions {
@@ -35,9 +37,9 @@ export function startWatchdog(options: WatchdogOptions): () => void {
   )
   let cancel = (): void => undefined
   const speak = (): void => {
-    cancel = clock.after(silenceMsMin / 3, speak)
+    cancel = clock.after(speakMs, speak)
     try {
-      notifyService(socketPath, [`WATCHDOG_USEC=${silenceMs * 1000}`, 'WATCHDOG=1'])
+      notifyService(socketPath, [`WATCHDOG_USEC=${(silenceMs + speakMs) * 1000}`, 'WATCHDOG=1'])
     } catch (error) {
       log('warn', 'watchdog.not-told', { reason: reasonOf(error) })
     }

@@ -193,7 +193,7 @@ async function withStandstill(t: Test, { lab, first, note }: Scene): Promise<voi
       return ![before, '0'].includes(await first.must(pidOf)) || undefined
     })
     const seconds = (performance.now() - from) / 1000
-    t.ok(seconds > 20, `after ${seconds.toFixed(1)} s`)
+    t.ok(seconds > 28, `after ${seconds.toFixed(1)} s`)
     t.match(await awaitPage(lab, first), 'version 1.0')
     t.equal(await awaitKeeper(first), keeper)
     note(`it was restarted after ${seconds.toFixed(1)} s`)

@@ -35,9 +35,9 @@ t.test('an agent that runs says so, often enough', async (t) => {
     const log = (_level: string, event: string): void => void logged.push(event)
     const watchdogUsec = '300000000'
     for (const [startCpuMs, seconds] of [
-      [900_000, 300],
-      [20_000, 100],
-      [400, 30],
+      [900_000, 305],
+      [20_000, 105],
+      [400, 35],
     ] as const) {
       startWatchdog({ socketPath, watchdogUsec, startCpuMs, clock, log })()
       t.equal(hear(), `WATCHDOG_USEC=${seconds}000000\nWATCHDOG=1`)
@@ -45,7 +45,7 @@ t.test('an agent that runs says so, often enough', async (t) => {
     t.equal(hear(), '')
     next()
     t.match(hear(), /^WATCHDOG=1$/m)
-    t.same(waits, [10_000, 10_000, 10_000, 10_000])
+    t.same(waits, [5_000, 5_000, 5_000, 5_000])
     closeFd(fd)
     rmSync(socketPath, { force: true })
     next()
