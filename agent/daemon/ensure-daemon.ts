@@ -102,7 +102,8 @@ export async function checkPort(listenOn: string, { stateFolder }: DaemonConfig)
 /** Takes back what ensureDaemon has done, for a machine that has not become a node after all. */
 export async function dismissDaemon(options: EnsureDaemonOptions): Promise<void> {
   const { flags, clock, say } = options
-  removeBootService()
+  // One that it has not installed is another agent's.
+  if (typeof serviceFor(options) !== 'string') removeBootService()
   await stopDaemon(flags['state-dir'] ?? defaultStateFolder, clock)
   say('Stopped the agent again.')
 }

@@ -88,6 +88,11 @@ async function live(t: Test, root: string): Promise<void> {
       must(host, 'pgrep -f "^sleep 1000000"'),
     )
   const before = await keeperPid()
+  // A second agent that comes to nothing takes back what it has done itself, and no more.
+  const second =
+    '--no-service --state-dir /run/second --socket /run/second.sock --listen-addr 0.0.0.0:2400'
+  const refused = await must(host, `! ${agent} init ${second} --default-addr-pool 10.0.0.0/30 2>&1`)
+  t.match(refused, 'Stopped the agent again.')
   await must(host, 'service skep restart')
   await waitFor({ what: 'an agent', timeoutMs: waitMs }, () => must(host, `${agent} info`))
   t.equal(await keeperPid(), before, 'a restart leaves containers alone')
