@@ -157,7 +157,10 @@ function restart(init: MachineFacts['init'], name: string): string {
 /** All that is wrong, the worst first. */
 export function examine(facts: MachineFacts): readonly Finding[] {
   const found = rules.map((rule) => rule(facts)).filter((finding) => finding !== undefined)
-  const told = [...facts.closedPorts, ...facts.agentWarnings.map(plain)].map(splitSentence)
+  // A manager names its closed port, too.
+  const told = [...new Set([...facts.closedPorts, ...facts.agentWarnings.map(plain)])].map(
+    splitSentence,
+  )
   const all = [...found, ...told]
   return [
     ...all.filter(({ level }) => level === 'fault'),
@@ -169,8 +172,8 @@ function plain(warning: string): string {
   return warning.replace(/^WARNING: /, '')
 }
 
-/** Others say both in one sentence: "what is wrong: what helps". */
+/** Others say both in one sentence: "what is wrong: what helps", perhaps behind a subject of one word. */
 function splitSentence(sentence: string): Finding {
-  const [, text = sentence, remedy = ''] = /^(.*?): (.+)$/.exec(sentence) ?? []
+  const [, text = sentence, remedy = ''] = /^(.*? .*?): (.+)$/.exec(sentence) ?? []
   return limit(text, remedy)
 }

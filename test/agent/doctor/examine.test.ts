@@ -47,6 +47,17 @@ t.test('each thing that is wrong is named, with the command that helps', async (
     [{ hasNameserver: false }, '/etc/resolv.conf names no server'],
     [{ hostname: 'localhost.localdomain' }, 'hostnamectl set-hostname NAME'],
     [{ init: 'none' }, 'nothing starts the agent at boot'],
+    [
+      {
+        closedPorts: ['port 7 is closed: open it'],
+        agentWarnings: ['WARNING: port 7 is closed: open it'],
+      },
+      '- port 7 is closed\n    open it',
+    ],
+    [
+      { agentWarnings: ['Containers: no limits: turn them on'] },
+      '- Containers: no limits\n    turn them on',
+    ],
     [{ closedPorts: ['port 2377 is closed: open it'] }, '- port 2377 is closed\n    open it'],
     [{ agentWarnings: ['WARNING: No swap limit support'] }, '- No swap limit support\n'],
   ]
