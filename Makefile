@@ -59,4 +59,4 @@ demo: setup ## the main story on this machine, from nothing to a rolling update 
 
 clean: ## remove what was built, and the machines and root folders of Debian releases (root)
 	rm -rf dist .tap node_modules/.cache/skep
-	rm -rf --one-file-system $(addprefix $(or $(SKEP_CACHE),/var/cache/skep)/,root-folders machines released)
+	rm -rf --one-file-system $(addprefix $(or $(SKEP_CACHE),/var/cache/skep)/,root-folders programs machines released)

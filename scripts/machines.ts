@@ -12,9 +12,9 @@ import { createHash } from 'node:crypto'
 import { existsSync, readFileSync, utimesSync } from 'node:fs'
 import { join } from 'node:path'
 import type { Architecture } from './node-binary.ts'
-import { arm64MachineNeeds, installMissing, machineNeeds } from './packages.ts'
+import { arm64MachineNeeds, cacheFolder, installMissing, machineNeeds } from './packages.ts'
 import { run } from './process.ts'
-import { cacheFolder, prepareFolder, rootFolder } from './root-folder.ts'
+import { prepareFolder, rootFolder } from './root-folder.ts'
 
 export interface MachineKind {
   readonly about: string

@@ -1,5 +1,6 @@
 // Debian packages that tests, the demo and the figures need: found by the programs they bring, and
-// installed only where one is missing. None of their services is started.
+// installed only where one is missing. None of their services is started. The engine and the registry are not even
+// installed: their files go into a folder of the cache, which `make clean` removes.
 
 import { accessSync, constants, existsSync } from 'node:fs'
 import { join } from 'node:path'
@@ -9,6 +10,17 @@ import { run } from './process.ts'
 export interface Need {
   readonly program: string
   readonly debianPackage: string
+}
+
+/** Outside the checkout, so that all checkouts share it. The Makefile knows the name, too. */
+export const cacheFolder = process.env['SKEP_CACHE'] ?? '/var/cache/skep'
+const ownFolder = join(cacheFolder, 'programs')
+
+/** Packages that go into that folder, each with those whose programs it starts. */
+const unpacked: Readonly<Record<string, readonly string[]>> = {
+  'docker.io': ['containerd', 'runc', 'tini'],
+  'docker-cli': [],
+  'docker-registry': [],
 }
 
 /** What real engines need besides. */
@@ -77,8 +89,15 @@ export const testNeeds: readonly Need[] = [
 const staticBusybox = 'busybox-static'
 const timeoutMs = 20 * 60_000
 
+/** Lets this process and its children find the programs of our folder, where the machine has none of that name. */
+export function useOwnPrograms(): void {
+  const own = ['usr/sbin', 'usr/bin'].map((path) => join(ownFolder, path))
+  process.env['PATH'] = [...new Set([...(process.env['PATH'] ?? '').split(':'), ...own])].join(':')
+}
+
 /** Debian's names of the packages that are missing for machines in namespaces and of `more`. */
 export async function missingPackages(more: readonly Need[] = []): Promise<readonly string[]> {
+  useOwnPrograms()
   const missing = [...labNeeds, ...more]
     .filter((need) => !isInPath(need.program))
     .map((need) => need.debianPackage)
@@ -131,8 +150,19 @@ async function isStaticBusybox(): Promise<boolean> {
 }
 
 async function install(packages: readonly string[]): Promise<void> {
-  const script = join(import.meta.dirname, 'apt-install.sh')
-  const ended = await run('bash', [script, ...packages], { timeoutMs })
+  const usual = packages.filter((name) => unpacked[name] === undefined)
+  const own = packages.flatMap((name) => unpacked[name]?.concat(name) ?? [])
+  await runApt(['apt-install.sh'], usual)
+  await runApt(['apt-unpack.sh', ownFolder], own)
+}
+
+async function runApt(
+  [script, ...words]: readonly [string, ...string[]],
+  packages: readonly string[],
+): Promise<void> {
+  if (packages.length === 0) return
+  const path = join(import.meta.dirname, script)
+  const ended = await run('bash', [path, ...words, ...packages], { timeoutMs })
   if (ended.code === 0) return
   const why = ended.timedOut ? 'it took too long' : ended.stderr.trim()
   throw new Error(`apt-get cannot install ${packages.join(' ')}: ${why}`)

@@ -21,7 +21,7 @@ import {
   utimesSync,
 } from 'node:fs'
 import { join } from 'node:path'
-import { installMissing } from './packages.ts'
+import { cacheFolder, installMissing } from './packages.ts'
 import { run } from './process.ts'
 
 export interface RootFolderPlan {
@@ -32,8 +32,6 @@ export interface RootFolderPlan {
   readonly base?: string
 }
 
-/** Outside the checkout, so that all checkouts share it. The Makefile knows the name, too. */
-export const cacheFolder = process.env['SKEP_CACHE'] ?? '/var/cache/skep'
 const rootFolders = join(cacheFolder, 'root-folders')
 const buildScript = join(import.meta.dirname, 'root-folder.sh')
 const buildTimeoutMs = 20 * 60_000

@@ -17,7 +17,7 @@
 import { existsSync, readdirSync } from 'node:fs'
 import { join, relative } from 'node:path'
 import { reasonOf } from '../core/base/error.ts'
-import { installMissing, isInPath, missingPackages, testNeeds } from './packages.ts'
+import { installMissing, isInPath, missingPackages, testNeeds, useOwnPrograms } from './packages.ts'
 import { type Ended, endGroupsOnSignal, run } from './process.ts'
 import { type Failure, readBatch, readFailures, readTap, type TapResult } from './tap.ts'
 
@@ -322,6 +322,7 @@ async function bringNeeds(names: readonly string[]): Promise<string | undefined>
 
 async function main(names: readonly string[]): Promise<void> {
   endGroupsOnSignal()
+  useOwnPrograms()
   const started = performance.now()
   const lacking = await bringNeeds(names)
   const outcomes: Outcome[] = []

@@ -17,6 +17,7 @@ import { type SpawnSyncReturns, spawnSync } from 'node:child_process'
 import { existsSync, mkdirSync, readFileSync, realpathSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
+import { useOwnPrograms } from '../../scripts/packages.ts'
 import { type Ended, run } from '../../scripts/process.ts'
 import { Daemon, tail } from './daemon.ts'
 import { folderOf, labelOfLab, removeAll, removeStale } from './lab-cleanup.ts'
@@ -58,6 +59,7 @@ let labsOpened = 0
 
 /** Opens a lab, after removing what dead runs have left. Needs root. Close it in a teardown. */
 export async function openLab(options: LabOptions): Promise<Lab> {
+  useOwnPrograms()
   if (process.getuid?.() !== 0) throw new Error('a lab needs root: it makes network namespaces')
   removeStale()
   const lab = new Lab(options)

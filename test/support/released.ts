@@ -3,8 +3,8 @@
 
 import { existsSync, mkdirSync, renameSync, rmSync, symlinkSync } from 'node:fs'
 import { join } from 'node:path'
+import { cacheFolder } from '../../scripts/packages.ts'
 import { run } from '../../scripts/process.ts'
-import { cacheFolder } from '../../scripts/root-folder.ts'
 
 /** The commit that was released. */
 export const releasedCommit = '521d9f5'
