@@ -27,6 +27,8 @@ const BPF_PROG_ATTACH = 8
 const BPF_PROG_TYPE_CGROUP_DEVICE = 15
 const BPF_CGROUP_DEVICE = 6
 const O_RDONLY_CLOEXEC = 0o2000000
+const SIG_SETMASK = 2
+const sigsetBytes = 128
 
 /**
  * Filters the devices of a cgroup by the rules, for as long as the cgroup lives. Throws with the
@@ -58,7 +60,21 @@ function loadProgram(instructions: Buffer): number {
   attributes.writeUInt32LE(instructions.length / 8, 4)
   attributes.writeBigUInt64LE(addressOf(instructions), 8)
   attributes.writeBigUInt64LE(addressOf(license), 16)
-  return bpf('load of a device filter', BPF_PROG_LOAD, attributes)
+  return withoutSignals(() => bpf('load of a device filter', BPF_PROG_LOAD, attributes))
+}
+
+/**
+ * The kernel's verifier gives up when a signal waits (EAGAIN, do_check in kernel/bpf/verifier.c): a child that ends,
+ * or the profiler's, which on a slow machine comes within every try.
+ */
+function withoutSignals<T>(act: () => T): T {
+  const [all, before] = [Buffer.alloc(sigsetBytes, 0xff), Buffer.alloc(sigsetBytes)]
+  libc().sigprocmask(SIG_SETMASK, all, before)
+  try {
+    return act()
+  } finally {
+    libc().sigprocmask(SIG_SETMASK, before, all)
+  }
 }
 
 function bpf(what: string, command: number, attributes: Buffer): number {

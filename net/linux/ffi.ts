@@ -20,6 +20,11 @@ import { systemWords } from '../../core/base/system-faults.ts'
 const signatures = {
   __errno_location: { arguments: [], return: 'pointer' },
   adjtimex: { arguments: ['pointer'], return: 'int32' },
+  getpriority: { arguments: ['int32', 'uint32'], return: 'int32' },
+  setpriority: { arguments: ['int32', 'uint32', 'int32'], return: 'int32' },
+  sched_getscheduler: { arguments: ['int32'], return: 'int32' },
+  sched_setscheduler: { arguments: ['int32', 'int32', 'pointer'], return: 'int32' },
+  sigprocmask: { arguments: ['int32', 'pointer', 'pointer'], return: 'int32' },
   malloc_trim: { arguments: ['uint64'], return: 'int32' },
   open: { arguments: ['pointer', 'int32', 'uint32'], return: 'int32' },
   close: { arguments: ['int32'], return: 'int32' },
