@@ -22,6 +22,7 @@ import { DurableFiles } from '../storage/durable-files.ts'
 import { openStateFolder } from '../storage/state-folder.ts'
 import { LocalControlApi } from './control-api.ts'
 import type { Embedded } from './embedded.ts'
+import { loadKernelModules } from './kernel-modules.ts'
 import { LocalNode } from './local-node.ts'
 import { chooseRuntime } from './runtime-choice.ts'
 import { startUpkeep } from './upkeep.ts'
@@ -49,6 +50,7 @@ export async function startDaemon(options: DaemonOptions): Promise<Daemon> {
   const { config, clock, log, recentLog } = options
   const folder = await openStateFolder(realDisk, config.stateFolder, log)
   const { damages } = folder
+  await loadKernelModules()
   if (await eraseUnfinished(config.stateFolder)) log('warn', 'cluster.unfinished', {})
   const files = new DurableFiles({ disk: realDisk, damages, log })
   const kind = await chooseRuntime(config, { isMember: await isMember(config), files, log })

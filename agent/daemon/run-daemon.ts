@@ -4,6 +4,7 @@ import { rmSync, writeFileSync } from 'node:fs'
 import { dirname, join } from 'node:path'
 import { CodedError, reasonOf } from '../../core/base/error.ts'
 import type { Log } from '../../core/base/log-record.ts'
+import { preferThisThread } from '../../net/linux/thread-priority.ts'
 import { systemClock } from '../base/clock.ts'
 import { parseDaemonConfig } from '../base/config.ts'
 import { forbidCoreDumps } from '../base/core-dump.ts'
@@ -33,6 +34,7 @@ export async function runDaemon(args: readonly string[]): Promise<number> {
   // A full disk or a collector that has gone takes the log, and not the node.
   process.stderr.on('error', () => undefined)
   forbidCoreDumps()
+  preferThisThread()
   const recentLog = createRecentLog()
   const boundLog = boundLogFile({ path: logPathIn(config.stateFolder), fd: 2 })
   const log = createLog({

@@ -73,6 +73,8 @@ WatchdogSec=300
 KillMode=process
 # Only when the machine goes down it ends them, and waits for the grace that each has.
 TimeoutStopSec=90
+# Heartbeats go before other services, as udev, which has much to do while containers start.
+CPUWeight=1000
 LimitNOFILE=1048576
 # Containers have this one too, and a limit of processes of their own.
 LimitNPROC=infinity

@@ -4,11 +4,15 @@
 import { parentPort, receiveMessageOnPort, workerData } from 'node:worker_threads'
 import { present } from '../../core/base/assert.ts'
 import { CodedError } from '../../core/base/error.ts'
+import { preferThisThread } from '../linux/thread-priority.ts'
 import { PacketEngine } from './packet-engine.ts'
 import type { PlaneCommand, PlaneReport, WorkerSettings } from './plane-messages.ts'
 
 const port = present(parentPort, 'the port to the main thread')
 const report = (message: PlaneReport): void => port.postMessage(message)
+
+// As the main thread is: a busy one must not hold packets up.
+preferThisThread()
 
 try {
   new PacketEngine({

@@ -38,7 +38,7 @@ import { endLauncher } from './launcher.ts'
 import type { ReadOptions } from './log-reader.ts'
 import type { NetworkUser } from './lost-networks.ts'
 import type { Networks } from './networks.ts'
-import type { PlanSources } from './plan.ts'
+import { type PlanSources, prepareUsualFilter } from './plan.ts'
 import type { ProcessFacts } from './processes.ts'
 import type { StoppedFiles } from './stopped-files.ts'
 import type { ContainerTerminal } from './terminal.ts'
@@ -260,6 +260,7 @@ export class Containers {
     try {
       images.hold(image.id, id)
       await this.#files.prepare(id)
+      prepareUsualFilter(this.#options.cgroups)
       makeFifo(join(this.folderOf(id), launchFiles.notify))
       for (const mount of config.mounts) {
         if (mount.type !== 'volume' || mount.noCopy === true) continue

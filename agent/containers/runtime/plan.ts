@@ -108,7 +108,7 @@ function placesOf({
 }
 
 function capabilitiesFor(
-  config: ResolvedConfig,
+  config: Pick<ResolvedConfig, 'capabilityAdd' | 'capabilityDrop'>,
   cgroups: Cgroups,
   isPrivileged: boolean,
 ): ReadonlySet<Capability> {
@@ -124,6 +124,12 @@ function capabilitiesFor(
   const canHave = (each: Capability): boolean =>
     own.has(each) && (cgroups.canFilterDevices || each !== 'MKNOD')
   return new Set([...capabilitiesOf({ add, drop })].filter(canHave))
+}
+
+/** Compiles what nearly all containers need. With that the first start would be the longest turn of the main loop. */
+export function prepareUsualFilter(cgroups: Cgroups): void {
+  const capabilities = capabilitiesFor({ capabilityAdd: [], capabilityDrop: [] }, cgroups, false)
+  defaultFilter({ processor: ownProcessor(), capabilities })
 }
 
 function filterOf(

@@ -1,0 +1,45 @@
+// A slow worker as a real machine, with udev, modules that are not loaded yet and one emulated processor: it starts
+// its first network and 20 containers, and nobody takes it for dead.
+
+import t from 'tap'
+import { freshAgent } from '../../scripts/fresh-agent.ts'
+import { machineLack, machineParts } from '../../scripts/machines.ts'
+import { openLab } from '../support/lab.ts'
+import { startMachine } from '../support/machine.ts'
+import { lateHeartbeats, openSlowScene } from '../support/slow-worker.ts'
+
+const isAsked = /\b(all|debian)\b/.test(process.env['MACHINES'] ?? '')
+const skip = machineLack() ?? (isAsked ? false : 'part of "make machines"')
+
+t.setTimeout(0) // The runner's limit holds.
+
+t.test('a slow machine is not called down for its first containers', { skip }, async (t) => {
+  const [agent, parts] = [await freshAgent(), await machineParts('debian')]
+  const lab = await openLab({ hosts: 1 })
+  t.teardown(() => lab.close())
+  const { leader, token, images, startReplicas } = await openSlowScene(lab, agent)
+  const machine = await startMachine(lab, { number: 1, parts })
+  await machine.copy(agent, '/usr/local/bin/agent')
+  await machine.copy(images, 'images.tar')
+  await machine.must(`agent join ${token}`)
+  const spent = 'grep usage_usec /sys/fs/cgroup/system.slice/skep.service/cpu.stat'
+  t.comment(`CPU time of start and join: ${await machine.must(spent)}`)
+  await machine.must('agent image load -i images.tar')
+  const modules = "cut -d ' ' -f 1 /proc/modules"
+  const before = await machine.must(modules)
+  const log = (): Promise<string> => machine.must('journalctl -u skep -o cat')
+
+  await startReplicas(t, log)
+  lateHeartbeats(t, await log())
+  t.notMatch(leader.log(), 'node.silent')
+  t.equal(await machine.must(modules), before, 'the main loop has waited for no module')
+  const nice = await machine.must('ps -o ni= -C httpd,launcher | sort -u')
+  t.equal(nice, '0', "the agent's priority is its own")
+
+  // The profiler's signals come while the kernel checks a container's device filter.
+  const report = machine.run('agent doctor --save report.tar.gz')
+  await machine.must(
+    `for i in 1 2 3 4; do agent container run --rm nigelpoulton/ddd-web:1.0 true || exit; done`,
+  )
+  t.match((await report).stderr, 'Saved report.tar.gz')
+})
