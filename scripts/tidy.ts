@@ -123,7 +123,7 @@ const moduleDoors: Readonly<Record<string, readonly string[]>> = {
   'node:sea': ['agent/base/assets.ts', 'agent/executable.ts'],
   'node:child_process': [
     ...['agent/base/child.ts', 'agent/daemon/service-unit.ts', 'agent/daemon/init-script.ts'],
-    'agent/containers/runtime/apparmor.ts',
+    ...['agent/containers/runtime/apparmor.ts', 'agent/containers/runtime/selinux.ts'],
   ],
   'node:crypto': [
     ...['agent/base/clock.ts', 'net/secure/crypto.ts'],
@@ -179,7 +179,7 @@ const nameDoors: readonly NameDoor[] = [
     doors: [
       'agent/storage/',
       // The kernel's own: /proc, /sys, cgroups.
-      ...['agent/daemon/run-daemon.ts', 'net/linux/sysctl.ts'],
+      ...['agent/daemon/run-daemon.ts', 'net/linux/sysctl.ts', 'net/linux/selinux.ts'],
       ...['agent/containers/runtime/cgroup.ts', 'agent/containers/runtime/network.ts'],
       // What is worth nothing after the next boot.
       'agent/base/volatile-file.ts',

@@ -122,7 +122,7 @@ const planted = [
   {
     name: 'a file that the power may take',
     files: { 'agent/containers/runtime/x.ts': "// X.\nwriteFileSync(path, 'a')\n" },
-    want: 'agent/containers/runtime/x.ts:2: writeFileSync: writing files belongs to agent/storage/, agent/daemon/run-daemon.ts, net/linux/sysctl.ts, agent/containers/runtime/cgroup.ts, agent/containers/runtime/network.ts, agent/base/volatile-file.ts, agent/containers/runtime/launcher.ts, agent/containers/runtime/plan.ts, agent/containers/runtime/hosts-entries.ts, agent/worker/task-files.ts, agent/containers/images/layer-record.ts, agent/containers/images/layer-writer.ts, agent/containers/images/spool.ts, agent/containers/images/unpack.worker.ts, agent/containers/runtime/volume-fill.ts, agent/base/log-file.ts, agent/cli/process-io.ts, agent/daemon/service-unit.ts, agent/daemon/selinux.ts, agent/daemon/init-script.ts',
+    want: 'agent/containers/runtime/x.ts:2: writeFileSync: writing files belongs to agent/storage/, agent/daemon/run-daemon.ts, net/linux/sysctl.ts, net/linux/selinux.ts, agent/containers/runtime/cgroup.ts, agent/containers/runtime/network.ts, agent/base/volatile-file.ts, agent/containers/runtime/launcher.ts, agent/containers/runtime/plan.ts, agent/containers/runtime/hosts-entries.ts, agent/worker/task-files.ts, agent/containers/images/layer-record.ts, agent/containers/images/layer-writer.ts, agent/containers/images/spool.ts, agent/containers/images/unpack.worker.ts, agent/containers/runtime/volume-fill.ts, agent/base/log-file.ts, agent/cli/process-io.ts, agent/daemon/service-unit.ts, agent/daemon/selinux.ts, agent/daemon/init-script.ts',
   },
   {
     name: 'a launcher that follows a path by itself',

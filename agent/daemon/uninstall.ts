@@ -13,6 +13,7 @@ import { Forwarding, forwardingFile } from '../base/forwarding.ts'
 import { eraseMemory } from '../base/memory-folder.ts'
 import { isListening } from '../base/sockets.ts'
 import { eraseRuntime, namedVolumes } from '../containers/runtime/erase.ts'
+import { removeSelinuxModule } from '../containers/runtime/selinux.ts'
 import { loadIdentity } from '../keys/identity.ts'
 import { createOverlayLinks } from '../network/overlay-links.ts'
 import { Damages } from '../storage/damage.ts'
@@ -53,6 +54,7 @@ export async function uninstall(options: UninstallOptions): Promise<void> {
   eraseHostNetwork(stateFolder, say)
   await eraseTaskFiles(stateFolder, dirname(socketPath))
   eraseMemory(`${socketPath}.kept`)
+  await removeSelinuxModule({ ...runtime, say })
   const volumes = hasVolumes ? [] : namedVolumes(runtime)
   for (const path of removed) {
     removeBut(path, new Set(volumes.map((name) => join(runtime.folder, 'volumes', name))))

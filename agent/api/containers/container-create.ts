@@ -184,6 +184,9 @@ function privilegesOf(options: readonly string[]): Privileges {
   if (other !== undefined) throw notOffered(`--security-opt ${other}`)
   return {
     noNewPrivileges: options.some((each) => isPlain.test(each)),
+    ...(options.some((each) => /^label[:=]disable$/.test(each))
+      ? { seLinux: { disable: true } }
+      : {}),
     ...(seccomp === undefined || seccomp === 'builtin'
       ? {}
       : {

@@ -36,6 +36,8 @@ export interface ResolvedConfig
   readonly hasNoNewPrivileges: boolean
   /** 'default', 'unconfined', or a profile in Docker's JSON. */
   readonly seccomp: string
+  /** `label=disable`: SELinux treats it as it does the agent. */
+  readonly isLabelDisabled?: boolean
   readonly log: { readonly driver: string; readonly options: Readonly<Record<string, string>> }
   readonly dns: Required<NonNullable<ContainerConfig['dns']>>
 }

@@ -40,6 +40,7 @@ import type { NetworkUser } from './lost-networks.ts'
 import type { Networks } from './networks.ts'
 import type { PlanSources } from './plan.ts'
 import type { ProcessFacts } from './processes.ts'
+import type { Selinux } from './selinux.ts'
 import type { StoppedFiles } from './stopped-files.ts'
 import type { ContainerTerminal } from './terminal.ts'
 import type { Volume, VolumeStore } from './volumes.ts'
@@ -74,6 +75,7 @@ export interface ContainersOptions {
   readonly networks: Networks
   readonly cgroups: Cgroups
   readonly appArmor: AppArmor
+  readonly selinux: Selinux
   readonly clock: Clock
   readonly log: Log
 }
@@ -232,14 +234,15 @@ export class Containers {
   }
 
   #sourcesOf(config: ResolvedConfig): PlanSources {
-    const { images, cgroups, appArmor, volumes } = this.#options
+    const { images, cgroups, appArmor, selinux, volumes } = this.#options
     const image = images.find(config.image.id)
     if (image === undefined) {
       throw new CodedError('not-found', `No such image: ${config.image.reference}`)
     }
     const { layersFolder } = images
     const layers = image.layers.map((layer) => relative(layersFolder, layer))
-    return { folder: this.folderOf(config.id), layersFolder, layers, cgroups, appArmor, volumes }
+    const folder = this.folderOf(config.id)
+    return { folder, layersFolder, layers, cgroups, appArmor, selinux, volumes }
   }
 
   // Create, start, stop, remove
@@ -301,6 +304,8 @@ export class Containers {
    * descriptor that it reads as its standard input, if it is to have one and no terminal.
    */
   async start(id: string, { input }: { readonly input?: number } = {}): Promise<Container> {
+    const policy = this.#options.selinux.pending()
+    if (policy !== undefined) await policy
     const held = this.#must(id)
     await held.begun
     if (this.#isGoingDown) throw new CodedError('unavailable', 'this machine is being shut down')

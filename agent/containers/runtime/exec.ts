@@ -15,9 +15,17 @@ import { CodedError, reasonOf } from '../../../core/base/error.ts'
 import { PR_SET_DUMPABLE, SIGCHLD } from '../../../net/linux/constants.ts'
 import { openPipe, openSocketPair, takeDescriptorOf, waitForEnd } from '../../../net/linux/spawn.ts'
 import { openSocket } from '../../../net/linux/tcp-socket.ts'
-import { openHost } from './host-program.ts'
+import { openHost, writeHost } from './host-program.ts'
 import { holdRoot } from './inside-program.ts'
-import { joinCgroup, leaveAgent, openPty, setOomScore, setProfile, useTerminal } from './launch.ts'
+import {
+  joinCgroup,
+  leaveAgent,
+  openPty,
+  setOomScore,
+  setProfile,
+  takeContext,
+  useTerminal,
+} from './launch.ts'
 import { exitCodeOf } from './launch-status.ts'
 import {
   becomeUser,
@@ -282,6 +290,7 @@ function execProgram(plan: ExecPlan): Program {
   setOomScore(program, process)
   setProfile(program, process)
   for (const path of procsFiles) joinCgroup(program, path)
+  takeContext(program, process, writeHost)
   for (const fd of there) program.call('setns', [fd, 0], { what: 'entering the container' })
   closeFrom(program, controlDescriptor + 1)
   holdRoot(program)

@@ -39,6 +39,7 @@ const rules: Rules<ResolvedConfig> = {
   ...{ limits: clear, ulimits: clear, oomScoreAdj: clear, sysctls: clear },
   ...{ capabilityAdd: clear, capabilityDrop: clear, isPrivileged: clear },
   ...{ hasNoNewPrivileges: clear, seccomp: clear, appArmorProfile: clear },
+  isLabelDisabled: clear,
   log: {
     driver: clear,
     options: clearKeys(/^(max-size|max-file|compress)$/, 'options of the log'),

@@ -227,6 +227,7 @@ function becomeContainer(program: ProgramBuilder, plan: LaunchPlan, ends: ChildE
   if (hostname !== undefined) setName(program, 'sethostname', hostname)
   if (domainname !== undefined) setName(program, 'setdomainname', domainname)
   if (plan.hasInit) takeProfile(program, process)
+  takeContext(program, process, writeOwn)
   // Not its input, which may be the host's own /dev/null.
   becomeUser(program, process, { streams: isTty ? [0, 1, 2] : [1, 2] })
   if (plan.hasInit) becomeInit(program, ends.sync)
@@ -268,6 +269,19 @@ function takeProfile(program: ProgramBuilder, { profile }: ProcessPlan): void {
 
 function profileStep(name: string): string {
   return `AppArmor profile ${name}, which must be loaded on this host (aa-status)`
+}
+
+/**
+ * This process has its SELinux context from here on, so it comes after the mounts. Not by execve: where that changes
+ * the context, the kernel forgets the signal that ends a container with its launcher. `write`: by whose /proc it sees.
+ */
+export function takeContext(
+  program: ProgramBuilder,
+  { selinuxContext: text }: ProcessPlan,
+  write: typeof writeOwn,
+): void {
+  if (text === undefined) return
+  write(program, '/proc/self/attr/current', { text, what: `SELinux context ${text}` })
 }
 
 function setName(

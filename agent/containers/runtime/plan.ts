@@ -27,6 +27,7 @@ import type { LogPlan } from './log-program.ts'
 import { type BindPlan, type MountPlan, mountFlags } from './mount-program.ts'
 import type { ProcessPlan, ResourceLimit } from './process-program.ts'
 import { defaultFilter, profileFilter } from './seccomp.ts'
+import type { Selinux } from './selinux.ts'
 import { readRunning } from './stopped-files.ts'
 import { ownProcessor } from './syscalls.ts'
 import { findUser } from './users.ts'
@@ -41,6 +42,7 @@ export interface PlanSources {
   readonly layers: readonly string[]
   readonly cgroups: Cgroups
   readonly appArmor: AppArmor
+  readonly selinux: Selinux
   readonly volumes: VolumeStore
 }
 
@@ -58,7 +60,10 @@ const defaultEnvPath = 'PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/
 /** What a container's first process is; its exec'd ones are like it. Throws invalid-argument. */
 export function processOf(
   config: ResolvedConfig,
-  context: Pick<PlanContext, 'folder' | 'layersFolder' | 'layers' | 'cgroups' | 'appArmor'> & {
+  context: Pick<
+    PlanContext,
+    'folder' | 'layersFolder' | 'layers' | 'cgroups' | 'appArmor' | 'selinux'
+  > & {
     /** It runs: the folder of its first process in /proc, open. Its users are those it has now. */
     readonly processFd?: number
   },
@@ -81,6 +86,7 @@ export function processOf(
   const capabilities = capabilitiesFor(config, context.cgroups, isPrivileged)
   const filter = isPrivileged ? undefined : filterOf(config, capabilities)
   const profile = context.appArmor.profileOf(config, processFd)
+  const selinuxContext = context.selinux.contextOf(config, processFd)
   const own = [defaultEnvPath, `HOSTNAME=${config.hostname}`]
   const terminal = (request.isTty ?? config.isTty) ? ['TERM=xterm'] : []
   const env = joinEnv([...own, ...terminal, ...config.env, ...(request.env ?? [])])
@@ -94,6 +100,7 @@ export function processOf(
     capabilities,
     ...(filter === undefined ? {} : { filter }),
     ...(profile === undefined ? {} : { profile }),
+    ...(selinuxContext === undefined ? {} : { selinuxContext }),
     hasNoNewPrivileges: config.hasNoNewPrivileges,
   }
 }

@@ -34,6 +34,8 @@ export interface ProcessPlan {
   readonly hasNoNewPrivileges: boolean
   /** Absent: none is to be set. */
   readonly profile?: ProcessProfile
+  /** Absent: the agent's. */
+  readonly selinuxContext?: string
 }
 
 /** A profile of AppArmor, and the folder in /proc where a process names its own. */

@@ -94,6 +94,7 @@ export function resolveConfig(config: ContainerConfig, context: ResolveContext):
     hasNoNewPrivileges: privileges.noNewPrivileges === true,
     seccomp: seccompOf(privileges.seccomp),
     ...(isUnconfined ? { appArmorProfile: 'unconfined' } : {}),
+    ...(privileges.seLinux?.disable === true ? { isLabelDisabled: true } : {}),
     log: { driver: logDriver?.name ?? '', options: logDriver?.options ?? {} },
   }
 }

@@ -9,8 +9,6 @@ import { CodedError } from '../../../core/base/error.ts'
 import type { Log } from '../../../core/base/log-record.ts'
 import type { Mount } from '../../../core/object/service.ts'
 import type { Task } from '../../../core/object/task.ts'
-import { isSelinuxEnforced } from '../../../net/linux/selinux.ts'
-import { readTextIfAny } from '../../../net/linux/text-file.ts'
 import type { Clock } from '../../base/clock.ts'
 import { Forwarding, forwardingFile } from '../../base/forwarding.ts'
 import { Damages } from '../../storage/damage.ts'
@@ -25,6 +23,7 @@ import { HealthChecks } from './health.ts'
 import { updateHostsEntries } from './hosts-entries.ts'
 import { Networks } from './networks.ts'
 import type { ImageDefaults } from './resolve-config.ts'
+import { openSelinux } from './selinux.ts'
 import { openVolumes, type VolumeStore } from './volumes.ts'
 
 /** Images as the runtime needs them. */
@@ -77,6 +76,7 @@ export function openRuntime(options: RuntimeOptions): Runtime {
   const { damages = new Damages({ disk, log }) } = options
   const files = new DurableFiles({ disk, damages, log })
   const appArmor = openAppArmor({ clock, log })
+  const selinux = openSelinux({ folder, clock, log })
   const volumes = openVolumes({ folder: join(folder, 'volumes'), files, clock })
   const networks = new Networks({
     ...{ path: join(folder, 'networks.json'), files },
@@ -85,7 +85,7 @@ export function openRuntime(options: RuntimeOptions): Runtime {
   const containers = new Containers({
     folder: join(folder, 'containers'),
     memoryFolder: options.memoryFolder ?? join(folder, 'memory'),
-    ...{ files, images, volumes, networks, cgroups, appArmor, clock, log },
+    ...{ files, images, volumes, networks, cgroups, appArmor, selinux, clock, log },
   })
   const listeners = new Set<HealthListener>()
   const health = new HealthChecks({
@@ -106,7 +106,9 @@ export function openRuntime(options: RuntimeOptions): Runtime {
   return {
     ...{ images, volumes, networks, containers, cgroups, health },
     lacks: () =>
-      [...cgroups.lacks, appArmor.lack(), selinuxLack()].filter((text) => text !== undefined),
+      [...cgroups.lacks, appArmor.lack(), selinux.lack(containers.list())].filter(
+        (text) => text !== undefined,
+      ),
     makeVolumes: (config, mounts) => makeVolumes(volumes, { config, mounts, nowMs: clock.nowMs() }),
     onHealth: (listener) => {
       listeners.add(listener)
@@ -146,11 +148,4 @@ async function makeVolumes(
     const isAnonymous = (asked?.source ?? '') === ''
     await volumes.ensure({ name: mount.name, createdAtMs: nowMs, labels, options: {}, isAnonymous })
   }
-}
-
-/** A context of their own would keep them from volumes that nobody has labelled: dockerd has it off, too. */
-function selinuxLack(): string | undefined {
-  if (!isSelinuxEnforced()) return undefined
-  const context = readTextIfAny('/proc/self/attr/current').replace(/\0/g, '').trim()
-  return `SELinux does not keep them apart: they run as ${context}, like the agent`
 }

@@ -103,6 +103,11 @@ t.test(
   },
 )
 
+t.test('label=disable is kept with the container', async (t) => {
+  t.equal(resolve({ privileges: { seLinux: { disable: true } } }).isLabelDisabled, true)
+  t.equal(resolve({}).isLabelDisabled, undefined)
+})
+
 t.test('what only an engine can do is refused by name', async (t) => {
   const refused: readonly (readonly [string, Partial<ContainerSpec>])[] = [
     ['SELinux labels', { privileges: { seLinux: { user: 'u' } } }],
