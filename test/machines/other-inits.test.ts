@@ -25,6 +25,7 @@ import {
 } from '../support/machine-story.ts'
 import { narrowOutput, narrowProgram } from '../support/narrow-program.ts'
 import { waitFor } from '../support/wait.ts'
+import { checkSelinux } from './selinux.ts'
 
 const asked = (process.env['MACHINES'] ?? '').split(' ')
 const web = 'nigelpoulton/ddd-web:1.0'
@@ -74,7 +75,8 @@ for (const name of otherInits) {
       note('all is back')
     }
 
-    await machine.must('agent uninstall --force --remove-volumes')
+    await machine.must('agent uninstall --force --remove-volumes', 3 * waitMs)
+    if (name === 'selinux') t.notMatch(await machine.must('semodule -l'), /^skep$/m)
     const left = ['/var/lib/skep', '/run/skep', '/run/skep.pid', '/sys/fs/cgroup/skep']
     const starters = '/etc/init.d/skep /etc/rc?.d/*skep /etc/systemd/system/skep.service'
     t.equal((await machine.run(`ls -d ${left.join(' ')} ${starters} 2>/dev/null`)).stdout, '')
@@ -122,15 +124,6 @@ async function runServices(t: Test, { lab, machine, parts, name }: Scene): Promi
 async function allowCompiledCode(t: Test, machine: Machine, program: string): Promise<void> {
   t.match((await machine.run(`${program} version`)).stderr, 'Check failed: 12 == ')
   await machine.must('setsebool -P allow_execmem on', waitMs)
-}
-
-async function checkSelinux(t: Test, machine: Machine, said: string): Promise<void> {
-  t.equal(await machine.must('cat /sys/fs/selinux/enforce'), '1')
-  t.match(said, 'Copied this file to /usr/local/bin/agent')
-  t.match(
-    await machine.must('agent info 2>&1'),
-    /SELinux does not keep them apart: they run as \w+/,
-  )
 }
 
 async function checkArm64(t: Test, machine: Machine, said: string): Promise<void> {

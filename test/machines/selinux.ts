@@ -1,0 +1,96 @@
+// What is checked on the machine that enforces SELinux, once it is a cluster and has the image of README's page.
+
+import type { Test } from 'tap'
+import type { Machine } from '../support/machine.ts'
+import { waitMs } from '../support/machine-story.ts'
+import { waitFor } from '../support/wait.ts'
+
+const web = 'nigelpoulton/ddd-web:1.0'
+const confined = 'system_u:system_r:skep_container_t:s0'
+const agents = 'system_u:system_r:initrc_t:s0'
+const ownContext = 'cat /proc/self/attr/current'
+
+/** Each sleeps for a time of its own, by which the host finds it. */
+const services = {
+  plain: {
+    ...{ image: web, command: 'sleep 7001', cap_add: ['SYS_ADMIN'], secrets: ['word'] },
+    volumes: ['/srv:/srv', 'data:/data', '/proc/sys/kernel:/kernel'],
+    healthcheck: {
+      test: 'grep -q skep_container_t /proc/self/attr/current',
+      ...{ interval: '10s', timeout: '120s' },
+    },
+  },
+  strict: {
+    ...{ image: web, command: "sh -c 'httpd -p 8099 -h / && echo up && exec sleep 7002'" },
+    ...{ init: true, tty: true, user: '1000', security_opt: ['no-new-privileges:true'] },
+  },
+  privileged: { image: web, command: 'sleep 7003', privileged: true },
+  disabled: { image: web, command: 'sleep 7004', security_opt: ['label:disable'] },
+}
+
+/** Lines of shell in `plain`. */
+const deeds = [
+  { name: 'a secret', line: 'cat /run/secrets/word', isAllowed: true },
+  { name: 'a file of the image', line: 'echo >>/version', isAllowed: true },
+  { name: 'a bind mount', line: 'echo >/srv/written', isAllowed: true },
+  { name: 'a program in a volume', line: 'cp /bin/sh /data && /data/sh -c :', isAllowed: true },
+  { name: 'its log by name', line: 'echo >/proc/1/fd/1', isAllowed: true },
+  { name: 'a signal to its like', line: 'kill -0 1', isAllowed: true },
+  { name: 'a port of the host', line: 'wget -O- 127.0.0.1:8099/version', isAllowed: true },
+  { name: 'reading a sysctl', line: 'cat /kernel/panic', isAllowed: true },
+  { name: 'writing a sysctl', line: 'echo 0 >/kernel/panic', isAllowed: false },
+  { name: 'a mount', line: 'mount -t tmpfs none /data', isAllowed: false },
+  { name: 'another context', line: `echo ${agents} >/proc/self/attr/current`, isAllowed: false },
+]
+
+/** `said`: what `agent init` has written to standard error. */
+export async function checkSelinux(t: Test, machine: Machine, said: string): Promise<void> {
+  t.equal(await machine.must('cat /sys/fs/selinux/enforce'), '1')
+  t.match(said, 'Copied this file to /usr/local/bin/agent')
+  await awaitLine(machine, '! pgrep -x semodule')
+  t.notMatch(await machine.must('agent info 2>&1'), 'SELinux does not confine them')
+  await deployServices(machine)
+
+  const pids: string[] = []
+  for (const [index, want] of [confined, confined, agents, agents].entries()) {
+    const pid = await awaitLine(machine, `pgrep -f "^sleep ${7001 + index}"`)
+    t.match(await machine.must(`cat /proc/${pid}/attr/current`), want, Object.keys(services)[index])
+    pids.push(pid)
+  }
+  // A task with a health check runs once that has passed.
+  await awaitLine(machine, 'agent service ls | grep "se_plain .* 1/1"')
+  const script = deeds.map(({ line }) => `(${line}) 2>&1 >/dev/null; echo "=$?"`).join('; ')
+  const results = (await machine.must(`agent exec se_plain.1 sh -c '${script}'`)).split(
+    /(?<==\d+)\n/,
+  )
+  for (const [index, { name, isAllowed }] of deeds.entries()) {
+    t.match(results[index], isAllowed ? /=0$/ : /permission denied/i, name)
+  }
+  t.match(await machine.must(`agent exec -t se_strict.1 ${ownContext}`), confined, 'a terminal')
+
+  await machine.must(`kill -KILL $(ps -o ppid= -p ${pids[0]})`)
+  await awaitLine(machine, `! test -e /proc/${pids[0]}`)
+  t.pass('a container ends with its launcher')
+  await machine.must('agent stack rm se')
+}
+
+async function deployServices(machine: Machine): Promise<void> {
+  const common = { networks: ['outside'], stop_grace_period: '1s' }
+  const all = Object.entries(services).map(([name, service]) => [name, { ...service, ...common }])
+  const stack = {
+    services: Object.fromEntries(all),
+    networks: { outside: { name: 'host', external: true } },
+    ...{ volumes: { data: {} }, secrets: { word: { file: '/etc/hostname' } } },
+  }
+  await machine.must(`cat >se.yml <<'END'\n${JSON.stringify(stack)}\nEND`)
+  await machine.must('agent stack deploy --detach -c se.yml se')
+}
+
+/** Waits until that line of shell succeeds; returns what it printed. */
+function awaitLine(machine: Machine, line: string): Promise<string> {
+  const describe = async (): Promise<string> =>
+    (await machine.run('agent stack ps --no-trunc se; dmesg | grep avc: | tail')).stdout
+  // The longest is semodule, which compiles the whole policy.
+  const wait = { what: line, timeoutMs: 3 * waitMs, everyMs: 3000, describe }
+  return waitFor(wait, () => machine.must(line))
+}
