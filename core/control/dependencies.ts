@@ -125,7 +125,7 @@ function standingOf(
     (task) => hasReached(service, task, condition) && (isOrder || !isAboutToGo(service, task)),
   )
   if (condition === 'completed' ? isComplete(service, tasks, reached) : reached.length > 0) {
-    if (reached.some((task) => isCertain(pass, task))) return undefined
+    if (condition === 'completed' || reached.some((task) => isCertain(pass, task))) return undefined
     // Its node has been started anew, perhaps, and has not said so yet.
     pass.wake(pass.draft.nowMs + lookMs)
     return { isComing: true, isFailing: false }
@@ -158,9 +158,11 @@ function isAboutToGo({ spec, updateStatus }: Service, task: Task): boolean {
 function isComplete({ spec: { mode } }: Service, tasks: readonly Task[], done: readonly Task[]) {
   const slots = new Set(done.map(slotKey))
   if (mode.type === 'replicated-job') return slots.size >= mode.totalCompletions
-  // Nodes that are away run a global job when they are back.
+  // Nodes that are away, or drained, run a global job when they are back.
+  const isPutOff = ({ status: { state }, desiredState }: Task): boolean =>
+    state === 'orphaned' || (state === 'shutdown' && desiredState === 'shutdown')
   const isOpen = (task: Task): boolean =>
-    !slots.has(slotKey(task)) && task.status.state !== 'orphaned' && task.desiredState !== 'remove'
+    !slots.has(slotKey(task)) && !isPutOff(task) && task.desiredState !== 'remove'
   return slots.size > 0 && (mode.type !== 'global-job' || !tasks.some(isOpen))
 }
 
@@ -185,7 +187,7 @@ function progressOf(pass: ControlPass, service: Service, tasks: readonly Task[])
   }
   if (tasks.length === 0) return until(service.updatedAtMs + patienceMs)
   // Its own controllers have yet to see that it has ended.
-  if (tasks.some(isUndecided)) return until(nowMs + lookMs)
+  if (tasks.some(isUndecided) || isBetweenTasks(service, tasks)) return until(nowMs + lookMs)
   const active = tasks.filter((task) => isWanted(task) && !isEnded(task.status.state))
   const untilMs = Math.max(0, ...active.map(activeUntilMs))
   if (untilMs === 0) {
@@ -203,6 +205,13 @@ function isUndecided(task: Task): boolean {
   const { state } = task.status
   const isDone = state === 'complete' && task.jobIteration !== undefined
   return isWanted(task) && isEnded(state) && !isDone && state !== 'orphaned'
+}
+
+/** True for a job that has completed all that it has begun, and has more to do. */
+function isBetweenTasks({ spec: { mode } }: Service, tasks: readonly Task[]): boolean {
+  if (mode.type !== 'replicated-job') return false
+  const done = new Set(tasks.filter(({ status }) => status.state === 'complete').map(slotKey))
+  return done.size < mode.totalCompletions && tasks.every((task) => done.has(slotKey(task)))
 }
 
 function activeUntilMs({ createdAtMs, status: { state }, hold, restarts }: Task): number {

@@ -10,19 +10,20 @@ import { isYetToCome } from '../object/task.ts'
 import type { ControlPass } from './controller.ts'
 import { findWait } from './dependencies.ts'
 import { isActive, isDirty } from './slots.ts'
-import { isUnderWay, stopUpdate } from './update.ts'
+import { isUnderWay, pauseUpdate, stopUpdate } from './update.ts'
 
 /** One pass for a service; most depend on nothing, and have no task that waits. */
 export function keepOrder(pass: ControlPass, service: Service): void {
   const { updateStatus: status, ...rest } = service
   const tasks = pass.draft.tasksOfService(service.id).filter(isActive)
+  const hasOlderTasks = (): boolean =>
+    service.job === undefined && tasks.some((task) => isDirty(service, task))
   if (status?.isWaiting === true) {
     if (findWait(pass, service, false)?.isFailing === true) return
     const { isWaiting: _over, ...before } = status
-    const isUpdate = service.job === undefined && tasks.some((task) => isDirty(service, task))
     const message = 'update in progress'
     pass.draft.put<Service>(
-      isUpdate ? { ...rest, updateStatus: { ...before, state: 'updating', message } } : rest,
+      hasOlderTasks() ? { ...rest, updateStatus: { ...before, state: 'updating', message } } : rest,
     )
     return
   }
@@ -30,5 +31,7 @@ export function keepOrder(pass: ControlPass, service: Service): void {
   if (!isOpen || !tasks.some((task) => isYetToCome(task) && !isDirty(service, task))) return
   const wait = findWait(pass, service, false)
   if (wait?.isFailing !== true) return
-  stopUpdate(pass, service, { cause: `because it ${wait.text}`, isWaiting: true })
+  // One that is only scaled up has no update to take back.
+  const stop = isUnderWay(status) || hasOlderTasks() ? stopUpdate : pauseUpdate
+  stop(pass, service, { cause: `because it ${wait.text}`, isWaiting: true })
 }

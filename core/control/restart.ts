@@ -117,7 +117,8 @@ export function decideRestart(task: Task, nowMs: number): RestartDecision {
   const ranMs = task.status.atMs - (task.status.runningSinceMs ?? task.status.atMs)
   // Losing its node is no fault of the task; nor is its being stopped there when its lease was over.
   const isLost = task.status.state === 'orphaned' || task.status.state === 'shutdown'
-  const failures = ranMs >= stableMs || isLost ? 0 : before.failures
+  const inARow = ranMs >= stableMs ? 0 : before.failures
+  const failures = isLost ? 0 : inARow
   const windowMs = policy.windowNs / nsPerMs
   const timesMs = (before.timesMs ?? []).filter((atMs) => atMs > nowMs - windowMs)
   const used = windowMs > 0 ? timesMs.length : before.count
@@ -133,7 +134,7 @@ export function decideRestart(task: Task, nowMs: number): RestartDecision {
     delayMs,
     restarts: {
       count: isLost ? before.count : before.count + 1,
-      failures: isLost ? before.failures : failures + 1,
+      failures: isLost ? inARow : failures + 1,
       ...(windowMs > 0 && policy.maxAttempts > 0
         ? {
             // The window is one of tries: waiting for the next one does not count.

@@ -289,26 +289,19 @@ function causeOf({ failed: [first] }: Progress): string {
   return error === '' ? what : `${what}: ${error}`
 }
 
+interface StopReason {
+  readonly cause: string
+  /** For another service. */
+  readonly isWaiting?: boolean
+}
+
 /** Pauses, or goes back to the last spec that was healthy. */
-export function stopUpdate(
-  pass: ControlPass,
-  service: Service,
-  { cause, isWaiting = false }: { readonly cause: string; readonly isWaiting?: boolean },
-): void {
+export function stopUpdate(pass: ControlPass, service: Service, reason: StopReason): void {
   const isRollback = service.updateStatus?.state === 'rollback_started'
   const target = rollbackTarget(service)
   const action = fullUpdate(service.spec.update).failureAction
   if (isRollback || action !== 'rollback' || target === undefined) {
-    const isOwnWord = isRollback && updateConfigOf(service).failureAction === 'rollback'
-    pass.draft.put<Service>({
-      ...service,
-      updateStatus: {
-        ...service.updateStatus,
-        state: isRollback ? 'rollback_paused' : 'paused',
-        message: `${isOwnWord ? 'rollback' : 'update'} paused ${cause}`,
-        ...(isWaiting ? { isWaiting } : {}),
-      },
-    })
+    pauseUpdate(pass, service, reason)
     return
   }
   endTrials(pass, service)
@@ -318,10 +311,29 @@ export function stopUpdate(
     updateStatus: {
       state: 'rollback_started',
       startedAtMs: pass.draft.nowMs,
-      message: `update rolled back ${cause}`,
+      message: `update rolled back ${reason.cause}`,
     },
   })
   pass.wake(pass.draft.nowMs)
+}
+
+/** Pauses, whatever the failure action is. */
+export function pauseUpdate(
+  pass: ControlPass,
+  service: Service,
+  { cause, isWaiting = false }: StopReason,
+): void {
+  const isRollback = service.updateStatus?.state === 'rollback_started'
+  const isOwnWord = isRollback && updateConfigOf(service).failureAction === 'rollback'
+  pass.draft.put<Service>({
+    ...service,
+    updateStatus: {
+      ...service.updateStatus,
+      state: isRollback ? 'rollback_paused' : 'paused',
+      message: `${isOwnWord ? 'rollback' : 'update'} paused ${cause}`,
+      ...(isWaiting ? { isWaiting } : {}),
+    },
+  })
 }
 
 /**

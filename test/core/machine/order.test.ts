@@ -14,7 +14,7 @@ import type { ServiceMode, ServiceSpec } from '../../../core/object/service.ts'
 import { isWanted } from '../../../core/object/task.ts'
 import { Store } from '../../../core/store/store.ts'
 import type { View } from '../../../core/store/view.ts'
-import { create, open, running, service, type TaskChange, update } from './one-service.ts'
+import { create, open, running, service, setNode, type TaskChange, update } from './one-service.ts'
 import type { SmallCluster } from './small-cluster.ts'
 
 const once: ServiceMode = { type: 'replicated-job', maxConcurrent: 1, totalCompletions: 1 }
@@ -320,4 +320,77 @@ t.test('thousands of services in a row are no trouble', async (t) => {
   const view = { named } as Pick<View, 'named'>
   t.equal(findCircle(view, 'web', dependenciesOf(labels(0))), undefined)
   t.equal(findCircle(view, 's1', dependenciesOf(labels(1)))?.length, 20_001)
+})
+
+t.test('a job has not failed between two of its tasks', async (t) => {
+  const cluster = open('n2')
+  const mode = { ...once, totalCompletions: 3 }
+  const rest = {
+    dependsOn: 'migrate:completed',
+    update: { parallelism: 1, failureAction: 'rollback' },
+  } as const
+  const migrate = create(cluster, named('migrate', 'done:500', { mode }))
+  const web = create(cluster, named('web', 'good', rest))
+  cluster.advance(20_000)
+  update(cluster, migrate, named('migrate', 'done:1000', { mode }))
+  update(cluster, web, named('web', 'good:2', rest))
+  cluster.advance(20_000)
+  t.same(lines(cluster, web), ['good:2 running'])
+})
+
+t.test('a job with nothing to do has completed', async (t) => {
+  const cluster = open()
+  create(cluster, named('migrate', 'done:500', { mode: { ...once, totalCompletions: 0 } }))
+  const web = create(cluster, named('web', 'good', { dependsOn: 'migrate:completed' }))
+  cluster.advance(5_000)
+  t.same(lines(cluster, web), ['good running'])
+})
+
+t.test('a global job completes without the node that was drained meanwhile', async (t) => {
+  const cluster = open('n2')
+  create(cluster, named('prepare', 'done:5000', { mode: { type: 'global-job' } }))
+  const web = create(cluster, named('web', 'good', { dependsOn: 'prepare:completed' }))
+  cluster.advance(2_000)
+  setNode(cluster, 'n2', 'drain')
+  cluster.advance(20_000)
+  t.same(lines(cluster, web), ['good running'])
+})
+
+t.test('who is scaled up before what it depends on keeps its version', async (t) => {
+  const cluster = open()
+  const none = { mode: { type: 'replicated', replicas: 0 } } as const
+  const rest = {
+    dependsOn: 'db:healthy',
+    update: { parallelism: 1, failureAction: 'rollback' },
+  } as const
+  const db = create(cluster, named('db', 'good'))
+  const web = create(cluster, named('web', 'good', rest))
+  cluster.advance(20_000)
+  update(cluster, web, named('web', 'good:2', rest))
+  cluster.advance(60_000)
+  update(cluster, db, named('db', 'good', none))
+  cluster.kill('web.1', 1)
+  update(cluster, web, named('web', 'good:2', { ...rest, ...none }))
+  cluster.advance(20_000)
+  update(cluster, web, named('web', 'good:2', rest))
+  cluster.advance(1_000)
+  update(cluster, db, named('db', 'good'))
+  cluster.advance(20_000)
+  t.same(lines(cluster, web), ['good:2 running'])
+})
+
+t.test('failures of long ago are not held against who has lost its node', async (t) => {
+  const cluster = open('n2', 'n3')
+  const task = { placement: { constraints: ['node.hostname!=n1'] } }
+  const db = create(cluster, named('db', 'well:10000', { task }))
+  for (const ms of [2_000, 2_000, 8_000]) {
+    cluster.advance(ms)
+    cluster.kill('db.1', 1)
+  }
+  cluster.advance(120_000)
+  cluster.cut(running(cluster, db)[0]?.nodeId ?? '')
+  cluster.advance(6_000)
+  const web = create(cluster, named('web', 'good', { dependsOn: 'db:healthy' }))
+  cluster.advance(1_000)
+  t.same(lines(cluster, web), ['good ready waits for db to be healthy'])
 })
