@@ -5,7 +5,7 @@ import type { Node } from '../object/node.ts'
 import { levelOfKind } from '../object/object.ts'
 import type { Service } from '../object/service.ts'
 import { hasVolumes, isSoleWriter, type Volume } from '../object/volume.ts'
-import { adoptVolumes, successorOf } from '../schedule/volumes.ts'
+import { adoptVolumes, reclaimVolumes, successorOf } from '../schedule/volumes.ts'
 import type { Draft } from '../store/draft.ts'
 import { isKnownToAll, levelInUse, requireLevel } from '../store/level.ts'
 import type { View } from '../store/view.ts'
@@ -30,8 +30,12 @@ export function trackVolumes(draft: Draft): boolean {
 }
 
 /** Before its tasks are placed. */
-export function followVolumes({ draft }: ControlPass, { spec }: Service): void {
-  if (hasVolumes(spec.task)) trackVolumes(draft)
+export function followVolumes({ draft }: ControlPass, { id, spec }: Service): void {
+  if (!hasVolumes(spec.task) || !trackVolumes(draft)) return
+  for (const { active } of slotsOf(draft.tasksOfService(id))) {
+    const [task] = active
+    if (active.length === 1 && task?.status.state === 'running') reclaimVolumes(draft, task)
+  }
 }
 
 /** A node starts no task beside another one of its slot that writes to the same volumes: the newest is to go on. */

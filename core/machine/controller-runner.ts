@@ -69,11 +69,16 @@ export class ControllerRunner {
     }
   }
 
+  /** The services whose time has come. */
+  due(nowMs: number): readonly ServiceId[] {
+    return [...this.#wakes].filter(([, atMs]) => atMs <= nowMs).map(([id]) => id)
+  }
+
   /** Runs the controllers on the services whose time has come, until none asks for more. */
   run(nowMs: number): void {
     const { store, raft, isReady } = this.#context
     for (let pass = 0; pass < passesMax && isReady(); pass++) {
-      const due = [...this.#wakes].filter(([, atMs]) => atMs <= nowMs).map(([id]) => id)
+      const due = this.due(nowMs)
       if (due.length === 0) return
       for (const id of due) this.#wakes.delete(id)
       const draft = store.draft({ index: raft.lastIndex + 1, nowMs })

@@ -5,7 +5,7 @@ import { equal } from '../base/equal.ts'
 import type { ServiceId } from '../base/id.ts'
 import { knownDependencies } from '../object/dependency.ts'
 import type { Node } from '../object/node.ts'
-import type { ClusterObject } from '../object/object.ts'
+import { type ClusterObject, levelOfKind } from '../object/object.ts'
 import { isRebalanced } from '../object/rebalance.ts'
 import type { Service } from '../object/service.ts'
 import { isEnded } from '../object/task.ts'
@@ -21,6 +21,7 @@ export function dirtyServices(view: View, changes: readonly Change[]): ReadonlyS
     if (change.type === 'put') mark(view, change.object, dirty)
     else {
       const object = view.get(change.kind, change.id)
+      if (object?.kind === 'node' && isHoldingLevel(view, object)) markAll(view, dirty)
       if (object?.kind === 'node') markNode(view, object, dirty)
       else if (object !== undefined) mark(view, object, dirty)
     }
@@ -51,7 +52,8 @@ function mark(view: View, object: ClusterObject, dirty: Set<ServiceId>): void {
     case 'node':
       if (concernsTasks(view.get('node', object.id), object)) markNode(view, object, dirty)
       // What all managers know may be written from now on (core/control/volumes.ts).
-      if (isUpgraded(view, object)) markAll(view, dirty)
+      if (isHoldingLevel(view, view.get('node', object.id)) && !isHoldingLevel(view, object))
+        markAll(view, dirty)
       return
     default:
       return
@@ -86,11 +88,10 @@ function markAll(view: View, dirty: Set<ServiceId>): void {
   for (const service of view.all('service')) dirty.add(service.id)
 }
 
-/** True for a manager that knows more than it did, and more than is in use. */
-function isUpgraded(view: View, { id, spec, description }: Node): boolean {
-  const { stateLevel = 1 } = description ?? {}
-  if (spec.role !== 'manager' || stateLevel <= levelInUse(view)) return false
-  return view.get('node', id)?.description?.stateLevel !== stateLevel
+/** True for a manager that does not know of volumes: until it is upgraded, demoted or removed none is written down. */
+function isHoldingLevel(view: View, node: Node | undefined): boolean {
+  if (node?.spec.role !== 'manager') return false
+  return Math.max(levelInUse(view), node.description?.stateLevel ?? 1) < levelOfKind.volume
 }
 
 /** What it has, and what it might have, may be elsewhere now. */

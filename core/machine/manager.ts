@@ -162,7 +162,7 @@ export class ManagerMachine {
     if (this.#isReady) {
       const { nowMs } = this.#clock
       this.#sessions.judge(nowMs)
-      this.#sessions.releaseVolumes(nowMs)
+      this.#sessions.releaseVolumes(this.#controllers.due(nowMs), nowMs)
       this.#controllers.run(nowMs)
       this.#members.reconcile(nowMs)
       this.#members.forgetOverdueJoins(nowMs)

@@ -3,7 +3,7 @@
 //   opened --> all that the node must have --> after each change the difference
 //   silent for too long (dispatch/liveness.ts), or left --> ended, and the node is down
 
-import type { NodeId } from '../base/id.ts'
+import type { NodeId, ServiceId } from '../base/id.ts'
 import { nsPerMs } from '../base/time.ts'
 import { mayTrackVolumes } from '../control/volumes.ts'
 import { assignmentChanges, completeAssignments } from '../dispatch/assignments.ts'
@@ -43,8 +43,6 @@ export class Sessions {
   readonly #retiredKeys = new RetiredKeys()
   /** What nodes have, until the cluster keeps where volumes are: they do not say it again. */
   readonly #heldVolumes = new Map<NodeId, NodeVolumes>()
-  /** Of the last entry when those were looked at. */
-  #lookedAtIndex = -1
   /** When to look for nodes that are silent; Infinity: there are none to hear of. */
   #judgeAtMs = Infinity
 
@@ -133,15 +131,16 @@ export class Sessions {
 
   /**
    * For the first service that has volumes, before its tasks are placed: until then what nodes have is not written down,
-   * so that nothing is in the way back to an older version.
+   * so that nothing is in the way back to an older version. `due`: those that the controllers look at next.
    */
-  releaseVolumes(nowMs: number): void {
-    const { store, raft, runOwn } = this.#context
-    if (this.#heldVolumes.size === 0 || this.#lookedAtIndex === raft.lastIndex) return
-    this.#lookedAtIndex = raft.lastIndex
+  releaseVolumes(due: readonly ServiceId[], nowMs: number): void {
+    const { store, runOwn } = this.#context
+    if (this.#heldVolumes.size === 0) return
     const { newest } = store
-    const isWanted = (): boolean => newest.all('service').some(({ spec }) => hasVolumes(spec.task))
-    if (levelInUse(newest) < levelOfKind.volume && !(mayTrackVolumes(newest) && isWanted())) return
+    const isWanted = due
+      .flatMap((id) => newest.get('service', id) ?? [])
+      .some(({ spec }) => hasVolumes(spec.task))
+    if (levelInUse(newest) < levelOfKind.volume && !(isWanted && mayTrackVolumes(newest))) return
     const held = [...this.#heldVolumes]
     this.#heldVolumes.clear()
     for (const [nodeId, volumes] of held) {

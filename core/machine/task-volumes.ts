@@ -2,7 +2,7 @@
 // word, for an empty folder would be made here: where a disk is not mounted, and a database would begin anew.
 
 import { isWanted, type Task, taskName } from '../object/task.ts'
-import { type NodeVolumes, sharedVolumesLabel } from '../object/volume.ts'
+import { isSoleWriter, type NodeVolumes, sharedVolumesLabel } from '../object/volume.ts'
 import { isRunning, type TaskDriver } from './task-driver.ts'
 import type { ListedVolumes } from './worker-events.ts'
 
@@ -31,7 +31,7 @@ export function lastWriter({ task }: TaskDriver, drivers: Iterable<TaskDriver>):
   for (const other of drivers) {
     if (other.task.id === task.id || !mayWrite(other)) continue
     // Beside others that go on it may write; never beside one of its own slot.
-    if (!isEnding(other) && !isOfSlot(other.task, task)) continue
+    if (!isEnding(other) && !(isOfSlot(other.task, task) && isSoleWriter(task))) continue
     const written = other.task.volumes?.find((each) => !each.isReadOnly && names.has(each.name))
     if (written !== undefined) {
       return `waits for ${taskName(other.task)} to end, which still writes to volume ${written.name}`

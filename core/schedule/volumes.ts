@@ -193,6 +193,21 @@ export function claimVolumes(
   })
 }
 
+/**
+ * The task goes on alone in its slot. If one that was to follow it on another node has taken the slot's place there, and
+ * has never come to run, the place is here again.
+ */
+export function reclaimVolumes(draft: Draft, task: Task): void {
+  const { nodeId, volumes = [] } = task
+  if (nodeId === undefined || task.slot === 0) return
+  const slot = slotOf(task)
+  for (const { name, isReadOnly } of volumes) {
+    const own = draft.get('volume', name)?.places.find(({ slots }) => slots.includes(slot))
+    if (isReadOnly === true || own === undefined || own.nodeId === nodeId) continue
+    putPlace(draft, { name, nodeId, slot, isMade: true })
+  }
+}
+
 interface Claim {
   readonly name: string
   readonly nodeId: NodeId

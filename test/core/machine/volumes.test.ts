@@ -2,9 +2,11 @@
 // by seeds. VOLUME_SEED=N begins with that seed; `make soak` tells them for as long as it is given.
 
 import t from 'tap'
+import { present } from '../../../core/base/assert.ts'
 import { asId, type ServiceId } from '../../../core/base/id.ts'
 import type { Mount, ServiceSpec } from '../../../core/object/service.ts'
 import type { Task } from '../../../core/object/task.ts'
+import { update } from './one-service.ts'
 import { SmallCluster } from './small-cluster.ts'
 import { volumeFault } from './volume-story.ts'
 
@@ -381,6 +383,53 @@ t.test(
     t.equal(state(cluster, id), 'n3 running')
   },
 )
+
+t.test('a version that only reads starts beside the one that writes', async (t) => {
+  const cluster = open()
+  const id = create(cluster)
+  cluster.advance(10_000)
+  update(cluster, id, spec({ mount: { readOnly: true } }))
+  cluster.advance(20_000)
+  t.equal(state(cluster, id), 'n2 running')
+  t.equal(cluster.view.get('service', id)?.updateStatus?.state, 'completed')
+})
+
+t.test('a move that has failed leaves a slot with the disk that it writes to', async (t) => {
+  const cluster = open()
+  const id = create(cluster)
+  cluster.advance(10_000)
+  cluster.worker('n3').disk.make(['data'])
+  cluster.lookAtDisk('n3')
+  cluster.advance(1_000)
+  const { task, ...moved } = spec({ constraints: ['node.hostname==n3'] })
+  const container = { ...task.container, image: 'broken' }
+  update(cluster, id, { ...moved, task: { ...task, container } })
+  cluster.advance(10_000)
+  update(cluster, id, spec())
+  cluster.advance(60_000)
+  cluster.kill('pg.1', 1)
+  cluster.advance(10_000)
+  t.equal(state(cluster, id), 'n2 running')
+})
+
+t.test('volumes are written down when the last older manager is demoted', async (t) => {
+  const cluster = new SmallCluster()
+  const setRole = (role: 'manager' | 'worker'): void => {
+    const { id, version, spec } = present(cluster.view.get('node', 'old'), 'the node')
+    cluster.submit({ type: 'node.update', id, version, spec: { ...spec, role } })
+  }
+  cluster.stateLevel = 1
+  for (const name of ['old', 'n2', 'n3']) cluster.startWorker(name)
+  setRole('manager')
+  // An older worker tells of no volumes.
+  cluster.worker('n2').machine.volumes = () => undefined
+  create(cluster, { constraints: ['node.hostname==n2'] })
+  cluster.advance(10_000)
+  t.equal(cluster.view.get('volume', 'data'), undefined)
+  setRole('worker')
+  cluster.submit({ type: 'login.set', registry: 'docker.io', user: 'ann', auth: 'e30=' })
+  t.match(cluster.view.get('volume', 'data'), { places: [{ nodeId: 'n2', slots: ['pg.1'] }] })
+})
 
 t.test('what nodes have is written down for the first service with volumes', async (t) => {
   for (const isUpgraded of [false, true]) {
