@@ -3,7 +3,7 @@
 // change of it is a change in one place.
 
 import type { Login } from '../object/login.ts'
-import { isEnded, type Task } from '../object/task.ts'
+import type { Task } from '../object/task.ts'
 import { parseImage } from '../spec/image.ts'
 import { hasLogin } from '../spec/registry-login.ts'
 import type { Applied } from '../store/change.ts'
@@ -16,7 +16,7 @@ export function withLogin(view: View, task: Task): Task {
   return login === undefined ? task : { ...task, registryAuth: login.auth, hasClusterLogin: true }
 }
 
-/** The tasks whose nodes have another login now, or none any more. */
+/** The tasks whose nodes have another login now, or none any more. Those that have ended too: nodes keep them. */
 export function tasksOfLogins(view: View, applied: readonly Applied[]): readonly Task[] {
   const changed = new Set<string>()
   for (const { before, after } of applied) {
@@ -24,9 +24,7 @@ export function tasksOfLogins(view: View, applied: readonly Applied[]): readonly
     if (login !== undefined) changed.add(login.registry)
   }
   if (changed.size === 0) return []
-  return view
-    .all('task')
-    .filter((task) => !isEnded(task.status.state) && changed.has(registryFor(task) ?? ''))
+  return view.all('task').filter((task) => changed.has(registryFor(task) ?? ''))
 }
 
 /** Whose login of the cluster the task is pulled with; undefined for one that has its own. */

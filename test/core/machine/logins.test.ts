@@ -116,3 +116,15 @@ t.test('what is no registry, or too much, is refused', async (t) => {
   const auth = 'x'.repeat(limits.loginCharactersMax + 1)
   t.throws(() => cluster.submit({ ...set('docker.io', 'ann'), auth }), { code: 'too-large' })
 })
+
+t.test('after a logout no node keeps it, nor with a task that has ended', async (t) => {
+  const cluster = new SmallCluster()
+  cluster.submit(set('docker.io', 'ann'))
+  create(cluster, { name: 'web', image: 'good' })
+  cluster.kill('web.1', 1)
+  cluster.advance(2_000)
+  cluster.submit({ type: 'login.remove', registry: 'docker.io' })
+  cluster.advance(2_000)
+  const kept = cluster.worker('n1').memory.tasks.map(({ registryAuth }) => registryAuth)
+  t.same(kept, [undefined, undefined])
+})
