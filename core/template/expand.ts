@@ -96,7 +96,8 @@ function expander(task: TemplateTask, node: TemplateHost): Expand {
   return (text) => {
     if (!text.includes('{{')) return text
     context ??= contextOf(task, node, '*template.Context')
-    return run(text, context, functions)
+    // Names of volumes go into the log, which takes no half letters.
+    return run(text, context, functions).toWellFormed()
   }
 }
 

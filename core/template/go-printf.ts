@@ -82,14 +82,19 @@ const numberVerbs: Readonly<Record<string, FormatNumber>> = {
   X: whole(
     (value, { flags }) => (flags.includes('#') ? '0X' : '') + value.toString(16).toUpperCase(),
   ),
-  c: whole((value) => String.fromCodePoint(value)),
-  q: whole((value) => `'${String.fromCodePoint(value)}'`),
+  c: whole((value) => letterOf(value)),
+  q: whole((value) => `'${letterOf(value)}'`),
   U: whole((value) => `U+${value.toString(16).toUpperCase().padStart(4, '0')}`),
   f: signed((value, { digits = 6 }) => value.toFixed(Math.min(digits, 100))),
   e: signed((value, { digits = 6 }) => exponential(value, digits)),
   E: signed((value, { digits = 6 }) => exponential(value, digits).toUpperCase()),
   g: signed((value) => formatNumber(value)),
   G: signed((value) => formatNumber(value).toUpperCase()),
+}
+
+/** U+FFFD for a number that is no letter, as in Go. */
+function letterOf(code: number): string {
+  return code < 0 || code > 0x10_ffff ? '\ufffd' : String.fromCodePoint(code).toWellFormed()
 }
 
 /** Verbs for whole numbers only. */

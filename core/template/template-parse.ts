@@ -4,6 +4,7 @@
 //   "{{range .A}}{{.B}} {{end}}"  ->  range .A [ action .B, text " " ]
 
 import { CodedError } from '../base/error.ts'
+import { decodeGoText } from './go-text.ts'
 
 /** Something that gives a value; `at` is its place in the text, `source` how an error shows it. */
 export type Operand = { readonly at: number; readonly source: string } & (
@@ -460,10 +461,12 @@ const escapes: Readonly<Record<string, string>> = { n: '\n', t: '\t', r: '\r', a
 
 function unescapeText(text: string): string {
   return text.replace(
-    /\\(?:x([\da-fA-F]{2})|u([\da-fA-F]{4})|(.))/g,
-    (_, byte?: string, unit?: string, letter?: string) => {
-      const code = byte ?? unit
-      if (code !== undefined) return String.fromCodePoint(Number.parseInt(code, 16))
+    /((?:\\x[\da-fA-F]{2})+)|\\(?:u([\da-fA-F]{4})|(.))/g,
+    (_, bytes?: string, unit?: string, letter?: string) => {
+      const read = (digits: string): number => Number.parseInt(digits, 16)
+      if (bytes !== undefined)
+        return decodeGoText(Uint8Array.from(bytes.split('\\x').slice(1), read))
+      if (unit !== undefined) return String.fromCodePoint(read(unit))
       return escapes[letter ?? ''] ?? letter ?? ''
     },
   )

@@ -502,3 +502,12 @@ t.test('what an update writes to its service is no conflict for who read it befo
     /update out of sequence/,
   )
 })
+
+t.test('a template that prints a number which is no letter does not end the leader', async (t) => {
+  const cluster = new SmallCluster()
+  const container = { image: 'good', env: ['A={{printf "%c %q" -1 1114112}}'] }
+  const task = { container, networks: [], forceUpdate: 0 }
+  const mode = { type: 'replicated', replicas: 1 } as const
+  cluster.submit({ type: 'service.create', spec: { name: 'web', labels: {}, mode, task } })
+  t.equal(cluster.view.count('service'), 1)
+})

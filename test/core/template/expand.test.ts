@@ -121,6 +121,7 @@ t.test('secrets and configs may hold each other, and bytes that are no text', as
     'ö plain é é| ü',
   )
   t.same(expand('{{secret "s1"}}'), binary)
+  t.same(expand('{{"\\x00\\xc8\\xff\\n"}}'), binary, 'an escape of a byte is that byte')
   const letters: readonly (readonly [string, string])[] = [
     ['voilà {{- if true }}\nx{{ end }} Р {{- "y"}}', 'voilà\nx Рy'],
     ['{{urlquery (config "/c1")}} {{len (config "/c1")}}', 'plain+%C3%A9 8'],
@@ -137,4 +138,9 @@ t.test('secrets and configs may hold each other, and bytes that are no text', as
   t.throws(() => check(encodeText('{{')), CodedError)
   t.throws(() => check(Buffer.from('\ufeff{{.Task.ID}}', 'utf16le')), { message: /UTF-16/ })
   t.doesNotThrow(() => check(encodeText('{{secret "x"}}{{.Task.Slot}}')))
+})
+
+t.test('half a letter in the name of a volume is a text that the log can hold', async (t) => {
+  const mounts = [{ type: 'volume', source: '{{slice "bé" 0 2}}', target: '/data' }] as const
+  t.equal(expandContainer(task({ mounts }), node).mounts?.[0]?.source, 'b\ufffd')
 })
