@@ -19,6 +19,7 @@ import {
 import type { ControlApi } from './backend.ts'
 import type { ClusterRequestContext } from './cluster-context.ts'
 import { type EngineProxy, parseObject } from './engine.ts'
+import { hasBody } from './pass-through.ts'
 import { readView } from './read-view.ts'
 import { param, readJson, sendJson, sendNothing } from './request-context.ts'
 import { pathOf, splitVersion } from './version.ts'
@@ -133,12 +134,17 @@ export function addLogin(backend: Pick<ControlApi, 'stale'>, request: IncomingMe
   else rawHeaders[at + 1] = auth
 }
 
-/** The image that is pulled, or looked up in its registry. */
-function imageAskedFor({ method, url = '/' }: IncomingMessage): string | undefined {
+/** The image that is pulled, or looked up in its registry; undefined too where an engine may read another one. */
+function imageAskedFor(request: IncomingMessage): string | undefined {
+  const { method, url = '/', headers } = request
   const { rest } = splitVersion(url)
   const path = pathOf(rest)
   if (method === 'POST' && path === '/images/create') {
-    return new URLSearchParams(rest.slice(path.length)).get('fromImage') ?? undefined
+    const query = new URLSearchParams(rest.slice(path.length))
+    // For dockerd a form goes before the query. And "reg.example" is Docker Hub's, but not with the tag "5000/web".
+    const hasForm = hasBody(request) && /urlencoded/i.test(headers['content-type'] ?? '')
+    if (hasForm || query.get('tag')?.includes('/') === true) return undefined
+    return query.get('fromImage') ?? undefined
   }
   const [, name] = /^\/distribution\/(.+)\/json$/.exec(path) ?? []
   if (method !== 'GET' || name === undefined) return undefined

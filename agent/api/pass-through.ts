@@ -149,7 +149,7 @@ function reasonPhraseOf({ statusMessage = '' }: Pick<IncomingMessage, 'statusMes
   return statusMessage.replaceAll(/[^\t\x20-\x7e\x80-\xff]/g, '?')
 }
 
-function hasBody(request: IncomingMessage): boolean {
+export function hasBody(request: IncomingMessage): boolean {
   const { headers } = request
   return headers['transfer-encoding'] !== undefined || (headers['content-length'] ?? '0') !== '0'
 }

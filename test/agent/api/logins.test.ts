@@ -80,6 +80,20 @@ t.test('pulls and look-ups have it, unless the client has sent one', async (t) =
   t.equal(await sentFor('GET', '/images/json'), '')
 })
 
+t.test('a pull that an engine may read as one from another registry has none', async (t) => {
+  const { api, upstream } = await start(t)
+  await api.ask('POST', '/skep/logins/create', { ...honey, serveraddress: 'docker.io' })
+  const hasLogin = async (query: string, headers = {}, body = ''): Promise<boolean> => {
+    await api.ask('POST', `/images/create?${query}`, body, headers)
+    return /x-registry-auth/i.test(String(upstream.seen.at(-1)?.rawHeaders))
+  }
+  t.ok(await hasLogin('fromImage=web&tag=1'))
+  t.notOk(await hasLogin('fromImage=other.example&tag=5000/web'), 'split at the colon of its port')
+  const form = { 'Content-Type': 'application/x-www-form-urlencoded' }
+  t.ok(await hasLogin('fromImage=web', form), 'an empty form')
+  t.notOk(await hasLogin('fromImage=web', form, 'fromImage=other.example/web'), 'a form')
+})
+
 t.test(
   'a registry that is not reached is no reason to take a login, nor to lose one',
   async (t) => {
