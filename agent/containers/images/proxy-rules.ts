@@ -38,10 +38,22 @@ export function proxyFor(url: URL, settings: ProxySettings): URL | undefined {
   if (given === undefined || given === '' || isDirect(url, settings.none ?? '')) return undefined
   const hasScheme = /^[a-z][a-z\d+.-]*:\/\//i.test(given)
   const proxy = URL.parse(hasScheme ? given : `http://${given}`)
-  if (proxy !== null && schemes.includes(proxy.protocol) && proxy.hostname !== '') return proxy
+  if (proxy !== null && isUsable(proxy)) return proxy
   const name = url.protocol === 'https:' ? 'HTTPS_PROXY' : 'HTTP_PROXY'
   const text = `${name}=${withoutLogin(given)} is no proxy: use http://HOST:PORT, https:// or socks5://`
-  throw new CodedError('invalid-argument', text)
+  const help = /[%#/?].*@/.test(given.replace('://', ''))
+    ? '; in its login write % # / ? as %25 %23 %2F %3F'
+    : ''
+  throw new CodedError('invalid-argument', text + help)
+}
+
+function isUsable({ protocol, hostname, username, password }: URL): boolean {
+  try {
+    decodeURIComponent(`${username}:${password}`)
+  } catch {
+    return false
+  }
+  return schemes.includes(protocol) && hostname !== ''
 }
 
 /** The host and port that a URL means, also where the port is left out; IPv6 without brackets. */

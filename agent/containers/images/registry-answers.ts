@@ -67,14 +67,16 @@ export interface Refusal {
 /**
  * What a registry's status means, in Docker's words. `name`: the tag or digest that was asked for. Code
  * unauthenticated for a login that is not taken, not-found for what is not there or not for us,
- * resource-exhausted for a rate limit, else unavailable.
+ * resource-exhausted for a rate limit, else unavailable, with the status in its detail.
  */
 export function refusal(from: Repository, name: string, refused: Refusal): CodedError {
   const { answer, host, login } = refused
   const status = answer.statusCode ?? 0
   const why = reasonIn(refused)
   const because = why === '' ? '' : `: ${why}`
-  if (status === 401 && login === 'refused') {
+  // OAuth says it of a refresh token by 400 (RFC 6749, 5.2).
+  const isBadGrant = status === 400 && Buffer.from(refused.bytes).includes('"invalid_grant"')
+  if ((status === 401 || isBadGrant) && login === 'refused') {
     const text = `${host} does not take the login${because || ': unauthorized'}: log in again`
     return new CodedError('unauthenticated', text)
   }
@@ -92,7 +94,9 @@ export function refusal(from: Repository, name: string, refused: Refusal): Coded
     const text = `${host} limits how often it is asked${because}; try again ${wait}${remedy}`
     return new CodedError('resource-exhausted', text)
   }
-  return new CodedError('unavailable', `${host} answers ${status}${because}`)
+  return new CodedError('unavailable', `${host} answers ${status}${because}`, {
+    detail: { status },
+  })
 }
 
 /** Texts are shown so far, if they are no pages. */
@@ -106,7 +110,8 @@ function reasonIn({ answer, bytes }: Refusal): string {
   const code = text(error?.['code']).toLowerCase().replaceAll('_', ' ')
   const plain =
     /^[[{<]/.test(body) || /html/i.test(answer.headers['content-type'] ?? '') ? '' : body
-  const said = text(error?.['message']) || text(json['details']) || text(json['message']) || plain
+  const places = [error?.['message'], json['details'], json['message'], json['error_description']]
+  const said = places.map(text).find((each) => each !== '') ?? plain
   const parts = [code, said].filter((part) => part !== '')
   return shownText(parts.join(': '), reasonCharactersMax)
 }

@@ -103,8 +103,9 @@ export class RegistryClient {
       const digest = answer.headers['docker-content-digest']
       return typeof digest === 'string' ? digest : undefined
     } catch (error) {
-      // An answer without a body says too little: the next one says why.
-      if (hasCode(error, 'unavailable') || !(error instanceof CodedError)) throw error
+      // An answer without a body says too little: the next one says why. And not all know HEAD.
+      const isUnanswered = hasCode(error, 'unavailable') && error.detail['status'] === undefined
+      if (isUnanswered || !(error instanceof CodedError)) throw error
       return undefined
     }
   }

@@ -63,7 +63,10 @@ function isPlainAnswer(error: unknown): boolean {
 
 function refusalOf(error: unknown, { url, proxy }: { url: URL; proxy: URL }): string {
   const status = Number((error as { readonly statusCode?: unknown }).statusCode)
-  const what = `the proxy ${proxy.host} does not lead to ${url.host}: it answers ${status || reasonOf(error)}`
+  // Without a status it has hung up, kept silent, or speaks something else.
+  const why =
+    status > 0 ? `it answers ${status}` : 'it gives no answer in HTTP; check its port and scheme'
+  const what = `the proxy ${proxy.host} does not lead to ${url.host}: ${why}`
   if (status !== 407) return what
   return proxy.username === ''
     ? `${what}, for it wants a login: HTTPS_PROXY=http://USER:PASSWORD@${proxy.host}`

@@ -48,7 +48,7 @@ interface Root {
   readonly fault?: string
 }
 
-const redirectsMax = 5
+export const redirectsMax = 5
 /** No byte for so long, and the connection counts as dead. */
 const silenceMsMax = 30_000
 /** A registry without TLS may lie behind something that drops what comes for its port. */
@@ -78,13 +78,15 @@ export class RegistryHttp {
       checkTarget(line, { first, hasForm: form !== undefined && !isSameRegistry(url, first) })
       const answer = await this.#send(line, url, { ...request, form })
       const status = answer.statusCode ?? 0
+      // TLS may have failed only for a moment: its port answers plain text by 400, a proxy by 5xx, port 80 by anything.
+      if (url.protocol === 'http:' && status >= 400 && status !== 401) this.#forgetRoots(url)
       if (!redirects.has(status)) return { answer, url }
       answer.destroy()
       url = targetOf(answer, url)
       // RFC 9110, 15.4: the new place is asked by a GET, without the form.
       if (!repeated.has(status)) form = undefined
     }
-    throw new CodedError('unavailable', `${first.host} redirects over ${redirectsMax} times`)
+    throw tooManyRedirects(first)
   }
 
   /**
@@ -157,12 +159,17 @@ export class RegistryHttp {
   /** What was known of the host may be why: its address, its certificates, that it speaks no TLS. */
   #forget({ url, proxy }: Way, cause: unknown): CodedError {
     this.#lines.delete(url.origin)
-    const roots = [...this.#roots].filter(([, root]) => root.url.origin === url.origin)
-    for (const [host] of roots) this.#roots.delete(host)
+    const roots = this.#forgetRoots(url)
     const fault = faultOf(cause, { url, proxy })
-    const others = roots.flatMap(([, root]) => root.fault ?? []).filter((each) => each !== fault)
+    const others = roots.flatMap((root) => root.fault ?? []).filter((each) => each !== fault)
     const text = [fault, ...others.map((each) => `by TLS: ${each}`)]
     return new CodedError('unavailable', text.join('; '), { cause })
+  }
+
+  #forgetRoots({ origin }: URL): readonly Root[] {
+    const found = [...this.#roots].filter(([, root]) => root.url.origin === origin)
+    for (const [host] of found) this.#roots.delete(host)
+    return found.map(([, root]) => root)
   }
 
   async #lineTo(url: URL, signal: AbortSignal): Promise<Line> {
@@ -204,6 +211,10 @@ export class RegistryHttp {
     if (proxy !== undefined && isSocks) connectBySocks(agent, proxy)
     return { url, proxy, agent, isInsecure: trust.isInsecure }
   }
+}
+
+export function tooManyRedirects({ host }: URL): CodedError {
+  return new CodedError('unavailable', `${host} redirects over ${redirectsMax} times`)
 }
 
 async function makeAgent(

@@ -14,6 +14,8 @@ import {
   RegistryHttp,
   type RegistryHttpOptions,
   type RegistryRequest,
+  redirectsMax,
+  tooManyRedirects,
 } from './registry-http.ts'
 import { RegistryMirrors } from './registry-mirrors.ts'
 import { type Access, RegistryTokens } from './registry-tokens.ts'
@@ -105,6 +107,8 @@ export class RegistryRequests {
       } finally {
         answer.destroy()
       }
+      // Each host before this one has redirected.
+      if (answered.size > redirectsMax) throw tooManyRedirects(first)
       answered.add(url.origin)
       place = url
     }
@@ -131,7 +135,8 @@ async function refusalOf(
     host: url.host === hostOf(from) ? from.domain : url.host,
     login: hasLogin && !isElsewhere ? (isRefused ? 'refused' : 'given') : 'none',
   })
-  if (!hasLogin || !isElsewhere || answer.statusCode === 404) return error
+  const isDenied = answer.statusCode === 401 || answer.statusCode === 403
+  if (!hasLogin || !isElsewhere || !isDenied) return error
   const text = `${first.host} leads to ${url.host}, for which its login is not meant: log in there, and name the image by that host`
   return new CodedError(error.code, `${error.message}; ${text}`)
 }

@@ -173,3 +173,58 @@ t.test('a small blob that is missing is told as missing', async (t) => {
   const asked = clientFor(t).document(webOf(registry), blob, nobody)
   await t.rejects(asked, { code: 'not-found', message: /manifest unknown/ })
 })
+
+t.test('a registry that does not know HEAD is asked for the manifest instead', async (t) => {
+  for (const status of [400, 405, 500, 501]) {
+    const registry = await startRegistry(t, ({ method }, response) => {
+      if (method === 'HEAD') response.writeHead(status).end()
+      return method === 'HEAD'
+    })
+    t.equal(await clientFor(t).digestOf(webOf(registry), '1', nobody), undefined, String(status))
+  }
+})
+
+t.test('an identity token that has expired is a login that is not taken', async (t) => {
+  const registry = await startRegistry(t, ({ url, headers }, response) => {
+    const body = '{"error":"invalid_grant","error_description":"token expired"}'
+    if (url === '/token') response.writeHead(400).end(body)
+    else response.writeHead(401, { 'WWW-Authenticate': bearerOf(headers.host) }).end()
+    return true
+  })
+  const credentials = { ...ann, identityToken: 'old' }
+  await t.rejects(clientFor(t).manifest(webOf(registry), '1', { credentials, signal }), {
+    code: 'unauthenticated',
+    message: /does not take the login: token expired: log in again$/,
+  })
+})
+
+t.test('nobody is told to log in at a store of blobs that is down', async (t) => {
+  const store = await startRegistry(t, (_, response) => {
+    response.writeHead(503).end()
+    return true
+  })
+  const registry = await startRegistry(t, ({ url }, response) => {
+    response.writeHead(307, { Location: `http://${store.host}${url}` }).end()
+    return true
+  })
+  await t.rejects(clientFor(t).manifest(webOf(registry), '1', { credentials: ann, signal }), {
+    message: /answers 503$/,
+  })
+})
+
+t.test('redirects have an end also where each host makes a challenge', async (t) => {
+  let first = await open(t)
+  for (let count = 0; count < 8; count++) {
+    const { host } = first
+    first = await startRegistry(t, ({ url, headers }, response) => {
+      if (url?.startsWith('/token') === true) response.end('{"token":"T"}')
+      else if (headers.authorization === undefined) {
+        response.writeHead(401, { 'WWW-Authenticate': bearerOf(headers.host) }).end()
+      } else response.writeHead(307, { Location: `http://${host}${url}` }).end()
+      return true
+    })
+  }
+  await t.rejects(clientFor(t).manifest(webOf(first), '1', nobody), {
+    message: /redirects over 5 times/,
+  })
+})

@@ -150,6 +150,47 @@ t.test('a proxy that refuses is named, with what it wants', async (t) => {
   })
 })
 
+/** A server on this machine that is given the first bytes of each connection; returns HOST:PORT. */
+async function startListener(t: Test, answer: (socket: Socket, first: Buffer) => void) {
+  const server = createServer((socket) => {
+    socket.on('error', () => undefined)
+    socket.once('data', (first: Buffer) => answer(socket, first))
+  })
+  await new Promise<void>((resolve) => server.listen(0, '127.0.0.1', resolve))
+  t.teardown(() => void server.close())
+  return `127.0.0.1:${(server.address() as AddressInfo).port}`
+}
+
+t.test('a proxy that cannot be used is told in our words, without its password', async (t) => {
+  const host = await startListener(t, (socket) => socket.end('SSH-2.0-OpenSSH\r\n\r\n'))
+  for (const password of ['secret', 'secret%', 'secret#1', 'secret/1']) {
+    const client = clientFor(t, { proxies: { https: `http://bob:${password}@${host}` } })
+    await t.rejects(client.manifest(web('reg.example'), '1', nobody), {
+      name: 'CodedError',
+      message: /^(?!.*(secret|Failed to)).*proxy/s,
+    })
+  }
+})
+
+t.test('a listed registry whose TLS has failed once is asked by TLS again', async (t) => {
+  const registry = await startRegistry(t, undefined, testServer)
+  registry.push('shop/web', '1', [layer])
+  let isUp = false
+  const host = await startListener(t, (socket, first) => {
+    // As servers answer plain text on their port for TLS.
+    if (first.toString().startsWith('GET')) socket.end('HTTP/1.0 400 Bad Request\r\n\r\n')
+    else if (isUp) {
+      const target = connect({ host: '127.0.0.1', port: portOf(registry) })
+      target.on('error', () => socket.destroy()).write(first)
+      socket.pipe(target).pipe(socket)
+    } else socket.destroy()
+  })
+  const client = clientFor(t)
+  await t.rejects(client.manifest(web(host), '1', nobody), { code: 'unavailable' })
+  isUp = true
+  await t.resolves(client.manifest(web(host), '1', nobody))
+})
+
 /** A SOCKS 5 proxy that wants a login, and leads all to one port. */
 async function startSocks(t: Test, port: number) {
   const asked: string[] = []
