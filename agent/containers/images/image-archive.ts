@@ -37,6 +37,8 @@ const filesMax = 10_000
 const documentBytesMax = 4 * 1024 * 1024
 /** An index may point to another one, and that is all that builders write. */
 const indexDepthMax = 3
+/** One behind the other; more are a ring. */
+const linksMax = 8
 
 /**
  * The images of an archive; of one that is there for several machines, that for the architecture ("arm64"; absent:
@@ -85,6 +87,7 @@ export async function configurationOf(
   }
 }
 
+/** `link`: the name of another member. */
 type Place = Omit<FileRange, 'path'> | { readonly link: string }
 
 class ArchiveFiles {
@@ -110,16 +113,14 @@ class ArchiveFiles {
 
   /** Where a file's content lies; undefined if it is not there. */
   range(name: string): FileRange | undefined {
-    const place = this.#table.get(posix.normalize(name))
-    if (place === undefined) return undefined
-    if ('offset' in place) return { path: this.#archive.path, ...place }
-    // Older versions of Docker write a layer that two images share once, and then a link to it. tar, when such an
-    // archive is unpacked and packed again, makes that a hard link: a path from the root.
-    const from = place.link.startsWith('/') ? '' : posix.dirname(name)
-    const target = this.#table.get(posix.normalize(posix.join(from, place.link)))
-    return target !== undefined && 'offset' in target
-      ? { path: this.#archive.path, ...target }
-      : undefined
+    let place = this.#table.get(posix.normalize(name))
+    // Older versions of Docker write a layer that comes again once, and then a link to it. Programs that save room
+    // in an unpacked archive make hard links.
+    for (let links = 0; place !== undefined && links <= linksMax; links++) {
+      if ('offset' in place) return { path: this.#archive.path, ...place }
+      place = this.#table.get(place.link)
+    }
+    return undefined
   }
 
   present(name: string): FileRange {
@@ -170,8 +171,9 @@ async function readTable(
       const name = posix.normalize(Buffer.from(entry.path, 'latin1').toString('utf8'))
       if (entry.type === 'file') table.set(name, placeOf(entry, at + block.length))
       else if (entry.type === 'symlink' || entry.type === 'hard-link') {
-        const isWhole = entry.type === 'hard-link'
-        table.set(name, { link: isWhole ? `/${entry.target}` : entry.target })
+        const target = Buffer.from(entry.target, 'latin1').toString('utf8')
+        const isFromRoot = entry.type === 'hard-link' || target.startsWith('/')
+        table.set(name, { link: posix.join(isFromRoot ? '.' : posix.dirname(name), target) })
       }
     },
     content: () => undefined,

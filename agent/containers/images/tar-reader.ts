@@ -78,6 +78,8 @@ export class TarReader {
   #addition: { type: string; parts: Buffer[] } | undefined
   /** What members before the next header have set for it. */
   #pax = new Map<string, Buffer>()
+  /** Of all those members together. */
+  #additionBytes = 0
   /** Of pax 0.0, which says the same keys again and again. */
   #sparsePairs: string[] = []
   /** A member whose map goes on in the next block. */
@@ -168,9 +170,10 @@ export class TarReader {
   }
 
   #beginAddition(type: string, size: number): void {
-    if (size > additionBytesMax) {
+    this.#additionBytes += size
+    if (this.#additionBytes > additionBytesMax) {
       throw notTar(
-        `${size} bytes of names and attributes for one file, ${additionBytesMax} allowed`,
+        `${this.#additionBytes} bytes of names and attributes for one file, ${additionBytesMax} allowed`,
       )
     }
     this.#addition = { type, parts: [] }
@@ -226,6 +229,7 @@ export class TarReader {
     const text = (key: string): string | undefined => this.#pax.get(key)?.toString('latin1')
     const map = flag === 'S' ? readOldMap(block, readNumber) : readPaxMap(text, this.#sparsePairs)
     this.#pax = new Map()
+    this.#additionBytes = 0
     this.#sparsePairs = []
     if (map === undefined || entry.type !== 'file') this.#handler.entry(entry)
     else if ('take' in map) this.#mapped = { entry, map }

@@ -30,6 +30,8 @@ export interface SparseReader {
 
 /** Real files have some thousands. */
 const partsMax = 1_000_000
+/** As many as 64 bits have. */
+const digitsMax = 20
 
 /** The map in a header of type S, or what reads the rest of it. */
 export function readOldMap(
@@ -81,7 +83,10 @@ function contentReader(size: number): SparseReader {
     const count = Number(numbers[0] ?? Number.NaN)
     const isFine = numbers.length > 0 && Number.isSafeInteger(count) && count <= partsMax
     if (!isFine) throw badMap(`it has ${JSON.stringify(numbers[0] ?? rest.slice(0, 20))} pieces`)
-    if (numbers.length < 1 + 2 * count) return undefined
+    if (numbers.length < 1 + 2 * count) {
+      if ([...lines, rest].every(({ length }) => length <= digitsMax)) return undefined
+      throw badMap(`it has a number of over ${digitsMax} digits`)
+    }
     return checkedMap({ size, parts: partsOf(numbers.slice(1, 1 + 2 * count)) })
   }
   return { isContent: true, take }

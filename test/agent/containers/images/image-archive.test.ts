@@ -104,3 +104,30 @@ t.test(
     )
   },
 )
+
+t.test('a layer is found by hard links, symbolic ones, and one behind the other', async (t) => {
+  const Layers = ['a', 'b', 'c', 'd', 'e'].map((name) => `${name}/layer.tar`)
+  const archive = tarOf([
+    { path: './a/layer.tar', content: 'x' },
+    { path: './b/layer.tar', link: './a/layer.tar', type: '1' },
+    { path: './c/layer.tar', link: '../a/layer.tar' },
+    { path: './d/layer.tar', link: '../b/layer.tar' },
+    { path: './e/layer.tar', link: 'layer.tar' },
+    { path: './config.json', content: '{}' },
+    { path: './manifest.json', content: JSON.stringify([{ Config: 'config.json', Layers }]) },
+  ])
+  const [image] = await readArchive(fileOf('links', [archive]))
+  const offsets = image?.layers.map((layer) => layer?.offset)
+  t.strictSame(offsets, [512, 512, 512, 512, undefined])
+})
+
+t.test('what describes one file is not held without end', async (t) => {
+  const pax = (content: string): TarMember => ({ path: 'pax', type: 'x', content })
+  const digits = { path: 'a', content: `1\n${'0'.repeat(5_000)}` }
+  const line = tarOf([pax('22 GNU.sparse.major=1\n'), digits])
+  await t.rejects(readArchive(fileOf('line', [line])), { message: /a number of over 20 digits/ })
+  const long = pax(`600000 comment=${'x'.repeat(599_984)}\n`)
+  await t.rejects(readArchive(fileOf('records', [tarOf([long, long, { path: 'a' }])])), {
+    message: /1200000 bytes of names and attributes for one file/,
+  })
+})
