@@ -325,6 +325,9 @@ async function loadOnce(
   })
   let said = ''
   for await (const { stream = '' } of readProgress(answer.body)) said += stream
+  // The image store of containerd calls it loaded all the same (moby, LoadImage).
+  const [, fault] = /^Error unpacking image (.*)/m.exec(said) ?? []
+  if (fault !== undefined) throw new CodedError('engine', `the node cannot unpack ${fault}`)
   const [, loaded = ''] = /^Loaded image(?: ID)?: (\S+)/m.exec(said) ?? []
   const found = loaded === '' ? undefined : await inspect(api, loaded)
   if (found === undefined) {

@@ -36,7 +36,8 @@ export function readRange(range: FileRange): Readable {
   if (holes !== undefined) return Readable.from(readPieces({ ...range, holes }))
   if (size === 0) return Readable.from([])
   return createReadStream(path, {
-    start: offset,
+    // A pipe cannot be read at a position, not even at its first.
+    ...(offset === 0 ? {} : { start: offset }),
     end: offset + size - 1,
     highWaterMark: chunkBytes,
   })

@@ -1,6 +1,8 @@
 // Images: how their names are read and shown, and what the commands send for them.
 
+import { execFileSync } from 'node:child_process'
 import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
+import { writeFile } from 'node:fs/promises'
 import { createServer, type IncomingMessage, type ServerResponse } from 'node:http'
 import type { AddressInfo } from 'node:net'
 import { tmpdir } from 'node:os'
@@ -219,4 +221,30 @@ t.test('a push that loses its connection, or has no folder, says what helps', as
     lost.err,
     /^the image cannot be put into \/nowhere on its way .*no such file or directory.* in TMPDIR\n$/,
   )
+})
+
+t.test('a push that the node keeps and cannot unpack has failed', async (t) => {
+  const { host, path } = await startNode(t, async (request, response) => {
+    await buffer(request)
+    const lines = ['Loaded image: web:1', 'Error unpacking image web:1: no space left on device']
+    response.end(lines.map((line) => JSON.stringify({ stream: `${line}\n` })).join('\n'))
+  })
+  writeFileSync(path, savedImage({ layers: [tarOf([{ path: 'a' }])], names: ['web:1'] }))
+  t.match(await run(['-H', host, 'image', 'push', '-i', path]), {
+    exitCode: 1,
+    err: /^the node cannot unpack web:1: no space left on device/,
+  })
+})
+
+t.test('an archive is pushed from a pipe, as of -i <(podman save ...)', async (t) => {
+  const { host, path } = await startNode(t, async (request, response) => {
+    await buffer(request)
+    response.end('{"stream":"Loaded image: web:1\\n"}')
+  })
+  execFileSync('mkfifo', [path])
+  const [pushed] = await Promise.all([
+    run(['-H', host, 'image', 'push', '-i', path]),
+    writeFile(path, savedImage({ layers: [tarOf([{ path: 'a' }])], names: ['web:1'] })),
+  ])
+  t.match(pushed, { exitCode: 0, err: /^$/ })
 })
