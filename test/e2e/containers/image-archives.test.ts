@@ -367,6 +367,76 @@ await t.test('archives of all tools are read', async (t) => {
   }
 })
 
+/**
+ * `docker save` of an image and its nameless parent, as engines before 20.10 wrote it. Not recorded, but built by
+ * moby's image/tarexport/save.go in its two forms: the first, of 1.10 (aaronlehmann/docker 1ec1e60), writes each layer
+ * anew; the later one (docker/docker 1450335) links a layer that comes again, and names parents.
+ */
+function savedByOldEngine(layers: readonly Uint8Array[], form: 'first' | 'later'): Uint8Array {
+  const hexOf = (text: string): string => digestOf(Buffer.from(text)).slice(7)
+  const config = {
+    Cmd: ['sh'],
+    Env: null,
+    Entrypoint: null,
+    Volumes: null,
+    OnBuild: null,
+    Labels: null,
+  }
+  const legacy = {
+    config,
+    container_config: { ...config, Cmd: ['/bin/sh', '-c', '#(nop) CMD ["sh"]'] },
+  }
+  const ids = layers.map((_, at) => hexOf(`layer ${at}`))
+  const folders = layers.flatMap((content, at): TarMember[] => {
+    const [id, first] = [ids[at], layers.indexOf(content)]
+    const isLink = form === 'later' && first < at
+    return [
+      { path: `${id}/`, isFolder: true },
+      { path: `${id}/VERSION`, content: '1.0' },
+      { path: `${id}/json`, content: JSON.stringify({ id, parent: ids[at - 1], ...legacy }) },
+      {
+        path: `${id}/layer.tar`,
+        ...(isLink ? { link: `../${ids[first]}/layer.tar` } : { content }),
+      },
+    ]
+  })
+  const [parent = '', child = ''] = [layers.slice(0, 1), layers].map((own) =>
+    JSON.stringify({ ...JSON.parse(String(configOf(own))), ...legacy }),
+  )
+  const Layers = ids.map((id) => `${id}/layer.tar`)
+  const Parent = form === 'later' ? `sha256:${hexOf(parent)}` : undefined
+  const rows = [
+    { Config: `${hexOf(child)}.json`, RepoTags: ['shop/web:2'], Layers, Parent },
+    { Config: `${hexOf(parent)}.json`, RepoTags: null, Layers: Layers.slice(0, 1) },
+  ]
+  const members = [
+    ...folders,
+    ...[parent, child].map((content) => ({ path: `${hexOf(content)}.json`, content })),
+    { path: 'manifest.json', content: `${JSON.stringify(rows)}\n` },
+    { path: 'repositories', content: `${JSON.stringify({ 'shop/web': { 2: ids.at(-1) } })}\n` },
+  ]
+  // By name, so a link may come before its file.
+  return tarOf(members.sort((one, other) => (one.path < other.path ? -1 : 1)))
+}
+
+await t.test('archives of engines from 1.10 to 19.03 are read', async (t) => {
+  // The Go of that time wrote a file's type into its mode.
+  const base = tarOf([{ path: 'one', content: '1', mode: 0o100644 }])
+  const [top, empty] = [tarOf([{ path: 'two', content: '2' }]), tarOf([])]
+  for (const form of ['first', 'later'] as const) {
+    const { store } = await makeStore(t)
+    const archive = savedByOldEngine([base, empty, top, empty, top], form)
+    const [child, parent] = await store.load(inPieces(archive), { signal })
+    t.strictSame([child?.references, parent?.references], [['shop/web:2'], []], form)
+    const files = child?.image.layers.flatMap((layer) => readdirSync(layer))
+    t.strictSame([...new Set(files)], ['two', 'one'])
+    t.hasStrict(child?.image.config, { cmd: ['sh'], entrypoint: [], env: [], volumes: [] })
+    const { store: other } = await makeStore(t)
+    const [again] = await other.load(store.save(['shop/web:2']), { signal })
+    t.equal(again?.image.id, child?.image.id, 'and can be given to other nodes')
+  }
+})
+
 await t.test('an archive that is larger than allowed ends at the limit', async (t) => {
   const limits = { bytesMax: 1024 * 1024, entriesMax: 1_000 }
   const { store } = await makeStore(t, { limits })
