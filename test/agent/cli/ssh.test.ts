@@ -1,59 +1,18 @@
-// --host ssh://...: commands for an agent on another machine, by a real ssh and sshd. The other machine
-// is this one: ssh starts the sshd itself and talks to it through pipes, so that no port is taken.
+// --host ssh://...: commands for an agent on another machine, by a real ssh and sshd.
 
 import { spawnSync } from 'node:child_process'
-import { chmodSync, mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs'
-import { tmpdir, userInfo } from 'node:os'
-import { join } from 'node:path'
 import t from 'tap'
 import { parseHost } from '../../../agent/cli/daemon-host.ts'
 import { mustDocker } from '../../support/docker-cli.ts'
+import { hasSsh, pathOf, prepareSsh } from '../../support/ssh.ts'
 import { startApiServer } from './support/api-server.ts'
 import { run } from './support/memory-io.ts'
 
 // The far agent starts from its sources, which takes seconds on a busy machine.
 t.setTimeout(120_000)
 
-const folder = mkdtempSync(join(tmpdir(), 'skep-ssh-'))
-t.teardown(() => rmSync(folder, { recursive: true }))
-
-function program(name: string, text: string): void {
-  writeFileSync(join(folder, name), `#!/bin/sh\n${text}\n`)
-  chmodSync(join(folder, name), 0o755)
-}
-
-function pathOf(name: string): string {
-  return spawnSync('sh', ['-c', `command -v ${name}`], { encoding: 'utf8' }).stdout.trim()
-}
-
-const [ssh, sshd] = [pathOf('ssh'), pathOf('sshd')]
-const skip = (ssh === '' || sshd === '') && 'no ssh or sshd here'
-if (skip === false) {
-  const main = join(import.meta.dirname, '../../../agent/main.ts')
-  program('agent', `exec ${process.execPath} --disable-warning=ExperimentalWarning ${main} "$@"`)
-  program('ssh', `exec ${ssh} -F ${folder}/client "$@"`)
-  process.env['PATH'] = `${folder}:${process.env['PATH']}`
-  for (const key of ['host-key', 'user-key']) {
-    spawnSync('ssh-keygen', ['-q', '-t', 'ed25519', '-N', '', '-f', join(folder, key)])
-  }
-  const server = `HostKey ${folder}/host-key
-AuthorizedKeysFile ${folder}/user-key.pub
-StrictModes no
-SetEnv PATH=${process.env['PATH']}`
-  writeFileSync(join(folder, 'server'), server)
-  const client = `LogLevel ERROR
-IdentityFile ${folder}/user-key
-UserKnownHostsFile ${folder}/known
-StrictHostKeyChecking accept-new
-Host far
-  ProxyCommand ${sshd} -i -f ${folder}/server
-Host *
-  ProxyCommand false`
-  writeFileSync(join(folder, 'client'), client)
-  // Debian's service makes it when it starts; an sshd of root's does not go on without.
-  if (process.getuid?.() === 0) mkdirSync('/run/sshd', { recursive: true })
-}
-const far = `ssh://${userInfo().username}@far:22`
+const skip = !hasSsh && 'no ssh or sshd here'
+const far = hasSsh ? prepareSsh(t).url : ''
 
 t.test('a command runs against the agent on the other side', { skip }, async (t) => {
   const server = await startApiServer({

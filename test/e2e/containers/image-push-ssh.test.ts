@@ -1,0 +1,61 @@
+// `agent image push` by a real ssh to a real agent. Each login may ask a person for a password or a touch of a key,
+// so a push has one, however many requests it makes.
+
+import { randomBytes } from 'node:crypto'
+import { writeFileSync } from 'node:fs'
+import { join } from 'node:path'
+import t from 'tap'
+import { run } from '../../../scripts/process.ts'
+import { agentCommand, startAgent } from '../../support/agent.ts'
+import { startEngine } from '../../support/engine.ts'
+import { configOf, digestOf, savedImage } from '../../support/image-store.ts'
+import { openLab } from '../../support/lab.ts'
+import { prepareSsh } from '../../support/ssh.ts'
+import { tarOf } from '../../support/tar.ts'
+
+t.setTimeout(300_000)
+
+const lab = await openLab({ hosts: 2 })
+t.teardown(() => lab.close())
+const agents = {
+  without: await startAgent(lab.host(0)),
+  with: await startAgent(lab.host(1), { engine: await startEngine(lab.host(1)) }),
+}
+const ssh = prepareSsh(t)
+// Over 32 MB are sent in parts.
+const base = tarOf([{ path: 'base', content: randomBytes(34_000_000) }])
+
+for (const [kind, agent] of Object.entries(agents)) {
+  await t.test(
+    `a push to a manager ${kind} Docker costs one login`,
+    { timeout: 140_000 },
+    async (t) => {
+      await agent.mustCli('init')
+      const path = join(lab.folder, 'web.tar')
+      const [program = '', ...rest] = agentCommand()
+      const words = [
+        ...rest,
+        '--host',
+        agent.url.replace('unix://', ssh.url),
+        'image',
+        'push',
+        '-i',
+        path,
+      ]
+      for (const [name, missingCount] of [
+        ['web:1', 2],
+        ['web:2', 1],
+      ] as const) {
+        const layers = [base, tarOf([{ path: 'version', content: name }])]
+        writeFileSync(path, savedImage({ layers, names: [name] }))
+        const before = ssh.countLogins()
+        const { code, stdout, stderr } = await run(program, words, { timeoutMs: 90_000 })
+        t.strictSame([code, stderr], [0, ''])
+        t.equal(stdout.match(/: Pushed$/gm)?.length, missingCount, 'layers that were sent')
+        t.equal(ssh.countLogins() - before, 1, 'logins')
+        const id = await agent.mustCli('image', 'inspect', '--format', '{{.Id}}', name)
+        t.equal(id, digestOf(configOf(layers)))
+      }
+    },
+  )
+}

@@ -1,0 +1,53 @@
+// A real ssh and sshd. The other machine, "far", is this one: ssh starts the sshd itself and talks to it through
+// pipes, so that no port is taken.
+
+import { spawnSync } from 'node:child_process'
+import { mkdirSync, mkdtempSync, rmSync, statSync, writeFileSync } from 'node:fs'
+import { tmpdir, userInfo } from 'node:os'
+import { join } from 'node:path'
+import type { Test } from 'tap'
+import { agentCommand } from './agent.ts'
+
+const [ssh, sshd] = [pathOf('ssh'), pathOf('sshd')]
+export const hasSsh: boolean = ssh !== '' && sshd !== ''
+
+/** Puts an `ssh` that leads there into PATH, for this process and its children. A socket's path may follow `url`. */
+export function prepareSsh(test: Pick<Test, 'teardown'>): {
+  readonly url: string
+  readonly countLogins: () => number
+} {
+  const folder = mkdtempSync(join(tmpdir(), 'skep-ssh-'))
+  test.teardown(() => rmSync(folder, { recursive: true }))
+  const program = (name: string, text: string): void =>
+    writeFileSync(join(folder, name), `#!/bin/sh\n${text}\n`, { mode: 0o755 })
+  const logins = join(folder, 'logins')
+  writeFileSync(logins, '')
+  program('agent', `echo >>${logins}\nexec ${agentCommand().join(' ')} "$@"`)
+  program('ssh', `exec ${ssh} -F ${folder}/client "$@"`)
+  process.env['PATH'] = `${folder}:${process.env['PATH']}`
+  for (const key of ['host-key', 'user-key']) {
+    spawnSync('ssh-keygen', ['-q', '-t', 'ed25519', '-N', '', '-f', join(folder, key)])
+  }
+  const server = `HostKey ${folder}/host-key
+AuthorizedKeysFile ${folder}/user-key.pub
+StrictModes no
+SetEnv PATH=${process.env['PATH']}`
+  writeFileSync(join(folder, 'server'), server)
+  const client = `LogLevel ERROR
+IdentityFile ${folder}/user-key
+UserKnownHostsFile ${folder}/known
+StrictHostKeyChecking accept-new
+Host far
+  ProxyCommand ${sshd} -i -f ${folder}/server
+Host *
+  ProxyCommand false`
+  writeFileSync(join(folder, 'client'), client)
+  // Debian's service makes it when it starts; an sshd of root's does not go on without.
+  if (process.getuid?.() === 0) mkdirSync('/run/sshd', { recursive: true })
+  return { url: `ssh://${userInfo().username}@far:22`, countLogins: () => statSync(logins).size }
+}
+
+/** Where a program is; '' if this machine has none of that name. */
+export function pathOf(name: string): string {
+  return spawnSync('sh', ['-c', `command -v ${name}`], { encoding: 'utf8' }).stdout.trim()
+}
