@@ -37,8 +37,9 @@ export interface LoadedFiles {
 export async function showConfig(context: CommandContext): Promise<undefined> {
   const isPlain = context.flags.isOn('skip-interpolation')
   const { file } = await loadFiles(context, { isInterpolating: !isPlain })
-  // What is printed is a file again, as `docker compose config` has it; docker's stacks leave a single $.
-  context.io.stdout.write(formatYaml(isPlain ? file : escapeVariables(file)))
+  // Only when asked: scripts read values from it, or double each $ themselves, as they do for docker's stacks.
+  const isEscaped = context.flags.isOn('escape-dollars') && !isPlain
+  context.io.stdout.write(formatYaml(isEscaped ? escapeVariables(file) : file))
   return undefined
 }
 

@@ -28,6 +28,11 @@ export const stackCommands: readonly CliCommand[] = [
       composeFileFlag,
       profileFlag,
       {
+        name: 'escape-dollars',
+        kind: 'bool',
+        help: 'Print $ as $$, so that the output can be deployed',
+      },
+      {
         name: 'skip-interpolation',
         kind: 'bool',
         help: 'Skip interpolation and output only merged config',

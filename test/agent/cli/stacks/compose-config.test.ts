@@ -65,7 +65,8 @@ t.test('a file of today and what Compose prints of it are deployed alike', async
 
 t.test('what our own config prints is deployed alike', async (t) => {
   const path = join(folder, 'compose.yaml')
-  const { out } = await run(['stack', 'config', '-c', path], { env, isReadingFiles: true })
+  const words = ['stack', 'config', '--escape-dollars', '-c', path]
+  const { out } = await run(words, { env, isReadingFiles: true })
   t.match(out, 'a $$b')
   const again = await deployed(t, '/printed/compose.yaml', { '/printed/compose.yaml': out })
   t.strictSame(again.changes, (await deployed(t, path)).changes)

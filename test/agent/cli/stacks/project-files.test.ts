@@ -56,10 +56,10 @@ t.test('env files are read by the rules that they are named with', async (t) => 
   })
   const env = { TAG: '1' }
   const own = await config(service('b.env'), env)
-  t.match(own.out, `A: '"x"'\n      B: $$TAG`, "as docker's stacks")
+  t.match(own.out, `A: '"x"'\n      B: $TAG`, "as docker's stacks")
   t.match(own.err, /^WARNING: \/app\/b.env: the quotes are part of A, as docker's stacks have it/)
   const raw = await config(service('[{path: b.env, format: raw}]'), env)
-  t.match(raw.out, `A: '"x"'\n      B: $$TAG`)
+  t.match(raw.out, `A: '"x"'\n      B: $TAG`)
   t.equal(raw.err, '')
   const compose = await config(service('[{path: b.env}]'), env)
   t.match(compose.out, 'A: x\n      B: "1"')
