@@ -11,7 +11,7 @@ import {
 } from '../../../core/compose/extend.ts'
 import { includedFiles } from '../../../core/compose/include.ts'
 import { type Environment, substitute } from '../../../core/compose/interpolate.ts'
-import { type DocumentPath, placeOf } from '../../../core/compose/place.ts'
+import { type DocumentPath, formatPlace, placeOf } from '../../../core/compose/place.ts'
 import { type ReadFile, readComposeFile } from '../../../core/compose/read.ts'
 import { isMapping } from '../../../core/compose/reader.ts'
 import { applyResets, emptiedPlaces } from '../../../core/compose/reset.ts'
@@ -114,7 +114,21 @@ export class ProjectFiles {
     const later = { ...part, file: await this.#extend(file, { source, path: whole, part }) }
     const resets = this.#resetsOf(source, file)
     this.files.push(...applyResets(this.files.splice(firstIndex), { later, resets }))
+    this.#warnOfPassedOver(source, file)
     this.sources.push({ source, variables })
+  }
+
+  /** Names what the last file turns off in vain. */
+  #warnOfPassedOver(source: Source, file: ComposeFile): void {
+    for (const place of emptiedPlaces(source.data, file)) {
+      // Each of these is taken whole from the later file.
+      const isWhole =
+        place[0] !== 'services' || /^(networks|ulimits|depends_on)$/.test(`${place[2]}`)
+      if (isWhole || hasPlace(file, place)) continue
+      if (!this.files.some((earlier) => hasPlace(earlier.file, place))) continue
+      const message = `${formatPlace(place)} keeps its earlier value, as docker's stacks pass over what is false, 0 or empty: write !override before the value`
+      writeWarning(this.#io, formatFinding(source, { place, message }))
+    }
   }
 
   /** What a file takes back of earlier ones. */

@@ -66,6 +66,14 @@ const cases = [
     a: web('privileged: true, read_only: true'),
     b: web('privileged: false, read_only: false'),
     want: web('read_only: true'),
+    passedOver: 'read_only',
+  },
+  {
+    name: 'an empty command that changes nothing is named',
+    a: web('command: run, init: true'),
+    b: web('command: [], init: false, tty: false'),
+    want: web('command: run, init: false'),
+    passedOver: 'command',
   },
   {
     name: 'a service takes back what it extends, also by false and an empty command',
@@ -83,13 +91,14 @@ const cases = [
   },
 ]
 
-for (const { name, a, b, paths = 'a.yml,b.yml', want } of cases) {
+for (const { name, a, b, paths = 'a.yml,b.yml', want, passedOver } of cases) {
   t.test(name, async (t) => {
     const files = { '/app/a.yml': a, '/app/b.yml': b, '/app/want.yml': want }
     const config = (names: string) =>
       run(['stack', 'config', '-c', names.replaceAll(/[^,]+/g, '/app/$&')], { files })
     const { out, err } = await config(paths)
-    t.equal(err, '')
+    const warning = `WARNING: /app/b.yml:1: services.web.${passedOver} keeps its earlier value, as docker's stacks pass over what is false, 0 or empty: write !override before the value\n`
+    t.equal(err, passedOver === undefined ? '' : warning)
     t.equal(out, (await config('want.yml')).out)
   })
 }
