@@ -72,7 +72,8 @@ export async function loadFiles(
     const [base, ...others] = resolved
     if (base === undefined) throw new Error('no file was read')
     const merged = mergeResolved([base, ...others])
-    const asked = [...flags.all('profile'), ...(env['COMPOSE_PROFILES'] ?? '').split(',')]
+    const lists = flags.isSet('profile') ? flags.all('profile') : [env['COMPOSE_PROFILES'] ?? '']
+    const asked = lists.flatMap((list) => list.split(',')).map((name) => name.trim())
     const { file, leftOut } = applyProfiles(merged, asked)
     writeFound(io, project.found)
     writeLeftOut(io, leftOut)

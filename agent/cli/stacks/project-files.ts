@@ -102,7 +102,8 @@ export class ProjectFiles {
       let { env } = part
       for (const file of included.envFiles) {
         const isNamed = included.hasOwnEnvFiles
-        env = await withVariables(this.#io, env, { path: file, isNamed, found: this.found })
+        const read = { path: file, isNamed, found: this.found, earlier: env }
+        env = await withVariables(this.#io, part.env, read)
       }
       const inclusion = { chain: next, firstIndex: this.files.length }
       for (const one of included.paths) {

@@ -24,15 +24,21 @@ export type FoundVariables = Map<string, Set<string>>
 export async function withVariables(
   io: CliIo,
   env: Environment,
-  file: { readonly path: string; readonly isNamed: boolean; readonly found: FoundVariables },
+  file: {
+    readonly path: string
+    readonly isNamed: boolean
+    readonly found: FoundVariables
+    /** `env` with the files before this one, whose variables it may use and replace. */
+    readonly earlier?: Environment
+  },
 ): Promise<Environment> {
-  const { path, isNamed, found } = file
+  const { path, isNamed, found, earlier = env } = file
   if (!isNamed && /^(1|true)$/i.test(env[disablingVariable] ?? '')) return env
   let variables: Readonly<Record<string, string>>
   try {
     const text = await readTextIfAny(io, path)
     if (text === undefined && isNamed) throw exitError('there is no such file', 1)
-    variables = text === undefined ? {} : parseDotenv(text, env)
+    variables = text === undefined ? {} : parseDotenv(text, earlier)
   } catch (error) {
     if (!(error instanceof CodedError)) throw error
     if (isNamed) throw exitError(`${path}: ${error.message}`, 1)
@@ -46,7 +52,8 @@ export async function withVariables(
     }
     return [name, get] as const
   })
-  return behind(env, Object.fromEntries(told))
+  const before = Object.keys(earlier).map((name) => [name, () => earlier[name]] as const)
+  return behind(env, Object.fromEntries([...before, ...told]))
 }
 
 /** The variables with others behind them, which give way to those that are there. */

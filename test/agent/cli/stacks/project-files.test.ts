@@ -232,3 +232,23 @@ t.test('a host with several addresses has an entry for each', async (t) => {
   })
   t.match(out, /- h:10\.0\.0\.1\n +- h:::1\n/)
 })
+
+t.test(
+  'of the env files of an include the last goes first, and may use earlier ones',
+  async (t) => {
+    const { out } = await config({
+      'a.yml': 'include: [{path: b.yml, env_file: [base.env, live.env]}]',
+      'b.yml': web,
+      'base.env': 'TAG=base\nN=7\nTOKEN=t',
+      'live.env': 'TAG=live$N',
+    })
+    t.match(out, 'TOKEN: t\n    image: a:live7')
+  },
+)
+
+t.test('profiles are lists with commas, and flags take the place of the variable', async (t) => {
+  const files = { 'a.yml': 'services: {one: {profiles: [a]}, two: {profiles: [b]}}' }
+  t.equal((await config(files, {}, '--profile', 'a,b')).err, '')
+  t.equal((await config(files, { COMPOSE_PROFILES: 'a, b' })).err, '')
+  t.match((await config(files, { COMPOSE_PROFILES: 'b' }, '--profile', 'a')).err, 'for: two (b)')
+})
