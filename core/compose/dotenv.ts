@@ -8,6 +8,7 @@
 // Source: compose-spec 05-services.md, "env_file format".
 
 import { CodedError } from '../base/error.ts'
+import { limits } from '../base/limits.ts'
 import { type Environment, substitute } from './interpolate.ts'
 
 /**
@@ -32,11 +33,8 @@ export function parseDotenv(text: string, env: Environment): Readonly<Record<str
   }
   // What is wrong is told without the text itself: these files have passwords in them.
   const expand = (name: string, value: string): string => {
-    if (brokenReference.test(value)) {
-      throw fail(`the value of ${name} has a "\${" without a variable: write $$ for a plain $`)
-    }
     try {
-      return substitute(braced(value), known)
+      return expandValue(value, { name, env: known })
     } catch (error) {
       throw error instanceof CodedError ? fail(error.message) : error
     }
@@ -62,9 +60,6 @@ export function parseDotenv(text: string, env: Environment): Readonly<Record<str
     rest = rest.slice(start.length + all.length)
   }
 }
-
-/** A `${` that no variable follows. */
-const brokenReference = /(?<!\$)(?:\$\$)*\$\{(?![_a-z][_a-z0-9]*(?::?[-?][^}]*)?\})/i
 
 interface Quoted {
   readonly quote: string
@@ -96,13 +91,46 @@ function unescaped(text: string): string {
   )
 }
 
-/** `$NAME` as `${NAME}`, and a $ that begins no variable as the text that it is. */
-function braced(text: string): string {
-  return text.replace(
-    /\$(?:(\$|\{)|([_a-z][_a-z0-9]*)|)/gi,
-    (all, sign?: string, name?: string) => {
-      if (sign !== undefined) return all
-      return name === undefined ? '$$' : `\${${name}}`
-    },
-  )
+/** Unlike in docker's stacks, a default may have variables, `${A:+text}` is known, and a lone $ is text. */
+function expandValue(
+  text: string,
+  of: { readonly name: string; readonly env: Environment },
+): string {
+  const start = /\$(?:\$|([_a-z]\w*)|\{)/gi
+  let [done, from] = ['', 0]
+  for (let found = start.exec(text); found !== null; found = start.exec(text)) {
+    done += text.slice(from, found.index)
+    if (found[0] === '${') {
+      const inside = insideBraces(text.slice(start.lastIndex))
+      done += expandBraces(inside, of)
+      start.lastIndex += inside.length + 1
+    } else done += substitute(found[0], of.env)
+    from = start.lastIndex
+  }
+  return done + text.slice(from)
+}
+
+/** Up to the brace that closes a `${`; '' if none does, or they go too deep. */
+function insideBraces(text: string): string {
+  let depth = 1
+  for (const { 0: sign, index } of text.matchAll(/\$\$|\$\{|\}/g)) {
+    if (sign !== '$$') depth += sign === '}' ? -1 : 1
+    if (depth === 0) return text.slice(0, index)
+    if (depth > limits.composeDepthMax) break
+  }
+  return ''
+}
+
+function expandBraces(inside: string, of: Parameters<typeof expandValue>[1]): string {
+  const [, variable, colon, how, rest = ''] =
+    /^([_a-z]\w*)(?:(:?)([-?+])(.*))?$/is.exec(inside) ?? []
+  if (variable === undefined) {
+    const text = `the value of ${of.name} has a "\${" without a variable: write $$ for a plain $`
+    throw new CodedError('invalid-argument', text)
+  }
+  const value = of.env[variable]
+  const isMissing = value === undefined || (value === '' && colon === ':')
+  if (how === '+') return isMissing ? '' : expandValue(rest, of)
+  if (!isMissing) return value
+  return how === '-' ? expandValue(rest, of) : substitute(`\${${inside}}`, of.env)
 }

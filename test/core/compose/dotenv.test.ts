@@ -23,6 +23,8 @@ const rows: readonly (readonly [text: string, want: Readonly<Record<string, stri
     { FOO: 'test', BAR: 'foo${FOO} test', B: '$FOO' },
   ],
   ['B=$OUTSIDE-slim\nC=${NO:-x}\nD=a$1$$', { B: 'env-slim', C: 'x', D: 'a$1$' }],
+  ['B=${NO:-${A}}\nC=${A:-${NO:?x}}!\nD=${NO-$A/$$}', { B: 'env', C: 'env!', D: 'env/$' }],
+  ['E=\nB=${A:+-$A}\nC=${E:+x}${NO+y}${E+z}', { E: '', B: '-env', C: 'z' }],
   ['A=file\nB=$A', { A: 'file', B: 'env' }],
   ['OUTSIDE\nNOWHERE\nA=', { OUTSIDE: 'env', A: '' }],
   ['__proto__=1', JSON.parse('{"__proto__":"1"}')],
