@@ -27,6 +27,11 @@ export function interpolate(document: unknown, env: Environment, findings: Findi
         const message = `${name}: $${variable}${rest} is read as \${${variable}${rest}}; write \${${variable}} to end the name there`
         findings.warnings.push({ place, message })
       }
+      const [, outer] = /(?<!\$)(?:\$\$)*\$\{(\w+):?-[^}$]*\$[{_a-z]/i.exec(text) ?? []
+      if (outer !== undefined) {
+        const message = `${name}: the default of ${outer} has a variable, which docker's stacks take for text up to the first "}": give ${outer} its default in .env`
+        findings.warnings.push({ place, message })
+      }
       const missing = new Set<string>()
       const value = substitute(text, env, (variable) => missing.add(variable))
       for (const variable of missing) if (!unset.has(variable)) unset.set(variable, place)

@@ -252,3 +252,12 @@ t.test('profiles are lists with commas, and flags take the place of the variable
   t.equal((await config(files, { COMPOSE_PROFILES: 'a, b' })).err, '')
   t.match((await config(files, { COMPOSE_PROFILES: 'b' }, '--profile', 'a')).err, 'for: two (b)')
 })
+
+t.test('a variable inside of a default is named, as it is not replaced', async (t) => {
+  const { out, err } = await config(
+    { 'a.yml': `services: {web: {user: "\${A:-\${B}}"}}` },
+    { A: 'a' },
+  )
+  t.match(out, 'user: a}')
+  t.match(err, 'a.yml:1: services.web.user: the default of A has a variable')
+})
