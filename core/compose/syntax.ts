@@ -181,6 +181,9 @@ function warnOfAddress(
 /** The mode of a file: a number, or octal digits as text, as other tools print it. */
 const fileMode: Reader<number> = (value, spot) => {
   if (typeof value === 'string') {
+    // Docker's stacks read a variable as decimal, so people have set theirs to 256 or 420 for 0400 and 0644.
+    const isDecimal = /^[2-5]\d\d$/.test(value) && !/^[45][04-7]{2}$/.test(value)
+    if (isDecimal && Number(value) >= 0o400 && Number(value) <= 0o777) return Number(value)
     const digits = /^(?:0o)?([0-7]{1,5})$/.exec(value)?.[1]
     if (digits === undefined) return spot.expected('octal digits such as 0440', value)
     return Number.parseInt(digits, 8)

@@ -261,3 +261,11 @@ t.test('a variable inside of a default is named, as it is not replaced', async (
   t.match(out, 'user: a}')
   t.match(err, 'a.yml:1: services.web.user: the default of A has a variable')
 })
+
+t.test('a decimal mode from a variable stays decimal', async (t) => {
+  const files = { 'a.yml': 'services: {web: {secrets: [{source: k, mode: $MODE}]}}' }
+  const modes = { 256: 0o400, 288: 0o440, 420: 0o644, 440: 0o440, '0256': 0o256, 711: 0o711 }
+  for (const [MODE, want] of Object.entries(modes)) {
+    t.match((await config(files, { MODE })).out, `mode: ${want}\n`)
+  }
+})
