@@ -41,7 +41,7 @@ const networkFields = {
   enable_ipv6: flag,
   labels,
 }
-const network = external(table(networkFields))
+const network = external(table(networkFields, { kept: ['enable_ipv4'] }))
 
 const volumeFields = {
   ...{ name: text, driver: text, driver_opts: named(scalar) },

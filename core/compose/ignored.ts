@@ -70,6 +70,7 @@ function isThere(value: unknown, [key, ...rest]: readonly string[]): boolean {
 function ignoredValues(file: ComposeFile, key: string): readonly string[] {
   const service: ComposeService = file.services[key] ?? {}
   const { cpu_period: period, cpu_quota: quota, deploy, pull_policy: pull = '', restart } = service
+  const memory = service.mem_limit ?? deploy?.resources?.limits?.memory
   const isOtherPull = !/^(?:|always|missing|if_not_present|never)$/.test(pull)
   return [
     ...(restart !== undefined && deploy?.restart_policy !== undefined ? ['restart'] : []),
@@ -79,6 +80,7 @@ function ignoredValues(file: ComposeFile, key: string): readonly string[] {
       : []),
     ...coveredTmpfs(service).map((text) => `tmpfs ${text}`),
     ...(period !== undefined && quota === undefined ? ['cpu_period'] : []),
+    ...(service.memswap_limit !== undefined && memory === undefined ? ['memswap_limit'] : []),
     ...(isOtherPull ? [`pull_policy ${pull}`] : []),
     ...(service.security_opt ?? [])
       .filter((option) => parseSecurityOption(option).type === 'unknown')

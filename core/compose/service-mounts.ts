@@ -21,18 +21,26 @@ export function mounts(
 ): readonly Json[] {
   const { tmpfs = [], volumes = [] } = service
   const covered = coveredTmpfs(service)
+  // Lists of several files are joined: the last word on a folder counts.
+  const last = new Map(tmpfs.map((text, index) => [folderOf(text), index]))
   return [
     ...volumes.map((volume, index) => mount(volume, [...place, 'volumes', index], around)),
     ...tmpfs.flatMap((text, index) =>
-      covered.includes(text) ? [] : [tmpfsMount(text, [...place, 'tmpfs', index])],
+      covered.includes(text) || last.get(folderOf(text)) !== index
+        ? []
+        : [tmpfsMount(text, [...place, 'tmpfs', index])],
     ),
   ]
 }
 
 /** Those where a volume is, too. Docker's stacks pass over all of them, so such files were deployed. */
 export function coveredTmpfs({ tmpfs = [], volumes = [] }: ComposeService): readonly string[] {
-  const taken = new Set(volumes.map(({ target }) => target))
-  return tmpfs.filter((text) => taken.has(text.replace(/:.*$/s, '')))
+  const taken = new Set(volumes.map(({ target = '' }) => folderOf(target)))
+  return tmpfs.filter((text) => taken.has(folderOf(text)))
+}
+
+function folderOf(text: string): string {
+  return text.replace(/\/?(:.*)?$/s, '')
 }
 
 /** What every tmpfs is unless something else is said: older agents and engines need not be told. */

@@ -218,7 +218,10 @@ const longVolume = table(
     ),
     volume: table({ labels, nocopy: flag, subpath: text }, { isOpen: true }),
     image: table({ subpath: text }),
-    tmpfs: table({ size: count, mode: fileMode }, { isOpen: true }),
+    tmpfs: table(
+      { size: parsed(parseMemoryBytes, 'a size such as 64M'), mode: fileMode },
+      { isOpen: true },
+    ),
   },
   { required: ['type'], kept: ['bind', 'volume', 'image', 'tmpfs'] },
 )

@@ -373,3 +373,26 @@ t.test('an older leader, which refuses the order, gets the services without it',
   t.match(err, /WARNING: shop_api starts without waiting for others: the leader is too old/)
   t.equal(exitCode, 0)
 })
+
+t.test('a tmpfs that is named twice is one, and its size may have a unit', async (t) => {
+  const server = await startApiServer(stackRoutes())
+  t.teardown(server.close)
+  const volume = '{type: tmpfs, target: /run, tmpfs: {size: 1k}}'
+  const text = `services: {web: {image: a, tmpfs: [/tmp, "/tmp:size=2k", /run/], volumes: [${volume}]}}`
+  await run(['-H', server.host, ...deploy], file(text))
+  const Mounts = [
+    { Target: '/run', TmpfsOptions: { SizeBytes: 1024 } },
+    { Target: '/tmp', TmpfsOptions: { SizeBytes: 2048 } },
+  ]
+  const made = server.requests.find(({ path }) => path === '/services/create')
+  t.has(made?.body, { TaskTemplate: { ContainerSpec: { Mounts } } })
+})
+
+t.test('swap without a memory limit and a network without IPv4 are named', async (t) => {
+  const server = await startApiServer(stackRoutes())
+  t.teardown(server.close)
+  const text =
+    'services: {web: {image: a, memswap_limit: 1g}}\nnetworks: {default: {enable_ipv4: false}}'
+  const { err } = await run(['-H', server.host, ...deploy], file(text))
+  t.match(err, 'Ignoring unsupported options: memswap_limit, networks.enable_ipv4\n')
+})
