@@ -6,7 +6,7 @@ import { findStackProblems } from '../../../core/compose/check.ts'
 import type { ComposeFile } from '../../../core/compose/compose-file.ts'
 import type { Finding } from '../../../core/compose/place.ts'
 import { type NamedId, stackNetworks } from '../../../core/compose/stack.ts'
-import { namespaceLabel } from '../../../core/compose/stack-json.ts'
+import { namespaceLabel, scopedName } from '../../../core/compose/stack-json.ts'
 import type { NetworkJson, ServiceJson } from '../api-json.ts'
 import { type CommandContext, exitError } from '../command.ts'
 import type { LoadedFiles } from './compose-files.ts'
@@ -61,7 +61,7 @@ async function checkExternal({ api }: CommandContext, name: string): Promise<voi
   )
 }
 
-/** Ports that services of other stacks have published. Those of this one may still change hands. */
+/** Ports that services of other stacks have published, or two of the file want. Those that this stack has may change hands. */
 async function findTakenPorts(
   { api }: CommandContext,
   { stack, file }: { readonly stack: string; readonly file: ComposeFile },
@@ -83,7 +83,11 @@ async function findTakenPorts(
       })),
     )
   return wanted.flatMap(({ key, port, mode }) => {
-    const other = used.find((one) => one.port === port && (one.mode !== 'host' || mode !== 'host'))
+    const name = scopedName(stack, key)
+    const other = used.find(
+      (one) => one.port === port && one.name !== name && (one.mode !== 'host' || mode !== 'host'),
+    )
+    used.push({ port, mode, name })
     if (other === undefined) return []
     const message = `services.${key}.ports: port ${port} is already in use by service ${other.name}`
     return [{ place: ['services', key, 'ports'], message }]

@@ -50,6 +50,7 @@ export async function deployStack(context: CommandContext): Promise<undefined> {
     )
   }
   const outside = await checkCluster(context, loaded)
+  const logins = await readLogins(context, file)
   try {
     if (flags.isOn('prune')) await pruneServices(context, loaded)
     await createNetworks(context, { stack, file })
@@ -61,7 +62,7 @@ export async function deployStack(context: CommandContext): Promise<undefined> {
       ...{ ...files, kind: 'config', outside: outside.configs },
     })
     const ids = await deployServices(context, {
-      ...{ stack, file, resolveMode, contents },
+      ...{ stack, file, resolveMode, contents, logins },
       ...{ secrets: secrets.current, configs: configs.current },
     })
     await removeVersions(context, stack, [...secrets.superseded, ...configs.superseded])
@@ -72,6 +73,19 @@ export async function deployStack(context: CommandContext): Promise<undefined> {
     throw explain(error)
   }
   return undefined
+}
+
+/** X-Registry-Auth by image, with --with-registry-auth. */
+async function readLogins(
+  { flags, io }: CommandContext,
+  { services }: ComposeFile,
+): Promise<ReadonlyMap<string, string>> {
+  const logins = new Map<string, string>()
+  if (!flags.isOn('with-registry-auth')) return logins
+  for (const { image = '' } of Object.values(services)) {
+    if (!logins.has(image)) logins.set(image, await registryAuth(io, image))
+  }
+  return logins
 }
 
 /** Says what of depends_on is passed over. Throws for what could never start. */
@@ -118,6 +132,7 @@ async function createNetworks(context: CommandContext, { stack, file }: StackFil
 
 interface ServicesOptions extends StackFile {
   readonly contents: Contents
+  readonly logins: ReadonlyMap<string, string>
   readonly resolveMode: string
   readonly secrets: ReadonlyMap<string, NamedId>
   readonly configs: ReadonlyMap<string, NamedId>
@@ -144,11 +159,11 @@ async function deployService(
   context: CommandContext,
   options: ServicesOptions & { readonly key: string; readonly old: ServiceJson | undefined },
 ): Promise<string> {
-  const { api, flags, io } = context
+  const { api, io } = context
   const { key, old, stack, file } = options
   const name = scopedName(stack, key)
   const image = file.services[key]?.image ?? ''
-  const auth = flags.isOn('with-registry-auth') ? await registryAuth(io, image) : ''
+  const auth = options.logins.get(image) ?? ''
   const action = old === undefined ? 'create' : 'update'
   writeLine(
     io.stdout,

@@ -41,8 +41,10 @@ const env = { TOKEN: 'a $b' }
 async function deployed(t: Tap, path: string, files: Readonly<Record<string, string>> = {}) {
   const server = await startApiServer(stackRoutes())
   t.teardown(server.close)
-  const words = ['-H', server.host, 'stack', 'deploy', '-c', path]
-  const ended = await run(words, { env, files, isReadingFiles: true })
+  const words = ['-H', server.host, 'stack', 'deploy', '-c', path, '-c', 'ports.yaml']
+  // With all else, jobs has the ports of web, which no manager would take.
+  const ports = { 'ports.yaml': 'services: {jobs: {ports: !reset []}}' }
+  const ended = await run(words, { env, files: { ...files, ...ports }, isReadingFiles: true })
   t.equal(ended.exitCode, 0, ended.err)
   return { changes: changesOf(server.requests), err: ended.err }
 }

@@ -396,3 +396,19 @@ t.test('swap without a memory limit and a network without IPv4 are named', async
   const { err } = await run(['-H', server.host, ...deploy], file(text))
   t.match(err, 'Ignoring unsupported options: memswap_limit, networks.enable_ipv4\n')
 })
+
+t.test('nothing is made if two services want one port, or a login cannot be read', async (t) => {
+  const server = await startApiServer(stackRoutes())
+  t.teardown(server.close)
+  const twice = 'services:\n  a: {image: a, ports: ["80:80"]}\n  b: {image: a, ports: ["80:81"]}'
+  t.equal(
+    (await run(['-H', server.host, ...deploy], file(twice))).err,
+    'a.yml:3: services.b.ports: port 80/tcp is already in use by service shop_a\n',
+  )
+  const broken = { ...file('services: {a: {image: a}}'), env: { DOCKER_AUTH_CONFIG: '{' } }
+  t.match(
+    (await run(['-H', server.host, ...deploy, '--with-registry-auth'], broken)).err,
+    'is not JSON',
+  )
+  t.strictSame(changes(server.requests), [])
+})
