@@ -5,6 +5,7 @@ import { formatFilters } from '../api.ts'
 import type { CommandContext } from '../command.ts'
 import { filtersOf } from '../flags/key-value.ts'
 import { readInt } from '../flags/number.ts'
+import { displayImage } from '../images/image-names.ts'
 import { formatGoTime } from '../output/go-time.ts'
 import { formatLabels, type ListForm, type ListRow, listFormat, writeList } from '../output/list.ts'
 import { compareText } from '../output/natural-order.ts'
@@ -73,7 +74,7 @@ export async function listContainers({ api, flags, io }: CommandContext): Promis
     format: flags.text('format'),
     isQuiet: flags.isOn('quiet'),
   })
-  const hasSize = flags.isOn('size') || /\\.Size\\b/.test(format)
+  const hasSize = flags.isOn('size') || /\.Size\b/.test(format)
   const shown = { isWhole: flags.isOn('no-trunc'), nowMs: io.now() }
   // A wrong template is one without any container, too.
   const nowhere = { ...io.stdout, write: () => undefined }
@@ -110,9 +111,7 @@ function rowOf(
         .map((name) => name.replace(/^\//, ''))
         .filter((name) => isWhole || !name.includes('/'))
         .join(','),
-      // Its image may have lost its name.
-      Image:
-        image === '' ? '<no image>' : isWhole ? image : image.replace(/^sha256:(.{12}).*$/, '$1'),
+      Image: image === '' ? '<no image>' : isWhole ? image : shortImage(image),
       Command: JSON.stringify(command ?? ''),
       CreatedAt: formatGoTime(formatTime(createdMs)),
       RunningFor: `${formatHumanDuration(nowMs - createdMs)} ago`,
@@ -128,6 +127,11 @@ function rowOf(
     },
     methods: { Label: (name) => labels?.[name] ?? '' },
   }
+}
+
+/** Without its digest; one that has lost its name by its short id. */
+function shortImage(image: string): string {
+  return displayImage(image.replace(/^sha256:(.{12}).*$/, '$1').replace(/@.*/, ''))
 }
 
 function formatSize({ SizeRw = 0, SizeRootFs = 0 }: ContainerJson): string {

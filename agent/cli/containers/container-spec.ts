@@ -1,6 +1,7 @@
 // `container run`: flags to the JSON of POST /containers/create. What a flag was not given for is left out, so
 // that the daemon's defaults hold.
 
+import { posix } from 'node:path'
 import { parseMemoryBytes, parseNanoCpus } from '../../../core/base/quantity.ts'
 import { parseShortPorts } from '../../../core/compose/port.ts'
 import { devicesLabel, hostAccessOf } from '../../../core/object/host-access.ts'
@@ -10,8 +11,8 @@ import { invalid } from '../flags/invalid.ts'
 import { checkDnsSearch, checkExtraHost, checkIp, cut, recordOf } from '../flags/key-value.ts'
 import { parseMount } from '../flags/mount.ts'
 import { readInt } from '../flags/number.ts'
-import { parseNetwork } from '../flags/reference.ts'
-import { healthOf, logDriverOf, prune, pruneZeros, ulimitsOf } from '../services/service-spec.ts'
+import { networkValues, parseNetwork } from '../flags/reference.ts'
+import { healthOf, prune, pruneZeros, ulimitsOf } from '../services/service-spec.ts'
 
 /** What the request is built from, besides flags. */
 export interface ContainerSources {
@@ -85,8 +86,7 @@ function attachedOf(flags: FlagValues) {
   const isDetached = flags.isOn('detach')
   const isOurs = (name: string): boolean =>
     !isDetached &&
-    (named.includes(name) ||
-      (named.length === 0 && (name !== 'stdin' || flags.isOn('interactive'))))
+    (named.includes(name) || (name === 'stdin' ? flags.isOn('interactive') : named.length === 0))
   const isInput = isOurs('stdin')
   return {
     AttachStdin: isInput,
@@ -106,7 +106,11 @@ function hostConfigOf({ flags, folder, securityOptions }: ContainerSources) {
   const integer = (name: string): number | undefined => given(flags, name, readInt)
   const bytes = (name: string): number | undefined => given(flags, name, parseMemoryBytes)
   const swap = flags.text('memory-swap')
-  const driver = logDriverOf(flags)
+  // Options without a driver are for the daemon's own.
+  const log = prune({
+    Type: flags.text('log-driver'),
+    Config: nonEmpty(Object.entries(recordOf(flags.all('log-opt')))),
+  })
   const mounts: readonly MountJson[] = flags.all('mount').map((text) => parseMount(text, folder))
   const set = pruneZeros({
     AutoRemove: isRemoved,
@@ -139,7 +143,7 @@ function hostConfigOf({ flags, folder, securityOptions }: ContainerSources) {
     Dns: flags.all('dns').map(checkIp),
     DnsSearch: flags.all('dns-search').map(checkDnsSearch),
     DnsOptions: flags.all('dns-option'),
-    LogConfig: driver === undefined ? undefined : { Type: driver.Name, Config: driver.Options },
+    LogConfig: flags.isSet('log-driver', 'log-opt') ? log : undefined,
   })
   return prune({
     ...set,
@@ -183,9 +187,7 @@ function volumesOf(flags: FlagValues, folder: string) {
       .filter((text) => text.includes(':'))
       .map((text) => {
         const { before, after } = cut(text, ':')
-        if (!before.startsWith('.')) return text
-        const { Source: source } = parseMount(`type=bind,src=${before},dst=/`, folder)
-        return `${source}:${after}`
+        return before.startsWith('.') ? `${posix.resolve(folder, before)}:${after}` : text
       }),
   }
 }
@@ -249,15 +251,32 @@ function networksOf(flags: FlagValues): {
   readonly mode: string
   readonly endpoints: Readonly<Record<string, object>> | undefined
 } {
-  const networks = flags.all('network').map(parseNetwork)
-  const mode = networks[0]?.Target ?? 'default'
-  const addresses = pruneZeros({ IPv4Address: flags.text('ip'), IPv6Address: flags.text('ip6') })
-  const first = pruneZeros({
-    Aliases: [...(networks[0]?.Aliases ?? []), ...flags.all('network-alias')],
-    MacAddress: flags.text('mac-address'),
-    IPAMConfig: flags.isSet('ip', 'ip6') ? addresses : undefined,
-  })
-  if (networks.length < 2 && Object.keys(first).length === 0) return { mode, endpoints: undefined }
-  const others = networks.slice(1).map(({ Target = '', Aliases = [] }) => [Target, { Aliases }])
+  const [text = 'default', ...rest] = flags.all('network')
+  const [mode, first] = endpointOf(text, flags)
+  if (rest.length === 0 && Object.keys(first).length === 0) return { mode, endpoints: undefined }
+  const others = rest.map((other) => endpointOf(other))
   return { mode, endpoints: { [mode]: first, ...Object.fromEntries(others) } }
+}
+
+/** One --network by its name. Flags such as --ip are for the first one. */
+function endpointOf(text: string, flags?: FlagValues): readonly [string, object] {
+  const { Target = '', Aliases = [], DriverOpts } = parseNetwork(text)
+  const one = (key: string): string | undefined => {
+    const own = networkValues(text, key).at(-1)
+    if (own === undefined || flags?.isSet(key) !== true) return own ?? flags?.text(key)
+    throw invalid(`conflicting options: cannot specify both --${key} and ${key}= in --network`)
+  }
+  const addresses = pruneZeros({
+    IPv4Address: one('ip'),
+    IPv6Address: one('ip6'),
+    LinkLocalIPs: networkValues(text, 'link-local-ip'),
+  })
+  const endpoint = pruneZeros({
+    Aliases: [...Aliases, ...(flags?.all('network-alias') ?? [])],
+    MacAddress: one('mac-address'),
+    IPAMConfig: Object.keys(addresses).length === 0 ? undefined : addresses,
+    DriverOpts,
+    GwPriority: readInt(networkValues(text, 'gw-priority').at(-1) ?? '0'),
+  })
+  return [Target, endpoint]
 }

@@ -54,6 +54,8 @@ const statsForm: ListForm = {
 /** Cursor to the top left; what was there is overwritten, and the rest erased. */
 const [home, eraseLine, eraseBelow] = ['\x1b[H', '\x1b[K', '\x1b[J']
 
+const roundMsMin = 1_000
+
 /** container stats */
 export async function showContainerStats(context: CommandContext): Promise<undefined> {
   const { args, flags, io } = context
@@ -61,6 +63,7 @@ export async function showContainerStats(context: CommandContext): Promise<undef
   const isOnce = flags.isOn('no-stream')
   await interruptible(io, async (signal) => {
     for (let round = 0; !signal.aborted; round++) {
+      const nextMs = io.now() + roundMsMin
       const { rows, errors } = await readRows(context, signal)
       if (signal.aborted) return
       // Who was there at first may go; who never was is a mistake.
@@ -79,7 +82,7 @@ export async function showContainerStats(context: CommandContext): Promise<undef
       await io.stdout.drained()
       if (isOnce) return
       // Where none runs there is nothing that takes time.
-      if (rows.length === 0) await io.sleep(1_000, signal)
+      await io.sleep(Math.min(roundMsMin, Math.max(0, nextMs - io.now())), signal)
     }
   })
   return undefined

@@ -42,6 +42,7 @@ export async function runContainer(context: CommandContext): Promise<number | un
   }
   return startAttached(context, {
     ...container,
+    isNew: true,
     isTerminal: Tty === true,
     streams: {
       stdin: AttachStdin === true,
@@ -134,7 +135,11 @@ async function readRequest({ args, flags, io }: CommandContext): Promise<Contain
   return buildContainer({
     ...{ flags, image, command, folder: io.folder },
     env: [...(await readEnvFiles(io, flags.all('env-file'))), ...envOf(flags, 'env', io.env)],
-    labels: [...(await readEnvFiles(io, flags.all('label-file'))), ...flags.all('label')],
+    // A name alone is no variable of ours here.
+    labels: [
+      ...(await readEnvFiles({ ...io, env: {} }, flags.all('label-file'))),
+      ...flags.all('label'),
+    ],
     securityOptions: await Promise.all(securityOptions),
   })
 }
@@ -194,6 +199,8 @@ interface AttachedContainer {
   /** It vanishes when it has ended. */
   readonly isRemoved: boolean
   readonly isTerminal: boolean
+  /** `run` has made it, which has exit codes of its own. */
+  readonly isNew?: boolean
   /** It is not to be started. */
   readonly isRunning?: boolean
   readonly streams: Readonly<Record<'stdin' | 'stdout' | 'stderr', boolean>>
@@ -201,7 +208,7 @@ interface AttachedContainer {
 
 async function startAttached(
   context: CommandContext,
-  { id, isRemoved, isTerminal, isRunning = false, streams }: AttachedContainer,
+  { id, isRemoved, isTerminal, isNew = false, isRunning = false, streams }: AttachedContainer,
 ): Promise<number | undefined> {
   const { api, flags, io } = context
   const form = conversationForm(context, { isTerminal, isInput: streams.stdin })
@@ -222,7 +229,7 @@ async function startAttached(
     } catch (error) {
       conversation.socket.destroy()
       if (isRemoved) await ended.code.catch(() => undefined)
-      throw runError(context, error)
+      throw isNew ? runError(context, error) : error
     }
     if (isTerminal) stopSize = await forwardSize(context, `/containers/${id}`, { isRunning })
     const isDetached = await Promise.race([converse(io, conversation, form), signals.forced])

@@ -74,6 +74,14 @@ export function parseNetwork(text: string): NetworkAttachmentJson {
   return network
 }
 
+/** What one --network value says for a key that only containers have. */
+export function networkValues(text: string, key: string): readonly string[] {
+  const fields = parseCsv(text.toLowerCase()).map((field) => cut(field, '='))
+  return fields
+    .filter(({ before, isCut }) => isCut && before.trim() === key)
+    .map(({ after }) => after.trim())
+}
+
 /** Keys of --network that docker takes for containers; a service has no use for them. */
 const containerOnly = ['ip', 'ip6', 'mac-address', 'link-local-ip', 'gw-priority']
 

@@ -18,7 +18,7 @@ t.test('streams are ours unless flags say otherwise', async (t) => {
     ['box', 'out err'],
     ['-i box', 'in out err once'],
     ['-d -i box', ''],
-    ['-a stderr -i box', 'err'],
+    ['-a stderr -i box', 'in err once'],
     ['-a STDIN -i box', 'in once'],
   ]
   for (const [line, want] of rows) {

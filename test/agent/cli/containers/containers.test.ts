@@ -1,8 +1,10 @@
-// Containers of this node: how ports are listed, and where copies go.
+// Containers of this node: how they are listed, where copies go, and what the daemon is asked.
 
 import t from 'tap'
 import { formatPorts } from '../../../../agent/cli/containers/container-list.ts'
 import { targetOf } from '../../../../agent/cli/containers/copy.ts'
+import { startApiServer } from '../support/api-server.ts'
+import { type MemoryOptions, run } from '../support/memory-io.ts'
 
 t.test('ports in a row are one, and those that are another outside stand behind', async (t) => {
   const port = (inside: number, outside?: number, ip = '0.0.0.0', type = 'tcp') => ({
@@ -42,4 +44,69 @@ t.test('a copy goes into a folder that is there, else by the name that is given'
     if (typeof want === 'string') t.equal(find(), want)
     else t.throws(find, { message: want })
   }
+})
+
+const digest = `sha256:${'a'.repeat(64)}`
+const server = await startApiServer(
+  {
+    'POST /containers/create': () => ({ status: 500, body: { message: 'no' } }),
+    'GET /containers/json': () => ({
+      body: [`n:1@${digest}`, `n@${digest}`, digest].map((Image) => ({ Id: 'c', Image })),
+    }),
+    'GET /containers/c/json': () => ({ body: { Id: 'c' } }),
+    'GET /containers/c/stats': () => ({
+      status: server.requests.length < 50 ? 200 : 404,
+      body: {},
+    }),
+    'POST /containers/c/wait': () => ({ body: { StatusCode: 0 } }),
+    'POST /containers/c/start': () => ({
+      status: 400,
+      body: { message: 'executable file not found' },
+    }),
+  },
+  '1.50',
+  (socket) => socket.resume().end(),
+)
+t.teardown(server.close)
+const container = (line: string, options?: MemoryOptions) =>
+  run(['-H', server.host, 'container', ...line.split(' ')], options)
+
+t.test('run sends all that its flags say, and no variable as a label', async (t) => {
+  const networks =
+    '--network name=n,ip=10.0.0.9,driver-opt=a=b --network name=m,ip6=fd00::9,gw-priority=2'
+  await container(`run --log-opt max-size=1m --label-file l -v ./a,b:/x ${networks} box`, {
+    files: { l: 'TOKEN\na=b\n' },
+    env: { TOKEN: 'secret' },
+  })
+  const body = server.requests.at(-1)?.body
+  t.has(body, {
+    Labels: { a: 'b' },
+    HostConfig: { LogConfig: { Config: { 'max-size': '1m' } }, Binds: ['/home/me/a,b:/x'] },
+    NetworkingConfig: {
+      EndpointsConfig: {
+        n: { IPAMConfig: { IPv4Address: '10.0.0.9' }, DriverOpts: { a: 'b' } },
+        m: { IPAMConfig: { IPv6Address: 'fd00::9' }, GwPriority: 2 },
+      },
+    },
+  })
+  t.notMatch(JSON.stringify(body), 'secret')
+})
+
+t.test('ls asks for sizes that a template shows, and leaves digests out', async (t) => {
+  t.equal(
+    (await container('ls --format {{.Size}},{{.Image}}')).out,
+    '0B,n:1\n0B,n\n0B,aaaaaaaaaaaa\n',
+  )
+  t.equal(server.requests.at(-1)?.query.get('size'), '1')
+})
+
+t.test('start ends with 1, also when it attaches', async (t) => {
+  t.has(await container('start -a c'), {
+    exitCode: 1,
+    err: 'Error response from daemon: executable file not found\n',
+  })
+})
+
+t.test('stats waits between answers that come at once', async (t) => {
+  t.equal((await container('stats --format {{.ID}} c', { interruptAtSleep: 2 })).out, 'c\nc\n')
 })
