@@ -1,5 +1,6 @@
 // login, logout: one login for a registry, used by all nodes. Docker's own `login` is for one machine.
 
+import { decodeTextFile } from '../../../core/base/text-file.ts'
 import { registryOf } from '../../../core/spec/registry-login.ts'
 import { forbidCoreDumps } from '../../base/core-dump.ts'
 import type { CliIo } from '../cli-io.ts'
@@ -90,6 +91,17 @@ async function ask(io: CliIo, question: string): Promise<string> {
 
 /** Without the end of its line, which `echo` adds. */
 async function readPassword(io: CliIo): Promise<string> {
-  const bytes = await io.stdin.readAll(passwordBytesMax)
-  return new TextDecoder().decode(bytes).replace(/\r?\n$/, '')
+  const bytes = await io.stdin.readAll(passwordBytesMax + 1)
+  if (bytes.length > passwordBytesMax) {
+    throw exitError(`--password-stdin: a password has at most ${passwordBytesMax} bytes`, 1)
+  }
+  try {
+    return decodeTextFile(bytes).replace(/\r?\n$/, '')
+  } catch {
+    // Its own words would show a letter of the password.
+    throw exitError(
+      '--password-stdin: the password is neither UTF-8 nor UTF-16: save it as UTF-8',
+      1,
+    )
+  }
 }
