@@ -46,6 +46,9 @@ async function search(api: ApiClient, name: string): Promise<InspectedObject> {
     try {
       return await get(api, kind, name)
     } catch (error) {
+      if (error instanceof CodedError && error.message.includes('not a swarm manager')) {
+        throw exitError(`No such object: ${name} (only managers know those of the cluster)`, 1)
+      }
       // What cannot be the name of an image may be that of a service.
       const isNoImage =
         error instanceof CodedError && /invalid reference format/.test(error.message)

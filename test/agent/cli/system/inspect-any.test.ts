@@ -28,3 +28,15 @@ t.test('--type asks for one kind', async (t) => {
 t.test("the version of the API has Go's name in a template", async (t) => {
   t.equal((await agent('version', '--format', '{{.Server.APIVersion}}')).out, '1.46\n')
 })
+
+t.test('a worker says that there is no such object, and where else it may be', async (t) => {
+  const message = 'This node is not a swarm manager.'
+  const worker = await startApiServer({
+    'GET /services': () => ({ status: 503, body: { message } }),
+  })
+  t.teardown(worker.close)
+  t.match(
+    (await run(['-H', worker.host, 'inspect', 'x'])).err,
+    /^No such object: x \(only managers/,
+  )
+})
