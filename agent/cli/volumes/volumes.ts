@@ -4,7 +4,7 @@ import { hasCode } from '../../../core/base/error.ts'
 import { isId } from '../../../core/base/id.ts'
 import { formatFilters, type Query } from '../api.ts'
 import type { NodeJson, VolumeJson } from '../api-json.ts'
-import { type CommandContext, forEachName } from '../command.ts'
+import { type CommandContext, exitError, forEachName } from '../command.ts'
 import { filtersOf, recordOf } from '../flags/key-value.ts'
 import { confirm, writeLine, writePruned, writeWarning } from '../messages.ts'
 import { nodeReference } from '../nodes/node-reference.ts'
@@ -43,7 +43,9 @@ const sizesTable = 'table {{.Driver}}\t{{.Name}}\t{{.Node}}\t{{.Size}}\t{{.Statu
 /** The id of the node that --node names. */
 async function nodeQuery({ api, flags }: CommandContext): Promise<Query> {
   const name = flags.text('node')
-  if (name === '') return {}
+  if (!flags.isSet('node')) return {}
+  // A variable that is not set must not remove the volumes of all nodes.
+  if (name === '') throw exitError('--node is empty: name a node, or leave the flag out', 1)
   const reference = await nodeReference(api, name)
   try {
     const node = await api.get<NodeJson>(`/nodes/${encodeURIComponent(reference)}`)
