@@ -41,8 +41,10 @@ const env = { TOKEN: 'a $b' }
 async function deployed(t: Tap, path: string, files: Readonly<Record<string, string>> = {}) {
   const server = await startApiServer(stackRoutes())
   t.teardown(server.close)
-  const words = ['-H', server.host, 'stack', 'deploy', '-c', path]
-  const ended = await run(words, { env, files, isReadingFiles: true })
+  const words = ['-H', server.host, 'stack', 'deploy', '-c', path, '-c', 'ports.yaml']
+  // With all else, jobs has the ports of web, which no manager would take.
+  const ports = { 'ports.yaml': 'services: {jobs: {ports: !reset []}}' }
+  const ended = await run(words, { env, files: { ...files, ...ports }, isReadingFiles: true })
   t.equal(ended.exitCode, 0, ended.err)
   return { changes: changesOf(server.requests), err: ended.err }
 }
@@ -65,7 +67,8 @@ t.test('a file of today and what Compose prints of it are deployed alike', async
 
 t.test('what our own config prints is deployed alike', async (t) => {
   const path = join(folder, 'compose.yaml')
-  const { out } = await run(['stack', 'config', '-c', path], { env, isReadingFiles: true })
+  const words = ['stack', 'config', '--escape-dollars', '-c', path]
+  const { out } = await run(words, { env, isReadingFiles: true })
   t.match(out, 'a $$b')
   const again = await deployed(t, '/printed/compose.yaml', { '/printed/compose.yaml': out })
   t.strictSame(again.changes, (await deployed(t, path)).changes)

@@ -56,10 +56,10 @@ t.test('env files are read by the rules that they are named with', async (t) => 
   })
   const env = { TAG: '1' }
   const own = await config(service('b.env'), env)
-  t.match(own.out, `A: '"x"'\n      B: $$TAG`, "as docker's stacks")
+  t.match(own.out, `A: '"x"'\n      B: $TAG`, "as docker's stacks")
   t.match(own.err, /^WARNING: \/app\/b.env: the quotes are part of A, as docker's stacks have it/)
   const raw = await config(service('[{path: b.env, format: raw}]'), env)
-  t.match(raw.out, `A: '"x"'\n      B: $$TAG`)
+  t.match(raw.out, `A: '"x"'\n      B: $TAG`)
   t.equal(raw.err, '')
   const compose = await config(service('[{path: b.env}]'), env)
   t.match(compose.out, 'A: x\n      B: "1"')
@@ -231,4 +231,41 @@ t.test('a host with several addresses has an entry for each', async (t) => {
     'a.yml': 'services: {web: {extra_hosts: {h: [10.0.0.1, "::1"]}}}',
   })
   t.match(out, /- h:10\.0\.0\.1\n +- h:::1\n/)
+})
+
+t.test(
+  'of the env files of an include the last goes first, and may use earlier ones',
+  async (t) => {
+    const { out } = await config({
+      'a.yml': 'include: [{path: b.yml, env_file: [base.env, live.env]}]',
+      'b.yml': web,
+      'base.env': 'TAG=base\nN=7\nTOKEN=t',
+      'live.env': 'TAG=live$N',
+    })
+    t.match(out, 'TOKEN: t\n    image: a:live7')
+  },
+)
+
+t.test('profiles are lists with commas, and flags take the place of the variable', async (t) => {
+  const files = { 'a.yml': 'services: {one: {profiles: [a]}, two: {profiles: [b]}}' }
+  t.equal((await config(files, {}, '--profile', 'a,b')).err, '')
+  t.equal((await config(files, { COMPOSE_PROFILES: 'a, b' })).err, '')
+  t.match((await config(files, { COMPOSE_PROFILES: 'b' }, '--profile', 'a')).err, 'for: two (b)')
+})
+
+t.test('a variable inside of a default is named, as it is not replaced', async (t) => {
+  const { out, err } = await config(
+    { 'a.yml': `services: {web: {user: "\${A:-\${B}}"}}` },
+    { A: 'a' },
+  )
+  t.match(out, 'user: a}')
+  t.match(err, 'a.yml:1: services.web.user: the default of A has a variable')
+})
+
+t.test('a decimal mode from a variable stays decimal', async (t) => {
+  const files = { 'a.yml': 'services: {web: {secrets: [{source: k, mode: $MODE}]}}' }
+  const modes = { 256: 0o400, 288: 0o440, 420: 0o644, 440: 0o440, '0256': 0o256, 711: 0o711 }
+  for (const [MODE, want] of Object.entries(modes)) {
+    t.match((await config(files, { MODE })).out, `mode: ${want}\n`)
+  }
 })
