@@ -13,7 +13,7 @@ const ownContext = 'cat /proc/self/attr/current'
 /** Each sleeps for a time of its own, by which the host finds it. */
 const services = {
   plain: {
-    ...{ image: web, command: 'sleep 7001', cap_add: ['SYS_ADMIN'], secrets: ['word'] },
+    ...{ image: web, command: 'sleep 7001', secrets: ['word'] },
     volumes: ['/srv:/srv', 'data:/data', '/proc/sys/kernel:/kernel'],
     healthcheck: {
       test: 'grep -q skep_container_t /proc/self/attr/current',
@@ -26,6 +26,11 @@ const services = {
   },
   privileged: { image: web, command: 'sleep 7003', privileged: true },
   disabled: { image: web, command: 'sleep 7004', security_opt: ['label:disable'] },
+  mounting: {
+    image: web,
+    cap_add: ['SYS_ADMIN'],
+    command: "sh -c 'mount -t tmpfs none /dev/shm && exec sleep 7005'",
+  },
 }
 
 /** Lines of shell in `plain`. */
@@ -39,7 +44,6 @@ const deeds = [
   { name: 'a port of the host', line: 'wget -O- 127.0.0.1:8099/version', isAllowed: true },
   { name: 'reading a sysctl', line: 'cat /kernel/panic', isAllowed: true },
   { name: 'writing a sysctl', line: 'echo 0 >/kernel/panic', isAllowed: false },
-  { name: 'a mount', line: 'mount -t tmpfs none /data', isAllowed: false },
   { name: 'another context', line: `echo ${agents} >/proc/self/attr/current`, isAllowed: false },
 ]
 
@@ -52,7 +56,7 @@ export async function checkSelinux(t: Test, machine: Machine, said: string): Pro
   await deployServices(machine)
 
   const pids: string[] = []
-  for (const [index, want] of [confined, confined, agents, agents].entries()) {
+  for (const [index, want] of [confined, confined, agents, agents, agents].entries()) {
     const pid = await awaitLine(machine, `pgrep -f "^sleep ${7001 + index}"`)
     t.match(await machine.must(`cat /proc/${pid}/attr/current`), want, Object.keys(services)[index])
     pids.push(pid)

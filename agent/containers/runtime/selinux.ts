@@ -30,7 +30,7 @@ export interface Selinux {
   readonly lack: (containers: readonly SelinuxContainer[]) => string | undefined
 }
 
-type SelinuxWish = Pick<ResolvedConfig, 'isLabelDisabled' | 'isPrivileged'>
+type SelinuxWish = Pick<ResolvedConfig, 'capabilityAdd' | 'isLabelDisabled' | 'isPrivileged'>
 
 interface SelinuxContainer {
   readonly config: SelinuxWish & { readonly name: string }
@@ -212,8 +212,10 @@ function passed(clock: Pick<Clock, 'after'>, ms: number): Promise<void> {
   return new Promise((resolve) => clock.after(ms, resolve))
 }
 
-function isExempt({ isPrivileged, isLabelDisabled }: SelinuxWish): boolean {
-  return isPrivileged || isLabelDisabled === true
+/** Who was given the right to mount, or to load modules, could do so with earlier agents, and can with Docker. */
+function isExempt({ capabilityAdd, isPrivileged, isLabelDisabled }: SelinuxWish): boolean {
+  const isTrusted = capabilityAdd.some((name) => /^(CAP_)?(ALL|SYS_ADMIN|SYS_MODULE)$/i.test(name))
+  return isPrivileged || isTrusted || isLabelDisabled === true
 }
 
 /** USER:ROLE:TYPE:LEVEL of a process; '' where it is gone. */

@@ -16,7 +16,7 @@ import { waitFor } from '../../../support/wait.ts'
 
 const agents = 'system_u:system_r:initrc_t:s0-s0:c0.c1023'
 const confined = 'system_u:system_r:skep_container_t:s0-s0:c0.c1023'
-const wish = { isPrivileged: false }
+const wish = { isPrivileged: false, capabilityAdd: ['NET_ADMIN'] }
 const works = 'if [ $1 = --install ]; then cp $2 kernel; else rm kernel; fi'
 
 /** A host whose semodule runs these words; the file `kernel` is its loaded policy. */
@@ -74,7 +74,10 @@ t.test('the module is installed once, and the next agent finds it', async (t) =>
   const next = open()
   t.equal(next.pending(), undefined)
   t.equal(next.contextOf(wish), confined)
-  t.equal(next.contextOf({ isPrivileged: true }), undefined)
+  t.equal(next.contextOf({ ...wish, isPrivileged: true }), undefined)
+  for (const name of ['CAP_SYS_ADMIN', 'sys_module', 'ALL']) {
+    t.equal(next.contextOf({ ...wish, capabilityAdd: [name] }), undefined, name)
+  }
   t.equal(next.contextOf({ ...wish, isLabelDisabled: true }), undefined)
   t.equal(next.lack([]), undefined)
   t.equal(tries(), 1)
