@@ -1,5 +1,5 @@
 // Archive fixtures: the same two images as each tool writes them that people have, for
-// test/e2e/containers/foreign-archives.test.ts, which loads them all.
+// test/e2e/containers/image-archives.test.ts, which loads them all.
 //
 //   node scripts/archive-fixtures.ts      ->  test/e2e/fixtures/image-archives.tar.gz
 //
