@@ -157,7 +157,11 @@ async function tell(t: Test, name: UsualMachine): Promise<void> {
     note('all is back')
     t.equal(await first.must(`cat ${notes}/log`), 'told')
     const { stdout } = await first.run('journalctl -b -1 -u skep')
-    t.notMatch(stdout, 'remains running', 'by the agent, while there was a network')
+    const [before = '', after = ''] = stdout.split('machine.stopping')
+    t.match(after, 'agent.stopped')
+    t.notMatch(after, 'remains running', 'by the agent, while there was a network')
+    const restarts = before.match(/Watchdog timeout/g) ?? []
+    t.equal(restarts.length, isWhole ? 1 : 0, 'it has never stood still by itself')
     await awaitTraffic(lab, first)
   })
 
