@@ -312,7 +312,7 @@ async function awaitTraffic(lab: Lab, machine: Machine): Promise<void> {
 
 /** A line of shell that runs these words in keeper's container there. */
 function inKeeper(words: string): string {
-  return `agent exec $(agent service ps --quiet --filter desired-state=running keeper | head -n 1) ${words}`
+  return `agent exec $(agent service ps --quiet --filter node=self --filter desired-state=running keeper | head -n 1) ${words}`
 }
 
 /** Waits until the agent there has logged such an event since it was started. */
