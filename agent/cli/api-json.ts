@@ -208,6 +208,8 @@ export interface ServiceSpecJson {
   readonly Mode?: ModeJson
   readonly UpdateConfig?: UpdateConfigJson
   readonly RollbackConfig?: UpdateConfigJson
+  /** Where networks stood before API 1.25. */
+  readonly Networks?: TaskSpecJson['Networks']
   readonly EndpointSpec?: EndpointSpecJson
 }
 

@@ -170,7 +170,9 @@ async function changeNetworks(
   if (!flags.isSet('network-add', 'network-rm')) return spec
   const removed: string[] = []
   for (const name of flags.all('network-rm')) removed.push(await networkId(api, name))
-  const old = spec.TaskTemplate?.Networks ?? []
+  // Left in the spec, those of the old place would count again once the task has none.
+  const { Networks: legacy = [], ...rest } = spec
+  const { Networks: old = legacy, ...task } = spec.TaskTemplate ?? {}
   let networks = old.filter((network) => !removed.includes(network.Target ?? ''))
   for (const added of flags.all('network-add').map(parseNetwork)) {
     const id = await networkId(api, added.Target ?? '')
@@ -182,9 +184,8 @@ async function changeNetworks(
   const sorted = networks.toSorted((one, other) =>
     (one.Target ?? '') < (other.Target ?? '') ? -1 : 1,
   )
-  const { Networks: _, ...task } = spec.TaskTemplate ?? {}
   return {
-    ...spec,
+    ...rest,
     TaskTemplate: { ...task, ...(sorted.length === 0 ? {} : { Networks: sorted }) },
   }
 }

@@ -3,6 +3,7 @@
 
 import { readFileSync } from 'node:fs'
 import t from 'tap'
+import { parseServiceSpec } from '../../../../core/spec/service-json.ts'
 import { type Routes, startApiServer } from '../support/api-server.ts'
 import { run } from '../support/memory-io.ts'
 
@@ -172,5 +173,20 @@ t.test('a secret is taken out by its name, its id, or the start of that', async 
     t.equal((await run(['-H', server.host, ...args])).exitCode, 0)
     const sent = server.requests.at(-1)?.body as { TaskTemplate: typeof service.Spec.TaskTemplate }
     t.equal(sent.TaskTemplate.ContainerSpec.Secrets?.length ?? 0, left, typed)
+  }
+})
+
+t.test('the last network is removed where the spec has it in the old place', async (t) => {
+  const Networks = [{ Target: 'back-id' }]
+  for (const task of [{ Networks }, {}]) {
+    const Spec = { Networks, TaskTemplate: { ContainerSpec: { Image: 'web' }, ...task } }
+    const server = await startApiServer({ ...routes, 'GET /services/': () => ({ body: { Spec } }) })
+    t.teardown(server.close)
+    const countAfter = async (...flags: readonly string[]): Promise<number> => {
+      await run(['-H', server.host, 'service', 'update', '-d', ...flags, 'web'])
+      return parseServiceSpec(server.requests.at(-1)?.body).task.networks.length
+    }
+    t.equal(await countAfter('--network-rm', 'back'), 0)
+    t.equal(await countAfter('--network-add', 'front'), 2)
   }
 })
