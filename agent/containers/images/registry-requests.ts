@@ -78,6 +78,13 @@ export class RegistryRequests {
       request.signal.throwIfAborted()
       if (!(error instanceof CodedError)) throw error
       if (error.code === 'not-found') return undefined
+      if (request.isHead === true && error.detail['status'] !== undefined) {
+        // Not all know HEAD. The answer to GET has the same headers, and shows whether it fails.
+        const whole = { ...request, isHead: false }
+        const found = await this.#askMirror(mirror, { from, path, request: whole })
+        if (typeof found === 'object') found.answer.destroy()
+        return found
+      }
       this.mirrors.rest(mirror)
       return `mirror ${mirror.host}: ${error.message}`
     }

@@ -270,6 +270,22 @@ t.test('mirrors are asked before Docker Hub, without its login', async (t) => {
   t.equal(good.requests.length, 2, 'other registries have no mirrors')
 })
 
+t.test('a mirror that does not know HEAD is not taken for one that fails', async (t) => {
+  for (const status of [405, 501]) {
+    const mirror = await startRegistry(t, ({ method }, response) => {
+      if (method === 'HEAD') response.writeHead(status).end()
+      return method === 'HEAD'
+    })
+    const digest = mirror.push('library/web', '1', [layer])
+    const image = { domain: 'docker.io', path: 'library/web' }
+    // The hub itself lies behind a proxy that is not there.
+    const proxies = { https: '127.0.0.1:1' }
+    const client = clientFor(t, { mirrors: [`http://${mirror.host}/`], proxies })
+    t.equal(await client.digestOf(image, '1', nobody), digest)
+    t.equal((await client.manifest(image, '1', nobody)).digest, digest)
+  }
+})
+
 t.test('a mirror that sends something else is passed over', async (t) => {
   const bad = await startRegistry(t, (_, response) => {
     response.end('{"schemaVersion":2}')
