@@ -49,6 +49,8 @@ export interface ImageRow {
   isKept: boolean
   /** A service names it, as far as managers have said: it does not go by itself either. */
   isNamed: boolean
+  /** A push brought it, and no service has named it since. */
+  isPushed?: boolean
   usedAtMs: number
 }
 
@@ -181,9 +183,9 @@ export class ImageIndex {
       const missing = document.diffIds.find((diffId) => !this.layers.has(diffId))
       diffIds = [...document.diffIds]
       if (missing !== undefined) throw new Error(`its layer ${missing} is gone`)
-      const { isKept, isNamed, usedAtMs } = row
+      const { isKept, isNamed, isPushed, usedAtMs } = row
       const rest = {
-        ...{ isKept: isKept === true, isNamed: isNamed === true },
+        ...{ isKept: isKept === true, isNamed: isNamed === true, isPushed: isPushed === true },
         usedAtMs: number(usedAtMs),
       }
       this.images.set(id, { id, document, references, ...rest })

@@ -12,6 +12,8 @@ export type Removed = { readonly untagged: string } | { readonly deleted: string
 
 /** An image that a task has brought, and that none has used for a week. */
 const unusedMsMax = 7 * 24 * 3_600_000
+/** A pushed image waits that long for its service, however full the disk is: no node could fetch it again. */
+const pushedMsMax = 24 * 3_600_000
 /** Layers of a pull that broke off wait that long for the next one. */
 const orphanMsMax = 24 * 3_600_000
 /** Of the disk: above the first, images go until it is below the second. */
@@ -98,8 +100,12 @@ export function imagesToCollect(
   index: ImageIndex,
   { space, nowMs }: { readonly space: DiskSpace; readonly nowMs: number },
 ): readonly ImageRow[] {
+  // Without a name it is a part of a push, or a later push has taken its place.
+  const isAwaited = ({ isPushed, references, usedAtMs }: ImageRow): boolean =>
+    isPushed === true && references.length > 0 && nowMs - usedAtMs < pushedMsMax
   const free = [...index.images.values()]
     .filter((row) => !row.isKept && !row.isNamed && index.holders(row.id).length === 0)
+    .filter((row) => !isAwaited(row))
     .sort((left, right) => left.usedAtMs - right.usedAtMs)
   const { totalBytes, freeBytes } = space
   const used = (totalBytes - freeBytes) / totalBytes

@@ -212,7 +212,8 @@ export class ImageStore {
         const names = options.namesOf?.(digestOf(found.source))
         const references = names ?? found.references
         const isKept = names === undefined && options.isKept !== false
-        const incoming = { ...found, references, layers, isKept }
+        const isPushed = options.isKept === false
+        const incoming = { ...found, references, layers, isKept, isPushed }
         loaded.push({ image: await this.#add(incoming, options), references })
       }
       return loaded
@@ -303,7 +304,10 @@ export class ImageStore {
   async keep(imageIds: ReadonlySet<string>): Promise<void> {
     const rows = [...this.#index.images.values()]
     const changed = rows.filter((row) => row.isNamed !== imageIds.has(row.id))
-    for (const row of changed) row.isNamed = !row.isNamed
+    for (const row of changed) {
+      row.isNamed = !row.isNamed
+      row.isPushed = false
+    }
     if (changed.length > 0) await this.#index.save()
   }
 
@@ -421,6 +425,7 @@ export class ImageStore {
       ...{ id, document, references: [...(known?.references ?? []), ...references] },
       isKept: known?.isKept === true || incoming.isKept,
       isNamed: known?.isNamed === true,
+      isPushed: known?.isPushed === true || incoming.isPushed === true,
       usedAtMs: this.#options.clock.nowMs(),
     }
     await this.#index.add(row, incoming.source)

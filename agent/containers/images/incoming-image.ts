@@ -10,6 +10,8 @@ export interface IncomingImage {
   readonly references: readonly string[]
   /** A person brought it: it goes only when a person says so. */
   readonly isKept: boolean
+  /** It comes ahead of the service that is to name it. */
+  readonly isPushed?: boolean
 }
 
 export interface LayerSource {

@@ -5,10 +5,11 @@ import { execFileSync, spawn } from 'node:child_process'
 import { mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import type { ServerResponse } from 'node:http'
 import { tmpdir } from 'node:os'
+import { Readable } from 'node:stream'
 import { gzipSync } from 'node:zlib'
 import t from 'tap'
 import { systemClock } from '../../../agent/base/clock.ts'
-import { digestOf, makeStore } from '../../support/image-store.ts'
+import { digestOf, makeStore, savedImage } from '../../support/image-store.ts'
 import { type PushedLayer, pushImage, startRegistry } from '../../support/local-registry.ts'
 import { tarOf } from '../../support/tar.ts'
 import { waitFor } from '../../support/wait.ts'
@@ -312,6 +313,20 @@ await t.test(
     await bring('last')
     await awaitNames('kept held named')
     await store.keep(new Set())
+    await awaitNames('kept held')
+
+    // What is pushed waits a day for its service, also over a restart; but not for a second one.
+    const push = async (name: string): Promise<readonly string[]> => {
+      const archive = savedImage({ layers: [layerOf(name, name).plain], names: [`shop/${name}:1`] })
+      const loaded = await store.load(Readable.from([archive]), { signal, isKept: false })
+      return loaded.map(({ image }) => image.id)
+    }
+    await push('fresh')
+    await store.keep(new Set(await push('replaced')))
+    await store.keep(new Set())
+    store = await reopen()
+    await awaitNames('kept held fresh')
+    nowMs += day
     await awaitNames('kept held')
   },
 )
