@@ -6,7 +6,8 @@
 import { CodedError, reasonOf } from '../../../core/base/error.ts'
 import { readJson } from '../../../core/base/json.ts'
 import { systemWords } from '../../../core/base/system-faults.ts'
-import { decodeText, shownText } from '../../../core/base/text.ts'
+import { shownText } from '../../../core/base/text.ts'
+import { decodeTextFile } from '../../../core/base/text-file.ts'
 import { parseImage } from '../../../core/spec/image.ts'
 import {
   findLogin,
@@ -55,11 +56,14 @@ export async function findKeptLogin(
 
 async function readConfig(io: CliIo, path: string): Promise<string> {
   try {
-    return (decodeText(await io.readFile(path)) ?? '?').trim() || '{}'
+    return decodeTextFile(await io.readFile(path)).trim() || '{}'
   } catch (error) {
     // No file means that nobody has logged in, as an empty one does.
     if (reasonOf(error).endsWith(systemWords('ENOENT') ?? '')) return '{}'
-    throw error
+    if (!(error instanceof CodedError) || error.detail['line'] === undefined) throw error
+    // Its own words would quote a letter of what may be a password.
+    const text = `${path}:${error.detail['line']}: neither UTF-8 nor UTF-16: save the file as UTF-8`
+    throw new CodedError('invalid-argument', text)
   }
 }
 

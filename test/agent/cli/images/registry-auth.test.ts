@@ -120,3 +120,13 @@ t.test('an image for all is pulled whatever the helper does', async (t) => {
     )
   }
 })
+
+t.test('a config file in UTF-16 is read, one in Latin-1 is refused by name', async (t) => {
+  const text = JSON.stringify({ auths: { 'r.example': { username: 'ann', password: 'é' } } })
+  const find = (bytes: Uint8Array) => {
+    const options = { env: { HOME: '/home/me' }, files: { [path]: bytes } }
+    return findKeptLogin(memoryIo({ out: '', err: '' }, options), 'r.example')
+  }
+  t.has(await find(Buffer.from(`\ufeff${text}`, 'utf16le')), { password: 'é' })
+  await t.rejects(find(Buffer.from(text, 'latin1')), { message: /config\.json:1: .*as UTF-8$/ })
+})
