@@ -2,7 +2,8 @@
 // and what the cluster gives.
 
 import type { NetworkId } from '../../core/base/id.ts'
-import { list, record, text } from './engine-json.ts'
+import type { Log } from '../../core/base/log-record.ts'
+import { list, number, record, text } from './engine-json.ts'
 
 /** What is asked for a container that is to be made. */
 export interface EndpointRequest {
@@ -53,4 +54,23 @@ export function readEndpointConfig(config: object): Pick<EndpointRequest, 'alias
     aliases: texts(list(fields['Aliases'])),
     wanted: texts([ipam['IPv4Address'], ipam['IPv6Address']]),
   }
+}
+
+/** The fields of an EndpointConfig that ask for what the agent's own runtime does not have. */
+export function discardedSettings(config: unknown): readonly string[] {
+  const fields = record(config)
+  return Object.entries({
+    LinkLocalIPs: list(record(fields['IPAMConfig'])['LinkLocalIPs']).length > 0,
+    GwPriority: number(fields['GwPriority']) !== 0,
+    DriverOpts: Object.keys(record(fields['DriverOpts'])).length > 0,
+  }).flatMap(([name, isAsked]) => (isAsked ? [name] : []))
+}
+
+/** Names them in the log: the answer to a connect has no place for warnings. */
+export function logDiscardedSettings(
+  log: Log,
+  { container, settings }: { readonly container: string; readonly settings: unknown },
+): void {
+  const fields = discardedSettings(settings).join(',')
+  if (fields !== '') log('warn', 'container.endpoint-settings-discarded', { container, fields })
 }

@@ -18,6 +18,7 @@ import type { Container, ContainerEvent } from '../../containers/runtime/contain
 import { loadCreateRequest } from '../../containers/runtime/create-request.ts'
 import { resolveConfig } from '../../containers/runtime/resolve-config.ts'
 import { parseSignal } from '../../containers/runtime/signals.ts'
+import { discardedSettings } from '../../containers/standalone-endpoint.ts'
 import { matchesPrune } from '../network-filters.ts'
 import { isOn, param, readJson, sendJson, sendNothing } from '../request-context.ts'
 import { parseCreateRequest, readLimits } from './container-create.ts'
@@ -66,8 +67,21 @@ export async function createContainer(call: EngineRequestContext): Promise<void>
   const foreign = platform === undefined ? foreignWarning(built) : []
   sendJson(call, 201, {
     Id: id,
-    Warnings: [...foreign, ...runtime.cgroups.discarded(config.limits)],
+    Warnings: [
+      ...foreign,
+      ...runtime.cgroups.discarded(config.limits),
+      ...endpointWarnings(body['NetworkingConfig']),
+    ],
   })
+}
+
+/** No refusal: the first release took these settings, and what ran with it is to run on. */
+function endpointWarnings(networking: unknown): readonly string[] {
+  const endpoints = Object.values(record(record(networking)['EndpointsConfig']))
+  return [...new Set(endpoints.flatMap(discardedSettings))].map(
+    (name) =>
+      `An endpoint's ${name} is discarded, as the agent's own runtime does not offer it: use a node with Docker`,
+  )
 }
 
 /** In Docker's words. It may run all the same, by an emulator that the kernel knows. */

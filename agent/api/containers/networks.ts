@@ -12,6 +12,7 @@ import type { ResolvedConfig } from '../../containers/runtime/container.ts'
 import { overlap, type RuntimeNetwork } from '../../containers/runtime/network.ts'
 import type { LocalRuntimeNetwork } from '../../containers/runtime/networks.ts'
 import type { Runtime } from '../../containers/runtime/runtime.ts'
+import { logDiscardedSettings } from '../../containers/standalone-endpoint.ts'
 import { checkNetworkFilters, matchesNetwork, matchesPrune } from '../network-filters.ts'
 import { param, readJson, sendJson, sendNothing } from '../request-context.ts'
 import { presentContainer } from './container-find.ts'
@@ -110,6 +111,7 @@ export async function connectNetwork(call: EngineRequestContext): Promise<void> 
   }
   const place = placeOn(call.parts.runtime, network, record(body['EndpointConfig']))
   await call.parts.runtime.containers.connect(config.id, place)
+  logDiscardedSettings(call.parts.log, { container: config.id, settings: body['EndpointConfig'] })
   sendNothing(call)
 }
 

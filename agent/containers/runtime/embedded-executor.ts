@@ -106,7 +106,7 @@ class EmbeddedExecutor {
         await networks.remove(id, configs)
       },
       networks: async () => networks.overlays(),
-      standalone: createStandaloneRuntime(runtime),
+      standalone: createStandaloneRuntime(runtime, this.#options.log),
       volumes: this.#volumes,
       hide: (isHiding) => containers.hide(isHiding),
       // The runtime is the daemon's, and outlives the node.

@@ -3,13 +3,18 @@
 
 import { CodedError } from '../../../core/base/error.ts'
 import { asId, type NetworkId } from '../../../core/base/id.ts'
+import type { Log } from '../../../core/base/log-record.ts'
 import { createAsyncQueue } from '../../../net/base/async-queue.ts'
 import type { StandaloneContainer, StandaloneRuntime } from '../executor.ts'
 import { taskLabel } from '../labels.ts'
+import { logDiscardedSettings } from '../standalone-endpoint.ts'
 import type { Container, Containers } from './containers.ts'
 import type { Runtime } from './runtime.ts'
 
-export function createStandaloneRuntime({ containers, networks }: Runtime): StandaloneRuntime {
+export function createStandaloneRuntime(
+  { containers, networks }: Runtime,
+  log: Log,
+): StandaloneRuntime {
   const mustFind = (reference: string): Container => {
     const found = containers.find(reference)
     if (found !== undefined) return found
@@ -26,10 +31,11 @@ export function createStandaloneRuntime({ containers, networks }: Runtime): Stan
     hasOwnNetwork: async (name) =>
       ['bridge', 'host', 'none', 'default'].includes(name) ||
       networks.findLocal(name) !== undefined,
-    connect: async (container, { engineId, addresses, mac }) => {
+    connect: async (container, { engineId, addresses, mac, settings }) => {
       const networkId = asId<NetworkId>(engineId)
       const endpoint = { networkId, addresses, mac: mac ?? '' }
       await containers.connect(mustFind(container).config.id, endpoint)
+      logDiscardedSettings(log, { container, settings })
     },
     disconnect: async (container, { engineId }) => {
       await containers.disconnect(mustFind(container).config.id, asId<NetworkId>(engineId))

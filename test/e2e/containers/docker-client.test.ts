@@ -259,6 +259,11 @@ await t.test('networks of this node alone: names, addresses, and apart from othe
   t.notOk(await reaches('web', '10.66.0.9'), 'nor is there a way')
   const once = ['run', '--rm', '--network', 'app', 'shell:1']
   t.equal((await ask(...once, 'ping', '-c', '1', 'db')).code, 0, 'from its first moment')
+  const tuned = ['--network', 'name=app,driver-opt=a=b']
+  t.match(await ask('run', '--rm', ...tuned, 'shell:1', 'true'), {
+    code: 0,
+    stderr: /DriverOpts is discarded/,
+  })
 
   await must('network', 'connect', 'back', 'web')
   t.ok(await reaches('web', 'fixed'))

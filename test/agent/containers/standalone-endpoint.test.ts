@@ -1,0 +1,16 @@
+// What of a client's EndpointConfig does nothing in the agent's own runtime.
+
+import t from 'tap'
+import { discardedSettings } from '../../../agent/containers/standalone-endpoint.ts'
+
+t.test('settings that do nothing are named, empty ones are not', async (t) => {
+  const given = { IPAMConfig: { LinkLocalIPs: ['fe80::7'] }, GwPriority: -1, DriverOpts: { a: '' } }
+  t.strictSame(discardedSettings(given), ['LinkLocalIPs', 'GwPriority', 'DriverOpts'])
+  for (const empty of [
+    null,
+    { IPAMConfig: null, DriverOpts: null },
+    { IPAMConfig: { LinkLocalIPs: [] }, GwPriority: 0, DriverOpts: {} },
+  ]) {
+    t.strictSame(discardedSettings(empty), [])
+  }
+})
