@@ -17,6 +17,7 @@ import { withDefaultTag } from '../images/image-names.ts'
 import { pullTo } from '../images/images.ts'
 import { writeLine, writeWarnings } from '../messages.ts'
 import { envOf } from '../services/service-spec.ts'
+import { readSmallFile } from '../small-file.ts'
 import { buildContainer, type ContainerJson } from './container-spec.ts'
 import { conversationForm, converse, forwardSize } from './conversation.ts'
 
@@ -128,7 +129,7 @@ async function readRequest({ args, flags, io }: CommandContext): Promise<Contain
     const [, path = ''] = /^seccomp=(.*)$/s.exec(option) ?? []
     if (['', 'unconfined', 'builtin'].includes(path)) return option
     const profile = await attempt(`opening seccomp profile (${path}) failed`, () =>
-      io.readFile(path),
+      readSmallFile(io, path),
     )
     return `seccomp=${Buffer.from(profile).toString()}`
   })

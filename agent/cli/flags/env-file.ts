@@ -4,6 +4,7 @@
 import { CodedError } from '../../../core/base/error.ts'
 import { decodeTextFile } from '../../../core/base/text-file.ts'
 import type { CliIo } from '../cli-io.ts'
+import { readSmallFile } from '../small-file.ts'
 import { invalid } from './invalid.ts'
 import { cut } from './key-value.ts'
 
@@ -14,22 +15,17 @@ export async function readEnvFiles(
 ): Promise<readonly string[]> {
   const variables: string[] = []
   for (const path of paths) {
-    const bytes = await io.readFile(path)
+    const bytes = await readSmallFile(io, path)
     variables.push(...parseEnvFile(bytes, { path, env: io.env }))
   }
   return variables
 }
 
-/** More than this is no file that people write. */
-const fileBytesMax = 4 * 1024 * 1024
-
 /** The text of a file; undefined when there is none. Throws when it cannot be read. */
 export async function readTextIfAny(io: CliIo, path: string): Promise<string | undefined> {
   const fail = (what: string): CodedError => invalid(`invalid env file (${path}): ${what}`)
   try {
-    const bytes = await io.readFile(path, fileBytesMax + 1)
-    if (bytes.length > fileBytesMax) throw fail(`it has more than ${fileBytesMax} bytes`)
-    return decode(bytes, fail)
+    return decode(await readSmallFile(io, path), fail)
   } catch (error) {
     if (error instanceof CodedError && error.detail['isMissing'] === true) return undefined
     throw error

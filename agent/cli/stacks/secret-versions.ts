@@ -17,6 +17,7 @@ import type { CliIo } from '../cli-io.ts'
 import { attempt, type CommandContext, exitError, messageOf } from '../command.ts'
 import { writeLine } from '../messages.ts'
 import type { DataObjectKind } from '../secrets/secrets-and-configs.ts'
+import { readSmallFile } from '../small-file.ts'
 import type { LoadedFiles } from './compose-files.ts'
 import { stackServices } from './stack-list.ts'
 import { versionDigest } from './version-digest.ts'
@@ -35,7 +36,7 @@ export async function readContents(
   const contents = new Map<string, string>()
   const read = async (path: string, place: DocumentPath): Promise<string> => {
     try {
-      return Buffer.from(await io.readFile(path)).toString('base64')
+      return Buffer.from(await readSmallFile(io, path)).toString('base64')
     } catch (error) {
       throw error instanceof CodedError ? explain(misplaced(place, error.message)) : error
     }

@@ -17,6 +17,7 @@ import { type FlagValues, given } from '../flags/flags.ts'
 import { invalid } from '../flags/invalid.ts'
 import { readInt, readUint } from '../flags/number.ts'
 import { parseExternalCa } from '../flags/swarm.ts'
+import { readSmallFile } from '../small-file.ts'
 
 /** The cluster with its spec, version and join tokens. */
 export function getCluster(api: ApiClient): Promise<ClusterJson> {
@@ -121,7 +122,7 @@ export async function caConfig(
 
 /** A file of certificates or keys. Throws when it is not PEM. */
 export async function readPem(io: CliIo, path: string): Promise<string> {
-  const text = decodeTextFile(await io.readFile(path))
+  const text = decodeTextFile(await readSmallFile(io, path))
   if (/-----BEGIN [^-]+-----[\s\S]*-----END [^-]+-----/.test(text)) return text
   throw invalid('file contents must be in PEM format')
 }
