@@ -147,7 +147,7 @@ export function stackService(key: string, around: ServiceSurroundings): Json {
   const service = file.services[key] ?? {}
   const deploy = service.deploy ?? {}
   const place = ['services', key]
-  const isJob = isAwaitedToEnd(file, key) && around.hasReplicas !== true
+  const isJob = isImpliedJob(key, around)
   return {
     Name: scopedName(stack, key),
     Labels: {
@@ -181,10 +181,7 @@ export function stackService(key: string, around: ServiceSurroundings): Json {
       }),
       ForceUpdate: around.forceUpdate ?? 0,
     },
-    Mode: mode(
-      isJob ? { ...service, deploy: { mode: 'replicated-job', ...deploy } } : service,
-      place,
-    ),
+    Mode: mode({ ...service, deploy: { ...deploy, mode: modeName(key, around) } }, place),
     // What the file says for a service that goes on means nothing for one that ends.
     ...(isJob && deploy.mode === undefined
       ? {}
@@ -389,8 +386,20 @@ function restartPolicy(
   )
 }
 
+type ModeSurroundings = Pick<ServiceSurroundings, 'file' | 'hasReplicas'>
+
+/** The `deploy.mode` that a service gets, also where the file names none. */
+export function modeName(key: string, around: ModeSurroundings): string {
+  const named = around.file.services[key]?.deploy?.mode
+  return named ?? (isImpliedJob(key, around) ? 'replicated-job' : 'replicated')
+}
+
+function isImpliedJob(key: string, { file, hasReplicas }: ModeSurroundings): boolean {
+  return isAwaitedToEnd(file, key) && hasReplicas !== true
+}
+
 function mode({ deploy = {}, scale }: ComposeService, service: DocumentPath): Json {
-  const { mode: name = 'replicated', replicas = scale } = deploy
+  const { mode: name, replicas = scale } = deploy
   const place = [...service, 'deploy']
   if (scale !== undefined && scale !== replicas) {
     throw misplaced([...service, 'scale'], 'deploy.replicas says something else: leave one out')

@@ -1,16 +1,17 @@
 // What `stack deploy` makes sure of before it changes anything: that managers will take all of the
-// stack, that what others made is there, and that its ports are free.
+// stack, that what others made is there, that its ports are free, and that its services keep their modes.
 
 import { hasCode } from '../../../core/base/error.ts'
 import { findStackProblems } from '../../../core/compose/check.ts'
 import type { ComposeFile } from '../../../core/compose/compose-file.ts'
 import type { Finding } from '../../../core/compose/place.ts'
-import { type NamedId, stackNetworks } from '../../../core/compose/stack.ts'
+import { modeName, type NamedId, stackNetworks } from '../../../core/compose/stack.ts'
 import { namespaceLabel, scopedName } from '../../../core/compose/stack-json.ts'
 import type { NetworkJson, ServiceJson } from '../api-json.ts'
 import { type CommandContext, exitError } from '../command.ts'
 import type { LoadedFiles } from './compose-files.ts'
 import { type Contents, findOutside } from './secret-versions.ts'
+import { stackServices } from './stack-list.ts'
 
 /** Throws all that is wrong with the stack itself; needs no manager. */
 export function checkStack({ file, refuse, stack }: LoadedFiles, contents: Contents): void {
@@ -36,7 +37,8 @@ export async function checkCluster(
   const secrets = await findOutside(context, { file, kind: 'secret' })
   const configs = await findOutside(context, { file, kind: 'config' })
   const taken = await findTakenPorts(context, { stack, file })
-  if (taken.length > 0) throw refuse(taken)
+  const problems = [...taken, ...(await findModeChanges(context, { stack, file }))]
+  if (problems.length > 0) throw refuse(problems)
   return { secrets, configs }
 }
 
@@ -91,5 +93,31 @@ async function findTakenPorts(
     if (other === undefined) return []
     const message = `services.${key}.ports: port ${port} is already in use by service ${other.name}`
     return [{ place: ['services', key, 'ports'], message }]
+  })
+}
+
+/** Modes in the API -> in a compose file. */
+const modeNames: Readonly<Record<string, string>> = {
+  Replicated: 'replicated',
+  Global: 'global',
+  ReplicatedJob: 'replicated-job',
+  GlobalJob: 'global-job',
+}
+
+/** Services that are there in another mode, which no update can change. */
+async function findModeChanges(
+  { api }: CommandContext,
+  { stack, file }: { readonly stack: string; readonly file: ComposeFile },
+): Promise<readonly Finding[]> {
+  const services = await stackServices(api, stack)
+  const modes = new Map(services.map(({ Spec: spec }) => [spec?.Name, spec?.Mode]))
+  return Object.keys(file.services).flatMap((key) => {
+    const name = scopedName(stack, key)
+    const [field = ''] = Object.keys(modes.get(name) ?? {})
+    const before = modeNames[field]
+    const after = modeName(key, { file, hasReplicas: before === 'replicated' })
+    if (before === undefined || before === after) return []
+    const message = `services.${key}.deploy.mode: service mode change is not allowed, from ${before} to ${after}: remove it first, with "agent service rm ${name}"`
+    return [{ place: ['services', key, 'deploy', 'mode'], message }]
   })
 }

@@ -412,3 +412,17 @@ t.test('nothing is made if two services want one port, or a login cannot be read
   )
   t.strictSame(changes(server.requests), [])
 })
+
+t.test('nothing is made or pruned if a service is to change its mode', async (t) => {
+  const server = await startApiServer(stackRoutes())
+  t.teardown(server.close)
+  const send = (text: string) => run(['-H', server.host, ...deploy, '--prune'], file(text))
+  await send('services: {b: {image: a}, c: {image: a}}')
+  const before = changes(server.requests)
+  const { err } = await send('services:\n  a: {image: a}\n  b: {image: a, deploy: {mode: global}}')
+  t.equal(
+    err,
+    'a.yml:3: services.b.deploy.mode: service mode change is not allowed, from replicated to global: remove it first, with "agent service rm shop_b"\n',
+  )
+  t.strictSame(changes(server.requests), before)
+})
