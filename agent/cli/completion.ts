@@ -172,7 +172,9 @@ function readCursor({ words, commands: all, globalFlags }: CompletionRequest): C
 
 /** The flag that a word names, if its value is the next word. */
 function valueFlag(flags: readonly Flag[], word: string): Flag | undefined {
-  const flag = flags.find((one) => word === `--${one.name}` || word === `-${one.short}`)
+  const flag = flags.find((one) =>
+    [`--${one.name}`, `--${one.alias ?? one.name}`, `-${one.short}`].includes(word),
+  )
   return flag === undefined || flag.kind === 'bool' ? undefined : flag
 }
 

@@ -24,6 +24,7 @@ const stopFlags: readonly Flag[] = [
   signalFlag,
   {
     name: 'timeout',
+    alias: 'time',
     short: 't',
     kind: 'int',
     help: 'Seconds to wait before killing the container',

@@ -81,6 +81,8 @@ export type FlagKind = keyof typeof kinds
 export interface Flag {
   readonly name: string
   readonly short?: string
+  /** An older name that docker still takes; help does not show it. */
+  readonly alias?: string
   readonly kind: FlagKind
   readonly help: string
   /** The value when the flag is not given, as text. */
@@ -186,7 +188,7 @@ class LineReader {
   readLong(word: string): void {
     const { before: name, after, isCut } = cut(word.slice(2), '=')
     if (/^(-|=|$)/.test(word.slice(2))) throw invalid(`bad flag syntax: ${word}`)
-    const flag = this.#flags.find((one) => one.name === name)
+    const flag = this.#flags.find((one) => one.name === name || one.alias === name)
     if (flag === undefined) {
       if (name !== 'help') throw unknownFlag(name, this.#flags)
       this.#isHelp = !isCut || parseBool(after)

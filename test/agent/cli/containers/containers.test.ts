@@ -110,3 +110,16 @@ t.test('start ends with 1, also when it attaches', async (t) => {
 t.test('stats waits between answers that come at once', async (t) => {
   t.equal((await container('stats --format {{.ID}} c', { interruptAtSleep: 2 })).out, 'c\nc\n')
 })
+
+t.test('flags are known by their older names too', async (t) => {
+  await container('run --net n --net-alias=a --network-alias b --dns-opt ndots:1 box')
+  t.has(server.requests.at(-1)?.body, {
+    HostConfig: { NetworkMode: 'n', DnsOptions: ['ndots:1'] },
+    NetworkingConfig: { EndpointsConfig: { n: { Aliases: ['a', 'b'] } } },
+  })
+  for (const verb of ['stop', 'restart']) {
+    await container(`${verb} --time 3 c`)
+    const sent = server.requests.at(-1)
+    t.equal(`${sent?.path}?${sent?.query}`, `/containers/c/${verb}?t=3`)
+  }
+})
