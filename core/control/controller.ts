@@ -19,3 +19,17 @@ export interface ControlContext {
 export interface ControlPass extends ControlContext {
   readonly draft: Draft
 }
+
+/**
+ * Memoization for what each task of a service would ask anew: an answer is found once for a key, and forgotten with
+ * the pass. The key holds all that a controller may change of the question.
+ */
+export function oncePerPass<T>(): (pass: ControlPass, key: string, find: () => T) => T {
+  const passes = new WeakMap<ControlPass, Map<string, { readonly value: T }>>()
+  return (pass, key, find) => {
+    const answers = passes.get(pass) ?? new Map<string, { readonly value: T }>()
+    const answer = answers.get(key) ?? { value: find() }
+    passes.set(pass, answers.set(key, answer))
+    return answer.value
+  }
+}

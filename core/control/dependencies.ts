@@ -16,7 +16,7 @@ import {
 import type { Service } from '../object/service.ts'
 import { isEnded, isWanted, type RestartHistory, slotKey, type Task } from '../object/task.ts'
 import type { View } from '../store/view.ts'
-import type { ControlPass } from './controller.ts'
+import { type ControlPass, oncePerPass } from './controller.ts'
 
 /** For what a task waits. */
 export interface Wait {
@@ -44,6 +44,9 @@ const failuresMax = 3
 /** How soon to look again where another controller, or a node, has yet to say what became of a task. */
 const lookMs = 200
 
+/** A pass changes no other service than its own. */
+const standingOnce = oncePerPass<Standing | undefined>()
+
 /** What its service has to wait for; `isAgain` for a version that has run. Undefined: for nothing. */
 export function findWait(
   pass: ControlPass,
@@ -55,7 +58,8 @@ export function findWait(
     // What its job was to prepare is there since it ran first.
     if (isAgain && condition === 'completed') return []
     const isOrder = isAgain || isOptional
-    const standing = standingOf(pass, dependency, isOrder)
+    const key = `${dependency.service} ${condition} ${isOrder}`
+    const standing = standingOnce(pass, key, () => standingOf(pass, dependency, isOrder))
     if (standing === undefined || findCircle(pass.draft, spec.name, [dependency])) return []
     if (isOrder && !standing.isComing) return []
     const { isFailing, reason } = standing

@@ -10,7 +10,7 @@
 import { equal } from '../base/equal.ts'
 import { nextRunMs } from '../object/schedule.ts'
 import { isJob, type JobStatus, type Service, type ServiceSpec } from '../object/service.ts'
-import { isEnded, type Task } from '../object/task.ts'
+import { isEnded, slotKey, type Task } from '../object/task.ts'
 import { matchesNode, parseConstraints } from '../spec/constraint.ts'
 import type { Draft } from '../store/draft.ts'
 import type { ControlPass } from './controller.ts'
@@ -94,12 +94,12 @@ export function runJob(pass: ControlPass, service: Service): void {
   if (spec.mode.type !== 'replicated-job') return
   const { maxConcurrent, totalCompletions } = spec.mode
   const taken = new Set(begun.map(({ number }) => number))
-  let room = maxConcurrent - begun.filter(({ active }) => active.length > 0).length
-  for (let number = 1; number <= totalCompletions && room > 0; number++) {
-    if (taken.has(number)) continue
-    putJobTask(pass, service, { slot: number })
-    room--
+  const room = maxConcurrent - begun.filter(({ active }) => active.length > 0).length
+  const open: Pick<Task, 'slot'>[] = []
+  for (let slot = 1; slot <= totalCompletions && open.length < room; slot++) {
+    if (!taken.has(slot)) open.push({ slot })
   }
+  putJobTasks(pass, service, open)
 }
 
 /** What ended stays as the slot's history, unless the job has no such slot any more. */
@@ -113,22 +113,23 @@ function endFormer(pass: ControlPass, { spec }: Service, task: Task): void {
 
 function coverNodes(pass: ControlPass, service: Service, begun: ReadonlySet<Task['nodeId']>): void {
   const constraints = parseConstraints(service.spec.task.placement?.constraints ?? [])
-  for (const node of pass.draft.all('node')) {
-    if (begun.has(node.id) || !takesNewTasks(node) || !matchesNode(constraints, node)) continue
-    putJobTask(pass, service, { slot: 0, nodeId: node.id })
-  }
+  const open = pass.draft
+    .all('node')
+    .filter((node) => !begun.has(node.id) && takesNewTasks(node) && matchesNode(constraints, node))
+    .map(({ id }) => ({ slot: 0, nodeId: id }))
+  putJobTasks(pass, service, open)
 }
 
 /** While a task of an earlier iteration still ends in the slot, the new one waits for it. */
-function putJobTask(
+function putJobTasks(
   pass: ControlPass,
   service: Service,
-  slot: Pick<Task, 'slot' | 'nodeId'>,
+  slots: readonly Pick<Task, 'slot' | 'nodeId'>[],
 ): void {
-  const isInSlot = (task: Task): boolean =>
-    task.slot === slot.slot && (task.slot !== 0 || task.nodeId === slot.nodeId)
-  const isFree = pass.draft
-    .tasksOfService(service.id)
-    .every((task) => !isInSlot(task) || isEnded(task.status.state))
-  putTask(pass, service, { slot, desiredState: isFree ? 'running' : 'ready' })
+  if (slots.length === 0) return
+  const tasks = pass.draft.tasksOfService(service.id)
+  const taken = new Set(tasks.filter(({ status }) => !isEnded(status.state)).map(slotKey))
+  for (const slot of slots) {
+    putTask(pass, service, { slot, desiredState: taken.has(slotKey(slot)) ? 'ready' : 'running' })
+  }
 }

@@ -16,7 +16,7 @@ import {
   type TaskHold,
 } from '../object/task.ts'
 import { fitsBehind } from '../schedule/scheduler.ts'
-import type { ControlPass } from './controller.ts'
+import { type ControlPass, oncePerPass } from './controller.ts'
 import { findWait } from './dependencies.ts'
 
 export interface TaskSlot {
@@ -151,6 +151,9 @@ export function putTask(
   })
 }
 
+/** Nothing begins to run during a pass. */
+const hasRunOnce = oncePerPass<boolean>()
+
 /** Undefined for a task that need not wait for other services. */
 function holdOf(
   pass: ControlPass,
@@ -164,11 +167,14 @@ function holdOf(
   // Once started it has taken the place of the version before, healthy or not.
   const hasRun = ({ status, hold }: Task): boolean =>
     status.container !== undefined || hold?.isAgain === true
+  const iteration = service.job?.iteration
   const isAgain =
     isBack ||
-    pass.draft
-      .tasksOfService(service.id)
-      .some((task) => hasRun(task) && isSame(task) && task.jobIteration === service.job?.iteration)
+    hasRunOnce(pass, `${specVersion} ${service.specVersion} ${iteration}`, () =>
+      pass.draft
+        .tasksOfService(service.id)
+        .some((task) => hasRun(task) && isSame(task) && task.jobIteration === iteration),
+    )
   return isAgain && findWait(pass, service, true) === undefined ? undefined : { next, isAgain }
 }
 

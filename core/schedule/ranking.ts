@@ -34,13 +34,16 @@ interface Candidate {
   readonly isTroubled: boolean
 }
 
-/** Ranks the nodes for this task, and for all that are alike. */
+/** Ranks the nodes for this task, and for all that are alike. `before`: the last ranking over this draft. */
 export function rankNodes(
   view: Draft,
   usages: ReadonlyMap<NodeId, NodeUsage>,
-  task: Task,
+  { task, before }: { readonly task: Task; readonly before?: Ranking | undefined },
 ): Ranking {
-  const troubled = troubledNodes(view, task)
+  // Tasks that wait are ranked one by one: each would read all the others.
+  const isSameVersion =
+    before?.task.serviceId === task.serviceId && before.task.specVersion === task.specVersion
+  const troubled = isSameVersion ? before.troubled : troubledNodes(view, task)
   const candidates = eligibleNodes(usages, task)
     .map((usage) => forTask(usage, task))
     .filter((usage) => mayHave(view, usage, task))

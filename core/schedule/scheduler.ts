@@ -43,7 +43,7 @@ export function scheduleTasks(draft: Draft): void {
   let ranking: Ranking | undefined
   for (const task of waiting.filter(isOpen).sort(byAge)) {
     if (ranking === undefined || !isAlike(ranking.task, task))
-      ranking = rankNodes(draft, usages, task)
+      ranking = rankNodes(draft, usages, { task, before: ranking })
     const chosen = takeBest(ranking)
     if (chosen === undefined) {
       ranking.why ??= whyNone(draft, usages, task)
@@ -118,7 +118,7 @@ export function findMisplaced(
     draft.all('node').map((node) => [node.id, usageOf(draft, node)]),
   )
   const { nodeId: _here, ...anywhere } = first
-  const ranking = rankNodes(draft, usages, anywhere)
+  const ranking = rankNodes(draft, usages, { task: anywhere })
   const best = takeBest({
     ...ranking,
     candidates: ranking.candidates.filter(({ usage }) => mayTake(usage.node)),
