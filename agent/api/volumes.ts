@@ -10,6 +10,7 @@
 
 import { CodedError } from '../../core/base/error.ts'
 import type { Labels } from '../../core/object/meta.ts'
+import { unnamedPattern } from '../../core/object/volume.ts'
 import {
   checkFilters,
   matchesLabels,
@@ -34,10 +35,8 @@ import { pathForEngine } from './version.ts'
 const sparingVersion = '1.42'
 /** Pruning waits for all files that go, and sizes are counted file by file. */
 const pruneTimeoutMs = 600_000
-/** How engines before 1.42 call a volume that nobody has named. */
-const unnamedPattern = /^[0-9a-f]{64}$/
 
-/** The mark that newer engines give them. */
+/** The mark that engines from 1.42 on give a volume that nobody has named. */
 const unnamedLabel = 'com.docker.volume.anonymous'
 
 /** What a request to prune volumes means. */

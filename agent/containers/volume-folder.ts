@@ -74,7 +74,6 @@ export async function lookAt(folder: string): Promise<Sight> {
   }
 }
 
-/** A disk that is mounted there has a root of its own; a folder that is made anew may have the old number. */
 /** When the folder was made, for this file system; undefined: it cannot be seen, or does not know. */
 export async function birthOf(folder: string): Promise<number | undefined> {
   const birthtimeMs = await stat(folder).then(
@@ -84,6 +83,7 @@ export async function birthOf(folder: string): Promise<number | undefined> {
   return birthtimeMs > 0 ? birthtimeMs : undefined
 }
 
+/** A disk that is mounted there has a root of its own; a folder that is made anew may have the old number. */
 async function identify(folder: string): Promise<string> {
   const { ino, birthtimeMs } = await stat(folder)
   return `${ino}-${Math.trunc(birthtimeMs)}`

@@ -8,6 +8,9 @@ import type { Mount, TaskSpec } from './service.ts'
 /** Label of a service: with `true` an old and a new task may write to its volumes at a time, during an update. */
 export const sharedVolumesLabel = 'skep.volume.shared'
 
+/** How engines call a volume that nobody has named. */
+export const unnamedPattern = /^[0-9a-f]{64}$/
+
 export interface VolumePlace {
   readonly nodeId: NodeId
   /** The slots that write there, by name ("shop_pg.1"): a stack that is deployed again finds its own. */

@@ -2,13 +2,10 @@
 
 import { dirname } from 'node:path'
 import { CodedError, hasCode } from '../../../core/base/error.ts'
-import { isRemoteVolume } from '../../../core/object/volume.ts'
+import { isRemoteVolume, unnamedPattern } from '../../../core/object/volume.ts'
 import { list as array, parseJsonLines, record, text, texts } from '../engine-json.ts'
 import type { FoundVolume, VolumeSource } from '../volume-keeper.ts'
 import type { DockerClient } from './docker-client.ts'
-
-/** How engines call a volume that nobody has named. */
-const unnamedPattern = /^[0-9a-f]{64}$/
 
 export function dockerVolumes(client: DockerClient): VolumeSource {
   return {
