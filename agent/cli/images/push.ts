@@ -9,6 +9,7 @@
 
 import { CodedError, hasCode, reasonOf } from '../../../core/base/error.ts'
 import { formatImage, imageFault, parseImage } from '../../../core/spec/image.ts'
+import { findUnpackFailure, isContainerdStore } from '../../base/containerd-store.ts'
 import { ApiClient, formatFilters } from '../api.ts'
 import type { ArchivedImage, ArchivedLayer, ImageArchives } from '../cli-io.ts'
 import { type CommandContext, exitError } from '../command.ts'
@@ -25,8 +26,6 @@ const partBytes = 32 * 1024 * 1024
 const looksMax = 64
 /** Marks the images that a push makes on its way. */
 const partLabel = 'skep.push.part'
-/** What `docker info` calls it. */
-const containerdStore = 'io.containerd.snapshotter.v1'
 const dockerSocket = 'unix:///var/run/docker.sock'
 
 interface InspectedJson {
@@ -84,7 +83,7 @@ export async function pushImages(context: CommandContext): Promise<undefined> {
     form: api.host.startsWith('unix://') ? undefined : formFor(info),
     machine: info.Architecture,
     isMember: info.Swarm?.LocalNodeState === 'active',
-    isPartial: !(info.DriverStatus ?? []).some(([, name]) => name === containerdStore),
+    isPartial: !isContainerdStore(info.DriverStatus ?? []),
     begin: () => write({ id: '', message: `The push refers to node ${info.Name} [${api.host}]` }),
   }
   if (input === '') await pushFromEngine(target, withDefaultTag(name))
@@ -325,8 +324,7 @@ async function loadOnce(
   })
   let said = ''
   for await (const { stream = '' } of readProgress(answer.body)) said += stream
-  // The image store of containerd calls it loaded all the same (moby, LoadImage).
-  const [, fault] = /^Error unpacking image (.*)/m.exec(said) ?? []
+  const fault = findUnpackFailure(said)?.fault
   if (fault !== undefined) throw new CodedError('engine', `the node cannot unpack ${fault}`)
   const [, loaded = ''] = /^Loaded image(?: ID)?: (\S+)/m.exec(said) ?? []
   const found = loaded === '' ? undefined : await inspect(api, loaded)

@@ -11,6 +11,7 @@
 
 import { CodedError, hasCode } from '../../../core/base/error.ts'
 import { formatImage, type ImageReference } from '../../../core/spec/image.ts'
+import { findUnpackFailure, isContainerdStore } from '../../base/containerd-store.ts'
 import type { Disk } from '../../storage/disk.ts'
 import { type JsonRecord, list, parseJsonLines, record, text } from '../engine-json.ts'
 import { type ArchivedImage, configurationOf, readArchive } from '../images/image-archive.ts'
@@ -74,7 +75,7 @@ export function createDockerImageExchange(
 /** With the image store of containerd an image's id is no longer the digest of its configuration. */
 async function hasManifestIds(client: DockerClient, signal: AbortSignal): Promise<boolean> {
   const info = record(await client.call({ method: 'GET', path: '/info' }, signal))
-  return list(info['DriverStatus']).some((row) => list(row)[1] === 'io.containerd.snapshotter.v1')
+  return isContainerdStore(list(info['DriverStatus']).map(list))
 }
 
 /** The first of these names that the engine has an image for. */
@@ -130,7 +131,6 @@ async function load(
   throw new CodedError('engine', failure)
 }
 
-/** The image store of containerd keeps what it cannot unpack, and says so only to people (moby, LoadImage). */
 function unpackFailure(line: JsonRecord): string {
-  return /^Error unpacking image .*/.exec(text(line['stream']))?.[0] ?? ''
+  return findUnpackFailure(text(line['stream']))?.line ?? ''
 }
