@@ -13,18 +13,24 @@ import { type Environment, substitute } from './interpolate.ts'
 
 /**
  * The variables of a file. Its own may be used behind them, but those of the environment go first.
+ * `earlier` is `env` with the variables of files before it, which its own replace.
  * Throws invalid-argument with the line.
  */
-export function parseDotenv(text: string, env: Environment): Readonly<Record<string, string>> {
+export function parseDotenv(
+  text: string,
+  env: Environment,
+  { earlier = env }: { readonly earlier?: Environment } = {},
+): Readonly<Record<string, string>> {
   const found = new Map<string, string>()
   // A copy with its getters, which tell what is asked for.
   const known: Record<string, string | undefined> = Object.defineProperties(
     Object.create(null),
-    Object.getOwnPropertyDescriptors(env),
+    Object.getOwnPropertyDescriptors(earlier),
   )
   const set = (name: string, value: string): void => {
     found.set(name, value)
-    if (!Object.hasOwn(env, name)) known[name] = value
+    if (Object.hasOwn(env, name)) return
+    Object.defineProperty(known, name, { value, enumerable: true, configurable: true })
   }
   let rest = text.replace(/^\ufeff/, '')
   const fail = (what: string): CodedError => {
@@ -110,15 +116,15 @@ function expandValue(
   return done + text.slice(from)
 }
 
-/** Up to the brace that closes a `${`; '' if none does, or they go too deep. */
+/** Up to the brace that closes a `${`, plain ones counted too, or else the last; '' without any, or if they go too deep. */
 function insideBraces(text: string): string {
   let depth = 1
-  for (const { 0: sign, index } of text.matchAll(/\$\$|\$\{|\}/g)) {
-    if (sign !== '$$') depth += sign === '}' ? -1 : 1
+  for (const { 0: sign, index } of text.matchAll(/[{}]/g)) {
+    depth += sign === '}' ? -1 : 1
     if (depth === 0) return text.slice(0, index)
-    if (depth > limits.composeDepthMax) break
+    if (depth > limits.composeDepthMax) return ''
   }
-  return ''
+  return text.slice(0, Math.max(0, text.lastIndexOf('}')))
 }
 
 function expandBraces(inside: string, of: Parameters<typeof expandValue>[1]): string {

@@ -72,8 +72,9 @@ export async function loadFiles(
     const [base, ...others] = resolved
     if (base === undefined) throw new Error('no file was read')
     const merged = mergeResolved([base, ...others])
-    const lists = flags.isSet('profile') ? flags.all('profile') : [env['COMPOSE_PROFILES'] ?? '']
-    const asked = lists.flatMap((list) => list.split(',')).map((name) => name.trim())
+    const listed = (): readonly string[] =>
+      (env['COMPOSE_PROFILES'] ?? '').split(',').map((name) => name.trim())
+    const asked = flags.isSet('profile') ? flags.all('profile') : listed()
     const { file, leftOut } = applyProfiles(merged, asked)
     writeFound(io, project.found)
     writeLeftOut(io, leftOut)

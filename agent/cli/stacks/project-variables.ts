@@ -38,7 +38,7 @@ export async function withVariables(
   try {
     const text = await readTextIfAny(io, path)
     if (text === undefined && isNamed) throw exitError('there is no such file', 1)
-    variables = text === undefined ? {} : parseDotenv(text, earlier)
+    variables = text === undefined ? {} : parseDotenv(text, env, { earlier })
   } catch (error) {
     if (!(error instanceof CodedError)) throw error
     if (isNamed) throw exitError(`${path}: ${error.message}`, 1)

@@ -13,7 +13,7 @@ const composeFileFlag: Flag = {
 
 const profileFlag: Flag = {
   name: 'profile',
-  kind: 'strings',
+  kind: 'list',
   help: 'Also services of this profile; "*" is all (default: COMPOSE_PROFILES)',
 }
 

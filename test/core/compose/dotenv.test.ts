@@ -25,6 +25,8 @@ const rows: readonly (readonly [text: string, want: Readonly<Record<string, stri
   ['B=$OUTSIDE-slim\nC=${NO:-x}\nD=a$1$$', { B: 'env-slim', C: 'x', D: 'a$1$' }],
   ['B=${NO:-${A}}\nC=${A:-${NO:?x}}!\nD=${NO-$A/$$}', { B: 'env', C: 'env!', D: 'env/$' }],
   ['E=\nB=${A:+-$A}\nC=${E:+x}${NO+y}${E+z}', { E: '', B: '-env', C: 'z' }],
+  ['B=${A:-{"a":1}}\nC=${NO:-{"a":1}}\nD=${A:+{x}y}', { B: 'env', C: '{"a":1}', D: '{x}y' }],
+  ['B=${A:-$${x}}\nC=${A:-a{b}\nD=${NO:-a}b}', { B: 'env', C: 'env', D: 'ab}' }],
   ['A=file\nB=$A', { A: 'file', B: 'env' }],
   ['OUTSIDE\nNOWHERE\nA=', { OUTSIDE: 'env', A: '' }],
   ['__proto__=1', JSON.parse('{"__proto__":"1"}')],

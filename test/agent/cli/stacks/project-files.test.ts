@@ -240,15 +240,19 @@ t.test(
       'a.yml': 'include: [{path: b.yml, env_file: [base.env, live.env]}]',
       'b.yml': web,
       'base.env': 'TAG=base\nN=7\nTOKEN=t',
-      'live.env': 'TAG=live$N',
+      'live.env': 'TAG=live$N\nTOKEN=$TOKEN-$TAG',
     })
-    t.match(out, 'TOKEN: t\n    image: a:live7')
+    t.match(out, 'TOKEN: t-live7\n    image: a:live7')
   },
 )
 
-t.test('profiles are lists with commas, and flags take the place of the variable', async (t) => {
+t.test('a flag names one profile, and takes the place of the list in the variable', async (t) => {
   const files = { 'a.yml': 'services: {one: {profiles: [a]}, two: {profiles: [b]}}' }
-  t.equal((await config(files, {}, '--profile', 'a,b')).err, '')
+  t.equal((await config(files, {}, '--profile', 'a', '--profile', 'b')).err, '')
+  for (const name of ['a,b', '']) {
+    const { err } = await config(files, { COMPOSE_PROFILES: 'b' }, '--profile', name)
+    t.match(err, 'for: one (a), two (b)')
+  }
   t.equal((await config(files, { COMPOSE_PROFILES: 'a, b' })).err, '')
   t.match((await config(files, { COMPOSE_PROFILES: 'b' }, '--profile', 'a')).err, 'for: two (b)')
 })
