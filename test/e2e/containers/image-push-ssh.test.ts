@@ -1,7 +1,6 @@
 // `agent image push` by a real ssh to a real agent. Each login may ask a person for a password or a touch of a key,
 // so a push has one, however many requests it makes.
 
-import { randomBytes } from 'node:crypto'
 import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import t from 'tap'
@@ -22,8 +21,8 @@ const agents = {
   with: await startAgent(lab.host(1), { engine: await startEngine(lab.host(1)) }),
 }
 const ssh = prepareSsh(t)
-// Over 32 MB are sent in parts.
-const base = tarOf([{ path: 'base', content: randomBytes(34_000_000) }])
+// Over 32 MB are sent in parts. They count before they are compressed, so zeros will do.
+const base = tarOf([{ path: 'base', content: new Uint8Array(34_000_000) }])
 
 for (const [kind, agent] of Object.entries(agents)) {
   await t.test(
