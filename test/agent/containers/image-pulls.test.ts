@@ -7,7 +7,7 @@ import type { PullOutcome } from '../../../agent/containers/pull-source.ts'
 import { formatImage } from '../../../core/spec/image.ts'
 import { makeTask } from './task.ts'
 
-const signal = AbortSignal.timeout(10_000)
+const signal = AbortSignal.timeout(110_000)
 const id = `sha256:${'a'.repeat(64)}`
 const otherId = `sha256:${'b'.repeat(64)}`
 

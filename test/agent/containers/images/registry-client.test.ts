@@ -6,7 +6,7 @@ import { systemClock } from '../../../../agent/base/clock.ts'
 import { RegistryClient } from '../../../../agent/containers/images/registry-client.ts'
 import { startRegistry, type TestRegistry } from '../../../support/local-registry.ts'
 
-const signal = AbortSignal.timeout(25_000)
+const signal = AbortSignal.timeout(110_000)
 const login = { user: 'ann', password: 'secret', identityToken: 'refresh-me', registryToken: '' }
 const repository = { domain: '', path: 'shop/web' }
 

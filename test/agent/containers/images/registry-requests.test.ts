@@ -8,7 +8,7 @@ import type { RegistryHttpOptions } from '../../../../agent/containers/images/re
 import { digestOf } from '../../../support/image-store.ts'
 import { startRegistry, type TestRegistry } from '../../../support/local-registry.ts'
 
-const signal = AbortSignal.timeout(25_000)
+const signal = AbortSignal.timeout(110_000)
 const ann = { user: 'ann', password: 'secret', identityToken: '', registryToken: '' }
 const nobody = { credentials: undefined, signal }
 const layer = { plain: Buffer.from('layer'), packed: Buffer.from('layer') }

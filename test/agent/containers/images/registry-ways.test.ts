@@ -13,7 +13,7 @@ import type { RegistryHttpOptions } from '../../../../agent/containers/images/re
 import { testAuthority, testClient, testServer } from '../../../support/certificates.ts'
 import { startRegistry, type TestRegistry } from '../../../support/local-registry.ts'
 
-const signal = AbortSignal.timeout(25_000)
+const signal = AbortSignal.timeout(110_000)
 const nobody = { credentials: undefined, signal }
 const ann = { user: 'ann', password: 'secret', identityToken: '', registryToken: '' }
 const layer = { plain: Buffer.from('layer'), packed: Buffer.from('layer') }

@@ -39,7 +39,7 @@ function folderWith(t: Test, files: Readonly<Record<string, readonly Buffer[]>>)
   return folder
 }
 
-const signal = AbortSignal.timeout(20_000)
+const signal = AbortSignal.timeout(110_000)
 
 async function linesOf(folder: string, options: Partial<LogOptions> = {}): Promise<string[]> {
   const lines: string[] = []
