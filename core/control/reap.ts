@@ -12,14 +12,15 @@ import { isUnderWay } from './update.ts'
 
 /** One pass for a service, also for one that is gone and whose tasks are still ending. */
 export function reapTasks(pass: ControlPass, serviceId: ServiceId): void {
-  const tasks = pass.draft.tasksOfService(serviceId)
-  for (const task of tasks) {
-    if (task.desiredState === 'remove' && isGone(pass.draft, task))
-      pass.draft.remove('task', task.id)
+  const service = pass.draft.get('service', serviceId)
+  const tasks: Task[] = []
+  for (const task of pass.draft.tasksOfService(serviceId)) {
+    const isToVanish = task.desiredState === 'remove' || hasLostSlot(pass.draft, service, task)
+    if (isToVanish && isGone(pass.draft, task)) pass.draft.remove('task', task.id)
+    else tasks.push(task)
   }
   const limit = pass.draft.cluster()?.spec.orchestration.taskHistoryLimit ?? 0
   if (limit < 0) return
-  const service = pass.draft.get('service', serviceId)
   for (const slot of slotsOf(tasks)) {
     const old = slot.tasks.filter(
       (task) => !isActive(task) && !isCounted(service, task) && isGone(pass.draft, task),
@@ -28,6 +29,12 @@ export function reapTasks(pass: ControlPass, serviceId: ServiceId): void {
     const excess = Math.min(old.length, slot.tasks.length - kept)
     for (const task of old.slice(0, Math.max(0, excess))) pass.draft.remove('task', task.id)
   }
+}
+
+/** The slot of a global service is a node, and goes with it: no later task would push this one out. */
+function hasLostSlot(view: View, service: Service | undefined, task: Task): boolean {
+  if (task.slot !== 0 || task.nodeId === undefined || isCounted(service, task)) return false
+  return view.get('node', task.nodeId) === undefined
 }
 
 /** How many a slot keeps, whatever the limit, for as long as what failed there decides what comes next. */

@@ -205,6 +205,20 @@ t.test('a node is removed only when it is down, or by force', async (t) => {
   )
 })
 
+t.test('a global service keeps no task of a node that was removed', async (t) => {
+  const made = cluster('n2', 'n3')
+  const service = create(made, { type: 'global' })
+  made.advance(1_000)
+  made.submit({ type: 'node.remove', id: asId<NodeId>('n2'), force: true })
+  made.advance(2_000)
+  t.strictSame(
+    tasks(made, service)
+      .map(({ nodeId }) => nodeId)
+      .sort(),
+    ['n1', 'n3'],
+  )
+})
+
 t.test('the last manager is not demoted', async (t) => {
   const made = cluster('n2')
   const node = made.view.get('node', 'n1')
