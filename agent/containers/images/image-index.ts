@@ -185,7 +185,8 @@ export class ImageIndex {
       if (missing !== undefined) throw new Error(`its layer ${missing} is gone`)
       const { isKept, isNamed, isPushed, usedAtMs } = row
       const rest = {
-        ...{ isKept: isKept === true, isNamed: isNamed === true, isPushed: isPushed === true },
+        ...{ isKept: isKept === true, isNamed: isNamed === true },
+        ...(typeof isPushed === 'boolean' ? { isPushed } : {}),
         usedAtMs: number(usedAtMs),
       }
       this.images.set(id, { id, document, references, ...rest })
