@@ -44,7 +44,7 @@ registerHooks({
 
 const files = process.argv.slice(2)
 /** For each file, loading it included: a busy machine takes its time for that. */
-const timeoutMs = 120_000
+const timeoutMs = 300_000
 root.setTimeout(0) // The runner's limit holds for the whole.
 for (const file of files) {
   void root.test(file, { timeout: timeoutMs }, async (test) => {

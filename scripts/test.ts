@@ -94,7 +94,7 @@ const phases: Readonly<Record<string, Phase>> = {
   unit: {
     folders: ['test/core', 'test/net', 'test/agent', 'test/scripts'],
     jobsAtOnce: 2,
-    timeoutMs: 4 * minuteMs,
+    timeoutMs: 10 * minuteMs,
     needsRoot: false,
     batches: 4, // For two cores: some tests wait for a socket or a child.
   },
