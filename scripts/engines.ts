@@ -4,8 +4,10 @@
 //   const lab = await openLab({ hosts: 1, root: await engineRoot('trixie') })    // test/support/lab.ts
 //   const engine = await startEngine(lab.host(0))                                // engine 26.1
 
-import { readFileSync } from 'node:fs'
-import { isInPath } from './packages.ts'
+import { spawnSync } from 'node:child_process'
+import { copyFileSync, mkdirSync, readFileSync, renameSync } from 'node:fs'
+import { join } from 'node:path'
+import { isInPath, newerPrograms } from './packages.ts'
 import { rootFolder } from './root-folder.ts'
 
 export interface EngineRelease {
@@ -38,6 +40,28 @@ export async function engineRoot(
   // Up to Debian 12 the client is in the engine's package.
   const own = packages.filter((name) => name !== 'docker-cli' || release !== 'bookworm')
   return rootFolder({ release, packages: own })
+}
+
+/** Our commands speak as docker's client does from this version on, and tests compare the two. */
+const clientMajorMin = 28
+
+/** False also for one that is missing, or does not run here. */
+export function isRecentClient(program = 'docker'): boolean {
+  const { stdout } = spawnSync(program, ['--version'], { encoding: 'utf8' })
+  return Number(/version (\d+)\./.exec(stdout ?? '')?.[1]) >= clientMajorMin
+}
+
+/** Where this machine's client is older (Debian 12 and 13), tests get that of the newest engine. */
+export async function bringRecentClient(): Promise<void> {
+  if (isRecentClient()) return
+  const client = join((await engineRoot('forky')) ?? '/', 'usr/bin/docker')
+  if (!isRecentClient(client)) {
+    throw new Error(`${client} does not run here: install docker's client ${clientMajorMin}`)
+  }
+  mkdirSync(newerPrograms, { recursive: true })
+  const part = join(newerPrograms, `docker.${process.pid}`)
+  copyFileSync(client, part)
+  renameSync(part, join(newerPrograms, 'docker'))
 }
 
 function releaseHere(): string | undefined {

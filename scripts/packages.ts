@@ -15,6 +15,8 @@ export interface Need {
 /** Outside the checkout, so that all checkouts share it. The Makefile knows the name, too. */
 export const cacheFolder = process.env['SKEP_CACHE'] ?? '/var/cache/skep'
 const ownFolder = join(cacheFolder, 'programs')
+/** Programs that go before the machine's own. */
+export const newerPrograms = join(ownFolder, 'newer')
 
 /** Packages that go into that folder, each with those whose programs it starts. */
 const unpacked: Readonly<Record<string, readonly string[]>> = {
@@ -58,6 +60,9 @@ export const testNeeds: readonly Need[] = [
   ...engineNeeds,
   ...machineNeeds,
   { program: 'git', debianPackage: 'git' },
+  // Archives of images come packed by these, too.
+  { program: 'xz', debianPackage: 'xz-utils' },
+  { program: 'bzip2', debianPackage: 'bzip2' },
   // Its listing is compared with what we made without it.
   { program: 'nft', debianPackage: 'nftables' },
   // Opens a page through every node.
@@ -89,10 +94,11 @@ export const testNeeds: readonly Need[] = [
 const staticBusybox = 'busybox-static'
 const timeoutMs = 20 * 60_000
 
-/** Lets this process and its children find the programs of our folder, where the machine has none of that name. */
+/** Lets this process and its children find the programs of our folder. */
 export function useOwnPrograms(): void {
   const own = ['usr/sbin', 'usr/bin'].map((path) => join(ownFolder, path))
-  process.env['PATH'] = [...new Set([...(process.env['PATH'] ?? '').split(':'), ...own])].join(':')
+  const before = (process.env['PATH'] ?? '').split(':')
+  process.env['PATH'] = [...new Set([newerPrograms, ...before, ...own])].join(':')
 }
 
 /** Debian's names of the packages that are missing for machines in namespaces and of `more`. */

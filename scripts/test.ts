@@ -17,6 +17,7 @@
 import { existsSync, readdirSync } from 'node:fs'
 import { join, relative } from 'node:path'
 import { reasonOf } from '../core/base/error.ts'
+import { bringRecentClient } from './engines.ts'
 import { installMissing, isInPath, missingPackages, testNeeds, useOwnPrograms } from './packages.ts'
 import { type Ended, endGroupsOnSignal, run } from './process.ts'
 import { type Failure, readBatch, readFailures, readTap, type TapResult } from './tap.ts'
@@ -314,6 +315,7 @@ async function bringNeeds(names: readonly string[]): Promise<string | undefined>
   }
   try {
     await installMissing((line) => console.log(`     ${line}`), testNeeds)
+    await bringRecentClient()
     return undefined
   } catch (error) {
     return `some tests failed or were left out for what is missing here: ${reasonOf(error)}`

@@ -1,9 +1,9 @@
 // The real docker CLI against a socket: an engine's or the agent's.
 
-import { spawnSync } from 'node:child_process'
 import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
+import { isRecentClient } from '../../scripts/engines.ts'
 import { type Ended, run } from '../../scripts/process.ts'
 
 export interface DockerCall {
@@ -48,13 +48,8 @@ export async function mustDocker(call: DockerCall, ...args: readonly string[]): 
  * one (Debian 12 has 20.10) has its own words for what it refuses itself, and for not found.
  */
 export function hasRecordedWords(ended: Ended): boolean {
-  cliMajor ??= majorOf(spawnSync('docker', ['--version'], { encoding: 'utf8' }).stdout)
-  return cliMajor >= recordedMajor || ended.code === 0
+  isRecent ??= isRecentClient()
+  return isRecent || ended.code === 0
 }
 
-const recordedMajor = 28
-let cliMajor: number | undefined
-
-function majorOf(version: string): number {
-  return Number(/version (\d+)\./.exec(version)?.[1])
-}
+let isRecent: boolean | undefined

@@ -48,6 +48,6 @@ Host *
 }
 
 /** Where a program is; '' if this machine has none of that name. */
-export function pathOf(name: string): string {
+function pathOf(name: string): string {
   return spawnSync('sh', ['-c', `command -v ${name}`], { encoding: 'utf8' }).stdout.trim()
 }

@@ -3,8 +3,9 @@
 import { spawnSync } from 'node:child_process'
 import t from 'tap'
 import { parseHost } from '../../../agent/cli/daemon-host.ts'
+import { isRecentClient } from '../../../scripts/engines.ts'
 import { mustDocker } from '../../support/docker-cli.ts'
-import { hasSsh, pathOf, prepareSsh } from '../../support/ssh.ts'
+import { hasSsh, prepareSsh } from '../../support/ssh.ts'
 import { startApiServer } from './support/api-server.ts'
 import { run } from './support/memory-io.ts'
 
@@ -29,7 +30,7 @@ t.test('a command runs against the agent on the other side', { skip }, async (t)
   t.match(created, { out: 'b\n', err: '', exitCode: 0 })
   await t.test(
     "docker's CLI does, too",
-    { skip: pathOf('docker') === '' && 'none here' },
+    { skip: !isRecentClient() && 'no recent one here' },
     async (t) => t.equal(await mustDocker({ host }, ...list), 'far-secret'),
   )
 })
