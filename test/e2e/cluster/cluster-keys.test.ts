@@ -264,10 +264,14 @@ t.test('nothing that makes a manager can be read on its disk', async (t) => {
     const keys = [managerKey, clusterKey].flatMap((pair) => pair?.privateKey ?? [])
     const hidden = [...secrets, unlockKey, ...keys, ...dataKeys.map((each) => each.key)]
     const state = cluster.agent(index).stateFolder
-    for (const name of readdirSync(state, { recursive: true, encoding: 'utf8' })) {
-      const path = join(state, name)
-      if (!statSync(path).isFile()) continue
-      const content = readFileSync(path)
+    // The agent runs: a file that it is just writing may have another name by the time that it is read.
+    const files = await waitFor({ what: `all files of ${state}`, timeoutMs: 20_000 }, () =>
+      readdirSync(state, { recursive: true, encoding: 'utf8' })
+        .map((name) => join(state, name))
+        .filter((path) => statSync(path).isFile())
+        .map((path) => ({ path, content: readFileSync(path) })),
+    )
+    for (const { path, content } of files) {
       t.notOk(
         hidden.some((each) => content.includes(each)),
         path,

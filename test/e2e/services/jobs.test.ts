@@ -33,7 +33,8 @@ t.test('create waits until all have completed, one at a time', async (t) => {
   t.equal(await replicas('j1'), 'replicated job 0/1 (3/3 completed)')
   const ps = await node.must('service', 'ps', '--format', '{{.Name}} {{.DesiredState}}', 'j1')
   // As in Swarm, the first slot is called by its node.
-  t.match(ps.split('\n').sort(), ['j1.1 Complete', 'j1.2 Complete', /^j1\.\w{25} Complete$/])
+  const rows = ps.split('\n').sort((a, b) => a.length - b.length || a.localeCompare(b))
+  t.match(rows, ['j1.1 Complete', 'j1.2 Complete', /^j1\.\w{25} Complete$/])
   const { stdout } = await node.agent.cli(...create, 'j2', ...args, shell, 'true')
   t.match(stdout, /^\w{25}\nactive tasks: 0 out of 1 tasks\n[\s\S]*job complete\n$/)
 })
