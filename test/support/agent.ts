@@ -35,6 +35,15 @@ export function agentCommand(): readonly string[] {
   return binary === undefined || binary === '' ? sourceCommand : [resolve(binary)]
 }
 
+/** The same for users of a host who may not enter the folder that the checkout lies in, as root's home. */
+export async function agentCommandForAll(host: Host): Promise<readonly string[]> {
+  const [checkout, open] = [join(import.meta.dirname, '../..'), '/opt']
+  if (checkout.startsWith(`${open}/`)) return agentCommand()
+  const ended = await host.run(['mount', '--bind', '--read-only', checkout, open])
+  if (ended.code !== 0) throw new Error(ended.stderr)
+  return agentCommand().map((word) => word.replace(`${checkout}/`, `${open}/`))
+}
+
 /** The words that run it from its source. */
 export const sourceCommand: readonly string[] = [
   process.execPath,

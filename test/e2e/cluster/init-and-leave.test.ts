@@ -3,7 +3,7 @@
 import { existsSync } from 'node:fs'
 import { join } from 'node:path'
 import t from 'tap'
-import { agentCommand } from '../../support/agent.ts'
+import { agentCommand, agentCommandForAll } from '../../support/agent.ts'
 import { waitFor } from '../../support/wait.ts'
 import { openOneNode, shell, web1 } from '../support/one-node.ts'
 import { normalise, printed } from '../support/transcript.ts'
@@ -234,7 +234,8 @@ t.test('init starts the agent where none runs, whatever flags it has', async (t)
       words[0],
     )
   }
-  const nobody = ['setpriv', '--reuid=65534', '--regid=65534', '--clear-groups', ...agentCommand()]
+  const command = await agentCommandForAll(host)
+  const nobody = ['setpriv', '--reuid=65534', '--regid=65534', '--clear-groups', ...command]
   for (const word of ['stop', 'daemon']) {
     const denied = await host.run([...nobody, word, ...where])
     t.match(denied, { code: 1, stderr: /permission denied.*run the (command|agent) as root/ }, word)

@@ -4,7 +4,7 @@
 import { readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import t from 'tap'
-import { agentCommand } from '../../support/agent.ts'
+import { agentCommandForAll } from '../../support/agent.ts'
 import { savedImage } from '../../support/image-store.ts'
 import { imageArchive, webImage } from '../../support/images.ts'
 import { openLab } from '../../support/lab.ts'
@@ -36,7 +36,7 @@ t.test("containers run where root is not the host's", async (t) => {
   const layers = [imageArchive(plan)]
   const images = join(folder, 'images.tar')
   writeFileSync(images, savedImage({ layers, names: [web], config: { Cmd: plan.command } }))
-  const agent = agentCommand().join(' ')
+  const agent = (await agentCommandForAll(lab.host(0))).join(' ')
   const inside = `
 mount -t proc proc /proc; mount -t cgroup2 none /sys/fs/cgroup
 mount -t tmpfs tmpfs /run; mount -t tmpfs tmpfs /var/lib
