@@ -6,6 +6,7 @@ import type { Ended } from '../../../scripts/process.ts'
 /**
  * Replaces ids, container ids and ages, and lets the columns of a table shrink with them. One id of
  * fifty is cut to letters alone: it is known by its place, first in a row or after a task's slot.
+ * Debian's build of the client begins what it says of wrong ports with a capital.
  */
 export function normalise(text: string): string {
   return text
@@ -15,6 +16,7 @@ export function normalise(text: string): string {
     .replace(/(^|[ .])(?=[a-z]*[0-9])[0-9a-z]{12}(?=[ @\n]|$)/gm, '$1<id>')
     .replace(/\b(\d+ \w+|about an? \w+|less than a second) ago\b/gi, '<age> ago')
     .replace(/\d{4}-\d\d-\d\dT[\d:.]+Z/g, '<time>')
+    .replace(/(?<=flag: )Invalid(?= (containerPort|hostPort|ranges))/g, 'invalid')
     .replace(/ +$/gm, '')
     .replace(/ {3,}/g, '   ')
 }
