@@ -53,6 +53,10 @@ export const mayImport: Readonly<Record<string, readonly string[]>> = {
   'net/balance': [
     ...['core/base', 'core/object', 'core/dispatch', 'net/base', 'net/linux', 'net/secure'],
   ],
+  'net/web': [
+    ...['core/base', 'core/object', 'core/dispatch'],
+    ...['net/base', 'net/linux', 'net/secure', 'net/balance'],
+  ],
   'net/dns': ['core/base', 'core/object', 'core/dispatch', 'net/base', 'net/linux'],
   'agent/base': ['core/base', 'net/base', 'net/linux'],
   'agent/storage': [

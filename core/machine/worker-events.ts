@@ -1,8 +1,9 @@
 // What goes into the worker machine, and what comes out of it: events are things that happened, effects
 // are orders to its host (agent/worker/worker-host.ts).
 
-import type { NodeId, TaskId } from '../base/id.ts'
+import type { TaskId } from '../base/id.ts'
 import type { LogRecord } from '../base/log-record.ts'
+import type { IngressBackend } from '../dispatch/host-table.ts'
 import type { MeshChange, MeshNode } from '../dispatch/mesh.ts'
 import type { OverlayState } from '../dispatch/overlay.ts'
 import type { Assignments, FileContent } from '../dispatch/protocol.ts'
@@ -133,9 +134,3 @@ export interface ClusterIngressRow {
   readonly policy: IngressPolicy
   readonly backends: readonly IngressBackend[]
 }
-
-/** A task of this node with its address, or one of another node, which knows that. */
-export type IngressBackend = { readonly taskId: TaskId; readonly port: number } & (
-  | { readonly address: string; readonly address6?: string }
-  | { readonly nodeId: NodeId }
-)

@@ -39,7 +39,6 @@ import type { ListedVolumes, WorkerEffect, WorkerEvent, WorkerMemory } from './w
 
 export type {
   ClusterIngressRow,
-  IngressBackend,
   ListedVolumes,
   WorkerEffect,
   WorkerEvent,

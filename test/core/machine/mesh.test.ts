@@ -2,7 +2,7 @@
 
 import t from 'tap'
 import type { ServiceId } from '../../../core/base/id.ts'
-import type { IngressBackend } from '../../../core/machine/worker.ts'
+import type { IngressBackend } from '../../../core/dispatch/host-table.ts'
 import { defaultIngressPolicy } from '../../../core/object/ingress-policy.ts'
 import type { ServiceSpec } from '../../../core/object/service.ts'
 import { SmallCluster } from './small-cluster.ts'
