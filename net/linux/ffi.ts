@@ -7,7 +7,12 @@
 //
 // node:ffi costs 2 ms and some memory to load, so it is loaded when first asked for, once a thread.
 
-import type { DynamicLibraryResult } from 'node:ffi'
+import type {
+  CallbackFunctionFromSignature,
+  DynamicLibraryResult,
+  FunctionDefinitions,
+  FunctionSignature,
+} from 'node:ffi'
 import { getSystemErrorName } from 'node:util'
 import { CodedError } from '../../core/base/error.ts'
 import { systemWords } from '../../core/base/system-faults.ts'
@@ -161,6 +166,10 @@ const kept: unknown[] = []
 type Ffi = typeof import('node:ffi')
 type Functions = DynamicLibraryResult<typeof signatures>['functions']
 export type FastFunctions = DynamicLibraryResult<typeof fastSignatures>['functions']
+export type NativeMemory = Pick<
+  Ffi,
+  'toBuffer' | 'exportBuffer' | `${'get' | 'set'}${'Uint8' | 'Int32' | 'Uint32' | 'Uint64'}`
+>
 export type FastName = keyof typeof fastSignatures
 
 interface Door {
@@ -187,6 +196,31 @@ export function fastLibc(): FastFunctions {
 export function fastAddresses(): Record<FastName, number> {
   const rows = Object.entries(fastLibc()).map(([name, call]) => [name, Number(call.pointer)])
   return Object.fromEntries(rows) as Record<FastName, number>
+}
+
+/**
+ * Functions of a library that Node exports, for a file that keeps its own table of them. Each has its address as
+ * `pointer`, for a syscall batch. Throws unavailable where Node has no ffi.
+ */
+export function bindFunctions<const Table extends FunctionDefinitions>(
+  table: Table,
+): DynamicLibraryResult<Table>['functions'] {
+  return open().ffi.dlopen(null, table).functions
+}
+
+/** The address under which C calls `act`, on this thread and for as long as that lives. It must not throw. */
+export function registerCallback<const Signature extends FunctionSignature>(
+  signature: Signature,
+  act: CallbackFunctionFromSignature<Signature>,
+): bigint {
+  const { lib } = open().ffi.dlopen(null, {})
+  kept.push(lib, act)
+  return lib.registerCallback(signature, act)
+}
+
+/** Reads and writes memory that a library owns. Nothing checks an address. */
+export function nativeMemory(): NativeMemory {
+  return open().ffi
 }
 
 /**
