@@ -55,6 +55,12 @@ export const limits = {
   dependenciesMax: 100,
   /** Published ports of one service: each is a socket on every node. */
   portsMax: 1_000,
+  /** Host names of a cluster: every node has each one's certificate and key. */
+  hostNamesMax: 1_000,
+  /** Names with their paths, of a cluster: every node has them all. */
+  hostRoutesMax: 4_000,
+  /** The path of a route. */
+  hostPathCharactersMax: 255,
   /** Raft entries between snapshots, at least: fewer would write nothing but snapshots. */
   snapshotIntervalMin: 1,
   /** Plain containers of one node on networks of the cluster: each takes an address from all others. */

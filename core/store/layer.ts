@@ -3,7 +3,9 @@
 // in a higher layer hides the one under it (copy on write).
 
 import type { ServiceId } from '../base/id.ts'
+import { hasHostLabel } from '../object/host-labels.ts'
 import type { ClusterObject, ObjectKind, ObjectOf } from '../object/object.ts'
+import type { Service } from '../object/service.ts'
 import type { Task } from '../object/task.ts'
 import type { NamedKind, View } from './view.ts'
 
@@ -27,6 +29,9 @@ export class Layer {
   readonly #tasks = new Map<TaskIndex, IdSets>()
   /** Node -> another token each time this layer says something else of its tasks. */
   readonly #turns = new Map<string, object>()
+  #servicesWithHosts: Set<string> | undefined
+  /** Another token each time this layer says something else of such a service. */
+  #turnOfHosts: object | undefined
 
   marks(kind: ObjectKind): ReadonlyMap<string, Mark> {
     return this.#marks.get(kind) ?? noMarks
@@ -48,8 +53,17 @@ export class Layer {
     return this.#turns.get(id)
   }
 
-  /** What this layer says of tasks holds no more, for any node. */
+  get servicesWithHosts(): Iterable<string> {
+    return this.#servicesWithHosts ?? []
+  }
+
+  get turnOfHosts(): object | undefined {
+    return this.#turnOfHosts
+  }
+
+  /** What this layer says of tasks, for any node, and of hosts holds no more. */
   turnAll(): void {
+    this.#turnOfHosts &&= {}
     for (const id of this.#turns.keys()) this.#turns.set(id, {})
   }
 
@@ -60,8 +74,12 @@ export class Layer {
     this.#table(object.kind).set(object.id, { index, object })
     const name = nameOf(object)
     if (name !== undefined) this.#names.set(name, object.id)
-    if (object.kind !== 'task') return
     this.#turn(object)
+    if (mayHaveHosts(object)) {
+      this.#servicesWithHosts ??= new Set()
+      this.#servicesWithHosts.add(object.id)
+    }
+    if (object.kind !== 'task') return
     addTo(this.#index('service'), object.serviceId, object.id)
     addTo(this.#index('node'), object.nodeId ?? '', object.id)
     addTo(this.#index('state'), object.status.state, object.id)
@@ -87,6 +105,7 @@ export class Layer {
 
   #turn(object: ClusterObject | undefined): void {
     if (object?.kind === 'task' && object.nodeId !== undefined) this.#turns.set(object.nodeId, {})
+    if (mayHaveHosts(object)) this.#turnOfHosts = {}
   }
 
   #index(of: TaskIndex): IdSets {
@@ -109,8 +128,9 @@ export class Layer {
     if (object === undefined) return
     const name = nameOf(object)
     if (name !== undefined && this.#names.get(name) === object.id) this.#names.delete(name)
-    if (object.kind !== 'task') return
     this.#turn(object)
+    if (object.kind === 'service') this.#servicesWithHosts?.delete(object.id)
+    if (object.kind !== 'task') return
     removeFrom(this.#index('service'), object.serviceId, object.id)
     removeFrom(this.#index('node'), object.nodeId ?? '', object.id)
     removeFrom(this.#index('state'), object.status.state, object.id)
@@ -170,6 +190,8 @@ export function viewOf(layers: readonly Layer[]): View {
     tasksOfContainer: (id) => tasks('container', shortId({ id })),
     pendingTasks: () => tasks('state', 'pending'),
     readyTasks: () => tasks('state', 'ready'),
+    servicesWithHosts: () => objectsOf('service', (layer) => layer.servicesWithHosts) as Service[],
+    turnOfHosts: () => layers.flatMap((layer) => layer.turnOfHosts ?? []),
     cluster: () => {
       // There is one, and it stays: the topmost layer that has it says how it is.
       for (const layer of layers) {
@@ -180,6 +202,10 @@ export function viewOf(layers: readonly Layer[]): View {
     },
     count: (kind) => all(kind).length,
   }
+}
+
+function mayHaveHosts(object: ClusterObject | undefined): boolean {
+  return object?.kind === 'service' && hasHostLabel(object.spec.labels)
 }
 
 /** What lists show of a container's id, and people type. */

@@ -4,6 +4,7 @@
 import type { NetworkId, NodeId, ServiceId } from '../base/id.ts'
 import type { Cluster } from '../object/cluster.ts'
 import type { ObjectKind, ObjectOf } from '../object/object.ts'
+import type { Service } from '../object/service.ts'
 import type { Task } from '../object/task.ts'
 
 export interface View {
@@ -25,6 +26,10 @@ export interface View {
   readonly pendingTasks: () => readonly Task[]
   /** Tasks that are prepared, and not told to start or only just. */
   readonly readyTasks: () => readonly Task[]
+  /** Services with labels that may name hosts. */
+  readonly servicesWithHosts: () => readonly Service[]
+  /** Equal, item by item, as long as those services are what they were. Empty if there never was one. */
+  readonly turnOfHosts: () => readonly object[]
   /** The cluster object, once there is one. */
   readonly cluster: () => Cluster | undefined
   readonly count: (kind: ObjectKind) => number

@@ -1,0 +1,147 @@
+// Host labels: the texts of `skep.host*` in a service's labels, and the routes that they make. One table is
+// the rule for reading and for refusing. An empty value says nothing.
+//
+//   skep.host           NAME[:PORT][/PATH], ...
+//   skep.host.https     auto | local | off | secret:NAME
+//   skep.host.http      redirect | serve
+//   skep.host.strip     false | true
+//   skep.host.protocol  http | h2c | https
+//   skep.host.nodes     node.labels.site==berlin, ...
+
+import { parseIp } from '../base/address.ts'
+import { CodedError } from '../base/error.ts'
+import { limits } from '../base/limits.ts'
+import { readHostName, readHostPath } from './host-name.ts'
+import type { HostRoute, HttpsMode } from './host-route.ts'
+import type { Labels } from './meta.ts'
+
+export { coversName, isPrivateName } from './host-name.ts'
+
+export const hostLabel = 'skep.host'
+export const hostHttpsLabel = 'skep.host.https'
+export const hostNodesLabel = 'skep.host.nodes'
+
+type Target = Pick<HostRoute, 'name' | 'port' | 'path'>
+type Options = Omit<HostRoute, keyof Target>
+
+const defaults: Options = {
+  https: { type: 'auto' },
+  http: 'redirect',
+  isStripped: false,
+  protocol: 'http',
+  nodes: [],
+}
+
+/** Label -> what its value says of each route of the service. Each throws invalid-argument. */
+export const hostOptionReaders: Readonly<Record<string, (text: string) => Partial<Options>>> = {
+  [hostHttpsLabel]: (text) => ({ https: readHttps(text) }),
+  'skep.host.http': (text) => ({ http: readWord(text, ['redirect', 'serve']) }),
+  'skep.host.strip': (text) => ({ isStripped: readWord(text, ['true', 'false']) === 'true' }),
+  'skep.host.protocol': (text) => ({ protocol: readWord(text, ['http', 'h2c', 'https']) }),
+  [hostNodesLabel]: (text) => ({ nodes: text.split(',').map((item) => item.trim()) }),
+}
+
+const noRoutes: readonly HostRoute[] = []
+const routesOfLabels = new WeakMap<Labels, readonly HostRoute[]>()
+
+/** The routes that our labels ask for, the same list for the same labels. None if one of them is not understood. */
+export function hostRoutesOf(labels: Labels): readonly HostRoute[] {
+  if (!hasHostLabel(labels)) return noRoutes
+  const routes = routesOfLabels.get(labels) ?? unlessInvalid(() => readRoutes(labels)) ?? noRoutes
+  routesOfLabels.set(labels, routes)
+  return routes
+}
+
+export function hasHostLabel(labels: Labels): boolean {
+  return (labels[hostLabel] ?? '') !== ''
+}
+
+/** A name, wildcard or address in the spelling of `HostRoute.name`; undefined for any other text. */
+export function parseHostName(text: string): string | undefined {
+  return unlessInvalid(() => readHostName(text))
+}
+
+/** "shop.example/", "shop.example/api": what only one service can have. */
+export function formatRoute({ name, path }: Pick<HostRoute, 'name' | 'path'>): string {
+  return (name.includes(':') ? `[${name}]` : name) + path
+}
+
+function readRoutes(labels: Labels): readonly HostRoute[] {
+  let options = defaults
+  for (const [label, read] of Object.entries(hostOptionReaders)) {
+    const text = labels[label] ?? ''
+    if (text !== '') options = { ...options, ...read(text) }
+  }
+  return readHostTargets(labels[hostLabel] ?? '').map((target) => ({ ...target, ...options }))
+}
+
+/** Reads the value of `skep.host`. Throws invalid-argument, naming the item that is wrong. */
+export function readHostTargets(text: string): readonly Target[] {
+  const items = text.split(',').map((item) => item.trim())
+  if (items.length > limits.hostRoutesMax) {
+    throw invalid(`${items.length} names and paths are given, and ${limits.hostRoutesMax} may be`)
+  }
+  const targets = new Map<string, Target>()
+  for (const item of items) {
+    const target = readItem(item)
+    const route = formatRoute(target)
+    if (targets.has(route)) throw invalid(`${route} is named twice`)
+    targets.set(route, target)
+  }
+  return [...targets.values()]
+}
+
+function readItem(item: string): Target {
+  try {
+    return readTarget(item)
+  } catch (error) {
+    if (!(error instanceof CodedError)) throw error
+    throw invalid(`"${item}" is not NAME[:PORT][/PATH]: ${error.message}`)
+  }
+}
+
+function readTarget(item: string): Target {
+  const [scheme] = /^[a-z]+:\/\//i.exec(item) ?? []
+  if (scheme !== undefined) throw invalid(`leave ${scheme} out`)
+  const slash = item.includes('/') ? item.indexOf('/') : item.length
+  const place = item.slice(0, slash)
+  const [, host = place, port] =
+    parseIp(place) === undefined ? (/^(\[.*\]|[^:]*):([^:]*)$/.exec(place) ?? []) : []
+  return {
+    name: readHostName(host),
+    path: readHostPath(item.slice(slash)),
+    ...(port === undefined ? {} : { port: readPort(port) }),
+  }
+}
+
+function readPort(text: string): number {
+  const port = /^\d{1,5}$/.test(text) ? Number(text) : 0
+  if (port >= 1 && port <= limits.portMax) return port
+  throw invalid(`the container's port is a number from 1 to ${limits.portMax}, not "${text}"`)
+}
+
+function readHttps(text: string): HttpsMode {
+  const [, name] = /^secret:(.+)$/.exec(text) ?? []
+  if (name !== undefined) return { type: 'secret', name }
+  if (text === 'auto' || text === 'local' || text === 'off') return { type: text }
+  throw invalid(`"${text}" is neither auto nor local nor off nor secret:NAME`)
+}
+
+function readWord<const Word extends string>(text: string, words: readonly Word[]): Word {
+  const word = words.find((each) => each === text)
+  if (word === undefined) throw invalid(`"${text}" is neither ${words.join(' nor ')}`)
+  return word
+}
+
+function unlessInvalid<Value>(read: () => Value): Value | undefined {
+  try {
+    return read()
+  } catch (error) {
+    if (error instanceof CodedError) return undefined
+    throw error
+  }
+}
+
+function invalid(text: string): CodedError {
+  return new CodedError('invalid-argument', text)
+}

@@ -1,0 +1,122 @@
+// Host names and paths: from what people type to the one spelling by which routes are told apart, which is
+// the one that clients send.
+//
+//   Bücher.Example.   ->  xn--bcher-kva.example        /api//v1/   ->  /api/v1
+//   [2001:DB8:0::1]   ->  2001:db8::1                  /%7euser/ü  ->  /~user/%C3%BC
+
+import { containsIp, formatIp, isUnicast, parseCidr, parseIp } from '../base/address.ts'
+import { CodedError } from '../base/error.ts'
+import { limits } from '../base/limits.ts'
+import { encodePunycode } from '../base/punycode.ts'
+
+/** RFC 1035, 2.3.4, without the final dot. */
+const nameCharactersMax = 253
+const wildcard = '*.'
+
+/** A name, a wildcard or an address as `HostRoute.name` has it. Throws invalid-argument, saying why it is none. */
+export function readHostName(text: string): string {
+  const ip = parseIp(/^\[(.*:.*)\]$/.exec(text)?.[1] ?? text)
+  if (ip !== undefined) {
+    if (isUnicast(ip)) return formatIp(ip)
+    throw invalid(`${text} is no address that a machine can have`)
+  }
+  if (text === '') throw invalid('the name is missing')
+  if (/[[\]:]/.test(text)) throw invalid(`${text} is no IPv6 address`)
+  if (text.length > nameCharactersMax + 1) throw tooLong(text.length)
+  const plain = fold(text).replace(/\.$/, '')
+  const prefix = plain.startsWith(wildcard) ? wildcard : ''
+  const labels = plain.slice(prefix.length).split('.').map(readLabel)
+  // Browsers take such a name for an address (WHATWG URL, "ends in a number").
+  if (/^(\d+|0x[0-9a-f]*)$/.test(labels.at(-1) ?? '')) throw invalid(`${text} is no IPv4 address`)
+  const name = prefix + labels.join('.')
+  if (name.length > nameCharactersMax) throw tooLong(name.length)
+  return name
+}
+
+/** As browsers map names (UTS 46). Each character by itself, for a final sigma must not become another letter. */
+function fold(text: string): string {
+  const lowered = Array.from(text.normalize('NFKC'), (character) => character.toLowerCase())
+  return lowered.join('').normalize('NFC').replaceAll('\u3002', '.')
+}
+
+function readLabel(label: string): string {
+  if (label === '') throw invalid('a part of the name is empty')
+  if (label.includes('*')) {
+    throw invalid('* may only stand for the whole first part of a name, as in *.shop.example')
+  }
+  const [odd] = /[^\p{L}\p{M}\p{Nd}_-]|\p{Default_Ignorable_Code_Point}|^\p{M}/u.exec(label) ?? []
+  if (odd !== undefined) {
+    throw invalid(`a name has letters, digits and hyphens, not ${describeCharacter(odd)}`)
+  }
+  if (/^-|-$/.test(label)) throw invalid(`"${label}" begins or ends with a hyphen`)
+  const ascii = /^[\w-]+$/.test(label) ? label : `xn--${encodePunycode(label)}`
+  if (ascii.length <= limits.nameCharactersMax) return ascii
+  throw invalid(`"${ascii}" has ${ascii.length} characters, and ${limits.nameCharactersMax} may be`)
+}
+
+function describeCharacter(character: string): string {
+  if (/^[ -~]$/.test(character)) return `"${character}"`
+  return `U+${(character.codePointAt(0) ?? 0).toString(16).toUpperCase().padStart(4, '0')}`
+}
+
+function tooLong(count: number): CodedError {
+  return invalid(`the name has ${count} characters, and ${nameCharactersMax} may be`)
+}
+
+/** A path as `HostRoute.path` has it (RFC 3986, 6.2.2). Throws invalid-argument, saying why it is none. */
+export function readHostPath(text: string): string {
+  if (text.includes('*')) throw invalid('a path has all that lies below it: leave * out')
+  const [odd] = /[?#\\\s\p{C}]|%(?![0-9a-f]{2})/iu.exec(text) ?? []
+  if (odd !== undefined) throw invalid(`a path cannot have ${describeCharacter(odd)}`)
+  const segments = text
+    .replace(/%[0-9a-f]{2}|[^\w.~!$&'()+,;=:@/-]/giu, normalEscape)
+    .split('/')
+    .filter((segment) => segment !== '')
+  const unclear = segments.find((segment) => /^\.\.?$|%(2F|5C|[01].|7F)/.test(segment))
+  if (unclear !== undefined) {
+    throw invalid(`"${unclear}" means different things to different servers: a path cannot have it`)
+  }
+  const path = `/${segments.join('/')}`
+  if (path.length <= limits.hostPathCharactersMax) return path
+  throw invalid(
+    `the path has ${path.length} characters, and ${limits.hostPathCharactersMax} may be`,
+  )
+}
+
+function normalEscape(text: string): string {
+  if (!text.startsWith('%')) return encodeURIComponent(text)
+  const character = String.fromCharCode(Number.parseInt(text.slice(1), 16))
+  return /[\w.~-]/.test(character) ? character : text.toUpperCase()
+}
+
+/** True if they are the same, or the pattern is a wildcard for it: that stands for one label (RFC 9525, 6.3). */
+export function coversName(pattern: string, name: string): boolean {
+  if (pattern === name) return true
+  const dot = name.indexOf('.')
+  return pattern.startsWith(wildcard) && dot > 0 && name.slice(dot) === pattern.slice(1)
+}
+
+/** Kept for special use (RFC 6761, 6762, 7686, 8375, 9476), or in wide private use and never to be sold. */
+const privateEndings: ReadonlySet<string> = new Set([
+  ...['local', 'localhost', 'test', 'invalid', 'onion', 'arpa', 'alt', 'internal'],
+  ...['lan', 'home', 'corp', 'mail', 'intranet', 'private', 'localdomain'],
+])
+
+/** RFC 6890, but for those of documentation: like `.example` they stand for public ones. */
+const privateNetworks = [
+  ...['10.0.0.0/8', '100.64.0.0/10', '127.0.0.0/8', '169.254.0.0/16', '172.16.0.0/12'],
+  ...['192.0.0.0/24', '192.168.0.0/16', '198.18.0.0/15', '240.0.0.0/4'],
+  ...['::/3', '4000::/2', '8000::/1'],
+].flatMap((text) => parseCidr(text) ?? [])
+
+/** True if no public authority gives a certificate for it. */
+export function isPrivateName(name: string): boolean {
+  const ip = parseIp(name)
+  if (ip !== undefined) return privateNetworks.some((network) => containsIp(network, ip))
+  const labels = name.split('.').filter((label) => label !== '*')
+  return labels.length < 2 || name.includes('_') || privateEndings.has(labels.at(-1) ?? '')
+}
+
+function invalid(text: string): CodedError {
+  return new CodedError('invalid-argument', text)
+}

@@ -1,0 +1,86 @@
+// Hosts: the names that the cluster answers for, each with its routes. They stand nowhere but in the labels of
+// services. The store knows which services have such labels and when one of them changes (layer.ts), so
+// asking costs nothing while the answer is the same, however many other services there are.
+
+import { hostRoutesOf } from '../object/host-labels.ts'
+import type { HostRoute, HttpsMode } from '../object/host-route.ts'
+import { type Secret, versionLabel } from '../object/secret.ts'
+import type { Service } from '../object/service.ts'
+import type { View } from './view.ts'
+
+export interface Host {
+  readonly name: string
+  /** Of the route with the shortest path. */
+  readonly https: HttpsMode
+  /** The longest path first. */
+  readonly routes: readonly ServiceRoute[]
+}
+
+export interface ServiceRoute {
+  readonly route: HostRoute
+  readonly service: Service
+}
+
+export type Hosts = ReadonlyMap<string, Host>
+
+/** The routes that a service asks for. */
+export function routesOfService(_view: View, service: Pick<Service, 'spec'>): readonly HostRoute[] {
+  return hostRoutesOf(service.spec.labels)
+}
+
+const noHosts: Hosts = new Map()
+/** By the topmost token of a view's turn: a draft that changes no name shares the answer of what is below. */
+const answers = new WeakMap<object, { readonly basis: readonly object[]; readonly hosts: Hosts }>()
+
+/** By name, in their order. The very same map for as long as nothing changes that it is made of. */
+export function hostsOf(view: View): Hosts {
+  const turn = view.turnOfHosts()
+  const [token] = turn
+  if (token === undefined) return noHosts
+  const basis = [...turn, view.cluster() ?? noHosts]
+  const had = answers.get(token)
+  if (had?.basis.length === basis.length && had.basis.every((each, at) => each === basis[at])) {
+    return had.hosts
+  }
+  const hosts = collectHosts(view)
+  answers.set(token, { basis, hosts })
+  return hosts
+}
+
+function collectHosts(view: View): Hosts {
+  // Commands give no route to two services. Should two have one all the same, it is the older one's.
+  const services = view
+    .servicesWithHosts()
+    .toSorted((a, b) => a.createdAtMs - b.createdAtMs || compare(a.id, b.id))
+  const byName = new Map<string, Map<string, ServiceRoute>>()
+  for (const service of services) {
+    for (const route of routesOfService(view, service)) {
+      const byPath = byName.get(route.name) ?? new Map<string, ServiceRoute>()
+      byName.set(route.name, byPath)
+      if (!byPath.has(route.path)) byPath.set(route.path, { route, service })
+    }
+  }
+  if (byName.size === 0) return noHosts
+  const named = [...byName].sort(([a], [b]) => compare(a, b))
+  return new Map(named.map(([name, byPath]) => [name, makeHost(name, [...byPath.values()])]))
+}
+
+function makeHost(name: string, all: readonly ServiceRoute[]): Host {
+  const routes = all.toSorted(
+    ({ route: a }, { route: b }) => b.path.length - a.path.length || compare(b.path, a.path),
+  )
+  return { name, https: routes.at(-1)?.route.https ?? { type: 'off' }, routes }
+}
+
+function compare(a: string, b: string): number {
+  return a < b ? -1 : a > b ? 1 : 0
+}
+
+/** What `secret:NAME` means: the secret of that name or, if a stack has versions of it, the newest of them all. */
+export function hostSecret(view: View, name: string): Secret | undefined {
+  return view
+    .all('secret')
+    .filter(({ spec }) => spec.name === name || spec.labels[versionLabel] === name)
+    .sort((a, b) => a.createdAtMs - b.createdAtMs || a.version - b.version)
+    .at(-1)
+}
