@@ -9,7 +9,7 @@ import { defaultClusterSpec } from '../../core/object/defaults.ts'
 import { type ClusterTrust, formatClusterInfo } from '../../core/spec/cluster-json.ts'
 import type { View } from '../../core/store/view.ts'
 import { apiVersionMin } from '../base/api-version.ts'
-import { commit } from '../base/version.ts'
+import { commit, libraryVersions } from '../base/version.ts'
 import type { LocalState } from './backend.ts'
 import type { ClusterRequestContext } from './cluster-context.ts'
 import { engineTimeoutMs, parseObject } from './engine.ts'
@@ -88,7 +88,10 @@ export async function version(call: ClusterRequestContext): Promise<void> {
   const own = {
     Name: 'Skep',
     Version: agentVersion,
-    Details: { ApiVersion: offered, MinAPIVersion: apiVersionMin, GitCommit: commit },
+    Details: {
+      ...{ ApiVersion: offered, MinAPIVersion: apiVersionMin, GitCommit: commit },
+      ...libraryVersions(),
+    },
   }
   sendJson(call, 200, {
     ...document,

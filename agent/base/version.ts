@@ -9,6 +9,12 @@ export const version: string = typeof SKEP_VERSION === 'string' ? SKEP_VERSION :
 /** The first 12 digits of the git commit, with "-dirty" if files differed from it, or "source". */
 export const commit: string = typeof SKEP_COMMIT === 'string' ? SKEP_COMMIT : 'source'
 
+/** Node, and those of its libraries that read what clients of ports 80 and 443 send. */
+export function libraryVersions(): Readonly<Record<'NodeVersion' | 'OpenSSL' | 'Nghttp2', string>> {
+  const { openssl, nghttp2 = '' } = process.versions
+  return { NodeVersion: process.version, OpenSSL: openssl, Nghttp2: nghttp2 }
+}
+
 /**
  * The highest state level that this agent knows: raised by whoever adds a kind of object, or a field
  * whose loss would hurt (core/store/level.ts).

@@ -3,7 +3,7 @@
 import { CodedError } from '../../../core/base/error.ts'
 import { formatGo } from '../../../core/template/go-print.ts'
 import { commandVersionMax } from '../../base/api-version.ts'
-import { commit, version as programVersion } from '../../base/version.ts'
+import { commit, libraryVersions, version as programVersion } from '../../base/version.ts'
 import { type CommandContext, exitError, messageOf } from '../command.ts'
 import { writeLine } from '../messages.ts'
 import { formatJson } from '../output/json-text.ts'
@@ -50,7 +50,7 @@ export async function showVersion({ api, flags, io }: CommandContext): Promise<n
     GitCommit: commit,
     ApiVersion: server === undefined ? commandVersionMax : await api.version(),
     DefaultAPIVersion: commandVersionMax,
-    NodeVersion: process.version,
+    ...libraryVersions(),
     Os: process.platform,
     Arch: process.arch === 'x64' ? 'amd64' : process.arch,
   }
@@ -96,6 +96,8 @@ function formatVersions(
     ` Version:\t${client['Version']}`,
     ` API version:\t${client['ApiVersion']}${lowered}`,
     ` Node version:\t${client['NodeVersion']}`,
+    ` OpenSSL:\t${client['OpenSSL']}`,
+    ` Nghttp2:\t${client['Nghttp2']}`,
     ` Git commit:\t${client['GitCommit']}`,
     ` OS/Arch:\t${client['Os']}/${client['Arch']}`,
   ]

@@ -76,6 +76,8 @@ t.test('version and info are answered without an engine', async (t) => {
   const version = await api.json('GET', '/version')
   t.match(version, { ApiVersion: '1.46', MinAPIVersion: '1.24', Version: '0.1.0' })
   t.match(version.Components.at(-1), { Name: 'Skep', Version: '0.1.0' })
+  const { openssl, nghttp2 } = process.versions
+  t.has(version.Components.at(-1).Details, { OpenSSL: openssl, Nghttp2: nghttp2 })
   const { Swarm, Warnings } = await api.json('GET', '/info')
   t.ok(
     Warnings.includes('WARNING: Network: no IPv6'),

@@ -48,6 +48,8 @@ t.test('version shows this program even where no daemon runs', async (t) => {
   const absent = await run(['-H', 'unix:///nowhere/agent.sock', 'version'])
   t.equal(absent.exitCode, 0)
   t.match(absent.out, /^Client:\n Version: +\S+\n/)
+  const { openssl, nghttp2 } = process.versions
+  t.match(absent.out, new RegExp(`\\n OpenSSL: +${openssl}\\n Nghttp2: +${nghttp2}\\n`))
   t.match(absent.out, 'Server: none answers at unix:///nowhere/agent.sock\n')
   const server = await startApiServer(
     { 'GET /version': () => ({ body: { Version: '27.1', ApiVersion: '1.46', Os: 'linux' } }) },
