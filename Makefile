@@ -9,8 +9,9 @@ MINUTES ?= 1
 SECONDS ?= 300
 FILES ?=
 KINDS ?= all
+VERSION ?=
 
-.PHONY: help setup check unit test sim soak e2e machines mutants bench build package demo clean
+.PHONY: help setup check unit test sim soak e2e machines mutants bench build package demo node clean
 .DEFAULT_GOAL := help
 
 help: ## this list
@@ -56,6 +57,9 @@ package: build ## dist/skep_*.deb, for apt (ARCH=arm64: for that one)
 
 demo: setup ## the main story on this machine, from nothing to a rolling update (root; CLUSTER=1: on five)
 	@CLUSTER=$(CLUSTER) $(NODE) scripts/demo.ts
+
+node: setup ## pin another Node, and with it OpenSSL and nghttp2 (VERSION=26.11.0); then make test
+	@$(NODE) scripts/pin-node.ts $(VERSION)
 
 clean: ## remove what was built, and the machines and root folders of Debian releases (root)
 	rm -rf dist .tap node_modules/.cache/skep

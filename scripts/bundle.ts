@@ -101,7 +101,7 @@ function bundleOne(plan: {
     bundle: true,
     platform: 'node',
     format: 'cjs',
-    target: 'node26',
+    target: `node${process.versions.node}`,
     minifySyntax: true,
     minifyWhitespace: true,
     charset: 'ascii',
