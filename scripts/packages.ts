@@ -23,6 +23,7 @@ const unpacked: Readonly<Record<string, readonly string[]>> = {
   'docker.io': ['containerd', 'runc', 'tini'],
   'docker-cli': [],
   'docker-registry': [],
+  pebble: [],
 }
 
 /** What real engines need besides. */
@@ -68,6 +69,9 @@ export const testNeeds: readonly Need[] = [
   // Opens a page through every node.
   { program: 'chromium', debianPackage: 'chromium' },
   { program: 'docker-registry', debianPackage: 'docker-registry' },
+  // An ACME authority with a name server for it, and the judge of our certificates.
+  { program: 'pebble', debianPackage: 'pebble' },
+  { program: 'openssl', debianPackage: 'openssl' },
   // Answers --host ssh://...
   { program: 'sshd', debianPackage: 'openssh-server' },
   // These two read the completions that we print for them.

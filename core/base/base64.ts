@@ -40,3 +40,8 @@ export function decodeBase64(text: string): Uint8Array | undefined {
   }
   return data
 }
+
+/** Bytes to text that may stand in a URL (section 5), without padding: how JOSE and ACME carry bytes. */
+export function encodeBase64Url(data: Uint8Array): string {
+  return encodeBase64(data).replace(/=/g, '').replace(/\+/g, '-').replace(/\//g, '_')
+}

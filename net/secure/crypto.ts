@@ -1,4 +1,4 @@
-// Cryptography: one function for each thing that we do, raw bytes in and out.
+// Cryptography: one function for each thing that we do, raw bytes in and out; the keys of web sites are PEM.
 //
 // Data at rest (keys, logs, snapshots on disk) is encrypted by nacl's secretbox, as SwarmKit does; data in transit
 // (handshakes, frames, signed tables) by OpenSSL through node:crypto, a hundred times quicker at signatures.
@@ -14,6 +14,7 @@ import {
   createCipheriv,
   createDecipheriv,
   createHash,
+  createHmac,
   createPrivateKey,
   createPublicKey,
   diffieHellman,
@@ -25,6 +26,7 @@ import {
   verify as opensslVerify,
   randomBytes,
   timingSafeEqual,
+  X509Certificate,
 } from 'node:crypto'
 import nacl from 'tweetnacl'
 import { assert } from '../../core/base/assert.ts'
@@ -109,6 +111,11 @@ export function deriveKey(options: {
   const salt = options.salt ?? new Uint8Array(0)
   const length = options.bytes ?? keyBytes
   return new Uint8Array(hkdfSync('sha256', options.secret, salt, options.purpose, length))
+}
+
+/** HMAC-SHA256 (RFC 2104). */
+export function hmacSha256(key: Uint8Array, message: Uint8Array): Uint8Array {
+  return new Uint8Array(createHmac('sha256', key).update(message).digest())
 }
 
 /** True if equal, in a time that tells nothing of where they differ (their length is no secret). */
@@ -254,4 +261,55 @@ export function openFrame(options: {
     return undefined
   }
   return new Uint8Array(plain)
+}
+
+/** A new ECDSA key on P-256, as PEM (PKCS #8): what all browsers and authorities take. */
+export function makeP256Key(): string {
+  const { privateKey } = generateKeyPairSync('ec', { namedCurve: 'P-256' })
+  return privateKey.export({ format: 'pem', type: 'pkcs8' }).toString()
+}
+
+/** ECDSA with SHA-256. Certificates want its two numbers as `der`, JWS side by side: `ieee-p1363`. */
+export function signP256(
+  key: string,
+  message: Uint8Array,
+  dsaEncoding: 'der' | 'ieee-p1363',
+): Uint8Array {
+  return new Uint8Array(opensslSign('sha256', message, { key, dsaEncoding }))
+}
+
+export interface PrivateKeyInfo {
+  /** The key again, as PKCS #8. */
+  readonly pem: string
+  /** SubjectPublicKeyInfo, DER. */
+  readonly publicKey: Uint8Array
+  /** "rsa", "ec", ... */
+  readonly type: string
+  /** Of RSA's modulus. */
+  readonly bits: number | undefined
+}
+
+/** What OpenSSL makes of a private key in PEM, of whatever kind; undefined if nothing. */
+export function readPrivateKey(pem: string): PrivateKeyInfo | undefined {
+  try {
+    const key = createPrivateKey(pem)
+    return {
+      pem: key.export({ format: 'pem', type: 'pkcs8' }).toString(),
+      publicKey: new Uint8Array(createPublicKey(key).export({ format: 'der', type: 'spki' })),
+      type: key.asymmetricKeyType ?? '',
+      bits: key.asymmetricKeyDetails?.modulusLength,
+    }
+  } catch {
+    return undefined
+  }
+}
+
+/** True if OpenSSL reads these bytes as a certificate, and the key (PEM), if one is given, is that certificate's. */
+export function isCertificate(bytes: Uint8Array, key?: string): boolean {
+  try {
+    const certificate = new X509Certificate(bytes)
+    return key === undefined || certificate.checkPrivateKey(createPrivateKey(key))
+  } catch {
+    return false
+  }
 }

@@ -8,10 +8,10 @@
 // Equal keys give equal bytes, whichever manager makes them. Nothing in a cluster expires by the
 // calendar, so the dates are the widest that the format knows.
 
-import { encodeBase64 } from '../../core/base/base64.ts'
 import { encodeText } from '../../core/base/text.ts'
 import type { KeyPair } from './crypto.ts'
 import { sha256, sign } from './crypto.ts'
+import { der, derExtension, formatPem, objectIds } from './der.ts'
 
 export interface TrustRoot {
   /** The certificate as PEM, with a line end. */
@@ -21,36 +21,9 @@ export interface TrustRoot {
   readonly publicKey: Uint8Array
 }
 
-const tags = {
-  boolean: 0x01,
-  integer: 0x02,
-  bitString: 0x03,
-  octetString: 0x04,
-  objectId: 0x06,
-  printableString: 0x13,
-  utcTime: 0x17,
-  generalizedTime: 0x18,
-  sequence: 0x30,
-  set: 0x31,
-  version: 0xa0,
-  extensions: 0xa3,
-} as const
-
-const objectIds = {
-  /** 1.3.101.112 */
-  ed25519: [0x2b, 0x65, 0x70],
-  /** 2.5.4.3 */
-  commonName: [0x55, 0x04, 0x03],
-  /** 2.5.29.14, .15, .19 */
-  subjectKeyId: [0x55, 0x1d, 0x0e],
-  keyUsage: [0x55, 0x1d, 0x0f],
-  basicConstraints: [0x55, 0x1d, 0x13],
-} as const
-
 const yes = [0xff]
 const keyIdBytes = 20
 const serialBytes = 16
-const pemColumns = 64
 
 const subject = der('sequence', [
   der('set', [
@@ -72,12 +45,6 @@ export function issuerOf(publicKey: Uint8Array): Omit<TrustRoot, 'certificate'> 
 export function trustRootOf(key: KeyPair): TrustRoot {
   const issuer = issuerOf(key.publicKey)
   const digest = sha256(key.publicKey)
-  const extension = (id: keyof typeof objectIds, isCritical: boolean, value: Uint8Array) =>
-    der('sequence', [
-      der('objectId', objectIds[id]),
-      ...(isCritical ? [der('boolean', yes)] : []),
-      der('octetString', value),
-    ])
   const body = der('sequence', [
     der('version', [der('integer', [2])]),
     // A serial number is positive.
@@ -92,36 +59,13 @@ export function trustRootOf(key: KeyPair): TrustRoot {
     issuer.publicKey,
     der('extensions', [
       der('sequence', [
-        extension('keyUsage', true, der('bitString', [1, 0x06])),
-        extension('basicConstraints', true, der('sequence', [der('boolean', yes)])),
-        extension('subjectKeyId', false, der('octetString', digest.subarray(0, keyIdBytes))),
+        derExtension('keyUsage', true, der('bitString', [1, 0x06])),
+        derExtension('basicConstraints', true, der('sequence', [der('boolean', yes)])),
+        derExtension('subjectKeyId', false, der('octetString', digest.subarray(0, keyIdBytes))),
       ]),
     ]),
   ])
   const signature = der('bitString', [0, ...sign(key.privateKey, body)])
-  return { ...issuer, certificate: pem(der('sequence', [body, algorithm, signature])) }
-}
-
-/** One element: its tag, the length of what it holds, and that: bytes, or other elements. */
-function der(
-  tag: keyof typeof tags,
-  content: Uint8Array | readonly number[] | readonly Uint8Array[],
-): Uint8Array {
-  const bytes =
-    content instanceof Uint8Array
-      ? [...content]
-      : content.flatMap((part) => (typeof part === 'number' ? [part] : [...part]))
-  return Uint8Array.of(tags[tag], ...derLength(bytes.length), ...bytes)
-}
-
-function derLength(length: number): readonly number[] {
-  if (length < 0x80) return [length]
-  return length < 0x100 ? [0x81, length] : [0x82, length >> 8, length & 0xff]
-}
-
-function pem(bytes: Uint8Array): string {
-  const lines: string[] = []
-  const text = encodeBase64(bytes)
-  for (let at = 0; at < text.length; at += pemColumns) lines.push(text.slice(at, at + pemColumns))
-  return `-----BEGIN CERTIFICATE-----\n${lines.join('\n')}\n-----END CERTIFICATE-----\n`
+  const whole = der('sequence', [body, algorithm, signature])
+  return { ...issuer, certificate: formatPem('CERTIFICATE', whole) }
 }
