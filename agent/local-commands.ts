@@ -225,7 +225,7 @@ const licensesRow: CliCommand = {
   arguments: none,
   flags: [],
   run: async ({ io }) => {
-    const { readAsset } = await import('./base/assets.ts')
+    const { readAsset } = await import('../net/base/assets.ts')
     io.stdout.write(readAsset('LICENSE'))
     return undefined
   },

@@ -114,7 +114,7 @@ function bundleOne(plan: {
       // Programs of their own: agent/executable.ts loads them.
       ...['*/run-daemon.ts', '*/run-command.ts'],
     ],
-    // In the executable there is no folder of sources to ask for; agent/base/assets.ts knows.
+    // In the executable there is no folder of sources to ask for; net/base/assets.ts knows.
     logOverride: { 'empty-import-meta': 'silent' },
     logLevel: 'warning',
   })

@@ -124,7 +124,7 @@ const moduleDoors: Readonly<Record<string, readonly string[]>> = {
     ...['agent/api/http-listener.ts', 'agent/api/engine.ts', 'agent/api/containers/server.ts'],
     'agent/containers/images/registry-http.ts',
   ],
-  'node:sea': ['agent/base/assets.ts', 'agent/executable.ts'],
+  'node:sea': ['net/base/assets.ts', 'agent/executable.ts'],
   'node:child_process': [
     ...['agent/base/child.ts', 'agent/daemon/service-unit.ts', 'agent/daemon/init-script.ts'],
     ...['agent/containers/runtime/apparmor.ts', 'agent/containers/runtime/selinux.ts'],

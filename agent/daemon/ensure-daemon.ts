@@ -5,8 +5,8 @@
 import { readFileSync } from 'node:fs'
 import { dirname } from 'node:path'
 import { CodedError } from '../../core/base/error.ts'
+import { isExecutable } from '../../net/base/assets.ts'
 import { parseHostPort } from '../base/addresses.ts'
-import { isExecutable } from '../base/assets.ts'
 import type { Clock } from '../base/clock.ts'
 import {
   type DaemonConfig,

@@ -36,7 +36,7 @@ export interface DataPlaneOptions {
   readonly log: Log
   /** How long keys are used, 2 minutes if absent. */
   readonly rekeyMs?: number
-  /** How a thread is started from its program's path (agent/base/assets.ts). */
+  /** How a thread is started from its program's path (net/base/assets.ts). */
   readonly startWorker: (path: string, options: WorkerOptions) => Worker
   /** The thread has ended by itself: no frame passes any more. */
   readonly onFatal: (error: unknown) => void

@@ -3,10 +3,10 @@
 
 import { readFileSync } from 'node:fs'
 import { createServer } from 'node:net'
-import { startWorker } from '../../agent/base/assets.ts'
 import { systemClock } from '../../agent/base/clock.ts'
 import type { NetworkId, NodeId } from '../../core/base/id.ts'
 import type { OverlayNode } from '../../core/dispatch/overlay.ts'
+import { startWorker } from '../../net/base/assets.ts'
 import { takeDescriptor } from '../../net/linux/socket.ts'
 import { openTap } from '../../net/linux/tap.ts'
 import { openDataPlane } from '../../net/overlay/data-plane.ts'

@@ -8,7 +8,7 @@ import { readdirSync, readFileSync } from 'node:fs'
 import type { SecureContext } from 'node:tls'
 import { containsIp, type Ip, isLoopback, parseCidr, parseIp } from '../../../core/base/address.ts'
 import { CodedError, reasonOf, shortReasonOf } from '../../../core/base/error.ts'
-import { startWorker } from '../../base/assets.ts'
+import { startWorker } from '../../../net/base/assets.ts'
 import { placeOf } from './proxy-rules.ts'
 
 /** Where Docker looks for certificates of private registries. */

@@ -4,7 +4,7 @@
 
 import type { Worker } from 'node:worker_threads'
 import { CodedError, type ErrorCode } from '../../../core/base/error.ts'
-import { startWorker } from '../../base/assets.ts'
+import { startWorker } from '../../../net/base/assets.ts'
 import type { Clock } from '../../base/clock.ts'
 import { createSemaphore } from '../semaphore.ts'
 import type { SparseMap } from './tar-sparse.ts'

@@ -1,7 +1,7 @@
 // Files inside the executable; here, from source, they are files of the repository.
 
 import t from 'tap'
-import { readAsset } from '../../../agent/base/assets.ts'
+import { readAsset } from '../../../net/base/assets.ts'
 
 t.test('an asset is found by its path from the root, wherever the process runs', async (t) => {
   const folder = process.cwd()
