@@ -112,6 +112,7 @@ export const mayImport: Readonly<Record<string, readonly string[]>> = {
 
 /** Npm package or built-in module -> the files that may import it. Packages need a door. */
 const moduleDoors: Readonly<Record<string, readonly string[]>> = {
+  bcryptjs: ['net/web/password-match.ts'],
   msgpackr: ['net/wire/codec.ts'],
   tweetnacl: ['net/secure/crypto.ts'],
   undici: ['agent/containers/docker/docker-client.ts'],

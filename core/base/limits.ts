@@ -75,6 +75,8 @@ export const limits = {
   loginsMax: 1_000,
   /** A login in base64: the tokens of some clouds have thousands of characters, and it has to fit a header. */
   loginCharactersMax: 32 * 1024,
+  /** The most that htpasswd makes. Each step doubles the time: this one takes about ten seconds. */
+  bcryptCostMax: 17,
   /** Ended tasks kept per slot; each is some kB. */
   taskHistoryMax: 1_000,
   /** The longest heartbeat period: a lost node must be noticed within the hour. */

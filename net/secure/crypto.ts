@@ -89,6 +89,16 @@ export function sha256(...parts: readonly Uint8Array[]): Uint8Array {
   return new Uint8Array(hash.digest())
 }
 
+/** MD5 or SHA-1 of the parts. Both are broken: they are here for the hashes of htpasswd files. */
+export function legacyDigest(
+  algorithm: 'md5' | 'sha1',
+  parts: readonly (Uint8Array | string)[],
+): Buffer {
+  const hash = createHash(algorithm)
+  for (const part of parts) hash.update(part)
+  return hash.digest()
+}
+
 /** SHA-256 of what comes in pieces. `digest` is called once, last. */
 export interface Digester {
   readonly update: (bytes: Uint8Array) => void

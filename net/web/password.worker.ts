@@ -1,0 +1,16 @@
+// The program of the thread that hashes passwords for basic-auth.ts: each message is answered with true or false.
+
+import { parentPort } from 'node:worker_threads'
+import { present } from '../../core/base/assert.ts'
+import type { PasswordHash } from '../../core/object/password-hash.ts'
+import { matchesHash } from './password-match.ts'
+
+export interface PasswordQuestion {
+  readonly password: string
+  readonly hash: PasswordHash
+}
+
+const port = present(parentPort, 'the port to the web thread')
+port.on('message', ({ password, hash }: PasswordQuestion) => {
+  port.postMessage(matchesHash(password, hash))
+})
