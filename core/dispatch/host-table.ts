@@ -24,7 +24,7 @@ export interface HostSite {
 }
 
 export interface SiteRoute
-  extends Pick<HostRoute, 'path' | 'http' | 'isStripped' | 'protocol' | 'basicAuth'> {
+  extends Pick<HostRoute, 'path' | 'prefix' | 'http' | 'isStripped' | 'protocol' | 'basicAuth'> {
   /** The `key` of one of the table's upstreams. */
   readonly upstream: string
 }

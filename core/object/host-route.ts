@@ -22,11 +22,21 @@ export interface BasicAuth {
   readonly isRemoved: boolean
 }
 
+/** Paths as Traefik and Caddy match them: all that begin with the text, so "/admin" has /admin.php too. */
+export interface PlainPrefix {
+  /** A route's `path`, with or without a slash behind it. */
+  readonly text: string
+  /** It is in lower case, and so must a request's path be made. */
+  readonly isCaseless: boolean
+}
+
 export interface HostRoute {
   /** Lower case and punycode, without a final dot: "shop.example", "*.shop.example", or an address as formatIp has it. */
   readonly name: string
   /** "/", or a prefix of whole segments without a final slash: "/api" has /api and /api/x, not /apix. */
   readonly path: string
+  /** Which requests it takes, in place of the whole segments of `path`: a password guards exactly these. */
+  readonly prefix?: PlainPrefix
   /** The container's. Absent: the one that it listens on. */
   readonly port?: number
   readonly https: HttpsMode
