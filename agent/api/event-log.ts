@@ -71,6 +71,7 @@ export function eventOf(applied: Applied, nowMs: number): ClusterEvent | undefin
   if (object.kind === 'attachment' || object.kind === 'volume' || object.kind === 'login') {
     return undefined
   }
+  if (object.kind === 'certificate') return undefined
   const action = before === undefined ? 'create' : after === undefined ? 'remove' : 'update'
   // A network never changes, but for what the managers write into it.
   if (object.kind === 'network' && action === 'update') return undefined
@@ -86,7 +87,10 @@ export function eventOf(applied: Applied, nowMs: number): ClusterEvent | undefin
 }
 
 function nameOf(
-  object: Exclude<ClusterObject, { readonly kind: 'task' | 'attachment' | 'volume' | 'login' }>,
+  object: Exclude<
+    ClusterObject,
+    { readonly kind: 'task' | 'attachment' | 'volume' | 'login' | 'certificate' }
+  >,
 ): string {
   if (object.kind !== 'node') return object.spec.name
   return object.spec.name ?? object.description?.hostname ?? ''

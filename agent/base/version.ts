@@ -19,7 +19,7 @@ export function libraryVersions(): Readonly<Record<'NodeVersion' | 'OpenSSL' | '
  * The highest state level that this agent knows: raised by whoever adds a kind of object, or a field
  * whose loss would hurt (core/store/level.ts).
  */
-export const stateLevel: number = 2
+export const stateLevel: number = 3
 
 /** What an agent names in its hello if it knows that level; all know the first. */
 export function levelFeature(level: number): string {

@@ -77,6 +77,16 @@ export const limits = {
   loginCharactersMax: 32 * 1024,
   /** The most that htpasswd makes. Each step doubles the time: this one takes about ten seconds. */
   bcryptCostMax: 17,
+  /** Certificates that are being ordered at one time: Let's Encrypt takes 20 requests a second from an address. */
+  ordersAtOnceMax: 10,
+  /** `host retry` for one name: Let's Encrypt bars a name after five failures in an hour. */
+  retriesPerHourMax: 3,
+  /** Certificates that are kept for names which no service has any more. */
+  unusedCertificatesMax: 1_000,
+  /** A chain, or a key: three certificates with RSA keys of 4096 bits have 6 kB. */
+  pemCharactersMax: 64 * 1024,
+  /** An authority's directory, an order or an account; also an external account's id and key. */
+  acmeUrlCharactersMax: 2_048,
   /** Ended tasks kept per slot; each is some kB. */
   taskHistoryMax: 1_000,
   /** The longest heartbeat period: a lost node must be noticed within the hour. */

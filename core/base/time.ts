@@ -4,6 +4,9 @@ import { CodedError } from './error.ts'
 
 export const nsPerMs = 1_000_000
 export const nsPerSecond = 1_000_000_000
+export const minuteMs = 60_000
+export const hourMs = 60 * minuteMs
+export const dayMs = 24 * hourMs
 
 const unitNs: Readonly<Record<string, number>> = {
   ns: 1,
@@ -77,6 +80,11 @@ export function formatTime(ms: number): string {
   const fraction = Math.floor(rest % 1000)
   const decimals = fraction === 0 ? '' : `.${String(fraction).padStart(3, '0').replace(/0+$/, '')}`
   return `${String(year).padStart(4, '0')}-${two(month)}-${two(day)}T${clock}${decimals}Z`
+}
+
+/** The day in UTC: "2027-03-20". */
+export function formatDay(ms: number): string {
+  return formatTime(ms).slice(0, 10)
 }
 
 /** Days since 1970-01-01 to a date of the Gregorian calendar (Howard Hinnant, civil_from_days). */

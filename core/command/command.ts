@@ -13,7 +13,15 @@ import type {
   SecretId,
   ServiceId,
 } from '../base/id.ts'
-import type { ClusterEpoch, ClusterKey, ClusterSpec, JoinSecrets } from '../object/cluster.ts'
+import type { OrderFault, SecretFinding, Validity } from '../object/certificate.ts'
+import type {
+  AcmeSettings,
+  ClusterEpoch,
+  ClusterKey,
+  ClusterSpec,
+  HostRoot,
+  JoinSecrets,
+} from '../object/cluster.ts'
 import type { NetworkSpec } from '../object/network.ts'
 import type {
   NodeDescription,
@@ -200,6 +208,68 @@ export type Command =
       readonly type: 'tasks.report'
       readonly nodeId: NodeId
       readonly reports: readonly TaskReport[]
+    }
+  | CertificateCommand
+
+/** Which attempt a command is of, as its job has it. One that is over, or another manager's by now, is refused: conflict. */
+export interface AttemptRef {
+  readonly name: string
+  readonly turn: number
+}
+
+/** The first two are people's. Each of the others ends a job of core/control/certificate-work.ts. */
+export type CertificateCommand =
+  /** `swarm update --acme`, `--acme-eab`: in place of the settings in force. Another authority means another account. */
+  | { readonly type: 'acme.set'; readonly settings: AcmeSettings }
+  /** `host retry`. Throws not-found, failed-precondition (nothing to ask for), resource-exhausted (three an hour). */
+  | { readonly type: 'certificate.retry'; readonly name: string }
+  /** The first counts; later ones change nothing. */
+  | { readonly type: 'root.made'; readonly root: HostRoot }
+  /** The first counts; later ones change nothing. */
+  | { readonly type: 'account.keyed'; readonly key: string; readonly thumbprint: string }
+  | { readonly type: 'account.registered'; readonly thumbprint: string; readonly url: string }
+  | ({
+      readonly type: 'certificate.ordered'
+      readonly url: string
+      /** PEM, P-256, fresh. */
+      readonly key: string
+      /** The `Date` of the authority's answer: the leader's clock is judged by it. */
+      readonly authorityMs?: number
+    } & AttemptRef)
+  | ({
+      readonly type: 'certificate.issued'
+      /** PEM, for the order's key. */
+      readonly chain: string
+      /** RFC 9773, 4.1; only if the directory has `renewalInfo`. */
+      readonly renewalId?: string
+    } & AttemptRef &
+      Validity)
+  | ({ readonly type: 'certificate.failed'; readonly fault: OrderFault } & AttemptRef)
+  /** DNS says something else than the job knew. */
+  | {
+      readonly type: 'certificate.resolved'
+      readonly name: string
+      readonly addresses: readonly string[]
+    }
+  /** The authority's `suggestedWindow`. The same as before makes no entry. */
+  | {
+      readonly type: 'certificate.advised'
+      readonly name: string
+      readonly renewalId: string
+      readonly window: Validity
+    }
+  /** With the dates of the job. */
+  | ({
+      readonly type: 'certificate.signed'
+      readonly name: string
+      readonly chain: string
+      readonly key: string
+    } & Validity)
+  | {
+      readonly type: 'certificate.inspected'
+      readonly name: string
+      readonly secretId: SecretId
+      readonly finding: SecretFinding
     }
 
 export type CommandType = Command['type']

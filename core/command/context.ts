@@ -8,4 +8,6 @@ export interface CommandContext {
   readonly random: Random
   /** True if the cluster still has a quorum of reachable managers without this one. */
   readonly hasQuorumWithout: (id: NodeId) => boolean
+  /** Who runs the command, and its wall clock, by which certificates are dated. Absent: the draft's time does. */
+  readonly leader?: { readonly id: NodeId; readonly wallMs: number }
 }

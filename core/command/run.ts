@@ -3,6 +3,17 @@
 
 import { CodedError } from '../base/error.ts'
 import type { Draft } from '../store/draft.ts'
+import { keepAccountKey, keepAccountUrl, keepRoot, setAcme } from './acme.ts'
+import {
+  keepAddresses,
+  keepFailure,
+  keepFinding,
+  keepIssued,
+  keepOrder,
+  keepSigned,
+  keepWindow,
+  retryCertificate,
+} from './certificate.ts'
 import { initCluster, recoverCluster, updateCluster } from './cluster.ts'
 import type { Command, CommandAnswer, CommandType } from './command.ts'
 import type { CommandContext } from './context.ts'
@@ -75,6 +86,18 @@ const runners: { readonly [Type in CommandType]: Runner<Type> } = {
   'volumes.track': beginWithVolumes,
   'volumes.report': reportVolumes,
   'tasks.report': reportTasks,
+  'acme.set': setAcme,
+  'root.made': keepRoot,
+  'account.keyed': keepAccountKey,
+  'account.registered': keepAccountUrl,
+  'certificate.retry': retryCertificate,
+  'certificate.ordered': keepOrder,
+  'certificate.issued': keepIssued,
+  'certificate.failed': keepFailure,
+  'certificate.resolved': keepAddresses,
+  'certificate.advised': keepWindow,
+  'certificate.signed': keepSigned,
+  'certificate.inspected': keepFinding,
 }
 
 /** Runs one command on the draft. Throws CodedError; the draft is then to be dropped. */

@@ -10,6 +10,11 @@ export class ClusterClock {
     return this.#nowMs
   }
 
+  /** What the host's clock shows now. */
+  get hostMs(): number {
+    return this.toHostMs(this.#nowMs)
+  }
+
   /** Moves on with the host's clock and returns the time; a clock that was put back is not followed. */
   advance(hostMs: number): number {
     const nowMs = hostMs + this.#aheadMs
@@ -30,5 +35,9 @@ export class ClusterClock {
 
   toHostMs(atMs: number): number {
     return atMs - this.#aheadMs
+  }
+
+  fromHostMs(hostMs: number): number {
+    return hostMs + this.#aheadMs
   }
 }

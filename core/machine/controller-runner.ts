@@ -8,6 +8,7 @@ import { estimateSize } from '../base/size.ts'
 import { runControllers } from '../control/pipeline.ts'
 import { isEnded } from '../object/task.ts'
 import type { Change } from '../store/change.ts'
+import type { CertificateRunner } from './certificate-runner.ts'
 import { dirtyServices } from './dirty.ts'
 import type { ManagerContext } from './manager-context.ts'
 
@@ -17,6 +18,8 @@ export interface ControllerRunnerOptions {
   readonly propose: (changes: readonly Change[], nowMs: number) => void
   /** True for a node that has a session with this leader. */
   readonly isHeard: (node: NodeId) => boolean
+  /** Writes into the same entries: the one that makes a service's tasks makes its certificates. */
+  readonly certificates: CertificateRunner
 }
 
 /** What the controllers write beyond this goes in several entries; raft takes 4 MiB in one. */
@@ -43,7 +46,7 @@ export class ControllerRunner {
 
   /** Infinity: not by time. */
   get wakeAtMs(): number {
-    return Math.min(...this.#wakes.values())
+    return Math.min(this.#options.certificates.wakeAtMs, ...this.#wakes.values())
   }
 
   /** This manager leads now: all is looked at once. */
@@ -52,10 +55,12 @@ export class ControllerRunner {
     for (const service of newest.all('service')) this.#wake(service.id, nowMs)
     // Tasks whose service is gone are still to be reaped.
     for (const task of newest.all('task')) this.#wake(task.serviceId, nowMs)
+    this.#options.certificates.begin()
   }
 
   end(): void {
     this.#wakes.clear()
+    this.#options.certificates.end()
   }
 
   /** These changes are about to be proposed: they are not in the store's newest view yet. */
@@ -63,6 +68,7 @@ export class ControllerRunner {
     changes: readonly Change[],
     { nowMs, isReport }: { readonly nowMs: number; readonly isReport: boolean },
   ): void {
+    this.#options.certificates.follow(changes)
     const mayWait = isReport && !changes.some(isOfEnded)
     for (const id of dirtyServices(this.#context.store.newest, changes)) {
       this.#wake(id, nowMs + (mayWait ? this.#paceMs(id) : 0))
@@ -77,18 +83,23 @@ export class ControllerRunner {
   /** Runs the controllers on the services whose time has come, until none asks for more. */
   run(nowMs: number): void {
     const { store, raft, isReady } = this.#context
+    const { certificates } = this.#options
     for (let pass = 0; pass < passesMax && isReady(); pass++) {
       const due = this.due(nowMs)
-      if (due.length === 0) return
+      const areCertificatesDue = certificates.isDue()
+      if (due.length === 0 && !areCertificatesDue) return
       for (const id of due) this.#wakes.delete(id)
       const draft = store.draft({ index: raft.lastIndex + 1, nowMs })
       const later = new Map<ServiceId, number>()
-      runControllers(draft, {
-        services: due,
-        random: this.#options.random,
-        isHeard: this.#options.isHeard,
-        wake: (id, atMs) => later.set(id, Math.min(atMs, later.get(id) ?? Infinity)),
-      })
+      if (due.length > 0) {
+        runControllers(draft, {
+          services: due,
+          random: this.#options.random,
+          isHeard: this.#options.isHeard,
+          wake: (id, atMs) => later.set(id, Math.min(atMs, later.get(id) ?? Infinity)),
+        })
+      }
+      if (areCertificatesDue) certificates.run(draft)
       const changes = draft.changes()
       const isTaken = changes.length === 0 || this.#propose(changes, nowMs)
       // What the controllers wrote is not looked at again by itself, only at the times they named.
@@ -96,6 +107,7 @@ export class ControllerRunner {
       for (const [id, atMs] of later) this.#wake(id, atMs)
       // The log is full or leadership is going: these services are looked at again.
       if (!isTaken) for (const id of due) this.#wake(id, nowMs + refusedMs)
+      if (!isTaken && areCertificatesDue) certificates.retryAfter(refusedMs)
       for (const id of due) this.#measure(id)
     }
   }

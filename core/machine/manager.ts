@@ -15,6 +15,7 @@
 //   proposer.ts            commands, their entries and answers      sessions.ts    what nodes are told
 //   pending-reads.ts       reads, and commands that change nothing  members.ts     who is a manager
 //   controller-runner.ts   which services need a look, and when     snapshots.ts   of the store
+//   certificate-runner.ts  the same for certificates
 
 import { assert, unreachable } from '../base/assert.ts'
 import type { Random } from '../base/random.ts'
@@ -24,6 +25,7 @@ import type { Entry, Raft, RaftEvent, RaftUpdate, RoleState, SnapshotHead } from
 import type { Applied } from '../store/change.ts'
 import { Store } from '../store/store.ts'
 import type { View } from '../store/view.ts'
+import { CertificateRunner } from './certificate-runner.ts'
 import { ClusterClock } from './cluster-clock.ts'
 import { ControllerRunner } from './controller-runner.ts'
 import type { ManagerContext } from './manager-context.ts'
@@ -77,11 +79,16 @@ export class ManagerMachine {
       random,
       propose: (changes, nowMs) => this.#proposer.propose(changes, nowMs),
       isHeard: (node) => this.#sessions.isOpen(node),
+      certificates: new CertificateRunner(context, {
+        clock: this.#clock,
+        isReachable: (id) => this.#members.isReachable(id),
+      }),
     })
     this.#proposer = new Proposer(context, {
       ...{ random, reads: this.#reads, controllers: this.#controllers },
       hasQuorumWithout: (id) => this.#members.hasQuorumWithout(id),
       isDiskFull: () => this.#isDiskFull,
+      wallMs: () => this.#clock.hostMs,
     })
     this.#sessions = new Sessions(context)
     this.#snapshots = new Snapshots(context, snapshot?.index ?? 0)

@@ -12,6 +12,7 @@ import type { Random } from '../base/random.ts'
 import { estimateSize } from '../base/size.ts'
 import type { Command, CommandAnswer } from '../command/command.ts'
 import { runCommand } from '../command/run.ts'
+import { nodeOfMember } from '../object/node.ts'
 import type { Entry, RaftRefusal } from '../raft/types.ts'
 import type { Change } from '../store/change.ts'
 import { watchReads } from '../store/draft.ts'
@@ -27,6 +28,8 @@ export interface ProposerOptions {
   /** True if the managers that answer are a majority without this one. */
   readonly hasQuorumWithout: (id: NodeId) => boolean
   readonly isDiskFull: () => boolean
+  /** This host's clock, not the cluster's. */
+  readonly wallMs: () => number
 }
 
 interface PendingAnswer {
@@ -126,13 +129,14 @@ export class Proposer {
     const { raft, store } = this.#context
     const { random, reads, hasQuorumWithout } = this.#options
     const draft = store.draft({ index: raft.lastIndex + 1, nowMs })
+    const leader = { id: nodeOfMember(raft.id), wallMs: this.#options.wallMs() }
     let isRead = false
     const onRead = (): void => {
       isRead = true
     }
     const answer = outcomeOf(() =>
       runCommand(requestId === undefined ? draft : watchReads(draft, onRead), command, {
-        ...{ random, hasQuorumWithout },
+        ...{ random, hasQuorumWithout, leader },
       }),
     )
     if (answer instanceof CodedError) {

@@ -55,6 +55,41 @@ export interface ClusterEpoch {
   readonly isForced: boolean
 }
 
+/** Whom the cluster asks for the certificates of public names. */
+export interface AcmeSettings {
+  /** Of the authority (RFC 8555, 7.1.1). Absent: off, all names get certificates of the cluster's own root. */
+  readonly directoryUrl?: string
+  /** External account binding (RFC 8555, 7.3.4). `key` is base64url, and secret. */
+  readonly binding?: { readonly keyId: string; readonly key: string }
+}
+
+export const defaultAcme: AcmeSettings = {
+  directoryUrl: 'https://acme-v02.api.letsencrypt.org/directory',
+}
+
+/** The settings in force. */
+export function acmeOf(cluster: Pick<Cluster, 'acme'> | undefined): AcmeSettings {
+  return cluster?.acme ?? defaultAcme
+}
+
+/** The cluster's account with the authority in force. Its key is committed before the authority hears of it. */
+export interface AcmeAccount {
+  /** PEM, P-256. */
+  readonly key: string
+  /** Of that key (RFC 7638), base64url. */
+  readonly thumbprint: string
+  /** Absent until it is registered. */
+  readonly url?: string
+}
+
+/** The cluster's own certificate authority for host names. Made once: devices are told to trust it. */
+export interface HostRoot {
+  /** PEM. */
+  readonly certificate: string
+  /** PEM. */
+  readonly key: string
+}
+
 export interface Cluster extends Meta<ClusterId> {
   readonly kind: 'cluster'
   readonly spec: ClusterSpec
@@ -73,4 +108,10 @@ export interface Cluster extends Meta<ClusterId> {
   readonly epoch?: ClusterEpoch
   /** What an agent must know to be a manager (core/store/level.ts); absent: 1. */
   readonly stateLevel?: number
+  // What concerns host names stands beside the spec, and has commands of its own: a client that does not
+  // know it sends a whole spec without it.
+  /** Absent: `defaultAcme`. */
+  readonly acme?: AcmeSettings
+  readonly acmeAccount?: AcmeAccount
+  readonly hostRoot?: HostRoot
 }

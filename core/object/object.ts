@@ -5,6 +5,7 @@
 // through msgpack. Times are milliseconds since 1970, durations say their unit in the name.
 
 import type { Attachment } from './attachment.ts'
+import type { Certificate } from './certificate.ts'
 import type { Cluster } from './cluster.ts'
 import type { Login } from './login.ts'
 import type { Network } from './network.ts'
@@ -25,6 +26,7 @@ export type ClusterObject =
   | Config
   | Volume
   | Login
+  | Certificate
 export type ObjectKind = ClusterObject['kind']
 
 /** The object type of a kind. */
@@ -43,6 +45,7 @@ export const levelOfKind: { readonly [Kind in ObjectKind]: number } = {
   config: 1,
   volume: 2,
   login: 2,
+  certificate: 3,
   service: 1,
   task: 1,
 }

@@ -8,10 +8,10 @@ import { registerHooks } from 'node:module'
 /** File -> a text in it, and what stands there by then. */
 const changes: Readonly<Record<string, readonly (readonly [string, string])[]>> = {
   '/agent/base/version.ts': [
-    ['stateLevel: number = 2', 'stateLevel: number = 3'],
+    ['stateLevel: number = 3', 'stateLevel: number = 4'],
     ["'0.0.0-source'", "'0.0.0-later'"],
   ],
-  '/core/object/object.ts': [['task: 1,', 'task: 1, parcel: 3,']],
+  '/core/object/object.ts': [['task: 1,', 'task: 1, parcel: 4,']],
   '/core/command/run.ts': [
     [
       "'tasks.report': reportTasks,",

@@ -244,14 +244,14 @@ await t.test('who is put back meanwhile is no manager, and loses nothing', { ski
   await cluster.replace(t, 0, 'later')
   await cluster.agent(0).stop()
   t.match(await storeParcel(1), { status: 200 })
-  t.same([0, 1, 2].map(versionOf), ['1', '3', '3'])
+  t.same([0, 1, 2].map(versionOf), ['1', '4', '4'])
   await cluster.put(0, 'released')
   await awaitFault('n1')
   await cluster.awaitManager('n1', 'unreachable', 1)
   await cluster.awaitRunning('first', 4, { index: 1 })
   await cluster.replace(t, 0, 'later')
   t.same(await parcels(0), ['a'])
-  await awaitVersion(0, '3')
+  await awaitVersion(0, '4')
 })
 
 await t.test('such a cluster has no released managers, and they hear why', { skip }, async (t) => {
@@ -260,7 +260,7 @@ await t.test('such a cluster has no released managers, and they hear why', { ski
   const flags = ['--state-dir', stateFolder, '--socket', socket]
   t.match(await cluster.lab.host(0).run([...cluster.commands.released, 'daemon', ...flags]), {
     code: 1,
-    stderr: /has version 3, this agent knows versions up to 1: start the newer agent again, or/,
+    stderr: /has version 4, this agent knows versions up to 1: start the newer agent again, or/,
   })
   t.match(await cluster.cli(1, 'node', 'promote', 'n4'), {
     code: 1,
@@ -277,7 +277,7 @@ await t.test('such a cluster has no released managers, and they hear why', { ski
   await cluster.put(3, 'later')
   await cluster.must(3, 'join', token)
   t.same(await parcels(3), ['a'])
-  await awaitVersion(3, '3')
+  await awaitVersion(3, '4')
   await cluster.must(1, 'node', 'demote', 'n4')
   await awaitVersion(3, '1')
   // Promoted while it is away, and another agent starts.

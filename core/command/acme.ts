@@ -1,0 +1,90 @@
+// Commands on what all host names share: the authority, the account with it, and the cluster's own root.
+
+import { equal } from '../base/equal.ts'
+import { CodedError } from '../base/error.ts'
+import type { Certificate } from '../object/certificate.ts'
+import { acmeOf, type Cluster } from '../object/cluster.ts'
+import { levelOfKind } from '../object/object.ts'
+import { checkPem, checkUrl, validateAcme } from '../spec/acme.ts'
+import type { Draft } from '../store/draft.ts'
+import { requireLevel } from '../store/level.ts'
+import type { Command, CommandAnswer } from './command.ts'
+
+/** Throws invalid-argument; failed-precondition while not all managers know of certificates. */
+export function setAcme(
+  draft: Draft,
+  { settings }: Extract<Command, { type: 'acme.set' }>,
+): CommandAnswer {
+  validateAcme(settings)
+  const { acmeAccount, ...cluster } = clusterOf(draft)
+  const answer = { id: cluster.id, warnings: [] }
+  const before = acmeOf(cluster)
+  if (equal(before, settings)) return answer
+  const isSameAccount =
+    before.directoryUrl === settings.directoryUrl &&
+    (settings.binding === undefined || equal(before.binding, settings.binding))
+  const account = isSameAccount && acmeAccount !== undefined ? { acmeAccount } : {}
+  draft.put<Cluster>({ ...cluster, acme: settings, ...account })
+  if (isSameAccount) return answer
+  // Orders are an account's, and troubles an authority's.
+  for (const { attempt, order, trouble, ...rest } of draft.all('certificate')) {
+    if ((attempt ?? order ?? trouble) !== undefined) draft.put<Certificate>(rest)
+  }
+  return answer
+}
+
+/** The first counts. */
+export function keepRoot(
+  draft: Draft,
+  { root }: Extract<Command, { type: 'root.made' }>,
+): CommandAnswer {
+  const { certificate, key } = root
+  checkPem({ chain: certificate, key })
+  const cluster = clusterOf(draft)
+  if (cluster.hostRoot === undefined)
+    draft.put<Cluster>({ ...cluster, hostRoot: { certificate, key } })
+  return { id: cluster.id, warnings: [] }
+}
+
+/** The first counts. */
+export function keepAccountKey(
+  draft: Draft,
+  { key, thumbprint }: Extract<Command, { type: 'account.keyed' }>,
+): CommandAnswer {
+  checkPem({ key })
+  // Nodes write it into their answers.
+  if (!/^[\w-]{43}$/.test(thumbprint)) {
+    throw new CodedError(
+      'invalid-argument',
+      "an account's thumbprint is 43 characters of base64url",
+    )
+  }
+  const cluster = clusterOf(draft)
+  if (cluster.acmeAccount === undefined)
+    draft.put<Cluster>({ ...cluster, acmeAccount: { key, thumbprint } })
+  return { id: cluster.id, warnings: [] }
+}
+
+/** Throws conflict if the cluster has another account by now. */
+export function keepAccountUrl(
+  draft: Draft,
+  { thumbprint, url }: Extract<Command, { type: 'account.registered' }>,
+): CommandAnswer {
+  checkUrl(url, "the account's URL")
+  const cluster = clusterOf(draft)
+  const { acmeAccount } = cluster
+  if (acmeAccount?.thumbprint !== thumbprint) {
+    throw new CodedError('conflict', 'the cluster has another ACME account by now')
+  }
+  if (acmeAccount.url === undefined)
+    draft.put<Cluster>({ ...cluster, acmeAccount: { ...acmeAccount, url } })
+  return { id: cluster.id, warnings: [] }
+}
+
+/** The cluster, at the level at which no manager drops these fields. */
+function clusterOf(draft: Draft): Cluster {
+  if (draft.cluster() !== undefined) requireLevel(draft, levelOfKind.certificate)
+  const cluster = draft.cluster()
+  if (cluster === undefined) throw new CodedError('not-found', 'cluster not found')
+  return cluster
+}

@@ -1,0 +1,290 @@
+// Commands on the certificate of one name: what the agents of managers have done for it, and `host retry`.
+// They write down what has happened; what is to happen next, core/control/certificates.ts decides.
+
+import { parseIp } from '../base/address.ts'
+import { equal } from '../base/equal.ts'
+import { CodedError } from '../base/error.ts'
+import { limits } from '../base/limits.ts'
+import { below } from '../base/random.ts'
+import { shownText } from '../base/text.ts'
+import { formatDay, formatTime, hourMs, minuteMs } from '../base/time.ts'
+import { type Failure, sortedAddresses, troubleAfter } from '../control/certificate-trouble.ts'
+import { clockSkewMsMax } from '../control/certificate-work.ts'
+import type {
+  Certificate,
+  IssuedCertificate,
+  SecretFinding,
+  Validity,
+} from '../object/certificate.ts'
+import { acmeOf, type Cluster } from '../object/cluster.ts'
+import { coversName } from '../object/host-labels.ts'
+import { checkPem, checkUrl } from '../spec/acme.ts'
+import type { Draft } from '../store/draft.ts'
+import { hostsOf } from '../store/hosts.ts'
+import type { AttemptRef, Command, CommandAnswer } from './command.ts'
+import type { CommandContext } from './context.ts'
+
+type Of<Step extends string> = Extract<Command, { type: `certificate.${Step}` }>
+type Attempted = Certificate & Required<Pick<Certificate, 'manager'>>
+
+/** A change of DNS is followed at once so often, then at this distance: authorities count failures, five an hour. */
+const promptTries = 3
+const dnsPauseMs = 15 * minuteMs
+
+/** Throws conflict if the attempt is over, or has an order. */
+export function keepOrder(
+  draft: Draft,
+  command: Of<'ordered'>,
+  context: CommandContext,
+): CommandAnswer {
+  const { url, key, authorityMs } = command
+  checkUrl(url, "the order's URL")
+  checkPem({ key })
+  const certificate = attempted(draft, command)
+  if (certificate.order !== undefined)
+    throw new CodedError('conflict', `${certificate.name} has an order already`)
+  const wallMs = wallMsOf(draft, context)
+  const manager = { id: certificate.manager.id, sinceMs: wallMs }
+  const ordered = { ...certificate, manager, order: { url, key, atMs: authorityMs ?? wallMs } }
+  const aheadMs = wallMs - (authorityMs ?? wallMs)
+  if (Math.abs(aheadMs) <= clockSkewMsMax) return put(draft, ordered)
+  // It is the leader's clock that has called it due, and would call the next one so too.
+  const managerId = context.leader?.id ?? manager.id
+  return fail(draft, certificate, { fault: { type: 'clock', aheadMs }, managerId, wallMs })
+}
+
+/** Throws conflict if the attempt is over, or has no order. */
+export function keepIssued(
+  draft: Draft,
+  command: Of<'issued'>,
+  context: CommandContext,
+): CommandAnswer {
+  const { name, chain, startMs, endMs, renewalId } = command
+  checkPem({ chain })
+  checkDates(command)
+  if (renewalId !== undefined && !/^[\w-]{1,200}\.[\w-]{1,200}$/.test(renewalId)) {
+    throw new CodedError(
+      'invalid-argument',
+      "a certificate's id is two parts of base64url (RFC 9773, 4.1)",
+    )
+  }
+  const { attempt: _attempt, trouble: _trouble, order, ...rest } = attempted(draft, command)
+  const { directoryUrl } = acmeOf(draft.cluster())
+  if (order === undefined || directoryUrl === undefined)
+    throw new CodedError('conflict', `${name} has no order`)
+  const wallMs = wallMsOf(draft, context)
+  const lifeMs = endMs - startMs
+  const isHasty = rest.issued !== undefined && wallMs - rest.issued.receivedAtMs < hourMs
+  const issued: IssuedCertificate = {
+    ...{ chain, key: order.key, startMs, endMs, directoryUrl, receivedAtMs: wallMs },
+    renewAtMs: startMs + Math.floor(parseIp(name) === undefined ? (lifeMs * 2) / 3 : lifeMs / 2),
+    ...(renewalId === undefined ? {} : { renewalId }),
+    ...(isHasty ? { restUntilMs: wallMs + Math.min(hourMs, Math.ceil(lifeMs / 3)) } : {}),
+  }
+  return put(draft, { ...rest, issued })
+}
+
+/** Throws conflict if the attempt is over. */
+export function keepFailure(
+  draft: Draft,
+  command: Of<'failed'>,
+  context: CommandContext,
+): CommandAnswer {
+  const { fault } = command
+  const certificate = attempted(draft, command)
+  const { issued, order, manager } = certificate
+  const wallMs = wallMsOf(draft, context)
+  const cluster = draft.cluster()
+  const problem = fault.type === 'problem' ? fault.problem : ''
+  const wasReplacing =
+    order === undefined && issued?.renewalId !== undefined && issued.isReplaced !== true
+  // RFC 9773, 5: also one of another account, or that the authority has forgotten, cannot be replaced.
+  if (
+    wasReplacing &&
+    ['alreadyReplaced', 'conflict', 'malformed', 'unauthorized'].includes(problem)
+  ) {
+    const again = { manager: { id: manager.id, sinceMs: wallMs }, attempt: { turn: draft.index } }
+    return put(draft, { ...certificate, ...again, issued: { ...issued, isReplaced: true } })
+  }
+  if (problem === 'accountDoesNotExist' && cluster?.acmeAccount?.url !== undefined) {
+    const { key, thumbprint } = cluster.acmeAccount
+    draft.put<Cluster>({ ...cluster, acmeAccount: { key, thumbprint } })
+  }
+  return fail(draft, certificate, { fault, managerId: manager.id, wallMs })
+}
+
+/** The order is kept unless the authority has said that it leads to nothing. */
+function fail(draft: Draft, certificate: Certificate, failure: Failure): CommandAnswer {
+  const { attempt: _, order, ...rest } = certificate
+  const trouble = troubleAfter(draft, certificate, failure)
+  const isAlive =
+    order !== undefined && ['authority-away', 'clock', 'rate-limit'].includes(trouble.kind)
+  return put(draft, { ...rest, trouble, ...(isAlive ? { order } : {}) })
+}
+
+/** Nothing if it is no news, or nobody waits for it. */
+export function keepAddresses(
+  draft: Draft,
+  command: Of<'resolved'>,
+  context: CommandContext,
+): CommandAnswer {
+  const certificate = certificateOf(draft, command.name)
+  const answer = { id: certificate.id, warnings: [] }
+  if (certificate.trouble === undefined || certificate.attempt !== undefined) return answer
+  const { addresses, ...trouble } = certificate.trouble
+  if (addresses === undefined || equal(addresses, sortedAddresses(command.addresses))) return answer
+  const soonestMs =
+    trouble.tries <= promptTries ? wallMsOf(draft, context) : trouble.atMs + dnsPauseMs
+  return put(draft, {
+    ...certificate,
+    trouble: { ...trouble, nextTryAtMs: Math.min(trouble.nextTryAtMs, soonestMs) },
+  })
+}
+
+/** Draws a time in the window (RFC 9773, 4.2). Throws conflict if the name has another certificate by now. */
+export function keepWindow(
+  draft: Draft,
+  command: Of<'advised'>,
+  { random }: CommandContext,
+): CommandAnswer {
+  const { startMs, endMs } = command.window
+  const window = { startMs, endMs }
+  checkDates(window)
+  const certificate = certificateOf(draft, command.name)
+  const { issued, name } = certificate
+  if (issued?.renewalId !== command.renewalId)
+    throw new CodedError('conflict', `${name} has another certificate by now`)
+  if (equal(issued.window, window)) return { id: certificate.id, warnings: [] }
+  const drawnMs = startMs + Math.floor(((endMs - startMs) * below(random, 1_000)) / 1_000)
+  // Whatever is advised, there is time left to try again.
+  const latestMs = issued.endMs - Math.ceil((issued.endMs - issued.startMs) / 10)
+  return put(draft, {
+    ...certificate,
+    issued: { ...issued, window, renewAtMs: Math.min(drawnMs, latestMs) },
+  })
+}
+
+/** Throws conflict unless one with these dates is wanted. */
+export function keepSigned(draft: Draft, command: Of<'signed'>): CommandAnswer {
+  const { name, chain, key, startMs, endMs } = command
+  checkPem({ chain, key })
+  const { signing, ...rest } = certificateOf(draft, name)
+  if (!equal(signing, { startMs, endMs }))
+    throw new CodedError('conflict', `${name} needs no such certificate any more`)
+  return put(draft, { ...rest, signed: { chain, key, startMs, endMs } })
+}
+
+/** A secret that is of no use leaves the name what it had. Throws conflict unless that secret waits to be read. */
+export function keepFinding(
+  draft: Draft,
+  command: Of<'inspected'>,
+  context: CommandContext,
+): CommandAnswer {
+  const { name, secretId: id, finding } = command
+  const certificate = certificateOf(draft, name)
+  if (certificate.secret?.id !== id || certificate.secret.verdict !== undefined) {
+    throw new CodedError('conflict', `${name} does not wait for secret ${id} any more`)
+  }
+  const reason = faultOf(finding, { name, wallMs: wallMsOf(draft, context) })
+  if (reason !== undefined || finding.type !== 'found') {
+    return put(draft, {
+      ...certificate,
+      secret: { id, verdict: { type: 'bad', reason: shownText(reason ?? '', 300) } },
+    })
+  }
+  const { chain, key, startMs, endMs } = finding
+  checkPem({ chain, key })
+  return put(draft, {
+    ...certificate,
+    secret: { id, verdict: { type: 'good' } },
+    supplied: { chain, key, startMs, endMs },
+  })
+}
+
+function faultOf(
+  finding: SecretFinding,
+  { name, wallMs }: { name: string; wallMs: number },
+): string | undefined {
+  if (finding.type === 'unusable') return finding.reason
+  const { names, chain, key, endMs } = finding
+  if (Math.max(chain.length, key.length) > limits.pemCharactersMax) {
+    return `has a chain or key of more than ${limits.pemCharactersMax} characters`
+  }
+  if (!names.some((each) => each.toLowerCase() === name || coversName(each.toLowerCase(), name))) {
+    return `has a certificate for ${names.slice(0, 3).join(', ') || 'no name'}${names.length > 3 ? ' and others' : ''}, not for ${name}`
+  }
+  return endMs <= wallMs ? `has a certificate that ended on ${formatDay(endMs)}` : undefined
+}
+
+/**
+ * Asks the authority now, also for one that is good; has a secret read again. Throws not-found, failed-precondition,
+ * resource-exhausted.
+ */
+export function retryCertificate(
+  draft: Draft,
+  { name }: Of<'retry'>,
+  context: CommandContext,
+): CommandAnswer {
+  if (!hostsOf(draft).has(name))
+    throw new CodedError('not-found', `no service has the host ${shownText(name, 300)}`)
+  const certificate = draft.get('certificate', name)
+  const wallMs = wallMsOf(draft, context)
+  if (certificate?.secret !== undefined && certificate.manager !== undefined) {
+    const manager = { id: certificate.manager.id, sinceMs: wallMs }
+    return put(draft, { ...certificate, manager, secret: { id: certificate.secret.id } })
+  }
+  if (certificate?.source !== 'authority') {
+    throw new CodedError(
+      'failed-precondition',
+      `no authority is asked for ${name}: there is nothing to try again`,
+    )
+  }
+  const { attempt, trouble, issued, retriesAtMs = [] } = certificate
+  if (attempt !== undefined)
+    return { id: certificate.id, warnings: [`${name} is being ordered already`] }
+  const recent = retriesAtMs.filter((atMs) => Math.abs(wallMs - atMs) < hourMs)
+  if (recent.length >= limits.retriesPerHourMax) {
+    const next = formatTime(Math.min(...recent) + hourMs + minuteMs).slice(11, 16)
+    const text = `${name} was tried again ${recent.length} times within an hour, and authorities bar who fails more often: try after ${next} UTC`
+    throw new CodedError('resource-exhausted', text)
+  }
+  const counted = { ...certificate, retriesAtMs: [...recent, wallMs] }
+  if (trouble !== undefined)
+    return put(draft, { ...counted, trouble: { ...trouble, nextTryAtMs: wallMs } })
+  if (issued === undefined) return put(draft, counted)
+  const { restUntilMs: _, ...rested } = issued
+  return put(draft, {
+    ...counted,
+    issued: { ...rested, renewAtMs: Math.min(issued.renewAtMs, wallMs) },
+  })
+}
+
+/** The certificate, if that attempt is its present one. */
+function attempted(draft: Draft, { name, turn }: AttemptRef): Attempted {
+  const { manager, ...certificate } = certificateOf(draft, name)
+  if (manager !== undefined && certificate.attempt?.turn === turn)
+    return { ...certificate, manager }
+  throw new CodedError(
+    'conflict',
+    `attempt ${turn} for ${name} is over, or another manager has taken it up`,
+  )
+}
+
+function certificateOf(draft: Draft, name: string): Certificate {
+  const certificate = draft.get('certificate', name)
+  if (certificate !== undefined) return certificate
+  throw new CodedError('conflict', `${shownText(name, 300)} needs no certificate any more`)
+}
+
+function checkDates({ startMs, endMs }: Validity): void {
+  if (Number.isFinite(startMs) && Number.isFinite(endMs) && startMs < endMs) return
+  throw new CodedError('invalid-argument', `${startMs} to ${endMs} is no span of time`)
+}
+
+function wallMsOf(draft: Draft, { leader }: CommandContext): number {
+  return leader?.wallMs ?? draft.nowMs
+}
+
+function put(draft: Draft, certificate: Certificate): CommandAnswer {
+  return { id: draft.put<Certificate>(certificate).id, warnings: [] }
+}

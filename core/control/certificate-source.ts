@@ -1,0 +1,57 @@
+// Certificate source: where the certificate of a name is to come from, by its labels and the cluster's settings.
+
+import { equal } from '../base/equal.ts'
+import { acmeOf } from '../object/cluster.ts'
+import { isPrivateName } from '../object/host-labels.ts'
+import { wildcardOver } from '../store/certificates.ts'
+import { type Host, hostsOf } from '../store/hosts.ts'
+import type { View } from '../store/view.ts'
+
+export type CertificateSource =
+  | { readonly type: 'off' }
+  | { readonly type: 'authority' }
+  /** `isUnprovable`: a public one was wanted, but it is a wildcard, and http-01 proves none (RFC 8555, 8.3). */
+  | { readonly type: 'root'; readonly isUnprovable: boolean }
+  | { readonly type: 'secret'; readonly name: string }
+  /** It has none of its own: that of the wildcard of this name does. */
+  | { readonly type: 'wildcard'; readonly name: string }
+
+export function sourceOf(view: View, host: Host): CertificateSource {
+  const own = ownSource(view, host)
+  if (own.type === 'off' || own.type === 'secret') return own
+  const wildcard = hostsOf(view).get(wildcardOver(host.name))
+  if (wildcard === undefined || wildcard.name === host.name || !mayShareKey(wildcard, host))
+    return own
+  const { type } = ownSource(view, wildcard)
+  const isCovered =
+    type === 'secret'
+      ? host.https.type === 'auto' && isSupplied(view, { wildcard, host })
+      : type === 'root' && own.type === 'root'
+  return isCovered ? { type: 'wildcard', name: wildcard.name } : own
+}
+
+function ownSource(view: View, { name, https }: Host): CertificateSource {
+  if (https.type === 'off' || https.type === 'secret') return https
+  const isPublic =
+    https.type === 'auto' &&
+    !isPrivateName(name) &&
+    acmeOf(view.cluster()).directoryUrl !== undefined
+  if (isPublic && !name.startsWith('*.')) return { type: 'authority' }
+  return { type: 'root', isUnprovable: isPublic }
+}
+
+/** False if the wildcard's key would come to nodes that `skep.host.nodes` keeps it from. */
+function mayShareKey(wildcard: Host, host: Host): boolean {
+  const allowed = wildcard.routes.map(({ route }) => route.nodes)
+  return host.routes.every(({ route }) =>
+    allowed.some((nodes) => nodes.length === 0 || equal(nodes, route.nodes)),
+  )
+}
+
+/** While the wildcard's secret is being read, a new name waits for it, and one that has a certificate keeps that. */
+function isSupplied(view: View, { wildcard, host }: { wildcard: Host; host: Host }): boolean {
+  const { supplied, secret } = view.get('certificate', wildcard.name) ?? {}
+  if (supplied !== undefined) return true
+  const isBeingRead = secret !== undefined && secret.verdict === undefined
+  return isBeingRead && view.get('certificate', host.name)?.source === undefined
+}

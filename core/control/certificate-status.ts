@@ -1,0 +1,172 @@
+// Certificate status: what people are told of the certificate of a name. It holds no key.
+
+import { unreachable } from '../base/assert.ts'
+import { formatDay } from '../base/time.ts'
+import type { Certificate, Trouble, Validity } from '../object/certificate.ts'
+import { nodeName } from '../object/node.ts'
+import { servedOf } from '../store/certificates.ts'
+import { hostsOf } from '../store/hosts.ts'
+import type { View } from '../store/view.ts'
+import { type CertificateSource, sourceOf } from './certificate-source.ts'
+import { authorityName } from './certificate-trouble.ts'
+import { dueAtMs, resignAtMs } from './certificates.ts'
+
+export interface CertificateStatus {
+  /**
+   * The column CERTIFICATE of `host ls`: "until 2027-03-20", "of this cluster, until 2027-12-20", "off",
+   * "none yet: new.example has no address in DNS".
+   */
+  readonly summary: string
+  /** The whole sentence, with its remedy, of what keeps the certificate away; absent if nothing does. */
+  readonly trouble?: string
+  /** Work is under way that will bring a certificate or a trouble within moments: `service create` waits for it. */
+  readonly isPending: boolean
+  /** Where it is to come from; under a wildcard, where that one's is. */
+  readonly source: 'authority' | 'root' | 'secret' | 'off'
+  /** The wildcard whose certificate it shares. */
+  readonly wildcard?: string
+  /** What nodes serve now. `chain` is PEM. */
+  readonly served?: Validity & { readonly chain: string; readonly isStandIn: boolean }
+  /** When it is renewed by itself. */
+  readonly renewAtMs?: number
+  /** Name of the node that does the work. */
+  readonly manager?: string
+  readonly orderUrl?: string
+  /** Of the last attempt that failed. `detail`: the authority's own words, or ''. */
+  readonly failure?: Pick<Trouble, 'kind' | 'detail' | 'tries' | 'atMs' | 'nextTryAtMs'>
+}
+
+type Words = Pick<CertificateStatus, 'summary' | 'trouble' | 'isPending'>
+
+/** `nowMs`: by the wall clock. A name that no service has is `off`. */
+export function certificateStatus(view: View, name: string, nowMs: number): CertificateStatus {
+  const host = hostsOf(view).get(name)
+  const source = host === undefined ? ({ type: 'off' } as const) : sourceOf(view, host)
+  if (source.type === 'off') return { summary: 'off', isPending: false, source: 'off' }
+  if (source.type === 'wildcard')
+    return { ...certificateStatus(view, source.name, nowMs), wildcard: source.name }
+  const certificate = view.get('certificate', name)
+  // The controller follows in the next entry.
+  if (certificate?.source !== source.type) return { ...pending('being made'), source: source.type }
+  return {
+    ...wordsOf(view, certificate, { source, nowMs }),
+    source: source.type,
+    ...detailsOf(view, certificate),
+  }
+}
+
+function wordsOf(
+  view: View,
+  certificate: Certificate,
+  {
+    source,
+    nowMs,
+  }: { source: Exclude<CertificateSource, { type: 'off' | 'wildcard' }>; nowMs: number },
+): Words {
+  switch (source.type) {
+    case 'authority':
+      return wordsOfOrdered(view, certificate, nowMs)
+    case 'secret':
+      return wordsOfSupplied(certificate, { secretName: source.name, nowMs })
+    case 'root': {
+      const { name, signed } = certificate
+      if (signed === undefined) return pending('being made')
+      const summary = `of this cluster, until ${formatDay(signed.endMs)}`
+      if (!source.isUnprovable) return { summary, isPending: false }
+      const trouble = `${authorityName(view)} gives no certificate for ${name}, as port 80 cannot prove a wildcard: bring one with skep.host.https=secret:NAME, or keep the cluster's own with skep.host.https=local`
+      return { summary, trouble, isPending: false }
+    }
+    default:
+      return unreachable(source)
+  }
+}
+
+function wordsOfOrdered(view: View, certificate: Certificate, nowMs: number): Words {
+  const { issued, trouble, attempt } = certificate
+  const isPending = attempt !== undefined || dueAtMs(view, certificate, nowMs) <= nowMs
+  if (issued === undefined) {
+    if (trouble === undefined) return pending(`being ordered from ${authorityName(view)}`)
+    return { summary: `none yet: ${gist(trouble.sentence)}`, trouble: trouble.sentence, isPending }
+  }
+  const day = formatDay(issued.endMs)
+  // Whose clock is wrong cannot tell.
+  const isEnded = issued.endMs <= nowMs && trouble?.kind !== 'clock'
+  const summary = `${isEnded ? 'ended' : 'until'} ${day}`
+  if (trouble === undefined) return { summary, isPending: isEnded }
+  const standIn = issued.isEnded === true ? ", and one of the cluster's own is served" : ''
+  const rest = isEnded
+    ? `the certificate ended on ${day}${standIn}`
+    : `the certificate is good until ${day}`
+  return {
+    summary: `${summary}, not renewed: ${gist(trouble.sentence)}`,
+    trouble: `${trouble.sentence}; ${rest}`,
+    isPending,
+  }
+}
+
+function wordsOfSupplied(
+  { secret, supplied }: Certificate,
+  { secretName, nowMs }: { secretName: string; nowMs: number },
+): Words {
+  if (secret !== undefined && secret.verdict === undefined)
+    return pending(`secret ${secretName} is being read`)
+  const isEnded = supplied !== undefined && supplied.endMs <= nowMs
+  const have =
+    supplied === undefined
+      ? undefined
+      : `${isEnded ? 'ended' : 'until'} ${formatDay(supplied.endMs)}`
+  const verdict = secret?.verdict ?? { type: 'bad', reason: 'does not exist' }
+  if (verdict.type === 'good' && !isEnded)
+    return { summary: `of secret ${secretName}, ${have}`, isPending: false }
+  const fault = `secret ${secretName} ${verdict.type === 'bad' ? verdict.reason : `has a certificate that ${have?.replace(' ', ' on ')}`}`
+  const summary = have === undefined ? `none yet: ${fault}` : `${have}, not renewed: ${fault}`
+  return {
+    summary,
+    trouble: `${fault}: make it of a valid chain and its key, in PEM`,
+    isPending: false,
+  }
+}
+
+function pending(what: string): Words {
+  return { summary: `none yet: ${what}`, isPending: true }
+}
+
+/** A sentence without its remedy. */
+function gist(sentence: string): string {
+  return /^(?:\([^)]*\)|[^(])*?(?=[:;] |$)/.exec(sentence)?.[0] ?? sentence
+}
+
+function detailsOf(view: View, certificate: Certificate): Partial<CertificateStatus> {
+  const { source, signed, issued, manager, order, trouble } = certificate
+  const served = servedOf(certificate)
+  const isStandIn = served === signed && source !== 'root'
+  const renewAtMs =
+    source === 'root' && signed !== undefined
+      ? resignAtMs(signed)
+      : source === 'authority'
+        ? issued?.renewAtMs
+        : undefined
+  return {
+    ...(served === undefined
+      ? {}
+      : {
+          served: { chain: served.chain, startMs: served.startMs, endMs: served.endMs, isStandIn },
+        }),
+    ...(renewAtMs === undefined ? {} : { renewAtMs }),
+    ...(manager === undefined
+      ? {}
+      : { manager: nodeName(view.get('node', manager.id) ?? manager) }),
+    ...(order === undefined ? {} : { orderUrl: order.url }),
+    ...(trouble === undefined || source !== 'authority' ? {} : { failure: failureOf(trouble) }),
+  }
+}
+
+function failureOf({
+  kind,
+  detail,
+  tries,
+  atMs,
+  nextTryAtMs,
+}: Trouble): NonNullable<CertificateStatus['failure']> {
+  return { kind, detail, tries, atMs, nextTryAtMs }
+}

@@ -1,0 +1,265 @@
+// Certificate trouble: what a failed attempt means, in one sentence, and when it is tried again.
+//
+//   no-dns                           when DNS has changed, and daily
+//   wrong-record, old-aaaa           when DNS has changed, and as the next row: a forwarded port changes no record
+//   port-closed, refused             after 1, 10, 100 minutes, then daily
+//   rate-limit                       when the authority says
+//   authority-away, clock            after 1 minute, twice as long each time up to an hour, by another manager
+//
+// DNS is looked at only after the authority has said no, and only to explain that: behind NAT no node knows the
+// address that the name rightly leads to. The authority's words are read as Boulder and Pebble write them.
+
+import { formatIp, parseIp } from '../base/address.ts'
+import { unreachable } from '../base/assert.ts'
+import type { NodeId } from '../base/id.ts'
+import { shownText } from '../base/text.ts'
+import {
+  dayMs,
+  formatHumanDuration,
+  formatTime,
+  hourMs,
+  minuteMs,
+  parseTime,
+} from '../base/time.ts'
+import type { Certificate, OrderFault, Trouble, TroubleKind } from '../object/certificate.ts'
+import { acmeOf } from '../object/cluster.ts'
+import { isPrivateName } from '../object/host-labels.ts'
+import { nodeName } from '../object/node.ts'
+import type { View } from '../store/view.ts'
+
+export interface Failure {
+  readonly fault: OrderFault
+  /** Who has seen it. */
+  readonly managerId: NodeId
+  readonly wallMs: number
+}
+
+type Problem = Extract<OrderFault, { type: 'problem' }>
+
+interface Diagnosis extends Pick<Trouble, 'kind' | 'sentence' | 'addresses' | 'managers'> {
+  /** How long to wait after so many tries. */
+  readonly delayMs: (tries: number) => number
+}
+
+const detailCharactersMax = 1_000
+const reasonCharactersMax = 200
+/** Of nodes, in a sentence. */
+const addressesShownMax = 3
+/** Let's Encrypt counts over a week at most: who says more is asked again all the same. */
+const rateLimitMsMax = 8 * dayMs
+
+const tenfold = (tries: number): number => (tries > 3 ? dayMs : 10 ** (tries - 1) * minuteMs)
+const doubling = (tries: number): number => Math.min(hourMs, 2 ** (tries - 1) * minuteMs)
+/** For what a new order mends by itself. */
+const atOnceFirst = (tries: number): number => (tries === 1 ? 0 : tenfold(tries - 1))
+
+/** The certificate's trouble after this failure. */
+export function troubleAfter(view: View, certificate: Certificate, failure: Failure): Trouble {
+  const { fault, wallMs } = failure
+  const { delayMs, ...diagnosis } = diagnose(view, certificate, failure)
+  const before = certificate.trouble?.kind === diagnosis.kind ? certificate.trouble : undefined
+  const tries = (before?.tries ?? 0) + 1
+  return {
+    ...diagnosis,
+    detail: fault.type === 'problem' ? shownText(fault.detail, detailCharactersMax) : '',
+    tries,
+    sinceMs: Math.min(before?.sinceMs ?? wallMs, wallMs),
+    atMs: wallMs,
+    nextTryAtMs: wallMs + delayMs(tries),
+  }
+}
+
+/** What sentences call the authority. */
+export function authorityName(view: Pick<View, 'cluster'>): string {
+  const host = authorityHost(view)
+  return host.endsWith('.letsencrypt.org') ? 'letsencrypt.org' : host
+}
+
+function authorityHost(view: Pick<View, 'cluster'>): string {
+  const { directoryUrl = '' } = acmeOf(view.cluster())
+  return /^https:\/\/(\[.*?\]|[^/:?]*)/.exec(directoryUrl)?.[1] ?? directoryUrl
+}
+
+function diagnose(view: View, certificate: Certificate, failure: Failure): Diagnosis {
+  const { fault, managerId } = failure
+  const { name } = certificate
+  const authority = authorityName(view)
+  switch (fault.type) {
+    case 'unreachable':
+      return away(view, certificate, { id: managerId, reason: fault.reason })
+    case 'clock': {
+      const span = formatHumanDuration(Math.abs(fault.aheadMs))
+      const reason = `${span} ${fault.aheadMs > 0 ? 'ahead of' : 'behind'}`
+      const sentence = `the clock of ${managerName(view, managerId)} is ${reason} that of ${authority}: set it`
+      return { kind: 'clock', sentence, managers: [{ id: managerId, reason }], delayMs: doubling }
+    }
+    case 'order-lost':
+      return {
+        kind: 'refused',
+        sentence: `${authority} has dropped the order for ${name}`,
+        delayMs: atOnceFirst,
+      }
+    case 'problem':
+      if (fault.problem === 'rateLimited')
+        return rateLimit(fault, { authority, name, wallMs: failure.wallMs })
+      if (fault.problem === 'serverInternal' || fault.problem === 'badNonce') {
+        return away(view, certificate, { id: managerId, reason: fault.detail || fault.problem })
+      }
+      return failedChallenge(view, name, fault) ?? refusal(fault, { authority, name })
+    default:
+      return unreachable(fault)
+  }
+}
+
+function away(
+  view: View,
+  { trouble }: Certificate,
+  failed: { id: NodeId; reason: string },
+): Diagnosis {
+  const before = trouble?.kind === 'authority-away' ? (trouble.managers ?? []) : []
+  const managers = [
+    ...before.filter(({ id }) => id !== failed.id && view.get('node', id)?.spec.role === 'manager'),
+    { id: failed.id, reason: shownText(failed.reason, reasonCharactersMax) },
+  ]
+  const reasons = managers.map(({ id, reason }) => `${managerName(view, id)}: ${reason}`).sort()
+  const sentence = `no manager reaches ${authorityHost(view)} (${reasons.join(', ')})`
+  return { kind: 'authority-away', sentence, managers, delayMs: doubling }
+}
+
+function managerName(view: View, id: NodeId): string {
+  return nodeName(view.get('node', id) ?? { id })
+}
+
+/** "too many certificates (5) already issued for ... in the last 168h0m0s, retry after 2026-12-22 04:10:00 UTC: ..." */
+function rateLimit(
+  { detail, retryAfterMs }: Problem,
+  { authority, name, wallMs }: { authority: string; name: string; wallMs: number },
+): Diagnosis {
+  const [, day, time] = /retry after (\S+) (\S+) UTC/.exec(detail) ?? []
+  const saidMs = retryAfterMs ?? (parseTime(`${day}T${time}Z`) ?? wallMs + hourMs) - wallMs
+  const waitMs = Math.min(rateLimitMsMax, Math.max(minuteMs, saidMs))
+  const [, what, count, hours] =
+    /too many ([a-z ]{1,40}) \((\d{1,9})\).* in the last (\d{1,5})h/.exec(detail) ?? []
+  const limit = what === undefined ? '' : ` (${count} ${what} in ${formatHours(Number(hours))})`
+  const until = formatTime(wallMs + waitMs)
+    .slice(0, 16)
+    .replace('T', ' ')
+  const sentence = `${authority} gives no more for ${name} until ${until} UTC${limit}; nothing to do`
+  return { kind: 'rate-limit', sentence, delayMs: () => waitMs }
+}
+
+function formatHours(hours: number): string {
+  if (hours === 1) return 'an hour'
+  return hours > 24 && hours % 24 === 0 ? `${hours / 24} days` : `${hours} hours`
+}
+
+/** Undefined if the problem is not of a challenge, or DNS and the nodes' addresses do not explain it. */
+function failedChallenge(view: View, name: string, fault: Problem): Diagnosis | undefined {
+  const { problem, detail } = fault
+  const isAddress = parseIp(name) !== undefined
+  const found = isAddress ? [name] : sortedAddresses(fault.addresses ?? [])
+  const ours = nodeAddresses(view)
+  const watched = isAddress || fault.addresses === undefined ? {} : { addresses: found }
+  const diagnosis = (kind: TroubleKind, sentence: string): Diagnosis => ({
+    kind,
+    sentence,
+    ...watched,
+    delayMs: tenfold,
+  })
+  const isUnknownHere = fault.addresses !== undefined && found.length === 0
+  const isUnknownThere = problem === 'dns' && /NXDOMAIN|no valid A/.test(detail)
+  if (
+    isUnknownThere ||
+    (isUnknownHere && (problem === 'dns' || /resolv|no such host/i.test(detail)))
+  ) {
+    const sentence = `${name} has no address in DNS: let it lead to a node${formatChoice(ours)}`
+    return { ...diagnosis('no-dns', sentence), ...(isUnknownHere ? { delayMs: () => dayMs } : {}) }
+  }
+  if (!['connection', 'unauthorized', 'incorrectResponse'].includes(problem)) return undefined
+  const named = addressIn(detail)
+  const foreign = found.filter((address) => !ours.includes(address))
+  const old = foreign.find(isV6)
+  const isOld =
+    named === undefined ? found.some((each) => !isV6(each) && ours.includes(each)) : named === old
+  if (old !== undefined && isOld && !found.every(isV6)) {
+    const sentence = `${name} has also ${old}, no node of this cluster, and authorities ask there first: correct or remove the AAAA record`
+    return diagnosis('old-aaaa', sentence)
+  }
+  const asked = named ?? foreign[0] ?? found[0]
+  if (problem === 'connection') {
+    const sentence = `${authorityName(view)} cannot reach port 80 of ${asked ?? name} (${connectionFault(detail)}): open it, or forward it to a node`
+    const isRight = asked === undefined || ours.includes(asked)
+    return isRight
+      ? { kind: 'port-closed', sentence, delayMs: tenfold }
+      : diagnosis('port-closed', sentence)
+  }
+  if (asked === undefined || ours.includes(asked)) return undefined
+  const status = /(?:: |returned )([1-5]\d\d)$/.exec(detail)?.[1]
+  const answer = status === undefined ? 'gave a wrong answer' : `answered ${status}`
+  const subject = isAddress ? `${name} is` : `${name} leads to ${asked},`
+  const sentence = `${subject} no node of this cluster, which ${answer}: correct it, or forward ports 80 and 443 from there`
+  return isAddress && fault.addresses === undefined && named === undefined
+    ? undefined
+    : diagnosis('wrong-record', sentence)
+}
+
+/** In one spelling and order, each once: what is compared to know whether DNS has changed. */
+export function sortedAddresses(texts: readonly string[]): readonly string[] {
+  const ips = texts.flatMap((text) => parseIp(text) ?? [])
+  return [...new Set(ips.map(formatIp))].sort()
+}
+
+function nodeAddresses(view: View): readonly string[] {
+  return sortedAddresses(
+    view
+      .all('node')
+      .flatMap(({ status, description }) => [
+        status.address ?? '',
+        ...(description?.network?.addresses ?? []),
+      ]),
+  )
+}
+
+/** The public ones, if there are any. */
+function formatChoice(addresses: readonly string[]): string {
+  const open = addresses.filter((address) => !isPrivateName(address))
+  const shown = (open.length > 0 ? open : addresses).toSorted(
+    (a, b) => Number(isV6(a)) - Number(isV6(b)),
+  )
+  return shown.length === 0 ? '' : ` (${shown.slice(0, addressesShownMax).join(', ')})`
+}
+
+function isV6(address: string): boolean {
+  return address.includes(':')
+}
+
+/** The address that the authority has asked. Boulder: "ADDRESS: Fetching ...". Pebble: "... dial tcp ADDRESS:80: ...". */
+function addressIn(detail: string): string | undefined {
+  const text =
+    /^(?:During secondary validation: )?([\da-f.:]+): /.exec(detail) ??
+    /dial tcp \[?([\da-f.:]+?)\]?:\d+: /.exec(detail)
+  return sortedAddresses([text?.[1] ?? ''])[0]
+}
+
+function connectionFault(detail: string): string {
+  if (/timeout|timed out|deadline/i.test(detail)) return 'timeout'
+  return (
+    /connection re(?:fused|set)|no route to host/i.exec(detail)?.[0].toLowerCase() ?? 'no answer'
+  )
+}
+
+function refusal(
+  { problem, detail }: Problem,
+  { authority, name }: { authority: string; name: string },
+): Diagnosis {
+  const words = shownText(detail || problem, reasonCharactersMax)
+  const sentence =
+    problem === 'externalAccountRequired'
+      ? `${authority} wants an account that was made with it: give its key by agent swarm update --acme URL --acme-eab KID:KEY`
+      : `${authority} refuses ${name}: ${words}`
+  return {
+    kind: 'refused',
+    sentence,
+    delayMs: problem === 'accountDoesNotExist' ? atOnceFirst : tenfold,
+  }
+}

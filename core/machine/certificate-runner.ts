@@ -1,0 +1,97 @@
+// Certificate runner: when the controller of certificates looks again. That is after a change that may concern one,
+// when another set of managers answers, when the clock was put back, and at the time that it has named. In a cluster
+// without host names it never does, and asks for no timer.
+
+import type { NodeId } from '../base/id.ts'
+import { minuteMs } from '../base/time.ts'
+import { keepCertificates } from '../control/certificates.ts'
+import { nodeOfMember } from '../object/node.ts'
+import type { ObjectKind } from '../object/object.ts'
+import type { Change } from '../store/change.ts'
+import type { Draft } from '../store/draft.ts'
+import { hostsOf } from '../store/hosts.ts'
+import type { ClusterClock } from './cluster-clock.ts'
+import type { ManagerContext } from './manager-context.ts'
+
+export interface CertificateRunnerOptions {
+  readonly clock: ClusterClock
+  /** Of a member of Raft. */
+  readonly isReachable: (memberId: string) => boolean
+}
+
+const concerning: ReadonlySet<ObjectKind> = new Set([
+  'certificate',
+  'service',
+  'secret',
+  'cluster',
+  'node',
+])
+
+export class CertificateRunner {
+  readonly #context: ManagerContext
+  readonly #options: CertificateRunnerOptions
+  #isDirty = false
+  /** What the last pass has seen and asked for, by the wall clock; absent while there is nothing to look at. */
+  #last: { readonly members: string; readonly atMs: number; readonly wakeAtMs: number } | undefined
+
+  constructor(context: ManagerContext, options: CertificateRunnerOptions) {
+    this.#context = context
+    this.#options = options
+  }
+
+  /** By the cluster's clock. Infinity: not by time. */
+  get wakeAtMs(): number {
+    const { clock } = this.#options
+    if (this.#last === undefined) return Infinity
+    return this.#isDirty ? clock.nowMs : clock.fromHostMs(this.#last.wakeAtMs)
+  }
+
+  begin(): void {
+    this.#isDirty = true
+  }
+
+  end(): void {
+    this.#isDirty = false
+    this.#last = undefined
+  }
+
+  follow(changes: readonly Change[]): void {
+    this.#isDirty ||= changes.some((change) =>
+      concerning.has(change.type === 'put' ? change.object.kind : change.kind),
+    )
+  }
+
+  isDue(): boolean {
+    const { newest } = this.#context.store
+    if (this.#isDirty && hostsOf(newest).size === 0 && newest.count('certificate') === 0) this.end()
+    if (this.#isDirty || this.#last === undefined) return this.#isDirty
+    const { members, atMs, wakeAtMs } = this.#last
+    const { hostMs } = this.#options.clock
+    return hostMs >= wakeAtMs || hostMs < atMs - minuteMs || this.#reachable().join() !== members
+  }
+
+  run(draft: Draft): void {
+    const wallMs = this.#options.clock.hostMs
+    const reachable = this.#reachable()
+    const leaderId = nodeOfMember(this.#context.raft.id)
+    const isManager = (id: NodeId): boolean =>
+      id === leaderId || draft.get('node', id)?.spec.role === 'manager'
+    const managers = reachable.map(nodeOfMember).filter(isManager)
+    const wakeAtMs = keepCertificates(draft, { wallMs, leaderId, managers })
+    this.#isDirty = false
+    this.#last = { members: reachable.join(), atMs: wallMs, wakeAtMs }
+  }
+
+  /** Raft has not taken what the last pass wrote. */
+  retryAfter(delayMs: number): void {
+    if (this.#last === undefined) return
+    this.#isDirty = false
+    this.#last = { ...this.#last, wakeAtMs: this.#last.atMs + delayMs }
+  }
+
+  #reachable(): readonly string[] {
+    const { id, membership } = this.#context.raft
+    const others = membership.members.map((member) => member.id).filter((each) => each !== id)
+    return [id, ...others.filter(this.#options.isReachable)]
+  }
+}

@@ -1,0 +1,56 @@
+// ACME as input: the settings that people give, and the form of what agents bring from an authority. No message
+// repeats a key.
+
+import { CodedError } from '../base/error.ts'
+import { limits } from '../base/limits.ts'
+import { shownText } from '../base/text.ts'
+import type { AcmeSettings } from '../object/cluster.ts'
+
+/** Throws invalid-argument. */
+export function validateAcme({ directoryUrl, binding }: AcmeSettings): void {
+  if (directoryUrl !== undefined) checkUrl(directoryUrl, '--acme')
+  if (binding === undefined) return
+  if (directoryUrl === undefined)
+    throw invalid('--acme-eab needs an authority: give --acme URL too')
+  const { keyId, key } = binding
+  const max = limits.acmeUrlCharactersMax
+  if (!/^[!-~]+$/.test(keyId) || !/^[\w-]+={0,2}$/.test(key) || keyId.length + key.length > max) {
+    throw invalid(
+      `--acme-eab is KID:KEY as the authority has given them, the key in base64url, of ${max} characters at most`,
+    )
+  }
+}
+
+/** ACME is spoken over HTTPS only (RFC 8555, 6.1). Throws invalid-argument. */
+export function checkUrl(url: string, what: string): void {
+  const max = limits.acmeUrlCharactersMax
+  if (url.length > max) throw invalid(`${what} has ${url.length} characters, ${max} are allowed`)
+  if (/^[a-z]+:\/\/[^/]*@/i.test(url))
+    throw invalid(`${what} has a user's name, which ACME does not use: leave it out`)
+  const form = /^https:\/\/(?:\[[\da-fA-F:.]+\]|[\w.-]+)(?::(\d{1,5}))?(?:[/?][!-~]*)?$/.exec(url)
+  if (form !== null && Number(form[1] ?? 443) <= limits.portMax) return
+  throw invalid(`${what}: "${shownText(url, 200)}" is no URL of the form https://HOST[:PORT]/PATH`)
+}
+
+/** Only the form: core reads no X.509. Throws invalid-argument. */
+export function checkPem({ chain, key }: { readonly chain?: string; readonly key?: string }): void {
+  const max = limits.pemCharactersMax
+  if (
+    chain !== undefined &&
+    !(chain.includes('-----BEGIN CERTIFICATE-----') && chain.length <= max)
+  ) {
+    throw invalid(`a chain is certificates in PEM, of ${max} characters at most`)
+  }
+  // Chains are shown to anybody.
+  if (chain?.includes('PRIVATE KEY-----')) throw invalid('a chain holds no key')
+  if (
+    key !== undefined &&
+    !(/-----BEGIN (?:\w+ )?PRIVATE KEY-----/.test(key) && key.length <= max)
+  ) {
+    throw invalid(`a key is a private key in PEM, of ${max} characters at most`)
+  }
+}
+
+function invalid(text: string): CodedError {
+  return new CodedError('invalid-argument', text)
+}

@@ -1,0 +1,61 @@
+// Certificates as nodes need them: what is served for a name, and whether an authority may come and ask.
+// No dates are judged here: what the log says is served.
+
+import type { Certificate, KeyedChain } from '../object/certificate.ts'
+import type { View } from './view.ts'
+
+export interface ServedCertificate {
+  /** PEM, the name's own certificate first. */
+  readonly chain: string
+  /** PEM. */
+  readonly key: string
+  /** It is of the cluster's root, and stands in until the one that was asked for has come. */
+  readonly isStandIn: boolean
+}
+
+/**
+ * What nodes serve now for a name whose HTTPS is not `off`; undefined in the moment before the first is made. It
+ * changes only with the objects of kind `certificate` whose ids are the name and `wildcardOver(name)`.
+ */
+export function certificateFor(
+  view: Pick<View, 'get'>,
+  name: string,
+): ServedCertificate | undefined {
+  const own = view.get('certificate', name)
+  const wildcard =
+    own?.source === undefined ? view.get('certificate', wildcardOver(name)) : undefined
+  const certificate = wildcard ?? own
+  const served = certificate === undefined ? undefined : servedOf(certificate)
+  if (served === undefined) return undefined
+  const isStandIn = served === certificate?.signed && certificate.source !== 'root'
+  return { chain: served.chain, key: served.key, isStandIn }
+}
+
+/** Which of its certificates is served: the table at the head of core/object/certificate.ts. */
+export function servedOf({
+  source,
+  issued,
+  signed,
+  supplied,
+}: Certificate): KeyedChain | undefined {
+  const valid = issued?.isEnded === true ? undefined : issued
+  if (source === 'authority') return valid ?? signed ?? issued
+  if (source === 'secret') return supplied ?? valid ?? signed
+  return source === 'root' ? (signed ?? valid) : undefined
+}
+
+/** The one wildcard that can cover the name (RFC 6125, 6.4.3); '' for a name of one label. */
+export function wildcardOver(name: string): string {
+  const dot = name.indexOf('.')
+  return dot < 0 ? '' : `*${name.slice(dot)}`
+}
+
+/** True if the name's certificates come from an authority: nodes answer its http-01 challenges. */
+export function isOrdered(view: Pick<View, 'get'>, name: string): boolean {
+  return view.get('certificate', name)?.source === 'authority'
+}
+
+/** Of the key of the cluster's ACME account; it changes with the object `cluster`. */
+export function accountThumbprint(view: Pick<View, 'cluster'>): string | undefined {
+  return view.cluster()?.acmeAccount?.thumbprint
+}
