@@ -168,8 +168,10 @@ class TunnelPool {
   adopt(connection: PortsConnection): void {
     const { stream, proof, isDialer } = connection
     const tools = relayTools()
-    // A newcomer's clients wait until all tables have it.
-    if (this.#isClosed || tools === undefined || proof.role === 'newcomer') return stream.destroy()
+    // The table may be another than at the handshake. A newcomer's clients wait until all tables have it.
+    const role = this.#options.trust.roleOf(proof.certificate)
+    const isMember = role === 'manager' || role === 'worker'
+    if (this.#isClosed || tools === undefined || !isMember) return stream.destroy()
     const { nodeId } = proof.certificate
     const tunnel = this.#open(connection, {
       tools,

@@ -88,6 +88,8 @@ export class OpenConnections {
     const late = new CodedError('timeout', 'the peer has shaken hands and says nothing')
     const cancel = clock.after(helloTimeoutMs, () => mux.destroy(late))
     const opened = mux.opened().then(() => connection)
+    // The handshake has asked the table a round trip ago, and no recheck since has seen this connection.
+    if (options.isSingleUse !== true) this.#recheck(connection)
     mux.start()
     opened.then(cancel, cancel)
     return { connection, opened }
@@ -103,19 +105,7 @@ export class OpenConnections {
 
   /** After a change of the table of members: ends connections of those who are out, changes roles. */
   recheck(): void {
-    const { trust } = this.#options
-    for (const connection of [...this.#all]) {
-      const { proof, mux, setRole } = connection
-      if (proof.type !== 'member') continue
-      const { certificate } = proof
-      const role = trust.roleOf(certificate)
-      if (role !== undefined) setRole(role)
-      const isSuperseded = role === undefined && trust.isSuperseded?.(certificate) === true
-      this.#keepalive.setSuperseded(connection, isSuperseded)
-      if (role !== undefined || isSuperseded) continue
-      const text = `node ${certificate.nodeId} is no longer a member with that key`
-      mux.destroy(new CodedError('not-a-member', text))
-    }
+    for (const connection of [...this.#all]) this.#recheck(connection)
   }
 
   isReceiving(): boolean {
@@ -130,6 +120,20 @@ export class OpenConnections {
   async close(): Promise<void> {
     this.#keepalive.stop()
     await Promise.all([...this.#all].map(({ mux }) => mux.close(closeGraceMs)))
+  }
+
+  #recheck(connection: Connection): void {
+    const { trust } = this.#options
+    const { proof, mux, setRole } = connection
+    if (proof.type !== 'member') return
+    const { certificate } = proof
+    const role = trust.roleOf(certificate)
+    if (role !== undefined) setRole(role)
+    const isSuperseded = role === undefined && trust.isSuperseded?.(certificate) === true
+    this.#keepalive.setSuperseded(connection, isSuperseded)
+    if (role !== undefined || isSuperseded) return
+    const text = `node ${certificate.nodeId} is no longer a member with that key`
+    mux.destroy(new CodedError('not-a-member', text))
   }
 
   #hello(isNewcomer: boolean): Hello {

@@ -165,6 +165,20 @@ t.test('a connection ends when its peer is silent, or no member any more', async
   t.notOk(second.isUsable, 'removed')
 })
 
+t.test('a node that is removed during the handshake gets no connection', async (t) => {
+  const cluster = makeClusterKeys()
+  const [one, two] = [
+    await startNode(t, cluster, { number: 1 }),
+    await startNode(t, cluster, { number: 2 }),
+  ]
+  one.peers.setAddresses(two.id, [two.address])
+  const connection = await one.peers.dialPorts(two.id)
+  cluster.removed.add(two.id)
+  one.lines.recheck()
+  one.lines.adopt(connection)
+  t.equal(one.lines.lineTo(two.id), undefined)
+})
+
 t.test(
   'clients under an old key may end; new ones go by a connection under the new one',
   async (t) => {

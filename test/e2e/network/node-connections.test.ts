@@ -12,7 +12,7 @@ import { createPeers, type Peers, type PeersOptions } from '../../../net/cluster
 import type { Address } from '../../../net/cluster/tcp.ts'
 import { type Certificate, signSuccession } from '../../../net/secure/certificate.ts'
 import { isEqual, makeExchangeKeys } from '../../../net/secure/crypto.ts'
-import type { Identity } from '../../../net/secure/handshake.ts'
+import type { Identity, PeerRole } from '../../../net/secure/handshake.ts'
 import { clusterDigest, isSameSecret, type JoinToken } from '../../../net/secure/join-token.ts'
 import { type ClusterKeys, makeClusterKeys, nodeIdOf } from '../../support/cluster-keys.ts'
 import { waitFor } from '../../support/wait.ts'
@@ -288,6 +288,46 @@ t.test('a removed node loses its connections and does not get back', async (t) =
   })
   t.same(host.peers.list(), [])
 })
+
+/** A node whose table says `before` of others when a handshake asks, and `after` right behind that. */
+async function startOvertaken(
+  t: Test,
+  cluster: ClusterKeys,
+  roles: { readonly before: PeerRole; readonly after: PeerRole | undefined },
+): Promise<TestNode> {
+  let role: PeerRole | undefined = roles.before
+  const roleOf = (): PeerRole | undefined => {
+    if (role === roles.after) return role
+    role = roles.after
+    node.peers.recheck()
+    return roles.before
+  }
+  const node = await startNode(t, cluster, { number: 1, trust: { ...cluster.trust, roleOf } })
+  return node
+}
+
+for (const side of ['dials', 'is dialed'] as const) {
+  const meet = async (t: Test, roles: Parameters<typeof startOvertaken>[2]) => {
+    const cluster = makeClusterKeys()
+    const behind = await startOvertaken(t, cluster, roles)
+    const other = await startNode(t, cluster, { number: 2 })
+    const [from, to] = side === 'dials' ? [behind, other] : [other, behind]
+    from.peers.setAddresses(to.id, [to.address])
+    return { behind, other, echo: from.peers.request(to.id, 'echo', 1, { timeoutMs }) }
+  }
+
+  t.test(`a table that comes while a node ${side} makes a newcomer a manager`, async (t) => {
+    const { behind, other, echo } = await meet(t, { before: 'newcomer', after: 'manager' })
+    await echo
+    t.equal(await other.peers.request(behind.id, 'for-managers', 1, { timeoutMs }), 'done')
+  })
+
+  t.test(`a table that comes while a node ${side} keeps a removed one out`, async (t) => {
+    const { behind, echo } = await meet(t, { before: 'manager', after: undefined })
+    await t.rejects(echo, { message: /no longer a member/ })
+    t.same(behind.ups, [])
+  })
+}
 
 for (const isRedialed of [true, false]) {
   const how = isRedialed
