@@ -49,6 +49,7 @@ import { PeerServices } from './peer-services.ts'
 import type { RecoveryPlan } from './requests.ts'
 import { createServiceImages, type ServiceImages } from './service-images.ts'
 import { swarmTexts } from './swarm-texts.ts'
+import { createTableCatchUp, type TableCatchUp } from './table-catch-up.ts'
 
 const pollMs = 50
 /** For a manager's key to be changed, before who asked for the lock is answered all the same. */
@@ -69,6 +70,7 @@ export class ClusterNode {
   readonly #certificates: NodeCertificates
   readonly #rotation: KeyRotation
   readonly #memberTable: MemberTablePublisher
+  readonly #tableCatchUp: TableCatchUp
   readonly #lifecycle: ManagerLifecycle
   readonly #membership: Membership
   readonly #recovery: ManagerRecovery
@@ -114,6 +116,7 @@ export class ClusterNode {
       onReport: (reports, volumes) => this.#session.report(reports, volumes),
       onMeshNodes: (nodes) => this.#addresses.setNodes(nodes),
     })
+    this.#tableCatchUp = this.#createTableCatchUp()
     this.#session = this.#createSession()
     this.#lifecycle = this.#createLifecycle()
     this.#rotation = this.#createRotation()
@@ -131,6 +134,7 @@ export class ClusterNode {
     addHandlers(this.#handlers, [
       certificateHandlers(() => this.#openedManager(), { clock }),
       this.#session.handlers,
+      this.#tableCatchUp.handlers,
       ...this.#services.nodeHandlers(),
     ])
   }
@@ -406,6 +410,18 @@ export class ClusterNode {
       onReached: (isReached, silentMs) => host.setReached(isReached, silentMs),
       onLease: (sentAtMs, heartbeatMs) => lease.renew(sentAtMs, heartbeatMs),
       onRefused: (manager, error, isFinal) => this.#membership.refused(manager, error, isFinal),
+      onFailed: () => this.#tableCatchUp.ask(),
+    })
+  }
+
+  #createTableCatchUp(): TableCatchUp {
+    const { log, onFatal } = this.#options
+    return createTableCatchUp({
+      ...{ trust: this.trust, peers: this.#peers, log, onFatal },
+      raft: () => {
+        const raft = this.#manager?.machine.raft
+        return raft && { epochId: raft.epoch.id, hasLeader: raft.leaderId !== undefined }
+      },
     })
   }
 

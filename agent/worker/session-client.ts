@@ -48,6 +48,8 @@ export interface SessionClientOptions {
    * it was told that this node runs twice.
    */
   readonly onRefused: (manager: NodeId, error: CodedError, isFinal: boolean) => void
+  /** A session could not be opened, or is lost; the next try follows within two seconds. */
+  readonly onFailed?: () => void
   readonly clock: Clock
   readonly log: Log
 }
@@ -296,6 +298,7 @@ export class SessionClient implements LocalWorker {
       log('info', 'session.refused', { manager: gateway, reason: error.message })
     }
     this.#lose(gateway, error)
+    this.#options.onFailed?.()
     this.#failures++
     const mostMs = Math.min(pauseMsMax, pauseMsMin * 2 ** Math.min(this.#failures - 1, 10))
     const jitter = 0.5 + ((clock.randomBytes(1)[0] ?? 0) / 255) * 0.5

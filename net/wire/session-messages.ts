@@ -56,6 +56,9 @@ import {
 } from './check.ts'
 import { readEpoch } from './raft-messages.ts'
 
+/** A table of members, with its signature. */
+export const signedTableBytesMax = 8 * 1024 * 1024
+
 /** Sent by a node when its session opens. */
 export interface SessionOpen {
   /** Of this session alone, drawn by the node. */
@@ -231,7 +234,7 @@ export function readWelcome(value: unknown): SessionWelcome {
   return {
     heartbeatMs: readCount(fields, 'heartbeatMs', { min: 1, max: 3_600_000 }),
     isQuorate: readFlag(fields, 'isQuorate'),
-    table: readBytes(fields, 'table', { max: 8 * 1024 * 1024 }),
+    table: readBytes(fields, 'table', { max: signedTableBytesMax }),
     epoch: readEpoch(fields['epoch']),
     ...(keyMsMax === undefined ? {} : { keyMsMax }),
     ...(managerCertificate === undefined ? {} : { managerCertificate }),
