@@ -19,13 +19,19 @@ export interface ContainerRoot {
   readonly gid: number
 }
 
+export const resolvConfPath = '/etc/resolv.conf'
+
+export interface PlaceOptions {
+  /** Whom containers have for their root on this machine, where that is another user. */
+  readonly root?: ContainerRoot | undefined
+  /** The text of one more file, which takes the place of the engine's own. */
+  readonly resolvConf?: string | undefined
+}
+
 /** Where the secrets and configs of tasks lie on this node, for containers to be given them. */
 export interface TaskFiles {
-  /**
-   * Writes the task's files unless they are there, and says where. `root` is whom containers have for their root on
-   * this machine, where that is another user. Leaves none when it throws.
-   */
-  readonly place: (task: Task, root?: ContainerRoot) => Promise<readonly PlacedFile[]>
+  /** Writes the task's files unless they are there, and says where. Leaves none when it throws. */
+  readonly place: (task: Task, options?: PlaceOptions) => Promise<readonly PlacedFile[]>
   /** The task's container has ended. Fine when there are none. */
   readonly remove: (id: TaskId) => Promise<void>
   /** Removes what an earlier agent left, but for the tasks named and those placed since. */

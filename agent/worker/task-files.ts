@@ -19,7 +19,7 @@ import type { Task } from '../../core/object/task.ts'
 import { expandPayload, type TemplateHost } from '../../core/template/expand.ts'
 import { eraseMemory, isMemory, mountMemory } from '../base/memory-folder.ts'
 import type { PlacedFile } from '../containers/container-config.ts'
-import type { ContainerRoot, TaskFiles } from '../containers/task-container.ts'
+import { type ContainerRoot, resolvConfPath, type TaskFiles } from '../containers/task-container.ts'
 import { isAbsent } from '../storage/disk.ts'
 
 export interface TaskFilesOptions {
@@ -73,15 +73,17 @@ export function createTaskFiles(options: TaskFilesOptions): HostedTaskFiles {
   }
 
   return {
-    place: async (task, root = { uid: 0, gid: 0 }) => {
+    place: async (task, { root = { uid: 0, gid: 0 }, resolvConf } = {}) => {
       const wanted = wantedFiles(task)
-      if (wanted.length === 0) return []
+      const given = resolvConf === undefined ? [] : [resolverFile(resolvConf)]
+      const all = [...wanted, ...given]
+      if (all.length === 0) return []
       const own = join(folder, task.id)
-      const files = wanted.map(({ target }, index) => ({ source: join(own, `${index}`), target }))
+      const files = all.map(({ target }, index) => ({ source: join(own, `${index}`), target }))
       placed.add(task.id)
       mount()
       if (!(await exists(own))) {
-        await write({ folder, root }, task.id, filledFiles(task, wanted, options))
+        await write({ folder, root }, task.id, [...filledFiles(task, wanted, options), ...given])
       }
       return files satisfies readonly PlacedFile[]
     },
@@ -123,8 +125,13 @@ function wantedFiles(task: Task): readonly WantedFile[] {
   })
 }
 
-interface FilledFile extends WantedFile {
+interface FilledFile extends Pick<WantedFile, 'what' | 'target' | 'file'> {
   readonly data: Uint8Array
+}
+
+function resolverFile(text: string): FilledFile {
+  const file = { name: resolvConfPath, uid: '0', gid: '0', mode: 0o644 }
+  return { what: resolvConfPath, target: resolvConfPath, file, data: Buffer.from(text) }
 }
 
 /** Templates see the other files of the task by the names of their targets, as they are stored. */

@@ -34,6 +34,20 @@ export function parseResolvConf(text: string): ResolvConf {
   return { resolvers: [...new Set(resolvers)].slice(0, resolversMax), search }
 }
 
+/** The file of a container. */
+export function formatResolvConf({
+  resolvers,
+  search,
+  options,
+}: ResolvConf & { readonly options: readonly string[] }): string {
+  return [
+    ...(search.length === 0 ? [] : [`search ${search.join(' ')}`]),
+    ...resolvers.map((resolver) => `nameserver ${resolver}`),
+    ...(options.length === 0 ? [] : [`options ${options.join(' ')}`]),
+    '',
+  ].join('\n')
+}
+
 /** A list of domains as questions end in them; "." and what is none are left out. */
 export function normalDomains(domains: readonly string[]): readonly string[] {
   const names = domains.map((domain) => foldName(domain.replace(/\.$/, ''))).filter(isDnsName)

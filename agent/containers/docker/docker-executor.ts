@@ -39,6 +39,7 @@ import { logQuery, parseFrames, parseLines } from './docker-logs.ts'
 import { type EndpointPlan, endpointsAtCreation, HelperNetworks } from './docker-network.ts'
 import { createDockerStandaloneRuntime } from './docker-standalone.ts'
 import { dockerVolumes } from './docker-volumes.ts'
+import { hasSilentResolver, resolvConfPastEngine } from './silent-resolver.ts'
 import { awaitSwarmContainers } from './swarm-containers.ts'
 
 export interface DockerExecutorOptions {
@@ -241,16 +242,30 @@ class DockerExecutor {
 
   async #placeFiles(task: Task, signal: AbortSignal): Promise<readonly PlacedFile[]> {
     const { secrets = [], configs = [] } = task.spec.container
-    if (secrets.length === 0 && configs.length === 0) return []
     const { files } = this.#options
+    const resolvConf = files && (await this.#resolvConfOf(task, signal))
+    if (secrets.length === 0 && configs.length === 0 && resolvConf === undefined) return []
     if (files !== undefined) {
-      return await files.place(task, containerRootOf(await this.#client.setup(signal)))
+      const root = containerRootOf(await this.#client.setup(signal))
+      return await files.place(task, { root, resolvConf })
     }
     const names = [...secrets.map((s) => s.secretName), ...configs.map((c) => c.configName)]
     throw new CodedError(
       'not-supported',
       `task ${task.id} needs ${names.join(', ')}: this node has no place for secrets and configs`,
     )
+  }
+
+  /** Undefined: the engine's own will do. */
+  async #resolvConfOf(task: Task, signal: AbortSignal): Promise<string | undefined> {
+    const helpers = await Promise.all(
+      task.networks.map(({ networkId }) => this.#networks.find(networkId, signal)),
+    )
+    const networks = helpers.filter((helper) => helper !== undefined)
+    const resolvConf = resolvConfPastEngine(task.spec.container, networks)
+    if (resolvConf === undefined) return undefined
+    const { ServerVersion } = await this.#client.setup(signal)
+    return hasSilentResolver(text(ServerVersion)) ? resolvConf : undefined
   }
 
   // start, stop, remove

@@ -4,7 +4,7 @@ import { existsSync, readFileSync } from 'node:fs'
 import { CodedError } from '../../../core/base/error.ts'
 import type { NetworkId } from '../../../core/base/id.ts'
 import type { PortConfig } from '../../../core/object/service.ts'
-import { parseResolvConf, type ResolvConf } from '../../../net/dns/resolv-conf.ts'
+import { formatResolvConf, parseResolvConf, type ResolvConf } from '../../../net/dns/resolv-conf.ts'
 import { linuxFeatures } from '../../../net/linux/features.ts'
 import { closeFd } from '../../../net/linux/ffi.ts'
 import type { Forwarding } from '../../base/forwarding.ts'
@@ -315,14 +315,9 @@ export class Networks {
     const given = dns.nameservers.length > 0 ? dns.nameservers : undefined
     const ofHost = network === 'host' ? host.resolvers : reachable(host)
     const [gateway] = gateways
-    const servers = gateway === undefined ? (given ?? ofHost) : [gateway]
+    const resolvers = gateway === undefined ? (given ?? ofHost) : [gateway]
     const options = gateway === undefined ? dns.options : ['ndots:0', ...dns.options]
-    return [
-      ...(search.length === 0 ? [] : [`search ${search.join(' ')}`]),
-      ...servers.map((server) => `nameserver ${server}`),
-      ...(options.length === 0 ? [] : [`options ${options.join(' ')}`]),
-      '',
-    ].join('\n')
+    return formatResolvConf({ resolvers, search, options })
   }
 }
 
