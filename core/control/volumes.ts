@@ -4,8 +4,9 @@ import { limits } from '../base/limits.ts'
 import type { Node } from '../object/node.ts'
 import { levelOfKind } from '../object/object.ts'
 import type { Service } from '../object/service.ts'
-import { hasVolumes, isSoleWriter, type Volume } from '../object/volume.ts'
-import { adoptVolumes, reclaimVolumes, successorOf } from '../schedule/volumes.ts'
+import { slotKey, type Task } from '../object/task.ts'
+import { hasVolumes, isSoleWriter, type Volume, type VolumePlace } from '../object/volume.ts'
+import { adoptVolumes, reclaimVolumes, successorOf, volumesOn } from '../schedule/volumes.ts'
 import type { Draft } from '../store/draft.ts'
 import { isKnownToAll, levelInUse, requireLevel } from '../store/level.ts'
 import type { View } from '../store/view.ts'
@@ -55,9 +56,11 @@ export function endOtherWriters(pass: ControlPass, service: Service): void {
 
 /**
  * The node is removed. What tasks have had there stays on the books, for that is no word about data. If it had fallen
- * silent and joined anew, its volumes are with its successor.
+ * silent and joined anew, its volumes are with its successor. What only global services had there is forgotten: their
+ * slots go with the node, and nobody would ever ask for it.
  */
 export function leaveVolumes(draft: Draft, node: Node): void {
+  const isOnlyGlobal = globalPlacesOn(draft, node)
   for (const volume of draft.all('volume')) {
     const place = volume.places.find(({ nodeId }) => nodeId === node.id)
     if (place === undefined) continue
@@ -73,8 +76,23 @@ export function leaveVolumes(draft: Draft, node: Node): void {
         volume,
         others.map((each) => (each === next ? merged : each)),
       )
-    } else if (place.isUnclaimed === true) putPlaces(draft, volume, others)
+    } else if (place.isUnclaimed === true || isOnlyGlobal(volume.name, place)) {
+      putPlaces(draft, volume, others)
+    }
   }
+}
+
+/** Tells the places on that node at which no other task than one of a global service has been, or wants to be. */
+function globalPlacesOn(view: View, node: Node): (name: string, place: VolumePlace) => boolean {
+  const namesOf = (tasks: readonly Task[]): ReadonlySet<string> =>
+    new Set(tasks.flatMap((task) => volumesOn(node, task).map(({ name }) => name)))
+  const ofGlobal = namesOf(view.tasksOfNode(node.id).filter(({ slot }) => slot === 0))
+  // Those that only read stand in no place's slots.
+  const ofReplicas = namesOf(view.all('task').filter(({ slot }) => slot !== 0))
+  const ownSlot = `.${slotKey({ slot: 0, nodeId: node.id })}`
+  return (name, { slots }) =>
+    !ofReplicas.has(name) &&
+    (slots.length === 0 ? ofGlobal.has(name) : slots.every((slot) => slot.endsWith(ownSlot)))
 }
 
 /** Nobody keeps a volume that is nowhere. */

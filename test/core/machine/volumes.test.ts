@@ -384,6 +384,29 @@ t.test(
   },
 )
 
+t.test('what only a global service had on a node is forgotten with the node', async (t) => {
+  const cases = [
+    { name: 'it writes', readOnly: false, hasReader: false, want: ['n3'] },
+    { name: 'it reads', readOnly: true, hasReader: false, want: ['n3'] },
+    { name: 'a replica reads there too', readOnly: false, hasReader: true, want: ['n2', 'n3'] },
+  ]
+  for (const { name, readOnly, hasReader, want } of cases) {
+    const cluster = open()
+    const global = { ...spec({ mount: { readOnly } }), mode: { type: 'global' } } as const
+    cluster.submit({ type: 'service.create', spec: global })
+    cluster.advance(2_000)
+    const reader = { name: 'backup', mount: { readOnly: true }, constraints: ['node.hostname==n2'] }
+    if (hasReader) create(cluster, reader)
+    cluster.advance(2_000)
+    cluster.cut('n2')
+    cluster.advance(20_000)
+    cluster.submit({ type: 'node.remove', id: cluster.worker('n2').id, force: false })
+    cluster.advance(2_000)
+    const places = cluster.view.get('volume', 'data')?.places ?? []
+    t.same(places.map(({ nodeId }) => nodeId).toSorted(), want, name)
+  }
+})
+
 t.test('a version that only reads starts beside the one that writes', async (t) => {
   const cluster = open()
   const id = create(cluster)
