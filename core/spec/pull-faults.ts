@@ -144,6 +144,16 @@ function renewal({ domain, logIn, owner }: Asked): string {
   return owner === 'client' ? again : `${again}, then update the service --with-registry-auth`
 }
 
+/**
+ * True for what an engine says without naming who refuses, or what helps. `image pull` leaves its other words as they
+ * are, for scripts know them. Only the text tells: a pull that has begun fails in a line of its progress, with no status.
+ */
+export function lacksRemedy(failure: string): boolean {
+  return /^(unauthorized|toomanyrequests)|no basic auth credentials$|no space left on device/.test(
+    failure,
+  )
+}
+
 /** Why nobody has given an image; `login`: what its registry was sent. */
 export function explainPull(
   name: string,

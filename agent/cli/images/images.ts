@@ -2,7 +2,7 @@
 
 import { CodedError } from '../../../core/base/error.ts'
 import { imageFault, parseImage } from '../../../core/spec/image.ts'
-import { explainEngine, explainPull } from '../../../core/spec/pull-faults.ts'
+import { explainEngine, explainPull, lacksRemedy } from '../../../core/spec/pull-faults.ts'
 import { formatRegistryAuth, parseRegistryAuth } from '../../../core/spec/registry-login.ts'
 import { daemonPrefix, formatFilters } from '../api.ts'
 import type { CliIo, CliOutput } from '../cli-io.ts'
@@ -78,7 +78,7 @@ export async function pullTo(
     for await (const line of readProgress(answer.body)) showProgress(progress, line)
   } catch (error) {
     const failure = messageOf(error).replace(daemonPrefix, '')
-    if (!(error instanceof CodedError) || !withoutRemedy.test(failure)) throw error
+    if (!(error instanceof CodedError) || !lacksRemedy(failure)) throw error
     const text = explainPull(reference, {
       failure,
       login: parseRegistryAuth(auth),
@@ -87,10 +87,6 @@ export async function pullTo(
     throw new CodedError(error.code, text, { cause: error, detail: error.detail })
   }
 }
-
-/** What Docker says without naming who refuses, or what helps. Its other words stay, for scripts know them. */
-const withoutRemedy =
-  /^(unauthorized|toomanyrequests)|no basic auth credentials$|no space left on device/
 
 /** Most images are for all: a login that cannot be had is named, and what is asked for may come without. */
 async function authIfAny(io: CliIo, image: string): Promise<string> {

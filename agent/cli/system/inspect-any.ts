@@ -1,7 +1,8 @@
 // inspect: an object of any kind, by its name or id. Tasks have no other command for it.
 
-import { CodedError, hasCode } from '../../../core/base/error.ts'
+import { hasCode } from '../../../core/base/error.ts'
 import type { ApiClient } from '../api.ts'
+import type { InfoJson } from '../api-json.ts'
 import { type CommandContext, exitError } from '../command.ts'
 import { type InspectedObject, inspectAll } from '../output/inspect.ts'
 
@@ -11,6 +12,8 @@ interface Kind {
   readonly type: string
   /** What follows the object's name in its address. */
   readonly suffix?: string
+  /** Only managers answer for it. */
+  readonly isOfCluster?: boolean
 }
 
 /** In the order in which they are searched. */
@@ -19,11 +22,11 @@ const kinds: readonly Kind[] = [
   { name: 'image', type: 'image.InspectResponse', suffix: '/json' },
   { name: 'network', type: 'network.Inspect' },
   { name: 'volume', type: 'volume.Volume' },
-  { name: 'service', type: 'swarm.Service' },
-  { name: 'task', type: 'swarm.Task' },
-  { name: 'node', type: 'swarm.Node' },
-  { name: 'secret', type: 'swarm.Secret' },
-  { name: 'config', type: 'swarm.Config' },
+  { name: 'service', type: 'swarm.Service', isOfCluster: true },
+  { name: 'task', type: 'swarm.Task', isOfCluster: true },
+  { name: 'node', type: 'swarm.Node', isOfCluster: true },
+  { name: 'secret', type: 'swarm.Secret', isOfCluster: true },
+  { name: 'config', type: 'swarm.Config', isOfCluster: true },
 ]
 
 /** inspect */
@@ -46,16 +49,21 @@ async function search(api: ApiClient, name: string): Promise<InspectedObject> {
     try {
       return await get(api, kind, name)
     } catch (error) {
-      if (error instanceof CodedError && error.message.includes('not a swarm manager')) {
+      if (hasCode(error, 'unavailable') && kind.isOfCluster === true && (await isNoManager(api))) {
         throw exitError(`No such object: ${name} (only managers know those of the cluster)`, 1)
       }
       // What cannot be the name of an image may be that of a service.
-      const isNoImage =
-        error instanceof CodedError && /invalid reference format/.test(error.message)
+      const isNoImage = kind.name === 'image' && hasCode(error, 'bad-request')
       if (!hasCode(error, 'not-found') && !isNoImage) throw error
     }
   }
   throw exitError(`No such object: ${name}`, 1)
+}
+
+/** A manager that is locked, or has no leader, answers with the same status. */
+async function isNoManager(api: ApiClient): Promise<boolean> {
+  const { Swarm: swarm } = await api.get<InfoJson>('/info')
+  return swarm?.ControlAvailable !== true && swarm?.LocalNodeState !== 'locked'
 }
 
 async function get(api: ApiClient, kind: Kind, name: string): Promise<InspectedObject> {

@@ -7,7 +7,7 @@ import { run } from '../support/memory-io.ts'
 const server = await startApiServer({
   'GET /containers/web/json': () => ({ body: { Id: 'container' } }),
   'GET /services/web': () => ({ body: { ID: 'service' } }),
-  'GET /images/T1/json': () => ({ status: 400, body: { message: 'invalid reference format' } }),
+  'GET /images/T1/json': () => ({ status: 400, body: { message: 'that is no name' } }),
   'GET /tasks/T1': () => ({ body: { ID: 'task' } }),
   'GET /version': () => ({ body: { ApiVersion: '1.46' } }),
 })
@@ -29,14 +29,20 @@ t.test("the version of the API has Go's name in a template", async (t) => {
   t.equal((await agent('version', '--format', '{{.Server.APIVersion}}')).out, '1.46\n')
 })
 
-t.test('a worker says that there is no such object, and where else it may be', async (t) => {
-  const message = 'This node is not a swarm manager.'
-  const worker = await startApiServer({
-    'GET /services': () => ({ status: 503, body: { message } }),
-  })
-  t.teardown(worker.close)
-  t.match(
-    (await run(['-H', worker.host, 'inspect', 'x'])).err,
-    /^No such object: x \(only managers/,
-  )
+t.test('a worker says where else an object may be, a manager why it cannot tell', async (t) => {
+  const elsewhere = /^No such object: x \(only managers/
+  const cases = [
+    { Swarm: { LocalNodeState: 'active', ControlAvailable: false }, want: elsewhere },
+    { Swarm: { LocalNodeState: 'inactive', ControlAvailable: false }, want: elsewhere },
+    { Swarm: { LocalNodeState: 'locked', ControlAvailable: false }, want: /daemon: not now/ },
+    { Swarm: { LocalNodeState: 'active', ControlAvailable: true }, want: /daemon: not now/ },
+  ]
+  for (const { Swarm, want } of cases) {
+    const node = await startApiServer({
+      'GET /services': () => ({ status: 503, body: { message: 'not now' } }),
+      'GET /info': () => ({ body: { Swarm } }),
+    })
+    t.teardown(node.close)
+    t.match((await run(['-H', node.host, 'inspect', 'x'])).err, want, JSON.stringify(Swarm))
+  }
 })
