@@ -27,6 +27,9 @@ const completions = {
 
 /** Written by `agent init` where no systemd runs (agent/daemon/init-script.ts). */
 const initScript = '/etc/init.d/skep'
+/** Written by `agent init` with flags for the daemon, and by its `systemctl enable` (agent/daemon/service-unit.ts). */
+const ownUnit = '/etc/systemd/system/skep.service'
+const unitLink = '/etc/systemd/system/multi-user.target.wants/skep.service'
 const hasSystemd = '[ -d /run/systemd/system ]'
 
 /** Run by dpkg, with what it does as the first word. */
@@ -48,6 +51,11 @@ if [ "$1" = remove ]; then ${program} stop; fi
 `,
   postrm: `#!/bin/sh
 set -e
+if [ "$1" = purge ]; then
+  # What "agent init" has written, unless it starts another copy of the agent.
+  if grep -qs '^ExecStart=${program} ' ${ownUnit}; then rm ${ownUnit}; fi
+  [ -e ${ownUnit} ] || rm -f ${unitLink}
+fi
 if ${hasSystemd}; then systemctl daemon-reload; fi
 if [ "$1" = purge ] && [ -d /var/lib/skep ]; then
   cd /var/lib/skep

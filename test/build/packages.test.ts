@@ -86,10 +86,19 @@ t.test('apt installs the package, and removes it', { skip }, async (t) => {
   const files = await must(['dpkg', '-L', 'skep'], host)
   for (const file of about) t.match(files, file)
   await must(['/usr/bin/agent', 'volume', 'create', 'kept'], host)
+  // As `agent init --listen-addr ...` leaves them where systemd runs.
+  const units = '/etc/systemd/system'
+  const enable = `mkdir -p ${units}/multi-user.target.wants; cd ${units}
+    sed 's/ daemon$/& --listen-addr :2378/' /usr/lib/systemd/system/skep.service >skep.service
+    ln -s ${units}/skep.service multi-user.target.wants`
+  await must(['sh', '-ec', enable], host)
+  const findUnits = ['find', units, '-name', 'skep*']
   await must(['apt-get', 'remove', '--yes', 'skep'], host)
   t.not((await host.run(findPage)).code, 0, 'containers end with it')
   t.equal((await host.run(['test', '-e', '/var/lib/skep/node.state'])).code, 0, 'its state stays')
+  t.match(await must(findUnits, host), 'multi-user.target.wants', 'and it stays enabled')
   await must(['apt-get', 'purge', '--yes', 'skep'], host)
+  t.equal(await must(findUnits, host), '', 'a purge leaves no unit, and no link to one')
   const left = await must(['find', '/var/lib/skep', '-maxdepth', '3'], host)
   t.match(left, /\/runtime\/volumes\/kept$/m, 'volumes stay after a purge')
   t.notMatch(left, /node\.state|images/, 'and nothing else')
