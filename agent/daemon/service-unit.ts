@@ -81,6 +81,7 @@ LimitNPROC=infinity
 # Its memory holds the cluster's keys, and a core dump would write them to the disk.
 LimitCORE=0
 TasksMax=infinity
+# So the service goes on when the kernel kills one of its other processes for memory (OOMPolicy).
 Delegate=yes
 # When memory runs out the agent goes after the containers, which have a value of their own.
 OOMScoreAdjust=-500
