@@ -106,6 +106,7 @@ export class Containers {
   /** Ids of those whose folder cannot be read; '' stands for any. */
   readonly #damaged: readonly string[]
   readonly #listeners = new Set<(event: ContainerEvent) => void>()
+  #hasUsualFilter = false
   readonly #hidden: HiddenParts
   readonly #supervisor: ContainerSupervisor
   readonly #access: ContainerAccess
@@ -263,7 +264,8 @@ export class Containers {
     try {
       images.hold(image.id, id)
       await this.#files.prepare(id)
-      prepareUsualFilter(this.#options.cgroups)
+      if (!this.#hasUsualFilter) prepareUsualFilter(this.#options.cgroups)
+      this.#hasUsualFilter = true
       makeFifo(join(this.folderOf(id), launchFiles.notify))
       for (const mount of config.mounts) {
         if (mount.type !== 'volume' || mount.noCopy === true) continue
