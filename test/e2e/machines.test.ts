@@ -22,6 +22,7 @@ import { type Machine, startMachine } from '../support/machine.ts'
 import {
   awaitKeeper,
   awaitPage,
+  checkNarrowSockets,
   freshPackage,
   patience,
   startNotes,
@@ -109,6 +110,7 @@ async function tell(t: Test, name: UsualMachine): Promise<void> {
     lab.startOnSwitch('httpd', server)
     const confined = await first.must(inKeeper('cat /proc/1/attr/current'))
     t.match(confined, /^(skep|docker)-default \(enforce\)$/)
+    if (confined.startsWith('skep')) await checkNarrowSockets(t, first, inKeeper)
     await awaitTraffic(lab, first)
     note('traffic passes')
   })
@@ -280,6 +282,8 @@ async function withPackage(t: Test, machine: Machine, note: Scene['note']): Prom
     await machine.must('apt-get remove --yes skep')
     t.equal((await machine.run('systemctl is-active skep')).stdout, 'inactive\n')
     note('removed by apt')
+    await machine.must('apt-get purge --yes skep')
+    t.equal(await machine.must('find /etc/systemd -name "skep*"'), '')
   })
 }
 

@@ -2,7 +2,7 @@
 
 import type { Test } from 'tap'
 import type { Machine } from '../support/machine.ts'
-import { waitMs } from '../support/machine-story.ts'
+import { checkNarrowSockets, waitMs } from '../support/machine-story.ts'
 import { waitFor } from '../support/wait.ts'
 
 const web = 'nigelpoulton/ddd-web:1.0'
@@ -71,11 +71,21 @@ export async function checkSelinux(t: Test, machine: Machine, said: string): Pro
     t.match(results[index], isAllowed ? /=0$/ : /permission denied/i, name)
   }
   t.match(await machine.must(`agent exec -t se_strict.1 ${ownContext}`), confined, 'a terminal')
+  await checkNarrowSockets(t, machine, (words) => `agent exec se_plain.1 ${words}`)
+  await checkSecretLabel(t, machine)
 
   await machine.must(`kill -KILL $(ps -o ppid= -p ${pids[0]})`)
   await awaitLine(machine, `! test -e /proc/${pids[0]}`)
   t.pass('a container ends with its launcher')
   await machine.must('agent stack rm se')
+}
+
+/** Containers of `dockerd --selinux-enabled` read files of that type only, where the policy has it. */
+async function checkSecretLabel(t: Test, machine: Machine): Promise<void> {
+  const label = 'system_u:object_r:container_file_t:s0'
+  const isKnown = (await machine.run(`printf ${label} >/sys/fs/selinux/context`)).code === 0
+  const mounts = await machine.must('agent exec se_plain.1 grep /run/secrets/word /proc/mounts')
+  t.equal(mounts.includes(`context=${label}`), isKnown, `the label of a secret: ${mounts}`)
 }
 
 async function deployServices(machine: Machine): Promise<void> {

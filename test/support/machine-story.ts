@@ -2,11 +2,13 @@
 
 import { join } from 'node:path'
 import type { Test } from 'tap'
+import { EACCES } from '../../net/linux/constants.ts'
 import { freshAgent } from '../../scripts/fresh-agent.ts'
 import type { Architecture } from '../../scripts/node-binary.ts'
 import { run } from '../../scripts/process.ts'
 import type { Lab } from './lab.ts'
 import type { Machine } from './machine.ts'
+import { socketProgram } from './narrow-program.ts'
 import { waitFor } from './wait.ts'
 
 /** For one step on an emulated machine that shares its processor. */
@@ -47,4 +49,26 @@ export function awaitPage(lab: Lab, machine: Machine): Promise<string> {
 export function awaitKeeper(machine: Machine): Promise<string> {
   const what = `container of keeper on ${machine.name}`
   return waitFor({ what, ...patience }, () => machine.must('pgrep -f "^sleep 1000000"'))
+}
+
+/**
+ * Which sockets a 32-bit program gets by socketcall, of which seccomp sees nothing. `inContainer`: the words that run a
+ * program in a container of that machine.
+ */
+export async function checkNarrowSockets(
+  t: Test,
+  machine: Machine,
+  inContainer: (words: string) => string,
+): Promise<void> {
+  const kinds = [
+    { name: 'AF_INET', family: 2, type: 1, error: 0 },
+    { name: 'AF_ALG', family: 38, type: 5, error: EACCES },
+    { name: 'AF_VSOCK', family: 40, type: 1, error: EACCES },
+  ]
+  const lines = kinds.map(({ name, ...kind }) => {
+    const bytes = [...socketProgram(kind)].map((byte) => `\\${byte.toString(8)}`).join('')
+    return `printf "${bytes}" >/${name}; chmod +x /${name}; /${name}; echo ${name} $?`
+  })
+  const said = await machine.must(inContainer(`sh -c '${lines.join('; ')}'`))
+  t.equal(said, kinds.map(({ name, error }) => `${name} ${error}`).join('\n'))
 }

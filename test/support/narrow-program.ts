@@ -1,19 +1,39 @@
-// A program for Linux on 386, for what runs it on x86-64, and the filter of system calls that it runs behind.
+// Programs for Linux on 386, for what runs them on x86-64, and the filter of system calls that they run behind.
 
 /** With the exit code: EPERM for keyctl, which would answer with another error. */
 export const narrowOutput = '32 bits\n1\n'
 
+const call = [0xcd, 0x80]
+/** neg eax; mov ebx, eax; exit. */
+const exitWithError = [0xf7, 0xd8, 0x89, 0xc3, 0xb8, ...word(1), ...call]
+
 /** For Linux on 386: writes a line, asks for a key, and ends with the number of the error. */
 export function narrowProgram(): Buffer {
-  const [base, head, text] = [0x8048000, 84, Buffer.from('32 bits\n')]
-  const word = (value: number): readonly number[] =>
-    [0, 8, 16, 24].map((by) => (value >> by) & 0xff)
-  const call = [0xcd, 0x80]
-  const code = (at: number): readonly number[] => [
+  const text = Buffer.from('32 bits\n')
+  return executable(text, (at) => [
     ...[0xb8, ...word(4), 0xbb, ...word(1), 0xb9, ...word(at), 0xba, ...word(text.length), ...call],
     ...[0xb8, ...word(288), 0x31, 0xdb, 0x31, 0xc9, ...call],
-    ...[0xf7, 0xd8, 0x89, 0xc3, 0xb8, ...word(1), ...call], // neg eax; mov ebx, eax
-  ]
+    ...exitWithError,
+  ])
+}
+
+/** Makes a socket by socketcall, and ends with the number of the error; with 0 if it got one. */
+export function socketProgram(kind: { readonly family: number; readonly type: number }): Buffer {
+  const values = Buffer.from([...word(kind.family), ...word(kind.type), ...word(0)])
+  return executable(values, (at) => [
+    ...[0xb8, ...word(102), 0xbb, ...word(1), 0xb9, ...word(at), ...call],
+    ...[0x85, 0xc0, 0x78, 0x02, 0x31, 0xc0], // test eax, eax; js +2; xor eax, eax
+    ...exitWithError,
+  ])
+}
+
+function word(value: number): readonly number[] {
+  return [0, 8, 16, 24].map((by) => (value >> by) & 0xff)
+}
+
+/** `code` is given the address of `text`. */
+function executable(text: Buffer, code: (at: number) => readonly number[]): Buffer {
+  const [base, head] = [0x8048000, 84]
   const size = head + code(0).length
   const half = (value: number): readonly number[] => word(value).slice(0, 2)
   return Buffer.from([

@@ -160,6 +160,10 @@ profile ${defaultProfile} flags=(attach_disconnected, mediate_deleted) {
   umount,
   deny mount,
 
+  # Seccomp refuses them too, but does not see which kind socketcall makes on 32-bit x86.
+  deny network alg,
+  deny network vsock,
+
   # The agent and people on the host stop containers; inside of them all may reach each other.
   signal receive peer=unconfined,
   signal peer=${defaultProfile},

@@ -73,7 +73,11 @@ const closed = `
 
 /** Flags of clone that make namespaces. */
 const namespaceFlags = 0x7e02_0000n
-/** Kinds of sockets that are refused: old networks, the kernel's ciphers (AF_ALG), the hypervisor (AF_VSOCK). */
+/**
+ * Kinds of sockets that are refused: old networks, the kernel's ciphers (AF_ALG), the hypervisor (AF_VSOCK). On 32-bit
+ * x86 socketcall makes them too, with the kind behind a pointer. It stays open, as Docker's does, for the C library
+ * makes all sockets by it (moby/profiles, pull request 23): AppArmor and SELinux refuse the last two instead.
+ */
 const closedFamilies = [12n, 19n, 20n, 23n, 25n, 34n, 37n, 38n, 40n]
 /** AF_MCTP, the last one that is known. */
 const lastFamily = 45n

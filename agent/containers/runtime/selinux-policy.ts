@@ -19,9 +19,10 @@ export interface PolicyModule {
 }
 
 const fileClasses = ['file', 'dir', 'lnk_file', 'chr_file', 'blk_file', 'sock_file', 'fifo_file']
-const socketFamilies = `tcp udp rawip icmp sctp dccp packet key tun unix_stream unix_dgram netlink alg appletalk
+/** Not alg and vsock: seccomp refuses them, but does not see which kind socketcall makes on 32-bit x86. */
+const socketFamilies = `tcp udp rawip icmp sctp dccp packet key tun unix_stream unix_dgram netlink appletalk
   atmpvc atmsvc ax25 bluetooth caif can decnet ieee802154 ipx irda isdn iucv kcm llc mctp netrom nfc phonet pppox
-  qipcrtr rds rose rxrpc smc tipc vsock x25 xdp`
+  qipcrtr rds rose rxrpc smc tipc x25 xdp`
 const netlinkFamilies = `route tcpdiag nflog xfrm selinux audit dnrt kobject_uevent iscsi fib_lookup connector
   netfilter generic scsitransport rdma crypto`
 const otherClasses = `socket node netif peer packet association infiniband_pkey infiniband_endport fd sem msg msgq

@@ -5,11 +5,12 @@ import { execFileSync, spawnSync } from 'node:child_process'
 import { existsSync, mkdirSync, readdirSync, readFileSync, statSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import t from 'tap'
+import { openCgroups } from '../../../agent/containers/runtime/cgroup.ts'
 import { readStatus } from '../../../agent/containers/runtime/launch-status.ts'
 import { nsPerSecond } from '../../../core/base/time.ts'
 import { addressOf, checkedSize, cString, libc } from '../../../net/linux/ffi.ts'
 import { makeTask } from '../../agent/containers/task.ts'
-import { narrowOutput, narrowProgram } from '../../support/narrow-program.ts'
+import { narrowOutput, narrowProgram, socketProgram } from '../../support/narrow-program.ts'
 import {
   execToEnd,
   leaveNetwork,
@@ -115,6 +116,36 @@ t.test('a program of 32 bits runs, behind the same filter', async (t) => {
   const mounts = [{ type: 'bind', source: path, target: '/narrow', readOnly: true }] as const
   const { output } = await runToEnd(executor, script('/narrow; echo $?', { mounts }))
   t.match(output, isKnown ? narrowOutput : /12[67]\n$/)
+})
+
+t.test('a program of 32 bits makes sockets by socketcall, as its C library does', async (t) => {
+  const path = join(host.folder, 'socket')
+  writeFileSync(path, socketProgram({ family: 2, type: 1 }), { mode: 0o755 })
+  const isKnown = spawnSync(path).status === 0
+  const mounts = [{ type: 'bind', source: path, target: '/socket', readOnly: true }] as const
+  const { output } = await runToEnd(executor, script('/socket; echo $?', { mounts }))
+  t.match(output, isKnown ? /^0\n$/ : /12[67]\n$/)
+})
+
+t.test('only the first create works out the usual filter', async (t) => {
+  const real = openCgroups()
+  let asked = 0
+  const cgroups = {
+    ...real,
+    get canFilterDevices() {
+      asked++
+      return real.canFilterDevices
+    },
+  }
+  const own = openTestRuntime({}, { cgroups })
+  t.teardown(() => own.close())
+  const askedBy = async (): Promise<number> => {
+    asked = 0
+    await own.executor.prepare(script('true'), soon())
+    return asked
+  }
+  t.not(await askedBy(), 0)
+  t.equal(await askedBy(), 0)
 })
 
 t.test('what a spec says is what the program finds', async (t) => {
