@@ -1,0 +1,68 @@
+// What the agent does on machines that have more in /sys than this one: each case runs in a mount namespace of its own,
+// in which those files are laid over the real ones.
+
+import { spawnSync } from 'node:child_process'
+import { mkdtempSync, rmSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import t from 'tap'
+
+t.setTimeout(180_000)
+
+const root = join(import.meta.dirname, '../../..')
+
+/** Runs the lines of shell, and then the program; `before` is a command that is given it to run. */
+function runThere(how: {
+  readonly shell: string
+  readonly before?: string
+  readonly program: string
+}): { readonly stdout: string; readonly stderr: string } {
+  const node = [process.execPath, '--disable-warning=ExperimentalWarning', '--input-type=module']
+  const shell = ['sh', '-euc', `${how.shell}\nexec ${how.before ?? ''} "$@"`, 'sh']
+  const words = ['--mount', ...shell, ...node, '--eval', how.program]
+  const ended = spawnSync('unshare', words, { cwd: root, encoding: 'utf8', timeout: 150_000 })
+  if (ended.status !== 0) throw new Error(`it ended with ${ended.status}: ${ended.stderr}`)
+  return ended
+}
+
+t.test("with SELinux, secrets lie on a tmpfs that Docker's containers may read", async (t) => {
+  const folder = mkdtempSync(join(tmpdir(), 'skep-label-'))
+  t.teardown(() => rmSync(folder, { recursive: true }))
+  const mountsWith = (shell: string): readonly string[] =>
+    runThere({
+      shell: `mount -t tmpfs none /sys/fs; ${shell}`,
+      before: 'strace -qq -s 200 -e trace=mount -e signal=none',
+      program: `
+        import { mountMemory } from './agent/base/memory-folder.ts'
+        mountMemory(${JSON.stringify(folder)})`,
+    })
+      .stderr.trim()
+      .split('\n')
+  const mounts = mountsWith('mkdir /sys/fs/selinux; echo 1 >/sys/fs/selinux/enforce')
+  // The type that moby gives its secrets (daemon/container_operations_unix.go), without a container's categories.
+  t.match(mounts[0], 'context=\\"system_u:object_r:container_file_t:s0\\"')
+  t.match(mounts.at(-1), / = 0$/, 'a kernel that does not know the label mounts without it')
+  t.notMatch(mountsWith(':').join(), 'context=')
+})
+
+t.test('a container does not see how hot the processors are', async (t) => {
+  const folder = '/sys/devices/system/cpu'
+  const { stdout } = runThere({
+    shell: `mount -t tmpfs none ${folder}; cd ${folder}
+      mkdir -p cpu0/thermal_throttle cpu0/topology cpu11/thermal_throttle
+      touch cpu0/thermal_throttle/count cpu0/topology/core_id cpu11/thermal_throttle/count; cd - >/dev/null`,
+    // Its own /sys is the kernel's, which lacks them: they are bound into it.
+    program: `
+      import { leaveNetwork, openTestRuntime, runToEnd, script } from './test/support/runtime.ts'
+      leaveNetwork()
+      const host = openTestRuntime()
+      const mounts = [{ type: 'bind', source: '${folder}', target: '${folder}' }]
+      try {
+        const task = script('cd ${folder}; echo */*/*', { mounts })
+        console.log((await runToEnd(host.executor, task)).output.trim())
+      } finally {
+        await host.close()
+      }`,
+  })
+  t.equal(stdout, 'cpu0/topology/core_id\n')
+})
