@@ -268,8 +268,9 @@ t.test('a variable inside of a default is named, as it is not replaced', async (
 
 t.test('a decimal mode from a variable stays decimal', async (t) => {
   const files = { 'a.yml': 'services: {web: {secrets: [{source: k, mode: $MODE}]}}' }
-  const modes = { 256: 0o400, 288: 0o440, 420: 0o644, 440: 0o440, '0256': 0o256, 711: 0o711 }
-  for (const [MODE, want] of Object.entries(modes)) {
+  const modes = { 256: 0o400, 288: 0o440, 420: 0o644 }
+  const octal = { 400: 0o400, 440: 0o440, '0440': 0o440, '0256': 0o256, 711: 0o711 }
+  for (const [MODE, want] of Object.entries({ ...modes, ...octal })) {
     t.match((await config(files, { MODE })).out, `mode: ${want}\n`)
   }
 })
