@@ -59,6 +59,8 @@ export const limits = {
   hostNamesMax: 1_000,
   /** Names with their paths, of a cluster: every node has them all. */
   hostRoutesMax: 4_000,
+  /** Ports of a container that its node tells of: with two, people must choose anyway. */
+  listeningPortsMax: 16,
   /** The path of a route. */
   hostPathCharactersMax: 255,
   /** Raft entries between snapshots, at least: fewer would write nothing but snapshots. */

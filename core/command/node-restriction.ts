@@ -58,6 +58,8 @@ const statusRules: Rules<TaskStatus, TaskContext> = {
       ),
     ),
   addresses: own,
+  // Other nodes send it their clients with that port, and it chooses the address itself.
+  listening: own,
   endpoints: (endpoints, { draft, task }) =>
     endpoints.flatMap((endpoint) => ownEndpoint(draft, task, endpoint)),
 }

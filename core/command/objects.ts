@@ -3,7 +3,7 @@
 
 import { CodedError } from '../base/error.ts'
 import { type ConfigId, makeId, type SecretId } from '../base/id.ts'
-import type { Config, Secret } from '../object/secret.ts'
+import { type Config, type Secret, versionLabel } from '../object/secret.ts'
 import { type ServiceSpec, specsInUse } from '../object/service.ts'
 import { validateConfig, validateSecret, validateSecretChange } from '../spec/validate.ts'
 import type { Draft } from '../store/draft.ts'
@@ -11,6 +11,7 @@ import type { View } from '../store/view.ts'
 import { checkTemplating } from '../template/expand.ts'
 import type { Command, CommandAnswer } from './command.ts'
 import type { CommandContext } from './context.ts'
+import { hostSecretUsers } from './hosts.ts'
 import { checkVersion } from './version.ts'
 
 type Kind = 'secret' | 'config'
@@ -60,6 +61,11 @@ export function updateSecret(
   const secret = objectOf(draft, 'secret', command.id)
   validateSecretChange('secret', secret.spec, command.spec)
   checkVersion(secret, command.version)
+  // Host names find a version of a stack's secret by this label.
+  const versionOf = secret.spec.labels[versionLabel]
+  if (versionOf !== undefined && versionOf !== command.spec.labels[versionLabel]) {
+    refuseInUse(secret, hostSecretUsers(draft, secret))
+  }
   draft.put<Secret>({ ...secret, spec: { ...secret.spec, labels: command.spec.labels } })
   return { id: secret.id, warnings: [] }
 }
@@ -92,21 +98,27 @@ export function removeConfig(
 }
 
 function remove(draft: Draft, kind: Kind, id: string): CommandAnswer {
-  const object = objectOf(draft, kind, id)
+  const object: Secret | Config = objectOf(draft, kind, id)
   const users = draft
     .all('service')
     .filter((service) => specsInUse(service).some((spec) => refersTo(spec, kind, id)))
     .map((service) => service.spec.name)
-    .sort()
-  if (users.length > 0) {
-    const word = users.length === 1 ? 'service' : 'services'
-    throw new CodedError(
-      'in-use',
-      `${kind} '${object.spec.name}' is in use by the following ${word}: ${users.join(', ')}`,
-    )
-  }
+  refuseInUse(object, [
+    ...users,
+    ...(object.kind === 'secret' ? hostSecretUsers(draft, object) : []),
+  ])
   draft.remove(kind, id)
   return { id, warnings: [] }
+}
+
+function refuseInUse({ kind, spec }: Secret | Config, services: readonly string[]): void {
+  const users = [...new Set(services)].sort()
+  if (users.length === 0) return
+  const word = users.length === 1 ? 'service' : 'services'
+  throw new CodedError(
+    'in-use',
+    `${kind} '${spec.name}' is in use by the following ${word}: ${users.join(', ')}`,
+  )
 }
 
 function refersTo(spec: ServiceSpec, kind: Kind, id: string): boolean {

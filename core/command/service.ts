@@ -24,6 +24,7 @@ import type { Draft } from '../store/draft.ts'
 import { requireLevel } from '../store/level.ts'
 import type { Command, CommandAnswer } from './command.ts'
 import type { CommandContext } from './context.ts'
+import { checkHosts, hostWarnings } from './hosts.ts'
 import { checkVersion } from './version.ts'
 
 /** Agents that know less take the label of a schedule with a named time zone for damage. */
@@ -39,6 +40,7 @@ export function createService(
   checkSupported(spec)
   checkReferences(draft, spec)
   checkName(draft, spec.name)
+  checkHosts(draft, spec, undefined)
   const id = makeId<ServiceId>(context.random)
   const job = newJob(spec, draft)
   draft.put<Service>({
@@ -83,6 +85,7 @@ function warningsOf(draft: Draft, spec: ServiceSpec, job?: JobStatus): readonly 
           `service ${spec.name} writes to volumes, so a task ends before the next one starts, not start-first; label ${sharedVolumesLabel}=true lets both write`,
         ]
       : []),
+    ...hostWarnings(draft, spec),
   ]
 }
 
@@ -98,6 +101,7 @@ export function updateService(
   checkSupported(spec)
   checkReferences(draft, spec)
   if (spec.name !== service.spec.name) checkName(draft, spec.name)
+  checkHosts(draft, spec, service.id)
   const { registryAuth: auth, previousRegistryAuth: before = auth } = service
   const kept = command.registryAuthFrom === 'previous-spec' ? before : auth
   const registryAuth = command.registryAuth ?? kept
@@ -153,6 +157,7 @@ function rollBack(draft: Draft, service: Service): CommandAnswer {
     )
   }
   checkReferences(draft, service.previousSpec)
+  checkHosts(draft, service.previousSpec, service.id)
   const { registryAuth: auth, previousRegistryAuth: registryAuth = auth, previousSpec } = service
   const rolled = putSpec(draft, {
     service: {

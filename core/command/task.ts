@@ -1,5 +1,6 @@
 // What workers report of their tasks.
 
+import { equal } from '../base/equal.ts'
 import type { Task, TaskStatus } from '../object/task.ts'
 import { isEnded, stateRank } from '../object/task.ts'
 import type { Draft } from '../store/draft.ts'
@@ -43,5 +44,6 @@ function isNewer(had: TaskStatus, said: TaskStatus): boolean {
   if (said.state !== had.state) return false
   // Another container: the node has restarted it while it was cut off.
   const isOther = said.container !== undefined && said.container.id !== had.container?.id
-  return isOther || said.message !== had.message || said.error !== had.error
+  const isListeningNews = said.listening !== undefined && !equal(said.listening, had.listening)
+  return isOther || isListeningNews || said.message !== had.message || said.error !== had.error
 }

@@ -6,9 +6,11 @@ import { allocatePorts } from '../allocate/ports.ts'
 import { equal } from '../base/equal.ts'
 import { nsPerMs } from '../base/time.ts'
 import { fullUpdate } from '../object/defaults.ts'
+import { isHostLabel } from '../object/host-labels.ts'
 import type { Service, ServiceSpec, UpdateStatus } from '../object/service.ts'
 import type { Task } from '../object/task.ts'
 import type { Draft } from '../store/draft.ts'
+import { findTakenRoute } from '../store/hosts.ts'
 import { changedJob } from './jobs.ts'
 import { isDirty, isTaskChange, slotsOf } from './slots.ts'
 
@@ -50,6 +52,23 @@ export function putSpec(
       ? { updateStatus: service.updateStatus }
       : {}),
   })
+}
+
+/**
+ * The spec that a failed update goes back to. Where another service has one of its host names by now, the service
+ * keeps those that it has: nobody would hear a refusal, and the tasks must go back all the same.
+ */
+export function withoutTakenHosts(
+  draft: Draft,
+  service: Service,
+  target: ServiceSpec,
+): ServiceSpec {
+  if (findTakenRoute(draft, target, service.id) === undefined) return target
+  const labels = Object.fromEntries([
+    ...Object.entries(target.labels).filter(([label]) => !isHostLabel(label)),
+    ...Object.entries(service.spec.labels).filter(([label]) => isHostLabel(label)),
+  ])
+  return { ...target, labels }
 }
 
 /** True for an update that runs, or is paused. */

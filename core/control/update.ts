@@ -24,7 +24,7 @@ import {
   slotsOf,
   type TaskSlot,
 } from './slots.ts'
-import { putSpec } from './spec-change.ts'
+import { putSpec, withoutTakenHosts } from './spec-change.ts'
 import {
   monitorMsOf,
   nextStateOf,
@@ -305,7 +305,8 @@ export function stopUpdate(pass: ControlPass, service: Service, reason: StopReas
     return
   }
   endTrials(pass, service)
-  const rolled = putSpec(pass.draft, { service, spec: target, previousSpec: undefined })
+  const spec = withoutTakenHosts(pass.draft, service, target)
+  const rolled = putSpec(pass.draft, { service, spec, previousSpec: undefined })
   pass.draft.put<Service>({
     ...rolled,
     updateStatus: {

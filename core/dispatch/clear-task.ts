@@ -65,7 +65,7 @@ const rules: Rules<Task> = {
     ...{ state: clear, atMs: clear, message: clear, container: clear, runningSinceMs: clear },
     // It may quote a command.
     error: dropped,
-    ...{ ports: clear, addresses: clear, endpoints: clear },
+    ...{ ports: clear, addresses: clear, endpoints: clear, listening: clear },
   },
   ...{ desiredState: clear, startAtMs: clear, isHeldBack: clear, restarts: clear, hold: clear },
   ...{ jobIteration: clear, registryAuth: hidden('registry login'), imageId: clear },

@@ -6,7 +6,7 @@
 //   skep.host.http      redirect | serve
 //   skep.host.strip     false | true
 //   skep.host.protocol  http | h2c | https
-//   skep.host.nodes     node.labels.site==berlin, ...
+//   skep.host.nodes     all | node.labels.site==berlin, ...
 
 import { parseIp } from '../base/address.ts'
 import { CodedError } from '../base/error.ts'
@@ -19,7 +19,6 @@ export { coversName, isPrivateName } from './host-name.ts'
 
 export const hostLabel = 'skep.host'
 export const hostHttpsLabel = 'skep.host.https'
-export const hostNodesLabel = 'skep.host.nodes'
 
 type Target = Pick<HostRoute, 'name' | 'port' | 'path'>
 type Options = Omit<HostRoute, keyof Target>
@@ -38,7 +37,9 @@ export const hostOptionReaders: Readonly<Record<string, (text: string) => Partia
   'skep.host.http': (text) => ({ http: readWord(text, ['redirect', 'serve']) }),
   'skep.host.strip': (text) => ({ isStripped: readWord(text, ['true', 'false']) === 'true' }),
   'skep.host.protocol': (text) => ({ protocol: readWord(text, ['http', 'h2c', 'https']) }),
-  [hostNodesLabel]: (text) => ({ nodes: text.split(',').map((item) => item.trim()) }),
+  'skep.host.nodes': (text) => ({
+    nodes: text === 'all' ? [] : text.split(',').map((item) => item.trim()),
+  }),
 }
 
 const noRoutes: readonly HostRoute[] = []
@@ -54,6 +55,11 @@ export function hostRoutesOf(labels: Labels): readonly HostRoute[] {
 
 export function hasHostLabel(labels: Labels): boolean {
   return (labels[hostLabel] ?? '') !== ''
+}
+
+/** True for `skep.host` and those below it. */
+export function isHostLabel(label: string): boolean {
+  return label === hostLabel || label.startsWith(`${hostLabel}.`)
 }
 
 /** A name, wildcard or address in the spelling of `HostRoute.name`; undefined for any other text. */

@@ -71,6 +71,25 @@ export interface TaskStatus {
   readonly addresses?: readonly string[]
   /** Its places on overlay networks, as read back from the engine. */
   readonly endpoints?: readonly TaskEndpoint[]
+  /** What its container listens on; looked at only for a host name without a port. */
+  readonly listening?: Listening
+}
+
+/** The TCP ports on which a container takes connections, rising. */
+export interface Listening {
+  /** Those that its node can reach. */
+  readonly ports: readonly number[]
+  /** Those that only the container itself can; told only where there are no others. */
+  readonly loopbackPorts: readonly number[]
+}
+
+/** For so long after its start a container may open another port, and then nobody knows which one is meant. */
+export const listeningSettleMs = 60_000
+
+/** The port that requests for a name without one go to; undefined unless there is exactly one. */
+export function soleListeningPort({ status }: Pick<Task, 'status'>): number | undefined {
+  const { ports = [] } = status.listening ?? {}
+  return ports.length === 1 ? ports[0] : undefined
 }
 
 /** A container's place on an overlay network as it turned out. */
@@ -125,6 +144,11 @@ export function isYetToCome(task: Pick<Task, 'hold' | 'desiredState'>): boolean 
 /** True for a task whose container is to run, or has completed its job. */
 export function mayRun({ desiredState }: Pick<Task, 'desiredState'>): boolean {
   return desiredState === 'running' || desiredState === 'complete'
+}
+
+/** True for a task that runs, is healthy and is to stay. */
+export function isUp(task: Pick<Task, 'status' | 'desiredState'>): boolean {
+  return task.status.state === 'running' && mayRun(task)
 }
 
 export interface Task extends Meta<TaskId> {

@@ -4,6 +4,7 @@
 import { nodeName, type Platform } from '../object/node.ts'
 import type { Task } from '../object/task.ts'
 import { matchesNode, parseConstraints } from '../spec/constraint.ts'
+import { knowsHosts, routesOfService } from '../store/hosts.ts'
 import type { View } from '../store/view.ts'
 import { claim, formatAmounts } from './generic-resources.ts'
 import { networkFault } from './networks.ts'
@@ -13,15 +14,12 @@ import { mayHaveVolumes } from './volumes.ts'
 
 export interface Filter {
   readonly name: string
-  readonly passes: (usage: NodeUsage, task: Task, view: FilterView) => boolean
+  readonly passes: (usage: NodeUsage, task: Task, view: View) => boolean
   /** Swarm's sentence for `count` nodes that do not pass. */
   readonly explain: (count: number) => string
   /** What would help, from the nodes that do not pass; '' if there is nothing to add. */
-  readonly advise: (struckOut: readonly NodeUsage[], task: Task, view: FilterView) => string
+  readonly advise: (struckOut: readonly NodeUsage[], task: Task, view: View) => string
 }
-
-/** What filters look up besides the node and its tasks. */
-export type FilterView = Pick<View, 'get'>
 
 const nodes = (count: number): string => (count === 1 ? '1 node' : `${count} nodes`)
 
@@ -109,6 +107,19 @@ export const filters: readonly Filter[] = [
         .slice(0, 3)
         .map(({ node }) => networkFault(view, node, task))
         .join(', '),
+  },
+  {
+    name: 'host-names',
+    passes: ({ node }, task, view) => {
+      const service = knowsHosts(node) ? undefined : view.get('service', task.serviceId)
+      return service === undefined || routesOfService(view, service).length === 0
+    },
+    explain: (count) => `host names not known on ${nodes(count)}`,
+    advise: (out) =>
+      `upgrade the agent of ${out
+        .slice(0, 3)
+        .map(({ node }) => nodeName(node))
+        .join(', ')}`,
   },
   {
     name: 'host-port',

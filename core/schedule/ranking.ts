@@ -9,14 +9,15 @@ import type { NodeId } from '../base/id.ts'
 import { mayRun, type Task } from '../object/task.ts'
 import { hasVolumes } from '../object/volume.ts'
 import type { Draft } from '../store/draft.ts'
-import { type FilterView, filters } from './filters.ts'
+import type { View } from '../store/view.ts'
+import { filters } from './filters.ts'
 import { forTask, type NodeUsage, tasksOf } from './node-usage.ts'
 import { createSpread, type Spread } from './spread.ts'
 import { explainVolumes } from './volume-waits.ts'
 
 /** The nodes that may have tasks like this one, the best first. */
 export interface Ranking {
-  readonly view: FilterView
+  readonly view: View
   readonly task: Task
   readonly candidates: Candidate[]
   /** Which of them is next, if the service has preferences; else the first. */
@@ -94,7 +95,7 @@ function troubledNodes(view: Draft, task: Task): ReadonlySet<NodeId> {
 }
 
 /** True if the node may have the task. */
-export function mayHave(view: FilterView, usage: NodeUsage, task: Task): boolean {
+export function mayHave(view: View, usage: NodeUsage, task: Task): boolean {
   return filters.every((filter) => filter.passes(usage, task, view))
 }
 
@@ -133,11 +134,7 @@ function eligibleNodes(usages: ReadonlyMap<NodeId, NodeUsage>, task: Task): read
 }
 
 /** The sentence that says why no node may have the task. */
-export function whyNone(
-  view: FilterView,
-  usages: ReadonlyMap<NodeId, NodeUsage>,
-  task: Task,
-): string {
+export function whyNone(view: View, usages: ReadonlyMap<NodeId, NodeUsage>, task: Task): string {
   let left = eligibleNodes(usages, task).map((usage) => forTask(usage, task))
   const [first] = left
   const forVolumes = first === undefined ? undefined : explainVolumes(view, first.node, task)

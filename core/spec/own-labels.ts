@@ -17,6 +17,7 @@ import { offlineLabel, offlineSecretsLabel, versionLabel } from '../object/secre
 import { isJob, type ServiceSpec } from '../object/service.ts'
 import { trafficProfileLabel, trafficProfiles } from '../object/traffic-profile.ts'
 import { sharedVolumesLabel } from '../object/volume.ts'
+import { hostRules } from './host-rules.ts'
 import { invalid, type Problem } from './problem.ts'
 
 /** What is wrong with a value; undefined: nothing. May throw invalid-argument instead. */
@@ -76,6 +77,7 @@ export function* checkServiceLabels(spec: ServiceSpec): Problems {
   const ingress = ingressLabels().map((name) => [name, isAny] as const)
   yield* check(Object.fromEntries(others), {
     ...serviceRules(spec),
+    ...hostRules(spec),
     ...Object.fromEntries(ingress),
   })
 }

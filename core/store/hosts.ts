@@ -2,10 +2,13 @@
 // services. The store knows which services have such labels and when one of them changes (layer.ts), so
 // asking costs nothing while the answer is the same, however many other services there are.
 
-import { hostRoutesOf } from '../object/host-labels.ts'
+import type { ServiceId } from '../base/id.ts'
+import { formatRoute, hostRoutesOf } from '../object/host-labels.ts'
 import type { HostRoute, HttpsMode } from '../object/host-route.ts'
+import type { Node } from '../object/node.ts'
+import { levelOfKind } from '../object/object.ts'
 import { type Secret, versionLabel } from '../object/secret.ts'
-import type { Service } from '../object/service.ts'
+import type { Service, ServiceSpec } from '../object/service.ts'
 import type { View } from './view.ts'
 
 export interface Host {
@@ -76,11 +79,34 @@ function compare(a: string, b: string): number {
   return a < b ? -1 : a > b ? 1 : 0
 }
 
-/** What `secret:NAME` means: the secret of that name or, if a stack has versions of it, the newest of them all. */
+/** A route that the spec asks for anew, and that another service has than the one of this id. */
+export function findTakenRoute(
+  view: View,
+  spec: ServiceSpec,
+  id: ServiceId | undefined,
+): ServiceRoute | undefined {
+  const present = id === undefined ? undefined : view.get('service', id)
+  const asked = new Set(present && routesOfService(view, present).map(formatRoute))
+  const hosts = hostsOf(view)
+  return routesOfService(view, { spec })
+    .filter((route) => !asked.has(formatRoute(route)))
+    .map(({ name, path }) => hosts.get(name)?.routes.find(({ route }) => route.path === path))
+    .find((taken) => taken !== undefined)
+}
+
+/**
+ * What `secret:NAME` means: the secret of that name or, of a stack's versions of it, the one that was deployed last.
+ * That need not be the youngest: a deployment that goes back to an earlier content writes to the version that has it.
+ */
 export function hostSecret(view: View, name: string): Secret | undefined {
   return view
     .all('secret')
     .filter(({ spec }) => spec.name === name || spec.labels[versionLabel] === name)
-    .sort((a, b) => a.createdAtMs - b.createdAtMs || a.version - b.version)
+    .sort((a, b) => a.version - b.version)
     .at(-1)
+}
+
+/** True if the node's agent answers for names, and takes other nodes' requests for its tasks. */
+export function knowsHosts({ description }: Pick<Node, 'description'>): boolean {
+  return (description?.stateLevel ?? 1) >= levelOfKind.certificate
 }

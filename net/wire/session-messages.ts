@@ -33,6 +33,7 @@ import {
 import type { PortConfig } from '../../core/object/service.ts'
 import {
   type ContainerStatus,
+  type Listening,
   type TaskEndpoint,
   type TaskReport,
   type TaskStatus,
@@ -476,7 +477,16 @@ function readStatus(value: unknown): TaskStatus {
     ...optional('endpoints', () =>
       readList(fields, 'endpoints', { max: itemsMax, item: readEndpoint }).flat(),
     ),
+    ...optional('listening', () => readListening(fields['listening'])),
   }
+}
+
+function readListening(value: unknown): Listening {
+  const fields = readFields(value, 'listening')
+  const item = (port: unknown): number => readCount({ port }, 'port', { min: 1, max: 65_535 })
+  const read = (name: string): readonly number[] =>
+    readList(fields, name, { max: limits.listeningPortsMax, item })
+  return { ports: read('ports'), loopbackPorts: read('loopbackPorts') }
 }
 
 /** Undefined for an id that no engine gives: who looks for a container by another's name would find it. */

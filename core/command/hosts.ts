@@ -1,0 +1,83 @@
+// What commands make sure of for host names: a route has one service, the first in the log; the cluster has room for
+// it; the secret with its certificate is there, and stays.
+
+import { CodedError } from '../base/error.ts'
+import type { ServiceId } from '../base/id.ts'
+import { limits } from '../base/limits.ts'
+import { formatRoute, hostHttpsLabel, hostLabel, hostRoutesOf } from '../object/host-labels.ts'
+import type { HostRoute } from '../object/host-route.ts'
+import { nodeName } from '../object/node.ts'
+import { levelOfKind } from '../object/object.ts'
+import type { Secret } from '../object/secret.ts'
+import { type ServiceSpec, specsInUse } from '../object/service.ts'
+import type { Draft } from '../store/draft.ts'
+import { findTakenRoute, hostSecret, hostsOf, knowsHosts, routesOfService } from '../store/hosts.ts'
+import { requireLevel } from '../store/level.ts'
+import type { View } from '../store/view.ts'
+
+/**
+ * Before the service of this id, or a new one, takes on the spec. Throws already-exists for a route of another,
+ * invalid-argument for too many and for a secret that is not there, failed-precondition while a manager is too old.
+ */
+export function checkHosts(draft: Draft, spec: ServiceSpec, id: ServiceId | undefined): void {
+  const routes = routesOfService(draft, { spec })
+  if (routes.length === 0) return
+  const taken = findTakenRoute(draft, spec, id)
+  if (taken !== undefined) {
+    const text = `host ${formatRoute(taken.route)} belongs to service ${taken.service.spec.name}`
+    throw new CodedError('already-exists', text)
+  }
+  checkRoom(draft, routes, id)
+  const secret = secretNameOf(spec)
+  if (secret !== undefined && hostSecret(draft, secret) === undefined) {
+    const text = `label ${hostHttpsLabel}: secret not found: ${secret}; make it of chain and key, as in "cat fullchain.pem key.pem | agent secret create ${secret} -"`
+    throw new CodedError('invalid-argument', text)
+  }
+  requireLevel(draft, levelOfKind.certificate)
+}
+
+function checkRoom(view: View, wanted: readonly HostRoute[], id: ServiceId | undefined): void {
+  const present = [...hostsOf(view).values()].flatMap(({ routes }) => routes)
+  const others = present.filter(({ service }) => service.id !== id).map(({ route }) => route)
+  const all = [...others, ...wanted]
+  const counts = [
+    ['host names', new Set(all.map(({ name }) => name)).size, limits.hostNamesMax],
+    ['paths under host names', all.length, limits.hostRoutesMax],
+  ] as const
+  for (const [what, count, most] of counts) {
+    if (count <= most) continue
+    const text = `the cluster would have ${count} ${what}, and ${most} may be: remove some ("agent host ls" lists them), or let a wildcard stand for many`
+    throw new CodedError('invalid-argument', text)
+  }
+}
+
+/** What the user may not expect of the spec's names. */
+export function hostWarnings(view: View, spec: ServiceSpec): readonly string[] {
+  if (routesOfService(view, { spec }).length === 0) {
+    if (spec.task.container.labels?.[hostLabel] === undefined) return []
+    return [
+      `${hostLabel} has no effect on a container: make it a label of service ${spec.name} (--label, or deploy.labels in a stack)`,
+    ]
+  }
+  const outdated = view.all('node').filter((node) => node.description && !knowsHosts(node))
+  if (outdated.length === 0) return []
+  const names = outdated.map(nodeName).sort().join(', ')
+  return [
+    `the agent of ${names} knows no host names: until it is upgraded, it answers for none and gets no new task of ${spec.name}`,
+  ]
+}
+
+/** Names of the services whose certificate is in this secret, or would be after a rollback that may come. */
+export function hostSecretUsers(view: View, secret: Secret): readonly string[] {
+  const usesIt = (spec: ServiceSpec): boolean => {
+    const name = secretNameOf(spec)
+    return name !== undefined && hostSecret(view, name)?.id === secret.id
+  }
+  const users = view.all('service').filter((service) => specsInUse(service).some(usesIt))
+  return users.map(({ spec }) => spec.name)
+}
+
+function secretNameOf({ labels }: ServiceSpec): string | undefined {
+  const https = hostRoutesOf(labels)[0]?.https
+  return https?.type === 'secret' ? https.name : undefined
+}
