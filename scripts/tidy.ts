@@ -81,8 +81,10 @@ export const mayImport: Readonly<Record<string, readonly string[]>> = {
     ...['agent/base', 'agent/storage'],
   ],
   'agent/peers': ['core/*', 'net/*', 'agent/base', 'agent/containers'],
+  'agent/hosts': ['core/*', 'net/*', 'agent/base', 'agent/containers'],
   'agent/manager': [
     ...['core/*', 'net/*', 'agent/base', 'agent/storage', 'agent/keys', 'agent/peers'],
+    'agent/hosts',
   ],
   'agent/network': [
     ...['core/*', 'net/*', 'agent/base', 'agent/containers', 'agent/peers', 'agent/manager'],
@@ -125,6 +127,7 @@ const moduleDoors: Readonly<Record<string, readonly string[]>> = {
     ...['agent/api/http-listener.ts', 'agent/api/engine.ts', 'agent/api/containers/server.ts'],
     'agent/containers/images/registry-http.ts',
   ],
+  'node:https': ['agent/containers/images/registry-http.ts', 'agent/hosts/authority-http.ts'],
   'node:sea': ['net/base/assets.ts', 'agent/executable.ts'],
   'node:child_process': [
     ...['agent/base/child.ts', 'agent/daemon/service-unit.ts', 'agent/daemon/init-script.ts'],

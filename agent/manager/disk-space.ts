@@ -11,6 +11,7 @@ export interface DiskSpaceWatcher {
     storage: Pick<RaftStorage, 'retrySpace'>,
     listener: (isFull: boolean) => void,
   ) => void
+  readonly isFull: () => boolean
   readonly stop: () => void
 }
 
@@ -43,6 +44,7 @@ export function watchDiskSpace(clock: Pick<Clock, 'after'>): DiskSpaceWatcher {
       onChange = listener
       if (isFull) listener(true)
     },
+    isFull: () => isFull,
     stop: () => {
       isStopped = true
       cancelRetry?.()

@@ -28,6 +28,7 @@ import { recordStart } from '../storage/starts.ts'
 import { levelsOf } from '../storage/state-folder.ts'
 import { type DiskSpaceWatcher, watchDiskSpace } from './disk-space.ts'
 import type { Handlers } from './handler-table.ts'
+import { type HostCertificates, keepHostCertificates } from './host-certificates.ts'
 import { LeaderClient } from './leader-client.ts'
 import { ManagerHost } from './manager-host.ts'
 import { RaftTransport } from './raft-transport.ts'
@@ -121,6 +122,7 @@ export class Manager {
   readonly #clock: Clock
   readonly #space: DiskSpaceWatcher
   readonly #transport: RaftTransport
+  readonly #certificates: HostCertificates
 
   /** Joins the parts. See `openManager`. */
   constructor(
@@ -175,6 +177,10 @@ export class Manager {
         return members.map(({ id }) => id).filter((id) => machine.isReachable(id))
       },
     })
+    this.#certificates = keepHostCertificates({
+      ...{ nodeId, host: this.host, leaderClient: this.leaderClient, clock, log },
+      ...{ isDiskFull: space.isFull, onFatal: options.onFatal },
+    })
     space.follow(storage, (isFull) => this.#followSpace(isFull, options))
   }
 
@@ -212,6 +218,7 @@ export class Manager {
   }
 
   async close(): Promise<void> {
+    this.#certificates.close()
     this.#space.stop()
     this.#transport.close()
     this.host.close()

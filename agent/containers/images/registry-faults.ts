@@ -53,6 +53,11 @@ export function faultOf(error: unknown, { url, proxy }: Way): string {
   return `${url.host} does not answer${by}: ${reasonOf(error)}`
 }
 
+/** True for the code of a handshake that has failed because nobody trusted has signed. */
+export function isUnknownSigner(code: string): boolean {
+  return certificates[code] === isUnknown
+}
+
 /** A TLS client that is answered in plain text. */
 function isPlainAnswer(error: unknown): boolean {
   const code = codeOf(error)

@@ -1,0 +1,178 @@
+// ACME client (RFC 8555) for one authority: its directory, nonces, signed requests, and the steps that are one request
+// each. Addresses are RFC 8738, renewal information is RFC 9773, profiles are draft-ietf-acme-profiles. Taking an order
+// to its certificate is left to acme-order.ts; what to ask for and when, to core.
+//
+// All throw OrderFailure, or the reason of their signal.
+
+import { clockSkewMsMax } from '../../core/control/certificate-work.ts'
+import type { Validity } from '../../core/object/certificate.ts'
+import type { Clock } from '../base/clock.ts'
+import {
+  type Directory,
+  notAcme,
+  readDateMs,
+  readDirectory,
+  readNonce,
+  readRefusal,
+  readRetryAfterMs,
+  readUrl,
+  readWindow,
+} from './acme-answers.ts'
+import type { AuthorityAnswer, AuthorityHttp } from './authority-http.ts'
+import { type Binding, signBinding, signRequest } from './jws.ts'
+import { OrderFailure, problemOf } from './order-failure.ts'
+
+export interface AcmeClientOptions {
+  readonly directoryUrl: string
+  readonly http: Pick<AuthorityHttp, 'send'>
+  readonly clock: Pick<Clock, 'nowMs' | 'sleep'>
+}
+
+export interface Account {
+  /** PEM, P-256. */
+  readonly key: string
+  /** Absent until it is registered. */
+  readonly url?: string
+}
+
+export interface NewOrder {
+  readonly account: Required<Account>
+  readonly name: string
+  readonly identifier: 'dns' | 'ip'
+  /** Asked for if the authority has it. */
+  readonly profile?: string
+  /** The renewal id of the certificate that the new one follows. */
+  readonly replaces?: string
+}
+
+/** A nonce is refused now and then, by chance or for its age; the refusal brings a fresh one. */
+const badNoncesMax = 20
+const noncesKeptMax = 16
+/** An authority that is busy for a moment is waited for. A longer wait is for the log to remember. */
+const busyMsMax = 10_000
+const busyTriesMax = 3
+const busyStatuses = [429, 503]
+
+export class AcmeClient {
+  readonly #options: AcmeClientOptions
+  #directory: Directory | undefined
+  /** The newest last. */
+  #nonces: string[] = []
+
+  constructor(options: AcmeClientOptions) {
+    this.#options = options
+  }
+
+  /** The URL of the account of this key, which is made if there is none. Agrees to the authority's terms. */
+  async register(
+    { key, binding }: { readonly key: string; readonly binding?: Binding | undefined },
+    signal: AbortSignal,
+  ): Promise<string> {
+    const { newAccount: url } = await this.#begin(signal)
+    const bound = binding && { externalAccountBinding: signBinding(binding, { key, url }) }
+    const payload = { termsOfServiceAgreed: true, ...bound }
+    const answer = await this.post(url, { account: { key }, payload, signal })
+    return readUrl(answer.headers.location, 'the account')
+  }
+
+  /** The URL of a new order, and the time by the authority's clock. */
+  async order(
+    { account, name, identifier, profile, replaces }: NewOrder,
+    signal: AbortSignal,
+  ): Promise<{ readonly url: string; readonly authorityMs: number | undefined }> {
+    const directory = await this.#begin(signal)
+    const payload = {
+      identifiers: [{ type: identifier, value: name }],
+      ...(profile !== undefined && directory.profiles.includes(profile) ? { profile } : {}),
+      ...(replaces !== undefined && directory.renewalInfo !== undefined ? { replaces } : {}),
+    }
+    const answer = await this.post(directory.newOrder, { account, payload, signal })
+    return { url: readUrl(answer.headers.location, 'the order'), authorityMs: readDateMs(answer) }
+  }
+
+  /** When the authority wants that certificate renewed; undefined if it gives no such advice. */
+  async renewalWindow(renewalId: string, signal: AbortSignal): Promise<Validity | undefined> {
+    const { renewalInfo } = await this.directory(signal)
+    if (renewalInfo === undefined) return undefined
+    return readWindow(await this.#get(`${renewalInfo.replace(/\/$/, '')}/${renewalId}`, signal))
+  }
+
+  /** As it was last read. */
+  async directory(signal: AbortSignal): Promise<Directory> {
+    return this.#directory ?? (await this.#readDirectory(signal)).directory
+  }
+
+  /** The answer to a signed request, if it is a success. Without a payload it is a POST-as-GET. */
+  async post(
+    url: string,
+    asked: { readonly account: Account; readonly payload?: object; readonly signal: AbortSignal },
+  ): Promise<AuthorityAnswer> {
+    const { account, payload, signal } = asked
+    let nonce: string | undefined
+    const send = async (): Promise<AuthorityAnswer> => {
+      nonce ??= this.#nonces.pop() ?? (await this.#newNonce(signal))
+      const jws = signRequest({ key: account.key, accountUrl: account.url, url, nonce, payload })
+      nonce = undefined
+      const body = JSON.stringify(jws)
+      const answer = await this.#options.http.send(new URL(url), { method: 'POST', body, signal })
+      nonce = readNonce(answer)
+      return answer
+    }
+    try {
+      for (let tries = 1; ; tries++) {
+        try {
+          return await this.#succeed(send, signal)
+        } catch (error) {
+          if (problemOf(error) !== 'badNonce' || tries >= badNoncesMax) throw error
+        }
+      }
+    } finally {
+      if (nonce !== undefined) this.#nonces = [...this.#nonces, nonce].slice(-noncesKeptMax)
+    }
+  }
+
+  /** What makes something at the authority begins with its directory of now, and with a look at the two clocks. */
+  async #begin(signal: AbortSignal): Promise<Directory> {
+    const { directory, authorityMs } = await this.#readDirectory(signal)
+    const aheadMs = authorityMs === undefined ? 0 : this.#options.clock.nowMs() - authorityMs
+    if (Math.abs(aheadMs) > clockSkewMsMax) throw new OrderFailure({ type: 'clock', aheadMs })
+    return directory
+  }
+
+  async #readDirectory(
+    signal: AbortSignal,
+  ): Promise<{ readonly directory: Directory; readonly authorityMs: number | undefined }> {
+    const answer = await this.#get(readUrl(this.#options.directoryUrl, 'the directory'), signal)
+    this.#directory = readDirectory(answer)
+    return { directory: this.#directory, authorityMs: readDateMs(answer) }
+  }
+
+  async #newNonce(signal: AbortSignal): Promise<string> {
+    const url = new URL((await this.directory(signal)).newNonce)
+    const send = (): Promise<AuthorityAnswer> =>
+      this.#options.http.send(url, { method: 'HEAD', signal })
+    const nonce = readNonce(await this.#succeed(send, signal))
+    if (nonce === undefined) throw notAcme('no nonce')
+    return nonce
+  }
+
+  #get(url: string, signal: AbortSignal): Promise<AuthorityAnswer> {
+    const { http } = this.#options
+    return this.#succeed(() => http.send(new URL(url), { method: 'GET', signal }), signal)
+  }
+
+  async #succeed(
+    send: () => Promise<AuthorityAnswer>,
+    signal: AbortSignal,
+  ): Promise<AuthorityAnswer> {
+    for (let tries = 1; ; tries++) {
+      const answer = await send()
+      if (answer.status >= 200 && answer.status < 300) return answer
+      const waitMs = busyStatuses.includes(answer.status) ? readRetryAfterMs(answer) : undefined
+      if (waitMs === undefined || waitMs > busyMsMax || tries >= busyTriesMax) {
+        throw readRefusal(answer)
+      }
+      await this.#options.clock.sleep(waitMs, signal)
+    }
+  }
+}

@@ -1,0 +1,188 @@
+// The jobs of certificate work that ask an authority or DNS. Each step of an attempt ends with a command, be it that
+// it has failed. Connections, and the list of trusted roots with them, are given up soon after the last job.
+
+import { equal } from '../../core/base/equal.ts'
+import { reasonOf } from '../../core/base/error.ts'
+import type { Log } from '../../core/base/log-record.ts'
+import type { CertificateCommand } from '../../core/command/command.ts'
+import { type CertificateJob, stepTimeoutMs } from '../../core/control/certificate-work.ts'
+import type { OrderFault } from '../../core/object/certificate.ts'
+import type { View } from '../../core/store/view.ts'
+import { makeP256Key } from '../../net/secure/crypto.ts'
+import type { Clock } from '../base/clock.ts'
+import { registryOptions } from '../containers/images/docker-settings.ts'
+import { createSemaphore } from '../containers/semaphore.ts'
+import { AcmeClient } from './acme-client.ts'
+import { completeOrder } from './acme-order.ts'
+import { AuthorityHttp } from './authority-http.ts'
+import { addressesToCheck, awaitNodes } from './challenge-check.ts'
+import { isExampleForDefault } from './example-names.ts'
+import { lookUpName } from './name-lookup.ts'
+import { makeProblem, OrderFailure, unanswered } from './order-failure.ts'
+
+type Job<Type> = Extract<CertificateJob, { readonly type: Type }>
+export type StepJob = Job<'register' | 'order' | 'complete'>
+export type WatchJob = Job<'watch-dns' | 'watch-renewal'>
+
+export interface AuthorityJobsOptions {
+  readonly view: () => View
+  readonly clock: Clock
+  readonly log: Log
+  /** Absent: Docker's. */
+  readonly certificatesFolder?: string
+}
+
+/** What is held while jobs run, and for a moment after. */
+interface Line {
+  readonly http: AuthorityHttp
+  /** By the URL of the directory. */
+  readonly clients: Map<string, AcmeClient>
+}
+
+/** The next step of an attempt follows within this time. */
+const idleMs = 10_000
+const httpPort = 80
+
+export class AuthorityJobs {
+  readonly #options: AuthorityJobsOptions
+  /** Each name that is due registers the same key, which not every authority takes twice at once. */
+  readonly #registrations = createSemaphore(1)
+  #line: Line | undefined
+  #users = 0
+  #cancelIdle: (() => void) | undefined
+
+  constructor(options: AuthorityJobsOptions) {
+    this.#options = options
+  }
+
+  /** The command that ends the step. Throws only the signal's reason. */
+  async step(job: StepJob, stopped: AbortSignal): Promise<CertificateCommand> {
+    const { clock, log } = this.#options
+    const { name, turn } = job
+    const late = new AbortController()
+    const cancel = clock.after(stepTimeoutMs, () => late.abort(unanswered('timeout')))
+    const signal = AbortSignal.any([stopped, late.signal])
+    try {
+      if (isExampleForDefault(job)) {
+        const detail = `${name} is kept for examples; use a name of your own, or skep.host.https=local`
+        throw new OrderFailure(makeProblem({ problem: 'rejectedIdentifier', detail }))
+      }
+      return await this.#withClient(job.directoryUrl, (client) => this.#step(job, client, signal))
+    } catch (error) {
+      stopped.throwIfAborted()
+      const reason = reasonOf(error)
+      const isExpected = error instanceof OrderFailure
+      log(isExpected ? 'warn' : 'error', 'acme.failed', { name, step: job.type, reason })
+      // Whatever it was, the log has to count it: else the authority would be asked again at once.
+      const fault = await explain(isExpected ? error : unanswered(reason), name, stopped)
+      return { type: 'certificate.failed', name, turn, fault }
+    } finally {
+      cancel()
+    }
+  }
+
+  /** The command that tells what is new, if anything is. Throws OrderFailure, or the signal's reason. */
+  async watch(job: WatchJob, signal: AbortSignal): Promise<CertificateCommand | undefined> {
+    const { name } = job
+    if (job.type === 'watch-dns') {
+      const addresses = await lookUpName(name, signal)
+      if (addresses === undefined || equal(addresses, job.addresses.toSorted())) return undefined
+      return { type: 'certificate.resolved', name, addresses }
+    }
+    const { renewalId } = job
+    const window = await this.#withClient(job.directoryUrl, (client) =>
+      client.renewalWindow(renewalId, signal),
+    )
+    if (window === undefined || equal(window, job.window)) return undefined
+    return { type: 'certificate.advised', name, renewalId, window }
+  }
+
+  /** Ends the connections. */
+  close(): void {
+    this.#cancelIdle?.()
+    this.#line?.http.close()
+    this.#line = undefined
+  }
+
+  async #step(job: StepJob, client: AcmeClient, signal: AbortSignal): Promise<CertificateCommand> {
+    const { log } = this.#options
+    const { name, turn } = job
+    switch (job.type) {
+      case 'register': {
+        const { key, thumbprint } = job.account
+        const url = await this.#registrations.run(
+          () => client.register({ key, binding: job.binding }, signal),
+          signal,
+        )
+        log('info', 'acme.registered', { account: url })
+        return { type: 'account.registered', thumbprint, url }
+      }
+      case 'order': {
+        const { url, authorityMs } = await client.order(job, signal)
+        log('info', 'acme.ordered', { name, order: url })
+        const dated = authorityMs === undefined ? {} : { authorityMs }
+        return { type: 'certificate.ordered', name, turn, url, key: makeP256Key(), ...dated }
+      }
+      case 'complete':
+        return await this.#complete(job, client, signal)
+    }
+  }
+
+  async #complete(
+    { name, turn, account, order }: Job<'complete'>,
+    client: AcmeClient,
+    signal: AbortSignal,
+  ): Promise<CertificateCommand> {
+    const { view, clock, log } = this.#options
+    const prepare = async (token: string): Promise<void> => {
+      const late = await awaitNodes({
+        ...{ addresses: addressesToCheck(view(), name), port: httpPort },
+        ...{ name, token, thumbprint: account.thumbprint, clock, signal },
+      })
+      if (late.length > 0) log('warn', 'acme.nodes-silent', { name, addresses: late.join() })
+    }
+    const { renewalInfo } = await client.directory(signal)
+    const issued = await completeOrder({ client, account, order, name, prepare, clock, signal })
+    const { chain, notBeforeMs: startMs, notAfterMs: endMs, renewalId } = issued
+    log('info', 'acme.issued', { name, order: order.url })
+    return {
+      ...{ type: 'certificate.issued', name, turn, chain, startMs, endMs },
+      ...(renewalInfo === undefined || renewalId === undefined ? {} : { renewalId }),
+    }
+  }
+
+  async #withClient<T>(directoryUrl: string, work: (client: AcmeClient) => Promise<T>): Promise<T> {
+    const { clock } = this.#options
+    this.#cancelIdle?.()
+    this.#line ??= { http: this.#openHttp(), clients: new Map() }
+    const { http, clients } = this.#line
+    const client = clients.get(directoryUrl) ?? new AcmeClient({ directoryUrl, http, clock })
+    clients.set(directoryUrl, client)
+    this.#users += 1
+    try {
+      return await work(client)
+    } finally {
+      this.#users -= 1
+      if (this.#users === 0 && this.#line !== undefined) {
+        this.#cancelIdle = clock.after(idleMs, () => this.close())
+      }
+    }
+  }
+
+  #openHttp(): AuthorityHttp {
+    const { log } = this.#options
+    const { proxies } = registryOptions({ insecure: [], mirrors: [] }, { env: process.env, log })
+    return new AuthorityHttp({ ...this.#options, proxies })
+  }
+}
+
+/** With what DNS says, where the authority has looked for us in vain. */
+async function explain(
+  { fault, isOfChallenge }: OrderFailure,
+  name: string,
+  signal: AbortSignal,
+): Promise<OrderFault> {
+  if (!isOfChallenge || fault.type !== 'problem') return fault
+  const addresses = await lookUpName(name, signal)
+  return addresses === undefined ? fault : { ...fault, addresses }
+}

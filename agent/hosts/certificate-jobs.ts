@@ -1,0 +1,209 @@
+// Certificate jobs: carries out what core/control/certificate-work.ts lists for this manager. Each job that is listed
+// runs, each that is not any more is aborted. Nothing here is worth keeping: what counts is in the log.
+//
+// A job begins only when a leader has confirmed that this manager's view is the present one. So nothing is asked of an
+// authority by a manager that replays its log, is cut off, or could not commit the answer. And a job is done once: it
+// is its command that is sent again until a leader takes it, lest there be a second order.
+
+import { CodedError, hasCode, reasonOf } from '../../core/base/error.ts'
+import type { NodeId } from '../../core/base/id.ts'
+import type { Log } from '../../core/base/log-record.ts'
+import type { CertificateCommand } from '../../core/command/command.ts'
+import { type CertificateJob, certificateWork } from '../../core/control/certificate-work.ts'
+import type { View } from '../../core/store/view.ts'
+import type { Clock } from '../base/clock.ts'
+import { createSemaphore } from '../containers/semaphore.ts'
+import type { AuthorityJobs, StepJob, WatchJob } from './authority-jobs.ts'
+import { doLocalJob, type LocalJob } from './local-jobs.ts'
+import { makeProblem, OrderFailure } from './order-failure.ts'
+
+export interface CertificateJobsOptions {
+  readonly nodeId: NodeId
+  /** What is committed, as far as this manager knows. */
+  readonly view: () => View
+  readonly leaderClient: {
+    readonly read: () => Promise<unknown>
+    readonly submit: (command: CertificateCommand) => Promise<unknown>
+  }
+  readonly isDiskFull: () => boolean
+  readonly clock: Clock
+  readonly log: Log
+  /** Of roots that are trusted for one host. Absent: Docker's. */
+  readonly certificatesFolder?: string
+}
+
+/** While no leader answers, or the disk is full. */
+const againMs = 1_000
+/** A job that is still listed so long after its end is done anew. */
+const repeatMs = 30_000
+/** A thousand names may be due at the same moment. */
+const watchesAtOnceMax = 4
+/** After renewal information could not be had. */
+const adviceAgainMsMax = 3_600_000
+const passingCodes = [
+  'no-leader',
+  'timeout',
+  'unavailable',
+  'disk-full',
+  'resource-exhausted',
+] as const
+
+export class CertificateJobs {
+  readonly #options: CertificateJobsOptions
+  readonly #running = new Map<string, AbortController>()
+  readonly #watches = createSemaphore(watchesAtOnceMax)
+  /** By renewal id, on the steady clock. It outlives a job, which becomes another with each new window. */
+  readonly #nextAdviceMs = new Map<string, number>()
+  #authority: Promise<AuthorityJobs> | undefined
+  #cancelWake: (() => void) | undefined
+  #isDue = false
+  #isClosed = false
+
+  constructor(options: CertificateJobsOptions) {
+    this.#options = options
+  }
+
+  /** The work may be another now. */
+  changed(): void {
+    if (this.#isDue) return
+    this.#isDue = true
+    this.#options.clock.soon(() => this.#follow())
+  }
+
+  /** Aborts all jobs. Another manager, or this one after its next start, takes them up. */
+  close(): void {
+    this.#isClosed = true
+    this.#cancelWake?.()
+    for (const running of this.#running.values()) running.abort()
+    this.#running.clear()
+    this.#authority?.then((authority) => authority.close()).catch(() => undefined)
+  }
+
+  #follow(): void {
+    if (!this.#isDue || this.#isClosed) return
+    this.#isDue = false
+    const { nodeId, view, clock } = this.#options
+    const { jobs, wakeAtMs } = certificateWork(view(), nodeId, clock.nowMs())
+    const listed = new Set(jobs.map(({ id }) => id))
+    for (const [id, running] of this.#running) {
+      if (listed.has(id)) continue
+      running.abort()
+      this.#running.delete(id)
+    }
+    for (const job of jobs) {
+      if (this.#running.has(job.id)) continue
+      const running = new AbortController()
+      this.#running.set(job.id, running)
+      void this.#run(job, running.signal)
+    }
+    for (const [id, atMs] of this.#nextAdviceMs) {
+      if (atMs < clock.steadyMs()) this.#nextAdviceMs.delete(id)
+    }
+    this.#cancelWake?.()
+    if (wakeAtMs === undefined) return
+    this.#cancelWake = clock.after(wakeAtMs - clock.nowMs(), () => this.changed())
+  }
+
+  /** Ends when the job is aborted, and never throws. */
+  async #run(job: CertificateJob, signal: AbortSignal): Promise<void> {
+    const { clock, log } = this.#options
+    while (!signal.aborted) {
+      try {
+        if ('everyMs' in job) await this.#watch(job, signal)
+        else await this.#work(job, signal)
+      } catch (error) {
+        if (signal.aborted) return
+        const name = 'name' in job ? job.name : undefined
+        log('error', 'certificate.job-failed', { job: job.type, name, error: reasonOf(error) })
+        await clock.sleep(repeatMs, signal).catch(() => undefined)
+      }
+    }
+  }
+
+  async #work(job: LocalJob | StepJob, signal: AbortSignal): Promise<void> {
+    await this.#confirm(signal)
+    if ('turn' in job) await this.#step(job, signal)
+    else await this.#submit(doLocalJob(job), signal)
+    await this.#options.clock.sleep(repeatMs, signal)
+  }
+
+  async #step(job: StepJob, signal: AbortSignal): Promise<void> {
+    const command = await (await this.#loadAuthority(signal)).step(job, signal)
+    try {
+      await this.#submit(command, signal)
+    } catch (error) {
+      if (!hasCode(error, 'invalid-argument')) throw error
+      // The leader does not take what the authority has said. To ask again would bring the same.
+      const fault = makeProblem({ problem: 'malformed', detail: error.message })
+      const { name, turn } = job
+      await this.#submit({ type: 'certificate.failed', name, turn, fault }, signal)
+    }
+  }
+
+  /** Waits for its time, and looks once. */
+  async #watch(job: WatchJob, signal: AbortSignal): Promise<void> {
+    const { clock, log } = this.#options
+    const isAdvice = job.type === 'watch-renewal'
+    const askAgainIn = (ms: number): void => {
+      if (isAdvice) this.#nextAdviceMs.set(job.renewalId, clock.steadyMs() + ms)
+    }
+    // DNS was asked when the attempt failed. Were it asked at once, a name whose answers take turns would never rest.
+    const adviceMs = isAdvice ? (this.#nextAdviceMs.get(job.renewalId) ?? 0) - clock.steadyMs() : 0
+    await clock.sleep(isAdvice ? Math.max(0, adviceMs) : job.everyMs, signal)
+    try {
+      const command = await this.#watches.run(async () => {
+        await this.#confirm(signal)
+        return await (await this.#loadAuthority(signal)).watch(job, signal)
+      }, signal)
+      askAgainIn(job.everyMs)
+      if (command !== undefined) await this.#submit(command, signal)
+    } catch (error) {
+      askAgainIn(Math.min(job.everyMs, adviceAgainMsMax))
+      if (!(error instanceof OrderFailure)) throw error
+      log('debug', 'acme.no-advice', { name: job.name, reason: error.message })
+    }
+  }
+
+  /** Resolves when the job is known to be this manager's now, and what comes of it could be kept. */
+  async #confirm(signal: AbortSignal): Promise<void> {
+    const { leaderClient, isDiskFull } = this.#options
+    await this.#persist(async () => {
+      if (isDiskFull()) throw new CodedError('disk-full', 'no job is begun on a full disk')
+      await leaderClient.read()
+    }, signal)
+    this.#follow()
+    signal.throwIfAborted()
+  }
+
+  async #submit(command: CertificateCommand, signal: AbortSignal): Promise<void> {
+    try {
+      await this.#persist(() => this.#options.leaderClient.submit(command), signal)
+    } catch (error) {
+      // The job is over, or another manager's.
+      if (!hasCode(error, 'conflict', 'not-found')) throw error
+    }
+  }
+
+  async #persist(ask: () => Promise<unknown>, signal: AbortSignal): Promise<void> {
+    for (;;) {
+      signal.throwIfAborted()
+      try {
+        await ask()
+        return
+      } catch (error) {
+        if (!hasCode(error, ...passingCodes)) throw error
+        await this.#options.clock.sleep(againMs, signal)
+      }
+    }
+  }
+
+  /** A cluster whose names are all private never loads HTTPS. */
+  async #loadAuthority(signal: AbortSignal): Promise<AuthorityJobs> {
+    this.#authority ??= import('./authority-jobs.ts').then(
+      ({ AuthorityJobs }) => new AuthorityJobs(this.#options),
+    )
+    const authority = await this.#authority
+    signal.throwIfAborted()
+    return authority
+  }
+}

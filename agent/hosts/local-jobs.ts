@@ -1,0 +1,50 @@
+// The jobs of certificate work that need nobody else: the cluster's own root, what it signs, and a look into a secret.
+
+import { hasCode } from '../../core/base/error.ts'
+import type { CertificateCommand } from '../../core/command/command.ts'
+import type { CertificateJob } from '../../core/control/certificate-work.ts'
+import type { SecretFinding } from '../../core/object/certificate.ts'
+import { makeP256Key } from '../../net/secure/crypto.ts'
+import { certify, makeRoot, publicKeyOf } from '../../net/secure/x509.ts'
+import { readKeyedChain } from '../../net/secure/x509-chain.ts'
+import { thumbprintOf } from './jws.ts'
+
+export type LocalJob = Extract<
+  CertificateJob,
+  { readonly type: 'make-root' | 'sign' | 'inspect-secret' | 'make-account-key' }
+>
+
+/** Does it, and returns the command that ends it. */
+export function doLocalJob(job: LocalJob): CertificateCommand {
+  switch (job.type) {
+    case 'make-root':
+      return { type: 'root.made', root: makeRoot(`Skep cluster ${job.clusterId}`) }
+    case 'sign': {
+      const { name, root, startMs, endMs } = job
+      const key = makeP256Key()
+      const validity = { notBeforeMs: startMs, notAfterMs: endMs }
+      const chain = certify({ root, names: [name], publicKey: publicKeyOf(key), validity })
+      return { type: 'certificate.signed', name, chain, key, startMs, endMs }
+    }
+    case 'inspect-secret': {
+      const { name, secretId, data } = job
+      return { type: 'certificate.inspected', name, secretId, finding: inspect(data) }
+    }
+    case 'make-account-key': {
+      const key = makeP256Key()
+      return { type: 'account.keyed', key, thumbprint: thumbprintOf(key) }
+    }
+  }
+}
+
+function inspect(data: Uint8Array): SecretFinding {
+  try {
+    // What stands between the blocks may be in any encoding.
+    const found = readKeyedChain(Buffer.from(data).toString('latin1'))
+    const { chain, key, names, notBeforeMs: startMs, notAfterMs: endMs } = found
+    return { type: 'found', chain, key, names, startMs, endMs }
+  } catch (error) {
+    if (!hasCode(error, 'invalid-argument')) throw error
+    return { type: 'unusable', reason: error.message }
+  }
+}

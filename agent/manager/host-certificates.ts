@@ -1,0 +1,48 @@
+// Host certificates: tells agent/hosts when this manager's work for HTTPS may have changed. That is loaded with the
+// first certificate in the log: a cluster without host names has none of it in memory.
+
+import type { CertificateJobs, CertificateJobsOptions } from '../hosts/certificate-jobs.ts'
+import type { ManagerHost } from './manager-host.ts'
+
+export interface HostCertificatesOptions extends Omit<CertificateJobsOptions, 'view'> {
+  readonly host: Pick<ManagerHost, 'view' | 'watch'>
+  readonly onFatal: (error: unknown) => void
+}
+
+export interface HostCertificates {
+  readonly close: () => void
+}
+
+export function keepHostCertificates(options: HostCertificatesOptions): HostCertificates {
+  const { host, onFatal } = options
+  let jobs: CertificateJobs | undefined
+  let isLoading = false
+  let isClosed = false
+  const load = async (): Promise<void> => {
+    isLoading = true
+    const { CertificateJobs } = await import('../hosts/certificate-jobs.ts')
+    if (isClosed) return
+    jobs = new CertificateJobs({ ...options, view: () => host.view })
+    jobs.changed()
+  }
+  const changed = (): void => {
+    if (jobs !== undefined) jobs.changed()
+    else if (!isLoading && host.view.all('certificate').length > 0) load().catch(onFatal)
+  }
+  const stopWatching = host.watch((applied) => {
+    const isNews = applied.some(({ before, after }) => {
+      const kind = (after ?? before)?.kind
+      return kind === 'certificate' || kind === 'cluster'
+    })
+    if (isNews) changed()
+  })
+  // What a snapshot has brought is announced by nobody.
+  changed()
+  return {
+    close: () => {
+      isClosed = true
+      stopWatching()
+      jobs?.close()
+    },
+  }
+}
