@@ -1,0 +1,225 @@
+// The ACME client against the small authority: what Pebble 2.4 lacks, and answers that no good authority gives.
+// Against Pebble: test/e2e/hosts/acme-client.test.ts.
+
+import { createServer } from 'node:http'
+import { type AddressInfo, connect } from 'node:net'
+import t, { type Test } from 'tap'
+import { systemClock } from '../../../agent/base/clock.ts'
+import { AcmeClient } from '../../../agent/hosts/acme-client.ts'
+import { thumbprintOf } from '../../../agent/hosts/jws.ts'
+import { makeP256Key } from '../../../net/secure/crypto.ts'
+import { makeRoot, makeSite } from '../../../net/secure/x509.ts'
+import { becomeCustomer, never, openClient } from '../../support/acme-client.ts'
+import {
+  problem,
+  type Reply,
+  type Step,
+  startSmallAuthority,
+} from '../../support/small-authority.ts'
+
+const hourMs = 3_600_000
+const key = makeP256Key()
+const name = 'shop.example'
+
+async function open(t: Test) {
+  const authority = await startSmallAuthority(
+    async (_, path) => `${path.split('/').at(-1)}.${thumbprintOf(key)}`,
+  )
+  t.teardown(() => authority.close())
+  const trusted = { directoryUrl: authority.directoryUrl, root: authority.root.certificate }
+  const { http } = openClient(t, trusted)
+  /** No time passes in them. */
+  const waitsMs: number[] = []
+  const clock = { nowMs: Date.now, sleep: async (ms: number) => void waitsMs.push(ms) }
+  const client = new AcmeClient({ ...trusted, http, clock })
+  const customer = await becomeCustomer(client, key)
+  const get = async (of = name, more = {}) =>
+    await customer.complete(of, await customer.order(of, more), { clock })
+  const spoil = (step: Step, change: (reply: Reply) => Reply): void => {
+    authority.intercept = (asked, answer) => (asked.step === step ? change(answer()) : answer())
+  }
+  return { authority, trusted, client, customer, get, spoil, waitsMs }
+}
+
+const withFields = (fields: object) => (reply: Reply) => ({
+  ...reply,
+  body: { ...(reply.body as object), ...fields },
+})
+
+t.test('a profile is asked for only where the directory lists it', async (t) => {
+  const { authority, get } = await open(t)
+  const short = await get('2001:db8::9', { identifier: 'ip', profile: 'shortlived' })
+  t.same([short.names, short.notAfterMs - short.notBeforeMs], [['2001:db8::9'], 160 * hourMs])
+  await get(name, { profile: 'unheard-of' })
+  t.equal(authority.orders.at(-1)?.profile, undefined)
+})
+
+t.test('a certificate is replaced once, in the window that the authority says', async (t) => {
+  const { authority, client, customer, get, spoil } = await open(t)
+  const { renewalId: replaces = '' } = await get()
+  const window = { startMs: Date.UTC(2027, 0, 2), endMs: Date.UTC(2027, 0, 3) }
+  authority.windows.set(replaces, window)
+  t.same(await client.renewalWindow(replaces, never), window)
+  await get(name, { replaces })
+  t.equal(authority.orders.at(-1)?.replaces, replaces)
+  await t.rejects(customer.order(name, { replaces }), { fault: { problem: 'alreadyReplaced' } })
+  const backwards = { start: '2027-01-03T00:00:00Z', end: '2027-01-02T00:00:00Z' }
+  spoil('renewal', withFields({ suggestedWindow: backwards }))
+  await t.rejects(client.renewalWindow(replaces, never), /no window/)
+})
+
+t.test('a long Retry-After is told, in seconds or as a date, and not waited for', async (t) => {
+  const { authority, customer, get, spoil } = await open(t)
+  authority.certificatesMax = 1
+  await get()
+  await t.rejects(customer.order(name), {
+    fault: { problem: 'rateLimited', detail: /too many/, retryAfterMs: 34 * hourMs },
+  })
+  t.equal(authority.count('new-order'), 2)
+  const headers = { date: 'Fri, 01 Jan 2027 00:00:00 GMT' }
+  for (const [after, retryAfterMs] of [
+    ['Fri, 01 Jan 2027 03:00:00 GMT', 3 * hourMs],
+    ['9'.repeat(400), 8 * 24 * hourMs],
+  ] as const) {
+    spoil('new-order', () => ({ status: 429, headers: { ...headers, 'retry-after': after } }))
+    await t.rejects(customer.order(name), { fault: { problem: 'rateLimited', retryAfterMs } })
+  }
+})
+
+t.test('a short one is waited for, a few times, and so is that of a poll', async (t) => {
+  const { authority, customer, get, spoil, waitsMs } = await open(t)
+  const busy = { ...problem(503, 'rateLimited', 'Service busy'), headers: { 'retry-after': '2' } }
+  authority.intercept = ({ step }, answer) =>
+    step === 'new-order' && authority.count(step) !== 3 ? busy : answer()
+  await customer.order(name)
+  t.same(waitsMs, [2_000, 2_000])
+  await t.rejects(customer.order(name), {
+    fault: { type: 'unreachable', reason: 'it answers 503: Service busy' },
+  })
+  spoil('finalize', (reply) => ({ ...reply, headers: { 'retry-after': '7' } }))
+  await get()
+  t.equal(waitsMs.at(-1), 7_000)
+})
+
+t.test('an authority that refuses every nonce is not asked for ever', async (t) => {
+  const { authority, customer, spoil } = await open(t)
+  spoil('new-order', () => problem(400, 'badNonce', 'no'))
+  await t.rejects(customer.order(name), { fault: { problem: 'badNonce' } })
+  t.same([authority.count('new-order'), authority.count('nonce')], [20, 1])
+})
+
+t.test("with a clock more than a day off the authority's nothing is ordered", async (t) => {
+  const { authority, customer } = await open(t)
+  for (const hours of [25, -25]) {
+    authority.aheadMs = hours * hourMs
+    const { fault } = await customer.order(name).catch((error) => error)
+    t.same([fault.type, Math.round(fault.aheadMs / hourMs)], ['clock', -hours])
+  }
+  t.equal(authority.count('new-order'), 0)
+  authority.aheadMs = 23 * hourMs
+  await t.resolves(customer.order(name))
+})
+
+t.test("an authority's words become one short line", async (t) => {
+  const { customer, spoil } = await open(t)
+  const words = `no\x1b[2J\r\n\u202e\ud800${'x'.repeat(5_000)}`
+  for (const status of [403, 500]) {
+    spoil('new-order', () => problem(status, words, words))
+    const { fault, message } = await customer.order(name).catch((error) => error)
+    for (const text of [message, ...Object.values(fault)]) {
+      t.match(text, /^[ -~\ufffd]{1,1100}$/)
+    }
+  }
+  const subproblems = [problem(400, 'caa', 'CAA forbids it').body]
+  spoil('new-order', () => withFields({ subproblems })(problem(400, 'compound', 'see below')))
+  await t.rejects(customer.order(name), { fault: { problem: 'caa', detail: 'CAA forbids it' } })
+})
+
+t.test('what is not ACME ends the step, and is named', async (t) => {
+  const { authority, get, spoil } = await open(t)
+  const body = (value: unknown) => () => ({ status: 200, body: value })
+  const challenge = (fields: object) =>
+    withFields({ challenges: [{ type: 'http-01', url: authority.directoryUrl, ...fields }] })
+  const foreign = makeSite({ root: authority.root, names: [name], nowMs: Date.now() }).chain
+  const ended = (type: string) =>
+    withFields({ status: 'invalid', error: problem(500, type, 'x').body })
+  const cases: readonly (readonly [Step, (reply: Reply) => Reply, RegExp])[] = [
+    ['directory', body('<html>Log in to this Wi-Fi</html>'), /not ACME: no https URL for newNonce/],
+    ['directory', withFields({ newOrder: 'http://127.0.0.1:1/' }), /no https URL for newOrder/],
+    ['directory', () => ({ status: 301, headers: { location: '/x' } }), /it answers 301/],
+    ['directory', body('x'.repeat(100_000)), /answers with over 64 kB/],
+    ['new-order', (reply) => ({ ...reply, headers: {} }), /no https URL for the order/],
+    ['order', body(null), /an order without a known status/],
+    ['order', withFields({ authorizations: Array(5).fill('') }), /5 authorizations for one name/],
+    ['order', withFields({ status: 'invalid' }), /the order is gone/],
+    ['order', ended('caa'), /caa: x/],
+    ['order', ended('serverInternal'), /the order is gone/],
+    ['authorization', withFields({ status: 'expired' }), /the order is gone/],
+    ['authorization', withFields({ challenges: [{ type: 'dns-01' }] }), /offers no http-01/],
+    ['authorization', challenge({ token: '../\r\nx' }), /a token that is not base64url/],
+    [
+      'authorization',
+      challenge({
+        token: 'a',
+        status: 'processing',
+        error: problem(400, 'dns', 'tried again').body,
+      }),
+      /dns: tried again/,
+    ],
+    ['certificate', body('nothing'), /what it has sent has no certificate/],
+    ['certificate', body(foreign), /is for another key/],
+  ]
+  for (const [step, change, message] of cases) {
+    spoil(step, change)
+    await t.rejects(get(`${authority.asked.length}.example`), { name: 'OrderFailure', message })
+  }
+})
+
+t.test('an authority that is not trusted, silent or away is called so', async (t) => {
+  const { authority, trusted } = await open(t)
+  const reason = (text: RegExp | string) => ({ fault: { type: 'unreachable', reason: text } })
+  const wary = openClient(t, { ...trusted, root: makeRoot('Another').certificate }).client
+  await t.rejects(wary.directory(never), reason(/not trusted; put its root into .*\/ca\.crt$/))
+
+  let expire = (): void => undefined
+  const after = (_: number, callback: () => void): (() => void) => {
+    expire = callback
+    return () => undefined
+  }
+  authority.intercept = () => new Promise(() => expire())
+  const hasty = openClient(t, trusted, { clock: { ...systemClock, after } }).client
+  await t.rejects(hasty.directory(never), reason('timeout'))
+
+  const stopping = new AbortController()
+  authority.intercept = () => new Promise(() => stopping.abort(new Error('stopped')))
+  await t.rejects(openClient(t, trusted).client.directory(stopping.signal), /stopped/)
+
+  authority.close()
+  await t.rejects(openClient(t, trusted).client.directory(never), reason('connection refused'))
+})
+
+t.test('a proxy is used as for images, and the name is checked through it', async (t) => {
+  const { authority } = await open(t)
+  const { port } = authority.server.address() as AddressInfo
+  const wanted: string[] = []
+  const proxy = createServer().on('connect', ({ url = '' }, socket) => {
+    wanted.push(url)
+    if (url.startsWith('barred.')) return void socket.end('HTTP/1.1 403 Forbidden\r\n\r\n')
+    const onward = connect(port, '127.0.0.1', () => socket.write('HTTP/1.1 200 OK\r\n\r\n'))
+    for (const each of [socket, onward]) each.on('error', () => onward.destroy())
+    socket.pipe(onward).pipe(socket)
+  })
+  await new Promise<void>((resolve) => proxy.listen(0, '127.0.0.1', resolve))
+  t.teardown(() => proxy.close())
+  const { chain: cert, key } = makeSite({ ...authority, names: ['acme.test'], nowMs: Date.now() })
+  authority.server.setSecureContext({ cert, key })
+  const proxies = { https: `127.0.0.1:${(proxy.address() as AddressInfo).port}` }
+  const ask = (host: string) => {
+    const trusted = { directoryUrl: `https://${host}/directory`, root: authority.root.certificate }
+    return openClient(t, trusted, { proxies }).client.directory(never)
+  }
+  t.match(await ask('acme.test'), { profiles: ['classic', 'shortlived'] })
+  await t.rejects(ask('other.test'), /its certificate is for other names/)
+  await t.rejects(ask('barred.test'), /the proxy 127.0.0.1:\d+ does not lead there/)
+  t.same(wanted, ['acme.test:443', 'other.test:443', 'barred.test:443'])
+})

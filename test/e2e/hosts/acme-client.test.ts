@@ -1,0 +1,171 @@
+// The ACME client against Pebble, on loopback, with a web server that answers challenges as nodes do.
+
+import { randomBytes, X509Certificate } from 'node:crypto'
+import { mkdtempSync, readFileSync, rmSync } from 'node:fs'
+import { createServer } from 'node:http'
+import type { AddressInfo } from 'node:net'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import t from 'tap'
+import { systemClock } from '../../../agent/base/clock.ts'
+import { AcmeClient } from '../../../agent/hosts/acme-client.ts'
+import type { AuthorityHttp } from '../../../agent/hosts/authority-http.ts'
+import { thumbprintOf } from '../../../agent/hosts/jws.ts'
+import { makeP256Key } from '../../../net/secure/crypto.ts'
+import { parsePem } from '../../../net/secure/der.ts'
+import { useOwnPrograms } from '../../../scripts/packages.ts'
+import { run } from '../../../scripts/process.ts'
+import { becomeCustomer, never, openClient } from '../../support/acme-client.ts'
+import { Daemon } from '../../support/daemon.ts'
+import { type Pebble, type PebbleOptions, startPebble } from '../../support/pebble.ts'
+
+t.setTimeout(300_000)
+useOwnPrograms()
+
+/** Addresses of loopback that no other run has. */
+const own = (last: number): string =>
+  `127.${1 + (process.pid % 251)}.${(process.pid >> 8) % 256}.${last}`
+const [nodeAddress, closedAddress] = [own(10), own(11)]
+const key = makeP256Key()
+
+const node = createServer(({ url = '', headers }, response) => {
+  if (headers.host?.startsWith('wrong.') === true) response.writeHead(404).end()
+  else response.end(`${url.split('/').at(-1)}.${thumbprintOf(key)}`)
+})
+await new Promise<void>((resolve) => node.listen(0, nodeAddress, resolve))
+t.teardown(() => node.close().closeAllConnections())
+
+async function start(
+  options: PebbleOptions,
+): Promise<{ pebble: Pebble; client: AcmeClient; http: AuthorityHttp }> {
+  const folder = mkdtempSync(join(tmpdir(), 'skep-pebble-'))
+  t.teardown(() => rmSync(folder, { recursive: true, force: true }))
+  const pebble = await startPebble(
+    {
+      folder,
+      startOnSwitch: (name, command) =>
+        new Daemon({
+          name,
+          enter: [],
+          command,
+          isForked: false,
+          logPath: join(folder, `${name}.log`),
+        }),
+      runOnSwitch: ([program = '', ...words]) => run(program, words, { timeoutMs: 30_000 }),
+    },
+    { dnsPort: 8_053, httpPort: (node.address() as AddressInfo).port, ...options },
+  )
+  t.teardown(() => pebble.stop())
+  const root = readFileSync(pebble.trustPath, 'utf8')
+  return { pebble, ...openClient(t, { directoryUrl: pebble.directoryUrl, root }) }
+}
+
+// Every third nonce is refused throughout.
+const { pebble, client, http } = await start({ address: own(1), refusedNonces: 33 })
+const customer = await becomeCustomer(client, key)
+await pebble.setAddresses('shop.example', [nodeAddress])
+
+t.test("a name gets a chain that leads to the authority's root", async (t) => {
+  const tokens: string[] = []
+  const prepare = async (token: string): Promise<void> => {
+    t.notMatch(pebble.log(), token, 'the authority has not looked yet')
+    tokens.push(token)
+  }
+  const order = await customer.order('shop.example', { profile: 'shortlived', replaces: 'a.b' })
+  const issued = await customer.complete('shop.example', order, { prepare })
+  const [site, between] = parsePem(issued.chain).map(
+    ({ bytes }) => new X509Certificate(bytes ?? ''),
+  )
+  t.equal(site?.checkHost('shop.example'), 'shop.example')
+  t.ok(between && site?.verify(between.publicKey))
+  t.ok(between?.verify(new X509Certificate(readFileSync(pebble.rootPath)).publicKey))
+  t.equal(issued.notAfterMs, site?.validToDate.getTime())
+  t.equal(tokens.length, 1)
+  t.match(pebble.log(), tokens[0])
+  t.equal(
+    await client.renewalWindow(issued.renewalId ?? '', never),
+    undefined,
+    'it gives no advice',
+  )
+})
+
+t.test('an address gets one too (RFC 8738)', async (t) => {
+  const order = await customer.order(nodeAddress, { identifier: 'ip', profile: 'shortlived' })
+  const { chain } = await customer.complete(nodeAddress, order)
+  t.equal(new X509Certificate(chain).checkIP(nodeAddress), nodeAddress)
+})
+
+t.test('a key that is registered again has the same account', async (t) => {
+  t.equal(await client.register({ key }, never), customer.account.url)
+})
+
+t.test('an order is taken up after any request of the client before', async (t) => {
+  const { directoryUrl } = pebble
+  for (let last = 1, isDone = false; !isDone; last++) {
+    const name = `step${last}.example`
+    await pebble.setAddresses(name, [nodeAddress])
+    const order = await customer.order(name)
+    const ordersBefore = pebble.countOrders()
+    let taken = 0
+    const send: AuthorityHttp['send'] = async (url, asked) => {
+      const answer = await http.send(url, asked)
+      if (asked.method === 'POST' && answer.status < 300 && ++taken === last)
+        throw new Error('dead')
+      return answer
+    }
+    const dying = new AcmeClient({ directoryUrl, http: { send }, clock: systemClock })
+    const first = await customer.complete(name, order, { client: dying }).catch((error: Error) => {
+      if (error.message !== 'dead') throw error
+    })
+    const issued = await customer.complete(name, order)
+    t.same([issued.names, pebble.countOrders()], [[name], ordersBefore], `after request ${last}`)
+    isDone = first !== undefined
+  }
+})
+
+t.test('two that work on one order at once get the same certificate', async (t) => {
+  const order = await customer.order('shop.example')
+  const [one, other] = await Promise.all([1, 2].map(() => customer.complete('shop.example', order)))
+  t.same(one?.names, ['shop.example'])
+  t.same(other?.names, ['shop.example'])
+})
+
+t.test("a challenge that fails ends with the authority's words, also when taken up", async (t) => {
+  await pebble.setAddresses('wrong.example', [nodeAddress])
+  await pebble.setAddresses('closed.example', [closedAddress])
+  const cases = [
+    ['wrong.example', 'unauthorized', /returned 404$/],
+    ['closed.example', 'connection', /connection refused/],
+    ['nowhere.example', 'connection', /could not resolve/],
+  ] as const
+  for (const [name, problem, detail] of cases) {
+    const order = await customer.order(name)
+    const failure = { isOfChallenge: true, fault: { type: 'problem', problem, detail } }
+    await t.rejects(customer.complete(name, order), failure)
+    await t.rejects(customer.complete(name, order), failure)
+  }
+})
+
+t.test('an order or an account that the authority does not know is called so', async (t) => {
+  const order = await customer.order('shop.example')
+  await t.rejects(customer.complete('shop.example', { ...order, url: `${order.url}x` }), {
+    fault: { type: 'order-lost' },
+  })
+  const account = { key, url: `${customer.account.url}99` }
+  await t.rejects(customer.order('shop.example', { account }), {
+    fault: { problem: 'accountDoesNotExist' },
+  })
+})
+
+t.test('an authority that wants an external account takes its key, and no other', async (t) => {
+  const binding = { keyId: 'kid-1', key: randomBytes(32).toString('base64url') }
+  const { client } = await start({ address: own(2), bindings: { [binding.keyId]: binding.key } })
+  await t.rejects(client.register({ key }, never), {
+    fault: { problem: 'externalAccountRequired' },
+  })
+  const wrong = { ...binding, key: randomBytes(32).toString('base64url') }
+  await t.rejects(client.register({ key, binding: wrong }, never), {
+    fault: { problem: 'unauthorized' },
+  })
+  t.match(await client.register({ key, binding }, never), /^https:.*my-account/)
+})
