@@ -68,6 +68,8 @@ export const testNeeds: readonly Need[] = [
   { program: 'nft', debianPackage: 'nftables' },
   // Opens a page through every node.
   { program: 'chromium', debianPackage: 'chromium' },
+  // A client of HTTP/2 that keeps many streams busy.
+  { program: 'h2load', debianPackage: 'nghttp2-client' },
   { program: 'docker-registry', debianPackage: 'docker-registry' },
   // An ACME authority with a name server for it, and the judge of our certificates.
   { program: 'pebble', debianPackage: 'pebble' },

@@ -168,7 +168,10 @@ type Functions = DynamicLibraryResult<typeof signatures>['functions']
 export type FastFunctions = DynamicLibraryResult<typeof fastSignatures>['functions']
 export type NativeMemory = Pick<
   Ffi,
-  'toBuffer' | 'exportBuffer' | `${'get' | 'set'}${'Uint8' | 'Int32' | 'Uint32' | 'Uint64'}`
+  | 'toBuffer'
+  | 'toString'
+  | 'exportBuffer'
+  | `${'get' | 'set'}${'Uint8' | 'Int32' | 'Uint32' | 'Uint64'}`
 >
 export type FastName = keyof typeof fastSignatures
 
@@ -208,7 +211,11 @@ export function bindFunctions<const Table extends FunctionDefinitions>(
   return open().ffi.dlopen(null, table).functions
 }
 
-/** The address under which C calls `act`, on this thread and for as long as that lives. It must not throw. */
+/**
+ * The address under which C calls `act`, on this thread and for as long as that lives. It must not throw. What calls it
+ * must be bound with an argument of type `function` and stay out of syscall batches: else it becomes one of V8's fast
+ * calls once it is hot, and the first garbage collection inside `act` crashes the process.
+ */
 export function registerCallback<const Signature extends FunctionSignature>(
   signature: Signature,
   act: CallbackFunctionFromSignature<Signature>,

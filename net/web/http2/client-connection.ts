@@ -1,0 +1,30 @@
+// HTTP/2 towards a client: each stream whose head is right begins an exchange.
+
+import type { ByteStream, ClientConnection } from '../connection.ts'
+import type { Send } from '../message.ts'
+import { parseRequestHead, type Refusal } from './field-block.ts'
+import { Http2Session } from './session.ts'
+import type { Http2Stream } from './stream.ts'
+
+/** Serves a connection from its first byte on, which is that of the client's preface. */
+export function serveHttp2(stream: ByteStream, send: Send): ClientConnection {
+  return new Http2Session(stream, (request, block) => {
+    const head = parseRequestHead(block)
+    if ('status' in head) {
+      answer(request, head, block.method)
+      return 0
+    }
+    request.join(send(head, request))
+    return head.length
+  })
+}
+
+function answer(request: Http2Stream, { status, text }: Refusal, method: string): void {
+  const body = Buffer.from(`${text}\n`)
+  const length = method === 'HEAD' ? 0 : body.length
+  const fields = ['content-type', 'text/plain; charset=utf-8', 'content-length', `${body.length}`]
+  request.head({ status, reason: '', fields, length })
+  if (length > 0) request.data(body)
+  request.end()
+  request.abort()
+}

@@ -1,0 +1,119 @@
+// The fields of one HEADERS frame and its CONTINUATIONs, and the head or the trailers that they make.
+//
+// nghttp2 has refused what RFC 9113, 8.2 and 8.3 call malformed: names that are no lower-case tokens, values with
+// control characters or outer spaces, pseudo-headers that are unknown, missing, late or twice there, fields of one
+// connection, two lengths. Here is refused what it lets through and HTTP/1.1 would read in another way.
+
+import {
+  fieldsMax,
+  headBytesMax,
+  type RequestHead,
+  type ResponseHead,
+  unknownLength,
+} from '../message.ts'
+
+/** The answer to a request that goes no further. */
+export interface Refusal {
+  readonly status: number
+  readonly text: string
+}
+
+/** What a field adds to a head of HTTP/1.1 besides its name and value, and to a field list (RFC 9113, 6.5.2). */
+const lineBytes = 4
+const entryBytes = 32
+/** A head that is too large is read to its end, to be answered; beyond this it is a compression bomb. */
+const listBytesMax = 4 * headBytesMax
+
+export class FieldBlock {
+  method = ''
+  scheme = ''
+  path = ''
+  authority: string | undefined
+  status = 0
+  host: string | undefined
+  contentLength: string | undefined
+  takesTrailers = false
+  /** All others: so trailers, too, have none that says where a message goes or ends. */
+  readonly fields: string[] = []
+  /** Its frame has ended the stream. */
+  isEnd = false
+  #count = 0
+  #bytes = 0
+  #listBytes = 0
+  #cookieAt = 0
+
+  get isTooLarge(): boolean {
+    return this.#bytes > headBytesMax || this.#count > fieldsMax
+  }
+
+  /** False: it is so large that the rest is not worth decoding. */
+  add(name: string, value: string): boolean {
+    this.#listBytes += name.length + value.length + entryBytes
+    if (this.isTooLarge) return this.#listBytes <= listBytesMax
+    if (this.#cookieAt > 0 && name === 'cookie') {
+      // RFC 9113, 8.2.3.
+      this.fields[this.#cookieAt] += `; ${value}`
+      this.#bytes += value.length + 2
+    } else {
+      this.#bytes += name.length + value.length + lineBytes
+      if (name.startsWith(':')) this.#addPseudo(name, value)
+      else this.#addRegular(name, value)
+    }
+    return this.#listBytes <= listBytesMax
+  }
+
+  #addPseudo(name: string, value: string): void {
+    if (name === ':method') this.method = value
+    else if (name === ':scheme') this.scheme = value
+    else if (name === ':path') this.path = value
+    else if (name === ':authority') this.authority = value
+    else if (name === ':status') this.status = Number(value)
+  }
+
+  #addRegular(name: string, value: string): void {
+    this.#count++
+    if (name === 'host') this.host = value
+    else if (name === 'content-length') this.contentLength = value
+    else if (name === 'te') this.takesTrailers = true
+    else if (name !== 'http2-settings') {
+      if (name === 'cookie') this.#cookieAt = this.fields.length + 1
+      this.fields.push(name, value)
+    }
+  }
+}
+
+export function parseRequestHead(block: FieldBlock): RequestHead | Refusal {
+  const { method, path, host, fields, takesTrailers } = block
+  const authority = block.authority ?? host ?? ''
+  const length = block.isEnd ? 0 : Number(block.contentLength ?? unknownLength)
+  if (block.isTooLarge) {
+    const text = `a request's head has at most ${headBytesMax} bytes and ${fieldsMax} fields`
+    return { status: 431, text }
+  }
+  if (method === 'CONNECT') return { status: 405, text: 'CONNECT is not served here' }
+  // With other schemes nghttp2 takes any path, also one that HTTP/1.1 reads as another host's.
+  if (block.scheme !== 'https' && block.scheme !== 'http') {
+    return { status: 400, text: ':scheme must be http or https' }
+  }
+  if (path.includes('#')) return { status: 400, text: ':path must have no fragment (#)' }
+  if (host !== undefined && host.toLowerCase() !== authority.toLowerCase()) {
+    return { status: 400, text: 'host and :authority must be the same' }
+  }
+  if (!Number.isSafeInteger(length)) {
+    return { status: 400, text: `content-length must be at most ${Number.MAX_SAFE_INTEGER}` }
+  }
+  return { method, target: path, authority, fields, length, takesTrailers, upgrade: undefined }
+}
+
+/** Of the answer to a request with that method. Undefined for one that cannot be passed on. */
+export function parseResponseHead(block: FieldBlock, method: string): ResponseHead | undefined {
+  const { status, fields } = block
+  const stated = Number(block.contentLength ?? unknownLength)
+  if (block.isTooLarge || status < 100 || !Number.isSafeInteger(stated)) return undefined
+  const hasNoBody =
+    block.isEnd || method === 'HEAD' || status < 200 || status === 204 || status === 304
+  // Trailers may follow "content-length: 0", but not a head whose length is 0.
+  if (!hasNoBody && stated === 0) return { status, reason: '', fields, length: unknownLength }
+  if (stated !== unknownLength) fields.push('content-length', `${stated}`)
+  return { status, reason: '', fields, length: hasNoBody ? 0 : stated }
+}

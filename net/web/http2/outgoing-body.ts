@@ -1,0 +1,55 @@
+// The body that a stream sends: what windows or the socket have not let out yet, and how it ends.
+
+import type { Fields } from '../message.ts'
+import { ByteQueue } from './byte-queue.ts'
+import type { BodySource } from './nghttp2.ts'
+
+export class OutgoingBody implements BodySource {
+  isEnded = false
+  trailers: Fields | undefined
+  /** nghttp2 has found it empty, and must be told of more. */
+  isDeferred = false
+  readonly #queue = new ByteQueue()
+  /** Bytes of a caller, behind those of the queue. */
+  #borrowed: Uint8Array | undefined
+
+  get size(): number {
+    return this.#queue.size + (this.#borrowed?.length ?? 0)
+  }
+
+  push(bytes: Uint8Array): void {
+    this.#queue.push(bytes)
+  }
+
+  /** The same, but the bytes are read where they are until `keepBorrowed`. */
+  borrow(bytes: Uint8Array): void {
+    this.#borrowed = bytes
+  }
+
+  keepBorrowed(): void {
+    if (this.#borrowed !== undefined) this.#queue.push(this.#borrowed)
+    this.#borrowed = undefined
+  }
+
+  read(target: Uint8Array, at: number, size: number): void {
+    let done = 0
+    while (done < size && this.#queue.size > 0) {
+      const part = this.#queue.peek(size - done)
+      target.set(part, at + done)
+      this.#queue.drop(part.length)
+      done += part.length
+    }
+    if (done === size || this.#borrowed === undefined) return
+    target.set(this.#borrowed.subarray(0, size - done), at + done)
+    this.#borrowed = this.#borrowed.subarray(size - done)
+  }
+
+  onDeferred(): void {
+    this.isDeferred = true
+  }
+
+  clear(): void {
+    this.#queue.drop(this.#queue.size)
+    this.#borrowed = undefined
+  }
+}

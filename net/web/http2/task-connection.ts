@@ -1,0 +1,72 @@
+// HTTP/2 towards a task, in clear and with prior knowledge (h2c; RFC 9113, 3.3), as gRPC servers speak it.
+
+import { present } from '../../../core/base/assert.ts'
+import type { ByteStream, TaskConnection, TaskResponseSink } from '../connection.ts'
+import { type Fields, type RequestHead, type RequestSink, unknownLength } from '../message.ts'
+import { parseResponseHead } from './field-block.ts'
+import { errorCodes } from './nghttp2.ts'
+import { Http2Session } from './session.ts'
+
+/** Servers may ask for the length of their bodies, also of an empty one (RFC 9110, 8.6). */
+const methodsWithBody: readonly string[] = ['POST', 'PUT', 'PATCH']
+
+/** Until the task has said how many streams it takes, 100 are assumed; it refuses those that are too many. */
+export function openHttp2Task(stream: ByteStream): TaskConnection {
+  return new Http2Task(new Http2Session(stream))
+}
+
+class Http2Task implements TaskConnection {
+  readonly #session: Http2Session
+
+  constructor(session: Http2Session) {
+    this.#session = session
+  }
+
+  get hasRoom(): boolean {
+    const { native, isRetired, streamCount, remoteStreamsMax } = this.#session
+    return !isRetired && streamCount < remoteStreamsMax && native?.allowsRequest() === true
+  }
+
+  get isIdle(): boolean {
+    return this.#session.streamCount === 0
+  }
+
+  send(head: RequestHead, response: TaskResponseSink): RequestSink {
+    const session = this.#session
+    const native = present(session.native, 'the connection to a task that has room')
+    const id = native.submitRequest(firstFieldsOf(head), head.fields, head.length !== 0)
+    if (id === undefined) return unsendable(response)
+    const stream = session.open(id, (answer, block) => {
+      const parsed = parseResponseHead(block, head.method)
+      if (parsed === undefined) answer.fail(errorCodes.protocol)
+      else response.head(parsed)
+      return block.status < 200 ? undefined : parsed?.length
+    })
+    stream.join(response)
+    session.schedule()
+    return stream
+  }
+
+  retire(): void {
+    this.#session.retire()
+  }
+}
+
+/** For a head far beyond the limits of all that are read. The response may be called only later, by the sink. */
+function unsendable(response: TaskResponseSink): RequestSink {
+  const data = (): boolean => {
+    response.abort()
+    return true
+  }
+  return { data, end: data, resume: () => undefined, abort: () => undefined }
+}
+
+/** The pseudo-headers, and the fields that a head keeps apart. */
+function firstFieldsOf({ method, authority, target, length, takesTrailers }: RequestHead): Fields {
+  const fields = [':method', method, ':scheme', 'http', ':authority', authority, ':path', target]
+  if (length !== unknownLength && (length > 0 || methodsWithBody.includes(method))) {
+    fields.push('content-length', `${length}`)
+  }
+  if (takesTrailers) fields.push('te', 'trailers')
+  return fields
+}
