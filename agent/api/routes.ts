@@ -54,6 +54,10 @@ import { pruneVolumes, removeVolume } from './volumes.ts'
 
 type Shared = { readonly api: ApiContext }
 
+/** A cluster without host names never loads them. */
+const hosts = () => import('./hosts.ts')
+const acme = () => import('./acme.ts')
+
 /** In the order in which they are tried. */
 export const routes: readonly Route<Shared>[] = [
   { method: 'GET', path: '/_ping', handle: ping },
@@ -85,6 +89,24 @@ export const routes: readonly Route<Shared>[] = [
   { method: 'POST', path: '/skep/volumes/prune', handle: pruneClusterVolumes },
   { method: 'GET', path: '/skep/volumes/{name}', handle: inspectClusterVolume },
   { method: 'DELETE', path: '/skep/volumes/{name}', handle: removeClusterVolume },
+  { method: 'GET', path: '/skep/hosts', handle: async (call) => (await hosts()).listHosts(call) },
+  {
+    method: 'GET',
+    path: '/skep/hosts/{name}',
+    handle: async (call) => (await hosts()).inspectHost(call),
+  },
+  {
+    method: 'POST',
+    path: '/skep/hosts/{name}/retry',
+    handle: async (call) => (await hosts()).retryHost(call),
+  },
+  {
+    method: 'GET',
+    path: '/skep/host-ca',
+    handle: async (call) => (await hosts()).showHostRoot(call),
+  },
+  { method: 'GET', path: '/skep/acme', handle: async (call) => (await acme()).inspectAcme(call) },
+  { method: 'POST', path: '/skep/acme', handle: async (call) => (await acme()).updateAcme(call) },
 
   { method: 'GET', path: '/nodes', handle: listNodes },
   { method: 'GET', path: '/nodes/{id}', handle: inspectNode },

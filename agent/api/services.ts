@@ -2,6 +2,7 @@
 
 import { CodedError, hasCode } from '../../core/base/error.ts'
 import { asId, type NetworkId } from '../../core/base/id.ts'
+import type { Command, CommandAnswer } from '../../core/command/command.ts'
 import { defaultRestart, defaultStopGraceNs, fullUpdate } from '../../core/object/defaults.ts'
 import { isNodeNetwork } from '../../core/object/network.ts'
 import type { Service, ServiceSpec } from '../../core/object/service.ts'
@@ -12,6 +13,7 @@ import {
   parseRollback,
   parseServiceSpec,
 } from '../../core/spec/service-json.ts'
+import { routesOfService } from '../../core/store/hosts.ts'
 import {
   countTasks,
   findNetworkId,
@@ -125,7 +127,7 @@ export async function createService(call: ClusterRequestContext): Promise<void> 
   const spec = await withNetworkIds(call, view, asked)
   const registryAuth = readAuth(call)
   const pinned = await pin(call, spec, registryAuth)
-  const answer = await backend.submit({
+  const answer = await submitSpec(call, {
     type: 'service.create',
     spec: pinned.spec,
     ...(registryAuth === undefined ? {} : { registryAuth }),
@@ -147,7 +149,7 @@ export async function updateService(call: ClusterRequestContext): Promise<void> 
   const spec = await withNetworkIds(call, view, parseServiceSpec(body))
   const registryAuth = readAuth(call)
   const pinned = await pin(call, spec, registryAuth ?? service.registryAuth)
-  const answer = await backend.submit({
+  const answer = await submitSpec(call, {
     type: 'service.update',
     id: service.id,
     version,
@@ -159,6 +161,15 @@ export async function updateService(call: ClusterRequestContext): Promise<void> 
   })
   const warnings = [...pinned.warnings, ...answer.warnings]
   sendJson(call, 200, { Warnings: warnings.length === 0 ? null : warnings })
+}
+
+/** A host name may be the first that an authority is asked for. */
+async function submitSpec(
+  { api: { backend } }: ClusterRequestContext,
+  command: Extract<Command, { type: 'service.create' | 'service.update' }>,
+): Promise<CommandAnswer> {
+  if (routesOfService(backend.stale().view, command).length === 0) return backend.submit(command)
+  return (await import('./acme.ts')).submitWithTerms(backend, command)
 }
 
 /** POST /skep/services/{id}/rebalance: evens its tasks out over the nodes, one after the other. */

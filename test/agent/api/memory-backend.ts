@@ -10,6 +10,7 @@ import { asId, type ClusterId, makeId, type NodeId, type TaskId } from '../../..
 import { numberedRandom } from '../../../core/base/random.ts'
 import type { Command, CommandAnswer } from '../../../core/command/command.ts'
 import { runCommand } from '../../../core/command/run.ts'
+import { keepCertificates } from '../../../core/control/certificates.ts'
 import { runControllers } from '../../../core/control/pipeline.ts'
 import { applyOverlay, emptyOverlay } from '../../../core/dispatch/overlay.ts'
 import { OverlayTable } from '../../../core/dispatch/overlay-table.ts'
@@ -52,6 +53,9 @@ export function createMemoryBackend(): MemoryBackend {
       random,
       wake: () => {},
     })
+    if (nodeId !== undefined) {
+      keepCertificates(draft, { wallMs: Date.now(), leaderId: nodeId, managers: [nodeId] })
+    }
     const applied = store.apply(index, draft.changes())
     for (const listener of [...listeners]) listener(applied)
     return answer
