@@ -69,9 +69,13 @@ const initCommandRow: CliCommand = {
   flags: [...initFlags, dryRunFlag, ...hostFlagRows, serviceFlag],
   ...startingAgent(async () => {
     const { initRequest, initSwarm } = await import('./cli/swarm/swarm.ts')
+    const { acmeRequest } = await import('./cli/swarm/acme.ts')
     return {
       run: initSwarm,
-      check: async (call) => void (await initRequest(call)),
+      check: async (call) => {
+        acmeRequest(call)
+        await initRequest(call)
+      },
       needsPort: true,
     }
   }),

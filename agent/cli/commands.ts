@@ -3,6 +3,7 @@
 
 import { type AnyCommand, type CliCommand, exactly } from './command.ts'
 import { containerCommands } from './containers/container-commands.ts'
+import { hostCommands } from './hosts/host-commands.ts'
 import { imageCommands } from './images/image-commands.ts'
 import { loginCommands } from './logins/login-commands.ts'
 import { networkCommands } from './networks/network-commands.ts'
@@ -33,6 +34,12 @@ export const apiCommands: readonly AnyCommand[] = [
     name: 'container',
     short: 'Manage containers of this node',
     commands: containerCommands,
+  },
+  {
+    type: 'group',
+    name: 'host',
+    short: 'Manage host names and their certificates',
+    commands: hostCommands,
   },
   { type: 'group', name: 'image', short: 'Manage images of this node', commands: imageCommands },
   { type: 'group', name: 'network', short: 'Manage networks', commands: networkCommands },

@@ -19,6 +19,7 @@ import type { CliIo } from './cli-io.ts'
 import { type AnyCommand, type CliCommand, type CommandContext, exitError } from './command.ts'
 import { hostDefault } from './daemon-host.ts'
 import type { Flag } from './flags/flags.ts'
+import type { HostListJson } from './hosts/host-api.ts'
 import { writeLine } from './messages.ts'
 import { compareNatural } from './output/natural-order.ts'
 import { stackSizes } from './stacks/stack-list.ts'
@@ -285,6 +286,11 @@ const lists: Readonly<Record<string, (api: ApiClient) => Promise<readonly string
       { signal },
     )
     return named(Volumes.map(({ Name }) => Name))
+  },
+  HOSTNAME: async (api) => {
+    const signal = AbortSignal.timeout(waitMsMax)
+    const { Hosts } = await api.get<HostListJson>('/skep/hosts', { signal })
+    return Hosts.map(({ DisplayName }) => DisplayName)
   },
   STACK: async (api) => [...(await stackSizes(api)).keys()],
 }

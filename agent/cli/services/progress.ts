@@ -23,21 +23,21 @@ interface WaitOptions {
   readonly isQuiet: boolean
 }
 
-/** Waits for one service after the other; Ctrl-C ends it for all. Resolves to what went wrong. */
+/** Waits for one service after the other; Ctrl-C ends it for all. `errors`: what went wrong. */
 export async function waitOnServices(
   context: CommandContext,
   names: readonly string[],
   options: WaitOptions,
-): Promise<readonly string[]> {
+): Promise<{ readonly errors: readonly string[]; readonly isInterrupted: boolean }> {
   const errors: string[] = []
   for (const name of names) {
     try {
-      if (!(await waitOnService(context, name, options))) break
+      if (!(await waitOnService(context, name, options))) return { errors, isInterrupted: true }
     } catch (error) {
       errors.push(`${name}: ${messageOf(error)}`)
     }
   }
-  return errors
+  return { errors, isInterrupted: false }
 }
 
 /** Waits for a service by id or name; false if Ctrl-C ended it. Throws when its update pauses. */

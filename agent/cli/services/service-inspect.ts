@@ -15,6 +15,7 @@ import type {
   UpdateConfigJson,
 } from '../api-json.ts'
 import { type CommandContext, exitError } from '../command.ts'
+import { formatHostSection } from '../hosts/service-hosts.ts'
 import { type InspectedObject, inspectAll } from '../output/inspect.ts'
 import { inspectFormat } from '../output/pretty.ts'
 import { truncateId } from '../output/table.ts'
@@ -40,7 +41,9 @@ export async function inspectServices(context: CommandContext): Promise<undefine
   let text = ''
   for (const name of args) {
     const { value } = await findService(api, name, { isCounted: true })
-    text += formatService(value, { networks: await networkNames(api, value), nowMs: io.now() })
+    const networks = await networkNames(api, value)
+    const hosts = await formatHostSection(context, value.ID)
+    text += formatService(value, { networks, hosts, nowMs: io.now() })
   }
   io.stdout.write(text)
   return undefined
@@ -80,7 +83,12 @@ async function networkNames(
 /** A service for people. Starts with an empty line and ends with one, as docker's does. */
 export function formatService(
   service: ServiceJson,
-  context: { readonly networks: ReadonlyMap<string, string>; readonly nowMs: number },
+  context: {
+    readonly networks: ReadonlyMap<string, string>
+    /** The section on its host names. */
+    readonly hosts?: string
+    readonly nowMs: number
+  },
 ): string {
   const spec = service.Spec ?? {}
   const task = spec.TaskTemplate ?? {}
@@ -104,6 +112,7 @@ export function formatService(
     `\nEndpoint Mode:\t${spec.EndpointSpec?.Mode ?? ''}`,
     formatPorts(service),
     formatIngress(service.Ingress),
+    context.hosts ?? '',
     formatHealth(container),
     '\n\n',
   ]

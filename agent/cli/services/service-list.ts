@@ -5,6 +5,7 @@ import type { ModeJson, PortJson, ServiceJson, TaskJson } from '../api-json.ts'
 import { type CommandContext, exitError } from '../command.ts'
 import { invalid } from '../flags/invalid.ts'
 import { filtersOf } from '../flags/key-value.ts'
+import { warnOfHosts } from '../hosts/service-hosts.ts'
 import { displayImage } from '../images/image-names.ts'
 import { nodeReference } from '../nodes/node-reference.ts'
 import { warnOfServicePorts } from '../nodes/unavailable-ports.ts'
@@ -150,7 +151,10 @@ export async function listServiceTasks(context: CommandContext): Promise<undefin
   const found = await findServices(api, args)
   if (found.ids.length === 0) throw exitError(found.missing.join('\n'), 1)
   await printFiltered(context, { ...filtersOf(flags.all('filter')), service: found.ids })
-  if (!flags.isOn('quiet')) await warnOfServicePorts(context, found.names)
+  if (!flags.isOn('quiet')) {
+    await warnOfServicePorts(context, found.names)
+    await warnOfHosts(context, found.ids)
+  }
   if (found.missing.length > 0) throw exitError(found.missing.join('\n'), 1)
   return undefined
 }

@@ -13,6 +13,7 @@ import { invalid } from '../flags/invalid.ts'
 import { cut } from '../flags/key-value.ts'
 import { parseUint } from '../flags/number.ts'
 import { parseCredentialSpec, parseFileReference, parseNetwork } from '../flags/reference.ts'
+import { showHosts, warnOfHosts } from '../hosts/service-hosts.ts'
 import { registryAuth } from '../images/registry-auth.ts'
 import { writeLine } from '../messages.ts'
 import { retryOnConflict } from '../retry-on-conflict.ts'
@@ -75,10 +76,18 @@ export async function createService(context: CommandContext): Promise<undefined>
   })
   for (const warning of [...warnings, ...(answer.Warnings ?? [])]) writeLine(io.stderr, warning)
   writeLine(io.stdout, answer.ID)
-  if (!flags.isOn('detach')) {
-    await waitOnService(context, answer.ID ?? '', { isQuiet: flags.isOn('quiet') })
-  }
+  await follow(context, answer.ID ?? '', { ID: answer.ID ?? '', Spec: spec })
   return undefined
+}
+
+/** After a change: waits for the service unless that is detached, and says what has become of its host names. */
+async function follow(context: CommandContext, name: string, service: ServiceJson): Promise<void> {
+  const options = { isQuiet: context.flags.isOn('quiet') }
+  const hasWaited = !context.flags.isOn('detach') && (await waitOnService(context, name, options))
+  // Names stand in labels, after a rollback in those of before.
+  const labels = { ...service.Spec?.Labels, ...service.PreviousSpec?.Labels }
+  if (Object.keys(labels).length === 0) return
+  await (hasWaited ? showHosts(context, [service.ID], options) : warnOfHosts(context, [service.ID]))
 }
 
 function fileReferences({ flags }: CommandContext, kind: 'secret' | 'config', suffix = '') {
@@ -101,16 +110,16 @@ export async function updateService(context: CommandContext): Promise<undefined>
   const name = context.args[0] ?? ''
   const isRollback = flags.isOn('rollback')
   // Rolled back by somebody else meanwhile, a second time would undo that.
-  await (isRollback
+  const service = await (isRollback
     ? changeService(context, name)
     : retryOnConflict(() => changeService(context, name)))
   writeLine(io.stdout, name)
-  if (!flags.isOn('detach')) await waitOnService(context, name, { isQuiet: flags.isOn('quiet') })
+  await follow(context, name, service)
   return undefined
 }
 
-/** Reads a service, and sends it back as the flags want it. */
-async function changeService(context: CommandContext, name: string): Promise<void> {
+/** Reads a service, and sends it back as the flags want it. Resolves to it with the spec that was sent. */
+async function changeService(context: CommandContext, name: string): Promise<ServiceJson> {
   const { api, flags, io } = context
   const service = await getService(api, name)
   const isRollback = flags.isOn('rollback')
@@ -137,6 +146,7 @@ async function changeService(context: CommandContext, name: string): Promise<voi
       ...(isRollback ? { rollback: 'previous' } : {}),
     },
   })
+  return { ...service, Spec: resolved.spec }
 }
 
 interface Update {
@@ -277,9 +287,7 @@ export async function rollbackService(context: CommandContext): Promise<undefine
   const service = await getService(context.api, name)
   await sendUpdate(context, { service, spec: service.Spec ?? {}, query: { rollback: 'previous' } })
   writeLine(context.io.stdout, name)
-  if (!context.flags.isOn('detach')) {
-    await waitOnService(context, name, { isQuiet: context.flags.isOn('quiet') })
-  }
+  await follow(context, name, service)
   return undefined
 }
 
@@ -297,7 +305,7 @@ export async function scaleServices(context: CommandContext): Promise<undefined>
     }
   }
   if (!context.flags.isOn('detach')) {
-    errors.push(...(await waitOnServices(context, scaled, { isQuiet: false })))
+    errors.push(...(await waitOnServices(context, scaled, { isQuiet: false })).errors)
   }
   throwAll(errors)
   return undefined

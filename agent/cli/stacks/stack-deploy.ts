@@ -13,6 +13,7 @@ import type { InfoJson, NetworkJson, ServiceJson } from '../api-json.ts'
 import type { CliIo } from '../cli-io.ts'
 import { attempt, type CommandContext, exitError, messageOf, throwAll } from '../command.ts'
 import { parseBool } from '../flags/number.ts'
+import { showHosts, warnOfHosts } from '../hosts/service-hosts.ts'
 import { withDefaultTag } from '../images/image-names.ts'
 import { registryAuth } from '../images/registry-auth.ts'
 import { writeLine, writeWarning } from '../messages.ts'
@@ -66,13 +67,18 @@ export async function deployStack(context: CommandContext): Promise<undefined> {
       ...{ secrets: secrets.current, configs: configs.current },
     })
     await removeVersions(context, stack, [...secrets.superseded, ...configs.superseded])
-    if (!parseBool(flags.text('detach'))) {
-      throwAll(await waitOnServices(context, ids, { isQuiet: flags.isOn('quiet') }))
-    }
+    await (parseBool(flags.text('detach')) ? warnOfHosts(context, ids) : waitOnStack(context, ids))
   } catch (error) {
     throw explain(error)
   }
   return undefined
+}
+
+async function waitOnStack(context: CommandContext, ids: readonly string[]): Promise<void> {
+  const options = { isQuiet: context.flags.isOn('quiet') }
+  const { errors, isInterrupted } = await waitOnServices(context, ids, options)
+  throwAll(errors)
+  if (!isInterrupted) await showHosts(context, ids, options)
 }
 
 /** X-Registry-Auth by image, with --with-registry-auth. */

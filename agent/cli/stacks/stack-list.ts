@@ -8,6 +8,7 @@ import type { CliIo } from '../cli-io.ts'
 import { type CommandContext, exitError, messageOf, throwAll } from '../command.ts'
 import { filtersOf } from '../flags/key-value.ts'
 import { parseBool } from '../flags/number.ts'
+import { warnOfHosts } from '../hosts/service-hosts.ts'
 import { interruptible, pollEveryMs } from '../interruptible.ts'
 import { writeLine } from '../messages.ts'
 import { type ListForm, listFormat, writeList } from '../output/list.ts'
@@ -75,6 +76,8 @@ export async function listStackTasks(context: CommandContext): Promise<undefined
   })
   if (tasks.length === 0) throw exitError(`nothing found in stack: ${stack}`, 1)
   await printTasks(context, tasks)
+  const services = new Set(tasks.flatMap(({ ServiceID }) => ServiceID ?? []))
+  if (!context.flags.isOn('quiet')) await warnOfHosts(context, [...services])
   return undefined
 }
 

@@ -47,6 +47,16 @@ export const swarmFlags: readonly Flag[] = [
     kind: 'string',
     help: 'Kind of network between the nodes ("lan", "metered": fewer heartbeats, failures noticed later)',
   },
+  {
+    name: 'acme',
+    kind: 'string',
+    help: 'URL of the ACME directory that certificates of host names come from, or "off" (at first: Let\'s Encrypt)',
+  },
+  {
+    name: 'acme-eab',
+    kind: 'string',
+    help: 'External account binding, if that authority wants one (format: "<kid>:<key>")',
+  },
   ...caFlags,
 ]
 const addressHelp = 'address (format: "<ip|interface>[:port]")'

@@ -1,13 +1,15 @@
 // Membership of a swarm and its settings: init, join, leave, update.
 
+import { equal } from '../../../core/base/equal.ts'
 import { CodedError } from '../../../core/base/error.ts'
 import type { ApiClient } from '../api.ts'
 import type { InfoJson } from '../api-json.ts'
-import { type CommandContext, exitError } from '../command.ts'
+import { attempt, type CommandContext, exitError } from '../command.ts'
 import type { FlagValues } from '../flags/flags.ts'
 import { readUint } from '../flags/number.ts'
 import { parseAddressRanges, parseNodeAddress } from '../flags/swarm.ts'
 import { type WarningsJson, writeLine, writeWarnings } from '../messages.ts'
+import { acmeRequest, checkAcmeKnown, sendAcme } from './acme.ts'
 import { clusterSpec, getCluster, updateCluster } from './cluster-spec.ts'
 import { writeJoinLines } from './join-tokens.ts'
 import { recoverSwarm } from './recover.ts'
@@ -32,7 +34,10 @@ export async function initSwarm(context: CommandContext): Promise<undefined> {
     if (flags.isOn('force-new-cluster')) return recoverSwarm(context)
     throw exitError('--dry-run goes with --force-new-cluster', 1)
   }
-  const nodeId = await postInit(api, await initRequest(context))
+  const request = await initRequest(context)
+  const acme = acmeRequest(context)
+  if (acme !== undefined) await checkAcmeKnown(context)
+  const nodeId = await postInit(api, request)
   writeLine(io.stdout, `Swarm initialized: current node (${nodeId}) is now a manager.\n`)
   await writeJoinLines(context, { role: 'worker', nodeId })
   writeLine(
@@ -41,6 +46,11 @@ export async function initSwarm(context: CommandContext): Promise<undefined> {
   )
   if (flags.isOn('autolock')) await writeUnlockKey(context)
   writeFirewall(io, await api.get<InfoJson>('/info'))
+  // Last, for the unlock key must be shown whatever happens.
+  if (acme !== undefined) {
+    const what = 'the cluster is made, but "agent swarm update --acme" has to be said again'
+    await attempt(what, () => sendAcme(context, acme))
+  }
   return undefined
 }
 
@@ -141,7 +151,14 @@ export async function updateSwarm(context: CommandContext): Promise<undefined> {
   const cluster = await getCluster(api)
   const caCert = cluster.TLSInfo?.TrustRoot ?? ''
   const spec = await clusterSpec(cluster.Spec ?? {}, { flags, io, caCert })
-  await updateCluster(api, cluster, { spec })
+  const acme = acmeRequest(context)
+  // First what is more often refused. It gives the cluster another version.
+  if (acme !== undefined) await sendAcme(context, acme)
+  if (acme === undefined) await updateCluster(api, cluster, { spec })
+  else if (flags.given().some(({ name }) => !name.startsWith('acme'))) {
+    const changed = await getCluster(api)
+    await updateCluster(api, equal(changed.Spec, cluster.Spec) ? changed : cluster, { spec })
+  }
   writeLine(io.stdout, 'Swarm updated.')
   const isNewlyLocked =
     spec.EncryptionConfig?.AutoLockManagers === true &&

@@ -69,7 +69,7 @@ t.test('update honours --health-start-interval, which docker 28 drops', async (t
   t.teardown(server.close)
   const args = ['service', 'update', '-d', '--health-start-interval', '3s', 'web']
   t.equal((await run(['-H', server.host, ...args])).exitCode, 0)
-  const body = JSON.stringify(server.requests.at(-1)?.body)
+  const body = JSON.stringify(server.requests.findLast(({ method }) => method === 'POST')?.body)
   t.match(body, '"StartInterval":3000000000')
 })
 

@@ -19,6 +19,8 @@ export interface MemoryOptions {
   readonly nowMs?: number
   /** Ctrl-C is pressed during this sleep, counted from 1. */
   readonly interruptAtSleep?: number
+  /** What happens in the world during each sleep. */
+  readonly onSleep?: (ms: number) => Promise<void>
 }
 
 /** What a run wrote, and how it ended. */
@@ -86,6 +88,7 @@ export function memoryIo(written: { out: string; err: string }, options: MemoryO
     sleep: async (ms) => {
       nowMs += ms
       sleeps++
+      await options.onSleep?.(ms)
       if (sleeps === options.interruptAtSleep) handler?.()
     },
     readFile: async (path) => {

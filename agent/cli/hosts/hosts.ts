@@ -1,0 +1,88 @@
+// host ls, inspect, retry, ca.
+
+import { hasCode } from '../../../core/base/error.ts'
+import { type CommandContext, exitError, forEachName } from '../command.ts'
+import { filtersOf } from '../flags/key-value.ts'
+import { type WarningsJson, writeLine, writeWarning, writeWarnings } from '../messages.ts'
+import { inspectAll } from '../output/inspect.ts'
+import { type ListForm, type ListRow, listFormat, writeList } from '../output/list.ts'
+import { compareNatural } from '../output/natural-order.ts'
+import { explainingAge, getHosts, type HostJson } from './host-api.ts'
+import { asWritten, formatPlace, formatTarget, troublesOf } from './host-text.ts'
+import { waitOnHosts } from './service-hosts.ts'
+
+const hostForm: ListForm = {
+  typeName: '*host.hostContext',
+  headings: {
+    ...{ Host: 'HOST', Name: 'NAME', Path: 'PATH', Service: 'SERVICE' },
+    ...{ Certificate: 'CERTIFICATE', Expires: 'EXPIRES', Trouble: 'TROUBLE' },
+  },
+  table: 'table {{.Host}}\t{{.Service}}\t{{.Certificate}}',
+}
+
+/** host ls: a row for each path of each name; what is in the way goes to standard error, with its remedy. */
+export async function listHosts({ api, flags, io }: CommandContext): Promise<undefined> {
+  const list = await getHosts(api, filtersOf(flags.all('filter')))
+  const hosts = list.Hosts.toSorted((a, b) => compareNatural(a.DisplayName, b.DisplayName))
+  const isQuiet = flags.isOn('quiet')
+  if (isQuiet && flags.text('format') === '') {
+    for (const { DisplayName } of hosts) writeLine(io.stdout, DisplayName)
+    return undefined
+  }
+  const format = listFormat(hostForm, { format: flags.text('format'), isQuiet: false })
+  writeList(io.stdout, { form: hostForm, format, rows: hosts.flatMap(rowsOf) })
+  if (!isQuiet) for (const text of troublesOf(list)) writeWarning(io, text)
+  return undefined
+}
+
+function rowsOf(host: HostJson): readonly ListRow[] {
+  const { Status, NotAfter = '', Trouble } = host.Certificate
+  return host.Routes.map((route) => ({
+    fields: {
+      ...{ Host: formatPlace(host, route), Name: host.Name, Path: route.Path },
+      ...{ Service: formatTarget(route), Certificate: asWritten(host, Status), Expires: NotAfter },
+      Trouble: asWritten(host, [Trouble, route.Trouble].filter((text) => text !== '').join('; ')),
+    },
+  }))
+}
+
+/** host inspect */
+export async function inspectHosts({ api, args, flags, io }: CommandContext): Promise<undefined> {
+  await inspectAll(io.stdout, {
+    ...{ names: args, format: flags.text('format'), type: 'any' },
+    find: (name) => explainingAge(api.getRaw(`/skep/hosts/${pathPart(name)}`)),
+  })
+  return undefined
+}
+
+/** host retry: asks only; `host ls` shows what comes of it. */
+export async function retryHosts({ api, args, io }: CommandContext): Promise<undefined> {
+  await forEachName(args, async (name) => {
+    const path = `/skep/hosts/${pathPart(name)}/retry`
+    writeWarnings(io, await explainingAge(api.post<WarningsJson | undefined>(path)))
+    writeLine(io.stdout, name)
+  })
+  return undefined
+}
+
+/** An empty name would ask for the list. */
+function pathPart(name: string): string {
+  if (name === '') throw exitError('invalid host name: value is empty', 1)
+  return encodeURIComponent(name)
+}
+
+/** host ca. In a script it follows the first `service create --detach` faster than the root is made. */
+export async function showHostRoot(context: CommandContext): Promise<undefined> {
+  const { api, io } = context
+  const ask = () => explainingAge(api.get<{ readonly Certificate: string }>('/skep/host-ca'))
+  const root = await ask().catch(async (error: unknown) => {
+    if (!hasCode(error, 'bad-request')) throw error
+    await waitOnHosts(context, {
+      filters: {},
+      isDue: ({ Certificate }) => Certificate.Pending && Certificate.NotAfter === undefined,
+    })
+    return ask()
+  })
+  writeLine(io.stdout, root.Certificate.trimEnd())
+  return undefined
+}

@@ -1,0 +1,87 @@
+// What the commands of services and stacks say of host names. It is said beside their work: a failure to learn it
+// fails no command, and a daemon that knows no names has none.
+
+import { hasCode } from '../../../core/base/error.ts'
+import type { FilterValues } from '../api.ts'
+import { type CommandContext, messageOf } from '../command.ts'
+import { interruptible, pollEveryMs } from '../interruptible.ts'
+import { writeLine, writeWarning } from '../messages.ts'
+import { getHosts, type HostJson, type HostListJson } from './host-api.ts'
+import { formatUrlLine, troublesOf } from './host-text.ts'
+
+type Context = Pick<CommandContext, 'api' | 'io'>
+
+/** Let's Encrypt takes a few seconds; the tasks' start has gone by already. */
+const waitMsMax = 20_000
+const noHosts: HostListJson = { Hosts: [], Warnings: [] }
+
+/** The last lines of a command that has waited for these services: where they answer, once that is known. */
+export async function showHosts(
+  context: Context,
+  services: readonly string[],
+  { isQuiet }: { readonly isQuiet: boolean },
+): Promise<void> {
+  const { io } = context
+  const isDue = ({ Certificate, Routes }: HostJson): boolean =>
+    Certificate.Pending || Routes.some(({ Pending }) => Pending)
+  const list = await tolerating(context, services, (filters) =>
+    waitOnHosts(context, { filters, isDue }),
+  )
+  for (const host of isQuiet ? [] : list.Hosts) {
+    for (const route of host.Routes) writeLine(io.stdout, formatUrlLine(host, route))
+  }
+  for (const text of troublesOf(list)) writeWarning(io, text)
+}
+
+/** What keeps a certificate or a route of these services away, on standard error. */
+export async function warnOfHosts(context: Context, services: readonly string[]): Promise<void> {
+  for (const text of troublesOf(await hostsOfServices(context, services))) {
+    writeWarning(context.io, text)
+  }
+}
+
+/** Ours in `service inspect --pretty`; '' for a service without names. */
+export async function formatHostSection(context: Context, service: string): Promise<string> {
+  const list = await hostsOfServices(context, [service])
+  const rows = [
+    ...list.Hosts.flatMap((host) => host.Routes.map((route) => formatUrlLine(host, route))),
+    ...troublesOf(list).map((text) => `WARNING: ${text}`),
+  ]
+  return rows.length === 0 ? '' : `\nHosts:${rows.map((row) => `\n ${row}`).join('')}`
+}
+
+/** The list once nothing in it is due, or as it is when time is up or Ctrl-C is pressed. */
+export function waitOnHosts(
+  { api, io }: Context,
+  wait: { readonly filters: FilterValues; readonly isDue: (host: HostJson) => boolean },
+): Promise<HostListJson> {
+  const endMs = io.now() + waitMsMax
+  return interruptible(io, async (signal) => {
+    for (;;) {
+      const list = await getHosts(api, wait.filters)
+      if (!list.Hosts.some(wait.isDue) || io.now() >= endMs) return list
+      await io.sleep(pollEveryMs, signal)
+      if (signal.aborted) return list
+    }
+  })
+}
+
+function hostsOfServices(context: Context, services: readonly string[]): Promise<HostListJson> {
+  return tolerating(context, services, (filters) => getHosts(context.api, filters))
+}
+
+async function tolerating(
+  { io }: Context,
+  services: readonly string[],
+  ask: (filters: FilterValues) => Promise<HostListJson>,
+): Promise<HostListJson> {
+  if (services.length === 0) return noHosts
+  try {
+    return await ask({ service: services })
+  } catch (error) {
+    if (!hasCode(error, 'not-supported')) {
+      writeWarning(io, `host names are not shown: ${messageOf(error)}`)
+    }
+    return noHosts
+  }
+}
