@@ -13,7 +13,9 @@ import { clockSkewMsMax } from '../control/certificate-work.ts'
 import type {
   Certificate,
   IssuedCertificate,
+  OrderFault,
   SecretFinding,
+  Trouble,
   Validity,
 } from '../object/certificate.ts'
 import { acmeOf, type Cluster } from '../object/cluster.ts'
@@ -31,7 +33,7 @@ type Attempted = Certificate & Required<Pick<Certificate, 'manager'>>
 const promptTries = 3
 const dnsPauseMs = 15 * minuteMs
 
-/** Throws conflict if the attempt is over, or has an order. */
+/** The attempt goes on under a new turn: nothing that is late of this step can touch the order. Throws conflict. */
 export function keepOrder(
   draft: Draft,
   command: Of<'ordered'>,
@@ -44,13 +46,21 @@ export function keepOrder(
   if (certificate.order !== undefined)
     throw new CodedError('conflict', `${certificate.name} has an order already`)
   const wallMs = wallMsOf(draft, context)
-  const manager = { id: certificate.manager.id, sinceMs: wallMs }
-  const ordered = { ...certificate, manager, order: { url, key, atMs: authorityMs ?? wallMs } }
   const aheadMs = wallMs - (authorityMs ?? wallMs)
-  if (Math.abs(aheadMs) <= clockSkewMsMax) return put(draft, ordered)
-  // It is the leader's clock that has called it due, and would call the next one so too.
-  const managerId = context.leader?.id ?? manager.id
-  return fail(draft, certificate, { fault: { type: 'clock', aheadMs }, managerId, wallMs })
+  if (Math.abs(aheadMs) > clockSkewMsMax) {
+    // It is the leader's clock that has called it due, and would call the next one so too.
+    const managerId = context.leader?.id ?? certificate.manager.id
+    return fail(draft, certificate, { fault: { type: 'clock', aheadMs }, managerId, wallMs })
+  }
+  return put(draft, { ...nextTurn(draft, certificate, wallMs), order: { url, key, atMs: wallMs } })
+}
+
+function nextTurn({ index }: Draft, certificate: Attempted, wallMs: number): Certificate {
+  return {
+    ...certificate,
+    manager: { id: certificate.manager.id, sinceMs: wallMs },
+    attempt: { turn: index },
+  }
 }
 
 /** Throws conflict if the attempt is over, or has no order. */
@@ -103,8 +113,10 @@ export function keepFailure(
     wasReplacing &&
     ['alreadyReplaced', 'conflict', 'malformed', 'unauthorized'].includes(problem)
   ) {
-    const again = { manager: { id: manager.id, sinceMs: wallMs }, attempt: { turn: draft.index } }
-    return put(draft, { ...certificate, ...again, issued: { ...issued, isReplaced: true } })
+    return put(draft, {
+      ...nextTurn(draft, certificate, wallMs),
+      issued: { ...issued, isReplaced: true },
+    })
   }
   if (problem === 'accountDoesNotExist' && cluster?.acmeAccount?.url !== undefined) {
     const { key, thumbprint } = cluster.acmeAccount
@@ -113,13 +125,24 @@ export function keepFailure(
   return fail(draft, certificate, { fault, managerId: manager.id, wallMs })
 }
 
-/** The order is kept unless the authority has said that it leads to nothing. */
 function fail(draft: Draft, certificate: Certificate, failure: Failure): CommandAnswer {
   const { attempt: _, order, ...rest } = certificate
   const trouble = troubleAfter(draft, certificate, failure)
-  const isAlive =
-    order !== undefined && ['authority-away', 'clock', 'rate-limit'].includes(trouble.kind)
-  return put(draft, { ...rest, trouble, ...(isAlive ? { order } : {}) })
+  const isKept = order !== undefined && mayLive(failure.fault, trouble)
+  return put(draft, { ...rest, trouble, ...(isKept ? { order } : {}) })
+}
+
+/**
+ * False if the order leads to nothing. An authority that is busy says the same to a request as in the `error` of an
+ * order that is dead for it: that one is looked at once more, and no longer.
+ */
+function mayLive(fault: OrderFault, { kind, tries }: Trouble): boolean {
+  if (fault.type !== 'problem') return fault.type !== 'order-lost'
+  return (
+    (kind === 'authority-away' || kind === 'rate-limit') &&
+    tries === 1 &&
+    fault.addresses === undefined
+  )
 }
 
 /** Nothing if it is no news, or nobody waits for it. */

@@ -1,10 +1,9 @@
 // Certificate source: where the certificate of a name is to come from, by its labels and the cluster's settings.
 
-import { equal } from '../base/equal.ts'
 import { acmeOf } from '../object/cluster.ts'
 import { isPrivateName } from '../object/host-labels.ts'
-import { wildcardOver } from '../store/certificates.ts'
-import { type Host, hostsOf } from '../store/hosts.ts'
+import { wildcardFor } from '../store/certificates.ts'
+import type { Host } from '../store/hosts.ts'
 import type { View } from '../store/view.ts'
 
 export type CertificateSource =
@@ -19,9 +18,8 @@ export type CertificateSource =
 export function sourceOf(view: View, host: Host): CertificateSource {
   const own = ownSource(view, host)
   if (own.type === 'off' || own.type === 'secret') return own
-  const wildcard = hostsOf(view).get(wildcardOver(host.name))
-  if (wildcard === undefined || wildcard.name === host.name || !mayShareKey(wildcard, host))
-    return own
+  const wildcard = wildcardFor(view, host)
+  if (wildcard === undefined) return own
   const { type } = ownSource(view, wildcard)
   const isCovered =
     type === 'secret'
@@ -38,14 +36,6 @@ function ownSource(view: View, { name, https }: Host): CertificateSource {
     acmeOf(view.cluster()).directoryUrl !== undefined
   if (isPublic && !name.startsWith('*.')) return { type: 'authority' }
   return { type: 'root', isUnprovable: isPublic }
-}
-
-/** False if the wildcard's key would come to nodes that `skep.host.nodes` keeps it from. */
-function mayShareKey(wildcard: Host, host: Host): boolean {
-  const allowed = wildcard.routes.map(({ route }) => route.nodes)
-  return host.routes.every(({ route }) =>
-    allowed.some((nodes) => nodes.length === 0 || equal(nodes, route.nodes)),
-  )
 }
 
 /** While the wildcard's secret is being read, a new name waits for it, and one that has a certificate keeps that. */

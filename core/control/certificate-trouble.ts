@@ -193,14 +193,14 @@ function failedChallenge(view: View, name: string, fault: Problem): Diagnosis | 
       ? { kind: 'port-closed', sentence, delayMs: tenfold }
       : diagnosis('port-closed', sentence)
   }
-  if (asked === undefined || ours.includes(asked)) return undefined
+  const isOfChallenge =
+    fault.addresses !== undefined || named !== undefined || /Non-200/.test(detail)
+  if (!isOfChallenge || asked === undefined || ours.includes(asked)) return undefined
   const status = /(?:: |returned )([1-5]\d\d)$/.exec(detail)?.[1]
   const answer = status === undefined ? 'gave a wrong answer' : `answered ${status}`
   const subject = isAddress ? `${name} is` : `${name} leads to ${asked},`
   const sentence = `${subject} no node of this cluster, which ${answer}: correct it, or forward ports 80 and 443 from there`
-  return isAddress && fault.addresses === undefined && named === undefined
-    ? undefined
-    : diagnosis('wrong-record', sentence)
+  return diagnosis('wrong-record', sentence)
 }
 
 /** In one spelling and order, each once: what is compared to know whether DNS has changed. */
@@ -244,7 +244,9 @@ function addressIn(detail: string): string | undefined {
 function connectionFault(detail: string): string {
   if (/timeout|timed out|deadline/i.test(detail)) return 'timeout'
   return (
-    /connection re(?:fused|set)|no route to host/i.exec(detail)?.[0].toLowerCase() ?? 'no answer'
+    /connection re(?:fused|set)|no route to host|network unreachable/i
+      .exec(detail)?.[0]
+      .toLowerCase() ?? 'no answer'
   )
 }
 

@@ -75,7 +75,8 @@ function followHost(pass: Pass, host: Host): boolean {
   }
   if (next.source !== source.type) next = { ...withoutWork(next), source: source.type }
   if (source.type === 'secret') next = followSecret(pass, next, source.name)
-  next = followManager(pass, followRoot(pass, followEnd(pass, next)))
+  for (const follow of [followTrouble, followEnd, followRoot, followManager])
+    next = follow(pass, next)
   if (next !== before) draft.put<Certificate>(next)
   return true
 }
@@ -98,6 +99,13 @@ function followSecret(pass: Pass, certificate: Certificate, secretName: string):
   if (id === certificate.secret?.id) return certificate
   const { secret: _, ...rest } = certificate
   return id === undefined ? rest : { ...withNewWork(pass, rest), secret: { id } }
+}
+
+/** A renewal that has failed is no trouble once it is not due: a clock was wrong, or the authority has put it off. */
+function followTrouble({ draft, wallMs }: Pass, certificate: Certificate): Certificate {
+  if (certificate.trouble === undefined || certificate.attempt !== undefined) return certificate
+  const { trouble: _, ...rest } = certificate
+  return dueAtMs(draft, rest, wallMs) > wallMs ? rest : certificate
 }
 
 /**

@@ -3,7 +3,7 @@
 // without host names it never does, and asks for no timer.
 
 import type { NodeId } from '../base/id.ts'
-import { minuteMs } from '../base/time.ts'
+import { hourMs, minuteMs } from '../base/time.ts'
 import { keepCertificates } from '../control/certificates.ts'
 import { nodeOfMember } from '../object/node.ts'
 import type { ObjectKind } from '../object/object.ts'
@@ -43,7 +43,9 @@ export class CertificateRunner {
   get wakeAtMs(): number {
     const { clock } = this.#options
     if (this.#last === undefined) return Infinity
-    return this.#isDirty ? clock.nowMs : clock.fromHostMs(this.#last.wakeAtMs)
+    if (this.#isDirty) return clock.nowMs
+    // A timer does not notice that the wall clock is set, and a manager that is alone has no other.
+    return Math.min(clock.fromHostMs(this.#last.wakeAtMs), clock.nowMs + hourMs)
   }
 
   begin(): void {

@@ -1,7 +1,9 @@
 // Certificates as nodes need them: what is served for a name, and whether an authority may come and ask.
 // No dates are judged here: what the log says is served.
 
+import { equal } from '../base/equal.ts'
 import type { Certificate, KeyedChain } from '../object/certificate.ts'
+import { type Host, hostsOf } from './hosts.ts'
 import type { View } from './view.ts'
 
 export interface ServedCertificate {
@@ -14,17 +16,15 @@ export interface ServedCertificate {
 }
 
 /**
- * What nodes serve now for a name whose HTTPS is not `off`; undefined in the moment before the first is made. It
- * changes only with the objects of kind `certificate` whose ids are the name and `wildcardOver(name)`.
+ * What nodes serve now for a name; undefined if its HTTPS is off, and in the moment before the first is made. It
+ * changes only with `hostsOf`, and with the objects of kind `certificate` whose ids are the name and `wildcardOver(name)`.
  */
-export function certificateFor(
-  view: Pick<View, 'get'>,
-  name: string,
-): ServedCertificate | undefined {
+export function certificateFor(view: View, name: string): ServedCertificate | undefined {
+  const host = hostsOf(view).get(name)
+  if (host === undefined || host.https.type === 'off') return undefined
   const own = view.get('certificate', name)
-  const wildcard =
-    own?.source === undefined ? view.get('certificate', wildcardOver(name)) : undefined
-  const certificate = wildcard ?? own
+  const wildcard = own?.source === undefined ? wildcardFor(view, host) : undefined
+  const certificate = wildcard === undefined ? own : view.get('certificate', wildcard.name)
   const served = certificate === undefined ? undefined : servedOf(certificate)
   if (served === undefined) return undefined
   const isStandIn = served === certificate?.signed && certificate.source !== 'root'
@@ -42,6 +42,17 @@ export function servedOf({
   if (source === 'authority') return valid ?? signed ?? issued
   if (source === 'secret') return supplied ?? valid ?? signed
   return source === 'root' ? (signed ?? valid) : undefined
+}
+
+/** The wildcard over a name, unless its key would come to nodes that `skep.host.nodes` keeps it from. */
+export function wildcardFor(view: View, host: Host): Host | undefined {
+  const wildcard = hostsOf(view).get(wildcardOver(host.name))
+  if (wildcard === undefined || wildcard === host) return undefined
+  const allowed = wildcard.routes.map(({ route }) => route.nodes)
+  const isShared = host.routes.every(({ route }) =>
+    allowed.some((nodes) => nodes.length === 0 || equal(nodes, route.nodes)),
+  )
+  return isShared ? wildcard : undefined
 }
 
 /** The one wildcard that can cover the name (RFC 6125, 6.4.3); '' for a name of one label. */

@@ -1,0 +1,91 @@
+// Certificates under seeded faults: managers die after any step, are cut off, hang and hand over; commands are lost, late
+// and doubled; the authority is away for hours. No name ever has two orders validated side by side, each gets a
+// certificate, and none ends.
+//
+// SEED=n repeats a run, RUNS=n makes more.
+
+import t from 'tap'
+import { below, numberedRandom } from '../../../core/base/random.ts'
+import { dayMs, hourMs, minuteMs } from '../../../core/base/time.ts'
+import { CertificateWorld } from './certificate-world.ts'
+import { nodeAddress } from './model-authority.ts'
+
+const firstSeed = Number(process.env['SEED'] || 1)
+const runCount = Number(process.env['RUNS'] || (process.env['SEED'] ? 1 : 12))
+const ids = ['n1', 'n2', 'n3']
+const names = ['a.example', 'b.example', 'c.example', nodeAddress]
+
+function play(seed: number): { readonly broken: readonly string[]; readonly faultCount: number } {
+  const random = numberedRandom(seed)
+  const world = new CertificateWorld(ids)
+  const { authority, managers } = world
+  const broken = new Set<string>()
+  const mends = new Map<string, { readonly atMs: number; readonly mend: () => void }>()
+  let faultCount = 0
+  const suffer = (who: string, ms: number, mend: () => void): void => {
+    faultCount++
+    mends.set(who, { atMs: world.nowMs + below(random, ms), mend })
+  }
+  const faults: readonly ((id: string) => void)[] = [
+    (id) => {
+      world.kill(id)
+      suffer(id, 10_000, () => world.start(id))
+    },
+    (id) => {
+      managers.manager(id).isCut = true
+      suffer(id, 10_000, () => Object.assign(managers.manager(id), { isCut: false }))
+    },
+    (id) => {
+      world.stuck.add(id)
+      suffer(id, 10 * minuteMs, () => world.stuck.delete(id))
+    },
+    (id) => managers.handOver(id),
+    () => {
+      if (mends.has('authority')) return
+      authority.isUp = false
+      suffer('authority', 2 * hourMs, () => Object.assign(authority, { isUp: true }))
+    },
+  ]
+  const look = (): void => {
+    for (const [who, { atMs, mend }] of mends) {
+      if (atMs > world.nowMs) continue
+      mends.delete(who)
+      mend()
+    }
+    const views = ids.filter((id) => world.isRunning(id)).map((id) => managers.manager(id).machine)
+    for (const { name, issued } of views
+      .find(({ isQuorate }) => isQuorate)
+      ?.view.all('certificate') ?? []) {
+      if (issued === undefined) continue
+      if (issued.endMs <= world.nowMs) broken.add(`${name} has ended`)
+      const order = authority.orders.find(({ certificate }) => certificate?.chain === issued.chain)
+      if (order?.key !== issued.key) broken.add(`${name} has a key that is not its chain's`)
+    }
+  }
+  authority.lifeMs = 6 * dayMs
+  world.serve(names.join())
+  world.delaysMs = () =>
+    [[0], [0], [0], [], [0, below(random, 8_000)], [below(random, 8_000)]][below(random, 6)] ?? []
+  world.afterStep = (step, id) => {
+    if (step !== 'watch-renewal' && !mends.has(id) && below(random, 5) === 0)
+      faults[below(random, faults.length)]?.(id)
+  }
+  world.pass(13 * dayMs, look)
+  world.afterStep = () => {}
+  world.pass(4 * hourMs, look)
+  for (const name of authority.doubles) broken.add(`${name} had two orders`)
+  for (const name of names) {
+    const count = authority.validated(name).length
+    if (count < 3 || count > 5) broken.add(`${name} had ${count} certificates in 13 days`)
+  }
+  if (authority.accounts.size !== 1) broken.add(`${authority.accounts.size} accounts`)
+  return { broken: [...broken], faultCount }
+}
+
+for (let seed = firstSeed; seed < firstSeed + runCount; seed++) {
+  t.test(`one order at a time, and no certificate ends: SEED=${seed}`, async (t) => {
+    const { broken, faultCount } = play(seed)
+    t.same(broken, [])
+    t.ok(faultCount > 0)
+  })
+}
