@@ -9,6 +9,7 @@ import { defined } from '../base/defined.ts'
 import { parseMemoryBytes } from '../base/quantity.ts'
 import { dependsOnLabel, formatDependencies } from '../object/dependency.ts'
 import { devicesLabel, privilegedLabel } from '../object/host-access.ts'
+import { hostHttpsLabel, hostRoutesOf } from '../object/host-labels.ts'
 import { pullPolicyLabel } from '../object/pull-policy.ts'
 import { effectiveCapabilities } from '../spec/capabilities.ts'
 import type {
@@ -159,6 +160,7 @@ export function stackService(key: string, around: ServiceSurroundings): Json {
         [pullPolicyLabel]: pullPolicy(service),
         // The label can say more than a list, which is all that docker's stacks take.
         [dependsOnLabel]: deploy.labels?.[dependsOnLabel] ?? dependencies(key, around),
+        [hostHttpsLabel]: hostSecret(service, around),
       }),
     },
     TaskTemplate: {
@@ -210,6 +212,16 @@ export function stackService(key: string, around: ServiceSurroundings): Json {
 function dependencies(key: string, { stack, file }: ServiceSurroundings): string {
   const all = startOrder(file).dependencies.get(key) ?? []
   return formatDependencies(all.map((one) => ({ ...one, service: scopedName(stack, one.service) })))
+}
+
+/** `secret:KEY` for a secret of the file, by its name in the cluster, which means its newest version; else ''. */
+function hostSecret({ deploy }: ComposeService, { stack, file }: ServiceSurroundings): string {
+  const https = hostRoutesOf(deploy?.labels ?? {})[0]?.https
+  const { secrets = {} } = file
+  if (https?.type !== 'secret' || !Object.hasOwn(secrets, https.name)) return ''
+  const secret = secrets[https.name]
+  const isOthers = secret?.external === true
+  return `secret:${isOthers ? (secret.name ?? https.name) : scopedName(stack, https.name, secret)}`
 }
 
 function container(key: string, service: ComposeService, around: ServiceSurroundings): Json {

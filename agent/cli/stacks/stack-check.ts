@@ -1,5 +1,5 @@
 // What `stack deploy` makes sure of before it changes anything: that managers will take all of the
-// stack, that what others made is there, that its ports are free, and that its services keep their modes.
+// stack, that what others made is there, that its ports and names are free, and that its services keep their modes.
 
 import { hasCode } from '../../../core/base/error.ts'
 import { findStackProblems } from '../../../core/compose/check.ts'
@@ -11,6 +11,7 @@ import type { NetworkJson, ServiceJson } from '../api-json.ts'
 import { type CommandContext, exitError } from '../command.ts'
 import type { LoadedFiles } from './compose-files.ts'
 import { type Contents, findOutside } from './secret-versions.ts'
+import { findHostProblems } from './stack-hosts.ts'
 import { stackServices } from './stack-list.ts'
 
 /** Throws all that is wrong with the stack itself; needs no manager. */
@@ -29,7 +30,7 @@ export interface Outside {
 /** Finds what the stack needs of the cluster. Throws when something is missing or taken. */
 export async function checkCluster(
   context: CommandContext,
-  { file, refuse, stack }: LoadedFiles,
+  { file, leftOut, refuse, stack }: LoadedFiles,
 ): Promise<Outside> {
   for (const name of stackNetworks(stack, file).external) {
     if (!predefinedNetworks.includes(name)) await checkExternal(context, name)
@@ -37,7 +38,11 @@ export async function checkCluster(
   const secrets = await findOutside(context, { file, kind: 'secret' })
   const configs = await findOutside(context, { file, kind: 'config' })
   const taken = await findTakenPorts(context, { stack, file })
-  const problems = [...taken, ...(await findModeChanges(context, { stack, file }))]
+  const problems = [
+    ...taken,
+    ...(await findHostProblems(context, { stack, file, leftOut })),
+    ...(await findModeChanges(context, { stack, file })),
+  ]
   if (problems.length > 0) throw refuse(problems)
   return { secrets, configs }
 }

@@ -23,6 +23,7 @@ import { waitOnServices } from '../services/progress.ts'
 import { type LoadedFiles, loadFiles, writeIgnored } from './compose-files.ts'
 import { type Contents, deployFiles, readContents, removeVersions } from './secret-versions.ts'
 import { checkCluster, checkStack } from './stack-check.ts'
+import { releaseRoutes } from './stack-hosts.ts'
 import { checkStackName, removeAll, stackFilter, stackServices } from './stack-list.ts'
 
 /** When to ask a registry for the digest of an image. */
@@ -156,14 +157,22 @@ async function deployServices(
   const ids: string[] = []
   for (const key of startOrder(file).keys) {
     const old = existing.get(scopedName(stack, key))
-    ids.push(await deployService(context, { ...options, key, old }))
+    // What is left are those that are still as they were.
+    existing.delete(scopedName(stack, key))
+    const release = (): Promise<void> => releaseRoutes(context, { stack, file, key, existing })
+    ids.push(await deployService(context, { ...options, key, old, release }))
   }
   return ids
 }
 
 async function deployService(
   context: CommandContext,
-  options: ServicesOptions & { readonly key: string; readonly old: ServiceJson | undefined },
+  options: ServicesOptions & {
+    readonly key: string
+    readonly old: ServiceJson | undefined
+    /** Frees its host names. Nobody has them meanwhile, so it is called last. */
+    readonly release: () => Promise<void>
+  },
 ): Promise<string> {
   const { api, io } = context
   const { key, old, stack, file } = options
@@ -200,6 +209,7 @@ async function deployService(
         },
       ),
     )
+  await options.release()
   const answer = await attempt(`failed to ${action} service ${name}`, () =>
     send(body).catch((error: unknown) => {
       const older = withoutNewLabels(body, error)

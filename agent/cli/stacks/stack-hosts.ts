@@ -1,0 +1,120 @@
+// Host names of a stack: that they are free and their secrets there, before anything is made; and how one goes from
+// one service of the stack to another. Managers give no name to two, so who has it lets go first.
+
+import type { ComposeFile } from '../../../core/compose/compose-file.ts'
+import type { Finding } from '../../../core/compose/place.ts'
+import { namespaceLabel, scopedName } from '../../../core/compose/stack-json.ts'
+import {
+  formatRoute,
+  hostLabel,
+  hostRoutesOf,
+  isHostLabel,
+} from '../../../core/object/host-labels.ts'
+import type { Labels } from '../../../core/object/meta.ts'
+import { versionLabel } from '../../../core/object/secret.ts'
+import type { ServiceJson } from '../api-json.ts'
+import { attempt, type CommandContext } from '../command.ts'
+import { writeLine } from '../messages.ts'
+import { retryOnConflict } from '../retry-on-conflict.ts'
+import type { LoadedFiles } from './compose-files.ts'
+import { findObjects } from './secret-versions.ts'
+
+/** Routes that a service outside of the file keeps, or two of the file want; and secrets that nobody has made. */
+export async function findHostProblems(
+  context: CommandContext,
+  { stack, file, leftOut }: Pick<LoadedFiles, 'stack' | 'file' | 'leftOut'>,
+): Promise<readonly Finding[]> {
+  const keys = Object.keys(file.services)
+  if (keys.every((key) => routesIn(labelsOf(file, key)).length === 0)) return []
+  const namesOf = (all: readonly string[]): readonly string[] =>
+    all.map((key) => scopedName(stack, key))
+  const [deployed, spared] = [namesOf(keys), namesOf(leftOut)]
+  const owners = new Map<string, string>()
+  for (const { Spec: spec } of await context.api.get<readonly ServiceJson[]>('/services')) {
+    const [name, labels] = [spec?.Name ?? '', spec?.Labels ?? {}]
+    const isPruned = context.flags.isOn('prune') && !spared.includes(name)
+    if (labels[namespaceLabel] === stack && (deployed.includes(name) || isPruned)) continue
+    for (const route of routesIn(labels)) owners.set(route, name)
+  }
+  const problems: Finding[] = []
+  for (const key of keys) {
+    const place = ['services', key, 'deploy', 'labels']
+    const refuse = (why: string): number =>
+      problems.push({ place, message: `${place.join('.')}: ${why}` })
+    for (const route of routesIn(labelsOf(file, key))) {
+      const owner = owners.get(route)
+      if (owner === undefined) owners.set(route, scopedName(stack, key))
+      else refuse(`host ${route} belongs to service ${owner}`)
+    }
+    const missing = await findMissingSecret(context, file, key)
+    if (missing !== undefined)
+      refuse(`secret not found: ${missing}; add it to the secrets of the file`)
+  }
+  return problems
+}
+
+/** The secret that the service's `skep.host.https` names, if neither the file nor the cluster has it. */
+async function findMissingSecret(
+  context: CommandContext,
+  file: ComposeFile,
+  key: string,
+): Promise<string | undefined> {
+  const https = hostRoutesOf(labelsOf(file, key))[0]?.https
+  if (https?.type !== 'secret') return undefined
+  const { name } = https
+  const own = Object.entries(file.secrets ?? {})
+  if (own.some(([each, secret]) => each === name || secret.name === name)) return undefined
+  const found = await findObjects(context, 'secret', [name])
+  const isThere = found.some(({ Spec: spec }) =>
+    [spec?.Name, spec?.Labels?.[versionLabel]].includes(name),
+  )
+  return isThere ? undefined : name
+}
+
+/**
+ * Takes the routes that service `key` is to have from those others of the stack that have them now, and changes nothing
+ * else of these. `existing` has the others by name, and is kept up to date.
+ */
+export async function releaseRoutes(
+  { api, io }: CommandContext,
+  options: {
+    readonly stack: string
+    readonly file: ComposeFile
+    readonly key: string
+    readonly existing: Map<string, ServiceJson>
+  },
+): Promise<void> {
+  const { stack, file, key, existing } = options
+  const wanted = routesIn(labelsOf(file, key))
+  const heir = scopedName(stack, key)
+  for (const [name, { ID: id, Spec: spec }] of existing) {
+    const moving = routesIn(spec?.Labels ?? {}).filter((route) => wanted.includes(route))
+    if (moving.length === 0) continue
+    writeLine(io.stdout, `Moving host ${moving.join(', ')} from service ${name} to ${heir}`)
+    const release = async (): Promise<void> => {
+      const { Spec: now, Version: version } = await api.get<ServiceJson>(`/services/${id}`)
+      await api.post(`/services/${id}/update`, {
+        query: { version: String(version?.Index ?? 0) },
+        body: { ...now, Labels: withoutRoutes(now?.Labels ?? {}, moving) },
+      })
+    }
+    await attempt(`failed to update service ${name}`, () => retryOnConflict(release))
+    existing.set(name, await api.get<ServiceJson>(`/services/${id}`))
+  }
+}
+
+function withoutRoutes(labels: Labels, routes: readonly string[]): Labels {
+  const isKept = (item: string): boolean =>
+    !routesIn({ [hostLabel]: item }).some((route) => routes.includes(route))
+  const kept = (labels[hostLabel] ?? '').split(',').filter(isKept)
+  if (kept.length > 0) return { ...labels, [hostLabel]: kept.join(',') }
+  return Object.fromEntries(Object.entries(labels).filter(([label]) => !isHostLabel(label)))
+}
+
+function labelsOf(file: ComposeFile, key: string): Labels {
+  return file.services[key]?.deploy?.labels ?? {}
+}
+
+function routesIn(labels: Labels): readonly string[] {
+  return hostRoutesOf(labels).map(formatRoute)
+}
