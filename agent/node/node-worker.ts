@@ -4,6 +4,7 @@
 import { join } from 'node:path'
 import { reasonOf } from '../../core/base/error.ts'
 import type { TaskId } from '../../core/base/id.ts'
+import { emptyHostTable, type HostTable } from '../../core/dispatch/host-table.ts'
 import { type MeshNode, noMeshChange } from '../../core/dispatch/mesh.ts'
 import { emptyOverlay, noOverlayChange, type OverlayState } from '../../core/dispatch/overlay.ts'
 import { WorkerMachine } from '../../core/machine/worker.ts'
@@ -67,6 +68,7 @@ export class NodeWorker {
   readonly #files: HostedTaskFiles
   readonly #store: LockingStore
   #overlay: OverlayState = emptyOverlay
+  #hosts: HostTable = emptyHostTable
 
   constructor(options: NodeOptions, parts: NodeWorkerParts) {
     const { stateFolder, filesFolder, markBit, damages, clock, log } = options
@@ -202,6 +204,10 @@ export class NodeWorker {
           ingress.setTable(rows.filter(isServable))
           description.watchPorts()
         },
+        setHosts: (table) => {
+          this.#hosts = table
+          description.watchPorts()
+        },
         drain: (taskId, deadlineMs) => ingress.drain(taskId, deadlineMs),
       },
       store: (memory) => this.#store.store(memory),
@@ -222,9 +228,9 @@ export class NodeWorker {
 
   async #drainPorts(): Promise<void> {
     const deadlineMs = this.#options.clock.nowMs() + leaveDrainMs
-    const tasks = this.ingress.status().flatMap(({ backends }) => backends)
+    const pools = [...this.ingress.status(), ...this.#hosts.upstreams]
     this.ingress.setTable([])
-    const ids = new Set(tasks.map(({ taskId }) => taskId))
+    const ids = new Set(pools.flatMap(({ backends }) => backends.map(({ taskId }) => taskId)))
     await Promise.all([...ids].map((id) => this.ingress.drain(id, deadlineMs)))
   }
 

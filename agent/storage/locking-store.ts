@@ -1,15 +1,17 @@
 // Locking store: what a worker goes on with when it starts, on a node whose manager may lock. While it does,
 // only what may lie open (core/dispatch/clear-task.ts) is on the disk, since the worker's key lies beside it;
 // the whole is kept in memory for as long as the machine runs. So an agent that is restarted locked goes on
-// with everything, and one whose machine was without power with what needs no more.
+// with all tasks, and one whose machine was without power with what needs no more. The keys of host names are kept
+// in neither place: other nodes answer until the unlock.
 //
 //   unlocked   disk: all of it
-//   locking    disk: clear tasks, networks, ports      tmpfs: the tasks, their secrets and configs
+//   locking    disk: clear tasks, networks, ports, names      tmpfs: the tasks, their secrets and configs
 
 import { reasonOf } from '../../core/base/error.ts'
 import { clearTask, withKnownParts } from '../../core/dispatch/clear-task.ts'
 import { noMeshChange } from '../../core/dispatch/mesh.ts'
 import { emptyOverlay } from '../../core/dispatch/overlay.ts'
+import { clearSites, type SiteChange } from '../../core/dispatch/sites.ts'
 import { eraseMemory, isMemory, mountMemory } from '../base/memory-folder.ts'
 import {
   createWorkerStore,
@@ -37,6 +39,13 @@ export function createLockingStore(options: LockingStoreOptions): LockingStore {
   const openWhole = (): WorkerStore => createWorkerStore({ ...options, folder: memoryFolder })
   let whole = openWhole()
   let last: StoredWorkerMemory | undefined
+  // The disk is written when it is given another object.
+  const cleared = new WeakMap<SiteChange, SiteChange>()
+  const clearOnce = (sites: SiteChange): SiteChange => {
+    const clear = cleared.get(sites) ?? clearSites(sites)
+    cleared.set(sites, clear)
+    return clear
+  }
 
   const store = (memory: StoredWorkerMemory): void => {
     last = memory
@@ -44,10 +53,12 @@ export function createLockingStore(options: LockingStoreOptions): LockingStore {
       disk.store(memory)
       return
     }
-    disk.store({ ...memory, tasks: memory.tasks.map(clearTask), files: [] })
+    const { sites, ...rest } = memory
+    const open = { ...rest, tasks: memory.tasks.map(clearTask), files: [] }
+    disk.store(sites === undefined ? open : { ...open, sites: clearOnce(sites) })
     try {
       mountMemory(memoryFolder)
-      whole.store({ ...memory, overlay: emptyOverlay, mesh: noMeshChange })
+      whole.store({ ...rest, overlay: emptyOverlay, mesh: noMeshChange })
     } catch (error) {
       // Tasks then wait for the unlock after each restart of the agent.
       log('warn', 'assignments.not-in-memory', { error: reasonOf(error) })

@@ -6,6 +6,7 @@
 //   files         the secrets and configs that they need     only when there are others
 //   overlay       the overlay networks that they are on      only when something there has changed
 //   mesh          who answers on published ports             the same, and at most twice a minute
+//   sites         host names with their certificates         only when they are others; no file without any
 //
 // What the cluster forbids to keep is not among the files: such tasks wait for a manager. What cannot be
 // read is set aside; the managers send it again.
@@ -23,12 +24,13 @@ import {
   type OverlayState,
   overlayOf,
 } from '../../core/dispatch/overlay.ts'
+import { applySites, noSites, type SiteChange } from '../../core/dispatch/sites.ts'
 import type { Task } from '../../core/object/task.ts'
 import { deriveKey } from '../../net/secure/crypto.ts'
 import type { Clock } from '../base/clock.ts'
 import { Damages, faultOf } from './damage.ts'
 import type { Disk } from './disk.ts'
-import { loadState, saveState } from './files.ts'
+import { loadState, parentOf, saveState } from './files.ts'
 
 export interface WorkerStoreOptions {
   readonly disk: Disk
@@ -51,6 +53,8 @@ export interface StoredWorkerMemory {
   readonly overlay: OverlayState
   /** The same object while nothing of it has changed. */
   readonly mesh: MeshChange
+  /** The same; absent: no host name. */
+  readonly sites?: SiteChange
 }
 
 interface StoredFile {
@@ -101,11 +105,13 @@ class DiskWorkerStore implements WorkerStore {
 
   async load(): Promise<StoredWorkerMemory> {
     const { tasks, files, overlay, mesh } = this.#parts
+    const sites = await this.#parts.sites.load()
     return {
       tasks: (await tasks.load()) ?? [],
       files: (await files.load()) ?? [],
       overlay: (await overlay.load()) ?? applyOverlay(emptyOverlay, noOverlayChange, true),
       mesh: (await mesh.load()) ?? noMeshChange,
+      ...(sites === undefined ? {} : { sites }),
     }
   }
 
@@ -144,11 +150,13 @@ class DiskWorkerStore implements WorkerStore {
     return this.#last
   }
 
-  async #save({ tasks, files, overlay }: StoredWorkerMemory): Promise<void> {
+  async #save({ tasks, files, overlay, sites }: StoredWorkerMemory): Promise<void> {
     // First: a task whose files are not there only waits.
     await this.#parts.files.save(files)
     await this.#parts.overlay.save(overlay)
     await this.#parts.tasks.save(tasks)
+    // Last, for it may be the largest: where it finds no room the tasks have theirs.
+    await (sites === undefined ? this.#parts.sites.remove() : this.#parts.sites.save(sites))
   }
 
   #writeMesh(): Promise<void> {
@@ -163,7 +171,7 @@ class DiskWorkerStore implements WorkerStore {
   }
 }
 
-/** The four files, and how what they hold is written and read. */
+/** The files, and how what they hold is written and read. */
 function partsOf(options: WorkerStoreOptions) {
   const { disk, folder, storageKey, log, damages = new Damages({ disk, log }) } = options
   const part = <T>(name: string, format: PartFormat<T>): StoredPart<T> =>
@@ -199,6 +207,16 @@ function partsOf(options: WorkerStoreOptions) {
       },
       isSame: (one, other) => one === other,
     }),
+    sites: part<SiteChange>('sites', {
+      encode: (sites) => ({ sites }),
+      decode: (value) => {
+        const { sites } = value as { sites: SiteChange }
+        // It throws for what is none.
+        applySites(noSites, sites)
+        return sites
+      },
+      isSame: (one, other) => one === other,
+    }),
   }
 }
 
@@ -224,6 +242,8 @@ class StoredPart<T> {
   #stored: T | undefined
   /** It could neither be read nor set aside. */
   #isStuck = false
+  /** It is known that there is no file. */
+  #isAbsent = false
 
   constructor(format: PartFormat<T>, place: PartPlace) {
     this.#format = format
@@ -235,6 +255,7 @@ class StoredPart<T> {
     const { disk, path, key, damages } = this.#place
     try {
       const file = await loadState(disk, path, key)
+      this.#isAbsent = file.type === 'absent'
       if (file.type === 'absent') return undefined
       if (file.type === 'sealed') throw new Error('it was sealed under another key')
       this.#stored = this.#format.decode(file.value)
@@ -252,9 +273,19 @@ class StoredPart<T> {
     const { disk, path, key } = this.#place
     if (this.#stored !== undefined && this.#format.isSame(value, this.#stored)) return
     this.#stored = undefined
+    this.#isAbsent = false
     if (this.#isStuck) throw new Error(`${path} cannot be read, and is not written over`)
     await saveState(disk, path, { value: this.#format.encode(value), key })
     this.#stored = value
+  }
+
+  async remove(): Promise<void> {
+    if (this.#isAbsent || this.#isStuck) return
+    this.#stored = undefined
+    const { disk, path } = this.#place
+    await disk.remove(path)
+    await disk.syncFolder(parentOf(path))
+    this.#isAbsent = true
   }
 }
 

@@ -6,6 +6,7 @@ import { hasCode, reasonOf } from '../../core/base/error.ts'
 import type { TaskId } from '../../core/base/id.ts'
 import type { Log } from '../../core/base/log-record.ts'
 import { nsPerMs } from '../../core/base/time.ts'
+import type { HostTable } from '../../core/dispatch/host-table.ts'
 import type { MeshNode } from '../../core/dispatch/mesh.ts'
 import type { Assignments } from '../../core/dispatch/protocol.ts'
 import type { OperationName, OperationResult } from '../../core/machine/task-driver.ts'
@@ -25,10 +26,12 @@ import { createTurnstile } from '../base/turn-limiter.ts'
 import type { Executor, ExecutorEvent, Started } from '../containers/executor.ts'
 import { networksOf, type OverlayKeeper } from '../network/overlay-keeper.ts'
 import { ContainerEnds } from './container-ends.ts'
+import { ListenerWatch } from './listener-watch.ts'
 
 /** What the worker needs of the ingress proxy. */
 export interface IngressPort {
   readonly setTable: (rows: readonly ClusterIngressRow[], nodes: readonly MeshNode[]) => void
+  readonly setHosts: (table: HostTable) => void
   readonly drain: (taskId: TaskId, deadlineMs: number) => Promise<void>
 }
 
@@ -69,6 +72,7 @@ export class WorkerHost {
   readonly #closing = new AbortController()
   readonly #reports = new Map<TaskId, TaskReport>()
   readonly #ends: ContainerEnds
+  readonly #listeners: ListenerWatch
   /** Tasks whose clients are being waited for. */
   readonly #draining = new Set<TaskId>()
   /** All that there are, if managers have not heard that. */
@@ -85,6 +89,11 @@ export class WorkerHost {
     this.#ends = new ContainerEnds({
       clock: options.clock,
       onEnd: (taskId, pid) => this.#processEnded(taskId, pid),
+    })
+    this.#listeners = new ListenerWatch({
+      clock: options.clock,
+      onSeen: (container, listening) =>
+        this.#dispatch({ type: 'listenersSeen', nowMs: this.#nowMs(), ...container, listening }),
     })
     this.#turn = createTurnstile(options.clock, 1)
     this.#networkTurn = createTurnstile(options.clock, 1)
@@ -134,10 +143,16 @@ export class WorkerHost {
     return this.#options.machine.volumes()
   }
 
+  /** Host names that this node does not answer for by HTTPS, for their keys have not come. */
+  namesWithoutKey(): readonly string[] {
+    return this.#options.machine.namesWithoutKey
+  }
+
   /** Gives up what runs; containers are left as they are. */
   close(): void {
     this.#closing.abort()
     this.#ends.close()
+    this.#listeners.close()
     this.#cancelReport?.()
     this.#cancelTimer?.()
     for (const controller of this.#running.values()) controller.abort()
@@ -190,17 +205,20 @@ export class WorkerHost {
       case 'serve':
         this.#options.ingress.setTable(effect.rows, effect.nodes)
         return
+      case 'serveHosts':
+        this.#options.ingress.setHosts(effect.table)
+        return
+      case 'watchListeners':
+        this.#listeners.set(effect.containers)
+        return
       case 'overlay':
         this.#options.overlay.setState(effect.state)
         return
-      case 'store':
-        this.#options.store({
-          tasks: effect.tasks,
-          files: effect.files,
-          overlay: effect.overlay,
-          mesh: effect.mesh,
-        })
+      case 'store': {
+        const { type: _type, ...memory } = effect
+        this.#options.store(memory)
         return
+      }
       case 'log':
         this.#options.log(effect.record.level, effect.record.event, effect.record.fields)
         return

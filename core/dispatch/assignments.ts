@@ -1,6 +1,7 @@
 // Assignments: what each node must have, and the difference after a change. A node that has just
 // opened its session gets everything; after that it is sent only what is new to it.
 
+import { defined } from '../base/defined.ts'
 import { equal } from '../base/equal.ts'
 import type { NodeId, TaskId } from '../base/id.ts'
 import type { Task } from '../object/task.ts'
@@ -11,27 +12,38 @@ import { tasksOfLogins, withLogin } from './logins.ts'
 import { completeMesh, meshChanges, noMeshChange } from './mesh.ts'
 import { noOverlayChange, type OverlayChange } from './overlay.ts'
 import type { Assignments } from './protocol.ts'
+import type { SiteChange } from './sites.ts'
 
-/** Everything that a node must have; `overlay` is its part of the overlay table. */
-export function completeAssignments(view: View, node: NodeId, overlay: OverlayChange): Assignments {
+/** Everything that a node must have, with its parts of the overlay table and of the host feed. */
+export function completeAssignments(
+  view: View,
+  node: NodeId,
+  { overlay, sites }: { readonly overlay: OverlayChange; readonly sites: SiteChange | undefined },
+): Assignments {
   const tasks = view
     .tasksOfNode(node)
     .filter(isAssigned)
     .map((task) => withLogin(view, task))
   const files = fileContents(view, neededFiles(tasks))
   const common = { isComplete: true, tasks, removed: [], files, removedFiles: [] }
-  return { ...common, overlay, mesh: completeMesh(view) }
+  return { ...common, overlay, mesh: completeMesh(view), ...(sites && { sites }) }
 }
 
 /**
  * The differences that these changes, which `view` holds already, make, by node, for the nodes that
- * are listening; `overlay` is what they mean to the overlay table.
+ * are listening; with what they mean to the overlay table and to the host feed.
  */
 export function assignmentChanges(
   view: View,
   applied: readonly Applied[],
   isListening: (node: NodeId) => boolean,
-  overlay: ReadonlyMap<NodeId, OverlayChange>,
+  {
+    overlay,
+    sites,
+  }: {
+    readonly overlay: ReadonlyMap<NodeId, OverlayChange>
+    readonly sites: ReadonlyMap<NodeId, SiteChange>
+  },
 ): ReadonlyMap<NodeId, Assignments> {
   const tasks = new Map<NodeId, Map<TaskId, Task | undefined>>()
   const add = (node: NodeId | undefined, id: TaskId, task: Task | undefined): void => {
@@ -50,7 +62,7 @@ export function assignmentChanges(
   const files = fileChanges(view, applied)
   const mesh = meshChanges(view, applied)
   const all = mesh === noMeshChange ? [] : view.all('node').map(({ id }) => id)
-  const concerned = [...tasks.keys(), ...files.keys(), ...overlay.keys(), ...all]
+  const concerned = [...tasks.keys(), ...files.keys(), ...overlay.keys(), ...sites.keys(), ...all]
   const nodes = new Set(concerned.filter(isListening))
   return new Map(
     [...nodes].map((node) => {
@@ -64,6 +76,7 @@ export function assignmentChanges(
           ...(files.get(node) ?? { files: [], removedFiles: [] }),
           overlay: overlay.get(node) ?? noOverlayChange,
           mesh,
+          ...defined({ sites: sites.get(node) }),
         },
       ]
     }),

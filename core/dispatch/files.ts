@@ -17,6 +17,7 @@ import type { Applied } from '../store/change.ts'
 import type { View } from '../store/view.ts'
 import { clearTask, isMissingPart } from './clear-task.ts'
 import type { Assignments, FileContent, FileId } from './protocol.ts'
+import { clearSites } from './sites.ts'
 
 /** The secrets and configs that a spec wants as files, with their names for people. */
 export function fileReferences(
@@ -76,7 +77,13 @@ export function fileContents(view: View, ids: Iterable<FileId>): readonly FileCo
 
 /** What a locked manager is sent: whoever has its disk has the key that it comes with. */
 export function assignmentsWhenLocked(assignments: Assignments): Assignments {
-  return { ...assignments, tasks: assignments.tasks.map(clearTask), files: [] }
+  const { tasks, sites } = assignments
+  return {
+    ...assignments,
+    tasks: tasks.map(clearTask),
+    files: [],
+    ...(sites && { sites: clearSites(sites) }),
+  }
 }
 
 /** True unless the cluster keeps no secrets offline, or this one is not to be. */

@@ -1,5 +1,5 @@
-// Routing mesh: who answers on published ports, anywhere in the cluster. Every node is sent every ingress
-// service and its tasks, so that each can take a connection for any of them.
+// Routing mesh: who answers on published ports and for host names, anywhere in the cluster. Every node is sent
+// every such service and its tasks, so that each can take a connection for any of them.
 //
 //   manager: objects --differences--> MeshChange --session--> worker: applyMesh --> rows of ports
 //
@@ -12,15 +12,21 @@ import { ingressOverrides } from '../object/ingress-labels.ts'
 import { defaultIngressPolicy, type IngressPolicy } from '../object/ingress-policy.ts'
 import type { Node } from '../object/node.ts'
 import type { PortConfig, Service } from '../object/service.ts'
-import { mayRun, type Task } from '../object/task.ts'
+import { isUp, soleListeningPort, type Task } from '../object/task.ts'
 import type { Applied } from '../store/change.ts'
+import { knowsHosts, routesOfService } from '../store/hosts.ts'
 import type { View } from '../store/view.ts'
 import { hostsOf } from './node-hosts.ts'
 
 export interface MeshTask {
   readonly id: TaskId
   readonly nodeId: NodeId
+  /** The one that its container listens on, where a host name needs that and it is known. */
+  readonly port?: number
 }
+
+/** Among `routePorts`: whichever each container listens on. */
+export const listeningPort = 0
 
 /** A difference of one service, or with `isComplete` all of it. */
 export interface MeshServiceChange {
@@ -29,6 +35,8 @@ export interface MeshServiceChange {
   readonly name: string
   /** Its ingress ports, each with its number. */
   readonly ports: readonly PortConfig[]
+  /** The ports of its containers that host names lead to; absent: none. */
+  readonly routePorts?: readonly number[]
   /** What its labels ask beyond the defaults. */
   readonly policy: Partial<IngressPolicy>
   readonly tasks: readonly MeshTask[]
@@ -40,6 +48,8 @@ export interface MeshNode {
   readonly id: NodeId
   /** host:port each; none: it is only reached by a manager. */
   readonly addresses: readonly string[]
+  /** Its agent is too old to take requests for host names. */
+  readonly knowsNoHosts?: true
 }
 
 /** The part of assignments that tells of published ports; the same for every node. */
@@ -59,8 +69,9 @@ export interface MeshService {
   readonly id: ServiceId
   readonly name: string
   readonly ports: readonly PortConfig[]
+  readonly routePorts?: readonly number[]
   readonly policy: IngressPolicy
-  readonly tasks: ReadonlyMap<TaskId, NodeId>
+  readonly tasks: ReadonlyMap<TaskId, MeshTask>
 }
 
 /** Nothing new. */
@@ -76,8 +87,8 @@ export const emptyMesh: MeshState = { services: new Map(), nodes: new Map() }
 /** Everything that a node must know. */
 export function completeMesh(view: View): MeshChange {
   const services = view.all('service').flatMap((service) => {
-    const ports = ingressPorts(service)
-    return ports.length === 0 ? [] : [completeService(view, service, ports)]
+    const facts = factsOf(view, service)
+    return facts === undefined ? [] : [completeService(view, facts)]
   })
   return { services, removedServices: [], nodes: nodesOf(view, services) }
 }
@@ -85,15 +96,13 @@ export function completeMesh(view: View): MeshChange {
 /** The difference that these changes, which `view` holds already, make to every node. */
 export function meshChanges(view: View, applied: readonly Applied[]): MeshChange {
   const whole = new Set<ServiceId>()
-  const removedServices = new Set<ServiceId>()
   const touched = new Map<TaskId, ServiceId>()
-  for (const { before, after } of applied) {
+  const reread = rereadServices(view, applied)
+  for (const { before, after } of [...applied, ...(reread ?? [])]) {
     const object = after ?? before
     if (object?.kind === 'service') {
-      const [was, is] = [serviceKey(before), serviceKey(after)]
-      if (equal(was, is)) continue
-      if (is !== undefined) whole.add(object.id)
-      else removedServices.add(object.id)
+      const [was, is] = [factsOf(view, before), factsOf(view, after)]
+      if (reread !== undefined || !equal(was, is)) whole.add(object.id)
     } else if (object?.kind === 'task') {
       if (taskKey(before) !== taskKey(after)) touched.set(object.id, object.serviceId)
     } else if (object?.kind === 'node') {
@@ -106,16 +115,13 @@ export function meshChanges(view: View, applied: readonly Applied[]): MeshChange
   const byService = Map.groupBy(touched.keys(), (id) => touched.get(id))
   const services: MeshServiceChange[] = []
   for (const id of new Set([...whole, ...byService.keys()])) {
-    const service = id === undefined ? undefined : view.get('service', id)
-    if (service === undefined) continue
-    const ports = ingressPorts(service)
-    if (ports.length === 0) continue
-    if (whole.has(service.id)) services.push(completeService(view, service, ports))
+    const facts = factsOf(view, id === undefined ? undefined : view.get('service', id))
+    if (facts === undefined) continue
+    if (whole.has(facts.id)) services.push(completeService(view, facts))
     else {
       const changed = (byService.get(id) ?? []).map((task) => view.get('task', task) ?? task)
       services.push({
-        ...{ id: service.id, isComplete: false, name: service.spec.name, ports },
-        policy: ingressOverrides(service.spec.labels),
+        ...{ ...facts, isComplete: false },
         tasks: changed.flatMap((task) => (isAnswering(view, task) ? [meshTask(task)] : [])),
         removedTasks: changed.flatMap((task) =>
           isAnswering(view, task) ? [] : [typeof task === 'string' ? task : task.id],
@@ -125,7 +131,9 @@ export function meshChanges(view: View, applied: readonly Applied[]): MeshChange
   }
   const change = {
     services,
-    removedServices: [...removedServices].filter((id) => !whole.has(id)),
+    removedServices: [...whole].filter(
+      (id) => factsOf(view, view.get('service', id)) === undefined,
+    ),
     nodes: nodesOf(view, services),
   }
   return isNoMeshChange(change) ? noMeshChange : change
@@ -144,10 +152,10 @@ export function applyMesh(state: MeshState, change: MeshChange, isComplete: bool
   for (const each of change.services) {
     const tasks = new Map(each.isComplete ? [] : services.get(each.id)?.tasks)
     for (const id of each.removedTasks) tasks.delete(id)
-    for (const { id, nodeId } of each.tasks) tasks.set(id, nodeId)
-    const { id, name, ports } = each
+    for (const task of each.tasks) tasks.set(task.id, task)
+    const { id, name, ports, routePorts } = each
     const policy = { ...defaultIngressPolicy, ...each.policy }
-    services.set(id, { id, name, ports, policy, tasks })
+    services.set(id, { id, name, ports, policy, tasks, ...(routePorts && { routePorts }) })
   }
   const nodes = new Map(isComplete ? [] : state.nodes)
   for (const node of change.nodes) nodes.set(node.id, node)
@@ -157,9 +165,9 @@ export function applyMesh(state: MeshState, change: MeshChange, isComplete: bool
 /** The state as one complete change: what is kept on disk. */
 export function meshOf(state: MeshState): MeshChange {
   return {
-    services: [...state.services.values()].map(({ id, name, ports, policy, tasks }) => ({
-      ...{ id, isComplete: true, name, ports, policy, removedTasks: [] },
-      tasks: [...tasks].map(([task, nodeId]) => ({ id: task, nodeId })),
+    services: [...state.services.values()].map((service) => ({
+      ...{ ...service, isComplete: true, removedTasks: [] },
+      tasks: [...service.tasks.values()],
     })),
     removedServices: [],
     nodes: [...state.nodes.values()],
@@ -175,16 +183,11 @@ function nodesOf(view: View, services: readonly MeshServiceChange[]): readonly M
   })
 }
 
-function completeService(
-  view: View,
-  { id, spec }: Service,
-  ports: readonly PortConfig[],
-): MeshServiceChange {
-  const tasks = view.tasksOfService(id).flatMap((task) => {
+function completeService(view: View, facts: ServiceFacts): MeshServiceChange {
+  const tasks = view.tasksOfService(facts.id).flatMap((task) => {
     return isAnswering(view, task) ? [meshTask(task)] : []
   })
-  const policy = ingressOverrides(spec.labels)
-  return { id, isComplete: true, name: spec.name, ports, policy, tasks, removedTasks: [] }
+  return { ...facts, isComplete: true, tasks, removedTasks: [] }
 }
 
 function ingressPorts({ endpoint }: Service): readonly PortConfig[] {
@@ -201,25 +204,47 @@ function isAnswering(view: View, task: Task | TaskId): task is AssignedTask {
   return view.get('node', task.nodeId)?.status.state !== 'down'
 }
 
-function isUp(task: Task): boolean {
-  return task.status.state === 'running' && mayRun(task)
-}
-
-function meshTask({ id, nodeId }: AssignedTask): MeshTask {
-  return { id, nodeId }
+function meshTask(task: AssignedTask): MeshTask {
+  const port = soleListeningPort(task)
+  return { id: task.id, nodeId: task.nodeId, ...(port === undefined ? {} : { port }) }
 }
 
 /** What of a task matters here, without its node's state. */
 function taskKey(object: Applied['before']): string | undefined {
-  return object?.kind === 'task' && isUp(object) ? object.nodeId : undefined
+  if (object?.kind !== 'task' || !isUp(object)) return undefined
+  return `${object.nodeId} ${soleListeningPort(object)}`
 }
 
-/** What of a service matters here. */
-function serviceKey(object: Applied['before']): unknown {
+type ServiceFacts = Pick<MeshServiceChange, 'id' | 'name' | 'ports' | 'routePorts' | 'policy'>
+
+/** What of a service matters here; undefined for one that has neither an ingress port nor a host name. */
+function factsOf(view: View, object: Applied['before']): ServiceFacts | undefined {
   if (object?.kind !== 'service') return undefined
   const ports = ingressPorts(object)
-  if (ports.length === 0) return undefined
-  return { name: object.spec.name, ports, policy: ingressOverrides(object.spec.labels) }
+  const routes = routesOfService(view, object)
+  if (ports.length + routes.length === 0) return undefined
+  const routePorts = [...new Set(routes.map(({ port = listeningPort }) => port))]
+  return {
+    ...{ id: object.id, name: object.spec.name, ports },
+    ...(routePorts.length === 0 ? {} : { routePorts }),
+    policy: ingressOverrides(object.spec.labels),
+  }
+}
+
+/**
+ * Which labels make routes is a setting of the cluster. Where its spec has changed: the services that may have
+ * other routes now, as if they were new.
+ */
+function rereadServices(
+  view: View,
+  applied: readonly Applied[],
+): readonly Pick<Applied, 'before' | 'after'>[] | undefined {
+  const isSet = applied.some(
+    ({ before, after }) =>
+      before?.kind === 'cluster' && after?.kind === 'cluster' && !equal(before.spec, after.spec),
+  )
+  if (!isSet) return undefined
+  return view.servicesWithHosts().map((after) => ({ before: undefined, after }))
 }
 
 function nodeOf(object: Applied['before']): Node | undefined {
@@ -234,5 +259,6 @@ function meshNode(node: Node): MeshNode {
     addresses: hosts.map((host) =>
       host.includes(':') ? `[${host}]:${listenPort}` : `${host}:${listenPort}`,
     ),
+    ...(knowsHosts(node) ? {} : { knowsNoHosts: true }),
   }
 }

@@ -5,6 +5,7 @@ import type { ConfigId, SecretId, TaskId } from '../base/id.ts'
 import type { Task } from '../object/task.ts'
 import type { MeshChange } from './mesh.ts'
 import type { OverlayChange } from './overlay.ts'
+import type { SiteChange } from './sites.ts'
 
 /** Everything a node must have, or the difference to what it was sent before. */
 export interface Assignments {
@@ -18,8 +19,10 @@ export interface Assignments {
   readonly removedFiles: readonly FileId[]
   /** The overlay networks that this node is on, who else is, and the nodes between them. */
   readonly overlay: OverlayChange
-  /** Who answers on published ports, anywhere. */
+  /** Who answers on published ports and for host names, anywhere. */
   readonly mesh: MeshChange
+  /** The host names that this node answers for. Absent: none or, in a difference, nothing new. */
+  readonly sites?: SiteChange
 }
 
 /** What a task's file holds is a secret or a config; no two objects share an id. */

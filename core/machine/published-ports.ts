@@ -2,6 +2,7 @@
 // the others what the managers have sent. Where nothing was sent, those of its own tasks are all.
 
 import type { TaskId } from '../base/id.ts'
+import type { IngressBackend } from '../dispatch/host-table.ts'
 import {
   applyMesh,
   emptyMesh,
@@ -23,6 +24,10 @@ export class PublishedPorts {
   /** What `next` has returned last. */
   #lastKey = '[[],[]]'
   #isStale = false
+
+  get mesh(): MeshState {
+    return this.#mesh
+  }
 
   /** All that the managers have sent, to be stored; the same object while that has not changed. */
   get memory(): MeshChange {
@@ -64,12 +69,13 @@ export class PublishedPorts {
     const rows = new Map(ingressRows(serving).map((row) => [portKey(row), row]))
     const published = new Set<string>()
     for (const { name, ports, policy, tasks } of this.#mesh.services.values()) {
-      const others = [...tasks].filter(([id]) => !drivers.has(id))
+      if (ports.length === 0) continue
+      const others = [...tasks.values()].filter(({ id }) => !drivers.has(id))
       for (const { protocol, publishedPort: port = 0, targetPort } of ports) {
         const key = portKey({ protocol, port })
         published.add(key)
         const here = rows.get(key)?.backends ?? []
-        const there = others.map(([taskId, nodeId]) => ({ taskId, nodeId, port: targetPort }))
+        const there = others.map(({ id, nodeId }) => ({ taskId: id, nodeId, port: targetPort }))
         const backends = [...here, ...there]
         if (backends.length === 0 && !this.#openPorts.has(key)) continue
         rows.set(key, { port, protocol, serviceName: name, policy, backends })
@@ -83,14 +89,12 @@ export class PublishedPorts {
 /** The ingress ports of tasks of this node that serve, each with its backends. */
 function ingressRows(serving: readonly TaskDriver[]): readonly ClusterIngressRow[] {
   const rows = new Map<string, ClusterIngressRow>()
-  for (const { task, started } of serving) {
-    const address = started?.addresses[0]
-    if (address === undefined) continue
-    const address6 = started?.addresses.find((one) => one !== address && one.includes(':'))
-    const other = address6 === undefined ? {} : { address6 }
+  for (const driver of serving) {
+    const { task } = driver
     for (const port of task.ports) {
       const published = port.publishedPort ?? 0
-      if (port.publishMode !== 'ingress' || published === 0) continue
+      const backend = ownBackend(driver, port.targetPort)
+      if (port.publishMode !== 'ingress' || published === 0 || backend === undefined) continue
       const key = portKey({ protocol: port.protocol, port: published })
       const row = rows.get(key) ?? {
         port: published,
@@ -99,11 +103,21 @@ function ingressRows(serving: readonly TaskDriver[]): readonly ClusterIngressRow
         policy: ingressPolicyOf(task.serviceLabels),
         backends: [],
       }
-      const backend = { taskId: task.id, address, ...other, port: port.targetPort }
       rows.set(key, { ...row, backends: [...row.backends, backend] })
     }
   }
   return [...rows.values()]
+}
+
+/** Where this node reaches a task of its own; undefined for one that has no address. */
+export function ownBackend(
+  { task, started }: TaskDriver,
+  port: number,
+): IngressBackend | undefined {
+  const address = started?.addresses[0]
+  if (address === undefined) return undefined
+  const address6 = started?.addresses.find((one) => one !== address && one.includes(':'))
+  return { taskId: task.id, address, ...(address6 === undefined ? {} : { address6 }), port }
 }
 
 function portKey({ protocol, port }: Pick<ClusterIngressRow, 'protocol' | 'port'>): string {

@@ -8,6 +8,7 @@ import { nsPerMs } from '../base/time.ts'
 import { mayTrackVolumes } from '../control/volumes.ts'
 import { assignmentChanges, completeAssignments } from '../dispatch/assignments.ts'
 import { assignmentsWhenLocked, changesOffline } from '../dispatch/files.ts'
+import { HostFeed } from '../dispatch/hosts.ts'
 import { Liveness } from '../dispatch/liveness.ts'
 import { noOverlayChange } from '../dispatch/overlay.ts'
 import { OverlayTable } from '../dispatch/overlay-table.ts'
@@ -39,6 +40,8 @@ export class Sessions {
   readonly #locked = new Set<NodeId>()
   /** Overlay networks as nodes with sessions know them; only a leader has it. */
   #overlay: OverlayTable | undefined
+  /** The same of host names. */
+  #hosts: HostFeed | undefined
   readonly #liveness: Liveness
   readonly #retiredKeys = new RetiredKeys()
   /** What nodes have, until the cluster keeps where volumes are: they do not say it again. */
@@ -65,6 +68,7 @@ export class Sessions {
   begin(nowMs: number): void {
     const { store, raft } = this.#context
     this.#overlay = new OverlayTable(store.committed)
+    this.#hosts = new HostFeed(store.committed)
     const watched = store.newest
       .all('node')
       .filter((node) => node.status.state === 'ready' || node.status.state === 'unknown')
@@ -80,6 +84,7 @@ export class Sessions {
     this.#open.clear()
     this.#heldVolumes.clear()
     this.#overlay = undefined
+    this.#hosts = undefined
     this.#judgeAtMs = Infinity
   }
 
@@ -181,8 +186,11 @@ export class Sessions {
   /** The store has changed: each node is sent what is new to it. */
   follow(applied: readonly Applied[]): void {
     this.#retiredKeys.follow(applied)
-    if (this.#overlay === undefined) return
-    const overlay = this.#overlay.take(applied)
+    if (this.#overlay === undefined || this.#hosts === undefined) return
+    const parts = {
+      overlay: this.#overlay.take(applied),
+      sites: this.#hosts.take(applied, this.#open),
+    }
     if (changesOffline(applied)) {
       // Rarely: differences do not tell this one.
       for (const nodeId of this.#open) this.#assignAll(nodeId)
@@ -190,14 +198,15 @@ export class Sessions {
     }
     const { committed } = this.#context.store
     const isOpen = (id: NodeId): boolean => this.#open.has(id)
-    for (const [nodeId, changes] of assignmentChanges(committed, applied, isOpen, overlay)) {
+    for (const [nodeId, changes] of assignmentChanges(committed, applied, isOpen, parts)) {
       this.#assign(nodeId, changes)
     }
   }
 
   #assignAll(nodeId: NodeId): void {
     const overlay = this.#overlay?.open(nodeId) ?? noOverlayChange
-    this.#assign(nodeId, completeAssignments(this.#context.store.committed, nodeId, overlay))
+    const parts = { overlay, sites: this.#hosts?.complete(nodeId) }
+    this.#assign(nodeId, completeAssignments(this.#context.store.committed, nodeId, parts))
   }
 
   #assign(nodeId: NodeId, changes: Assignments): void {

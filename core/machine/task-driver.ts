@@ -10,12 +10,16 @@
 // that the executor gives after every (re)connection.
 
 import { unreachable } from '../base/assert.ts'
+import { equal } from '../base/equal.ts'
 import type { PortConfig } from '../object/service.ts'
 import {
   type ContainerStatus,
   isEnded,
+  type Listening,
+  listeningSettleMs,
   mayRun,
   type RestartHistory,
+  soleListeningPort,
   stateRank,
   type Task,
   type TaskEndpoint,
@@ -221,6 +225,21 @@ export function healthChanged(driver: TaskDriver, health: HealthFacts, nowMs: nu
   return settle({ ...driver, health, ...fault }, nowMs)
 }
 
+/** The container with this first process was seen to listen on these ports. */
+export function listenersSeen(
+  driver: TaskDriver,
+  { pid, listening }: { readonly pid: number; readonly listening: Listening },
+  nowMs: number,
+): TaskDriver {
+  const { status, started } = driver
+  if (pid !== started?.container.pid || isEnded(status.state)) return driver
+  if (equal(listening, status.listening)) return driver
+  // A port that has served for a while goes on serving: one that comes later, a debugger's, takes no site down.
+  const isSettled = nowMs - (status.runningSinceMs ?? nowMs) > listeningSettleMs
+  if (isSettled && listening.ports.includes(soleListeningPort(driver) ?? 0)) return driver
+  return { ...driver, status: { ...status, listening } }
+}
+
 /** What the executor's list says of the task's container; undefined: there is none. */
 export interface ContainerFacts {
   readonly state: 'created' | 'running' | 'ended'
@@ -321,6 +340,7 @@ function move(
   const before = driver.status
   if (stateRank(state) <= stateRank(before.state)) return driver
   const { started, exit } = driver
+  const { listening } = before
   const runningSinceMs = before.runningSinceMs ?? (state === 'running' ? nowMs : undefined)
   const isBegun = stateRank(state) >= stateRank('starting')
   const keptError =
@@ -333,6 +353,7 @@ function move(
       message,
       ...(keptError === undefined ? {} : { error: keptError }),
       ...(runningSinceMs === undefined ? {} : { runningSinceMs }),
+      ...(listening === undefined || isEnded(state) ? {} : { listening }),
       ...(started === undefined
         ? {}
         : {

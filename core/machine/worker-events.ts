@@ -3,13 +3,14 @@
 
 import type { TaskId } from '../base/id.ts'
 import type { LogRecord } from '../base/log-record.ts'
-import type { IngressBackend } from '../dispatch/host-table.ts'
+import type { HostTable, IngressBackend } from '../dispatch/host-table.ts'
 import type { MeshChange, MeshNode } from '../dispatch/mesh.ts'
 import type { OverlayState } from '../dispatch/overlay.ts'
 import type { Assignments, FileContent } from '../dispatch/protocol.ts'
+import type { SiteChange } from '../dispatch/sites.ts'
 import type { IngressPolicy } from '../object/ingress-policy.ts'
 import type { PortProtocol } from '../object/service.ts'
-import type { Task, TaskReport } from '../object/task.ts'
+import type { Listening, Task, TaskReport } from '../object/task.ts'
 import type { NodeVolumes } from '../object/volume.ts'
 import type {
   ContainerFacts,
@@ -75,6 +76,12 @@ export type WorkerEvent =
       readonly taskId: TaskId
       readonly health: HealthFacts
     }
+  /** What a container that is watched listens on. */
+  | ({
+      readonly type: 'listenersSeen'
+      readonly nowMs: number
+      readonly listening: Listening
+    } & WatchedContainer)
 
 export type WorkerEffect =
   | { readonly type: 'run'; readonly operation: OperationName; readonly task: Task }
@@ -96,6 +103,10 @@ export type WorkerEffect =
       /** The nodes that they name, and others. */
       readonly nodes: readonly MeshNode[]
     }
+  /** The nodes that it names have come with `serve`. */
+  | { readonly type: 'serveHosts'; readonly table: HostTable }
+  /** All containers of which it is to be found out what they listen on. */
+  | { readonly type: 'watchListeners'; readonly containers: readonly WatchedContainer[] }
   /** What is known of overlay networks has changed; comes before what needs it is prepared. */
   | { readonly type: 'overlay'; readonly state: OverlayState }
   /** The assignments have changed: keep these. */
@@ -124,6 +135,14 @@ export interface WorkerMemory {
   readonly overlay: OverlayState
   /** The same of published ports. */
   readonly mesh: MeshChange
+  /** The same of host names, with those keys that may be kept; absent: none. */
+  readonly sites?: SiteChange
+}
+
+/** A task's container that runs, by its first process. */
+export interface WatchedContainer {
+  readonly taskId: TaskId
+  readonly pid: number
 }
 
 /** A published port of the cluster and the tasks that answer on it. */

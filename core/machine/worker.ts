@@ -1,6 +1,6 @@
 // Worker machine: keeps the containers of this node as the managers want them. Events
 // bring assignments and what containers do; effects are executor operations to run, reports to send and
-// the ports to serve. It never asks the time and never waits.
+// the ports and host names to serve. It never asks the time and never waits.
 
 import { unreachable } from '../base/assert.ts'
 import { equal } from '../base/equal.ts'
@@ -15,6 +15,7 @@ import { isEnded, isWanted, stateRank, type Task, type TaskReport } from '../obj
 import type { NodeVolumes } from '../object/volume.ts'
 import { OverlayView } from './overlay-view.ts'
 import { PublishedPorts } from './published-ports.ts'
+import { ServedHosts } from './served-hosts.ts'
 import {
   adopt,
   begin,
@@ -24,6 +25,7 @@ import {
   fence,
   healthChanged,
   isRunning,
+  listenersSeen,
   newDriver,
   nextStep,
   type OperationName,
@@ -54,6 +56,7 @@ export class WorkerMachine {
   readonly #files = new Map<FileId, FileContent>()
   readonly #overlay = new OverlayView()
   readonly #ports = new PublishedPorts()
+  readonly #hosts = new ServedHosts()
   #volumes: ListedVolumes | undefined
   #areVolumesChanged = false
   #isConnected = false
@@ -90,6 +93,11 @@ export class WorkerMachine {
     return this.#files.get(id)
   }
 
+  /** Host names whose keys have not come: this manager is locked, or no disk may have them and no manager is reached. */
+  get namesWithoutKey(): readonly string[] {
+    return this.#hosts.namesWithoutKey
+  }
+
   step(event: WorkerEvent): readonly WorkerEffect[] {
     const effects: WorkerEffect[] = []
     const before = new Map(this.#drivers)
@@ -104,6 +112,7 @@ export class WorkerMachine {
     this.#release(before, effects)
     const ports = this.#ports.next(this.#drivers)
     if (ports !== undefined) effects.push({ type: 'serve', ...ports })
+    effects.push(...this.#hosts.next(this.#drivers, this.#ports.mesh))
     return effects
   }
 
@@ -172,6 +181,9 @@ export class WorkerMachine {
       case 'healthChanged':
         this.#update(event.taskId, (driver) => healthChanged(driver, event.health, event.nowMs))
         return
+      case 'listenersSeen':
+        this.#update(event.taskId, (driver) => listenersSeen(driver, event, event.nowMs))
+        return
       default:
         unreachable(event)
     }
@@ -187,6 +199,7 @@ export class WorkerMachine {
     this.#takeFiles(assignments)
     this.#overlay.assign(assignments.overlay, assignments.isComplete)
     this.#ports.assign(assignments.mesh, assignments.isComplete)
+    this.#hosts.assign(assignments.sites, assignments.isComplete)
     const named = new Set<TaskId>()
     for (const assigned of assignments.tasks) {
       named.add(assigned.id)
@@ -224,6 +237,7 @@ export class WorkerMachine {
     else {
       this.#drivers.delete(id)
       this.#ports.touch()
+      this.#hosts.touch()
     }
   }
 
@@ -239,13 +253,14 @@ export class WorkerMachine {
   }
 
   /** What the disk remembers is what the last manager said, until one says otherwise. */
-  #restore({ tasks, files, overlay, mesh }: WorkerMemory, nowMs: number): void {
+  #restore({ tasks, files, overlay, mesh, sites }: WorkerMemory, nowMs: number): void {
     this.#cutOffSinceMs = nowMs
     this.#isRestored = true
     for (const task of tasks) this.#set(newDriver(task))
     for (const file of files) this.#files.set(file.id, file)
     this.#overlay.restore(overlay)
     this.#ports.assign(mesh, true)
+    this.#hosts.assign(sites, true)
   }
 
   #stored(): WorkerMemory {
@@ -254,7 +269,14 @@ export class WorkerMachine {
       return { ...task, status, ...(isUnassigned ? { desiredState: 'remove' as const } : {}) }
     })
     const files = [...this.#files.values()].filter((file) => file.isOffline)
-    return { tasks, files, overlay: this.#overlay.memory, mesh: this.#ports.memory }
+    const { memory: sites } = this.#hosts
+    return {
+      tasks,
+      files,
+      overlay: this.#overlay.memory,
+      mesh: this.#ports.memory,
+      ...(sites && { sites }),
+    }
   }
 
   #isCutOff(nowMs: number): boolean {
@@ -433,6 +455,7 @@ export class WorkerMachine {
   #set(driver: TaskDriver): void {
     this.#drivers.set(driver.task.id, driver)
     this.#ports.touch()
+    this.#hosts.touch()
     this.#overlay.touch()
   }
 }

@@ -3,7 +3,7 @@
 
 import { equal } from '../base/equal.ts'
 import type { Certificate, KeyedChain } from '../object/certificate.ts'
-import { type Host, hostsOf } from './hosts.ts'
+import { type Host, hostsOf, nodesOfHost } from './hosts.ts'
 import type { View } from './view.ts'
 
 export interface ServedCertificate {
@@ -48,10 +48,8 @@ export function servedOf({
 export function wildcardFor(view: View, host: Host): Host | undefined {
   const wildcard = hostsOf(view).get(wildcardOver(host.name))
   if (wildcard === undefined || wildcard === host) return undefined
-  const allowed = wildcard.routes.map(({ route }) => route.nodes)
-  const isShared = host.routes.every(({ route }) =>
-    allowed.some((nodes) => nodes.length === 0 || equal(nodes, route.nodes)),
-  )
+  const allowed = nodesOfHost(wildcard)
+  const isShared = allowed.length === 0 || equal(allowed, nodesOfHost(host))
   return isShared ? wildcard : undefined
 }
 

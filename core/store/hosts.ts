@@ -79,6 +79,11 @@ function compare(a: string, b: string): number {
   return a < b ? -1 : a > b ? 1 : 0
 }
 
+/** The constraints that a node must meet to have the name and its key: those of the shortest path, as with HTTPS. */
+export function nodesOfHost({ routes }: Host): readonly string[] {
+  return routes.at(-1)?.route.nodes ?? []
+}
+
 /** A route that the spec asks for anew, and that another service has than the one of this id. */
 export function findTakenRoute(
   view: View,

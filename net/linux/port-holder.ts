@@ -2,6 +2,7 @@
 // (proc(5), /proc/net/tcp), and each process its own. For the text of an error: it looks at every process.
 
 import { readdirSync, readFileSync, readlinkSync } from 'node:fs'
+import { listeningSockets } from './listening-sockets.ts'
 
 export interface PortHolder {
   readonly pid: number
@@ -11,7 +12,9 @@ export interface PortHolder {
 
 /** Undefined where nobody listens, or where this process may not see who does. */
 export function findPortHolder(port: number): PortHolder | undefined {
-  const sockets = new Set(['tcp', 'tcp6'].flatMap((table) => listeningSockets(table, port)))
+  const found = (listeningSockets('self') ?? []).filter((socket) => socket.port === port)
+  // As links in /proc/PID/fd name them.
+  const sockets = new Set(found.map(({ inode }) => `socket:[${inode}]`))
   if (sockets.size === 0) return undefined
   const pids = tried(() => readdirSync('/proc').filter((name) => /^\d+$/.test(name))) ?? []
   const pid = pids.find((each) => holdsOne(each, sockets))
@@ -19,19 +22,6 @@ export function findPortHolder(port: number): PortHolder | undefined {
   const name = tried(() => readFileSync(`/proc/${pid}/comm`, 'utf8').trim())
   return name === undefined ? undefined : { pid: Number(pid), name }
 }
-
-/** As links in /proc/PID/fd name them. */
-function listeningSockets(table: string, port: number): readonly string[] {
-  const text = tried(() => readFileSync(`/proc/net/${table}`, 'utf8')) ?? ''
-  const rows = text.split('\n').map((line) => line.trim().split(/\s+/))
-  return rows.flatMap(([, local = '', , state, , , , , , inode]) => {
-    const isHere = state === listening && Number.parseInt(local.split(':')[1] ?? '', 16) === port
-    return isHere ? [`socket:[${inode}]`] : []
-  })
-}
-
-/** TCP_LISTEN of the kernel's tcp_states.h. */
-const listening = '0A'
 
 function holdsOne(pid: string, sockets: ReadonlySet<string>): boolean {
   const folder = `/proc/${pid}/fd`

@@ -301,6 +301,12 @@ export function readAssign(value: unknown): SessionAssign {
     }
     return change as unknown as MeshChange
   })
+  readOptional(assignments, 'sites', () => {
+    const change = readFields(assignments['sites'], 'sites')
+    for (const name of ['sites', 'removedSites', 'blocks']) {
+      readList(change, name, { max: 100_000, item: (item) => item })
+    }
+  })
   return {
     session: readText(fields, 'session', textMax),
     seq: readCount(fields, 'seq'),

@@ -10,6 +10,7 @@ import { CodedError } from '../../../core/base/error.ts'
 import { asId, type ClusterId, makeId, type NodeId, type TaskId } from '../../../core/base/id.ts'
 import { numberedRandom } from '../../../core/base/random.ts'
 import type { Command, CommandAnswer } from '../../../core/command/command.ts'
+import { emptyHostTable, type HostTable } from '../../../core/dispatch/host-table.ts'
 import { noMeshChange } from '../../../core/dispatch/mesh.ts'
 import { emptyOverlay, type OverlayState } from '../../../core/dispatch/overlay.ts'
 import {
@@ -25,11 +26,12 @@ import {
   WorkerMachine,
   type WorkerMemory,
 } from '../../../core/machine/worker.ts'
+import type { WatchedContainer } from '../../../core/machine/worker-events.ts'
 import { defaultClusterSpec, defaultStopGraceNs } from '../../../core/object/defaults.ts'
 import type { NetworkDescription } from '../../../core/object/node.ts'
 import { levelOfKind } from '../../../core/object/object.ts'
 import type { PortConfig } from '../../../core/object/service.ts'
-import type { Task } from '../../../core/object/task.ts'
+import type { Listening, Task } from '../../../core/object/task.ts'
 import { bootstrapState } from '../../../core/raft/bootstrap.ts'
 import { raftLimits } from '../../../core/raft/limits.ts'
 import { createRaft } from '../../../core/raft/raft.ts'
@@ -86,6 +88,8 @@ interface Worker {
   /** What it had begun goes no further: its agent has ended, or its power is gone. */
   isOver: boolean
   rows: readonly ClusterIngressRow[]
+  hosts: HostTable
+  watched: readonly WatchedContainer[]
   /** What it would find on its disk, and before that was written. */
   memory: WorkerMemory
   olderMemory: WorkerMemory
@@ -111,12 +115,16 @@ export class SmallCluster {
   readonly #random = numberedRandom(7)
   readonly #workers = new Map<NodeId, Worker>()
   readonly #answers = new Map<number, CommandAnswer | CodedError>()
+  /** By image. */
+  readonly #listening = new Map<string, Listening>()
   #manager: ManagerMachine
   #requestId = 0
   #incarnation = 0
   /** Number of the newest timer; older ones are void. */
   #timer = 0
   entryCount = 0
+  /** Host names of the nodes whose sessions open as those of a locked manager. */
+  readonly locked = new Set<string>()
   /** What agents know that open a session from now on. */
   stateLevel: number = Math.max(...Object.values(levelOfKind))
 
@@ -191,6 +199,17 @@ export class SmallCluster {
     return answer
   }
 
+  /** Each is run before the one in front of it is committed. */
+  submitAtOnce(commands: readonly Command[]): readonly (CommandAnswer | CodedError | undefined)[] {
+    const ids = commands.map((command) => {
+      const requestId = ++this.#requestId
+      this.#step({ type: 'submitted', nowMs: this.nowMs, requestId, command })
+      return requestId
+    })
+    this.#runUntil(this.nowMs)
+    return ids.map((id) => this.#answers.get(id))
+  }
+
   /** A worker starts, with the containers that an earlier one on that node left. */
   startWorker(hostname: string, options: WorkerOptions = {}): void {
     const id = asId<NodeId>(options.id ?? hostname)
@@ -202,7 +221,7 @@ export class SmallCluster {
       containers: before?.containers ?? new Map(),
       disk: before?.disk ?? options.disk ?? new VolumeDisk(),
       isOver: false,
-      rows: [],
+      ...{ rows: [], hosts: emptyHostTable, watched: [] },
       ...{ memory: emptyMemory, olderMemory: emptyMemory, storedAtMs: this.nowMs },
       overlay: emptyOverlay,
       startCount: before?.startCount ?? 0,
@@ -257,6 +276,7 @@ export class SmallCluster {
     const worker: Worker = {
       ...{ ...before, machine: new WorkerMachine(), isOver: false, timerAtMs: undefined },
       incarnation: `${++this.#incarnation}`,
+      ...{ hosts: emptyHostTable, watched: [] },
     }
     if (this.nowMs - before.storedAtMs < storeMs) worker.memory = before.olderMemory
     this.#workers.set(worker.id, worker)
@@ -337,6 +357,7 @@ export class SmallCluster {
       nodeId: id,
       incarnation,
       isLocal: hostname === 'n1',
+      isLocked: this.locked.has(hostname),
       address: '10.0.0.1',
       reports: worker.machine.reports(),
       ...(volumes === undefined ? {} : { volumes }),
@@ -491,6 +512,7 @@ export class SmallCluster {
         worker.memory = {
           ...{ tasks: effect.tasks, files: effect.files },
           ...{ overlay: effect.overlay, mesh: effect.mesh },
+          ...(effect.sites && { sites: effect.sites }),
         }
         return
       case 'overlay':
@@ -498,6 +520,13 @@ export class SmallCluster {
         return
       case 'serve':
         worker.rows = effect.rows
+        return
+      case 'serveHosts':
+        worker.hosts = effect.table
+        return
+      case 'watchListeners':
+        worker.watched = effect.containers
+        for (const watched of effect.containers) this.#look(worker, watched)
         return
       case 'removeStray':
         this.#at(this.nowMs + 500, () => worker.containers.delete(effect.taskId))
@@ -508,6 +537,23 @@ export class SmallCluster {
       default:
         return
     }
+  }
+
+  #look(worker: Worker, watched: WatchedContainer): void {
+    this.#at(this.nowMs + 50, () => {
+      const image = worker.containers.get(watched.taskId)?.task.spec.container.image ?? ''
+      const listening = this.#listening.get(image) ?? { ports: [], loopbackPorts: [] }
+      this.#work(worker, { type: 'listenersSeen', nowMs: this.nowMs, ...watched, listening })
+    })
+  }
+
+  /** Containers of this image listen on these ports from now on, and their nodes see it. */
+  listen(image: string, ports: readonly number[], loopbackPorts: readonly number[] = []): void {
+    this.#listening.set(image, { ports, loopbackPorts })
+    for (const worker of this.#workers.values()) {
+      for (const watched of worker.watched) this.#look(worker, watched)
+    }
+    this.advance(100)
   }
 
   #perform(worker: Worker, operation: string, task: Task): void {

@@ -1,0 +1,90 @@
+// Listener watch: on which TCP ports containers listen, for host names that name no port. The kernel tells nobody
+// when a program begins to, so it is asked: often while the container is young, then ever more seldom, and no more
+// once there has been one port for a while.
+
+import { formatIp, isLoopback } from '../../core/base/address.ts'
+import { equal } from '../../core/base/equal.ts'
+import type { TaskId } from '../../core/base/id.ts'
+import { limits } from '../../core/base/limits.ts'
+import type { WatchedContainer } from '../../core/machine/worker-events.ts'
+import { type Listening, listeningSettleMs } from '../../core/object/task.ts'
+import { usualResolvers } from '../../net/dns/redirect.ts'
+import { listeningSockets } from '../../net/linux/listening-sockets.ts'
+import type { Clock } from '../base/clock.ts'
+
+export interface ListenerWatchOptions {
+  readonly clock: Pick<Clock, 'after' | 'steadyMs'>
+  /** What a container is seen to listen on: at first, and when that is something else. */
+  readonly onSeen: (container: WatchedContainer, listening: Listening) => void
+}
+
+interface Watch {
+  readonly container: WatchedContainer
+  readonly sinceMs: number
+  seen: Listening | undefined
+  cancel: () => void
+}
+
+const pauseMsMin = 50
+const pauseMsMax = 5_000
+/** While a port is awaited, the pause is this share of the time so far: so much later than its start a task serves. */
+const waitShare = 0.1
+
+export class ListenerWatch {
+  readonly #options: ListenerWatchOptions
+  readonly #watches = new Map<TaskId, Watch>()
+
+  constructor(options: ListenerWatchOptions) {
+    this.#options = options
+  }
+
+  /** These are all that are watched from now on. `onSeen` is never called from inside. */
+  set(containers: readonly WatchedContainer[]): void {
+    const pids = new Map(containers.map(({ taskId, pid }) => [taskId, pid]))
+    for (const [taskId, { container, cancel }] of this.#watches) {
+      if (pids.get(taskId) === container.pid) continue
+      cancel()
+      this.#watches.delete(taskId)
+    }
+    const { clock } = this.#options
+    for (const container of containers) {
+      if (this.#watches.has(container.taskId)) continue
+      const cancel = clock.after(0, () => this.#look(watch))
+      const watch: Watch = { container, sinceMs: clock.steadyMs(), seen: undefined, cancel }
+      this.#watches.set(container.taskId, watch)
+    }
+  }
+
+  close(): void {
+    this.set([])
+  }
+
+  #look(watch: Watch): void {
+    const { clock, onSeen } = this.#options
+    const before = watch.seen
+    const seen = readListening(watch.container.pid) ?? before
+    watch.seen = seen
+    const ageMs = clock.steadyMs() - watch.sinceMs
+    const isFound = seen?.ports.length === 1
+    if (!isFound || ageMs < listeningSettleMs) {
+      const pauseMs = Math.min(
+        Math.max(isFound ? ageMs : ageMs * waitShare, pauseMsMin),
+        pauseMsMax,
+      )
+      watch.cancel = clock.after(pauseMs, () => this.#look(watch))
+    }
+    if (seen !== undefined && !equal(seen, before)) onSeen(watch.container, seen)
+  }
+}
+
+function readListening(pid: number): Listening | undefined {
+  // The engine and the agent answer for names from inside of the container's namespace.
+  const sockets = listeningSockets(pid)?.filter(({ ip }) => !usualResolvers.includes(formatIp(ip)))
+  if (sockets === undefined) return undefined
+  const portsOf = (isHidden: boolean): readonly number[] => {
+    const ports = sockets.filter(({ ip }) => isLoopback(ip) === isHidden).map(({ port }) => port)
+    return [...new Set(ports)].sort((a, b) => a - b).slice(0, limits.listeningPortsMax)
+  }
+  const ports = portsOf(false)
+  return { ports, loopbackPorts: ports.length === 0 ? portsOf(true) : [] }
+}

@@ -1,0 +1,306 @@
+// Host names in a cluster: which node answers for which, with which key, and by which tasks on which port.
+
+import fc from 'fast-check'
+import t from 'tap'
+import { equal } from '../../../core/base/equal.ts'
+import { CodedError } from '../../../core/base/error.ts'
+import { emptyHostTable, type HostTable } from '../../../core/dispatch/host-table.ts'
+import { type RoutePorts, routePorts } from '../../../core/store/host-ports.ts'
+import { hostsOf } from '../../../core/store/hosts.ts'
+import { backendsOn, keysOf, labelNode, makeSecret, named, signAll, siteOn } from './host-story.ts'
+import { create, open, places, spec, update } from './one-service.ts'
+import type { SmallCluster } from './small-cluster.ts'
+
+const berlin = { nodes: 'node.labels.site==berlin' }
+
+function portsOf(cluster: SmallCluster, name = 'shop.lan'): RoutePorts | undefined {
+  const route = hostsOf(cluster.view).get(name)?.routes[0]
+  return route && routePorts(cluster.view, route)
+}
+
+function hasKey(cluster: SmallCluster, node: string, name: string): boolean {
+  const { hosts, memory } = cluster.worker(node)
+  return JSON.stringify([hosts, memory]).includes(`key of ${name}`)
+}
+
+t.test('every node has the site, its own tasks by address, the others by their node', async (t) => {
+  const cluster = open('n2', 'n3')
+  const labels = { 'skep.ingress.affinity': 'client' }
+  const id = create(cluster, named('shop.lan:80', { replicas: 2, labels }))
+  cluster.advance(10_000)
+  signAll(cluster)
+  t.strictSame(siteOn(cluster, 'n3', 'shop.lan'), {
+    ...{ name: 'shop.lan', isOrdered: false },
+    routes: [
+      { path: '/', http: 'redirect', isStripped: false, protocol: 'http', upstream: `${id}:80` },
+    ],
+    certificate: { ...keysOf('shop.lan'), isStandIn: false },
+  })
+  t.same(backendsOn(cluster, 'n1', 'shop.lan'), ['here:80', 'n2:80'])
+  t.same(backendsOn(cluster, 'n3', 'shop.lan'), ['n1:80', 'n2:80'])
+  t.match(cluster.worker('n3').hosts.upstreams, [
+    { serviceName: 'web', policy: { affinity: 'client' } },
+  ])
+  t.same(cluster.worker('n1').watched, [], 'nobody looks for a port that is named')
+  t.same(cluster.worker('n1').rows, [], 'no port is published')
+  cluster.cut('n2')
+  cluster.advance(4_500)
+  t.notOk(backendsOn(cluster, 'n3', 'shop.lan')?.includes('n2:80'), 'nobody is sent to a lost node')
+  cluster.submit({ type: 'service.remove', id })
+  cluster.advance(1_000)
+  t.same(cluster.worker('n1').hosts, emptyHostTable)
+  t.equal(cluster.worker('n1').memory.sites, undefined)
+})
+
+t.test('nodes learn what they need to answer an authority', async (t) => {
+  const cluster = open('n2')
+  create(cluster, named('shop.example:80'))
+  const thumbprint = 'a'.repeat(43)
+  cluster.submit({ type: 'account.keyed', key: keysOf('the account').key, thumbprint })
+  signAll(cluster)
+  t.equal(cluster.worker('n2').hosts.accountThumbprint, thumbprint)
+  t.match(siteOn(cluster, 'n2', 'shop.example'), {
+    isOrdered: true,
+    certificate: { isStandIn: true },
+  })
+  t.notOk(hasKey(cluster, 'n2', 'the account'))
+})
+
+t.test('without a port a task answers once it listens, and on that', async (t) => {
+  const cluster = open('n2')
+  create(cluster, named('shop.lan/app', { replicas: 2 }))
+  cluster.advance(2_000)
+  t.same(backendsOn(cluster, 'n1', 'shop.lan'), [])
+  t.match(portsOf(cluster), { ports: [], trouble: 'web listens on no TCP port yet', mayPass: true })
+  cluster.listen('good', [], [3000])
+  t.match(portsOf(cluster)?.trouble, 'web listens on 3000 only at localhost')
+  cluster.listen('good', [3000])
+  t.same(backendsOn(cluster, 'n1', 'shop.lan'), ['here:3000', 'n2:3000'])
+  t.strictSame(portsOf(cluster), { ports: [3000] })
+  cluster.listen('good', [3000, 9229])
+  t.same(backendsOn(cluster, 'n1', 'shop.lan'), [], 'either may be the one')
+  t.equal(
+    portsOf(cluster)?.trouble,
+    'web listens on 3000 and 9229: say which, as in skep.host=shop.lan:3000/app',
+  )
+})
+
+t.test('a port that has served outlasts a second one, a restart and a leader', async (t) => {
+  const cluster = open('n2')
+  cluster.listen('good', [3000])
+  const id = create(cluster, spec('good', {}, { mode: { type: 'global' } }))
+  cluster.advance(100_000)
+  t.same(cluster.worker('n2').watched, [])
+  update(cluster, id, named('shop.lan', { mode: { type: 'global' } }))
+  cluster.advance(2_000)
+  t.same(backendsOn(cluster, 'n1', 'shop.lan'), ['here:3000', 'n2:3000'], 'the label came later')
+  cluster.listen('good', [3000, 9229])
+  cluster.changeLeader()
+  cluster.advance(2_000)
+  cluster.restart('n2', { isReboot: false })
+  cluster.advance(2_000)
+  t.same(backendsOn(cluster, 'n2', 'shop.lan'), ['here:3000', 'n1:3000'])
+  t.same(backendsOn(cluster, 'n1', 'shop.lan'), ['here:3000', 'n2:3000'])
+})
+
+t.test('an update to a version with another port always leaves a task that answers', async (t) => {
+  const cluster = open('n2', 'n3')
+  cluster.listen('good', [3000])
+  cluster.listen('well:1000', [8080])
+  const id = create(cluster, named('shop.lan', { replicas: 2 }))
+  cluster.advance(10_000)
+  update(cluster, id, named('shop.lan', { replicas: 2, image: 'well:1000' }))
+  const seen = new Set<string>()
+  for (let step = 0; step < 3_000; step++) {
+    cluster.advance(10)
+    const ports = backendsOn(cluster, 'n3', 'shop.lan')?.map((each) => each.split(':')[1])
+    seen.add([...new Set(ports)].sort().join())
+  }
+  t.same([...seen], ['3000', '3000,8080', '8080'])
+})
+
+t.test(
+  'only the nodes that the label names have site and key, as their labels change',
+  async (t) => {
+    const cluster = open('n2')
+    cluster.listen('good', [80])
+    create(cluster, named('shop.lan', { options: berlin }))
+    create(cluster, named('shop.lan:81/api', { name: 'api' }))
+    cluster.advance(5_000)
+    signAll(cluster)
+    t.notOk(hasKey(cluster, 'n1', 'shop.lan') || hasKey(cluster, 'n2', 'shop.lan'))
+    labelNode(cluster, 'n2', { site: 'berlin' })
+    t.ok(hasKey(cluster, 'n2', 'shop.lan'))
+    t.same(backendsOn(cluster, 'n2', 'shop.lan'), ['n1:80'])
+    t.same(cluster.worker('n1').hosts.sites, [])
+    t.match(cluster.worker('n1').hosts.upstreams, [{ backends: [{ port: 80, address: String }] }])
+    labelNode(cluster, 'n2', { site: 'paris' })
+    t.same(cluster.worker('n2').hosts.sites, [])
+    t.notOk(hasKey(cluster, 'n2', 'shop.lan'))
+  },
+)
+
+t.test('the key of a wildcard reaches no other node by a name below it', async (t) => {
+  const cluster = open('n2')
+  labelNode(cluster, 'n2', { site: 'berlin' })
+  create(cluster, named('*.shop.lan:80', { options: berlin }))
+  create(cluster, named('*.shop.lan:80/api', { name: 'api' }))
+  create(cluster, named('a.shop.lan:80', { name: 'a' }))
+  signAll(cluster)
+  t.ok(hasKey(cluster, 'n2', '*.shop.lan'))
+  t.notOk(hasKey(cluster, 'n1', '*.shop.lan'))
+  t.ok(siteOn(cluster, 'n1', 'a.shop.lan')?.certificate, 'it has one of its own')
+})
+
+t.test('after a power cut a node serves from its disk, with no manager', async (t) => {
+  const cluster = open('n2')
+  cluster.listen('good', [3000])
+  create(cluster, named('shop.lan', { mode: { type: 'global' } }))
+  signAll(cluster)
+  cluster.advance(5_000)
+  cluster.cutPower()
+  cluster.restart('n2', { isReboot: true })
+  cluster.advance(20_000)
+  t.equal(siteOn(cluster, 'n2', 'shop.lan')?.certificate?.key, keysOf('shop.lan').key)
+  t.ok(backendsOn(cluster, 'n2', 'shop.lan')?.includes('here:3000'))
+})
+
+t.test(
+  'keys that no disk may have are served from memory, and nothing in the clear without them',
+  async (t) => {
+    const cluster = open('n2')
+    const secretId = makeSecret(cluster, 'tls', { 'skep.offline': 'false' })
+    create(cluster, named('shop.lan:80'))
+    create(cluster, named('own.lan:80', { name: 'own', options: { https: 'secret:tls' } }))
+    const keys = { ...keysOf('own.lan'), startMs: 0, endMs: 2 ** 42 }
+    const finding = { type: 'found', names: ['own.lan'], ...keys } as const
+    cluster.submit({ type: 'certificate.inspected', name: 'own.lan', secretId, finding })
+    signAll(cluster)
+    const stored = (): readonly string[] | undefined =>
+      cluster.worker('n2').memory.sites?.blocks.filter((block) => block.includes('KEY'))
+    t.same(stored(), [keysOf('shop.lan').key])
+    const { version = 0, spec: had } = cluster.view.cluster() ?? {}
+    if (had === undefined) throw new Error('no cluster')
+    const labels = { 'skep.offline-secrets': 'false' }
+    cluster.submit({ type: 'cluster.update', version, spec: { ...had, labels } })
+    t.same(stored(), [])
+    t.equal(cluster.worker('n2').hosts.sites.filter(({ certificate }) => certificate).length, 2)
+    cluster.advance(5_000)
+    cluster.cut('n2')
+    cluster.restart('n2', { isReboot: false })
+    t.same(cluster.worker('n2').hosts.sites, [])
+    cluster.mend('n2')
+    t.equal(siteOn(cluster, 'n2', 'own.lan')?.certificate?.key, keysOf('own.lan').key)
+  },
+)
+
+t.test('a locked manager gets no key, and leaves to others what needs one', async (t) => {
+  const cluster = open('n2')
+  cluster.locked.add('n2')
+  cluster.startWorker('n2')
+  create(cluster, named('shop.lan:80'))
+  create(cluster, named('both.lan:80', { name: 'both', options: { http: 'serve' } }))
+  create(cluster, named('plain.lan:80', { name: 'plain', options: { https: 'off' } }))
+  signAll(cluster)
+  const { machine, hosts } = cluster.worker('n2')
+  t.notOk(hasKey(cluster, 'n2', ''))
+  t.same(
+    hosts.sites.map(({ name }) => name),
+    ['both.lan', 'plain.lan'],
+  )
+  t.same(machine.namesWithoutKey.toSorted(), ['both.lan', 'shop.lan'])
+  cluster.locked.clear()
+  cluster.mend('n2')
+  t.ok(hasKey(cluster, 'n2', 'shop.lan'))
+  t.same(machine.namesWithoutKey, [])
+})
+
+t.test('an agent that knows no names gets no key and no new task, and it is said', async (t) => {
+  const cluster = open()
+  cluster.stateLevel = 1
+  cluster.startWorker('n2')
+  const id = create(cluster, spec('good', {}, { mode: { type: 'replicated', replicas: 2 } }))
+  cluster.advance(5_000)
+  update(cluster, id, named('shop.lan:80', { replicas: 4 }))
+  signAll(cluster)
+  cluster.advance(5_000)
+  t.same(places(cluster, id), ['good@n1', 'good@n1', 'good@n1', 'good@n2'])
+  t.same(backendsOn(cluster, 'n1', 'shop.lan'), ['here:80', 'here:80', 'here:80'])
+  t.equal(
+    portsOf(cluster)?.trouble,
+    'tasks of web on n2 get no requests for shop.lan: upgrade the agent there',
+  )
+  t.notOk(hasKey(cluster, 'n2', 'shop.lan'))
+  const all = named('all.lan:80', { name: 'all', mode: { type: 'global' } })
+  const { warnings } = cluster.submit({ type: 'service.create', spec: all })
+  t.match(warnings, [/^the agent of n2 knows no host names: until it is upgraded/])
+  t.match(cluster.view.pendingTasks(), [
+    { status: { error: /host names not known on 1 node.*upgrade the agent of n2/ } },
+  ])
+  cluster.stateLevel = 3
+  cluster.restart('n2', { isReboot: false })
+  cluster.advance(5_000)
+  t.ok(hasKey(cluster, 'n2', 'shop.lan'))
+  t.ok(backendsOn(cluster, 'n1', 'shop.lan')?.includes('n2:80'))
+  t.same(backendsOn(cluster, 'n1', 'all.lan'), ['here:80', 'n2:80'])
+})
+
+t.test('differences leave each node with what a new session would give it', async (t) => {
+  const nodes = ['n1', 'n2', 'n3']
+  const name = fc.constantFrom('a', 'b', 'c')
+  const step = fc.oneof(
+    fc.record({
+      name,
+      host: fc.constantFrom('x.lan', 'x.lan:81/api', '*.lan,y.lan:82', 'z.example', undefined),
+      options: fc.constantFrom<Record<string, string>>({}, berlin, { https: 'off' }),
+      replicas: fc.nat(3),
+    }),
+    fc.record({ node: fc.constantFrom(...nodes), site: fc.constantFrom('berlin', 'paris') }),
+    fc.record({ ports: fc.subarray([80, 90]) }),
+    fc.constantFrom('sign', 'wait'),
+  )
+  const tables = (cluster: SmallCluster): readonly HostTable[] =>
+    nodes.map((node) => {
+      const { upstreams, ...rest } = cluster.worker(node).hosts
+      const sorted = upstreams.map((each) => ({
+        ...each,
+        backends: each.backends.toSorted((a, b) => (a.taskId < b.taskId ? -1 : 1)),
+      }))
+      return { ...rest, upstreams: sorted }
+    })
+  const play = fc.property(fc.array(step, { maxLength: 20, size: 'max' }), (steps) => {
+    const cluster = open('n2', 'n3')
+    for (const each of steps) {
+      if (each === 'sign') signAll(cluster)
+      else if (each === 'wait') cluster.advance(2_000)
+      else if ('ports' in each) cluster.listen('good', each.ports)
+      else if ('node' in each) labelNode(cluster, each.node, { site: each.site })
+      else change(cluster, each)
+    }
+    cluster.advance(3_000)
+    const before = tables(cluster)
+    cluster.changeLeader()
+    cluster.advance(0)
+    return equal(tables(cluster), before)
+  })
+  t.doesNotThrow(() => fc.assert(play, { numRuns: 100 }))
+})
+
+/** Makes, changes or, without a host, removes the service; a name that is taken changes nothing. */
+function change(
+  cluster: SmallCluster,
+  {
+    host,
+    ...more
+  }: { readonly name: string; readonly host: string | undefined } & Parameters<typeof named>[1],
+): void {
+  const id = cluster.view.named('service', more.name)?.id
+  try {
+    if (host === undefined) {
+      if (id !== undefined) cluster.submit({ type: 'service.remove', id })
+    } else if (id === undefined) create(cluster, named(host, more))
+    else update(cluster, id, named(host, more))
+  } catch (error) {
+    if (!(error instanceof CodedError) || error.code !== 'already-exists') throw error
+  }
+}
