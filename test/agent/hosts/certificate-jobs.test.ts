@@ -1,0 +1,349 @@
+// A manager's work for certificates: the real controller and commands in virtual time, the small authority for real.
+
+import { X509Certificate } from 'node:crypto'
+import t, { type Test } from 'tap'
+import { type Clock, systemClock } from '../../../agent/base/clock.ts'
+import { keepHostCertificates } from '../../../agent/manager/host-certificates.ts'
+import { CodedError } from '../../../core/base/error.ts'
+import { asId, type NodeId } from '../../../core/base/id.ts'
+import { noLeader } from '../../../core/base/no-leader.ts'
+import { dayMs, hourMs, minuteMs } from '../../../core/base/time.ts'
+import type { Command } from '../../../core/command/command.ts'
+import { certificateStatus } from '../../../core/control/certificate-status.ts'
+import { accountThumbprint, certificateFor } from '../../../core/store/certificates.ts'
+import type { Applied } from '../../../core/store/change.ts'
+import { makeSite } from '../../../net/secure/x509.ts'
+import { fitsKey } from '../../../net/secure/x509-chain.ts'
+import { create, spec } from '../../core/machine/one-service.ts'
+import { SmallCluster } from '../../core/machine/small-cluster.ts'
+import { trustFolder } from '../../support/acme-client.ts'
+import { problem, type SmallAuthority, startSmallAuthority } from '../../support/small-authority.ts'
+import { waitFor } from '../../support/wait.ts'
+
+t.setTimeout(300_000)
+
+const name = 'shop.example'
+
+/** The manager of a small cluster. Of its waits those below a second pass by themselves, the others by `pass`. */
+class Manager {
+  readonly cluster = new SmallCluster()
+  readonly authority: SmallAuthority
+  readonly lines: string[] = []
+  readonly commands: string[] = []
+  isDiskFull = false
+  /** Throws where the leader is not to take it. */
+  gate: (what: string) => void = () => undefined
+  readonly #timers = new Set<{ readonly atMs: number; readonly callback: () => void }>()
+  readonly #folder: string
+  #watcher: ((applied: readonly Applied[]) => void) | undefined
+  #part: { readonly close: () => void } | undefined
+  #services = 0
+
+  constructor(t: Test, authority: SmallAuthority) {
+    this.authority = authority
+    const { directoryUrl, root } = authority
+    this.#folder = trustFolder(t, { directoryUrl, root: root.certificate })
+    this.pass(Date.now() - this.cluster.nowMs)
+    this.submit({ type: 'acme.set', settings: { directoryUrl } })
+    this.start()
+    t.teardown(() => this.stop())
+  }
+
+  start(): void {
+    const { cluster } = this
+    const watch = (watcher: (applied: readonly Applied[]) => void): (() => void) => {
+      this.#watcher = watcher
+      return () => {
+        this.#watcher = undefined
+      }
+    }
+    this.#part = keepHostCertificates({
+      ...{ nodeId: asId<NodeId>('n1'), clock: this.#clock(), certificatesFolder: this.#folder },
+      host: {
+        watch,
+        get view() {
+          return cluster.view
+        },
+      },
+      leaderClient: {
+        read: async () => this.gate('read'),
+        submit: async (command) => {
+          this.gate(command.type)
+          this.commands.push(command.type)
+          this.submit(command)
+        },
+      },
+      isDiskFull: () => this.isDiskFull,
+      log: (level, event, fields) => this.lines.push(`${level} ${event} ${JSON.stringify(fields)}`),
+      onFatal: (error) => t.error(error),
+    })
+  }
+
+  stop(): void {
+    this.#part?.close()
+  }
+
+  submit(command: Command): void {
+    this.cluster.submit(command)
+    this.#announce()
+  }
+
+  /** No node answers for them, so that none is asked. */
+  serve(names: string, more: Record<string, string> = {}): void {
+    const labels = { 'skep.host': names, 'skep.host.nodes': 'node.hostname==nobody', ...more }
+    create(this.cluster, spec('good', {}, { name: `web${++this.#services}`, labels }))
+    this.#announce()
+  }
+
+  /** A jump of the clocks, the authority's too. */
+  pass(ms: number): void {
+    this.cluster.nowMs += ms
+    this.cluster.changeLeader()
+    this.authority.aheadMs = this.cluster.nowMs - Date.now()
+    for (const timer of [...this.#timers]) {
+      if (timer.atMs <= this.cluster.nowMs && this.#timers.delete(timer)) timer.callback()
+    }
+    this.#announce()
+  }
+
+  /** Waits for a step of real time that must come. */
+  async until(what: string, isSo: () => boolean): Promise<void> {
+    const describe = (): string => [...this.commands, ...this.lines].join('\n')
+    await waitFor({ what, timeoutMs: 60_000, everyMs: 5, describe }, isSo)
+  }
+
+  /** Until somebody waits for about that long. */
+  untilWaits(ms: number): Promise<void> {
+    return this.until(`wait of ${ms} ms`, () =>
+      [...this.#timers].some(({ atMs }) => Math.abs(atMs - this.cluster.nowMs - ms) <= ms / 10),
+    )
+  }
+
+  async status(of = name): Promise<ReturnType<typeof certificateStatus>> {
+    const now = () => certificateStatus(this.cluster.view, of, this.cluster.nowMs)
+    await this.until(`end of the work for ${of}`, () => !now().isPending)
+    return now()
+  }
+
+  get timerCount(): number {
+    return this.#timers.size
+  }
+
+  #announce(): void {
+    this.#watcher?.([{ after: this.cluster.view.cluster() } as Applied])
+  }
+
+  #clock(): Clock {
+    const after: Clock['after'] = (ms, callback) => {
+      if (ms < 1_000) return systemClock.after(ms, callback)
+      const timer = { atMs: this.cluster.nowMs + ms, callback }
+      this.#timers.add(timer)
+      return () => this.#timers.delete(timer)
+    }
+    const sleep: Clock['sleep'] = (ms, signal) =>
+      new Promise((resolve, reject) => {
+        signal?.throwIfAborted()
+        const cancel = after(ms, resolve)
+        signal?.addEventListener('abort', () => {
+          cancel()
+          reject(signal.reason)
+        })
+      })
+    const nowMs = (): number => this.cluster.nowMs
+    return { ...systemClock, nowMs, steadyMs: nowMs, after, sleep }
+  }
+}
+
+async function open(t: Test): Promise<Manager> {
+  const authority = await startSmallAuthority(
+    async (_, path) => `${path.split('/').at(-1)}.${accountThumbprint(manager.cluster.view)}`,
+  )
+  t.teardown(() => authority.close())
+  const manager: Manager = new Manager(t, authority)
+  return manager
+}
+
+t.test('a private name gets a certificate of the own root, and nobody is asked', async (t) => {
+  const manager = await open(t)
+  manager.serve('panel.lan,192.168.1.20')
+  const { view } = manager.cluster
+  for (const each of ['panel.lan', '192.168.1.20']) {
+    const { summary, served } = await manager.status(each)
+    t.match(summary, /^of this cluster, until/)
+    const made = new X509Certificate(served?.chain ?? '')
+    t.ok(made.verify(new X509Certificate(view.cluster()?.hostRoot?.certificate ?? '').publicKey))
+    t.equal(made.validToDate.getTime(), served?.endMs)
+    t.ok(fitsKey(certificateFor(view, each) ?? { chain: '', key: '' }))
+  }
+  t.same(manager.authority.asked, [])
+})
+
+t.test('a secret is served, or said to be of no use', async (t) => {
+  const manager = await open(t)
+  const { chain, key } = makeSite({ ...manager.authority, names: [name], nowMs: Date.now() })
+  const secrets = { good: `\xe9\n${key}${chain}`, half: chain }
+  for (const [secret, text] of Object.entries(secrets)) {
+    const data = Buffer.from(text, 'latin1')
+    manager.submit({ type: 'secret.create', spec: { name: secret, labels: {}, data } })
+  }
+  manager.serve(name, { 'skep.host.https': 'secret:good' })
+  manager.serve('other.example', { 'skep.host.https': 'secret:half' })
+  t.match(await manager.status(), { summary: /^of secret good, until/, served: { chain } })
+  t.match((await manager.status('other.example')).trouble, /^secret half has no private key/)
+})
+
+t.test('each step is committed before the authority hears of the next', async (t) => {
+  const manager = await open(t)
+  const { authority, cluster } = manager
+  const known = new Map<string, boolean>()
+  authority.intercept = ({ step }, answer) => {
+    const order = cluster.view.get('certificate', name)?.order
+    if (step === 'new-account') known.set(step, accountThumbprint(cluster.view) !== undefined)
+    if (step === 'challenge' || step === 'finalize') known.set(step, order !== undefined)
+    return answer()
+  }
+  manager.serve(name)
+  t.match(await manager.status(), { summary: /^until /, served: { isStandIn: false } })
+  t.same(Object.fromEntries(known), { 'new-account': true, challenge: true, finalize: true })
+  t.ok(fitsKey(certificateFor(cluster.view, name) ?? { chain: '', key: '' }))
+  t.notMatch(manager.lines.join(), /PRIVATE|error /)
+})
+
+t.test('twenty names at once have one account, and one order each', async (t) => {
+  const manager = await open(t)
+  const names = Array.from({ length: 20 }, (_, at) => `n${at}.example`)
+  manager.serve(names.join())
+  for (const each of names) t.match((await manager.status(each)).summary, /^until /)
+  t.same(manager.authority.orders.map((order) => order.name).sort(), names.sort())
+  t.equal(new Set(manager.authority.orders.map(({ account }) => account)).size, 1)
+})
+
+t.test('an order that no leader has taken is sent again, not made again', async (t) => {
+  const manager = await open(t)
+  let refusals = 0
+  manager.gate = (what) => {
+    if (what === 'certificate.ordered' && ++refusals <= 3) throw noLeader()
+  }
+  manager.serve(name)
+  for (let times = 0; times < 3; times++) {
+    await manager.untilWaits(1_000)
+    manager.pass(1_000)
+  }
+  t.match((await manager.status()).summary, /^until /)
+  t.equal(manager.authority.count('new-order'), 1)
+})
+
+t.test('without a leader, and on a full disk, nothing is begun', async (t) => {
+  for (const fault of ['no leader', 'full disk']) {
+    const manager = await open(t)
+    manager.isDiskFull = fault === 'full disk'
+    manager.gate = (what) => {
+      if (what === 'read' && fault === 'no leader') throw noLeader()
+    }
+    manager.serve(name)
+    await manager.untilWaits(1_000)
+    t.same([manager.commands, manager.authority.asked], [[], []], fault)
+    manager.isDiskFull = false
+    manager.gate = () => undefined
+    manager.pass(1_000)
+    t.match((await manager.status()).summary, /^until /)
+  }
+})
+
+t.test('a manager that is closed leaves nothing behind, and goes on after its start', async (t) => {
+  const manager = await open(t)
+  const { authority } = manager
+  authority.intercept = ({ step }, answer) => {
+    const reply = answer()
+    return step === 'finalize' ? new Promise(() => manager.stop()) : reply
+  }
+  manager.serve(name)
+  await manager.until('finalize', () => authority.count('finalize') === 1)
+  let connections = 1
+  await manager.until('end of all connections and timers', () => {
+    authority.server.getConnections((_, count) => {
+      connections = count
+    })
+    return connections === 0 && manager.timerCount === 0
+  })
+  t.notMatch(manager.commands.join(), 'failed')
+  manager.start()
+  t.match((await manager.status()).summary, /^until /)
+  t.same([authority.count('new-order'), authority.count('finalize')], [1, 1])
+})
+
+t.test('a step that does not end is given up, and its order is kept', async (t) => {
+  const manager = await open(t)
+  const { authority } = manager
+  authority.intercept = ({ step }, answer) =>
+    step === 'order'
+      ? { ...answer(), headers: { 'retry-after': '25' }, body: processing() }
+      : answer()
+  const processing = (): object => ({ status: 'processing', finalize: authority.directoryUrl })
+  manager.serve(name)
+  await manager.untilWaits(25_000)
+  manager.pass(90_000)
+  t.match((await manager.status()).trouble, 'no manager reaches 127.0.0.1 (n1: timeout)')
+  authority.intercept = (_, answer) => answer()
+  manager.pass(minuteMs)
+  t.match((await manager.status()).summary, /^until /)
+  t.equal(authority.count('new-order'), 1)
+})
+
+t.test('what the leader does not take of an answer counts as a failure', async (t) => {
+  const manager = await open(t)
+  manager.gate = (what) => {
+    if (what === 'certificate.ordered') throw new CodedError('invalid-argument', 'no such URL')
+  }
+  manager.serve(name)
+  t.match((await manager.status()).trouble, /refuses shop.example: no such URL/)
+})
+
+t.test('renewal information is asked for twice a day, and followed with replaces', async (t) => {
+  const manager = await open(t)
+  const { authority, cluster } = manager
+  manager.serve(name)
+  await manager.untilWaits(12 * hourMs)
+  await manager.until('advice', () => manager.commands.includes('certificate.advised'))
+  const { renewalId = '', chain } = cluster.view.get('certificate', name)?.issued ?? {}
+  manager.pass(11 * hourMs)
+  await manager.untilWaits(hourMs)
+  t.equal(authority.count('renewal'), 1, 'a new window is no reason to ask again')
+
+  authority.intercept = () => problem(500, 'serverInternal', 'later')
+  manager.pass(hourMs)
+  await manager.until('failure', () => manager.lines.join().includes('acme.no-advice'))
+  t.equal((await manager.status()).trouble, undefined)
+
+  authority.intercept = (_, answer) => answer()
+  authority.windows.set(renewalId, { startMs: cluster.nowMs - hourMs, endMs: cluster.nowMs })
+  manager.pass(hourMs)
+  await manager.until('renewal', () => certificateFor(cluster.view, name)?.chain !== chain)
+  t.same(
+    authority.orders.map(({ replaces }) => replaces),
+    [undefined, renewalId],
+  )
+})
+
+t.test('a replacement that is lost, or a forgotten account, does not block renewals', async (t) => {
+  for (const loss of ['order', 'account']) {
+    const manager = await open(t)
+    const { authority, cluster } = manager
+    manager.serve(name)
+    await manager.until('advice', () => manager.commands.includes('certificate.advised'))
+    const { renewalId, chain } = cluster.view.get('certificate', name)?.issued ?? {}
+    const [first] = authority.orders
+    if (loss === 'account') authority.forgetAccounts()
+    else if (first) authority.orders.push({ ...first, id: 'lost', replaces: renewalId })
+    manager.pass(61 * dayMs)
+    await manager.until('renewal', () => certificateFor(cluster.view, name)?.chain !== chain)
+    t.equal((await manager.status()).trouble, undefined, loss)
+  }
+})
+
+t.test('a public address is ordered short-lived', async (t) => {
+  const manager = await open(t)
+  manager.serve('203.0.113.7')
+  const { startMs = 0, endMs = 0 } = (await manager.status('203.0.113.7')).served ?? {}
+  t.equal(endMs - startMs, 160 * hourMs)
+})

@@ -1,0 +1,68 @@
+// The wait for nodes before an authority looks, with a real web server in a node's place.
+
+import { createServer, type RequestListener } from 'node:http'
+import type { AddressInfo } from 'node:net'
+import t, { type Test } from 'tap'
+import { systemClock } from '../../../agent/base/clock.ts'
+import {
+  addressesToCheck,
+  awaitNodes,
+  type ChallengeCheck,
+} from '../../../agent/hosts/challenge-check.ts'
+import { create, open, spec } from '../../core/machine/one-service.ts'
+
+async function startNode(t: Test, answer: RequestListener) {
+  const server = createServer(answer)
+  await new Promise<void>((resolve) => server.listen(0, '127.0.0.1', resolve))
+  t.teardown(() => server.close().closeAllConnections())
+  const { port } = server.address() as AddressInfo
+  let nowMs = 0
+  const sleep = async (ms: number): Promise<void> => {
+    nowMs += ms
+  }
+  const check: ChallengeCheck = {
+    ...{ addresses: ['127.0.0.1'], port, name: '2001:db8::9', token: 'abc', thumbprint: 'xyz' },
+    clock: { after: () => () => undefined, sleep, steadyMs: () => nowMs },
+    signal: new AbortController().signal,
+  }
+  return { server, check }
+}
+
+t.test('a node is asked until it listens, knows the name, and knows the account', async (t) => {
+  const asked: string[] = []
+  const answers = ['no such host', 'abc.old', 'abc.xyz']
+  const { server, check } = await startNode(t, ({ headers, url }, response) => {
+    response.end(answers[asked.push(`${headers.host}${url}`) - 1])
+  })
+  server.close()
+  const sleep = (): Promise<void> =>
+    new Promise((done) =>
+      server.listening ? done() : server.listen(check.port, '127.0.0.1', done),
+    )
+  t.same(await awaitNodes({ ...check, clock: { ...check.clock, sleep } }), [])
+  t.same(asked, Array(3).fill('[2001:db8::9]/.well-known/acme-challenge/abc'))
+})
+
+t.test('one that never answers so is named after a while', async (t) => {
+  const { check } = await startNode(t, (_, response) => response.write('x'.repeat(10_000)))
+  t.same(await awaitNodes(check), ['127.0.0.1'])
+})
+
+t.test('the wait ends with its job', async (t) => {
+  const job = new AbortController()
+  const { check } = await startNode(t, () => job.abort(new Error('over')))
+  await t.rejects(awaitNodes({ ...check, clock: systemClock, signal: job.signal }), /over/)
+})
+
+t.test('only nodes that are to answer for the name are asked', (t) => {
+  const cluster = open('n2')
+  const addressOf = (id: string) => cluster.view.get('node', id)?.status.address
+  const labels = { 'skep.host': 'shop.lan', 'skep.host.nodes': 'node.hostname==n2' }
+  create(cluster, spec('good', {}, { labels }))
+  t.same(addressesToCheck(cluster.view, 'shop.lan'), [addressOf('n2')])
+  t.same(addressesToCheck(cluster.view, 'other.lan'), [])
+  cluster.cut('n2')
+  cluster.advance(60_000)
+  t.same(addressesToCheck(cluster.view, 'shop.lan'), [])
+  t.end()
+})
