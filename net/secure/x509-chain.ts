@@ -32,6 +32,8 @@ export interface KeyedChain extends Chain {
 const certificatesMax = 10
 /** OpenSSL serves with no shorter one. */
 const rsaBitsMin = 2048
+/** Key ids and serial numbers have 20 bytes, as a rule. */
+const idCharactersMax = 128
 const keyTypes = ['rsa', 'rsa-pss', 'ec', 'ed25519']
 const hostName = /^[\w*.-]{1,253}$/
 
@@ -107,8 +109,14 @@ function chainOf(certificates: readonly Uint8Array[]): Chain {
     chain: certificates.map((bytes) => formatPem('CERTIFICATE', bytes)).join(''),
     names: listIn(extensions, 'subjectAltName').flatMap((name) => nameOf(name) ?? []),
     ...{ notBeforeMs, notAfterMs, subject: subject.whole },
-    renewalId: keyId && `${encodeBase64Url(keyId.content)}.${encodeBase64Url(serial.content)}`,
+    renewalId: renewalIdOf([keyId, serial]),
   }
+}
+
+function renewalIdOf(parts: readonly (DerElement | undefined)[]): string | undefined {
+  const texts = parts.map((part) => encodeBase64Url(part?.content ?? new Uint8Array()))
+  const isUsable = texts.every(({ length }) => length > 0 && length <= idCharactersMax)
+  return isUsable ? texts.join('.') : undefined
 }
 
 function inside(element: DerElement | undefined): readonly DerElement[] {
