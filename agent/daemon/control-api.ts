@@ -252,7 +252,9 @@ export class LocalControlApi implements ControlApi {
   }
 
   metrics(): readonly Metric[] {
-    return nodeMetrics({ ports: this.#local.node?.ingress.status() ?? [] })
+    const ingress = this.#local.node?.ingress
+    const ports = ingress?.status().filter(({ isOfHosts }) => isOfHosts !== true) ?? []
+    return nodeMetrics({ ports, hosts: ingress?.hostFigures() ?? [] })
   }
 
   kernelLacks(): readonly string[] {

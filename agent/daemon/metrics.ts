@@ -2,12 +2,16 @@
 // name it in `nodeMetrics`.
 
 import type { BackendReport, PortReport } from '../../core/object/port-report.ts'
+import type { HostFigures } from '../../net/balance/ingress.ts'
 import { type Metric, type Sample, single } from '../base/metrics.ts'
 import { version } from '../base/version.ts'
 
 /** All metrics of a node; without a cluster it has no ports. */
-export function nodeMetrics(node: { readonly ports: readonly PortReport[] }): readonly Metric[] {
-  return [...processMetrics(), ...portMetrics(node.ports)]
+export function nodeMetrics(node: {
+  readonly ports: readonly PortReport[]
+  readonly hosts: readonly HostFigures[]
+}): readonly Metric[] {
+  return [...processMetrics(), ...portMetrics(node.ports), ...hostMetrics(node.hosts)]
 }
 
 /** Names as Prometheus' own clients have them. */
@@ -129,6 +133,37 @@ export function portMetrics(ports: readonly PortReport[]): readonly Metric[] {
     })),
   )
   return [...tabulate(portColumns, named), ...tabulate(taskColumns, tasks)]
+}
+
+const hostColumns: readonly Column<HostFigures>[] = [
+  ...[1, 2, 3, 4, 5].map(
+    (digit): Column<HostFigures> => ({
+      ...{ name: 'skep_host_requests_total', labels: { code: `${digit}xx` } },
+      type: 'counter',
+      help: 'Requests by name that this node has answered; the service is empty where none had the name.',
+      value: ({ answers }) => answers[digit] ?? 0,
+    }),
+  ),
+  ...(['in', 'out'] as const).map(
+    (direction): Column<HostFigures> => ({
+      ...{ name: 'skep_host_bytes_total', labels: { direction } },
+      type: 'counter',
+      help: 'Bytes of requests by name and their answers, counted at the node of the task.',
+      value: ({ totals }) =>
+        totals.reduce(
+          (sum, one) => sum + (direction === 'in' ? one.servedBytesIn : one.servedBytesOut),
+          0,
+        ),
+    }),
+  ),
+]
+
+/** Services with host names. */
+function hostMetrics(hosts: readonly HostFigures[]): readonly Metric[] {
+  return tabulate(
+    hostColumns,
+    hosts.map((row) => ({ labels: { service: row.serviceName }, row })),
+  )
 }
 
 function portLabels({ serviceName, port, protocol }: PortReport): Readonly<Record<string, string>> {

@@ -71,7 +71,7 @@ export class NodeWorker {
   #hosts: HostTable = emptyHostTable
 
   constructor(options: NodeOptions, parts: NodeWorkerParts) {
-    const { stateFolder, filesFolder, markBit, damages, clock, log } = options
+    const { stateFolder, filesFolder, markBit, damages, clock, log, onFatal } = options
     const { nodeKeys, services } = parts
     const ownId = parts.identity().nodeId
     const machine = new WorkerMachine()
@@ -98,7 +98,7 @@ export class NodeWorker {
       services: createContainerServices({ clock, log }),
     })
     const mark = markBit === undefined ? {} : { markBit }
-    this.ingress = createIngress({ log, clock, mesh: services.mesh, ...mark })
+    this.ingress = createIngress({ log, clock, mesh: services.mesh, onFatal, ...mark })
     this.#store = createLockingStore({
       ...{ disk: realDisk, folder: join(stateFolder, 'worker'), damages, clock, log },
       storageKey: nodeKeys.storageKey,

@@ -85,7 +85,7 @@ export class BackendPool {
   #turn = 0
   #retries = 0
   /** Of those that are forgotten. */
-  #past: PortTotals = nothing
+  #past: PortTotals = noTotals
 
   /** Replaces those that may be chosen. The rest stay as long as something is open to them. */
   set(
@@ -227,7 +227,7 @@ export function placeOf(backend: BackendAddress): string {
   return 'address' in backend ? backend.address : backend.nodeId
 }
 
-const nothing: PortTotals = {
+export const noTotals: PortTotals = {
   ...{ connections: 0, carried: 0, bytesIn: 0, bytesOut: 0 },
   ...{ servedBytesIn: 0, servedBytesOut: 0, failures: 0, retries: 0 },
 }

@@ -9,28 +9,30 @@ import type { PortOptions } from './published-port.ts'
 /** Clients on whose connection nothing was sent for so long make room. */
 const silentMsMax = 10_000
 
+type AdmissionOptions = Pick<PortOptions, 'limits' | 'descriptors'> & {
+  readonly clock: Pick<PortOptions['clock'], 'nowMs'>
+}
+type SilentFlow = Pick<ClientFlow, 'activeAtMs' | 'destroy'>
+
 export class ClientAdmission {
   /** Clients now. */
   count = 0
   /** Clients that were sent away. */
   refused = 0
-  readonly #options: Pick<PortOptions, 'clock' | 'limits' | 'descriptors'>
-  readonly #silentFlows: () => Iterable<ClientFlow>
+  readonly #options: AdmissionOptions
+  readonly #silentFlows: () => Iterable<SilentFlow>
   readonly #countOf = new Map<string, number>()
   #ofClientMax = 0
   #proxies: readonly Cidr[] = []
   #roomMadeAtMs = 0
 
   /** `silentFlows`: those on which nothing was sent yet. */
-  constructor(
-    options: Pick<PortOptions, 'clock' | 'limits' | 'descriptors'>,
-    silentFlows: () => Iterable<ClientFlow>,
-  ) {
+  constructor(options: AdmissionOptions, silentFlows: () => Iterable<SilentFlow>) {
     this.#options = options
     this.#silentFlows = silentFlows
   }
 
-  setPolicy(policy: IngressPolicy): void {
+  setPolicy(policy: Pick<IngressPolicy, 'clientConnectionsMax' | 'trustedProxies'>): void {
     this.#ofClientMax = policy.clientConnectionsMax
     this.#proxies = policy.trustedProxies.flatMap((text) => parseCidr(text) ?? [])
   }

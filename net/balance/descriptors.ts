@@ -11,27 +11,31 @@ const perConnection = 2
 
 export class Descriptors {
   readonly connectionsMax: number
-  #connections = 0
+  /** By this another thread counts with the same places. */
+  readonly shared: SharedArrayBuffer
+  readonly #connections: Int32Array
 
-  constructor(limit = openFilesMax()) {
+  constructor(limit = openFilesMax(), shared = new SharedArrayBuffer(4)) {
     const reserve = Math.min(reserveMax, limit * reserveShare)
     this.connectionsMax = Math.floor((limit - reserve) / perConnection)
+    this.shared = shared
+    this.#connections = new Int32Array(shared)
   }
 
   /** Takes the place of one connection; false where there is none. */
   take(): boolean {
-    if (this.#connections >= this.connectionsMax) return false
-    this.#connections += 1
-    return true
+    if (Atomics.add(this.#connections, 0, 1) < this.connectionsMax) return true
+    this.giveBack()
+    return false
   }
 
   giveBack(): void {
-    this.#connections -= 1
+    Atomics.sub(this.#connections, 0, 1)
   }
 }
 
 /** The soft limit, which Node has raised to the hard one when it started. */
-function openFilesMax(): number {
+export function openFilesMax(): number {
   const line = /^Max open files\s+(\d+)/m.exec(readFileSync('/proc/self/limits', 'utf8'))
   return Number(line?.[1] ?? 1_024)
 }

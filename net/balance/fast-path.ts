@@ -14,7 +14,7 @@ import { EAGAIN } from '../linux/constants.ts'
 import { EPOLLIN } from '../linux/epoll.ts'
 import { closeFd } from '../linux/ffi.ts'
 import { Poller } from '../linux/poller.ts'
-import { listen, openTcpListener } from '../linux/socket.ts'
+import { copyDescriptor, listen, openTcpListener } from '../linux/socket.ts'
 import type { SocketAddress } from '../linux/socket-address.ts'
 import { exhaustedResults, SocketCalls } from '../linux/socket-calls.ts'
 import {
@@ -28,9 +28,8 @@ import { FastRelay, RelayTools } from './fast-relay.ts'
 import { openForBoth } from './listen.ts'
 import { type LocalDelivery, noteHidden } from './local-delivery.ts'
 import type { MeshDialer } from './mesh.ts'
-import { dialTask } from './task-dial.ts'
+import { dialRemoteTask, dialTask } from './task-dial.ts'
 import type { IngressTunnel } from './tunnel.ts'
-import { frame } from './tunnel-frame.ts'
 import { TunnelRelay } from './tunnel-relay.ts'
 
 /** Clients taken from one port before the others have their turn. */
@@ -89,6 +88,7 @@ export class FastPath {
   #listener: number | undefined
   #paused: NodeJS.Timeout | undefined
   #isExhausted = false
+  #isLent = false
 
   constructor(options: {
     readonly tools: RelayTools
@@ -122,11 +122,47 @@ export class FastPath {
   /** Stops listening; what is joined goes on. */
   close(): void {
     const fd = this.#listener
-    this.#listener = undefined
     if (fd === undefined) return
-    if (this.#paused === undefined) this.#tools.poller.remove(fd)
-    clearTimeout(this.#paused)
+    this.#unwatch(fd)
+    this.#listener = undefined
     closeFd(fd)
+  }
+
+  /**
+   * Stops accepting, and returns a descriptor by which somebody else can. Undefined, and nothing has changed, if it is
+   * closed or lent already, or no descriptor is to be had.
+   */
+  lend(): number | undefined {
+    if (this.#listener === undefined || this.#isLent) return undefined
+    try {
+      const fd = copyDescriptor(this.#listener)
+      this.#unwatch(this.#listener)
+      this.#isLent = true
+      return fd
+    } catch (error) {
+      if (hasCode(error, 'unavailable')) return undefined
+      throw error
+    }
+  }
+
+  /** Accepts again. */
+  reclaim(): void {
+    const fd = this.#listener
+    if (fd === undefined || !this.#isLent) return
+    this.#isLent = false
+    if (!this.#watch(fd)) this.#wakeLater(fd)
+  }
+
+  /** A client that was accepted, here or by a borrower. */
+  take(fd: number, client: SocketAddress): void {
+    if (this.#host.admit(client.host)) this.#begin(fd, client)
+    else this.#tools.calls.reset(fd)
+  }
+
+  #unwatch(listener: number): void {
+    if (this.#paused === undefined && !this.#isLent) this.#tools.poller.remove(listener)
+    clearTimeout(this.#paused)
+    this.#paused = undefined
   }
 
   #acceptAll(listener: number): void {
@@ -138,9 +174,7 @@ export class FastPath {
       if (fd === -EAGAIN) return
       // Others tell of a client that is gone already.
       if (fd < 0) continue
-      const client = calls.peer()
-      if (this.#host.admit(client.host)) this.#begin(fd, client)
-      else calls.reset(fd)
+      this.take(fd, calls.peer())
     }
   }
 
@@ -208,40 +242,18 @@ export class FastPath {
   #dialRemote(accepted: AcceptedClient, place: RemoteBackend, tunnel: IngressTunnel): void {
     const { backend, fd, client } = accepted
     backend.connecting += 1
-    const settled = (): void => clearTimeout(late)
-    const failed = (isRefused: boolean): void => {
-      settled()
-      this.#giveUp(accepted, isRefused)
-    }
-    const opened = (): void => {
-      settled()
+    const from = { address: client.host, port: client.port }
+    const timeoutMs = this.#host.connectTimeoutMs()
+    dialRemoteTask(tunnel, { place, client: from, timeoutMs }, (dialed) => {
+      if (dialed.type !== 'opened') return this.#giveUp(accepted, dialed.type === 'refused')
       const relay = new TunnelRelay({
-        ...{ tools: this.#tools, tunnel, id, fd, isClient: true, backend },
+        ...{ tools: this.#tools, tunnel, id: dialed.id, fd, isClient: true, backend },
         clientAddress: client.host,
         nowMs: this.#delivery.clock.nowMs,
         onClosed: this.#forget,
       })
       this.#join(accepted, relay)
       relay.start(accepted.head)
-    }
-    const to = {
-      ...{ taskId: place.taskId, port: place.port },
-      client: { address: client.host, port: client.port },
-    }
-    const late = setTimeout(() => {
-      tunnel.send(frame.reset, id)
-      tunnel.drop(id)
-      failed(true)
-    }, this.#host.connectTimeoutMs())
-    const id = tunnel.open(to, {
-      onFrame: (type) => {
-        if (type === frame.opened) return opened()
-        tunnel.drop(id)
-        failed(true)
-      },
-      onRoom: () => undefined,
-      // Of the task this says nothing.
-      onLost: () => failed(false),
     })
   }
 

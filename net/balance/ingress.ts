@@ -4,20 +4,31 @@
 // not touched. A port that is gone stops listening at once, but its connections go on. A task that
 // is to stop is drained first: it gets no new connections, and the old ones are waited for, so
 // that a rolling update loses no request.
+//
+// Host names have a table of their own (hosts.ts). They need ports 80 and 443, whether a service publishes these or not.
 
 import type { Duplex } from 'node:stream'
 import { unreachable } from '../../core/base/assert.ts'
 import { CodedError } from '../../core/base/error.ts'
 import type { TaskId } from '../../core/base/id.ts'
 import type { Log } from '../../core/base/log-record.ts'
+import type { HostTable } from '../../core/dispatch/host-table.ts'
 import type { IngressPolicy } from '../../core/object/ingress-policy.ts'
-import type { PortReport } from '../../core/object/port-report.ts'
+import type { PortReport, PortTotals } from '../../core/object/port-report.ts'
 import type { PortProtocol } from '../../core/object/service.ts'
-import { type BackendAddress, BackendPool, isUnused, placeOf, type TaskBackend } from './backend.ts'
-import { type ClientAddresses, createClientAddresses, hiddenReasons } from './client-address.ts'
+import {
+  type BackendAddress,
+  BackendPool,
+  isUnused,
+  noTotals,
+  placeOf,
+  type TaskBackend,
+} from './backend.ts'
+import { createClientAddresses, hiddenReasons } from './client-address.ts'
 import { UdpPort } from './datagrams.ts'
 import { Descriptors } from './descriptors.ts'
 import { relayTools } from './fast-path.ts'
+import { type HostPort, Hosts, type HostsOptions } from './hosts.ts'
 import type { DatagramEvents, DatagramPipe, MeshDialer } from './mesh.ts'
 import type { MeshTarget } from './mesh-target.ts'
 import { TcpPort } from './proxy.ts'
@@ -25,12 +36,13 @@ import {
   type BalanceClock,
   defaultLimits,
   type IngressLimits,
-  type PortOptions,
   type PortState,
   type ProtocolPort,
 } from './published-port.ts'
+import type { TaskConnector } from './task-connector.ts'
 import type { IngressTunnel } from './tunnel.ts'
 import { frame } from './tunnel-frame.ts'
+import type { Scheme } from './web-messages.ts'
 
 export interface IngressRow {
   readonly port: number
@@ -44,13 +56,18 @@ export interface IngressRow {
 export interface Ingress {
   /** Replaces the table. Ports that cannot be listened on are retried; `status` says why. */
   readonly setTable: (rows: readonly IngressRow[]) => void
+  /** Replaces the table of host names. */
+  readonly setHosts: (table: HostTable) => void
   /**
    * Takes a task out of the table at once and for good. Resolves when its connections have ended,
    * or have been silent for 2 s and were then closed; at `deadlineMs` (since 1970) at the latest:
    * TCP connections that are busy even then stay open, to end with the task.
    */
   readonly drain: (taskId: TaskId, deadlineMs: number) => Promise<void>
+  /** Each published port; and ports 80 and 443 for each service with a name, without figures. */
   readonly status: () => readonly IngressStatus[]
+  /** The figures of services with names. */
+  readonly hostFigures: () => readonly HostFigures[]
   /**
    * Carries a connection of another node's client to a task of this node. `onConnected` when the
    * task has answered. Rejects with unavailable, untouched, if it takes no connections here.
@@ -66,7 +83,16 @@ export interface Ingress {
   readonly close: () => Promise<void>
 }
 
-export type IngressStatus = PortState & PortReport
+export type IngressStatus = PortState & PortReport & { readonly isOfHosts?: true }
+
+export interface HostFigures {
+  /** '' for requests that asked for no name of ours. */
+  readonly serviceName: string
+  /** By the first digit of their status. */
+  readonly answers: readonly number[]
+  /** One for each port of its containers. */
+  readonly totals: readonly PortTotals[]
+}
 
 const sweepMs = 5_000
 const drainLookMs = 100
@@ -74,19 +100,23 @@ const drainLookMs = 100
 interface Entry {
   readonly row: IngressRow
   readonly port: ProtocolPort
+  /** False for one that is open for host names alone. */
+  readonly isPublished: boolean
 }
 
 /** An ingress with an empty table. `limits` replaces single figures of `defaultLimits`. */
-export function createIngress(options: {
-  readonly log: Log
-  readonly clock: BalanceClock
-  readonly mesh: MeshDialer
-  readonly limits?: Partial<IngressLimits>
-  /** Of packets on their way back to clients: a single bit of their marks. */
-  readonly markBit?: number
-  /** False: all by Node's sockets, as where the system does not allow more. */
-  readonly hasFastPath?: boolean
-}): Ingress {
+export function createIngress(
+  options: {
+    readonly log: Log
+    readonly clock: BalanceClock
+    readonly mesh: MeshDialer
+    readonly limits?: Partial<IngressLimits>
+    /** Of packets on their way back to clients: a single bit of their marks. */
+    readonly markBit?: number
+    /** False: all by Node's sockets, as where the system does not allow more. */
+    readonly hasFastPath?: boolean
+  } & Pick<HostsOptions, 'onFatal' | 'hostPorts'>,
+): Ingress {
   const { log, clock, markBit } = options
   const nowMs = (): number => clock.nowMs()
   const clients = createClientAddresses({
@@ -99,20 +129,12 @@ export function createIngress(options: {
   return new NodeIngress({ ...options, clients, limits, descriptors }).port()
 }
 
-interface NodeIngressOptions {
-  readonly log: Log
-  readonly clock: BalanceClock
-  readonly mesh: MeshDialer
-  readonly clients: ClientAddresses
-  readonly limits: IngressLimits
-  readonly descriptors: Descriptors
-  readonly hasFastPath?: boolean
-}
-
 class NodeIngress {
-  readonly #options: NodeIngressOptions
+  readonly #options: HostsOptions
   readonly #clock: BalanceClock
   readonly #limits: IngressLimits
+  readonly #hosts: Hosts
+  #rows: readonly IngressRow[] = []
   readonly #entries = new Map<string, Entry>()
   /** Ports that left the table, as long as connections are open through them. */
   readonly #leaving = new Set<ProtocolPort>()
@@ -121,61 +143,124 @@ class NodeIngress {
   readonly #closing = new AbortController()
   #sweeping: Promise<void> | undefined
 
-  constructor(options: NodeIngressOptions) {
+  constructor(options: HostsOptions) {
     this.#options = options
     this.#clock = options.clock
     this.#limits = options.limits
+    this.#hosts = new Hosts(options)
   }
 
   port(): Ingress {
     return {
-      setTable: (rows) => this.#setTable(rows),
+      setTable: (rows) => {
+        this.#rows = rows
+        this.#apply()
+      },
+      setHosts: (table) => {
+        this.#hosts.setTable(table)
+        this.#apply()
+      },
       drain: (taskId, deadlineMs) => this.#drain(taskId, deadlineMs),
-      status: () => [...this.#entries.values()].map(describe),
+      status: () => this.#status(),
+      hostFigures: () => this.#hostFigures(),
       carry: async (to, client, onConnected) => {
-        const { port, backend } = this.#backendOf(to, TcpPort)
+        const { owner, backend } = backendOf(to, this.#connectors())
         const connected = (): void => {
           backend.carriedCount += 1
           onConnected()
         }
-        await port.carry(backend, { from: to.client, client, onConnected: connected })
+        await owner.carry(backend, { from: to.client, client, onConnected: connected })
       },
       carryStream: (tunnel, id, to) => {
         const tools = relayTools()
-        const found = this.#findBackend(to, TcpPort)
+        const found = findBackend(to, this.#connectors())
         if (found === undefined || tools === undefined) return tunnel.send(frame.refused, id)
-        const { port, backend } = found
+        const { owner, backend } = found
         const onConnected = (): void => {
           backend.carriedCount += 1
         }
-        port.carryStream(backend, { tools, tunnel, id, from: to.client, onConnected })
+        owner.carryStream(backend, { tools, tunnel, id, from: to.client, onConnected })
       },
       carryDatagrams: (to, events) => {
-        const { port, backend } = this.#backendOf(to, UdpPort)
+        const ports = this.#ports().filter((port) => port instanceof UdpPort)
+        const { owner, backend } = backendOf(to, ports)
         backend.carriedCount += 1
-        return port.carry(backend, { from: to.client, ...events })
+        return owner.carry(backend, { from: to.client, ...events })
       },
       mend: () => (this.#options.clients.mend() ? ['rules for answers to clients'] : []),
       close: () => this.#close(),
     }
   }
 
-  #setTable(rows: readonly IngressRow[]): void {
-    const named = new Set(rows.flatMap((row) => row.backends.map((backend) => backend.taskId)))
+  /** Makes ports and pools what both tables say. */
+  #apply(): void {
+    if (this.#closing.signal.aborted) return
+    const rows = this.#rows
+    const backends = [...rows, ...this.#hosts.table.upstreams].flatMap((row) => row.backends)
+    const named = new Set(backends.map(({ taskId }) => taskId))
     for (const taskId of this.#drained) if (!named.has(taskId)) this.#forget(taskId)
-    this.#options.clients.setTargets([
-      ...new Set(rows.flatMap(({ backends }) => backends.flatMap(addressesOf))),
-    ])
-    const wanted = new Map(rows.map((row) => [`${row.protocol} ${row.port}`, row]))
+    this.#options.clients.setTargets([...new Set(backends.flatMap(addressesOf))])
+    const published = new Map(rows.map((row) => [keyOf(row), row]))
+    const forHosts = [...this.#hosts.wantedPorts().values()].map(unpublishedRow)
+    const wanted = new Map([...forHosts, ...rows].map((row) => [keyOf(row), row]))
     for (const [key, entry] of this.#entries) {
       if (!wanted.has(key)) this.#removeEntry(key, entry)
     }
     for (const [key, row] of wanted) {
       const port = this.#entries.get(key)?.port ?? this.#openPort(row)
-      this.#entries.set(key, { row, port })
-      this.#applyBackends({ row, port })
+      this.#entries.set(key, { row, port, isPublished: published.has(key) })
     }
+    this.#setBackends()
+    this.#hosts.setPorts(this.#hostPorts())
     this.#sweeping ??= this.#sweep(this.#closing.signal)
+  }
+
+  #hostPorts(): ReadonlyMap<Scheme, HostPort> {
+    const ports = new Map<Scheme, HostPort>()
+    for (const [scheme, number] of this.#hosts.wantedPorts()) {
+      const entry = this.#entries.get(keyOf(unpublishedRow(number)))
+      if (!(entry?.port instanceof TcpPort)) continue
+      const trustedProxies = entry.row.policy?.trustedProxies ?? []
+      ports.set(scheme, {
+        port: entry.port,
+        publisher: entry.isPublished ? { trustedProxies } : undefined,
+      })
+    }
+    return ports
+  }
+
+  #status(): readonly IngressStatus[] {
+    const entries = [...this.#entries.values()]
+    const { table, fault } = this.#hosts
+    const keys = new Set(table.sites.flatMap(({ routes }) => routes.map((one) => one.upstream)))
+    const served = table.upstreams.filter(({ key }) => keys.has(key))
+    const names = [...new Set(served.map(({ serviceName }) => serviceName))]
+    const ofHosts = [...this.#hosts.wantedPorts().values()].flatMap((port) => {
+      const entry = this.#entries.get(keyOf(unpublishedRow(port)))
+      if (entry === undefined) return []
+      const { state, reason } = fault === undefined ? entry.port.state() : failedBy(fault)
+      return names.map(
+        (serviceName): IngressStatus => ({
+          ...{ port, serviceName, state, totals: noTotals, backends: [] },
+          ...(reason === undefined ? {} : { reason }),
+          protocol: 'tcp',
+          isOfHosts: true,
+        }),
+      )
+    })
+    return [...entries.filter(({ isPublished }) => isPublished).map(describe), ...ofHosts]
+  }
+
+  #hostFigures(): readonly HostFigures[] {
+    const hosts = this.#hosts
+    const upstreams = Map.groupBy(hosts.table.upstreams, ({ serviceName }) => serviceName)
+    return [...new Set([...upstreams.keys(), ...hosts.answers.keys()])].map((serviceName) => ({
+      serviceName,
+      answers: hosts.answers.get(serviceName) ?? [],
+      totals: (upstreams.get(serviceName) ?? []).flatMap(
+        ({ key }) => hosts.connectorOf(key)?.pool.totals() ?? [],
+      ),
+    }))
   }
 
   #openPort(row: IngressRow): ProtocolPort {
@@ -199,56 +284,38 @@ class NodeIngress {
     this.#leaving.add(port)
   }
 
-  #applyBackends({ row, port }: Entry): void {
-    if (row.policy !== undefined) port.setPolicy?.(row.policy)
-    const backends = row.backends.filter((backend) => !this.#drained.has(backend.taskId))
-    port.pool.set(backends, row.policy)
-    port.wake((backend) => this.#drained.has(backend.place.taskId))
-  }
-
-  /** Where a task of this node may get another connection. Throws unavailable. */
-  #backendOf<P extends TcpPort | UdpPort>(
-    to: MeshTarget,
-    kind: new (options: PortOptions) => P,
-  ): { readonly port: P; readonly backend: TaskBackend } {
-    const found = this.#findBackend(to, kind)
-    if (found !== undefined) return found
-    const text = `task ${to.taskId} takes no connections on port ${to.port} here`
-    throw new CodedError('unavailable', text)
-  }
-
-  #findBackend<P extends TcpPort | UdpPort>(
-    to: MeshTarget,
-    kind: new (options: PortOptions) => P,
-  ): { readonly port: P; readonly backend: TaskBackend } | undefined {
-    for (const { port } of this.#entries.values()) {
-      if (!(port instanceof kind)) continue
-      const backend = port.pool
-        .all()
-        .find(
-          ({ place, isChosen }) =>
-            isChosen && 'address' in place && place.taskId === to.taskId && place.port === to.port,
-        )
-      if (backend !== undefined) return { port, backend }
+  #setBackends(): void {
+    for (const { row, port } of this.#entries.values()) {
+      if (row.policy !== undefined) port.setPolicy?.(row.policy)
+      const backends = row.backends.filter((backend) => !this.#drained.has(backend.taskId))
+      port.pool.set(backends, row.policy)
+      port.wake((backend) => this.#drained.has(backend.place.taskId))
     }
-    return undefined
+    this.#hosts.setBackends(this.#drained)
+  }
+
+  /** Those that clients of other nodes may be carried by. */
+  #connectors(): readonly TaskConnector[] {
+    const ports = this.#ports().filter((port) => port instanceof TcpPort)
+    return [...ports.map(({ connector }) => connector), ...this.#hosts.connectors()]
   }
 
   /** A drained task that no table names any more needs no memory, once nothing is open to it. */
   #forget(taskId: TaskId): void {
-    if (this.#backendsOf(taskId).length === 0) this.#drained.delete(taskId)
+    if (backendsOf(taskId, this.#owners()).length === 0) this.#drained.delete(taskId)
   }
 
   async #drain(taskId: TaskId, deadlineMs: number): Promise<void> {
     this.#drained.add(taskId)
-    for (const entry of this.#entries.values()) this.#applyBackends(entry)
+    this.#setBackends()
     const signal = this.#closing.signal
     for (;;) {
-      const open = this.#backendsOf(taskId).filter((backend) => !isUnused(backend))
-      if (open.length === 0 || signal.aborted) return
+      const isOver = backendsOf(taskId, this.#owners()).every(isUnused)
+      if (isOver || signal.aborted) return
       const nowMs = this.#clock.nowMs()
       const isLate = nowMs >= deadlineMs
-      for (const flow of open.flatMap((backend) => [...backend.flows])) {
+      // Not those of host names: the web thread at their client's node ends them between two requests.
+      for (const flow of backendsOf(taskId, this.#ports()).flatMap(({ flows }) => [...flows])) {
         const isIdle = nowMs - flow.activeAtMs() >= this.#limits.drainIdleMs
         if (isIdle && !flow.isAwaited()) flow.end()
       }
@@ -271,10 +338,8 @@ class NodeIngress {
     return [...[...this.#entries.values()].map((entry) => entry.port), ...this.#leaving]
   }
 
-  #backendsOf(taskId: TaskId): readonly TaskBackend[] {
-    return this.#ports().flatMap((port) =>
-      port.pool.all().filter((backend) => backend.place.taskId === taskId),
-    )
+  #owners(): readonly PoolOwner[] {
+    return [...this.#ports(), ...this.#hosts.connectors()]
   }
 
   /** Ends what has been silent for too long. One look every few seconds, for all of them. */
@@ -285,6 +350,8 @@ class NodeIngress {
       for (const port of this.#ports()) {
         port.expire(nowMs)
       }
+      this.#hosts.expire(nowMs)
+      if (this.#hosts.fault !== undefined) this.#apply()
       for (const port of this.#leaving) {
         if (port.pool.all().every(isUnused)) this.#leaving.delete(port)
       }
@@ -293,14 +360,66 @@ class NodeIngress {
 
   async #close(): Promise<void> {
     this.#closing.abort()
-    for (const port of this.#ports()) {
-      port.close()
-      for (const backend of port.pool.all()) for (const flow of [...backend.flows]) flow.destroy()
+    for (const port of this.#ports()) port.close()
+    for (const { pool } of this.#owners()) {
+      for (const backend of pool.all()) for (const flow of [...backend.flows]) flow.destroy()
     }
     this.#entries.clear()
     this.#options.clients.close()
-    await this.#sweeping
+    await Promise.all([this.#hosts.close(), this.#sweeping])
   }
+}
+
+interface PoolOwner {
+  readonly pool: BackendPool
+}
+
+interface FoundBackend<Owner> {
+  readonly owner: Owner
+  readonly backend: TaskBackend
+}
+
+/** Where a task of this node may get another connection. Throws unavailable. */
+function backendOf<Owner extends PoolOwner>(
+  to: MeshTarget,
+  owners: readonly Owner[],
+): FoundBackend<Owner> {
+  const found = findBackend(to, owners)
+  if (found !== undefined) return found
+  const text = `task ${to.taskId} takes no connections on port ${to.port} here`
+  throw new CodedError('unavailable', text)
+}
+
+function findBackend<Owner extends PoolOwner>(
+  to: MeshTarget,
+  owners: readonly Owner[],
+): FoundBackend<Owner> | undefined {
+  for (const owner of owners) {
+    const backend = owner.pool
+      .all()
+      .find(
+        ({ place, isChosen }) =>
+          isChosen && 'address' in place && place.taskId === to.taskId && place.port === to.port,
+      )
+    if (backend !== undefined) return { owner, backend }
+  }
+  return undefined
+}
+
+function backendsOf(taskId: TaskId, owners: readonly PoolOwner[]): readonly TaskBackend[] {
+  return owners.flatMap(({ pool }) => pool.all().filter(({ place }) => place.taskId === taskId))
+}
+
+function keyOf({ protocol, port }: IngressRow): string {
+  return `${protocol} ${port}`
+}
+
+function unpublishedRow(port: number): IngressRow {
+  return { port, protocol: 'tcp', serviceName: '', backends: [] }
+}
+
+function failedBy(reason: string): PortState {
+  return { state: 'failed', reason }
 }
 
 /** Where the containers of this node are asked. */
@@ -314,7 +433,7 @@ function refusedPort({ port, protocol }: IngressRow): ProtocolPort {
   const reason = `port ${port}/${protocol}: ingress carries tcp and udp; publish it with mode=host`
   return {
     pool: new BackendPool(),
-    state: () => ({ state: 'failed', reason }),
+    state: () => failedBy(reason),
     wake: () => undefined,
     expire: () => undefined,
     close: () => undefined,

@@ -1,9 +1,11 @@
 // Listening on a published port: for both versions of IP, and what an error means to users.
 
 import type { Server } from 'node:net'
+import { formatIp, parseIp } from '../../core/base/address.ts'
 import { CodedError, reasonOf } from '../../core/base/error.ts'
 import { codeOf } from '../../core/base/system-faults.ts'
-import type { openTcpListener } from '../linux/socket.ts'
+import { localAddress, type openTcpListener } from '../linux/socket.ts'
+import type { ClientAddress } from './mesh-target.ts'
 
 /** Opens a socket for IPv6 and IPv4, or for IPv4 where there is no IPv6. Throws with the errno. */
 export function openForBoth(port: number, open: typeof openTcpListener): number {
@@ -40,6 +42,13 @@ async function listenOn(
       resolve()
     })
   })
+}
+
+/** The address of this node that an accepted client has asked for. */
+export function destinationOf(fd: number): ClientAddress {
+  const { host, port } = localAddress(fd)
+  const ip = parseIp(host)
+  return { address: ip === undefined ? host : formatIp(ip), port }
 }
 
 /** True if the host has no IPv6 to listen on. */

@@ -43,6 +43,7 @@ export interface MeshDialer {
 
 /** Ends both directions at once, so that the other side hears of a break, not of an end. */
 export function reset(duplex: Duplex): void {
-  if (isTcp(duplex)) duplex.resetAndDestroy()
+  // One of a pair has no address, and no reset.
+  if (isTcp(duplex) && duplex.localPort !== undefined) duplex.resetAndDestroy()
   else duplex.destroy(new Error('reset'))
 }

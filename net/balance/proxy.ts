@@ -9,58 +9,48 @@
 // half-close goes through as one, a reset as a reset, and who does not read is not written to.
 
 import type { Server, Socket } from 'node:net'
-import type { Duplex } from 'node:stream'
-import { formatIp, parseIp } from '../../core/base/address.ts'
-import { CodedError, reasonOf } from '../../core/base/error.ts'
+import { reasonOf } from '../../core/base/error.ts'
 import type { IngressPolicy } from '../../core/object/ingress-policy.ts'
-import { localAddress } from '../linux/socket.ts'
+import type { SocketAddress } from '../linux/socket-address.ts'
 import { makeTcpServer } from '../linux/tcp-socket.ts'
-import {
-  BackendPool,
-  type ClientFlow,
-  noteBreak,
-  noteFailure,
-  noteSuccess,
-  type TaskBackend,
-} from './backend.ts'
-import { type CarriedStream, carryStream } from './carried-stream.ts'
+import type { BackendPool, ClientFlow, TaskBackend } from './backend.ts'
 import { ClientAdmission } from './client-admission.ts'
 import { FastPath, relayTools } from './fast-path.ts'
-import { explainListen, listenForBoth } from './listen.ts'
-import { adoptSocket, connectTask, noteHidden } from './local-delivery.ts'
-import type { ClientAddress } from './mesh-target.ts'
+import { destinationOf, explainListen, listenForBoth } from './listen.ts'
+import { adoptSocket } from './local-delivery.ts'
 import { readProxyHeader } from './proxy-header.ts'
 import { encodeProxyHeader, type ProxiedPair } from './proxy-protocol.ts'
 import type { PortOptions, PortState, ProtocolPort } from './published-port.ts'
-import { type JoinedClient, relayStreams } from './stream-relay.ts'
+import { TaskConnector } from './task-connector.ts'
 
-/** How often a connection without a backend tries those that failed it once more. */
-const retryMs = 250
 /** How often a port that another program holds is tried again. */
 const listenRetryMs = 1_000
 const backlog = 4_096
 /** How long a balancer may take to send its PROXY header. */
 const headerMs = 5_000
 
+/** Takes a descriptor of the listener, to accept by and to close. */
+type Borrower = (fd: number) => void
+
 export class TcpPort implements ProtocolPort {
-  readonly pool = new BackendPool()
+  readonly connector: TaskConnector
+  readonly pool: BackendPool
   readonly #options: PortOptions
   readonly #closing = new AbortController()
   readonly #admission: ClientAdmission
   /** Of those that Node's sockets serve, the ones on whose connection nothing was sent yet. */
   readonly #silent = new Set<ClientFlow>()
-  #policy: IngressPolicy | undefined
   #fast: FastPath | undefined
-  /** Wakes the connections that wait for a backend. */
-  #changed = new AbortController()
+  #borrower: Borrower | undefined
   #server: Server | undefined
   #state: PortState = { state: 'starting' }
   #badHeaders = 0
   #isExhausted = false
-  #held = 0
 
   constructor(options: PortOptions) {
     this.#options = options
+    this.connector = new TaskConnector(options)
+    this.pool = this.connector.pool
     this.#admission = new ClientAdmission(options, () => this.#silentFlows())
     this.#open().catch((error) => this.#fail(error))
   }
@@ -70,34 +60,40 @@ export class TcpPort implements ProtocolPort {
       ...this.#state,
       ...(this.#isExhausted ? { reason: exhausted } : {}),
       connections: this.#admission.count,
-      held: this.#held,
+      held: this.connector.held,
       refused: this.#admission.refused,
       badHeaders: this.#badHeaders,
     }
   }
 
   setPolicy(policy: IngressPolicy): void {
-    this.#policy = policy
+    this.connector.policy = policy
     this.#admission.setPolicy(policy)
   }
 
   expire(nowMs: number): void {
-    const idleMs = this.#policy?.idleTimeoutMs ?? this.#options.limits.tcpIdleMs
-    for (const backend of this.pool.all()) {
-      for (const flow of [...backend.flows]) {
-        if (nowMs - flow.activeAtMs() < idleMs) continue
-        // With nothing open any more, a task that never answers would be chosen first.
-        if (flow.isAwaited()) noteBreak(backend, nowMs)
-        flow.destroy()
-      }
-    }
+    this.connector.expire(nowMs)
+    // There may have been no descriptor for it.
+    if (this.#borrower !== undefined) this.lend(this.#borrower)
   }
 
   /** To be called after a change of the pool. */
   wake(): void {
-    const before = this.#changed
-    this.#changed = new AbortController()
-    before.abort()
+    this.connector.wake()
+  }
+
+  /** Leaves accepting to somebody else, as soon as it listens; undefined: it accepts by itself again. */
+  lend(borrower: Borrower | undefined): void {
+    this.#borrower = borrower
+    if (borrower === undefined) return this.#fast?.reclaim()
+    const fd = this.#fast?.lend()
+    if (fd !== undefined) borrower(fd)
+  }
+
+  /** Serves a client that the borrower has accepted and not read; false, and it is the caller's still, if it cannot. */
+  takeBack(fd: number, client: SocketAddress): boolean {
+    this.#fast?.take(fd, client)
+    return this.#fast !== undefined
   }
 
   /** Stops listening at once. What is relayed goes on; what still waits for a backend is reset. */
@@ -106,7 +102,7 @@ export class TcpPort implements ProtocolPort {
     this.#server?.close()
     this.#server = undefined
     this.#fast?.close()
-    this.wake()
+    this.connector.close()
   }
 
   // listening
@@ -144,10 +140,10 @@ export class TcpPort implements ProtocolPort {
           const backend = this.pool.pick(clock.nowMs(), new Set(), client.host)
           if (backend === undefined) return undefined
           const source = { address: client.host, port: client.port }
-          const head = this.#headFor(() => ({ source, destination: addressOf(fd) }))
+          const head = this.#headFor(() => ({ source, destination: destinationOf(fd) }))
           return { backend, ...(head === undefined ? {} : { head }) }
         },
-        connectTimeoutMs: () => this.#connectTimeoutMs(),
+        connectTimeoutMs: () => this.connector.connectTimeoutMs,
         // Node's sockets live by promises, which a turn of the fast path does not run.
         serve: (fd, client, first) =>
           void setImmediate(() => this.#adopt({ fd, address: client.host, first })),
@@ -156,6 +152,7 @@ export class TcpPort implements ProtocolPort {
     })
     fast.listen(port, backlog)
     this.#fast = fast
+    if (this.#borrower !== undefined) this.lend(this.#borrower)
     return true
   }
 
@@ -205,7 +202,7 @@ export class TcpPort implements ProtocolPort {
 
   /** The PROXY header for a task, if it wants one. */
   #headFor(pair: () => ProxiedPair): Buffer | undefined {
-    const version = this.#policy?.proxyProtocol ?? 'none'
+    const version = this.connector.policy?.proxyProtocol ?? 'none'
     return version === 'none' ? undefined : encodeProxyHeader(version, pair())
   }
 
@@ -242,7 +239,8 @@ export class TcpPort implements ProtocolPort {
       client.resetAndDestroy()
       return
     }
-    const found = await this.#findBackend(client, { from: pair.source, first })
+    const isWanted = (): boolean => !client.destroyed
+    const found = await this.connector.find({ from: pair.source, first, isWanted })
     if (found === undefined) {
       this.#admission.refused += 1
       client.resetAndDestroy()
@@ -250,12 +248,13 @@ export class TcpPort implements ProtocolPort {
     }
     const head = this.#headFor(() => pair)
     if (head !== undefined) found.upstream.write(head)
-    const flow = this.#join({ client, ...found })
+    const flow = this.connector.join({ client, ...found })
     if (!found.backend.flows.has(flow)) return
     const onData = (): void => void this.#silent.delete(flow)
     this.#silent.add(flow)
     client.once('data', onData)
     found.upstream.once('data', onData)
+    found.upstream.once('close', onData)
   }
 
   /** Who asks, and for what; undefined if a balancer has sent no good header. */
@@ -275,113 +274,6 @@ export class TcpPort implements ProtocolPort {
       return undefined
     }
   }
-
-  /**
-   * Carries a connection that came in by another node; `onConnected` when the task has answered.
-   * Rejects with unavailable if it has not: not a byte was read.
-   */
-  async carry(
-    backend: TaskBackend,
-    request: {
-      readonly from: ClientAddress
-      readonly client: Duplex
-      readonly onConnected: () => void
-    },
-  ): Promise<void> {
-    const { from, client, onConnected } = request
-    const upstream = await this.#connect(backend, from)
-    if (upstream === undefined) {
-      const text = `task ${backend.place.taskId} does not answer on port ${backend.place.port}`
-      throw new CodedError('unavailable', text)
-    }
-    onConnected()
-    this.#join({ client, backend, upstream })
-  }
-
-  /** The same for a stream of a tunnel, which gets the outcome as a frame. */
-  carryStream(backend: TaskBackend, request: CarriedStream): void {
-    const dial = (): Promise<Duplex | undefined> => this.#dial(backend, request.from)
-    carryStream(request, backend, { pool: this.pool, delivery: this.#options, dial })
-  }
-
-  #join({ client, backend, upstream }: JoinedClient): ClientFlow {
-    const flow = relayStreams({ client, backend, upstream }, this.#options.clock)
-    backend.flows.add(flow)
-    backend.connecting -= 1
-    const forget = (): void => {
-      backend.flows.delete(flow)
-      this.#silent.delete(flow)
-      this.pool.sweep()
-    }
-    // `close` comes after both directions have ended, or with the reset that ended both.
-    if (upstream.closed) forget()
-    else upstream.once('close', forget)
-    return flow
-  }
-
-  /** A connected backend, counted as connecting; undefined when none answered in time. */
-  async #findBackend(
-    client: Socket,
-    { from, first }: { readonly from: ClientAddress; readonly first: TaskBackend | undefined },
-  ): Promise<Omit<JoinedClient, 'client'> | undefined> {
-    const { clock, limits } = this.#options
-    let chosen = first
-    const giveUpAtMs = clock.nowMs() + limits.holdMs
-    const tried = new Set<TaskBackend>()
-    while (!client.destroyed) {
-      const backend = chosen ?? this.pool.pick(clock.nowMs(), tried, from.address)
-      chosen = undefined
-      if (backend !== undefined) {
-        tried.add(backend)
-        const upstream = await this.#connect(backend, from)
-        if (upstream !== undefined) return { backend, upstream }
-        continue
-      }
-      const leftMs = giveUpAtMs - clock.nowMs()
-      if (leftMs <= 0 || this.#closing.signal.aborted) return undefined
-      // None at all: only a change helps. All failed: they may be about to listen.
-      await this.#hold(tried.size === 0 ? leftMs : Math.min(leftMs, retryMs))
-      tried.clear()
-    }
-    return undefined
-  }
-
-  async #hold(ms: number): Promise<void> {
-    this.#held += 1
-    await this.#options.clock.sleep(ms, this.#changed.signal).catch(() => undefined)
-    this.#held -= 1
-  }
-
-  /** The connection; undefined when it was refused or took too long. */
-  async #connect(backend: TaskBackend, client: ClientAddress): Promise<Duplex | undefined> {
-    const { clock } = this.#options
-    backend.connecting += 1
-    const upstream = await this.#dial(backend, client)
-    if (upstream !== undefined) {
-      noteSuccess(backend)
-      return upstream
-    }
-    backend.connecting -= 1
-    noteFailure(backend, clock.nowMs())
-    this.pool.sweep()
-    return undefined
-  }
-
-  #connectTimeoutMs(): number {
-    return this.#policy?.connectTimeoutMs ?? this.#options.limits.connectTimeoutMs
-  }
-
-  async #dial(backend: TaskBackend, client: ClientAddress): Promise<Duplex | undefined> {
-    const { mesh } = this.#options
-    const { place } = backend
-    const timeoutMs = this.#connectTimeoutMs()
-    if (!('address' in place)) {
-      return mesh.connect(place, { client, timeoutMs }).catch(() => undefined)
-    }
-    const found = await connectTask(this.#options, { place, client: client.address, timeoutMs })
-    if (found !== undefined) noteHidden(backend, found.hidden)
-    return found?.socket
-  }
 }
 
 const exhausted =
@@ -390,10 +282,4 @@ const exhausted =
 /** An IPv4 client of a socket for both versions is an IPv4 client. */
 function plainAddress(address = ''): string {
   return address.startsWith('::ffff:') ? address.slice(7) : address
-}
-
-function addressOf(fd: number): ClientAddress {
-  const { host, port } = localAddress(fd)
-  const ip = parseIp(host)
-  return { address: ip === undefined ? host : formatIp(ip), port }
 }

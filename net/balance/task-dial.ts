@@ -1,4 +1,5 @@
-// Dialing a task of this node by system calls. Mostly the connection stands before the call returns.
+// Dialing a task by system calls. To one of this node the connection mostly stands before the call returns; one of another
+// node is asked for on the tunnel.
 //
 //   dial --> connected                    the descriptor
 //       \--> refused                      the task does not listen: try another
@@ -7,10 +8,13 @@
 
 import { EAGAIN } from '../linux/constants.ts'
 import { EPOLLERR, EPOLLET, EPOLLOUT } from '../linux/epoll.ts'
-import type { LocalBackend } from './backend.ts'
+import type { LocalBackend, RemoteBackend } from './backend.ts'
 import type { HiddenReason } from './client-address.ts'
 import type { RelayTools } from './fast-relay.ts'
 import { answerMs, deliveryRouteOf, type LocalDelivery } from './local-delivery.ts'
+import type { ClientAddress } from './mesh-target.ts'
+import type { IngressTunnel } from './tunnel.ts'
+import { frame } from './tunnel-frame.ts'
 
 export type Dialed =
   | { readonly type: 'connected'; readonly fd: number; readonly hidden: HiddenReason | undefined }
@@ -53,4 +57,39 @@ export function dialTask(
     poller.forget(fd)
     fail('unclear')
   }, answerMs)
+}
+
+/** `opened`: the stream is the caller's to use or to drop. `unclear`: the tunnel is lost, which says nothing of the task. */
+export type DialedRemote =
+  | { readonly type: 'opened'; readonly id: number }
+  | { readonly type: 'refused' | 'unclear' }
+
+/** Asks the task's node for it, on a tunnel that stands. `settle` is called once. */
+export function dialRemoteTask(
+  tunnel: IngressTunnel,
+  to: { readonly place: RemoteBackend; readonly client: ClientAddress; readonly timeoutMs: number },
+  settle: (dialed: DialedRemote) => void,
+): void {
+  const { place, client, timeoutMs } = to
+  const end = (dialed: DialedRemote): void => {
+    clearTimeout(late)
+    settle(dialed)
+  }
+  const late = setTimeout(() => {
+    tunnel.send(frame.reset, id)
+    tunnel.drop(id)
+    end({ type: 'refused' })
+  }, timeoutMs)
+  const id = tunnel.open(
+    { taskId: place.taskId, port: place.port, client },
+    {
+      onFrame: (type) => {
+        if (type === frame.opened) return end({ type: 'opened', id })
+        tunnel.drop(id)
+        end({ type: 'refused' })
+      },
+      onRoom: () => undefined,
+      onLost: () => end({ type: 'unclear' }),
+    },
+  )
 }

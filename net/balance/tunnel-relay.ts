@@ -35,6 +35,11 @@ export interface TunnelRelayPlan {
   readonly backend: TaskBackend
   readonly nowMs: () => number
   readonly onClosed: (relay: TunnelRelay) => void
+  /**
+   * The socket is one of a pair with the web thread behind it, which knows better than silence when a task may go. A pair
+   * has no reset: this takes the descriptor in place of one.
+   */
+  readonly resetPair?: () => void
 }
 
 export class TunnelRelay implements ClientFlow, PolledDescriptor, TunnelStreamUser {
@@ -140,7 +145,7 @@ export class TunnelRelay implements ClientFlow, PolledDescriptor, TunnelStreamUs
         if (this.#credit > 2 ** 31) return tunnel.breakOff('gives too much credit')
         return this.#resume()
       case frame.drain:
-        if (isClient) this.#endSilent(false)
+        if (isClient && this.#plan.resetPair === undefined) this.#endSilent(false)
         return
       case frame.close:
         this.#isClosing = true
@@ -311,10 +316,11 @@ export class TunnelRelay implements ClientFlow, PolledDescriptor, TunnelStreamUs
   #close(isBroken: boolean): void {
     if (!this.#isOpen) return
     this.#isOpen = false
-    const { fd, id, tunnel, tools } = this.#plan
+    const { fd, id, tunnel, tools, resetPair } = this.#plan
     tools.poller.forget(fd)
-    if (isBroken) tools.calls.reset(fd)
-    else tools.calls.close(fd)
+    if (!isBroken) tools.calls.close(fd)
+    else if (resetPair === undefined) tools.calls.reset(fd)
+    else resetPair()
     tunnel.widen(windowBytesMin - this.#windowBytes)
     tunnel.drop(id)
     this.#backlog.drop(this.#backlog.length)

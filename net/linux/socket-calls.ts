@@ -32,7 +32,9 @@ const IP_TRANSPARENT = 19
 const IP_BIND_ADDRESS_NO_PORT = 24
 const IPV6_TRANSPARENT = 75
 const sendFlags = MSG_DONTWAIT | MSG_NOSIGNAL
+const MSG_PEEK = 2
 const SHUT_WR = 1
+const SHUT_RDWR = 2
 const F_SETPIPE_SZ = 1031
 const SPLICE_F_MOVE_NONBLOCK = 3
 
@@ -170,6 +172,11 @@ export class SocketCalls {
     return this.#call(this.#callees.read, fd, this.#buffer, bufferBytes)
   }
 
+  /** The same, and the bytes stay to be read. */
+  peek(fd: number): Result {
+    return this.#call(this.#callees.recv, fd, this.#buffer, bufferBytes, MSG_PEEK)
+  }
+
   /** The same into other memory, at an address as `Memory.locate` gives it. */
   readTo(fd: number, at: number, length: number): Result {
     return this.#call(this.#callees.read, fd, at, length)
@@ -220,6 +227,11 @@ export class SocketCalls {
   /** Says that nothing more will come. */
   end(fd: number): void {
     this.#call(this.#callees.shutdown, fd, SHUT_WR)
+  }
+
+  /** Of one of a pair: what has come can still be read, then the end; nothing can be sent. */
+  endBoth(fd: number): void {
+    this.#call(this.#callees.shutdown, fd, SHUT_RDWR)
   }
 
   close(fd: number): void {

@@ -28,6 +28,7 @@ import {
   socketAddressBytes,
 } from './socket-address.ts'
 
+const F_DUPFD_CLOEXEC = 1030
 const TCP_INFO = 11
 const TCP_THIN_LINEAR_TIMEOUTS = 16
 
@@ -225,11 +226,16 @@ export function takeDescriptor(socket: Socket): number {
     throw new CodedError('unavailable', 'the connection ended before it was taken over')
   }
   try {
-    return checked('dup of a connection', libc().dup(fd))
+    return copyDescriptor(fd)
   } finally {
     // Node closes its own descriptor; the connection ends with the last one.
     socket.destroy()
   }
+}
+
+/** Another descriptor of the same socket, the caller's to close. Throws unavailable. */
+export function copyDescriptor(fd: number): number {
+  return checked('dup of a socket', libc().fcntl(fd, F_DUPFD_CLOEXEC, 0n))
 }
 
 function setOption(fd: number, option: { level: number; name: number; value: number }): void {

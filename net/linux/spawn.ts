@@ -100,10 +100,13 @@ export function makeFifo(path: string): void {
   checked(`new fifo ${path}`, libc().mkfifo(cString(path), 0o600))
 }
 
-/** Two sockets that are joined: a pipe for both directions. */
-export function openSocketPair(): { readonly own: number; readonly other: number } {
+/** Two sockets that are joined: a pipe for both directions. `flags`: SOCK_NONBLOCK. Throws unavailable. */
+export function openSocketPair(flags = 0): { readonly own: number; readonly other: number } {
   const ends = Buffer.alloc(8)
-  checked('new socket pair', libc().socketpair(AF_UNIX, SOCK_STREAM | SOCK_CLOEXEC, 0, ends))
+  checked(
+    'new socket pair',
+    libc().socketpair(AF_UNIX, SOCK_STREAM | SOCK_CLOEXEC | flags, 0, ends),
+  )
   return { own: ends.readInt32LE(0), other: ends.readInt32LE(4) }
 }
 

@@ -11,6 +11,15 @@ const SCHED_RESET_ON_FORK = 0x4000_0000
 /** Nine times the weight of a usual thread. */
 const preferredNice = -10
 
+/** A third of the weight of a usual thread. */
+const yieldingNice = 5
+
+/** Lets the calling thread come after the others, whatever priority those have been given. */
+export function deferThisThread(): void {
+  const calls = libc()
+  calls.setpriority(PRIO_PROCESS, 0, calls.getpriority(PRIO_PROCESS, 0) + yieldingNice)
+}
+
 /**
  * Prefers the calling thread, and neither threads nor programs that it starts. Does nothing without the right to, and
  * where whoever has started the agent has chosen a priority.
