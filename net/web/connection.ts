@@ -19,7 +19,7 @@ export interface ByteStream {
   readonly close: () => void
   /** Closes at once, so that the other side hears of a break. The user hears nothing more. */
   readonly reset: () => void
-  /** Does something when all that is ready in this turn was served; at once outside of a turn. */
+  /** Does something when all that is ready in this turn was served. */
   readonly soon: (act: () => void) => void
   /** Of the steady clock, as of this turn. */
   readonly nowMs: () => number

@@ -69,3 +69,22 @@ export const headBytesMax = 64 * 1024
 export const fieldsMax = 100
 /** From its first byte, or from the start of a connection, to its last. */
 export const headMsMax = 10_000
+
+/** The value of the first field with this name, which is given in lower case. */
+export function fieldOf(fields: Fields, name: string): string | undefined {
+  for (let at = 0; at < fields.length; at += 2) {
+    const own = fields[at]
+    if (own?.length === name.length && own.toLowerCase() === name) return fields[at + 1]
+  }
+  return undefined
+}
+
+/** `isDropped` is asked with names in lower case. */
+export function withoutFields(fields: Fields, isDropped: (name: string) => boolean): string[] {
+  const kept: string[] = []
+  for (let at = 0; at < fields.length; at += 2) {
+    const name = fields[at] ?? ''
+    if (!isDropped(name.toLowerCase())) kept.push(name, fields[at + 1] ?? '')
+  }
+  return kept
+}

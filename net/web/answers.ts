@@ -1,0 +1,39 @@
+// Answers that a node gives by itself: plain text that says what happened, never markup.
+
+import type { Fields, ResponseHead } from './message.ts'
+
+export interface OwnAnswer {
+  readonly status: number
+  /** ASCII; a line end is added. */
+  readonly text: string
+  readonly fields?: Fields
+}
+
+const reasons: Readonly<Record<number, string>> = {
+  200: 'OK',
+  308: 'Permanent Redirect',
+  400: 'Bad Request',
+  401: 'Unauthorized',
+  404: 'Not Found',
+  408: 'Request Timeout',
+  421: 'Misdirected Request',
+  429: 'Too Many Requests',
+  431: 'Request Header Fields Too Large',
+  501: 'Not Implemented',
+  502: 'Bad Gateway',
+  503: 'Service Unavailable',
+  504: 'Gateway Timeout',
+  505: 'HTTP Version Not Supported',
+}
+
+/** Its head and its body; that is empty for a request of the method HEAD. */
+export function spellAnswer(
+  { status, text, fields = [] }: OwnAnswer,
+  method: string,
+): { readonly head: ResponseHead; readonly body: Buffer } {
+  const whole = Buffer.from(status === 200 ? text : `${text}\n`, 'latin1')
+  const body = method === 'HEAD' ? whole.subarray(0, 0) : whole
+  const own = ['Content-Type', 'text/plain', 'X-Content-Type-Options', 'nosniff']
+  const all = [...fields, ...own, 'Content-Length', String(whole.length)]
+  return { head: { status, reason: reasons[status] ?? '', fields: all, length: body.length }, body }
+}

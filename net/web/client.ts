@@ -1,0 +1,318 @@
+// A client of the web thread, once it is known to ask for one of our names: its connection, and what becomes of each of
+// its requests.
+//
+//   name --> certificate covers it? --> ACME challenge? --> path --> to HTTPS? --> password --> its own links to a task
+
+import { parseIp } from '../../core/base/address.ts'
+import type { Descriptors } from '../balance/descriptors.ts'
+import type { ProxiedPair } from '../balance/proxy-protocol.ts'
+import type { Scheme } from '../balance/web-messages.ts'
+import type { OwnAnswer } from './answers.ts'
+import type { PasswordChecker } from './basic-auth.ts'
+import type { ClientConnection } from './connection.ts'
+import { Exchange, type ExchangeHost } from './exchange.ts'
+import { forwardedFields, type Origin } from './forwarded.ts'
+import { serveHttp1 } from './http1/client-connection.ts'
+import { serveHttp2 } from './http2/client-connection.ts'
+import { LinkPool } from './link-pool.ts'
+import { fieldOf, headMsMax, type RequestHead, type Send, withoutFields } from './message.ts'
+import {
+  findRoute,
+  isAmong,
+  nameOf,
+  type Routed,
+  type Site,
+  type Sites,
+  type Upstream,
+} from './sites.ts'
+import { SocketStream } from './socket-stream.ts'
+import type { StreamTools } from './stream-tools.ts'
+import type { TaskLinks } from './task-links.ts'
+import type { TlsSession } from './tls-session.ts'
+
+/** What a client needs of its thread. */
+export interface ClientHost extends ExchangeHost {
+  readonly tools: StreamTools
+  readonly links: TaskLinks
+  readonly descriptors: Descriptors
+  readonly sites: () => Sites
+  /** True while a service publishes that port, and gets the clients of other names. */
+  readonly isShared: (scheme: Scheme) => boolean
+  /** Counts its head among those that wait, until it is settled; false if they are too many. */
+  readonly keep: (exchange: Exchange, head: RequestHead) => boolean
+  readonly checkPassword: PasswordChecker['check']
+  /** Connections of one address to one upstream, as far as that has a bound. */
+  readonly connectionCounts: Map<string, number>
+}
+
+export interface Arrival {
+  readonly fd: number
+  readonly scheme: Scheme
+  /** Who has connected, and to what. */
+  readonly pair: ProxiedPair
+  /** What that one has said in a PROXY header. */
+  readonly proxied: ProxiedPair | undefined
+  readonly atMs: number
+  readonly onClosed: () => void
+}
+
+/** The client as one upstream sees it. */
+interface Visit {
+  readonly upstream: Upstream
+  readonly origin: Origin
+  readonly pair: ProxiedPair
+}
+
+const challengePath = /^\/\.well-known\/acme-challenge\/([\w-]{1,256})$/
+/** A task's silence is noticed first, so that its client gets an answer. */
+const graceMs = 2_000
+/** Upstreams and names that one connection may ask for. */
+const poolsMax = 256
+
+export class WebClient {
+  readonly stream: SocketStream
+  readonly #host: ClientHost
+  readonly #arrival: Arrival
+  readonly #pools = new Map<string, LinkPool>()
+  /** Its keys of `connectionCounts`. */
+  #counted: Set<string> | undefined
+  #connection: ClientConnection | undefined
+  /** The name that its certificate was chosen for. */
+  #shownName = ''
+  #idleMsMax: number
+  #linkCount = 0
+  // Most clients ask for one name and one service, again and again.
+  #last: { authority: string; sites: Sites; name: string; site: Site | OwnAnswer } | undefined
+  #visit: Visit | undefined
+
+  constructor(host: ClientHost, arrival: Arrival, idleMsMax: number) {
+    this.#host = host
+    this.#arrival = arrival
+    this.#idleMsMax = idleMsMax
+    this.stream = new SocketStream({
+      ...{ tools: host.tools, fd: arrival.fd },
+      peer: 'client',
+      onSecure: () => this.speak(this.stream.tls?.isHttp2 === true),
+      onClosed: () => this.#onClosed(),
+    })
+  }
+
+  /** No request is under way. */
+  get isIdle(): boolean {
+    return this.#connection?.isIdle ?? true
+  }
+
+  /** It speaks TLS, and is shown the certificate of this site. */
+  secure(session: TlsSession, site: Site): void {
+    this.#shownName = site.name
+    this.stream.secure(session)
+  }
+
+  speak(isHttp2: boolean): void {
+    this.#connection = (isHttp2 ? serveHttp2 : serveHttp1)(this.stream, this.#send)
+  }
+
+  retire(): void {
+    if (this.#connection === undefined) this.stream.close()
+    else this.#connection.retire()
+  }
+
+  /** Once a second. */
+  expire(nowMs: number): void {
+    const { stream } = this
+    const connection = this.#connection
+    stream.expire(nowMs)
+    if (stream.isClosed) return
+    connection?.expire(nowMs)
+    const silentMs = nowMs - stream.activeAtMs
+    if (connection?.isIdle === true && silentMs >= this.#idleMsMax) connection.retire()
+    const isLate = connection === undefined && nowMs - this.#arrival.atMs >= headMsMax
+    if (isLate || nowMs - stream.activeAtMs >= this.#idleMsMax + graceMs + this.#heldMs)
+      stream.fail()
+  }
+
+  /** While a link is dialed or in use, its own bounds end the wait. */
+  get #heldMs(): number {
+    return this.#linkCount > 0 ? headMsMax : 0
+  }
+
+  readonly #send: Send = (head, response) => {
+    const exchange = new Exchange(this.#host, head, response)
+    const found = this.#host.keep(exchange, head) ? this.#route(head) : busy
+    if ('status' in found) exchange.answer(found)
+    else this.#admit(exchange, head, found)
+    return exchange
+  }
+
+  #route(head: RequestHead): (Routed & { readonly site: Site }) | OwnAnswer {
+    const { target, authority } = head
+    const sites = this.#host.sites()
+    if (this.#last?.authority !== authority || this.#last.sites !== sites) {
+      const name = nameOf(authority)
+      this.#last = { authority, sites, name, site: this.#siteOf(sites, name) }
+    }
+    const { site, name } = this.#last
+    if ('status' in site) return site
+    const token = site.isOrdered ? challengePath.exec(target)?.[1] : undefined
+    if (token !== undefined && sites.accountThumbprint !== undefined) {
+      return { status: 200, text: `${token}.${sites.accountThumbprint}` }
+    }
+    const found = findRoute(site, target)
+    if (found === undefined)
+      return { status: 404, text: `no service answers for this path of ${name}` }
+    if (found === 'ambiguous') return ambiguous
+    return { route: found.route, target: found.target, site }
+  }
+
+  #siteOf(sites: Sites, name: string): Site | OwnAnswer {
+    const { scheme } = this.#arrival
+    const site = sites.find(name)
+    if (site === undefined && !this.#host.isShared(scheme)) {
+      return { status: 404, text: `no service of this cluster has the name ${name}` }
+    }
+    if (site === undefined || scheme === 'http') return site ?? misdirected
+    if (site.certificate === undefined) return misdirected
+    const isCovered = site.name === this.#shownName || this.stream.tls?.covers(name) === true
+    return isCovered ? site : misdirected
+  }
+
+  /** Sends it to HTTPS, asks for a password, or forwards it. */
+  #admit(exchange: Exchange, head: RequestHead, found: Routed & { readonly site: Site }): void {
+    const { route, site } = found
+    const { upstream, basicAuth } = route
+    const visit = this.#visitOf(upstream)
+    const name = this.#last?.name ?? ''
+    exchange.serviceName = upstream.serviceName
+    this.#idleMsMax = upstream.policy.idleTimeoutMs
+    const hasHttps = route.http === 'redirect' && site.certificate?.isStandIn === false
+    if (hasHttps && !isSecure(head, visit.origin))
+      return exchange.answer(redirect(name, head.target))
+    if (basicAuth === undefined) return this.#forward(exchange, head, { ...found, visit, name })
+    const authorization = fieldOf(head.fields, 'authorization')
+    this.#host.checkPassword(basicAuth, authorization, visit.origin.address, (verdict) => {
+      if (exchange.isOver) return
+      if (verdict !== 'right')
+        return exchange.answer(verdict === 'busy' ? busy : ask(basicAuth.realm))
+      // One is checked: the task must not see another.
+      const fields = withoutFields(head.fields, (one) => one === 'authorization')
+      if (!basicAuth.isRemoved) fields.push('Authorization', authorization ?? '')
+      this.#forward(exchange, { ...head, fields }, { ...found, visit, name })
+    })
+  }
+
+  #forward(
+    exchange: Exchange,
+    head: RequestHead,
+    { route, target, visit, name }: Routed & { readonly visit: Visit; readonly name: string },
+  ): void {
+    const { upstream, pair, origin } = visit
+    if (!this.#count(visit)) return exchange.answer(greedy(upstream))
+    // HTTP/2 has no way to switch.
+    const protocol =
+      route.protocol === 'h2c' && head.upgrade !== undefined ? 'http' : route.protocol
+    const serverName = protocol === 'https' && parseIp(name) === undefined ? name : ''
+    const key = protocol === 'http' ? upstream.key : `${upstream.key} ${protocol} ${serverName}`
+    let pool = this.#pools.get(key)
+    if (pool?.options.policy !== upstream.policy) {
+      if (pool === undefined && this.#pools.size >= poolsMax) return exchange.answer(misdirected)
+      const options = {
+        ...{ links: this.#host.links, places: this.#places, upstream: upstream.key },
+        ...{ pair, policy: upstream.policy, protocol, serverName },
+      }
+      pool ??= new LinkPool(options)
+      pool.options = options
+      this.#pools.set(key, pool)
+    }
+    const prefix = route.isStripped && route.path !== '/' ? route.path : undefined
+    const { method, authority, length, takesTrailers, upgrade } = head
+    const fields = forwardedFields(head, origin, prefix)
+    exchange.forward({ method, target, authority, fields, length, takesTrailers, upgrade }, pool)
+  }
+
+  /** A PROXY header is believed by those services that list its sender. */
+  #visitOf(upstream: Upstream): Visit {
+    if (this.#visit?.upstream === upstream) return this.#visit
+    const { pair: own, proxied, scheme } = this.#arrival
+    const isBelieved = proxied !== undefined && isAmong(upstream.proxies, own.source.address)
+    const pair = isBelieved ? proxied : own
+    const { address } = pair.source
+    const isTrusted = isAmong(upstream.proxies, address)
+    this.#visit = {
+      ...{ upstream, pair },
+      origin: { address, isTrusted, scheme, port: pair.destination.port },
+    }
+    return this.#visit
+  }
+
+  /** False if its address has as many other connections to the upstream as that allows. */
+  #count({ upstream, origin }: Visit): boolean {
+    const { clientConnectionsMax } = upstream.policy
+    if (clientConnectionsMax === 0 || origin.isTrusted) return true
+    const key = `${upstream.key} ${origin.address}`
+    if (this.#counted?.has(key) === true) return true
+    const counts = this.#host.connectionCounts
+    const count = counts.get(key) ?? 0
+    if (count >= clientConnectionsMax) return false
+    counts.set(key, count + 1)
+    this.#counted ??= new Set()
+    this.#counted.add(key)
+    return true
+  }
+
+  /** The client's own place has a descriptor for its first link. */
+  readonly #places = {
+    take: (): boolean => {
+      if (this.#linkCount > 0 && !this.#host.descriptors.take()) return false
+      this.#linkCount += 1
+      return true
+    },
+    giveBack: (): void => {
+      this.#linkCount -= 1
+      if (this.#linkCount > 0) this.#host.descriptors.giveBack()
+    },
+  }
+
+  #onClosed(): void {
+    const counts = this.#host.connectionCounts
+    for (const key of this.#counted ?? []) {
+      const count = counts.get(key) ?? 0
+      if (count > 1) counts.set(key, count - 1)
+      else counts.delete(key)
+    }
+    for (const pool of this.#pools.values()) pool.close()
+    this.#arrival.onClosed()
+  }
+}
+
+/** A balancer that has ended TLS itself says so: to send its client to HTTPS would never end. */
+function isSecure(head: RequestHead, origin: Origin): boolean {
+  if (origin.scheme === 'https') return true
+  return origin.isTrusted && fieldOf(head.fields, 'x-forwarded-proto') === 'https'
+}
+
+/** Browsers would keep it for good, also when HTTPS is switched off. */
+function redirect(name: string, target: string): OwnAnswer {
+  const place = `https://${name.includes(':') ? `[${name}]` : name}${target === '*' ? '' : target}`
+  return { status: 308, text: place, fields: ['Location', place, 'Cache-Control', 'max-age=3600'] }
+}
+
+function ask(realm: string): OwnAnswer {
+  const quoted = realm.replaceAll(/[^ -~]/g, '?').replaceAll(/["\\]/g, '\\$&')
+  const fields = ['WWW-Authenticate', `Basic realm="${quoted}", charset="UTF-8"`]
+  return { status: 401, text: 'this needs a name and a password', fields }
+}
+
+function greedy({ serviceName, policy }: Upstream): OwnAnswer {
+  const text = `service ${serviceName} takes ${policy.clientConnectionsMax} connections of one address`
+  return { status: 429, text }
+}
+
+const misdirected: OwnAnswer = { status: 421, text: 'this name needs a connection of its own' }
+const busy: OwnAnswer = {
+  ...{ status: 503, text: 'too many requests wait on this node' },
+  fields: ['Retry-After', '1'],
+}
+const ambiguous: OwnAnswer = {
+  status: 400,
+  text: 'bad request: this path can be read as one that needs a password; write it plainly',
+}

@@ -1,0 +1,105 @@
+// Bodies of HTTP/1.1 (RFC 9112, 6 and 7): where one ends in the bytes that come, and its frame in those that leave.
+//
+//   size [;extensions] CRLF --> data --> CRLF --> size ...          size 0 --> trailers --> ended
+
+import type { ByteStream } from '../connection.ts'
+import type { Fields } from '../message.ts'
+import { formatFields, readTrailers } from './head.ts'
+import { HeadCollector } from './head-collector.ts'
+
+/** So many bytes, or chunks, or all until the connection ends. */
+export type Framing = number | 'chunked' | 'until-end'
+
+const sizeLineBytesMax = 1_024
+const token = "[!#$%&'*+.^_`|~\\w-]+"
+const sizeLine = new RegExp(
+  `^0{0,16}([\\da-fA-F]{1,13})(?:;${token}(?:=(?:${token}|"[\\t !#-[\\]-~]*"))?)*\\r\\n$`,
+)
+
+export class BodyReader {
+  state: 'size' | 'data' | 'data-end' | 'trailers' | 'ended' | 'bad' = 'ended'
+  /** When it has ended, if it had any. */
+  trailers: Fields | undefined
+  #isChunked = false
+  #left = 0
+  #line = ''
+  #collector: HeadCollector | undefined
+
+  get isOver(): boolean {
+    return this.state === 'ended' || this.state === 'bad'
+  }
+
+  /** True for a body that the end of its connection completes. */
+  get isOpenEnded(): boolean {
+    return this.#left === Infinity
+  }
+
+  begin(framing: Framing): void {
+    this.trailers = undefined
+    this.#isChunked = framing === 'chunked'
+    this.#left = typeof framing === 'number' ? framing : framing === 'chunked' ? 0 : Infinity
+    this.state = this.#isChunked ? 'size' : this.#left === 0 ? 'ended' : 'data'
+  }
+
+  /** Reads until the body is over or the bytes are, and returns where that is. */
+  read(bytes: Buffer, from: number, onData: (piece: Buffer) => void): number {
+    let at = from
+    while (at < bytes.length && !this.isOver) {
+      if (this.state === 'trailers') at = this.#readTrailers(bytes, at)
+      else if (this.state !== 'data') at = this.#readLine(bytes, at)
+      else {
+        const start = at
+        at = Math.min(bytes.length, at + this.#left)
+        this.#left -= at - start
+        if (this.#left === 0) this.state = this.#isChunked ? 'data-end' : 'ended'
+        onData(at - start === bytes.length ? bytes : bytes.subarray(start, at))
+      }
+    }
+    return at
+  }
+
+  #readLine(bytes: Buffer, from: number): number {
+    const lf = bytes.indexOf(0x0a, from)
+    const to = lf < 0 ? bytes.length : lf + 1
+    const isSize = this.state === 'size'
+    if (this.#line.length + to - from > (isSize ? sizeLineBytesMax : 2)) {
+      this.state = 'bad'
+      return to
+    }
+    const line = this.#line + bytes.toString('latin1', from, to)
+    this.#line = lf < 0 ? line : ''
+    if (lf < 0) return to
+    if (isSize) this.#takeSize(line)
+    else this.state = line === '\r\n' ? 'size' : 'bad'
+    return to
+  }
+
+  #takeSize(line: string): void {
+    const digits = sizeLine.exec(line)?.[1]
+    this.#left = Number.parseInt(digits ?? '0', 16)
+    this.state = digits === undefined ? 'bad' : this.#left === 0 ? 'trailers' : 'data'
+  }
+
+  #readTrailers(bytes: Buffer, from: number): number {
+    this.#collector ??= new HeadCollector({ isStrict: true })
+    const end = this.#collector.take(bytes, from)
+    if (end === 'more') return bytes.length
+    const trailers = typeof end === 'number' ? readTrailers(this.#collector.text) : undefined
+    this.state = trailers === undefined ? 'bad' : 'ended'
+    if (trailers !== undefined && trailers.length > 0) this.trailers = trailers
+    return typeof end === 'number' ? end : bytes.length
+  }
+}
+
+/** Returns what the stream's `write` does. */
+export function writeChunk(stream: ByteStream, bytes: Uint8Array): boolean {
+  // One without bytes would be the last.
+  if (bytes.length === 0) return true
+  stream.writeText(`${bytes.length.toString(16)}\r\n`)
+  stream.write(bytes)
+  return stream.writeText('\r\n')
+}
+
+export function writeLastChunk(stream: ByteStream, trailers: Fields = []): void {
+  stream.writeText(`0\r\n${formatFields(trailers)}\r\n`)
+}

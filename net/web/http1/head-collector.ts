@@ -1,0 +1,66 @@
+// Collects the lines of a head, or of trailers, up to the empty one, however they are cut into pieces. Each byte is
+// looked at once, and a head that comes whole is not copied.
+
+import { headBytesMax } from '../message.ts'
+
+const LF = 0x0a
+const CR = 0x0d
+
+export class HeadCollector {
+  /** After `take` has returned a position: all the lines, the empty one too. */
+  text = ''
+  readonly #isStrict: boolean
+  #kept: Buffer | undefined
+  #count = 0
+  /** Of the present line. */
+  #lineBytes = 0
+  #isAfterCr = false
+
+  /** `isStrict`: a line that ends without CR is a fault. */
+  constructor({ isStrict }: { readonly isStrict: boolean }) {
+    this.#isStrict = isStrict
+  }
+
+  get isEmpty(): boolean {
+    return this.#count === 0
+  }
+
+  /** Where in `bytes` the head has ended, or why it has not. After a fault it is of no more use. */
+  take(bytes: Buffer, from: number): number | 'more' | 'too-long' | 'bare-lf' {
+    const limit = Math.min(bytes.length, from + headBytesMax - this.#count)
+    let lineAt = from - this.#lineBytes
+    for (let at = from; at < limit; at++) {
+      if (bytes[at] !== LF) continue
+      const isAfterCr = at > from ? bytes[at - 1] === CR : this.#isAfterCr
+      if (!isAfterCr && this.#isStrict) return 'bare-lf'
+      if (at - lineAt === (isAfterCr ? 1 : 0)) return this.#end(bytes, from, at + 1)
+      lineAt = at + 1
+    }
+    if (limit < bytes.length) return 'too-long'
+    this.#keep(bytes, from, limit)
+    this.#lineBytes = limit - lineAt
+    if (limit > from) this.#isAfterCr = bytes[limit - 1] === CR
+    return 'more'
+  }
+
+  #end(bytes: Buffer, from: number, to: number): number {
+    if (this.#kept === undefined) this.text = bytes.toString('latin1', from, to)
+    else this.text = this.#keep(bytes, from, to).toString('latin1', 0, this.#count)
+    this.#kept = undefined
+    this.#count = 0
+    this.#lineBytes = 0
+    this.#isAfterCr = false
+    return to
+  }
+
+  #keep(bytes: Buffer, from: number, to: number): Buffer {
+    const needed = this.#count + to - from
+    if (this.#kept === undefined || needed > this.#kept.length) {
+      const larger = Buffer.allocUnsafe(Math.min(2 * needed, headBytesMax))
+      this.#kept?.copy(larger, 0, 0, this.#count)
+      this.#kept = larger
+    }
+    this.#count += bytes.copy(this.#kept, this.#count, from, to)
+    return this.#kept
+  }
+}

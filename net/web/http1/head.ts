@@ -1,0 +1,268 @@
+// Heads of HTTP/1.1 (RFC 9112), read from and written as texts with a character for each byte. Pure.
+//
+// Of a request nothing is guessed: whatever two readers might understand differently is refused. No head is passed on
+// as it came; each is written anew, with one way to tell where its body ends.
+
+import {
+  type Fields,
+  fieldsMax,
+  type RequestHead,
+  type ResponseHead,
+  unknownLength,
+  withoutFields,
+} from '../message.ts'
+
+/** Why a request is not taken: its status, and a sentence for the client. */
+export interface Refusal {
+  readonly status: number
+  readonly text: string
+}
+
+export interface ReadRequest {
+  readonly head: RequestHead
+  /** HTTP/1.0: it knows neither chunks nor interim answers. */
+  readonly isOld: boolean
+  readonly isLast: boolean
+}
+
+export interface ReadResponse {
+  readonly head: ResponseHead
+  readonly isChunked: boolean
+  readonly isLast: boolean
+}
+
+/** Those that llhttp, Node's parser, knows for HTTP; without CONNECT, for we are no proxy to anywhere. */
+const methods: ReadonlySet<string> = new Set(
+  [
+    'GET HEAD POST PUT DELETE OPTIONS PATCH QUERY TRACE PURGE LINK UNLINK SOURCE',
+    'ACL BIND CHECKOUT COPY LOCK MERGE MKACTIVITY MKCALENDAR MKCOL MOVE PROPFIND PROPPATCH REBIND REPORT',
+    'SEARCH UNBIND UNLOCK M-SEARCH NOTIFY SUBSCRIBE UNSUBSCRIBE',
+  ].flatMap((line) => line.split(' ')),
+)
+
+const requestLine = /^([A-Za-z_-]+) ([!"$-~]+) HTTP\/(\d\.\d)\r\n/
+const statusLine = /^HTTP\/1\.([01]) ([1-9]\d\d)(?: ([\t -~\x80-\xff]*))?\r?\n/
+const strictLines = /(?:[!#$%&'*+.^_`|~\w-]+:[\t -~\x80-\xff]*\r\n)*\r\n$/y
+/** Small servers and their scripts end lines with LF alone (RFC 9112, 2.2). */
+const looseLines = /(?:[!#$%&'*+.^_`|~\w-]+:[\t -~\x80-\xff]*\r?\n)*\r?\n$/y
+const absoluteTarget = /^https?:\/\/([^/?]+)(.*)$/i
+const authority = /^(?:[\w.-]+|\[[\da-fA-F:.]+\])(?::\d{0,5})?$/
+const decimal = /^\d{1,15}$/
+const upgradeToken = /^[\w.-]+(?:\/[\w.-]+)?$/
+
+/** The fields of a head, with those taken out that say how it travels. */
+class SortedFields {
+  fields: string[] = []
+  count = 0
+  readonly hosts: string[] = []
+  readonly lengths: string[] = []
+  /** Lower case; of several fields, joined. */
+  codings: string | undefined
+  connection = ''
+  upgrade = ''
+  te = ''
+
+  /** Of lines that have been checked. */
+  constructor(text: string, from: number) {
+    for (let at = from, end = text.indexOf('\n', at); end - at > 1; end = text.indexOf('\n', at)) {
+      const colon = text.indexOf(':', at)
+      this.#take(text.slice(at, colon), trimmed(text, colon + 1, end))
+      at = end + 1
+    }
+    if (this.connection === '' || this.connection === 'keep-alive') return
+    const named = new Set(listOf(this.connection))
+    this.fields = withoutFields(this.fields, (name) => named.has(name))
+  }
+
+  #take(name: string, value: string): void {
+    this.count += 1
+    switch (name.toLowerCase()) {
+      case 'host':
+        return void this.hosts.push(value)
+      case 'content-length':
+        return void this.lengths.push(value)
+      case 'transfer-encoding':
+        this.codings = `${this.codings === undefined ? '' : `${this.codings},`}${value.toLowerCase()}`
+        return
+      case 'connection':
+        this.connection = joined(this.connection, value.toLowerCase())
+        return
+      case 'upgrade':
+        this.upgrade = joined(this.upgrade, value)
+        return
+      case 'te':
+        this.te = joined(this.te, value.toLowerCase())
+        return
+      case 'keep-alive':
+      case 'proxy-connection':
+        return
+      default:
+        this.fields.push(name, value)
+    }
+  }
+
+  asks(option: string): boolean {
+    return (
+      this.connection === option ||
+      (this.connection !== '' && listOf(this.connection).includes(option))
+    )
+  }
+}
+
+/** `text` is a whole head, with its empty line. */
+export function readRequestHead(text: string): ReadRequest | Refusal {
+  const [line, method = '', rawTarget = '', version] = requestLine.exec(text) ?? []
+  if (line === undefined) return bad('the first line is not METHOD TARGET HTTP/1.1')
+  if (version !== '1.1' && version !== '1.0') {
+    return { status: 505, text: `HTTP/${version} is not spoken in this way: use HTTP/1.1` }
+  }
+  if (!methods.has(method)) return { status: 501, text: 'this method is not passed on' }
+  strictLines.lastIndex = line.length
+  if (!strictLines.test(text))
+    return bad('a field is not NAME: VALUE on one line that ends with CRLF')
+  const sorted = new SortedFields(text, line.length)
+  if (sorted.count > fieldsMax) {
+    return { status: 431, text: `${sorted.count} fields are more than ${fieldsMax}` }
+  }
+  const [host = ''] = sorted.hosts
+  if (sorted.hosts.length !== 1 || !authority.test(host))
+    return bad('it needs one Host with a name')
+  const target = originForm({ method, target: rawTarget, host })
+  if (target === undefined) return bad('its target is no path of that Host')
+  const isOld = version === '1.0'
+  const length = requestLength(sorted, isOld)
+  if (typeof length !== 'number') return length
+  const takesTrailers = sorted.te !== '' && listOf(sorted.te).includes('trailers')
+  const upgrade = isOld || length !== 0 ? undefined : upgradeOf(sorted)
+  const fields = withOneCookie(sorted.fields)
+  return {
+    head: { method, target, authority: host, fields, length, takesTrailers, upgrade },
+    isOld,
+    isLast: sorted.asks('close') || (isOld && !sorted.asks('keep-alive')),
+  }
+}
+
+function originForm(line: { method: string; target: string; host: string }): string | undefined {
+  const { method, target, host } = line
+  if (target.charCodeAt(0) === 0x2f || (target === '*' && method === 'OPTIONS')) return target
+  const [, named, rest = ''] = absoluteTarget.exec(target) ?? []
+  const isPlain = named !== undefined && !named.includes('_')
+  if (!isPlain || named.toLowerCase() !== host.toLowerCase()) return undefined
+  return rest.startsWith('/') ? rest : `/${rest}`
+}
+
+function requestLength({ lengths, codings }: SortedFields, isOld: boolean): number | Refusal {
+  const [length = '0'] = lengths
+  if (lengths.length + (codings === undefined ? 0 : 1) > 1)
+    return bad('it has more than one length')
+  if (codings === undefined)
+    return decimal.test(length) ? Number(length) : bad('its length is no number')
+  if (isOld) return bad('HTTP/1.0 has no Transfer-Encoding')
+  return codings === 'chunked' ? unknownLength : bad('its Transfer-Encoding is not "chunked"')
+}
+
+/** Never h2c: behind it the client could ask the task for anything, whatever the routes say. */
+function upgradeOf(sorted: SortedFields): string | undefined {
+  const { upgrade } = sorted
+  if (upgrade === '' || !sorted.asks('upgrade') || !upgradeToken.test(upgrade)) return undefined
+  return /^(h2c?|http|tls)(\/|$)/i.test(upgrade) ? undefined : upgrade
+}
+
+function withOneCookie(fields: string[]): Fields {
+  let first = -1
+  for (let at = 0; at < fields.length; at += 2) {
+    const name = fields[at] ?? ''
+    if (name.length !== 6 || name.toLowerCase() !== 'cookie') continue
+    if (first < 0) first = at
+    else {
+      fields[first + 1] += `; ${fields.splice(at, 2)[1]}`
+      at -= 2
+    }
+  }
+  return fields
+}
+
+/** Undefined for what is no answer to that request. */
+export function readResponseHead(text: string, request: RequestHead): ReadResponse | undefined {
+  const [line, minor, code, reason = ''] = statusLine.exec(text) ?? []
+  if (line === undefined) return undefined
+  looseLines.lastIndex = line.length
+  if (!looseLines.test(text)) return undefined
+  const sorted = new SortedFields(text, line.length)
+  const { fields, lengths, codings } = sorted
+  const status = Number(code)
+  const [stated] = lengths
+  const isChunked = codings !== undefined
+  if (isChunked && codings !== 'chunked') return undefined
+  if (lengths.some((one) => one !== stated || !decimal.test(one))) return undefined
+  if (status === 101) {
+    if (request.upgrade === undefined || sorted.upgrade === '') return undefined
+    fields.push('Upgrade', sorted.upgrade)
+    return {
+      head: { status, reason, fields, length: unknownLength },
+      isChunked: false,
+      isLast: true,
+    }
+  }
+  const isEmpty = status < 200 || status === 204 || status === 304 || request.method === 'HEAD'
+  const hasLength = stated !== undefined && !isChunked && status >= 200 && status !== 204
+  if (hasLength) fields.push('Content-Length', stated)
+  const length = isEmpty ? 0 : hasLength ? Number(stated) : unknownLength
+  const isUnclear = isChunked ? stated !== undefined : length === unknownLength
+  const isLast = isUnclear || sorted.asks('close') || (minor === '0' && !sorted.asks('keep-alive'))
+  return { head: { status, reason, fields, length }, isChunked: isChunked && !isEmpty, isLast }
+}
+
+/** `text`: the lines after the last chunk, with the empty one. Undefined if they are no fields, or say a length. */
+export function readTrailers(text: string): Fields | undefined {
+  strictLines.lastIndex = 0
+  if (!strictLines.test(text)) return undefined
+  const { fields, count } = new SortedFields(text, 0)
+  return count <= fieldsMax && count * 2 === fields.length ? fields : undefined
+}
+
+export function formatRequestHead(head: RequestHead): string {
+  const { method, target, length, upgrade } = head
+  const start = `${method} ${target} HTTP/1.1\r\nHost: ${head.authority}\r\n`
+  let end = ''
+  if (length === unknownLength) end = 'Transfer-Encoding: chunked\r\n'
+  else if (length > 0 || (method !== 'GET' && method !== 'HEAD'))
+    end = `Content-Length: ${length}\r\n`
+  if (upgrade !== undefined) end += `Connection: Upgrade\r\nUpgrade: ${upgrade}\r\n`
+  else if (head.takesTrailers) end += 'Connection: TE\r\nTE: trailers\r\n'
+  return `${start}${formatFields(head.fields)}${end}\r\n`
+}
+
+/** `framing`: whole lines about the connection and the body's end. */
+export function formatResponseHead(
+  { status, reason, fields }: ResponseHead,
+  framing: string,
+): string {
+  return `HTTP/1.1 ${status} ${reason}\r\n${formatFields(fields)}${framing}\r\n`
+}
+
+export function formatFields(fields: Fields): string {
+  let text = ''
+  for (let at = 0; at < fields.length; at += 2) text += `${fields[at]}: ${fields[at + 1]}\r\n`
+  return text
+}
+
+function bad(why: string): Refusal {
+  return { status: 400, text: `bad request: ${why}` }
+}
+
+/** Without blanks and tabs around it, and the CR before `to`. */
+function trimmed(text: string, from: number, to: number): string {
+  let [start, end] = [from, to]
+  while (start < end && text.charCodeAt(start) <= 0x20) start++
+  while (end > start && text.charCodeAt(end - 1) <= 0x20) end--
+  return text.slice(start, end)
+}
+
+function joined(list: string, more: string): string {
+  return list === '' ? more : `${list},${more}`
+}
+
+function listOf(text: string): readonly string[] {
+  return text.split(',').map((item) => trimmed(item, 0, item.length))
+}

@@ -1,0 +1,158 @@
+// HTTP/1.1 with a task: one request at a time, and the connection is kept only where both messages have ended as their
+// heads said. Bytes that nobody has asked for end it.
+
+import type { ByteStream, ByteStreamUser, TaskConnection, TaskResponseSink } from '../connection.ts'
+import { type Fields, type RequestHead, type RequestSink, unknownLength } from '../message.ts'
+import { BodyReader, writeChunk, writeLastChunk } from './body.ts'
+import { formatRequestHead, readResponseHead } from './head.ts'
+import { HeadCollector } from './head-collector.ts'
+
+/** Interim answers (1xx) to one request. */
+const interimsMax = 16
+
+export function openHttp1Task(stream: ByteStream): TaskConnection {
+  return new Http1Task(stream)
+}
+
+/** One request and its answer. It outlives its use in the hands of the exchange, and then does nothing. */
+class Turn implements RequestSink {
+  isSent: boolean
+  hasAnswer = false
+  interims = 0
+  readonly request: RequestHead
+  readonly response: TaskResponseSink
+  readonly #task: Http1Task
+
+  constructor(task: Http1Task, request: RequestHead, response: TaskResponseSink) {
+    this.#task = task
+    this.request = request
+    this.response = response
+    this.isSent = request.length === 0
+  }
+
+  data(bytes: Uint8Array): boolean {
+    if (this.#task.turn !== this) return true
+    const { stream } = this.#task
+    return this.request.length === unknownLength ? writeChunk(stream, bytes) : stream.write(bytes)
+  }
+
+  end(trailers?: Fields): void {
+    if (this.#task.turn !== this || this.isSent) return
+    const { stream } = this.#task
+    this.isSent = true
+    if (this.request.length === unknownLength) writeLastChunk(stream, trailers)
+    else if (this.request.upgrade !== undefined) stream.end()
+  }
+
+  resume(): void {
+    if (this.#task.turn === this) this.#task.stream.resume()
+  }
+
+  abort(): void {
+    if (this.#task.turn === this) this.#task.abort()
+  }
+}
+
+class Http1Task implements TaskConnection, ByteStreamUser {
+  turn: Turn | undefined
+  readonly stream: ByteStream
+  readonly #collector = new HeadCollector({ isStrict: false })
+  readonly #body = new BodyReader()
+  #isLast = false
+
+  constructor(stream: ByteStream) {
+    this.stream = stream
+    stream.use(this)
+  }
+
+  get hasRoom(): boolean {
+    return this.turn === undefined && !this.#isLast
+  }
+
+  get isIdle(): boolean {
+    return this.turn === undefined
+  }
+
+  send(head: RequestHead, response: TaskResponseSink): RequestSink {
+    this.turn = new Turn(this, head, response)
+    this.stream.writeText(formatRequestHead(head))
+    return this.turn
+  }
+
+  retire(): void {
+    this.#isLast = true
+    if (this.turn === undefined) this.stream.close()
+  }
+
+  abort(): void {
+    this.turn = undefined
+    this.#isLast = true
+    this.stream.reset()
+  }
+
+  onData(bytes: Buffer): void {
+    const { turn } = this
+    if (turn === undefined) return this.abort()
+    let at = 0
+    while (!turn.hasAnswer) {
+      at = this.#readHead(turn, bytes, at)
+      if (at < 0 || this.turn !== turn) return
+    }
+    at = this.#body.read(bytes, at, this.#passOn)
+    if (this.turn !== turn || !this.#body.isOver) return
+    if (this.#body.state === 'bad') return this.onBreak()
+    this.#isLast ||= at < bytes.length
+    this.#finish(turn)
+  }
+
+  onEnd(): void {
+    const { turn } = this
+    if (turn === undefined) this.retire()
+    else if (turn.hasAnswer && this.#body.isOpenEnded) this.#finish(turn)
+    else this.onBreak()
+  }
+
+  onBreak(): void {
+    const { turn } = this
+    this.abort()
+    turn?.response.abort()
+  }
+
+  onDrain(): void {
+    this.turn?.response.resume()
+  }
+
+  /** Where it has ended; -1 if it has not. */
+  #readHead(turn: Turn, bytes: Buffer, from: number): number {
+    const end = from < bytes.length ? this.#collector.take(bytes, from) : 'more'
+    if (end === 'more') return -1
+    const read =
+      typeof end === 'number' ? readResponseHead(this.#collector.text, turn.request) : undefined
+    if (read === undefined || typeof end !== 'number' || turn.interims++ > interimsMax) {
+      this.onBreak()
+      return -1
+    }
+    const { head, isChunked, isLast } = read
+    if (head.status === 101) turn.isSent = false
+    if (head.status >= 200 || head.status === 101) {
+      turn.hasAnswer = true
+      this.#isLast ||= isLast
+      const plain = head.length === unknownLength ? 'until-end' : head.length
+      this.#body.begin(isChunked ? 'chunked' : plain)
+    }
+    turn.response.head(head)
+    return end
+  }
+
+  readonly #passOn = (piece: Buffer): void => {
+    if (this.turn?.response.data(piece) === false) this.stream.pause()
+  }
+
+  #finish(turn: Turn): void {
+    this.turn = undefined
+    // To hear of its end.
+    this.stream.resume()
+    if (this.#isLast || !turn.isSent) this.retire()
+    turn.response.end(this.#body.trailers)
+  }
+}

@@ -1,0 +1,256 @@
+// Port 80 or 443 in the web thread: it accepts clients, waits for their first bytes, and makes a WebClient of each that
+// wants one of our names. The others go to the service that publishes the port, or are told that there is none.
+
+import type { Cidr } from '../../core/base/address.ts'
+import { hasCode, reasonOf } from '../../core/base/error.ts'
+import type { Log } from '../../core/base/log-record.ts'
+import { ClientAdmission } from '../balance/client-admission.ts'
+import { destinationOf } from '../balance/listen.ts'
+import type { IngressLimits } from '../balance/published-port.ts'
+import type { Publisher, Scheme, WebReport } from '../balance/web-messages.ts'
+import { EAGAIN } from '../linux/constants.ts'
+import { EPOLLIN } from '../linux/epoll.ts'
+import type { SocketAddress } from '../linux/socket-address.ts'
+import { exhaustedResults } from '../linux/socket-calls.ts'
+import { spellAnswer } from './answers.ts'
+import { type ClientHost, WebClient } from './client.ts'
+import { type FirstBytes, readFirstBytes } from './first-bytes.ts'
+import { formatResponseHead } from './http1/head.ts'
+import { headMsMax } from './message.ts'
+import { isAmong, parseProxies, type Site } from './sites.ts'
+import { endEvents, streamEvents } from './socket-stream.ts'
+import type { TlsContexts } from './tls-context.ts'
+import { TlsSession } from './tls-session.ts'
+import type { Served } from './web-loop.ts'
+
+export interface ListenerOptions {
+  readonly scheme: Scheme
+  readonly host: ClientHost
+  readonly contexts: TlsContexts
+  readonly limits: IngressLimits
+  readonly report: (report: WebReport) => void
+  readonly log: Log
+}
+
+/** A client whose first bytes have not come yet. */
+interface Newcomer extends Served {
+  readonly fd: number
+  readonly client: SocketAddress
+  readonly atMs: number
+  /** All that its descriptor has reported. */
+  events: number
+}
+
+/** Each may be a handshake: so many take some 5 ms, and then the others have their turn. */
+const acceptsPerTurn = 16
+/** Records of TLS with a fatal alert (RFC 8446, 6). */
+const alerts = {
+  unrecognizedName: Buffer.of(21, 3, 3, 0, 2, 2, 112),
+  internalError: Buffer.of(21, 3, 3, 0, 2, 2, 80),
+}
+
+export class Listener {
+  readonly #options: ListenerOptions
+  readonly #admission: ClientAdmission
+  readonly #newcomers = new Set<Newcomer>()
+  readonly #clients = new Set<WebClient>()
+  #socket: { readonly fd: number; isWatched: boolean } | undefined
+  /** The balancers of the service that publishes the port; undefined: none does. */
+  #publisher: readonly Cidr[] | undefined
+
+  constructor(options: ListenerOptions) {
+    const { limits, host } = options
+    const clock = { nowMs: () => host.tools.loop.nowMs }
+    this.#options = options
+    this.#admission = new ClientAdmission({ limits, descriptors: host.descriptors, clock }, () =>
+      [...this.#clients]
+        .filter(({ isIdle }) => isIdle)
+        .map(({ stream }) => ({
+          activeAtMs: () => stream.activeAtMs,
+          destroy: () => stream.fail(),
+        })),
+    )
+  }
+
+  get clientCount(): number {
+    return this.#admission.count
+  }
+
+  get isShared(): boolean {
+    return this.#publisher !== undefined
+  }
+
+  /** True while it does not accept for want of descriptors; `expire` tries again. */
+  get isPaused(): boolean {
+    return this.#socket?.isWatched === false
+  }
+
+  setPublisher(publisher: Publisher | undefined): void {
+    this.#publisher = publisher && parseProxies(publisher)
+  }
+
+  /** The descriptor is ours from now on. */
+  listen(fd: number): void {
+    this.unlisten()
+    this.#socket = { fd, isWatched: false }
+    this.#watch()
+  }
+
+  /** Those that have come go on. */
+  unlisten(): void {
+    const { loop } = this.#options.host.tools
+    if (this.#socket?.isWatched === true) loop.remove(this.#socket.fd)
+    if (this.#socket !== undefined) loop.calls.close(this.#socket.fd)
+    this.#socket = undefined
+  }
+
+  /** Requests under way end, and no others are taken. */
+  retire(): void {
+    this.unlisten()
+    for (const newcomer of this.#newcomers) this.#sendAway(newcomer)
+    for (const client of this.#clients) client.retire()
+  }
+
+  close(): void {
+    this.retire()
+    for (const client of this.#clients) client.stream.fail()
+  }
+
+  /** Once a second. */
+  expire(nowMs: number): void {
+    const { loop } = this.#options.host.tools
+    this.#watch()
+    for (const newcomer of this.#newcomers) {
+      // The other service may be one that speaks first.
+      if (nowMs - newcomer.atMs >= headMsMax) this.#sendAway(newcomer)
+    }
+    for (const client of this.#clients) loop.attempt(() => client.expire(nowMs))
+  }
+
+  #watch(): void {
+    const socket = this.#socket
+    if (socket === undefined || socket.isWatched) return
+    const onReady = (): void => this.#acceptAll(socket)
+    socket.isWatched = this.#options.host.tools.loop.add(socket.fd, EPOLLIN, { onReady })
+  }
+
+  #acceptAll(socket: { readonly fd: number; isWatched: boolean }): void {
+    const { loop } = this.#options.host.tools
+    for (let count = 0; count < acceptsPerTurn; count++) {
+      const fd = loop.calls.accept(socket.fd)
+      if (fd === -EAGAIN) return
+      if (fd < 0 && exhaustedResults.has(fd)) {
+        // The kernel would go on telling of clients that cannot be taken.
+        socket.isWatched = false
+        return loop.remove(socket.fd)
+      }
+      // Others tell of a client that is gone already.
+      if (fd >= 0) this.#take(fd, loop.calls.peer())
+    }
+  }
+
+  #take(fd: number, client: SocketAddress): void {
+    const { loop } = this.#options.host.tools
+    if (!this.#admission.admit(client.host)) return loop.calls.reset(fd)
+    const newcomer: Newcomer = {
+      ...{ fd, client, atMs: loop.nowMs, events: 0 },
+      onReady: (_fd, events) => this.#look(newcomer, events),
+      onFault: () => this.#drop(newcomer),
+    }
+    this.#newcomers.add(newcomer)
+    if (!loop.add(fd, streamEvents, newcomer)) this.#drop(newcomer)
+  }
+
+  #look(newcomer: Newcomer, events: number): void {
+    const { scheme, host } = this.#options
+    const { calls } = host.tools.loop
+    newcomer.events |= events
+    if ((events & (EPOLLIN | endEvents)) === 0) return
+    const count = calls.peek(newcomer.fd)
+    if (count === -EAGAIN) return
+    if (count <= 0) return this.#sendAway(newcomer)
+    const { buffer, byteOffset } = calls.bytes(count)
+    const address = newcomer.client.host
+    const isProxy =
+      isAmong(host.sites().proxies, address) || isAmong(this.#publisher ?? [], address)
+    const { isShared } = this
+    const first = readFirstBytes(Buffer.from(buffer, byteOffset, count), {
+      scheme,
+      isProxy,
+      isShared,
+    })
+    if (first !== undefined) this.#decide(newcomer, first)
+    else if ((newcomer.events & endEvents) !== 0) this.#sendAway(newcomer)
+  }
+
+  #decide(newcomer: Newcomer, first: FirstBytes): void {
+    const { scheme, host, limits } = this.#options
+    const { fd, client, atMs } = newcomer
+    const { protocol, name, proxy } = first
+    const sites = host.sites()
+    const destination = destinationOf(fd)
+    const local = (proxy?.pair?.destination ?? destination).address
+    const unnamed = protocol === 'tls' ? sites.findUnnamed(local) : undefined
+    const site = name === undefined ? unnamed : sites.find(name)
+    const isOurs = scheme === 'http' ? site !== undefined : site?.certificate !== undefined
+    if (this.isShared && !isOurs) return this.#sendAway(newcomer)
+    const pair = { source: { address: client.host, port: client.port }, destination }
+    const onClosed = (): void => {
+      this.#clients.delete(web)
+      this.#admission.dismiss(client.host)
+    }
+    const arrival = { fd, scheme, pair, proxied: proxy?.pair, atMs, onClosed }
+    const web = new WebClient(host, arrival, limits.tcpIdleMs)
+    this.#newcomers.delete(newcomer)
+    this.#clients.add(web)
+    host.tools.loop.pass(fd, web.stream)
+    if (proxy !== undefined) host.tools.loop.calls.readTo(fd, host.tools.received.at, proxy.length)
+    if (protocol === 'tls') this.#secure(web, isOurs ? site : undefined)
+    else if (protocol === 'other') refuse(web, scheme)
+    else web.speak(protocol === 'http2')
+    if (!web.stream.isClosed) web.stream.onReady(fd, newcomer.events | EPOLLIN)
+  }
+
+  #secure(web: WebClient, site: Site | undefined): void {
+    const { host, contexts, log } = this.#options
+    try {
+      const context = site?.certificate && contexts.serverOf(site.certificate)
+      if (site !== undefined && context !== undefined) {
+        return web.secure(new TlsSession(host.tools.tls, context), site)
+      }
+    } catch (error) {
+      if (!hasCode(error, 'invalid-argument', 'unavailable')) throw error
+      log('error', 'hosts.no-tls', { name: site?.name ?? '', reason: reasonOf(error) })
+    }
+    web.stream.write(site === undefined ? alerts.unrecognizedName : alerts.internalError)
+    web.stream.close()
+  }
+
+  /** To the service that publishes the port; where none does, it is closed. */
+  #sendAway(newcomer: Newcomer): void {
+    const { scheme, host, report } = this.#options
+    const { fd, client } = newcomer
+    if (!this.isShared) return this.#drop(newcomer)
+    this.#newcomers.delete(newcomer)
+    this.#admission.dismiss(client.host)
+    host.tools.loop.remove(fd)
+    report({ type: 'foreign', scheme, fd, client })
+  }
+
+  #drop(newcomer: Newcomer): void {
+    const { loop } = this.#options.host.tools
+    if (!this.#newcomers.delete(newcomer)) return
+    this.#admission.dismiss(newcomer.client.host)
+    loop.pass(newcomer.fd, undefined)
+    loop.calls.close(newcomer.fd)
+  }
+}
+
+/** Mostly it is somebody who has mixed the two ports up. */
+function refuse({ stream }: WebClient, scheme: Scheme): void {
+  const text = `bad request: this port speaks ${scheme.toUpperCase()}, ask for ${scheme}://...`
+  const { head, body } = spellAnswer({ status: 400, text }, '')
+  stream.writeText(formatResponseHead(head, 'Connection: close\r\n'))
+  stream.write(body)
+  stream.close()
+}

@@ -1,0 +1,174 @@
+// Sites: which name and path lead to which upstream. Made anew of each table, and never changed. Pure.
+
+import { type Cidr, containsIp, formatIp, parseCidr, parseIp } from '../../core/base/address.ts'
+import type { HostSite, SiteRoute } from '../../core/dispatch/host-table.ts'
+import type { WebTable, WebUpstream } from '../balance/web-messages.ts'
+
+export interface Site extends Omit<HostSite, 'routes'> {
+  /** The longest path first. */
+  readonly routes: readonly Route[]
+  readonly hasPasswords: boolean
+}
+
+export interface Route extends Omit<SiteRoute, 'upstream'> {
+  readonly upstream: Upstream
+}
+
+export interface Upstream extends WebUpstream {
+  readonly proxies: readonly Cidr[]
+}
+
+export interface Routed {
+  readonly route: Route
+  /** What the task is asked for. */
+  readonly target: string
+}
+
+export class Sites {
+  readonly accountThumbprint: string | undefined
+  /** Balancers that any service lists. */
+  readonly proxies: readonly Cidr[]
+  readonly #sites = new Map<string, Site>()
+  readonly #ofAddresses: readonly Site[]
+
+  constructor(table: WebTable) {
+    const upstreams = new Map(
+      table.upstreams.map((one) => [one.key, { ...one, proxies: parseProxies(one.policy) }]),
+    )
+    for (const site of table.sites) {
+      const routes = site.routes
+        .flatMap((route) => {
+          const upstream = upstreams.get(route.upstream)
+          return upstream === undefined ? [] : [{ ...route, upstream }]
+        })
+        .sort((a, b) => textOf(b).length - textOf(a).length)
+      const hasPasswords = routes.some(({ basicAuth }) => basicAuth !== undefined)
+      this.#sites.set(site.name, { ...site, routes, hasPasswords })
+    }
+    const trustedProxies = new Set(table.upstreams.flatMap(({ policy }) => policy.trustedProxies))
+    this.accountThumbprint = table.accountThumbprint
+    this.proxies = parseProxies({ trustedProxies: [...trustedProxies] })
+    this.#ofAddresses = [...this.#sites.values()].filter(
+      ({ name, certificate }) => certificate !== undefined && parseIp(name) !== undefined,
+    )
+  }
+
+  /** `name` as `nameOf` gives it. A wildcard stands for one label, as in certificates. */
+  find(name: string): Site | undefined {
+    const own = this.#sites.get(name)
+    const dot = name.indexOf('.')
+    return own !== undefined || dot <= 0 ? own : this.#sites.get(`*${name.slice(dot)}`)
+  }
+
+  /** For TLS without a name: that of the address which the client came to; behind NAT, the only one for an address. */
+  findUnnamed(localAddress: string): Site | undefined {
+    const sites = this.#ofAddresses
+    return sites.length === 1 ? sites[0] : sites.find(({ name }) => name === localAddress)
+  }
+}
+
+export function parseProxies(policy: {
+  readonly trustedProxies: readonly string[]
+}): readonly Cidr[] {
+  return policy.trustedProxies.flatMap((text) => parseCidr(text) ?? [])
+}
+
+export function isAmong(networks: readonly Cidr[], address: string): boolean {
+  const ip = networks.length === 0 ? undefined : parseIp(address)
+  return ip !== undefined && networks.some((network) => containsIp(network, ip))
+}
+
+/** The name in a Host field or a TLS hello as sites are called; '' for what cannot be one. */
+export function nameOf(authority: string): string {
+  const [, name, ip6] = /^(?:([\w.-]+?)\.?|\[([\da-f:.]+)\])(?::\d*)?$/i.exec(authority) ?? []
+  if (name !== undefined) return name.toLowerCase()
+  const ip = parseIp(ip6 ?? '')
+  return ip === undefined ? '' : formatIp(ip)
+}
+
+/**
+ * The route of a target; undefined: none. `ambiguous`: servers read such a path in different ways, and one of these
+ * leads behind a password that its own route does not ask for.
+ */
+export function findRoute(site: Site, target: string): Routed | 'ambiguous' | undefined {
+  const { routes } = site
+  const [first] = routes
+  if (first?.path === '/') return { route: first, target }
+  const mark = target.indexOf('?')
+  const [raw, query] = mark < 0 ? [target, ''] : [target.slice(0, mark), target.slice(mark)]
+  const decoded = raw.includes('%') ? decodeUnreserved(raw) : raw
+  const path = withoutDots(decoded)
+  const route = routes.find((one) =>
+    takes(one, {
+      path: one.prefix?.isCaseless === true ? path.toLowerCase() : path,
+      text: textOf(one),
+    }),
+  )
+  if (route === undefined) return undefined
+  if (site.hasPasswords && isAmbiguous(routes, route, path)) return 'ambiguous'
+  if (route.isStripped && route.path !== '/') {
+    const rest = path.slice(route.path.length)
+    // What a plain prefix leaves may begin with dots that were none before.
+    return { route, target: (rest.startsWith('/') ? rest : withoutDots(`/${rest}`)) + query }
+  }
+  // The task must not come to another place by the dots than we have.
+  return { route, target: path === decoded ? target : path + query }
+}
+
+function textOf({ prefix, path }: Pick<Route, 'prefix' | 'path'>): string {
+  return prefix?.text ?? path
+}
+
+/** `text` is the route's own, spelt as the path is. */
+function takes(
+  route: Route,
+  { path, text }: { readonly path: string; readonly text: string },
+): boolean {
+  if (text === '/') return true
+  const isWhole = path.length === text.length || path[text.length] === '/'
+  return path.startsWith(text) && (isWhole || route.prefix !== undefined)
+}
+
+/** Servers decode slashes, take backslashes for them, join them, pass over ";parameters", and do not mind the case. */
+function isAmbiguous(routes: readonly Route[], found: Route, path: string): boolean {
+  if (!/[%\\;A-Z]|\/\//.test(path) && routes.every((one) => !/[%A-Z]/.test(one.path))) return false
+  const unwrapped = decodeAll(path).replaceAll('\\', '/').toLowerCase()
+  const readings = [unwrapped, unwrapped.replaceAll(/;[^/]*/g, '')].flatMap((one) => {
+    const joined = one.replaceAll(/\/+/g, '/')
+    return [joined, withoutDots(joined), withoutDots(one).replaceAll(/\/+/g, '/')]
+  })
+  return readings.some((reading) => {
+    const other = routes.find((one) =>
+      takes(one, { path: reading, text: decodeAll(textOf(one)).toLowerCase() }),
+    )
+    const password = other?.basicAuth
+    return password !== undefined && password.users.join() !== found.basicAuth?.users.join()
+  })
+}
+
+/** RFC 3986, 6.2.2: these mean the same either way. */
+function decodeUnreserved(path: string): string {
+  return path.replaceAll(/%[\da-f]{2}/gi, (escaped) => {
+    const plain = decodeAll(escaped)
+    return /[\w.~-]/.test(plain) ? plain : escaped.toUpperCase()
+  })
+}
+
+function decodeAll(path: string): string {
+  return path.replaceAll(/%([\da-f]{2})/gi, (_, hex: string) =>
+    String.fromCharCode(Number.parseInt(hex, 16)),
+  )
+}
+
+/** RFC 3986, 5.2.4. */
+function withoutDots(path: string): string {
+  if (!path.includes('/.')) return path
+  const segments = path.split('/').slice(1)
+  const kept: string[] = []
+  for (const segment of segments) {
+    if (segment === '..') kept.pop()
+    else if (segment !== '.') kept.push(segment)
+  }
+  if (segments.at(-1) === '.' || segments.at(-1) === '..') kept.push('')
+  return `/${kept.join('/')}`
+}

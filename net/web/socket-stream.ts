@@ -1,0 +1,379 @@
+// A ByteStream over a socket, with TLS or without, by system calls alone.
+//
+//   open --close()--> closing: all that was written leaves --> lingering: what still comes is thrown away --> closed
+//     \--reset(), or it breaks---------------------------------------------------------------------------------^
+//
+// Only clients are lingered for: to close a socket with unread bytes resets it, and the answer that explains why the
+// rest was not read would be lost. The descriptor reports changes only (edge-triggered), so what it has said is kept.
+
+import { EAGAIN } from '../linux/constants.ts'
+import { EPOLLERR, EPOLLET, EPOLLHUP, EPOLLIN, EPOLLOUT, EPOLLRDHUP } from '../linux/epoll.ts'
+import type { ByteStream, ByteStreamUser } from './connection.ts'
+import { type Area, readBytesMax, type StreamTools, stagedBytesMax } from './stream-tools.ts'
+import { recordBytesMax, type TlsSession } from './tls-session.ts'
+import type { Served } from './web-loop.ts'
+
+export const streamEvents = EPOLLIN | EPOLLOUT | EPOLLRDHUP | EPOLLET
+export const endEvents = EPOLLRDHUP | EPOLLHUP | EPOLLERR
+/** Reads before the others have their turn. */
+const readsPerTurn = 4
+const lingerMsMax = 5_000
+
+export interface SocketStreamOptions {
+  readonly tools: StreamTools
+  /** The stream's from now on. */
+  readonly fd: number
+  /** A task's is read to its end also when it has broken: it may have answered before. */
+  readonly peer: 'client' | 'task'
+  /** The handshake of TLS is over; comes before any bytes. */
+  readonly onSecure?: () => void
+  /** The descriptor is closed, and the user has been told if that was not its own doing. */
+  readonly onClosed: (how: 'closed' | 'reset' | 'broken') => void
+}
+
+const nobody: ByteStreamUser = {
+  ...{ onData: () => undefined, onEnd: () => undefined },
+  ...{ onBreak: () => undefined, onDrain: () => undefined },
+}
+
+export class SocketStream implements ByteStream, Served {
+  /** When bytes last went either way. */
+  activeAtMs: number
+  /** On the wire. */
+  receivedBytes = 0
+  sentBytes = 0
+  readonly #options: SocketStreamOptions
+  readonly #tools: StreamTools
+  readonly #fd: number
+  #user = nobody
+  #tls: TlsSession | undefined
+  #state: 'open' | 'closing' | 'lingering' | 'closed' = 'open'
+  /** As they go on the wire, and the socket has not taken them yet. */
+  #backlog: Buffer[] | undefined
+  /** Written before the handshake was over. */
+  #early: Buffer[] | undefined
+  #isPaused = false
+  #isReadable = false
+  /** The end is near: reading goes on until it has come, also after a short read. */
+  #isEnding = false
+  #hasEnded = false
+  /** Nothing can be sent any more, and its end is a break. */
+  #isFailing = false
+  #isToEnd = false
+  #isShut = false
+  #isDrainOwed = false
+
+  /** The caller lets the loop watch the descriptor for it. */
+  constructor(options: SocketStreamOptions) {
+    this.#options = options
+    this.#tools = options.tools
+    this.#fd = options.fd
+    this.activeAtMs = options.tools.loop.nowMs
+  }
+
+  get isClosed(): boolean {
+    return this.#state === 'closed'
+  }
+
+  get tls(): TlsSession | undefined {
+    return this.#tls
+  }
+
+  /** All that is written or read from now on is TLS. The session is the stream's. */
+  secure(session: TlsSession): void {
+    this.flush()
+    this.#tls = session
+    if (this.#options.peer === 'client') return
+    session.open(this.#tools.received.at, 0, this.#tools.plain.at)
+    this.#sendSealed()
+  }
+
+  use(user: ByteStreamUser): void {
+    this.#user = user
+  }
+
+  write(bytes: Uint8Array): boolean {
+    const tools = this.#tools
+    if (this.#state !== 'open' || this.#isToEnd) return true
+    for (let from = 0; from < bytes.length; from += stagedBytesMax) {
+      const piece =
+        bytes.length > stagedBytesMax ? bytes.subarray(from, from + stagedBytesMax) : bytes
+      this.#makeRoom(piece.length)
+      tools.staged.bytes.set(piece, tools.stagedCount)
+      tools.stagedCount += piece.length
+    }
+    return this.#hasRoom()
+  }
+
+  writeText(text: string): boolean {
+    const tools = this.#tools
+    if (this.#state !== 'open' || this.#isToEnd) return true
+    if (text.length > stagedBytesMax) return this.write(Buffer.from(text, 'latin1'))
+    this.#makeRoom(text.length)
+    tools.stagedCount += tools.staged.bytes.write(text, tools.stagedCount, 'latin1')
+    return this.#hasRoom()
+  }
+
+  /** Sends what this stream has staged. */
+  flush(): void {
+    const tools = this.#tools
+    if (tools.writer !== this) return
+    const count = tools.stagedCount
+    tools.writer = undefined
+    tools.stagedCount = 0
+    const tls = this.#tls
+    if (count === 0 || this.#state === 'closed') return
+    if (tls === undefined) return this.#send(tools.staged, count)
+    if (tls.state === 'handshake') {
+      this.#early ??= []
+      this.#early.push(Buffer.from(tools.staged.bytes.subarray(0, count)))
+      return
+    }
+    tls.seal(tools.staged.at, count)
+    this.#sendSealed()
+    if (tls.state === 'broken') this.noteFailure()
+  }
+
+  pause(): void {
+    this.#isPaused = true
+  }
+
+  resume(): void {
+    if (!this.#isPaused) return
+    this.#isPaused = false
+    if (this.#isReadable) this.#tools.loop.again(this.#fd, this)
+  }
+
+  end(): void {
+    if (this.#isToEnd || this.#state === 'closed') return
+    this.flush()
+    this.#isToEnd = true
+    this.#tls?.end()
+    if (this.#tls !== undefined) this.#sendSealed()
+    this.#shutWhenEmpty()
+  }
+
+  close(): void {
+    if (this.#state !== 'open') return
+    this.flush()
+    this.#user = nobody
+    this.#state = 'closing'
+    this.#isPaused = false
+    if (this.#isToEnd) this.#shutWhenEmpty()
+    else this.end()
+  }
+
+  reset(): void {
+    // What was written is sent as far as it goes: half an answer says more than none.
+    this.flush()
+    this.#user = nobody
+    this.#finish('reset')
+  }
+
+  /** Closes it as if it had broken. */
+  fail(): void {
+    this.#finish('broken')
+  }
+
+  /** Called once a second. */
+  expire(nowMs: number): void {
+    if (this.#state === 'lingering' && nowMs - this.activeAtMs >= lingerMsMax)
+      this.#finish('closed')
+  }
+
+  soon(act: () => void): void {
+    this.#tools.loop.soon(act)
+  }
+
+  nowMs(): number {
+    return this.#tools.loop.nowMs
+  }
+
+  onReady(_fd: number, events: number): void {
+    if ((events & endEvents) !== 0) this.#isEnding = true
+    if ((events & (EPOLLIN | endEvents)) !== 0) this.#isReadable = true
+    if ((events & EPOLLERR) !== 0) this.#isFailing = true
+    const isWorthReading =
+      this.#options.peer === 'task' && this.#state === 'open' && !this.#hasEnded
+    if (this.#isFailing && !isWorthReading) return this.fail()
+    if ((events & EPOLLOUT) !== 0 && this.#backlog !== undefined) this.#sendBacklog()
+    for (let count = 0; this.#isReadable && !this.#isPaused && !this.#hasEnded; count++) {
+      if (this.#state === 'closed') return
+      if (count === readsPerTurn) return this.#tools.loop.again(this.#fd, this)
+      this.#readOnce()
+    }
+  }
+
+  onFault(): void {
+    this.fail()
+  }
+
+  // Reading
+
+  #readOnce(): void {
+    const { loop, received, plain } = this.#tools
+    const tls = this.#tls
+    // The end that came with the last bytes is told by itself: their user may have paused.
+    if (tls?.state === 'ended' && this.#state === 'open') return this.#noteEnd()
+    const count = loop.calls.readTo(this.#fd, received.at, readBytesMax)
+    // A short read has taken all there was, unless it was the last one.
+    if (count < readBytesMax && !this.#isEnding) this.#isReadable = false
+    if (count === -EAGAIN && !this.#isFailing) {
+      this.#isReadable = false
+      return
+    }
+    if (count < 0) return this.fail()
+    if (count === 0) return this.#noteEnd()
+    if (this.#state !== 'open') return
+    this.activeAtMs = loop.nowMs
+    this.receivedBytes += count
+    if (tls === undefined) return this.#user.onData(received.bytes.subarray(0, count))
+    const wasShaking = tls.state === 'handshake'
+    const plainCount = tls.open(received.at, count, plain.at)
+    this.#sendSealed()
+    // Its alert has left, and is not to be overtaken by a reset.
+    if (tls.state === 'broken') return this.#finish('broken', { isReset: !wasShaking })
+    if (tls.state === 'ended') this.#isReadable = true
+    if (wasShaking && tls.state !== 'handshake') this.#noteSecure()
+    if (plainCount > 0) this.#user.onData(plain.bytes.subarray(0, plainCount))
+  }
+
+  #noteSecure(): void {
+    this.flush()
+    this.#options.onSecure?.()
+    const early = this.#early
+    this.#early = undefined
+    for (const bytes of early ?? []) this.write(bytes)
+    this.#noteRoom()
+  }
+
+  #noteEnd(): void {
+    this.#hasEnded = true
+    if (this.#state === 'lingering') return this.#finish('closed')
+    const isCutOff = this.#isFailing || this.#tls?.state === 'handshake'
+    if (isCutOff) this.fail()
+    else this.#user.onEnd()
+  }
+
+  // Writing
+
+  #makeRoom(count: number): void {
+    const tools = this.#tools
+    if (tools.writer === this && tools.stagedCount + count > stagedBytesMax) this.flush()
+    if (tools.writer !== this) tools.stageFor(this)
+  }
+
+  #hasRoom(): boolean {
+    // Only the socket can say whether it is full.
+    if (this.#tools.stagedCount >= 2 * recordBytesMax) this.flush()
+    if (this.#backlog === undefined && this.#early === undefined) return true
+    this.#isDrainOwed = true
+    return false
+  }
+
+  #noteRoom(): void {
+    if (!this.#isDrainOwed || this.#backlog !== undefined || this.#early !== undefined) return
+    this.#isDrainOwed = false
+    this.#user.onDrain()
+  }
+
+  #sendSealed(): void {
+    const { tls, sealed } = this.#tools
+    for (;;) {
+      const count = tls.takeOutput(sealed.at, sealed.bytes.length)
+      if (count > 0) this.#send(sealed, count)
+      if (count < sealed.bytes.length) return
+    }
+  }
+
+  #send(area: Area, count: number): void {
+    if (this.#isFailing || this.#isShut) return
+    const sent = this.#backlog === undefined ? this.#sendFrom(area.at, count) : 0
+    if (sent === count || this.#isFailing) return
+    this.#backlog ??= []
+    this.#backlog.push(Buffer.from(area.bytes.subarray(sent, count)))
+  }
+
+  /** How many the socket has taken. */
+  #sendFrom(at: number, count: number): number {
+    const { loop } = this.#tools
+    const sent = loop.calls.sendFrom(this.#fd, at, count)
+    if (sent < 0 && sent !== -EAGAIN) this.noteFailure()
+    if (sent <= 0) return 0
+    this.activeAtMs = loop.nowMs
+    this.sentBytes += sent
+    return sent
+  }
+
+  #sendBacklog(): void {
+    const { sealed } = this.#tools
+    const backlog = this.#backlog ?? []
+    for (let next = backlog[0]; next !== undefined; next = backlog[0]) {
+      // As many as fit, by one call.
+      let count = 0
+      for (const bytes of backlog) {
+        if (count + bytes.length > sealed.bytes.length) break
+        count += bytes.copy(sealed.bytes, count)
+      }
+      const sent = this.#sendFrom(sealed.at, count)
+      dropBytes(backlog, sent)
+      if (sent < count) return
+    }
+    this.#backlog = undefined
+    if (this.#isToEnd) this.#shutWhenEmpty()
+    else this.#noteRoom()
+  }
+
+  /** Nothing can be sent any more. The user may be in the middle of something, and hears of it in a turn of our own. */
+  noteFailure(): void {
+    if (this.#isFailing) return
+    this.#isFailing = true
+    this.#isReadable = true
+    this.#isEnding = true
+    this.#tools.loop.again(this.#fd, this)
+  }
+
+  #shutWhenEmpty(): void {
+    if (this.#backlog !== undefined && !this.#isFailing) return
+    const isLingeredFor = this.#options.peer === 'client' && !this.#hasEnded && !this.#isFailing
+    if (this.#state === 'closing' && !isLingeredFor) return this.#finish('closed')
+    if (!this.#isShut) this.#tools.loop.calls.end(this.#fd)
+    this.#isShut = true
+    if (this.#state !== 'closing') return
+    this.#state = 'lingering'
+    this.activeAtMs = this.nowMs()
+    if (this.#isReadable) this.#tools.loop.again(this.#fd, this)
+  }
+
+  #finish(how: 'closed' | 'reset' | 'broken', { isReset = how !== 'closed' } = {}): void {
+    if (this.#state === 'closed') return
+    const { loop } = this.#tools
+    const user = this.#user
+    this.#state = 'closed'
+    this.#user = nobody
+    this.#backlog = undefined
+    this.#early = undefined
+    this.#tls?.free()
+    this.#tls = undefined
+    loop.pass(this.#fd, undefined)
+    if (isReset) loop.calls.reset(this.#fd)
+    else loop.calls.close(this.#fd)
+    try {
+      user.onBreak()
+    } finally {
+      this.#options.onClosed(how)
+    }
+  }
+}
+
+function dropBytes(pieces: Buffer[], count: number): void {
+  let left = count
+  let whole = 0
+  for (const bytes of pieces) {
+    if (bytes.length > left) break
+    left -= bytes.length
+    whole += 1
+  }
+  pieces.splice(0, whole)
+  if (left > 0 && pieces[0] !== undefined) pieces[0] = pieces[0].subarray(left)
+}

@@ -1,0 +1,68 @@
+// What all socket streams of the web thread share: its loop, TLS, and four buffers. So an idle connection has none.
+//
+//   socket --> received --TLS--> plain --> user        user --> staged --TLS--> sealed --> socket
+
+import { Memory } from '../linux/memory.ts'
+import { recordBytesMax, TlsEngine } from './tls-session.ts'
+import type { WebLoop } from './web-loop.ts'
+
+export const readBytesMax = 65_536
+/** A piece that was read, with a head before it and a chunk's frame around it. */
+export const stagedBytesMax = readBytesMax + 2 * recordBytesMax
+
+/** A part of the memory: for JavaScript, and as an address for C. */
+export interface Area {
+  readonly bytes: Buffer
+  readonly at: number
+}
+
+export class StreamTools {
+  readonly loop: WebLoop
+  readonly received: Area
+  readonly plain: Area
+  readonly staged: Area
+  readonly sealed: Area
+  stagedCount = 0
+  /** Whose bytes are staged. */
+  writer: { readonly flush: () => void } | undefined
+  #isFlushDue = false
+  #tls: TlsEngine | undefined
+
+  constructor(loop: WebLoop) {
+    const sizes = [readBytesMax, readBytesMax + 2 * recordBytesMax, stagedBytesMax] as const
+    const sealedBytes = stagedBytesMax + 1_024
+    const memory = new Memory(sizes[0] + sizes[1] + sizes[2] + sealedBytes)
+    const take = (size: number): Area => {
+      const offset = memory.take(size)
+      return { bytes: Buffer.from(memory.bytes.buffer, offset, size), at: memory.locate(offset) }
+    }
+    this.loop = loop
+    this.received = take(sizes[0])
+    this.plain = take(sizes[1])
+    this.staged = take(sizes[2])
+    this.sealed = take(sealedBytes)
+  }
+
+  get tls(): TlsEngine {
+    this.#tls ??= new TlsEngine()
+    return this.#tls
+  }
+
+  /** Makes the staged bytes this writer's, after another's have left; they leave at the end of the turn at the latest. */
+  stageFor(writer: NonNullable<StreamTools['writer']>): void {
+    this.writer?.flush()
+    this.writer = writer
+    if (this.#isFlushDue) return
+    this.#isFlushDue = true
+    this.loop.soon(this.#flushLast)
+  }
+
+  close(): void {
+    this.#tls?.close()
+  }
+
+  readonly #flushLast = (): void => {
+    this.#isFlushDue = false
+    this.writer?.flush()
+  }
+}

@@ -1,0 +1,171 @@
+// TLS contexts of OpenSSL: one for each certificate, from its first client on, and one for tasks that speak HTTPS.
+//
+// TLS 1.2 and 1.3 with the ciphers of Mozilla's "intermediate" list that have ECDHE; no renegotiation, no early data.
+// Sessions are resumed by tickets, whose keys belong to one context: to one certificate, on one node.
+
+import { CodedError } from '../../core/base/error.ts'
+import type { SiteCertificate } from '../../core/dispatch/host-table.ts'
+import { cString, registerCallback } from '../linux/ffi.ts'
+import {
+  OPENSSL_NPN_NEGOTIATED,
+  openSsl,
+  SSL_CTRL_CHAIN_CERT,
+  SSL_CTRL_MODE,
+  SSL_CTRL_SET_MIN_PROTO_VERSION,
+  SSL_CTRL_SET_SESS_CACHE_MODE,
+  SSL_MODE_NO_AUTO_CHAIN,
+  SSL_MODE_RELEASE_BUFFERS,
+  SSL_OP_CIPHER_SERVER_PREFERENCE,
+  SSL_OP_NO_COMPRESSION,
+  SSL_OP_NO_RENEGOTIATION,
+  SSL_OP_PRIORITIZE_CHACHA,
+  SSL_TLSEXT_ERR_ALERT_FATAL,
+  SSL_TLSEXT_ERR_OK,
+  TLS1_2_VERSION,
+  takeOpenSslError,
+} from './openssl.ts'
+
+/** ALPN, the best first, each behind its length. Never moved: OpenSSL is given pointers into it. */
+const protocols = new Uint8Array(new ArrayBuffer(21))
+protocols.set(Buffer.from('\x02h2\x08http/1.1\x08http/1.0', 'latin1'))
+/** Without one OpenSSL would ask the terminal for that of an encrypted key. */
+const noPassword = cString('')
+
+export class TlsContexts {
+  readonly #hasAes: boolean
+  /** By chain. Undefined for one that OpenSSL has refused. */
+  readonly #servers = new Map<string, bigint | undefined>()
+  #client: bigint | undefined
+  #selectProtocol: bigint | undefined
+
+  constructor({ hasAes }: { readonly hasAes: boolean }) {
+    this.#hasAes = hasAes
+  }
+
+  /** Throws invalid-argument the first time for a certificate that cannot be served, and returns undefined from then on. */
+  serverOf(certificate: SiteCertificate): bigint | undefined {
+    if (!this.#servers.has(certificate.chain)) {
+      this.#servers.set(certificate.chain, undefined)
+      this.#servers.set(certificate.chain, this.#makeServer(certificate))
+    }
+    return this.#servers.get(certificate.chain)
+  }
+
+  /** It takes any certificate: a task is reached by its id, and has mostly signed its own. Throws unavailable. */
+  client(): bigint {
+    this.#client ??= makeContext(openSsl().TLS_client_method())
+    return this.#client
+  }
+
+  /** Frees those of all other chains; connections that use one keep it until they end. */
+  keep(chains: ReadonlySet<string>): void {
+    for (const [chain, context] of this.#servers) {
+      if (chains.has(chain)) continue
+      this.#servers.delete(chain)
+      if (context !== undefined) openSsl().SSL_CTX_free(context)
+    }
+  }
+
+  close(): void {
+    this.keep(new Set())
+    if (this.#client !== undefined) openSsl().SSL_CTX_free(this.#client)
+    this.#client = undefined
+  }
+
+  #makeServer({ chain, key }: SiteCertificate): bigint {
+    const calls = openSsl()
+    const context = makeContext(calls.TLS_server_method())
+    const order = (aes: string, chacha: string): Buffer =>
+      cString(this.#hasAes ? `${aes}:${chacha}` : `${chacha}:${aes}`)
+    this.#selectProtocol ??= registerProtocolChoice()
+    calls.SSL_CTX_set_options(context, SSL_OP_CIPHER_SERVER_PREFERENCE | SSL_OP_PRIORITIZE_CHACHA)
+    calls.SSL_CTX_set_num_tickets(context, 1n)
+    calls.SSL_CTX_set_alpn_select_cb(context, this.#selectProtocol, null)
+    const old = order('ECDHE+AES128+AESGCM:ECDHE+AESGCM', 'ECDHE+CHACHA20')
+    const recent = order(
+      'TLS_AES_128_GCM_SHA256:TLS_AES_256_GCM_SHA384',
+      'TLS_CHACHA20_POLY1305_SHA256',
+    )
+    const isGood =
+      calls.SSL_CTX_set_cipher_list(context, old) === 1 &&
+      calls.SSL_CTX_set_ciphersuites(context, recent) === 1 &&
+      withText(chain, (source) => useChain(context, source)) &&
+      withText(key, (source) => useKey(context, source))
+    if (isGood) return context
+    const reason = takeOpenSslError()
+    calls.SSL_CTX_free(context)
+    throw new CodedError('invalid-argument', `OpenSSL does not take its certificate: ${reason}`)
+  }
+}
+
+function makeContext(method: bigint): bigint {
+  const calls = openSsl()
+  const context = calls.SSL_CTX_new(method)
+  if (context === 0n) throw new CodedError('unavailable', `no TLS context: ${takeOpenSslError()}`)
+  calls.SSL_CTX_ctrl(context, SSL_CTRL_SET_MIN_PROTO_VERSION, TLS1_2_VERSION, null)
+  // An idle connection holds no buffers, 34 kB less.
+  calls.SSL_CTX_ctrl(
+    context,
+    SSL_CTRL_MODE,
+    SSL_MODE_RELEASE_BUFFERS | SSL_MODE_NO_AUTO_CHAIN,
+    null,
+  )
+  calls.SSL_CTX_ctrl(context, SSL_CTRL_SET_SESS_CACHE_MODE, 0n, null)
+  calls.SSL_CTX_set_options(context, SSL_OP_NO_RENEGOTIATION | SSL_OP_NO_COMPRESSION)
+  return context
+}
+
+/** A client that offers only other protocols is refused: it has meant another server (RFC 7301, 3.2). */
+function registerProtocolChoice(): bigint {
+  const { SSL_select_next_proto: select } = openSsl()
+  return registerCallback(
+    {
+      arguments: ['pointer', 'pointer', 'pointer', 'pointer', 'uint32', 'pointer'],
+      return: 'int32',
+    },
+    (_ssl, out, outLength, offered, length) =>
+      select(out, outLength, protocols, protocols.length, offered, length) ===
+      OPENSSL_NPN_NEGOTIATED
+        ? SSL_TLSEXT_ERR_OK
+        : SSL_TLSEXT_ERR_ALERT_FATAL,
+  )
+}
+
+/** Gives OpenSSL a text to read from, and wipes the copy afterwards. */
+function withText(text: string, read: (source: bigint) => boolean): boolean {
+  const calls = openSsl()
+  const bytes = Buffer.from(new ArrayBuffer(Buffer.byteLength(text)))
+  bytes.write(text)
+  const source = calls.BIO_new_mem_buf(bytes, bytes.length)
+  const isRead = source !== 0n && read(source)
+  calls.BIO_free(source)
+  bytes.fill(0)
+  return isRead
+}
+
+function useChain(context: bigint, source: bigint): boolean {
+  const calls = openSsl()
+  for (let count = 0; ; count++) {
+    const certificate = calls.PEM_read_bio_X509(source, null, null, noPassword)
+    if (certificate === 0n) {
+      // The end of the text is an error to OpenSSL.
+      if (count > 0) calls.ERR_clear_error()
+      return count > 0
+    }
+    const isTaken =
+      count === 0
+        ? calls.SSL_CTX_use_certificate(context, certificate) === 1
+        : calls.SSL_CTX_ctrl(context, SSL_CTRL_CHAIN_CERT, 1n, certificate) === 1n
+    calls.X509_free(certificate)
+    if (!isTaken) return false
+  }
+}
+
+function useKey(context: bigint, source: bigint): boolean {
+  const calls = openSsl()
+  const key = calls.PEM_read_bio_PrivateKey(source, null, null, noPassword)
+  if (key === 0n) return false
+  const isTaken = calls.SSL_CTX_use_PrivateKey(context, key) === 1
+  calls.EVP_PKEY_free(key)
+  return isTaken && calls.SSL_CTX_check_private_key(context) === 1
+}

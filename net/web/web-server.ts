@@ -1,0 +1,214 @@
+// The web thread as a whole: it takes the main thread's commands, turns its loop, and reports.
+//
+//   listener --> client --> exchange --> link pool --> task links --> main thread
+//
+// Node's own loop gets a turn once a second, and more often while a password is being checked: that waits for it.
+
+import { unreachable } from '../../core/base/assert.ts'
+import { reasonOf } from '../../core/base/error.ts'
+import type { Log } from '../../core/base/log-record.ts'
+import { Descriptors, openFilesMax } from '../balance/descriptors.ts'
+import type { Scheme, WebCommand, WebReport, WebSettings } from '../balance/web-messages.ts'
+import { EPOLLIN } from '../linux/epoll.ts'
+import { drainEventFd } from '../linux/eventfd.ts'
+import { PasswordChecker } from './basic-auth.ts'
+import type { ClientHost } from './client.ts'
+import type { Exchange } from './exchange.ts'
+import { Listener } from './listener.ts'
+import type { RequestHead } from './message.ts'
+import { Sites } from './sites.ts'
+import { StreamTools } from './stream-tools.ts'
+import { TaskLinks } from './task-links.ts'
+import { TlsContexts } from './tls-context.ts'
+import { WebLoop } from './web-loop.ts'
+
+export interface WebServerOptions {
+  readonly settings: WebSettings
+  /** The next command, if one waits. */
+  readonly receive: () => WebCommand | undefined
+  readonly post: (reports: readonly WebReport[]) => void
+}
+
+const sweepMs = 1_000
+/** Without any client there is nothing to sweep. */
+const sleepMs = 30_000
+const passwordTurnMs = 2
+/** Of heads whose answer has not begun: each connection of HTTP/2 may have a hundred. */
+const waitingBytesMax = 64 * 1024 * 1024
+const exchangeBytes = 1_024
+/** A bug that clients can bring about must not fill the log. */
+const faultsPerSweepMax = 3
+
+export class WebServer {
+  readonly #options: WebServerOptions
+  readonly #loop = new WebLoop((error) => this.#noteFault(error))
+  readonly #tools = new StreamTools(this.#loop)
+  readonly #contexts: TlsContexts
+  readonly #links: TaskLinks
+  readonly #listeners: Readonly<Record<Scheme, Listener>>
+  /** By service, and the first digit of their status. */
+  readonly #answers = new Map<string, number[]>()
+  #sites = new Sites({ sites: [], upstreams: [] })
+  #reports: WebReport[] = []
+  #state: 'serving' | 'finishing' | 'closed' = 'serving'
+  #passwords: PasswordChecker | undefined
+  #checkCount = 0
+  #waitingBytes = 0
+  #sweepAtMs = 0
+  #faults = 0
+
+  /** Throws unavailable. */
+  constructor(options: WebServerOptions) {
+    const { limits, wakeFd, hasAes, descriptors } = options.settings
+    const [tools, report, log] = [this.#tools, this.#report, this.#log]
+    const contexts = new TlsContexts({ hasAes })
+    this.#options = options
+    this.#contexts = contexts
+    this.#links = new TaskLinks({ tools, contexts, report })
+    const host: ClientHost = {
+      ...{ tools, links: this.#links, connectionCounts: new Map() },
+      descriptors: new Descriptors(openFilesMax(), descriptors),
+      sites: () => this.#sites,
+      isShared: (scheme) => this.#listeners[scheme].isShared,
+      soon: (act) => this.#loop.soon(act),
+      keep: (exchange, head) => this.#keep(exchange, head),
+      settle: (exchange, status) => this.#settle(exchange, status),
+      checkPassword: this.#checkPassword,
+    }
+    const common = { host, contexts, limits, report, log }
+    this.#listeners = {
+      http: new Listener({ ...common, scheme: 'http' }),
+      https: new Listener({ ...common, scheme: 'https' }),
+    }
+    this.#loop.add(wakeFd, EPOLLIN, { onReady: () => this.#takeCommands() })
+  }
+
+  /** Serves until it is told to end; then nothing of it keeps the thread alive. */
+  run(): void {
+    const loop = this.#loop
+    const { http, https } = this.#listeners
+    for (let isNodesTurn = false; !isNodesTurn; ) {
+      const isBusy = http.clientCount + https.clientCount + this.#links.count > 0
+      if (this.#state === 'closed' || (this.#state === 'finishing' && !isBusy)) return this.#close()
+      const isDue = isBusy || http.isPaused || https.isPaused || this.#answers.size > 0
+      const waitMs = isDue ? Math.max(0, Math.ceil(this.#sweepAtMs - loop.nowMs)) : sleepMs
+      loop.turn(this.#checkCount > 0 ? passwordTurnMs : waitMs)
+      isNodesTurn = this.#checkCount > 0 || loop.nowMs >= this.#sweepAtMs
+      if (loop.nowMs >= this.#sweepAtMs) this.#sweep(loop.nowMs)
+      this.#post()
+    }
+    setImmediate(() => this.run())
+  }
+
+  #takeCommands(): void {
+    const { settings, receive } = this.#options
+    drainEventFd(settings.wakeFd)
+    for (let next = receive(); next !== undefined; next = receive()) {
+      const command = next
+      this.#loop.attempt(() => this.#obey(command))
+    }
+  }
+
+  #obey(command: WebCommand): void {
+    switch (command.type) {
+      case 'table':
+        this.#sites = new Sites(command.table)
+        return this.#contexts.keep(
+          new Set(command.table.sites.flatMap(({ certificate }) => certificate?.chain ?? [])),
+        )
+      case 'listen':
+        return this.#listeners[command.scheme].listen(command.fd)
+      case 'unlisten':
+        return this.#listeners[command.scheme].unlisten()
+      case 'publisher':
+        return this.#listeners[command.scheme].setPublisher(command.publisher)
+      case 'dialed':
+        return this.#links.settle(command.id, command)
+      case 'unanswered':
+        return this.#links.settle(command.id, undefined)
+      case 'retire':
+        return this.#links.retire(command.id)
+      case 'broken':
+        return this.#links.noteBroken(command.id)
+      case 'finish':
+        if (this.#state === 'serving') this.#state = 'finishing'
+        for (const listener of Object.values(this.#listeners)) listener.retire()
+        return
+      case 'close':
+        this.#state = 'closed'
+        return
+      default:
+        unreachable(command)
+    }
+  }
+
+  #sweep(nowMs: number): void {
+    this.#sweepAtMs = nowMs + sweepMs
+    this.#faults = 0
+    this.#loop.attempt(() => this.#links.expire(nowMs))
+    for (const listener of Object.values(this.#listeners)) listener.expire(nowMs)
+    this.#links.reportUse()
+    for (const [serviceName, counts] of this.#answers) {
+      this.#report({ type: 'answers', serviceName, counts })
+    }
+    this.#answers.clear()
+  }
+
+  #keep(exchange: Exchange, { target, fields }: RequestHead): boolean {
+    let weight = exchangeBytes + target.length
+    for (const text of fields) weight += text.length
+    exchange.weight = weight
+    this.#waitingBytes += weight
+    return this.#waitingBytes <= waitingBytesMax
+  }
+
+  #settle({ weight, serviceName }: Exchange, status: number | undefined): void {
+    this.#waitingBytes -= weight
+    if (status === undefined) return
+    const counts = this.#answers.get(serviceName) ?? [0, 0, 0, 0, 0, 0]
+    const digit = Math.min(5, Math.floor(status / 100))
+    counts[digit] = (counts[digit] ?? 0) + 1
+    this.#answers.set(serviceName, counts)
+  }
+
+  readonly #checkPassword: PasswordChecker['check'] = (auth, authorization, client, onVerdict) => {
+    this.#passwords ??= new PasswordChecker((error) => this.#noteFault(error))
+    this.#checkCount += 1
+    this.#passwords.check(auth, authorization, client, (verdict) => {
+      this.#checkCount -= 1
+      this.#loop.soon(() => onVerdict(verdict))
+    })
+  }
+
+  readonly #report = (report: WebReport): void => {
+    this.#reports.push(report)
+  }
+
+  readonly #log: Log = (level, event, fields = {}) => {
+    this.#report({ type: 'log', record: { level, event, fields } })
+  }
+
+  /** Those of one turn leave together. */
+  #post(): void {
+    if (this.#reports.length === 0) return
+    this.#options.post(this.#reports)
+    this.#reports = []
+  }
+
+  #noteFault(error: unknown): void {
+    if (this.#faults++ >= faultsPerSweepMax) return
+    const stack = error instanceof Error ? (error.stack ?? '') : ''
+    this.#log('error', 'hosts.connection-failed', { reason: reasonOf(error), stack })
+  }
+
+  #close(): void {
+    for (const listener of Object.values(this.#listeners)) listener.close()
+    this.#links.close()
+    this.#passwords?.close()
+    this.#loop.turn(0)
+    this.#post()
+    this.#contexts.close()
+    this.#tools.close()
+    this.#loop.close()
+  }
+}
