@@ -6,7 +6,7 @@
 //   - It starts each job whose `id` it is not running, and aborts those that are listed no more.
 //   - A job that has submitted its command leaves the list as soon as that is applied here. One that is still listed some
 //     seconds later (there was no leader) is run again: all may be repeated.
-//   - A job with `everyMs` stays listed. It is run at once and then at that interval, and submits only what is news.
+//   - A job with `everyMs` stays listed. It is run at that interval, and submits only what is news.
 //   - A refusal `conflict` says that the job is over, or another manager's. It is no fault.
 //
 //   make-account-key -> register -> order -> complete        make-root -> sign        inspect-secret

@@ -24,6 +24,8 @@ export interface CertificateContext {
   readonly leaderId: NodeId
   /** The managers that answer the leader, itself among them. */
   readonly managers: readonly NodeId[]
+  /** True if that manager has the entry of this index in its log. Absent: all have. */
+  readonly hasEntry?: (manager: NodeId, index: number) => boolean
 }
 
 interface Pass extends CertificateContext {
@@ -34,6 +36,8 @@ interface Pass extends CertificateContext {
 
 /** A manager that answers Raft and makes no step for so long loses its work. */
 export const silenceMs = stepTimeoutMs + 30_000
+/** So does one that has not taken the entry with its attempt by then: its disk is full, or hangs. */
+const lagMs = 5_000
 const rootLifeMs = 365 * dayMs
 /** For devices whose clocks are late. */
 const backdatedMs = dayMs
@@ -163,22 +167,27 @@ function withNewWork({ wallMs }: Pass, certificate: Certificate): Certificate {
     : { ...certificate, manager: { id: manager.id, sinceMs: wallMs } }
 }
 
+/** The leader takes the place of one that is gone, for it is known to work; the next in turn that of a silent one. */
 function followManager(pass: Pass, certificate: Certificate): Certificate {
-  const { wallMs, leaderId, managers, wake } = pass
+  const { wallMs, leaderId, managers, hasEntry = () => true, wake } = pass
   const { manager, attempt, signing, secret } = certificate
-  const hasWork =
-    attempt !== undefined ||
-    signing !== undefined ||
-    (secret !== undefined && secret.verdict === undefined)
-  const isThere = manager !== undefined && managers.includes(manager.id)
-  if (isThere && !hasWork) return certificate
-  if (isThere && Math.abs(wallMs - manager.sinceMs) < silenceMs) {
-    wake(manager.sinceMs + silenceMs)
-    return certificate
+  if (manager === undefined || !managers.includes(manager.id))
+    return handTo(pass, certificate, leaderId)
+  const isToRead = secret !== undefined && secret.verdict === undefined
+  if (attempt === undefined && signing === undefined && !isToRead) return certificate
+  const isLagging = attempt !== undefined && !hasEntry(manager.id, attempt.turn)
+  const patienceMs = isLagging ? lagMs : silenceMs
+  if (Math.abs(wallMs - manager.sinceMs) >= patienceMs) {
+    return handTo(pass, certificate, isLagging ? leaderId : managerAfter(pass, manager.id))
   }
-  if (hasWork) wake(wallMs + silenceMs)
-  const id = isThere ? managerAfter(pass, manager.id) : leaderId
-  const turn = attempt === undefined ? {} : { attempt: { turn: pass.draft.index } }
+  wake(manager.sinceMs + patienceMs)
+  return certificate
+}
+
+/** An attempt gets a new turn: what the one before still says of it is refused. */
+function handTo({ draft, wallMs, wake }: Pass, certificate: Certificate, id: NodeId): Certificate {
+  wake(wallMs + lagMs)
+  const turn = certificate.attempt === undefined ? {} : { attempt: { turn: draft.index } }
   return { ...certificate, manager: { id, sinceMs: wallMs }, ...turn }
 }
 
@@ -213,12 +222,7 @@ function beginAttempts(pass: Pass): void {
     const failed = certificate.trouble?.managers?.at(-1)
     const id =
       failed === undefined ? (certificate.manager?.id ?? leaderId) : managerAfter(pass, failed.id)
-    draft.put<Certificate>({
-      ...certificate,
-      manager: { id, sinceMs: wallMs },
-      attempt: { turn: draft.index },
-    })
-    wake(wallMs + silenceMs)
+    draft.put<Certificate>(handTo(pass, { ...certificate, attempt: { turn: draft.index } }, id))
   }
 }
 

@@ -79,7 +79,11 @@ export class CertificateRunner {
     const isManager = (id: NodeId): boolean =>
       id === leaderId || draft.get('node', id)?.spec.role === 'manager'
     const managers = reachable.map(nodeOfMember).filter(isManager)
-    const wakeAtMs = keepCertificates(draft, { wallMs, leaderId, managers })
+    const { followers } = this.#context.raft
+    const hasEntry = (id: NodeId, index: number): boolean =>
+      id === leaderId ||
+      followers.some((each) => nodeOfMember(each.id) === id && each.match >= index)
+    const wakeAtMs = keepCertificates(draft, { wallMs, leaderId, managers, hasEntry })
     this.#isDirty = false
     this.#last = { members: reachable.join(), atMs: wallMs, wakeAtMs }
   }

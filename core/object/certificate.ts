@@ -24,7 +24,7 @@ export interface Certificate extends Meta<CertificateId> {
   readonly manager?: { readonly id: NodeId; readonly sinceMs: number }
 
   readonly issued?: IssuedCertificate
-  /** The manager is to get a certificate now. `turn` is a fencing token: its next command must bear it. */
+  /** The manager is to get a certificate now. `turn`, an index of the log, is a fencing token: its next command must bear it. */
   readonly attempt?: { readonly turn: number }
   readonly order?: Order
   /** Why the last attempt has failed; gone with the next certificate. */

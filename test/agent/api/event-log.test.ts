@@ -3,6 +3,7 @@
 import t from 'tap'
 import { eventOf, formatEvent, isWanted } from '../../../agent/api/event-log.ts'
 import { asId, type NodeId, type ServiceId } from '../../../core/base/id.ts'
+import type { Certificate } from '../../../core/object/certificate.ts'
 import type { Node } from '../../../core/object/node.ts'
 import type { Service } from '../../../core/object/service.ts'
 import { parseFilters } from '../../../core/store/query.ts'
@@ -84,6 +85,11 @@ t.test('an update tells what has changed', async (t) => {
     const before = after.kind === 'node' ? node : web
     t.same(eventOf({ index: 2, before, after }, 0)?.attributes, want, name)
   }
+})
+
+t.test('a certificate, which holds keys, is no event', async (t) => {
+  const after = { kind: 'certificate', id: 'shop.example', name: 'shop.example' } as Certificate
+  t.equal(eventOf({ index: 1, before: undefined, after }, 0), undefined)
 })
 
 t.test('a removal is told at its own time', async (t) => {

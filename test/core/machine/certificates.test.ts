@@ -534,3 +534,13 @@ t.test('with a full disk no order is begun', async (t) => {
   world.run(3_000)
   t.equal(world.served(shop), 'shop.example number 1')
 })
+
+t.test('a follower with a full disk loses its attempt within seconds', async (t) => {
+  const world = settled(three)
+  world.managers.fill('n1', true)
+  world.run(5_000)
+  t.same([world.managers.leader().id === 'n1', world.certificate(shop).manager?.id], [false, 'n1'])
+  world.submit({ type: 'certificate.retry', name: shop })
+  world.run(7_000)
+  t.equal(world.served(shop), 'shop.example number 1')
+})
