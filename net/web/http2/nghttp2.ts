@@ -36,7 +36,7 @@ export interface SessionUser {
   readonly onChunk: (id: number, bytes: Uint8Array) => void
   readonly onClose: (id: number, code: number) => void
   readonly bodyOf: (id: number) => BodySource | undefined
-  /** Frames to send, valid only during the call. False: `send` ends after the next DATA frame. */
+  /** Frames to send, valid only during the call. False: `send` makes no more DATA frames. */
   readonly onOutput: (bytes: Uint8Array) => boolean
 }
 
@@ -58,7 +58,8 @@ const DATA_FLAG_EOF = 1
 const DATA_FLAG_NO_END_STREAM = 2
 const DATA_FLAG_NO_COPY = 4
 const ERR_DEFERRED = -508n
-const ERR_PAUSE = -526
+const ERR_TEMPORAL_CALLBACK_FAILURE = -521
+const ERR_PAUSE = -526n
 const ERR_CALLBACK_FAILURE = -902
 const ERR_FLOODED = -904
 const ERR_TOO_MANY_CONTINUATIONS = -905
@@ -97,6 +98,7 @@ const batched = [
   'nghttp2_session_callbacks_new',
   'nghttp2_session_callbacks_set_on_begin_headers_callback',
   'nghttp2_session_callbacks_set_on_header_callback',
+  'nghttp2_session_callbacks_set_on_invalid_header_callback',
   'nghttp2_session_callbacks_set_on_frame_recv_callback',
   'nghttp2_session_callbacks_set_on_data_chunk_recv_callback',
   'nghttp2_session_callbacks_set_on_stream_close_callback',
@@ -190,10 +192,10 @@ export class Nghttp2Session {
     return isFlood ? errorCodes.enhanceYourCalm : errorCodes.protocol
   }
 
-  /** Gives `onOutput` what can be sent. False: only `close` may follow. */
-  send(): boolean {
+  /** Gives `onOutput` what can be sent; where that is full, all but DATA. False: only `close` may follow. */
+  send(isOutputFull: boolean): boolean {
     this.#enter()
-    call.isOutputFull = false
+    call.isOutputFull = isOutputFull
     const result = slow.nghttp2_session_send(this.#pointer)
     if (call.outputEnd > outputAt) passOutput()
     leave()
@@ -219,9 +221,9 @@ export class Nghttp2Session {
     return this.#call(callees.nghttp2_session_get_remote_window_size)
   }
 
-  /** Frames that wait to be sent, DATA apart. */
-  queuedFrames(): number {
-    return this.#call(callees.nghttp2_session_get_outbound_queue_size)
+  /** Others than DATA wait to be sent. */
+  hasQueuedFrames(): boolean {
+    return this.#call(callees.nghttp2_session_get_outbound_queue_size) > 0
   }
 
   hasSentEnd(id: number): boolean {
@@ -392,7 +394,12 @@ function makeCallbacks(): number {
   )
   set(
     callees.nghttp2_session_callbacks_set_send_data_callback,
-    registerCallback({ arguments: [], return: int }, onSendData),
+    registerCallback({ arguments: [], return: int }, () => 0),
+  )
+  // Without this nghttp2 would drop a field with wrong characters, and take the rest.
+  set(
+    callees.nghttp2_session_callbacks_set_on_invalid_header_callback,
+    registerCallback({ arguments: [], return: int }, () => ERR_TEMPORAL_CALLBACK_FAILURE),
   )
   const read = registerCallback(
     { arguments: [int, int, int, int, 'uint64'], return: 'int64' },
@@ -423,20 +430,20 @@ function onHeader(
   _session: number,
   _frame: number,
   name: bigint,
-  nameSize: number,
+  _nameSize: number,
   value: bigint,
   valueSize: number,
 ): number {
   try {
-    const goesOn = user().onField(readText(name, nameSize), readText(value, valueSize))
+    const goesOn = user().onField(native.toString(name) ?? '', readValue(value, valueSize))
     return goesOn ? 0 : ERR_CALLBACK_FAILURE
   } catch (error) {
     return failed(error)
   }
 }
 
-/** nghttp2 ends texts with a zero and has refused those with another. The quick way reads UTF-8: right for ASCII. */
-function readText(address: bigint, size: number): string {
+/** nghttp2 ends texts with a zero and has refused those with another. The quick way, UTF-8, is right for ASCII, as in names. */
+function readValue(address: bigint, size: number): string {
   const text = native.toString(address) ?? ''
   if (text.length === size && !text.includes('\ufffd')) return text
   return native.toBuffer(address, size, true).toString('latin1')
@@ -484,8 +491,8 @@ function onSend(_session: number, bytes: bigint, size: number): bigint {
 }
 
 /**
- * Makes the next DATA frame of a stream, straight in the output: with NO_COPY nghttp2 only counts it, and calls
- * onSendData before it does anything else. No frame is ever padded.
+ * Makes the next DATA frame of a stream, straight in the output: with NO_COPY nghttp2 only counts it, before it does
+ * anything else, and the callback that should send it has nothing left to do. No frame is ever padded.
  */
 function onRead(
   _session: number,
@@ -494,6 +501,7 @@ function onRead(
   room: number,
   flags: bigint,
 ): bigint {
+  if (call.isOutputFull) return ERR_PAUSE
   try {
     const body = user().bodyOf(id)
     if (body === undefined || (body.size === 0 && !body.isEnded)) {
@@ -526,10 +534,6 @@ function submitTrailers(id: number, trailers: Fields): void {
   if (count === undefined) {
     batch.call(callees.nghttp2_submit_rst_stream, call.session, 0, id, errorCodes.internal)
   } else batch.call(callees.nghttp2_submit_trailer, call.session, id, pairs(), count)
-}
-
-function onSendData(): number {
-  return call.isOutputFull ? ERR_PAUSE : 0
 }
 
 function addOutput(size: number): void {

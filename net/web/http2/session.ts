@@ -5,7 +5,7 @@
 //   end of the turn:   nghttp2 writes all that the turn has brought, in one piece
 //
 // Memory is bounded by the windows of the streams (64 kB each, and what they have grown by), by one piece of a body
-// for each stream, and by queuedFramesMax. The connection's own window never binds, so no stream can stall another.
+// for each stream, and by overflowBytesMax. The connection's own window never binds, so no stream can stall another.
 
 import { present } from '../../../core/base/assert.ts'
 import type { ByteStream, ByteStreamUser } from '../connection.ts'
@@ -30,8 +30,9 @@ const clientWindowBytesMax = 4 * 2 ** 20
 const taskWindowBytesMax = 2 ** 20
 /** By which the windows of one connection may have grown together. */
 const grownBytesMax = 8 * 2 ** 20
-/** Frames that may wait for a side that does not read. Each stream may need a head, trailers, a window and a reset. */
-const queuedFramesMax = 5 * streamsMax
+/** Heads and answers to frames that may be written for a side that sends and does not read; a write counts 1 kB or more. */
+const overflowBytesMax = 2 * 2 ** 20
+const writeBytesMin = 1024
 /**
  * A token bucket for streams that a client resets, or makes us reset or refuse (CVE-2023-44487, CVE-2025-8671): they
  * cost work and do not count among its 100. Each second fills it, and each stream that ends well.
@@ -50,7 +51,7 @@ export class Http2Session implements ByteStreamUser, SessionUser, StreamOwner {
   readonly #readRequest: HeadReader | undefined
   /** Those that are open, and closed ones that hold something for their peer. */
   readonly #streams = new Map<number, Http2Stream>()
-  #awake: Http2Stream[] = []
+  readonly #awake: Http2Stream[] = []
   #awaitingRoom: Set<Http2Stream> | undefined
   #awaitingEnd: Set<Http2Stream> | undefined
   /** The last stream of the other side that was taken. */
@@ -63,6 +64,8 @@ export class Http2Session implements ByteStreamUser, SessionUser, StreamOwner {
   #grownBytes = 0
   #failuresLeft = failuresMax
   #isSocketFull = false
+  /** Written since it is. */
+  #overflowBytes = 0
   #isWindowShut = false
   #isRetired = false
   /** There may be something to deliver or to send. */
@@ -126,19 +129,15 @@ export class Http2Session implements ByteStreamUser, SessionUser, StreamOwner {
   }
 
   onData(bytes: Buffer): void {
-    const code = this.native?.receive(bytes)
-    if (code !== undefined) this.#terminate(code)
-    if (this.native !== undefined && this.native.queuedFrames() > 0) {
-      // What nghttp2 refuses, by RST_STREAM or GOAWAY, is closed when that is sent: before it becomes a request.
-      this.flush()
-      this.#closeIfDone()
-    }
-    if (this.#failuresLeft < 0 || (this.native?.queuedFrames() ?? 0) > queuedFramesMax) {
-      this.#terminate(errorCodes.enhanceYourCalm)
-    }
     this.#isBusy = true
-    this.#deliver()
-    this.#isBusy = false
+    try {
+      this.#receive(bytes)
+      this.#deliver()
+    } catch (error) {
+      this.#endByFault(error)
+    } finally {
+      this.#isBusy = false
+    }
     this.schedule()
   }
 
@@ -156,6 +155,7 @@ export class Http2Session implements ByteStreamUser, SessionUser, StreamOwner {
 
   onDrain(): void {
     this.#isSocketFull = false
+    this.#overflowBytes = 0
     this.schedule()
   }
 
@@ -206,6 +206,7 @@ export class Http2Session implements ByteStreamUser, SessionUser, StreamOwner {
   }
 
   onOutput(bytes: Uint8Array): boolean {
+    if (this.#isSocketFull) this.#overflowBytes += Math.max(bytes.length, writeBytesMin)
     if (!this.#bytes.write(bytes)) this.#isSocketFull = true
     return !this.#isSocketFull
   }
@@ -249,24 +250,47 @@ export class Http2Session implements ByteStreamUser, SessionUser, StreamOwner {
   }
 
   flush(): void {
-    const { native } = this
-    if (native === undefined || this.#isSocketFull) return
-    if (native.send()) this.#isWindowShut = native.remoteWindow() <= 0
-    else this.#terminate(errorCodes.internal)
+    if (!this.#isSocketFull) this.#send()
   }
 
   readonly #work = (): void => {
     this.#isScheduled = false
     this.#isBusy = true
-    while (this.#hasWork || this.#awake.length > 0) {
+    try {
+      while (this.#hasWork || this.#awake.length > 0) {
+        this.#deliver()
+        this.#hasWork = false
+        this.flush()
+        this.#wakeWaiting()
+      }
+      this.#closeIfDone()
       this.#deliver()
-      this.#hasWork = false
-      this.flush()
-      this.#wakeWaiting()
+    } catch (error) {
+      this.#endByFault(error)
+    } finally {
+      this.#isBusy = false
     }
-    this.#closeIfDone()
-    this.#deliver()
-    this.#isBusy = false
+  }
+
+  #receive(bytes: Buffer): void {
+    const code = this.native?.receive(bytes)
+    if (code !== undefined) this.#terminate(code)
+    if (this.native?.hasQueuedFrames() === true) {
+      // What nghttp2 refuses, by RST_STREAM or GOAWAY, is closed only when that is sent: so at once, also into a full
+      // socket, before it becomes a request.
+      this.#send()
+      this.#closeIfDone()
+    }
+    if (this.#failuresLeft < 0 || this.#overflowBytes > overflowBytesMax) {
+      this.#terminate(errorCodes.enhanceYourCalm)
+    }
+  }
+
+  #send(): void {
+    const { native } = this
+    if (native === undefined) return
+    if (native.send(this.#isSocketFull)) this.#isWindowShut = native.remoteWindow() <= 0
+    else this.#terminate(errorCodes.internal)
   }
 
   #onHeaders(id: number, block: FieldBlock, isEnd: boolean): void {
@@ -287,13 +311,9 @@ export class Http2Session implements ByteStreamUser, SessionUser, StreamOwner {
   }
 
   #deliver(): void {
-    while (this.#awake.length > 0) {
-      const streams = this.#awake
-      this.#awake = []
-      for (const stream of streams) {
-        stream.isAwake = false
-        stream.deliver()
-      }
+    for (let stream = this.#awake.shift(); stream !== undefined; stream = this.#awake.shift()) {
+      stream.isAwake = false
+      stream.deliver()
     }
   }
 
@@ -339,6 +359,19 @@ export class Http2Session implements ByteStreamUser, SessionUser, StreamOwner {
       this.#bytes.write(goawayFrame(this.#lastId, code))
       this.#bytes.close()
     } else this.#bytes.reset()
+  }
+
+  /** After a bug the thread goes on: so nothing may stay behind, least of all bytes that are the socket's. */
+  #endByFault(error: unknown): never {
+    this.#terminate(errorCodes.internal)
+    while (this.#awake.length > 0) {
+      try {
+        this.#deliver()
+      } catch {
+        // The first fault is the one that is told.
+      }
+    }
+    throw error
   }
 
   /** Frees nghttp2's memory. Whole answers of a task are still delivered; all else is broken off. */

@@ -236,3 +236,8 @@ export function listen(server: Server): Promise<number> {
 export function until<T>(what: string, ask: () => T | undefined | false): Promise<T> {
   return waitFor({ what, timeoutMs: 60_000, everyMs: 2 }, ask)
 }
+
+export const get: RequestHead = {
+  ...{ method: 'GET', target: '/', authority: 'shop.example', fields: [] },
+  ...{ length: 0, takesTrailers: false, upgrade: undefined },
+}
