@@ -212,9 +212,8 @@ export function bindFunctions<const Table extends FunctionDefinitions>(
 }
 
 /**
- * The address under which C calls `act`, on this thread and for as long as that lives. It must not throw. What calls it
- * must be bound with an argument of type `function` and stay out of syscall batches: else it becomes one of V8's fast
- * calls once it is hot, and the first garbage collection inside `act` crashes the process.
+ * The address under which C calls `act`, on this thread and for as long as that lives. It must not throw. If it uses the
+ * syscall batch, what calls it must not: a batch cannot be entered twice.
  */
 export function registerCallback<const Signature extends FunctionSignature>(
   signature: Signature,

@@ -1,9 +1,8 @@
 // nghttp2, which Node exports: frames, HPACK, the states of streams, the counting of windows, HTTP's rules for
 // messages (RFC 9113, 8) and its own limits on floods. No other file here knows an address.
 //
-// There are two ways in. A function that calls back is called by libffi: under one of V8's fast calls, which the
-// syscall batch is too, a callback that lets the garbage collector run crashes the process. All others go by the
-// batch, which needs no bigints. Structures are the same on x86-64 and arm64 (LP64, little-endian).
+// Its functions are called by the syscall batch, which needs no bigints; but not those that call back, for callbacks
+// use the batch too. Structures are the same on x86-64 and arm64 (LP64, little-endian).
 
 import { assert, present } from '../../../core/base/assert.ts'
 import { addressOf, bindFunctions, nativeMemory, registerCallback } from '../../linux/ffi.ts'
@@ -78,11 +77,10 @@ const sentFieldsMax = 2 * fieldsMax
 const outputBytes = 64 * 1024
 const outputSlackBytes = 17 * 1024
 
-/** An argument of type `function` is a pointer like any other, but keeps node:ffi from making a fast call. */
+/** Those that call back, and one that has more arguments than a batch can give. */
 const unbatched = {
-  nghttp2_session_mem_recv2: { arguments: ['function', 'pointer', 'uint64'], return: 'int32' },
-  nghttp2_session_send: { arguments: ['function'], return: 'int32' },
-  // This one only has more arguments than a batch can give.
+  nghttp2_session_mem_recv2: { arguments: ['pointer', 'pointer', 'uint64'], return: 'int32' },
+  nghttp2_session_send: { arguments: ['pointer'], return: 'int32' },
   nghttp2_submit_headers: {
     arguments: ['pointer', 'uint8', 'int32', 'pointer', 'pointer', 'uint64', 'pointer'],
     return: 'int32',
@@ -127,7 +125,7 @@ const batched = [
 // What follows is made once for a thread, when that loads this file.
 const batch = syscallBatch()
 const native = nativeMemory()
-const slow = bindFunctions(unbatched)
+const direct = bindFunctions(unbatched)
 const callees = Object.fromEntries(
   Object.entries(bindFunctions(Object.fromEntries(batched.map((name) => [name, {}])))).map(
     ([name, call]) => [name, Number(call.pointer)],
@@ -184,7 +182,7 @@ export class Nghttp2Session {
     this.#enter()
     call.input = bytes
     call.inputLow = Number(BigInt.asIntN(32, address))
-    const result = slow.nghttp2_session_mem_recv2(this.#pointer, address, BigInt(bytes.length))
+    const result = direct.nghttp2_session_mem_recv2(this.#pointer, address, BigInt(bytes.length))
     call.input = undefined
     leave()
     if (result >= 0) return undefined
@@ -196,7 +194,7 @@ export class Nghttp2Session {
   send(isOutputFull: boolean): boolean {
     this.#enter()
     call.isOutputFull = isOutputFull
-    const result = slow.nghttp2_session_send(this.#pointer)
+    const result = direct.nghttp2_session_send(this.#pointer)
     if (call.outputEnd > outputAt) passOutput()
     leave()
     return result === 0
@@ -267,7 +265,7 @@ export class Nghttp2Session {
     if (count === undefined) return false
     if (head.status < 200) {
       const [session, list] = [BigInt(this.#open()), memory.address(pairsAt)]
-      return slow.nghttp2_submit_headers(session, 0, id, null, list, BigInt(count), null) === 0
+      return direct.nghttp2_submit_headers(session, 0, id, null, list, BigInt(count), null) === 0
     }
     const provider = head.length === 0 ? 0 : memory.locate(providerAt)
     return this.#call(callees.nghttp2_submit_response2, id, pairs(), count, provider) === 0

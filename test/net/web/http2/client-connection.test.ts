@@ -388,7 +388,7 @@ t.test('a peer that throws ends its connection, and all its exchanges are told',
 })
 
 t.test('hot code survives garbage collections inside callbacks', async (t) => {
-  // As a fast call of V8's, nghttp2_session_mem_recv2 crashes the process here.
+  // Hot calls become V8's fast calls, which older versions of V8 did not let call back.
   const bytes = new MemoryBytes()
   let [answered, kept] = [0, [] as unknown[]]
   bytes.nowMs = () => {
