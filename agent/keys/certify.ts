@@ -16,6 +16,8 @@ export function certify(
     readonly nowMs: number
     /** A key to come: it is in no table yet, and counts as newer than those that there are. */
     readonly isNext?: boolean
+    /** Of a table that has the key, which may be ahead of this manager's log. */
+    readonly tableIndex?: number | undefined
   },
 ): Uint8Array {
   const { generation = 1, rotation = 0 } = machine.view.get('node', node.id) ?? {}
@@ -27,7 +29,7 @@ export function certify(
       role: node.role,
       key: node.key,
       generation: generation + rotation + ahead,
-      tableIndex: machine.appliedIndex + ahead,
+      tableIndex: Math.max(machine.appliedIndex + ahead, node.tableIndex ?? 0),
       issuedAtMs: node.nowMs,
     },
     cluster.key.privateKey,

@@ -16,7 +16,7 @@ import type { Trust } from './trust.ts'
 export interface NodeCertificatesOptions {
   readonly stateFolder: string
   readonly identity: NodeIdentity
-  readonly trust: Pick<Trust, 'clusterKeys' | 'chain'>
+  readonly trust: Pick<Trust, 'clusterKeys' | 'chain' | 'table'>
   readonly nodeKeys: NodeKeys
   /** Of this node while it is a manager. */
   readonly machine: () => ManagerMachine | undefined
@@ -64,7 +64,7 @@ export class NodeCertificates {
         ? {}
         : { manager: { ...before, certificate: manager ?? before.certificate } }),
     }
-    // A manager signs for itself, as of the log that has its key: who is behind that lets it in.
+    // A manager signs for itself, as of the table that has its key: who is behind that lets it in.
     await this.setIdentity({ ...next, ...this.#signOwn(next.clusterKey, next) })
   }
 
@@ -132,8 +132,9 @@ export class NodeCertificates {
     if (machine === undefined || manager === undefined || cluster === undefined) return undefined
     if (!this.#canSign(clusterKey, identity)) return undefined
     const nowMs = this.#options.clock.nowMs()
+    const tableIndex = this.#options.trust.table()?.index
     const sign = (role: CertificateRole, before: Uint8Array): Uint8Array =>
-      certify(cluster, machine, { id, role, key: keyInCertificate(before), nowMs })
+      certify(cluster, machine, { id, role, key: keyInCertificate(before), nowMs, tableIndex })
     return {
       certificate: sign('worker', certificate),
       manager: { ...manager, certificate: sign('manager', manager.certificate) },

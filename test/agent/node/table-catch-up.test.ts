@@ -1,0 +1,62 @@
+// Whom a manager asks for a member table, and whose it takes. The whole of it: test/e2e/cluster/manager-behind.test.ts.
+
+import t from 'tap'
+import { createTrust } from '../../../agent/keys/trust.ts'
+import { createTableCatchUp, type TableCatchUpOptions } from '../../../agent/node/table-catch-up.ts'
+import type { MemberPeer } from '../../../net/cluster/connection.ts'
+import { encodeTable } from '../../../net/secure/signed-table.ts'
+import { type ClusterKeys, makeClusterKeys, nodeIdOf } from '../../support/cluster-keys.ts'
+
+const cluster = makeClusterKeys()
+
+interface Given {
+  readonly hasLeader?: boolean
+  /** Of the other node. */
+  readonly certificate?: 'manager' | 'worker'
+  readonly epochId?: string
+  readonly signer?: ClusterKeys
+}
+
+function open(
+  { clusterId, key }: ClusterKeys,
+  index: number,
+  options: Pick<TableCatchUpOptions, 'peers' | 'raft'>,
+) {
+  const trust = createTrust([key.publicKey], [])
+  trust.take(encodeTable({ clusterId, index, rows: [] }, key.privateKey))
+  const onFatal = (error: unknown): void => void t.fail('the process would end', { error })
+  return { trust, ...createTableCatchUp({ ...options, trust, log: () => undefined, onFatal }) }
+}
+
+/** The index of the table that a manager has after it has asked a newcomer: 1 is its own, 2 the other's. */
+async function indexAfter(given: Given): Promise<number | undefined> {
+  const { hasLeader = false, certificate = 'manager', epochId = 'one', signer = cluster } = given
+  const peer = { nodeId: nodeIdOf(2), role: 'newcomer', certificate: { role: certificate } }
+  const other = open(signer, 2, {
+    peers: { list: () => [], request: async () => undefined },
+    raft: () => ({ epochId, hasLeader: false }),
+  })
+  const behind = open(cluster, 1, {
+    peers: {
+      list: () => [peer as MemberPeer],
+      request: async (_node, kind, body) =>
+        other.handlers.requests[kind]?.handle(
+          peer as MemberPeer,
+          body,
+          new AbortController().signal,
+        ),
+    },
+    raft: () => ({ epochId: 'one', hasLeader }),
+  })
+  behind.ask()
+  await new Promise((resolve) => setImmediate(resolve))
+  return behind.trust.table()?.index
+}
+
+t.test('only without a leader, and only from a manager of its own cluster and epoch', async (t) => {
+  t.equal(await indexAfter({}), 2)
+  t.equal(await indexAfter({ hasLeader: true }), 1, 'the leader brings it')
+  t.equal(await indexAfter({ certificate: 'worker' }), 1, 'a worker is not asked')
+  t.equal(await indexAfter({ epochId: 'two' }), 1, 'recovered without this manager')
+  t.equal(await indexAfter({ signer: makeClusterKeys() }), 1, 'signed by another key')
+})
