@@ -76,6 +76,10 @@ t.test('out of its archive it runs where no library is', { skip: !isRoot }, asyn
   t.equal(unpacked.status, 0, unpacked.stderr)
   const ended = spawnSync('chroot', [folder, '/opt/skep/agent', 'version'], { encoding: 'utf8' })
   t.match(ended, { status: 0, stderr: '' })
+  const own = readFileSync(join(root, 'dist/LICENSE'), 'utf8')
+  const licences = readFileSync(join(folder, 'opt/skep/LICENSE'), 'utf8')
+  t.ok(licences.startsWith(own), "it has the executable's licences")
+  t.ok(/^libc6\b/m.test(licences.slice(own.length)), 'and those of its libraries')
 })
 
 /** Why the other architecture cannot be run here, or false. */

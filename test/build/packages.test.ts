@@ -85,6 +85,8 @@ t.test('apt installs the package, and removes it', { skip }, async (t) => {
   const about = ['skep.service', 'man1/agent-service-create.1.gz', 'completions/agent', 'copyright']
   const files = await must(['dpkg', '-L', 'skep'], host)
   for (const file of about) t.match(files, file)
+  const copyright = await must(['cat', '/usr/share/doc/skep/copyright'], host)
+  t.ok(copyright === (await must(['/usr/bin/agent', 'licenses'], host)), 'all licences are in it')
   await must(['/usr/bin/agent', 'volume', 'create', 'kept'], host)
   // As `agent init --listen-addr ...` leaves them where systemd runs.
   const units = '/etc/systemd/system'

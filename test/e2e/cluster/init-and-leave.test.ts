@@ -1,6 +1,6 @@
 // Swarm: from a fresh daemon through init, its flags and its settings, to leave, and what remains.
 
-import { existsSync } from 'node:fs'
+import { existsSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import t from 'tap'
 import { agentCommand, agentCommandForAll } from '../../support/agent.ts'
@@ -220,6 +220,14 @@ t.test('init starts the agent where none runs, whatever flags it has', async (t)
     ...[...init, '--default-addr-pool', '10.31.0.0/16', '--listen-addr', ':2377'],
   )
   t.match(right.stdout, 'Swarm initialized', right.stderr)
+  const cli = (...words: readonly string[]) => type('--host', `unix://${socket}`, ...words)
+  writeFileSync(join(host.folder, 'word'), 'planted-secret')
+  await cli('secret', 'create', 'word', join(host.folder, 'word'))
+  const service = ['service', 'create', '--detach', '--name', 'db', '--secret', 'word']
+  await cli(...service, '--env', 'WORD=planted-variable', 'localhost/db', 'db', 'planted-argument')
+  const taskId = await waitFor({ what: 'a task of db', timeoutMs: 60_000 }, async () => {
+    return (await cli('service', 'ps', '--quiet', 'db')).stdout.split('\n')[0] || undefined
+  })
   const report = join(host.folder, 'report.tar.gz')
   const doctor = await type('doctor', '--save', report, '--socket', socket, '--state-dir', state)
   t.match(doctor.stderr, `Saved ${report}`)
@@ -242,4 +250,7 @@ t.test('init starts the agent where none runs, whatever flags it has', async (t)
   }
   const saved = await host.run(['tar', '-xzOf', report, 'skep-report/profile.json'])
   t.match(JSON.parse(saved.stdout), { profile: { nodes: [] }, memory: { heapUsed: Number } })
+  const { stdout: whole } = await host.run(['tar', '-xzOf', report])
+  t.ok(whole.includes(taskId), 'the report has the states of tasks')
+  t.same(whole.match(/planted-\w+|SWMTKN-\S+/g), null, 'and no secret')
 })
