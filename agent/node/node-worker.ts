@@ -206,6 +206,7 @@ export class NodeWorker {
         },
         setHosts: (table) => {
           this.#hosts = table
+          ingress.setHosts(table)
           description.watchPorts()
         },
         drain: (taskId, deadlineMs) => ingress.drain(taskId, deadlineMs),
@@ -230,6 +231,7 @@ export class NodeWorker {
     const deadlineMs = this.#options.clock.nowMs() + leaveDrainMs
     const pools = [...this.ingress.status(), ...this.#hosts.upstreams]
     this.ingress.setTable([])
+    this.ingress.setHosts(emptyHostTable)
     const ids = new Set(pools.flatMap(({ backends }) => backends.map(({ taskId }) => taskId)))
     await Promise.all([...ids].map((id) => this.ingress.drain(id, deadlineMs)))
   }
