@@ -21,6 +21,7 @@ import { frame } from '../../../net/balance/tunnel-frame.ts'
 import { Memory } from '../../../net/linux/memory.ts'
 import { takeDescriptor } from '../../../net/linux/socket.ts'
 import { InPlaceSealer, inPlaceHeaderBytes } from '../../../net/secure/in-place-records.ts'
+import { openTunnels, socketPair } from '../../support/tunnel-pair.ts'
 import { waitFor } from '../../support/wait.ts'
 
 t.setTimeout(120_000)
@@ -54,20 +55,6 @@ async function freePort(): Promise<number> {
   return port
 }
 
-/** Both ends of a TCP connection. */
-async function socketPair(t: Test): Promise<readonly [Socket, Socket]> {
-  const accepted = Promise.withResolvers<Socket>()
-  const server = createServer({ pauseOnConnect: true }, accepted.resolve).listen(0, '127.0.0.1')
-  await once(server, 'listening')
-  const dialed = connect({ port: (server.address() as AddressInfo).port, host: '127.0.0.1' })
-  dialed.on('error', () => undefined)
-  t.teardown(() => dialed.destroy())
-  await once(dialed, 'connect')
-  const other = await accepted.promise
-  server.close()
-  return [dialed, other]
-}
-
 interface Pair {
   readonly port: number
   readonly near: Ingress
@@ -86,7 +73,6 @@ async function openPair(t: Test, limits: Partial<IngressLimits> = {}): Promise<P
   const [port, farPort] = [await freePort(), await freePort()]
   const viaStreams: TaskId[] = []
   const ends: (CodedError | undefined)[] = []
-  const [sendKey, receiveKey] = [randomBytes(32), randomBytes(32)]
   const mesh: MeshDialer = {
     lineTo: () => tunnels[0],
     connect: async (to) => {
@@ -102,29 +88,7 @@ async function openPair(t: Test, limits: Partial<IngressLimits> = {}): Promise<P
   const common = { log: () => undefined, clock: systemClock, limits }
   const near = createIngress({ ...common, mesh })
   const far = createIngress({ ...common, mesh })
-  const onClosed = (_line: IngressTunnel, error: CodedError | undefined): void =>
-    void ends.push(error)
-  const sockets = await socketPair(t)
-  for (const socket of sockets) socket.setNoDelay(true)
-  const plan = {
-    tools,
-    rest: new Uint8Array(0),
-    hasAes: true,
-    onClosed,
-    recordsPerKey: 16,
-  } as const
-  const tunnels = [
-    new IngressTunnel({
-      ...{ ...plan, fd: takeDescriptor(sockets[0]), isDialer: true, sendKey, receiveKey },
-      onOpen: (tunnel, id, to) => near.carryStream(tunnel, id, to),
-    }),
-    new IngressTunnel({
-      ...{ ...plan, fd: takeDescriptor(sockets[1]), isDialer: false },
-      ...{ sendKey: receiveKey, receiveKey: sendKey },
-      onOpen: (tunnel, id, to) => far.carryStream(tunnel, id, to),
-    }),
-  ] as const
-  for (const tunnel of tunnels) tunnel.start()
+  const tunnels = await openTunnels(t, { near, far }, (error) => ends.push(error))
   t.teardown(async () => {
     await Promise.all([near.close(), far.close()])
     for (const tunnel of tunnels) tunnel.close()

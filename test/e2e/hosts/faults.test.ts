@@ -1,0 +1,312 @@
+// Requests by name while tasks leave, die, stay silent or are not there: on loopback, with the task on this node, behind
+// a tunnel, and behind a stream as the multiplexer gives them.
+
+import { randomBytes } from 'node:crypto'
+import { once } from 'node:events'
+import { readdirSync } from 'node:fs'
+import { Agent, createServer as createHttpServer, type ServerResponse } from 'node:http'
+import { createServer } from 'node:net'
+import { type Duplex, duplexPair } from 'node:stream'
+import t, { type Test } from 'tap'
+import { asId, type NodeId } from '../../../core/base/id.ts'
+import type { IngressBackend } from '../../../core/dispatch/host-table.ts'
+import type { IngressPolicy } from '../../../core/object/ingress-policy.ts'
+import type { MeshDialer } from '../../../net/balance/mesh.ts'
+import type { IngressLimits } from '../../../net/balance/published-port.ts'
+import type { IngressTunnel } from '../../../net/balance/tunnel.ts'
+import { openTunnels } from '../../support/tunnel-pair.ts'
+import {
+  asTask,
+  type Echo,
+  echoOf,
+  echoTask,
+  freePorts,
+  httpTask,
+  noMesh,
+  openWeb,
+  RawClient,
+  shop,
+  until,
+  type Web,
+} from '../../support/web.ts'
+
+t.setTimeout(600_000)
+
+type Way = 'here' | 'tunnel' | 'stream'
+
+interface Shop extends Web {
+  /** Says which tasks there are, on both nodes. */
+  readonly setTasks: (
+    tasks: readonly IngressBackend[],
+    policy?: Partial<IngressPolicy>,
+  ) => Promise<void>
+  /** As a worker does before it stops one; the other node hears of it from the managers. */
+  readonly drain: (task: IngressBackend, graceMs: number) => Promise<void>
+  readonly tunnels: readonly IngressTunnel[]
+}
+
+const url = 'http://shop.test/'
+const farMs = 3_600_000
+const get = (path: string, more = ''): string =>
+  `GET ${path} HTTP/1.1\r\nHost: shop.test\r\n${more}\r\n`
+
+async function openShop(t: Test, way: Way, limits: Partial<IngressLimits> = {}): Promise<Shop> {
+  const mesh: MeshDialer = {
+    ...noMesh,
+    lineTo: () => tunnels[0],
+    connect: async ({ taskId, port }, { client }) => {
+      const [near, other] = duplexPair()
+      breakTogether(near, other)
+      await far.ingress.carry({ taskId, port, client }, other, () => undefined)
+      return near
+    },
+  }
+  const web = await openWeb(t, { limits, mesh })
+  const far = way === 'here' ? web : await openWeb(t, { limits })
+  const tunnels =
+    way === 'tunnel' ? await openTunnels(t, { near: web.ingress, far: far.ingress }) : []
+  t.teardown(() => {
+    for (const tunnel of tunnels) tunnel.close()
+  })
+  let known: readonly IngressBackend[] = []
+  const tell = (tasks: readonly IngressBackend[], policy = {}): Promise<void> => {
+    const nodeId = asId<NodeId>('far')
+    known = tasks
+    return web.serve(
+      shop(
+        way === 'here' ? tasks : tasks.map(({ taskId, port }) => ({ taskId, port, nodeId })),
+        policy,
+      ),
+    )
+  }
+  return {
+    ...{ ...web, tunnels },
+    setTasks: async (tasks, policy) => {
+      if (way !== 'here') far.ingress.setHosts({ ...shop(tasks, policy), sites: [] })
+      await tell(tasks, policy)
+    },
+    drain: async (task, graceMs) => {
+      const drained = far.ingress.drain(task.taskId, Date.now() + graceMs)
+      if (way !== 'here') await tell(known.filter((one) => one !== task))
+      await drained
+    },
+  }
+}
+
+function breakTogether(a: Duplex, b: Duplex): void {
+  a.on('error', (error) => b.destroy(error))
+  b.on('error', (error) => a.destroy(error))
+}
+
+function eachWay(name: string, act: (t: Test, way: Way) => Promise<void>): void {
+  for (const way of ['here', 'tunnel', 'stream'] as const)
+    t.test(`${name}: ${way}`, (t) => act(t, way))
+}
+
+eachWay('bodies come whole, bytes are counted, and nothing stays open', async (t, way) => {
+  const web = await openShop(t, way)
+  await web.setTasks([await httpTask(t, 'mirror', (request, response) => request.pipe(response))])
+  await web.ask(url)
+  const open = (): number => readdirSync('/proc/self/fd').length
+  const before = open()
+  const body = randomBytes(4 * 1024 * 1024)
+  const { text } = await web.ask('https://shop.test/', { method: 'PUT', body })
+  t.ok(Buffer.from(text, 'latin1').equals(body))
+  for (let count = 0; count < 20; count++) await web.ask(url)
+  for (let count = 0; count < 20; count++) {
+    const client = await new RawClient(t, web.ports.http)
+      .send(`${get('/', 'Content-Length: 9\r\n')}half`)
+      .hear(/half/)
+    client.socket.resetAndDestroy()
+  }
+  await until('all is closed', () => open() <= before)
+  await until('all is counted', () => {
+    const [totals] = web.ingress.hostFigures()[0]?.totals ?? []
+    return totals?.connections === 42 && Math.min(totals.bytesIn, totals.bytesOut) > body.length
+  })
+})
+
+eachWay(
+  "a task leaves: its answers end, and the client's next request goes elsewhere",
+  async (t, way) => {
+    const web = await openShop(t, way, { drainIdleMs: 1 })
+    const held: ServerResponse[] = []
+    const old = await httpTask(t, 'old', (request, response) => {
+      if (request.url === '/') return void response.end('old')
+      response.write('first half, ')
+      held.push(response)
+    })
+    await web.setTasks([old])
+    const idle = await new RawClient(t, web.ports.http).send(get('/')).hear(/old$/)
+    const busy = await new RawClient(t, web.ports.http).send(get('/slow')).hear(/first half/)
+    await web.setTasks([old, await echoTask(t, 'new')])
+    let isDrained = false
+    const drained = web.drain(old, farMs).then(() => {
+      isDrained = true
+    })
+    for (let count = 0; count < 20; count++) t.equal(echoOf(await web.ask(url)).task, 'new')
+    await idle
+      .send(`${get('/', 'Content-Length: 0\r\n').replace('GET', 'POST')}`)
+      .hear(/"task":"new"/)
+    t.notOk(isDrained, 'an answer under way is waited for, however silent')
+    held[0]?.end('second half')
+    await drained
+    await busy.send(get('/')).hear(/second half.*"task":"new"/s)
+  },
+)
+
+eachWay('a WebSocket lives until the grace is over', async (t, way) => {
+  const web = await openShop(t, way, { drainIdleMs: 1 })
+  const server = createHttpServer().on('upgrade', (_request, socket) => {
+    socket.write(
+      'HTTP/1.1 101 Switching Protocols\r\nConnection: Upgrade\r\nUpgrade: websocket\r\n\r\n',
+    )
+    socket.pipe(socket)
+  })
+  const task = await asTask(t, 'one', server)
+  await web.setTasks([task])
+  const client = new RawClient(t, web.ports.http)
+  await client.send(get('/', 'Connection: Upgrade\r\nUpgrade: websocket\r\n')).hear(/ 101 /)
+  await web.drain(task, 500)
+  await client.send('still here').hear(/still here/)
+  t.notOk(client.hasEnded)
+})
+
+eachWay(
+  'a request that its task broke off is sent once more only where that does no harm',
+  async (t, way) => {
+    const web = await openShop(t, way)
+    const seen: Echo[] = []
+    let deaths = 0
+    const dying = await httpTask(t, 'dying', (request, response) => {
+      if (request.url === '/') return void response.end()
+      deaths += 1
+      request.socket.resetAndDestroy()
+    })
+    const other = await echoTask(t, 'other', seen)
+    const table = [
+      ...['GET', 'HEAD', 'OPTIONS', 'PUT', 'DELETE'].map((method) => ({
+        method,
+        body: '',
+        status: 200,
+      })),
+      ...['POST', 'PATCH'].map((method) => ({ method, body: '', status: 502 })),
+      { method: 'PUT', body: 'a body', status: 502 },
+    ]
+    for (const { method, body, status } of table) {
+      const agent = new Agent({ keepAlive: true })
+      await web.setTasks([dying])
+      await web.ask(url, { agent })
+      await web.setTasks([dying, other])
+      seen.length = 0
+      // A kept link that has rested for a second is not trusted with these, and the other task may get them.
+      const before = deaths
+      const answer = await web.ask(`${url}die`, { agent, method, body })
+      const want = deaths > before ? status : 200
+      t.same([answer.status, seen.length], [want, want === 200 ? 1 : 0], `${method} ${body}`)
+      agent.destroy()
+    }
+    await web.setTasks([dying])
+    deaths = 0
+    t.match(await web.ask(`${url}die`), {
+      status: 502,
+      text: /a task of service shop gave no answer/,
+    })
+    t.equal(deaths, 2)
+  },
+)
+
+eachWay('any request goes on while no task has taken it', async (t, way) => {
+  const web = await openShop(t, way)
+  const good = await echoTask(t, 'good')
+  const [port = 0] = await freePorts(1)
+  await web.setTasks([{ ...good, taskId: asId('deaf'), port }, good])
+  for (let count = 0; count < 4; count++) {
+    t.equal(echoOf(await web.ask(url, { method: 'POST', body: 'once' })).body, 'once')
+  }
+})
+
+eachWay('an answer that breaks off does not look whole, also without a length', async (t, way) => {
+  const web = await openShop(t, way)
+  const breaking = Promise.withResolvers<void>()
+  const server = createServer((socket) =>
+    socket.once('data', async (bytes) => {
+      socket.write('HTTP/1.0 200 OK\r\n\r\nhalf')
+      if (String(bytes).includes('/whole')) return void socket.end()
+      await breaking.promise
+      socket.resetAndDestroy()
+    }),
+  )
+  await web.setTasks([await asTask(t, 'one', server)])
+  t.equal((await web.ask(`${url}whole`)).text, 'half')
+  const client = await new RawClient(t, web.ports.http).send(get('/')).hear(/half/)
+  breaking.resolve()
+  t.match((await client.ended()).text, /\r\n4\r\nhalf\r\n$/)
+})
+
+t.test('a request in the hands of a node that is lost goes to another task', async (t) => {
+  const web = await openShop(t, 'tunnel')
+  const asked = Promise.withResolvers<void>()
+  const lost = await httpTask(t, 'lost', () => asked.resolve())
+  await web.setTasks([lost])
+  const answer = web.ask(url)
+  await asked.promise
+  const nodeId = asId<NodeId>('far')
+  await web.serve(
+    shop([{ taskId: lost.taskId, port: lost.port, nodeId }, await echoTask(t, 'near')]),
+  )
+  web.tunnels[0]?.close()
+  t.equal(echoOf(await answer).task, 'near')
+})
+
+t.test('without a task a request is held, and then told so', async (t) => {
+  const web = await openShop(t, 'here')
+  await web.setTasks([])
+  const held = web.ask(url, { method: 'POST', body: 'kept' })
+  await web.ask('http://other.test/')
+  await web.setTasks([await echoTask(t, 'late')])
+  t.equal(echoOf(await held).body, 'kept')
+
+  const hasty = await openShop(t, 'here', { holdMs: 200 })
+  await hasty.setTasks([])
+  t.match(await hasty.ask(url), {
+    status: 503,
+    text: /no task of service shop/,
+    headers: { 'retry-after': '5' },
+  })
+})
+
+t.test('only silence ends a body', async (t) => {
+  const web = await openShop(t, 'here')
+  const asked: string[] = []
+  const task = await httpTask(t, 'one', (request, response) => {
+    asked.push(request.url ?? '')
+    if (request.url === '/upload') request.pipe(response)
+  })
+  await web.setTasks([task], { idleTimeoutMs: 3_000 })
+  const client = new RawClient(t, web.ports.http).send(
+    get('/upload', 'Transfer-Encoding: chunked\r\n'),
+  )
+  const trickle = setInterval(() => client.send('1\r\nx\r\n'), 50)
+  t.teardown(() => clearInterval(trickle))
+  for (const path of ['a', 'b'])
+    t.match(await web.ask(url + path), { status: 504, text: /silent for too long/ })
+  t.same(asked.toSorted(), ['/a', '/b', '/upload'], 'and nobody is asked again')
+  t.notOk(client.hasEnded, 'twice the bound later')
+  clearInterval(trickle)
+  await client.ended()
+})
+
+t.test('a client that is gone frees its task', async (t) => {
+  const web = await openShop(t, 'here')
+  const server = createHttpServer()
+  await web.setTasks([await asTask(t, 'one', server)])
+  const gone = async (leave: (client: RawClient) => void): Promise<void> => {
+    const client = new RawClient(t, web.ports.http).send(get('/poll'))
+    const [, response] = await once(server, 'request')
+    leave(client)
+    await once(response, 'close')
+  }
+  await t.resolves(gone(({ socket }) => socket.resetAndDestroy()))
+  await t.resolves(gone(({ socket }) => socket.destroy()))
+})

@@ -1,0 +1,59 @@
+// A tunnel between two ingresses of one process, over a real connection on loopback.
+
+import { randomBytes } from 'node:crypto'
+import { once } from 'node:events'
+import { type AddressInfo, connect, createServer, type Socket } from 'node:net'
+import type { Test } from 'tap'
+import { present } from '../../core/base/assert.ts'
+import type { CodedError } from '../../core/base/error.ts'
+import { relayTools } from '../../net/balance/fast-path.ts'
+import type { Ingress } from '../../net/balance/ingress.ts'
+import { IngressTunnel } from '../../net/balance/tunnel.ts'
+import { takeDescriptor } from '../../net/linux/socket.ts'
+
+/** The end of `near`, which has dialed, and that of `far`. Their keys change after a few records. */
+export async function openTunnels(
+  t: Test,
+  { near, far }: { readonly near: Ingress; readonly far: Ingress },
+  onEnd: (error: CodedError | undefined) => void = () => undefined,
+): Promise<readonly [IngressTunnel, IngressTunnel]> {
+  const tools = present(relayTools(), 'a system that allows the fast path')
+  const [sendKey, receiveKey] = [randomBytes(32), randomBytes(32)]
+  const onClosed = (_line: IngressTunnel, error: CodedError | undefined): void => onEnd(error)
+  const sockets = await socketPair(t)
+  for (const socket of sockets) socket.setNoDelay(true)
+  const plan = {
+    tools,
+    rest: new Uint8Array(0),
+    hasAes: true,
+    onClosed,
+    recordsPerKey: 16,
+  } as const
+  const tunnels = [
+    new IngressTunnel({
+      ...{ ...plan, fd: takeDescriptor(sockets[0]), isDialer: true, sendKey, receiveKey },
+      onOpen: (tunnel, id, to) => near.carryStream(tunnel, id, to),
+    }),
+    new IngressTunnel({
+      ...{ ...plan, fd: takeDescriptor(sockets[1]), isDialer: false },
+      ...{ sendKey: receiveKey, receiveKey: sendKey },
+      onOpen: (tunnel, id, to) => far.carryStream(tunnel, id, to),
+    }),
+  ] as const
+  for (const tunnel of tunnels) tunnel.start()
+  return tunnels
+}
+
+/** Both ends of a TCP connection. */
+export async function socketPair(t: Test): Promise<readonly [Socket, Socket]> {
+  const accepted = Promise.withResolvers<Socket>()
+  const server = createServer({ pauseOnConnect: true }, accepted.resolve).listen(0, '127.0.0.1')
+  await once(server, 'listening')
+  const dialed = connect({ port: (server.address() as AddressInfo).port, host: '127.0.0.1' })
+  dialed.on('error', () => undefined)
+  t.teardown(() => dialed.destroy())
+  await once(dialed, 'connect')
+  const other = await accepted.promise
+  server.close()
+  return [dialed, other]
+}
