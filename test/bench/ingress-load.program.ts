@@ -4,11 +4,13 @@
 //                                how many came, and how many were given up
 //   udp-fresh HOST PORT MS AT-ONCE   the same, each question from a port of its own
 //   idle HOST PORT COUNT         opens connections that say nothing, prints "open", keeps them
+//   idle-tls HOST PORT COUNT NAME    the same by TLS, each after one request for /small of that name
 //   echo PORT                    answers each datagram with itself
 
 import { createSocket, type Socket } from 'node:dgram'
 import { once } from 'node:events'
 import { connect } from 'node:net'
+import { connect as connectTls } from 'node:tls'
 
 const answerMsMax = 1_000
 /** Connections that are being opened at the same time. */
@@ -53,16 +55,21 @@ async function askDatagrams(
   console.log(JSON.stringify({ answers, lost }))
 }
 
-async function openIdle(where: Place, count: number): Promise<void> {
+async function openIdle(where: Place, count: number, servername?: string): Promise<void> {
   let left = count
   const dial = async (): Promise<void> => {
     while (left-- > 0) {
-      const socket = connect(where)
+      const socket =
+        servername === undefined
+          ? connect(where)
+          : connectTls({ ...where, servername, rejectUnauthorized: false })
       socket.on('error', (error) => {
         console.error(error.message)
         process.exit(1)
       })
-      await once(socket, 'connect')
+      if (servername !== undefined)
+        socket.write(`GET /small HTTP/1.1\r\nHost: ${servername}\r\n\r\n`)
+      await once(socket, servername === undefined ? 'connect' : 'data')
     }
   }
   await Promise.all(Array.from({ length: dialsMax }, dial))
@@ -87,5 +94,6 @@ const isFresh = what === 'udp-fresh'
 if (what === 'udp' || isFresh) {
   await askDatagrams(where, { ms: numbers[2] ?? 0, atOnce: numbers[3] ?? 1, isFresh })
 } else if (what === 'idle') await openIdle(where, numbers[2] ?? 0)
+else if (what === 'idle-tls') await openIdle(where, numbers[2] ?? 0, words[3])
 else if (what === 'echo') echo(numbers[0] ?? 0)
-else throw new Error(`udp, udp-fresh, idle or echo, not ${what}`)
+else throw new Error(`udp, udp-fresh, idle, idle-tls or echo, not ${what}`)

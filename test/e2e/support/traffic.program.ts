@@ -1,13 +1,15 @@
 // A client of a published port, started on a host of the lab: asks for a page at a fixed rate until
 // SIGTERM, but for 2 s and 200 requests at least, then prints what it has seen as one line of JSON.
 //
-//   node traffic.program.ts URL[,URL...] RATE_PER_SECOND fresh|kept [REQUESTS]
+//   node traffic.program.ts URL[,URL...] RATE_PER_SECOND fresh|kept [REQUESTS [NAME ROOT-PEM]]
 //
 // 'fresh' opens a connection for each request, 'kept' keeps 8 of them and uses them in turn. A
 // request is lost when it gets no whole answer with status 200; nothing is asked twice. Of several URLs
-// one is asked until it fails or is silent for a second, then the next one, as a balancer does.
+// one is asked until it fails or is silent for a second, then the next one, as a balancer does. With a NAME it
+// asks for that by HTTPS, and trusts that root alone.
 
-import { Agent, get } from 'node:http'
+import * as http from 'node:http'
+import * as https from 'node:https'
 
 const runMsMin = 2_000
 /** A machine that cannot keep up with the rate is asked less, not buried: what waits is answered. */
@@ -15,7 +17,9 @@ const pendingMax = 64
 /** Far beyond what a busy machine needs: only an answer that never comes is lost by it. */
 const answerMsMax = 20_000
 const silentMsMax = 1_000
-const [list = '', rate = '0', kind = 'fresh', least = '200'] = process.argv.slice(2)
+const [list = '', rate = '0', kind = 'fresh', least = '200', name, ca] = process.argv.slice(2)
+const { Agent, get } = name === undefined ? http : https
+const site = name === undefined ? {} : { servername: name, ca, headers: { host: name } }
 const urls = list.split(',')
 const sentMin = Number(least)
 const isKept = kind === 'kept'
@@ -42,7 +46,7 @@ function ask(): void {
     turnAway()
     lost.push({ atMs: Math.round(askedMs - startedMs), why })
   }
-  const request = get(urls[asked] ?? '', { agent, timeout: answerMsMax }, (answer) => {
+  const request = get(urls[asked] ?? '', { ...site, agent, timeout: answerMsMax }, (answer) => {
     const chunks: Buffer[] = []
     answer.on('data', (chunk: Buffer) => chunks.push(chunk))
     answer.on('error', (error) => lose(`body: ${error.message}`))

@@ -25,6 +25,8 @@ export interface TrafficPlan {
   readonly kind: 'fresh' | 'kept'
   /** It goes on until so many are sent (default 200). */
   readonly sentMin?: number
+  /** For URLs of HTTPS: the name that is asked for, and the root to trust, in PEM. */
+  readonly site?: readonly [name: string, root: string]
 }
 
 let started = 0
@@ -38,6 +40,7 @@ export async function startTraffic(
   const program = join(import.meta.dirname, 'traffic.program.ts')
   const urls = [plan.url, ...(plan.others ?? [])].join(',')
   const words = [urls, String(plan.ratePerSecond), plan.kind, String(plan.sentMin ?? 200)]
+  words.push(...(plan.site ?? []))
   const command = [process.execPath, '--disable-warning=ExperimentalWarning', program, ...words]
   const client = host.start(`traffic-${started}`, command)
   const describe = (): string => client.log()
