@@ -111,14 +111,14 @@ function wordsOfSupplied(
   if (secret !== undefined && secret.verdict === undefined)
     return pending(`secret ${secretName} is being read`)
   const isEnded = supplied !== undefined && supplied.endMs <= nowMs
-  const have =
-    supplied === undefined
-      ? undefined
-      : `${isEnded ? 'ended' : 'until'} ${formatDay(supplied.endMs)}`
+  const day = supplied === undefined ? undefined : formatDay(supplied.endMs)
+  const have = day === undefined ? undefined : `${isEnded ? 'ended' : 'until'} ${day}`
   const verdict = secret?.verdict ?? { type: 'bad', reason: 'does not exist' }
-  if (verdict.type === 'good' && !isEnded)
+  if (verdict.type === 'good' && !isEnded) {
     return { summary: `of secret ${secretName}, ${have}`, isPending: false }
-  const fault = `secret ${secretName} ${verdict.type === 'bad' ? verdict.reason : `has a certificate that ${have?.replace(' ', ' on ')}`}`
+  }
+  const reason = verdict.type === 'bad' ? verdict.reason : `has a certificate that ended on ${day}`
+  const fault = `secret ${secretName} ${reason}`
   const summary = have === undefined ? `none yet: ${fault}` : `${have}, not renewed: ${fault}`
   return {
     summary,

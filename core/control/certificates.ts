@@ -79,8 +79,9 @@ function followHost(pass: Pass, host: Host): boolean {
   }
   if (next.source !== source.type) next = { ...withoutWork(next), source: source.type }
   if (source.type === 'secret') next = followSecret(pass, next, source.name)
-  for (const follow of [followTrouble, followEnd, followRoot, followManager])
+  for (const follow of [followTrouble, followEnd, followRoot, followManager]) {
     next = follow(pass, next)
+  }
   if (next !== before) draft.put<Certificate>(next)
   return true
 }
@@ -171,8 +172,9 @@ function withNewWork({ wallMs }: Pass, certificate: Certificate): Certificate {
 function followManager(pass: Pass, certificate: Certificate): Certificate {
   const { wallMs, leaderId, managers, hasEntry = () => true, wake } = pass
   const { manager, attempt, signing, secret } = certificate
-  if (manager === undefined || !managers.includes(manager.id))
+  if (manager === undefined || !managers.includes(manager.id)) {
     return handTo(pass, certificate, leaderId)
+  }
   const isToRead = secret !== undefined && secret.verdict === undefined
   if (attempt === undefined && signing === undefined && !isToRead) return certificate
   const isLagging = attempt !== undefined && !hasEntry(manager.id, attempt.turn)
