@@ -77,6 +77,12 @@ export const limits = {
   loginsMax: 1_000,
   /** A login in base64: the tokens of some clouds have thousands of characters, and it has to fit a header. */
   loginCharactersMax: 32 * 1024,
+  /** Names times paths of one rule of Traefik. */
+  ruleMatchesMax: 100,
+  /** Routers and paths that others' labels have for one name: each is compared with each. */
+  claimsPerNameMax: 200,
+  /** Users of one route: every node has their hashes, and looks through them for each request. */
+  basicAuthUsersMax: 200,
   /** The most that htpasswd makes. Each step doubles the time: this one takes about ten seconds. */
   bcryptCostMax: 17,
   /** Certificates that are being ordered at one time: Let's Encrypt takes 20 requests a second from an address. */

@@ -90,6 +90,9 @@ export interface HostRoot {
   readonly key: string
 }
 
+/** The proxy whose labels name hosts too. */
+export type HostLabels = 'traefik' | 'caddy'
+
 export interface Cluster extends Meta<ClusterId> {
   readonly kind: 'cluster'
   readonly spec: ClusterSpec
@@ -114,4 +117,6 @@ export interface Cluster extends Meta<ClusterId> {
   readonly acme?: AcmeSettings
   readonly acmeAccount?: AcmeAccount
   readonly hostRoot?: HostRoot
+  /** Absent: only ours are read. */
+  readonly hostLabels?: HostLabels
 }
