@@ -6,6 +6,7 @@ import { parseHostName } from '../../core/object/host-labels.ts'
 import { nodeName } from '../../core/object/node.ts'
 import type { Service } from '../../core/object/service.ts'
 import { isUp } from '../../core/object/task.ts'
+import { foreignTroubles } from '../../core/store/foreign-hosts.ts'
 import { routePorts } from '../../core/store/host-ports.ts'
 import type { Host, ServiceRoute } from '../../core/store/hosts.ts'
 import type { View } from '../../core/store/view.ts'
@@ -78,9 +79,20 @@ export function formatWarnings(
   asked: { readonly isAsked: (service: Service) => boolean; readonly hasHosts: boolean },
 ): readonly object[] {
   const nodes = asked.hasHosts ? view.all('node') : []
-  return nodes.flatMap((node) =>
+  const ofNodes = nodes.flatMap((node) =>
     (node.description?.deafPorts ?? [])
       .filter(({ port, protocol }) => protocol === 'tcp' && (port === 80 || port === 443))
       .map(({ reason }) => ({ NodeID: node.id, Hostname: nodeName(node), Message: reason })),
   )
+  const ofServices = view
+    .servicesWithHosts()
+    .filter(asked.isAsked)
+    .flatMap((service) =>
+      foreignTroubles(view, service).map((Message) => ({
+        ServiceID: service.id,
+        ServiceName: service.spec.name,
+        Message,
+      })),
+    )
+  return [...ofNodes, ...ofServices]
 }

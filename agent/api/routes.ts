@@ -57,6 +57,7 @@ type Shared = { readonly api: ApiContext }
 /** A cluster without host names never loads them. */
 const hosts = () => import('./hosts.ts')
 const acme = () => import('./acme.ts')
+const hostLabels = () => import('./host-labels.ts')
 
 /** In the order in which they are tried. */
 export const routes: readonly Route<Shared>[] = [
@@ -107,6 +108,16 @@ export const routes: readonly Route<Shared>[] = [
   },
   { method: 'GET', path: '/skep/acme', handle: async (call) => (await acme()).inspectAcme(call) },
   { method: 'POST', path: '/skep/acme', handle: async (call) => (await acme()).updateAcme(call) },
+  {
+    method: 'GET',
+    path: '/skep/host-labels',
+    handle: async (call) => (await hostLabels()).showHostLabels(call),
+  },
+  {
+    method: 'POST',
+    path: '/skep/host-labels',
+    handle: async (call) => (await hostLabels()).updateHostLabels(call),
+  },
 
   { method: 'GET', path: '/nodes', handle: listNodes },
   { method: 'GET', path: '/nodes/{id}', handle: inspectNode },

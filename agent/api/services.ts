@@ -4,6 +4,8 @@ import { CodedError, hasCode } from '../../core/base/error.ts'
 import { asId, type NetworkId } from '../../core/base/id.ts'
 import type { Command, CommandAnswer } from '../../core/command/command.ts'
 import { defaultRestart, defaultStopGraceNs, fullUpdate } from '../../core/object/defaults.ts'
+import { mayNameHosts } from '../../core/object/foreign/foreign-routes.ts'
+import { hasHostLabel } from '../../core/object/host-labels.ts'
 import { isNodeNetwork } from '../../core/object/network.ts'
 import type { Service, ServiceSpec } from '../../core/object/service.ts'
 import { parseImage } from '../../core/spec/image.ts'
@@ -13,7 +15,6 @@ import {
   parseRollback,
   parseServiceSpec,
 } from '../../core/spec/service-json.ts'
-import { routesOfService } from '../../core/store/hosts.ts'
 import {
   countTasks,
   findNetworkId,
@@ -168,7 +169,9 @@ async function submitSpec(
   { api: { backend } }: ClusterRequestContext,
   command: Extract<Command, { type: 'service.create' | 'service.update' }>,
 ): Promise<CommandAnswer> {
-  if (routesOfService(backend.stale().view, command).length === 0) return backend.submit(command)
+  const isAnyRead = backend.stale().view.cluster()?.hostLabels !== undefined
+  if (!(isAnyRead ? mayNameHosts : hasHostLabel)(command.spec.labels))
+    return backend.submit(command)
   return (await import('./acme.ts')).submitWithTerms(backend, command)
 }
 

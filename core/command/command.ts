@@ -19,6 +19,7 @@ import type {
   ClusterEpoch,
   ClusterKey,
   ClusterSpec,
+  HostLabels,
   HostRoot,
   JoinSecrets,
 } from '../object/cluster.ts'
@@ -209,6 +210,8 @@ export type Command =
       readonly nodeId: NodeId
       readonly reports: readonly TaskReport[]
     }
+  /** `swarm update --host-labels`. */
+  | { readonly type: 'host-labels.set'; readonly proxy: HostLabels | 'none' }
   | CertificateCommand
 
 /** Which attempt a command is of, as its job has it. One that is over, or another manager's by now, is refused: conflict. */

@@ -11,16 +11,19 @@ import { levelOfKind } from '../object/object.ts'
 import type { Secret } from '../object/secret.ts'
 import { type ServiceSpec, specsInUse } from '../object/service.ts'
 import type { Draft } from '../store/draft.ts'
-import { findTakenRoute, hostSecret, hostsOf, knowsHosts, routesOfService } from '../store/hosts.ts'
+import { findTakenRoute, hostSecret, hostsOf, knowsHosts } from '../store/hosts.ts'
 import { requireLevel } from '../store/level.ts'
 import type { View } from '../store/view.ts'
+import { checkWebPorts } from './host-labels.ts'
 
 /**
  * Before the service of this id, or a new one, takes on the spec. Throws already-exists for a route of another,
  * invalid-argument for too many and for a secret that is not there, failed-precondition while a manager is too old.
  */
 export function checkHosts(draft: Draft, spec: ServiceSpec, id: ServiceId | undefined): void {
-  const routes = routesOfService(draft, { spec })
+  checkWebPorts(draft, spec)
+  // What is wrong with others' labels refuses nothing: it is told by a sentence.
+  const routes = hostRoutesOf(spec.labels)
   if (routes.length === 0) return
   const taken = findTakenRoute(draft, spec, id)
   if (taken !== undefined) {
@@ -53,7 +56,7 @@ function checkRoom(view: View, wanted: readonly HostRoute[], id: ServiceId | und
 
 /** What the user may not expect of the spec's names. */
 export function hostWarnings(view: View, spec: ServiceSpec): readonly string[] {
-  if (routesOfService(view, { spec }).length === 0) {
+  if (hostRoutesOf(spec.labels).length === 0) {
     if (spec.task.container.labels?.[hostLabel] === undefined) return []
     return [
       `${hostLabel} has no effect on a container: make it a label of service ${spec.name} (--label, or deploy.labels in a stack)`,

@@ -17,6 +17,7 @@ import {
 import { initCluster, recoverCluster, updateCluster } from './cluster.ts'
 import type { Command, CommandAnswer, CommandType } from './command.ts'
 import type { CommandContext } from './context.ts'
+import { setHostLabels } from './host-labels.ts'
 import { removeLogin, setLogin } from './login.ts'
 import {
   createAttachment,
@@ -86,6 +87,7 @@ const runners: { readonly [Type in CommandType]: Runner<Type> } = {
   'volumes.track': beginWithVolumes,
   'volumes.report': reportVolumes,
   'tasks.report': reportTasks,
+  'host-labels.set': setHostLabels,
   'acme.set': setAcme,
   'root.made': keepRoot,
   'account.keyed': keepAccountKey,

@@ -8,8 +8,10 @@
 
 import { equal } from '../base/equal.ts'
 import type { NodeId, ServiceId, TaskId } from '../base/id.ts'
+import { mayNameHosts } from '../object/foreign/foreign-routes.ts'
 import { ingressOverrides } from '../object/ingress-labels.ts'
 import { defaultIngressPolicy, type IngressPolicy } from '../object/ingress-policy.ts'
+import { nodeNetworkOf } from '../object/network.ts'
 import type { Node } from '../object/node.ts'
 import type { PortConfig, Service } from '../object/service.ts'
 import { isUp, soleListeningPort, type Task } from '../object/task.ts'
@@ -232,18 +234,21 @@ function factsOf(view: View, object: Applied['before']): ServiceFacts | undefine
 }
 
 /**
- * Which labels make routes is a setting of the cluster. Where its spec has changed: the services that may have
- * other routes now, as if they were new.
+ * Whether others' labels make routes is a setting of the cluster, and which do depends on those of all services. Where
+ * either has changed: the services that may have other routes now, as if they were new.
  */
 function rereadServices(
   view: View,
   applied: readonly Applied[],
 ): readonly Pick<Applied, 'before' | 'after'>[] | undefined {
-  const isSet = applied.some(
-    ({ before, after }) =>
-      before?.kind === 'cluster' && after?.kind === 'cluster' && !equal(before.spec, after.spec),
-  )
-  if (!isSet) return undefined
+  const isRead = view.cluster()?.hostLabels !== undefined
+  const basisOf = (object: Applied['before']): unknown => {
+    if (object?.kind === 'cluster') return object.hostLabels
+    if (!isRead || object?.kind !== 'service' || !mayNameHosts(object.spec.labels)) return undefined
+    const { labels, task } = object.spec
+    return [labels, nodeNetworkOf(task.networks)]
+  }
+  if (applied.every(({ before, after }) => equal(basisOf(before), basisOf(after)))) return undefined
   return view.servicesWithHosts().map((after) => ({ before: undefined, after }))
 }
 

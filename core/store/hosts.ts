@@ -9,6 +9,7 @@ import type { Node } from '../object/node.ts'
 import { levelOfKind } from '../object/object.ts'
 import { type Secret, versionLabel } from '../object/secret.ts'
 import type { Service, ServiceSpec } from '../object/service.ts'
+import { foreignReadings } from './foreign-hosts.ts'
 import type { View } from './view.ts'
 
 export interface Host {
@@ -26,9 +27,14 @@ export interface ServiceRoute {
 
 export type Hosts = ReadonlyMap<string, Host>
 
-/** The routes that a service asks for. */
-export function routesOfService(_view: View, service: Pick<Service, 'spec'>): readonly HostRoute[] {
-  return hostRoutesOf(service.spec.labels)
+/** The routes of a service of the view: by our labels, and by others' where the cluster reads them. */
+export function routesOfService(
+  view: View,
+  service: Pick<Service, 'id' | 'spec'>,
+): readonly HostRoute[] {
+  const own = hostRoutesOf(service.spec.labels)
+  const foreign = foreignReadings(view).get(service.id)?.routes
+  return foreign === undefined ? own : [...own, ...foreign]
 }
 
 const noHosts: Hosts = new Map()
@@ -84,7 +90,7 @@ export function nodesOfHost({ routes }: Host): readonly string[] {
   return routes.at(-1)?.route.nodes ?? []
 }
 
-/** A route that the spec asks for anew, and that another service has than the one of this id. */
+/** A route that the spec's `skep.host` asks for anew, and that another service has than the one of this id. */
 export function findTakenRoute(
   view: View,
   spec: ServiceSpec,
@@ -93,7 +99,7 @@ export function findTakenRoute(
   const present = id === undefined ? undefined : view.get('service', id)
   const asked = new Set(present && routesOfService(view, present).map(formatRoute))
   const hosts = hostsOf(view)
-  return routesOfService(view, { spec })
+  return hostRoutesOf(spec.labels)
     .filter((route) => !asked.has(formatRoute(route)))
     .map(({ name, path }) => hosts.get(name)?.routes.find(({ route }) => route.path === path))
     .find((taken) => taken !== undefined)

@@ -3,7 +3,7 @@
 // in a higher layer hides the one under it (copy on write).
 
 import type { ServiceId } from '../base/id.ts'
-import { hasHostLabel } from '../object/host-labels.ts'
+import { mayNameHosts } from '../object/foreign/foreign-routes.ts'
 import type { ClusterObject, ObjectKind, ObjectOf } from '../object/object.ts'
 import type { Service } from '../object/service.ts'
 import type { Task } from '../object/task.ts'
@@ -205,7 +205,7 @@ export function viewOf(layers: readonly Layer[]): View {
 }
 
 function mayHaveHosts(object: ClusterObject | undefined): boolean {
-  return object?.kind === 'service' && hasHostLabel(object.spec.labels)
+  return object?.kind === 'service' && mayNameHosts(object.spec.labels)
 }
 
 /** What lists show of a container's id, and people type. */

@@ -138,6 +138,11 @@ export const swarmCommands: readonly CliCommand[] = [
         help: 'Let workers keep encrypted copies of secrets, to restart tasks without a manager (true|false)',
         default: 'true',
       },
+      {
+        name: 'host-labels',
+        kind: 'string',
+        help: 'Serve the host names in the labels of a proxy, in its place ("traefik", "caddy", "none")',
+      },
       ...swarmFlags,
     ],
     isHelpWithoutFlags: true,

@@ -11,6 +11,7 @@ import { parseAddressRanges, parseNodeAddress } from '../flags/swarm.ts'
 import { type WarningsJson, writeLine, writeWarnings } from '../messages.ts'
 import { acmeRequest, checkAcmeKnown, sendAcme } from './acme.ts'
 import { clusterSpec, getCluster, updateCluster } from './cluster-spec.ts'
+import { prepareHostLabels } from './host-labels.ts'
 import { writeJoinLines } from './join-tokens.ts'
 import { recoverSwarm } from './recover.ts'
 import { writeUnlockKey } from './unlock-key.ts'
@@ -152,10 +153,12 @@ export async function updateSwarm(context: CommandContext): Promise<undefined> {
   const caCert = cluster.TLSInfo?.TrustRoot ?? ''
   const spec = await clusterSpec(cluster.Spec ?? {}, { flags, io, caCert })
   const acme = acmeRequest(context)
-  // First what is more often refused. It gives the cluster another version.
+  const setHostLabels = flags.isSet('host-labels') ? await prepareHostLabels(context) : undefined
+  // First what is more often refused. It gives the cluster another version. The authority comes before its names.
   if (acme !== undefined) await sendAcme(context, acme)
-  if (acme === undefined) await updateCluster(api, cluster, { spec })
-  else if (flags.given().some(({ name }) => !name.startsWith('acme'))) {
+  await setHostLabels?.()
+  if ((acme ?? setHostLabels) === undefined) await updateCluster(api, cluster, { spec })
+  else if (flags.given().some(({ name }) => !/^(acme|host-labels)/.test(name))) {
     const changed = await getCluster(api)
     await updateCluster(api, equal(changed.Spec, cluster.Spec) ? changed : cluster, { spec })
   }

@@ -1,0 +1,56 @@
+// `swarm update --host-labels`: shows what the labels of Traefik or Caddy would make public, asks, and sets it.
+
+import { formatRoute } from '../../../core/object/host-labels.ts'
+import { type CommandContext, exitError } from '../command.ts'
+import { explainingAge } from '../hosts/host-api.ts'
+import { confirm, type WarningsJson, writeLine, writeWarning, writeWarnings } from '../messages.ts'
+import { alignColumns, listShape } from '../output/table.ts'
+
+interface HostLabelsJson {
+  readonly Routes: readonly {
+    readonly Name: string
+    readonly Path: string
+    readonly ServiceName: string
+    readonly Port?: number
+    readonly HTTPS: boolean
+    readonly Password: boolean
+  }[]
+  readonly Warnings: readonly { readonly ServiceName: string; readonly Message: string }[]
+  readonly Obstacle: string
+}
+
+const path = '/skep/host-labels'
+
+/**
+ * Before anything is changed: lists and, on a terminal, asks. Throws if it cannot be set, or the answer is no.
+ * Returns what sets it.
+ */
+export async function prepareHostLabels(context: CommandContext): Promise<() => Promise<void>> {
+  const { api, flags, io } = context
+  const proxy = flags.text('host-labels')
+  const found = await explainingAge(api.get<HostLabelsJson>(path, { query: { proxy } }))
+  const set = async (): Promise<void> =>
+    writeWarnings(io, await api.post<WarningsJson | undefined>(path, { body: { Proxy: proxy } }))
+  if (proxy === 'none') return set
+  if (found.Routes.length > 0) io.stdout.write(formatRoutes(found))
+  else writeLine(io.stdout, `No service has labels of ${proxy} that would be served.`)
+  for (const { ServiceName, Message } of found.Warnings) {
+    writeWarning(io, `service ${ServiceName}: ${Message}`)
+  }
+  if (found.Obstacle !== '') throw exitError(found.Obstacle, 1)
+  const warning = `WARNING! What the labels of ${proxy} name, now or later, answers everybody on ports 80 and 443 of all nodes. Passwords and lists of addresses in the proxy's own configuration hold no more.`
+  if (!io.stdin.isTty) writeLine(io.stderr, warning)
+  else if (!(await confirm(io, warning))) throw exitError('Nothing was changed.', 1)
+  return set
+}
+
+function formatRoutes({ Routes }: HostLabelsJson): string {
+  const rows = Routes.map(({ Name, Path, ServiceName, Port, HTTPS, Password }) => [
+    formatRoute({ name: Name, path: Path === '/' ? '' : Path }),
+    Port === undefined ? ServiceName : `${ServiceName}:${Port}`,
+    HTTPS ? 'yes' : 'no',
+    Password ? 'users with a password' : 'everybody',
+  ])
+  const lines = rows.map((row) => `${row.join('\t')}\n`).sort()
+  return alignColumns(`HOST\tSERVICE\tHTTPS\tOPEN TO\n${lines.join('')}`, listShape)
+}

@@ -1,0 +1,47 @@
+// Whether the labels of Traefik or Caddy are read. That, and a service on port 80 or 443, exclude each other: names of
+// ours come first there, so such a proxy would be passed by, and with it all that stands in no label.
+
+import { CodedError } from '../base/error.ts'
+import type { Cluster, HostLabels } from '../object/cluster.ts'
+import { levelOfKind } from '../object/object.ts'
+import type { ServiceSpec } from '../object/service.ts'
+import type { Draft } from '../store/draft.ts'
+import { hostLabelsObstacle, webPortOf } from '../store/foreign-hosts.ts'
+import { requireLevel } from '../store/level.ts'
+import type { View } from '../store/view.ts'
+import type { Command, CommandAnswer } from './command.ts'
+
+/** Throws invalid-argument for any other value. */
+export function readHostLabels(value: unknown): HostLabels | 'none' {
+  if (value === 'traefik' || value === 'caddy' || value === 'none') return value
+  const text = `host labels are those of traefik, caddy or none, not ${JSON.stringify(value)?.slice(0, 80)}`
+  throw new CodedError('invalid-argument', text)
+}
+
+/** Throws failed-precondition while a service publishes port 80 or 443, or a manager knows no host names. */
+export function setHostLabels(
+  draft: Draft,
+  command: Extract<Command, { type: 'host-labels.set' }>,
+): CommandAnswer {
+  const proxy = readHostLabels(command.proxy)
+  if (proxy !== 'none') {
+    const obstacle = hostLabelsObstacle(draft)
+    if (obstacle !== undefined) throw new CodedError('failed-precondition', obstacle)
+    requireLevel(draft, levelOfKind.certificate)
+  }
+  const cluster = draft.cluster()
+  if (cluster === undefined) throw new CodedError('not-found', 'cluster not found')
+  const { hostLabels = 'none', ...rest } = cluster
+  if (proxy !== hostLabels)
+    draft.put<Cluster>(proxy === 'none' ? rest : { ...rest, hostLabels: proxy })
+  return { id: cluster.id, warnings: [] }
+}
+
+/** Throws failed-precondition for a spec that publishes port 80 or 443 while others' labels are read. */
+export function checkWebPorts(view: View, spec: ServiceSpec): void {
+  const port = webPortOf(spec.endpoint?.ports ?? [])
+  const proxy = port === undefined ? undefined : view.cluster()?.hostLabels
+  if (proxy === undefined) return
+  const text = `service ${spec.name} cannot publish port ${port} while the cluster itself answers there for the labels of ${proxy}: leave the port out, or first run "agent swarm update --host-labels none"`
+  throw new CodedError('failed-precondition', text)
+}

@@ -1,0 +1,87 @@
+// `swarm update --host-labels`, and what commands say of others' labels: against the real API on a cluster in memory.
+
+import t, { type Test } from 'tap'
+import { labelsOf } from '../../../core/object/foreign/reading.ts'
+import { serviceBody } from '../../api/api.ts'
+import { HostCluster } from '../../api/host-support.ts'
+import { type MemoryOptions, run } from '../support/memory-io.ts'
+
+const services = {
+  shop: 'R.r.rule=Host(`shop.example`)\nS.s.loadbalancer.server.port=3000',
+  admin:
+    'R.r.rule=Host(`shop.example`) && PathPrefix(`/admin`)\nR.r.middlewares=m\nM.m.basicauth.users=ali:HASH',
+  wiki: 'R.wiki.rule=Host(`wiki.example`)\nR.wiki.middlewares=sso@file',
+}
+const table = `HOST                 SERVICE     HTTPS     OPEN TO
+shop.example         shop:3000   yes       everybody
+shop.example/admin   admin       yes       users with a password
+`
+const sentence =
+  "WARNING: service wiki: router wiki is not served: middleware sso@file is defined in no service's labels\n"
+const turnOn = 'swarm update --host-labels traefik'
+
+async function start(t: Test) {
+  const { api } = await HostCluster.start()
+  t.teardown(api.close)
+  const agent = (line: string, options?: MemoryOptions) =>
+    run(['-H', `unix://${api.socket}`, ...line.split(' ')], options)
+  await agent('swarm update --acme https://acme.example/directory')
+  for (const [name, text] of Object.entries(services)) {
+    await api.json('POST', '/services/create', { ...serviceBody(name), Labels: labelsOf(text) })
+  }
+  return { api, agent, setting: async () => (await api.json('GET', '/skep/host-labels')).Proxy }
+}
+
+t.test('it lists what becomes public, and service ps says what does not', async (t) => {
+  const { agent, setting } = await start(t)
+  t.equal((await agent('service ps wiki')).err, '')
+  const { exitCode, out, err } = await agent(turnOn)
+  t.same([exitCode, out], [0, `${table}Swarm updated.\n`])
+  t.match(err, sentence)
+  t.match(err, /answers everybody[\s\S]*accepts its terms/)
+  t.equal((await agent('host ls -q')).out, 'shop.example\n')
+  t.equal((await agent('service ps wiki')).err, sentence)
+  t.notMatch((await agent('service ps shop')).err, 'wiki')
+  await agent('swarm update --task-history-limit 3')
+  t.equal(await setting(), 'traefik', 'other updates leave it')
+  t.same(await agent('swarm update --host-labels none'), {
+    exitCode: 0,
+    out: 'Swarm updated.\n',
+    err: '',
+  })
+  t.equal((await agent('host ls -q')).out, '')
+})
+
+t.test('on a terminal it asks, and a no changes nothing', async (t) => {
+  const { api, agent, setting } = await start(t)
+  const both = `${turnOn} --task-history-limit 2`
+  const limit = async () =>
+    (await api.json('GET', '/swarm')).Spec.Orchestration.TaskHistoryRetentionLimit
+  t.match(await agent(both, { isTty: true, input: '\n' }), { exitCode: 1, out: /Are you sure/ })
+  t.same([await setting(), await limit()], ['none', 5])
+  t.equal((await agent(both, { isTty: true, input: 'y\n' })).exitCode, 0)
+  t.same([await setting(), await limit()], ['traefik', 2])
+})
+
+t.test('beside a running proxy it lists, and refuses', async (t) => {
+  const { api, agent, setting } = await start(t)
+  await agent('service create -d --no-resolve-image --name proxy -p 443:443 traefik')
+  const refused = await agent(turnOn)
+  t.same([refused.exitCode, refused.out], [1, table])
+  t.match(refused.err, 'service proxy publishes port 443')
+  t.match(await api.ask('POST', '/skep/host-labels', { Proxy: 'caddy' }), {
+    body: /publishes port 443/,
+  })
+  t.equal(await setting(), 'none')
+})
+
+t.test('another value is refused', async (t) => {
+  const { api, agent } = await start(t)
+  t.match(await agent('swarm update --host-labels nginx'), {
+    exitCode: 1,
+    err: /traefik, caddy or none, not "nginx"/,
+  })
+  for (const body of [{}, [], { Proxy: 1 }]) {
+    t.match(await api.ask('POST', '/skep/host-labels', body), { status: 400 })
+  }
+})

@@ -1,0 +1,83 @@
+// The labels of Traefik in a cluster: read when it is told to, and never beside a service on port 80 or 443.
+
+import t from 'tap'
+import type { HostLabels } from '../../../core/object/cluster.ts'
+import type { ServiceSpec } from '../../../core/object/service.ts'
+import { foreignTroubles } from '../../../core/store/foreign-hosts.ts'
+import { hash, labelsOf } from '../object/foreign/reading.ts'
+import { backendsOn, named, siteOn } from './host-story.ts'
+import { create, open, spec, update } from './one-service.ts'
+import type { SmallCluster } from './small-cluster.ts'
+
+const shop = 'R.r.rule=Host(`shop.lan`)\nS.s.loadbalancer.server.port=81'
+const labelled = (name: string, text: string) => spec('good', {}, { name, labels: labelsOf(text) })
+
+function set(cluster: SmallCluster, proxy: HostLabels | 'none'): void {
+  cluster.submit({ type: 'host-labels.set', proxy })
+  cluster.advance(1_000)
+}
+
+function publishing(publishedPort: number, publishMode: 'ingress' | 'host'): ServiceSpec {
+  const ports = [{ protocol: 'tcp', targetPort: 80, publishedPort, publishMode }] as const
+  return spec('good', {}, { name: 'proxy', endpoint: { mode: 'vip', ports } })
+}
+
+t.test('names come and go with the setting', async (t) => {
+  const cluster = open('n2')
+  create(cluster, labelled('shop', shop))
+  cluster.advance(5_000)
+  t.equal(siteOn(cluster, 'n2', 'shop.lan'), undefined)
+  t.same(cluster.view.all('certificate'), [])
+  set(cluster, 'caddy')
+  t.equal(siteOn(cluster, 'n2', 'shop.lan'), undefined)
+  set(cluster, 'traefik')
+  t.same(backendsOn(cluster, 'n2', 'shop.lan'), ['n1:81'])
+  t.match(cluster.view.all('certificate'), [{ name: 'shop.lan' }])
+  t.equal(cluster.view.cluster()?.stateLevel, 3)
+  set(cluster, 'none')
+  t.same(cluster.worker('n2').hosts.sites, [])
+  t.same(cluster.worker('n1').hosts.upstreams, [])
+})
+
+t.test("a route comes and goes with another service's middleware", async (t) => {
+  const cluster = open('n2')
+  set(cluster, 'traefik')
+  const id = create(cluster, labelled('shop', `${shop}\nR.r.middlewares=m`))
+  cluster.advance(5_000)
+  t.match(foreignTroubles(cluster.view, { id }), [/m is defined in no service's labels/])
+  const other = create(cluster, labelled('guard', 'M.m.basicauth.users=ali:HASH'))
+  cluster.advance(1_000)
+  t.same(backendsOn(cluster, 'n2', 'shop.lan'), ['n1:81'])
+  t.same(siteOn(cluster, 'n2', 'shop.lan')?.routes[0]?.basicAuth?.users, [`ali:${hash}`])
+  t.same(foreignTroubles(cluster.view, { id }), [])
+  cluster.submit({ type: 'service.remove', id: other })
+  cluster.advance(1_000)
+  t.equal(siteOn(cluster, 'n2', 'shop.lan'), undefined)
+  t.same(cluster.worker('n1').hosts.upstreams, [])
+})
+
+t.test('a taken name refuses no foreign label, but ours', async (t) => {
+  const cluster = open('n2')
+  set(cluster, 'traefik')
+  const first = create(cluster, labelled('shop', shop))
+  cluster.advance(1_000)
+  const id = create(cluster, labelled('twin', shop))
+  t.match(foreignTroubles(cluster.view, { id }), [/belongs to router r of service shop/])
+  t.throws(() => create(cluster, named('shop.lan')), { message: /belongs to service shop/ })
+  update(cluster, first, labelled('shop', `${shop}\nskep.host=shop.lan:82`))
+  cluster.advance(5_000)
+  t.same(backendsOn(cluster, 'n2', 'shop.lan'), ['n1:82'])
+})
+
+t.test('the setting and a service on port 80 or 443 exclude each other', async (t) => {
+  for (const proxy of [publishing(80, 'ingress'), publishing(443, 'host')]) {
+    const cluster = open()
+    const id = create(cluster, proxy)
+    t.throws(() => set(cluster, 'traefik'), { message: /^service proxy publishes port (80|443), / })
+    update(cluster, id, publishing(8080, 'ingress'))
+    set(cluster, 'traefik')
+    t.throws(() => update(cluster, id, proxy), { message: /cannot publish .* --host-labels none/ })
+    set(cluster, 'none')
+    update(cluster, id, proxy)
+  }
+})

@@ -1,0 +1,83 @@
+// A stack that was written for Traefik, on two real agents: its task runs on n1, and curl asks n2. No authority is asked.
+
+import { writeFileSync } from 'node:fs'
+import { join } from 'node:path'
+import t from 'tap'
+import { startAgent } from '../../support/agent.ts'
+import { importTestImages } from '../../support/images.ts'
+import { openLab } from '../../support/lab.ts'
+import { waitFor } from '../../support/wait.ts'
+
+t.setTimeout(300_000)
+const lab = await openLab({ hosts: 2 })
+t.teardown(() => lab.close())
+const [manager, worker] = await Promise.all([
+  startAgent(lab.host(0), {}),
+  startAgent(lab.host(1), {}),
+])
+await manager.mustCli('swarm', 'init', '--acme', 'off')
+await worker.mustCli('join', (await manager.mustCli('token', 'worker', '-q')).trim())
+await importTestImages(manager)
+
+// The hash is that of "open sesame", by `htpasswd -B`.
+const stack = `
+services:
+  web:
+    image: nigelpoulton/ddd-web:1.0
+    deploy:
+      placement: { constraints: [node.role==manager] }
+      labels:
+        - traefik.enable=true
+        - traefik.http.services.web.loadbalancer.server.port=8080
+        - traefik.http.routers.web.rule=Host(\`shop.lan\`)
+        - traefik.http.routers.web.tls=true
+        - traefik.http.routers.admin.rule=Host(\`shop.lan\`) && PathPrefix(\`/index\`)
+        - traefik.http.routers.admin.tls=true
+        - traefik.http.routers.admin.middlewares=auth
+        - traefik.http.middlewares.auth.basicauth.users=ali:$$2y$$05$$Tba2L/caxkAHLbzQy/9ET.TGsO63Il/aC4F13Kgb8L4eWIzwB5BFu
+        - traefik.http.routers.wiki.rule=Host(\`wiki.lan\`)
+        - traefik.http.routers.wiki.middlewares=sso@file
+`
+
+/** Head and body of n2's answer. */
+async function ask(url: string, ...words: readonly string[]): Promise<string> {
+  const { address } = lab.host(1)
+  const places = ['shop.lan:443', 'wiki.lan:80'].flatMap((place) => [
+    '--resolve',
+    `${place}:${address}`,
+  ])
+  const { stdout, stderr } = await lab
+    .host(0)
+    .run(['curl', '-sSik', '-m', '60', ...places, ...words, url])
+  return stdout + stderr
+}
+
+await t.test("a password in Traefik's labels is asked for, on all of its prefix", async (t) => {
+  const file = join(lab.folder, 'stack.yml')
+  writeFileSync(file, stack)
+  await manager.mustCli(
+    'stack',
+    'deploy',
+    '--detach=true',
+    '--resolve-image=never',
+    '-c',
+    file,
+    'shop',
+  )
+  const listed = await manager.mustCli('swarm', 'update', '--host-labels', 'traefik')
+  t.match(listed, /shop\.lan\/index +shop_web:8080 +yes +users with a password/)
+  let page = ''
+  await waitFor({ what: 'the open page', timeoutMs: 120_000, describe: () => page }, async () => {
+    page = await ask('https://shop.lan/')
+    return /^HTTP\S+ 200/.test(page)
+  })
+  const guarded = 'https://shop.lan/index.html'
+  t.match(await ask(guarded), /^HTTP\S+ 401[\s\S]*www-authenticate: Basic realm="traefik"/i)
+  t.match(await ask(guarded, '-u', 'ali:open barley'), /^HTTP\S+ 401/)
+  t.match(await ask(guarded, '-u', 'ali:open sesame'), /^HTTP\S+ 200[\s\S]*1\.0/)
+  t.match(await ask('http://wiki.lan/'), /^HTTP\S+ 404/)
+  t.match(
+    (await manager.cli('service', 'ps', 'shop_web')).stderr,
+    'router wiki is not served: middleware sso@file',
+  )
+})
