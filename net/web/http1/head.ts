@@ -32,7 +32,7 @@ export interface ReadResponse {
 }
 
 /** Those that llhttp, Node's parser, knows for HTTP; without CONNECT, for we are no proxy to anywhere. */
-const methods: ReadonlySet<string> = new Set(
+export const methods: ReadonlySet<string> = new Set(
   [
     'GET HEAD POST PUT DELETE OPTIONS PATCH QUERY TRACE PURGE LINK UNLINK SOURCE',
     'ACL BIND CHECKOUT COPY LOCK MERGE MKACTIVITY MKCALENDAR MKCOL MOVE PROPFIND PROPPATCH REBIND REPORT',
@@ -46,7 +46,7 @@ const strictLines = /(?:[!#$%&'*+.^_`|~\w-]+:[\t -~\x80-\xff]*\r\n)*\r\n$/y
 /** Small servers and their scripts end lines with LF alone (RFC 9112, 2.2). */
 const looseLines = /(?:[!#$%&'*+.^_`|~\w-]+:[\t -~\x80-\xff]*\r?\n)*\r?\n$/y
 const absoluteTarget = /^https?:\/\/([^/?]+)(.*)$/i
-const authority = /^(?:[\w.-]+|\[[\da-fA-F:.]+\])(?::\d{0,5})?$/
+export const hostAndPort = /^(?:[\w.-]+|\[[\da-fA-F:.]+\])(?::\d{0,5})?$/
 const decimal = /^\d{1,15}$/
 const upgradeToken = /^[\w.-]+(?:\/[\w.-]+)?$/
 
@@ -125,7 +125,7 @@ export function readRequestHead(text: string): ReadRequest | Refusal {
     return { status: 431, text: `${sorted.count} fields are more than ${fieldsMax}` }
   }
   const [host = ''] = sorted.hosts
-  if (sorted.hosts.length !== 1 || !authority.test(host))
+  if (sorted.hosts.length !== 1 || !hostAndPort.test(host))
     return bad('it needs one Host with a name')
   const target = originForm({ method, target: rawTarget, host })
   if (target === undefined) return bad('its target is no path of that Host')

@@ -1,8 +1,9 @@
 // HTTP/2 towards a client: each stream whose head is right begins an exchange.
 
+import { type OwnAnswer, spellAnswer } from '../answers.ts'
 import type { ByteStream, ClientConnection } from '../connection.ts'
 import type { Send } from '../message.ts'
-import { parseRequestHead, type Refusal } from './field-block.ts'
+import { parseRequestHead } from './field-block.ts'
 import { Http2Session } from './session.ts'
 import type { Http2Stream } from './stream.ts'
 
@@ -19,12 +20,9 @@ export function serveHttp2(stream: ByteStream, send: Send): ClientConnection {
   })
 }
 
-function answer(request: Http2Stream, { status, text }: Refusal, method: string): void {
-  const body = Buffer.from(`${text}\n`)
-  const length = method === 'HEAD' ? 0 : body.length
-  const fields = ['content-type', 'text/plain; charset=utf-8', 'content-length', `${body.length}`]
-  request.head({ status, reason: '', fields, length })
-  if (length > 0) request.data(body)
+function answer(request: Http2Stream, refusal: OwnAnswer, method: string): void {
+  const { head, body } = spellAnswer(refusal, method)
+  request.head(head)
+  request.data(body)
   request.end()
-  request.abort()
 }

@@ -2,8 +2,9 @@
 //
 // nghttp2 has refused what RFC 9113, 8.2 and 8.3 call malformed: names that are no lower-case tokens, values with
 // control characters or outer spaces, pseudo-headers that are unknown, missing, late or twice there, fields of one
-// connection, two lengths. Here is refused what it lets through and HTTP/1.1 would read in another way.
+// connection, two lengths. Here is refused what it lets through and we refuse in HTTP/1.1, which a task may speak.
 
+import { hostAndPort, methods, type Refusal } from '../http1/head.ts'
 import {
   fieldsMax,
   headBytesMax,
@@ -12,17 +13,12 @@ import {
   unknownLength,
 } from '../message.ts'
 
-/** The answer to a request that goes no further. */
-export interface Refusal {
-  readonly status: number
-  readonly text: string
-}
-
 /** What a field adds to a head of HTTP/1.1 besides its name and value, and to a field list (RFC 9113, 6.5.2). */
 const lineBytes = 4
 const entryBytes = 32
 /** A head that is too large is read to its end, to be answered; beyond this it is a compression bomb. */
 const listBytesMax = 4 * headBytesMax
+const plainPath = /^[!"$-~]+$/
 
 export class FieldBlock {
   method = ''
@@ -90,12 +86,13 @@ export function parseRequestHead(block: FieldBlock): RequestHead | Refusal {
     const text = `a request's head has at most ${headBytesMax} bytes and ${fieldsMax} fields`
     return { status: 431, text }
   }
-  if (method === 'CONNECT') return { status: 405, text: 'CONNECT is not served here' }
+  if (!methods.has(method)) return { status: 501, text: 'this method is not passed on' }
   // With other schemes nghttp2 takes any path, also one that HTTP/1.1 reads as another host's.
   if (block.scheme !== 'https' && block.scheme !== 'http') {
     return { status: 400, text: ':scheme must be http or https' }
   }
-  if (path.includes('#')) return { status: 400, text: ':path must have no fragment (#)' }
+  if (!plainPath.test(path)) return { status: 400, text: ':path must be ASCII, without a fragment' }
+  if (!hostAndPort.test(authority)) return { status: 400, text: ':authority must be NAME[:PORT]' }
   if (host !== undefined && host.toLowerCase() !== authority.toLowerCase()) {
     return { status: 400, text: 'host and :authority must be the same' }
   }

@@ -49,7 +49,7 @@ export class Http2Session implements ByteStreamUser, SessionUser, StreamOwner {
   remoteStreamsMax = streamsMax
   readonly #bytes: ByteStream
   readonly #readRequest: HeadReader | undefined
-  /** Those that are open, and closed ones that hold something for their peer. */
+  /** Those that are open, and closed ones whose peer has not taken all. */
   readonly #streams = new Map<number, Http2Stream>()
   readonly #awake: Http2Stream[] = []
   #awaitingRoom: Set<Http2Stream> | undefined
@@ -298,8 +298,8 @@ export class Http2Session implements ByteStreamUser, SessionUser, StreamOwner {
     if (block.isTooLarge && this.isServer) this.#failuresLeft -= largeHeadFailures
     let stream = this.#streams.get(id)
     if (stream === undefined) {
-      // Streams that nghttp2 has closed and that still hold a body count too.
-      if (this.#isRetired || this.#streams.size >= 2 * streamsMax) {
+      // Our GOAWAY may not have left yet.
+      if (this.#isRetired) {
         this.native?.submitReset(id, errorCodes.refusedStream)
         return
       }
@@ -338,16 +338,10 @@ export class Http2Session implements ByteStreamUser, SessionUser, StreamOwner {
     if (this.native === undefined) return
     if (!this.isServer && this.#isRetired && this.#streams.size === 0) {
       this.#terminate(errorCodes.none)
-    } else if (!this.native.wantsRead() && !this.#holdsRequests()) {
+    } else if (!this.native.wantsRead()) {
       this.#release()
       this.#bytes.close()
     }
-  }
-
-  /** All streams have ended well, but not all of their bodies were taken yet. */
-  #holdsRequests(): boolean {
-    if (!this.isServer || this.#streams.size === 0) return false
-    return [...this.#streams.values()].every((stream) => stream.isClosed)
   }
 
   /** Says GOAWAY and closes. Who has not read what was sent before is not waited for. */
@@ -381,7 +375,7 @@ export class Http2Session implements ByteStreamUser, SessionUser, StreamOwner {
     this.#block = undefined
     this.#headSinceMs = undefined
     for (const stream of this.#streams.values()) {
-      if (this.isServer || !stream.isClosed) stream.onClose(errorCodes.cancel)
+      if (!stream.isClosed) stream.onClose(errorCodes.cancel)
     }
   }
 }

@@ -111,7 +111,7 @@ export class Http2Stream implements ResponseSink {
     if (!this.#canSend()) return
     if (head.status < 200 && ++this.#interimHeads > interimHeadsMax) return
     // Such a head ends the stream by itself.
-    this.body.isEnded = head.status >= 200 && head.length === 0
+    if (head.status >= 200 && head.length === 0) this.#endBody()
     if (this.#session.native?.submitResponse(this.id, head) === false)
       this.fail(errorCodes.internal)
     this.#session.schedule()
@@ -138,7 +138,7 @@ export class Http2Stream implements ResponseSink {
   end(trailers?: Fields): void {
     if (this.body.isEnded) return
     const canSend = this.#canSend()
-    this.body.isEnded = true
+    this.#endBody()
     if (!canSend) return
     if (trailers !== undefined && trailers.length > 0) this.body.trailers = trailers
     this.#resumeBody()
@@ -223,6 +223,7 @@ export class Http2Stream implements ResponseSink {
         this.#peer?.end(this.#trailers)
       }
     }
+    if (this.#isAnsweredEarly() && !this.#isAborted) this.#giveUpRequest()
     if (this.#isFull && (this.#hasRoomAgain || this.isClosed)) {
       this.#isFull = false
       this.#peer?.resume()
@@ -237,6 +238,22 @@ export class Http2Stream implements ResponseSink {
   #isComplete(): boolean {
     if (!this.#session.isServer) return this.#isReceived
     return this.#isReceived && this.body.isEnded && this.#closeCode === errorCodes.none
+  }
+
+  #endBody(): void {
+    this.body.isEnded = true
+    if (this.#isAnsweredEarly()) this.#session.wake(this)
+  }
+
+  #isAnsweredEarly(): boolean {
+    return this.#session.isServer && this.body.isEnded && !this.#isDelivered
+  }
+
+  /** Who has answered may never read on, and the client would wait for a window for ever. */
+  #giveUpRequest(): void {
+    const peer = this.#peer
+    this.abort()
+    peer?.abort()
   }
 
   #resumeBody(): void {

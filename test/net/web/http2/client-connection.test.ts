@@ -129,8 +129,11 @@ const refused: readonly { name: string; fields: readonly string[]; words?: strin
   {
     name: 'CONNECT',
     fields: request({ method: 'CONNECT', scheme: undefined, path: undefined }),
-    words: 'CONNECT is not served',
+    words: 'method is not passed on',
   },
+  { name: 'a method in lower case', fields: request({ method: 'head' }), words: 'method' },
+  { name: 'a space of Latin-1', fields: request({ path: '/a\xa0b' }), words: 'ASCII' },
+  { name: 'a name as port', fields: request({ authority: 'a:b' }), words: 'NAME[:PORT]' },
   { name: '101 fields', fields: [...post, ...many(101)], words: 'and 100 fields' },
   {
     name: 'a head above 64 kB',
@@ -227,11 +230,10 @@ t.test('a whole answer is delivered although the rest of its request is not want
   response.head(ok(9))
   response.data(Buffer.from('too large'))
   response.end()
-  response.abort()
   t.strictSame([`${bytes.body(1)}`, bytes.resetCode(1)], ['too ', undefined])
   bytes.receive(data(1, 'more'), windowUpdate(1, 100))
   t.strictSame([`${bytes.body(1)}`, bytes.resetCode(1)], ['too large', 0])
-  t.strictSame([body.text, body.endings], ['', []])
+  t.strictSame([body.text, body.endings], ['', ['abort']])
 })
 
 t.test('a full peer gets nothing more, and the window stays shut until it resumes', async (t) => {
@@ -242,15 +244,9 @@ t.test('a full peer gets nothing more, and the window stays shut until it resume
   t.equal(upload(server, 1, 1e6), 65_535)
   server.bytes.receive(headers(1, ['sum', '1'], END_STREAM))
   t.strictSame([body.size, body.endings], [piece.length, []])
-  response.head(ok(0))
-  response.end()
-  t.notOk(server.connection.isIdle, 'also after the answer')
-  server.connection.retire()
-  t.equal(server.bytes.state, 'open')
   body.isFull = false
   response.resume()
   t.strictSame([body.size, body.trailers, body.endings], [65_535, ['sum', '1'], ['end']])
-  t.equal(server.bytes.state, 'closed')
 })
 
 t.test('windows grow where the peer keeps up, by 8 MB in all, and are given back', async (t) => {

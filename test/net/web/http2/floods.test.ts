@@ -202,13 +202,12 @@ t.test('uploads that are answered and not taken do not pile up', async (t) => {
   const server = served()
   for (let id = 1; id < 1_000; id += 2) {
     server.bytes.receive(headers(id, post))
-    const exchange = server.exchanges[(id - 1) / 2]
-    if (exchange === undefined) break
+    const exchange = server.exchange((id - 1) / 2)
     exchange.request.isFull = true
     server.bytes.receive(data(id, 'taken'), data(id, 'held', END_STREAM))
     exchange.response.head(ok(0))
   }
-  t.strictSame([server.exchanges.length, server.bytes.resetCode(401)], [200, 7])
+  t.strictSame([server.connection.isIdle, unended(server)], [true, 0])
 })
 
 t.test('heads below 200 do not pile up', async (t) => {

@@ -105,8 +105,8 @@ function oddMessage(
 /** Written as HTTP/1.1 it is one request, with these fields and no others (RFC 9110, 5; RFC 9112, 3). */
 function checkHead(head: RequestHead): void {
   assert.match(head.method, /^[\w!#$%&'*+.^`|~-]+$/)
-  assert.match(head.target, /^(\*|\/[!"$-~\x80-\xff]*)$/)
-  assert.match(head.authority, /^[\w!$%&'()*+,.:;=[\]~-]+$/)
+  assert.match(head.target, /^(\*|\/[!"$-~]*)$/)
+  assert.match(head.authority, /^[\w.:[\]-]+$/)
   assert.notEqual(head.method, 'CONNECT')
   for (const [index, text] of head.fields.entries()) {
     assert.match(text, index % 2 === 0 ? /^[a-z0-9_!#$%&'*+.^`|~-]+$/ : /^[\t -~\x80-\xff]*$/)
