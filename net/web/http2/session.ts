@@ -35,7 +35,8 @@ const overflowBytesMax = 2 * 2 ** 20
 const writeBytesMin = 1024
 /**
  * A token bucket for streams that a client resets, or makes us reset or refuse (CVE-2023-44487, CVE-2025-8671): they
- * cost work and do not count among its 100. Each second fills it, and each stream that ends well.
+ * cost work and do not count among its 100. Each second fills it, and each stream that ends well. When it is empty
+ * the connection retires, for honest clients cancel too; as much again in the same read ends it at once.
  */
 const failuresMax = 500
 const failuresPerSecond = 50
@@ -53,7 +54,8 @@ export class Http2Session implements ByteStreamUser, SessionUser, StreamOwner {
   readonly #streams = new Map<number, Http2Stream>()
   readonly #awake: Http2Stream[] = []
   #awaitingRoom: Set<Http2Stream> | undefined
-  #awaitingEnd: Set<Http2Stream> | undefined
+  /** Those whose request is no longer wanted; true once the answer was seen to have left. */
+  #answered: Map<Http2Stream, boolean> | undefined
   /** The last stream of the other side that was taken. */
   #lastId = 0
   /** The field block that is being read, and its stream. */
@@ -115,7 +117,7 @@ export class Http2Session implements ByteStreamUser, SessionUser, StreamOwner {
   retire(): void {
     if (this.#isRetired) return
     this.#isRetired = true
-    // A client's GOAWAY would overtake the requests that still wait to be sent: it follows the last stream.
+    // Towards a task GOAWAY would overtake the requests that still wait to be sent: there it follows the last stream.
     if (this.isServer) this.native?.submitGoaway(this.#lastId)
     this.schedule()
   }
@@ -123,6 +125,7 @@ export class Http2Session implements ByteStreamUser, SessionUser, StreamOwner {
   /** Once a second. */
   expire(nowMs: number): void {
     this.#failuresLeft = Math.min(failuresMax, this.#failuresLeft + failuresPerSecond)
+    this.#resetAnswered()
     if (this.#headSinceMs === undefined || nowMs - this.#headSinceMs < headMsMax) return
     this.#terminate(errorCodes.enhanceYourCalm)
     this.schedule()
@@ -163,7 +166,7 @@ export class Http2Session implements ByteStreamUser, SessionUser, StreamOwner {
     this.#block = new FieldBlock()
     this.#blockId = id
     this.#headSinceMs = this.#bytes.nowMs()
-    return this.#failuresLeft >= 0
+    return this.#failuresLeft >= -failuresMax
   }
 
   onField(name: string, value: string): boolean {
@@ -223,8 +226,8 @@ export class Http2Session implements ByteStreamUser, SessionUser, StreamOwner {
   }
 
   resetAfterEnd(stream: Http2Stream): void {
-    this.#awaitingEnd ??= new Set()
-    this.#awaitingEnd.add(stream)
+    this.#answered ??= new Map()
+    this.#answered.set(stream, false)
   }
 
   growWindow(id: number, size: number): number {
@@ -239,7 +242,7 @@ export class Http2Session implements ByteStreamUser, SessionUser, StreamOwner {
     if (!this.#streams.delete(stream.id)) return
     this.#grownBytes -= stream.grownBytes
     this.#awaitingRoom?.delete(stream)
-    this.#awaitingEnd?.delete(stream)
+    this.#answered?.delete(stream)
   }
 
   schedule(): void {
@@ -275,15 +278,14 @@ export class Http2Session implements ByteStreamUser, SessionUser, StreamOwner {
   #receive(bytes: Buffer): void {
     const code = this.native?.receive(bytes)
     if (code !== undefined) this.#terminate(code)
+    if (this.#failuresLeft < 0) this.retire()
     if (this.native?.hasQueuedFrames() === true) {
       // What nghttp2 refuses, by RST_STREAM or GOAWAY, is closed only when that is sent: so at once, also into a full
       // socket, before it becomes a request.
       this.#send()
       this.#closeIfDone()
     }
-    if (this.#failuresLeft < 0 || this.#overflowBytes > overflowBytesMax) {
-      this.#terminate(errorCodes.enhanceYourCalm)
-    }
+    if (this.#overflowBytes > overflowBytesMax) this.#terminate(errorCodes.enhanceYourCalm)
   }
 
   #send(): void {
@@ -318,19 +320,21 @@ export class Http2Session implements ByteStreamUser, SessionUser, StreamOwner {
   }
 
   #wakeWaiting(): void {
-    if (this.#awaitingRoom !== undefined && !this.isCongested) {
-      for (const stream of this.#awaitingRoom) {
-        if (stream.body.size > 0) continue
-        this.#awaitingRoom.delete(stream)
-        stream.onRoom()
-      }
+    if (this.#awaitingRoom === undefined || this.isCongested) return
+    for (const stream of this.#awaitingRoom) {
+      if (stream.body.size > 0) continue
+      this.#awaitingRoom.delete(stream)
+      stream.onRoom()
     }
-    if (this.#awaitingEnd === undefined) return
-    for (const stream of this.#awaitingEnd) {
-      if (this.native?.hasSentEnd(stream.id) !== true) continue
-      this.#awaitingEnd.delete(stream)
-      this.native.submitReset(stream.id, errorCodes.none)
-      this.#hasWork = true
+  }
+
+  /** Resets the streams whose answers had left a second ago. */
+  #resetAnswered(): void {
+    for (const [stream, hadLeft] of this.#answered ?? []) {
+      if (hadLeft) {
+        this.native?.submitReset(stream.id, errorCodes.none)
+        this.schedule()
+      } else this.#answered?.set(stream, this.native?.hasSentEnd(stream.id) === true)
     }
   }
 

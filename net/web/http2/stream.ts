@@ -17,8 +17,8 @@ import { OutgoingBody } from './outgoing-body.ts'
 const firstWindowBytes = 65_535
 /** Less waits for the end of the turn, to leave with other frames; so much leaves at once, without a copy of ours. */
 const batchBytesMax = 16 * 1024
-/** Heads below 200 before one answer. No window bounds them, so further ones are dropped. */
-const interimHeadsMax = 16
+/** Heads below 200, which no window bounds, the last head, and trailers. */
+const fieldBlocksMax = 16 + 2
 
 /** Is told of a head that has come. Returns the length of the body; undefined where another head follows. */
 export type HeadReader = (stream: Http2Stream, block: FieldBlock) => number | undefined
@@ -40,7 +40,10 @@ export interface StreamOwner {
    * nghttp2 would serve the oldest for as long as that has anything.
    */
   readonly awaitRoom: (stream: Http2Stream) => void
-  /** Resets the stream without an error when all of its answer has left. */
+  /**
+   * Resets the stream without an error, a second or two after all of its answer has left. Most clients have ended it by
+   * then, and curl 7.88 drops an answer that comes together with the reset.
+   */
   readonly resetAfterEnd: (stream: Http2Stream) => void
   /** Widens the window of a stream as far as the limits let it; its new size. */
   readonly growWindow: (id: number, size: number) => number
@@ -74,7 +77,7 @@ export class Http2Stream implements ResponseSink {
   #windowBytes = firstWindowBytes
   /** Taken by the peer since it was last full, or the window has last grown. */
   #flowedBytes = 0
-  #interimHeads = 0
+  #fieldBlockCount = 0
   /** `data` has returned false. */
   #isFull = false
   #hasRoomAgain = false
@@ -109,7 +112,6 @@ export class Http2Stream implements ResponseSink {
 
   head(head: ResponseHead): void {
     if (!this.#canSend()) return
-    if (head.status < 200 && ++this.#interimHeads > interimHeadsMax) return
     // Such a head ends the stream by itself.
     if (head.status >= 200 && head.length === 0) this.#endBody()
     if (this.#session.native?.submitResponse(this.id, head) === false)
@@ -176,7 +178,10 @@ export class Http2Stream implements ResponseSink {
 
   /** From a callback of nghttp2. */
   onArrival(arrival: FieldBlock | Uint8Array): void {
-    this.#arrivals.push(arrival)
+    if (arrival instanceof FieldBlock) this.#fieldBlockCount++
+    if (this.#fieldBlockCount <= fieldBlocksMax || !(arrival instanceof FieldBlock)) {
+      this.#arrivals.push(arrival)
+    }
     this.#session.wake(this)
   }
 
@@ -205,6 +210,8 @@ export class Http2Stream implements ResponseSink {
 
   /** Tells the peer all that has happened. */
   deliver(): void {
+    if (this.#fieldBlockCount > fieldBlocksMax && !this.#isAborted)
+      this.fail(errorCodes.enhanceYourCalm)
     if (this.#arrivals.length > 0) {
       const arrivals = this.#arrivals
       this.#arrivals = []

@@ -71,6 +71,15 @@ t.test('a whole answer ends an upload that nobody takes', async (t) => {
   }
 })
 
+t.test('curl shows an answer that comes before the end of its upload', async (t) => {
+  const web = await openWeb(t)
+  await web.serve(shop([]))
+  const place = ['--connect-to', `::127.0.0.1:${web.ports.https}`, 'https://shop.test/']
+  const words = ['-sSk', '--noproxy', '*', '--http2', '-H', 'Host: other.test', '-T', '/dev/zero']
+  const ended = await run('curl', [...words, ...place], { timeoutMs: 60_000 })
+  t.match(ended.stdout + ended.stderr, /^no service of this cluster has the name other.test/)
+})
+
 t.test('what HTTP/1.1 refuses does not reach a task by HTTP/2 either', async (t) => {
   const web = await openWeb(t)
   await web.serve(shop([await httpTask(t, 'shop', (_request, response) => response.end())]))

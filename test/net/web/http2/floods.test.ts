@@ -42,7 +42,26 @@ t.test('rapid reset in one read begins no request (CVE-2023-44487)', async (t) =
   const server = served()
   const rounds = flood(server, (id) => [Buffer.concat([headers(id, post), reset(id)])])
   t.strictSame([rounds, server.exchanges.length], [501, 0])
-  t.equal(server.bytes.goaway()?.code, ENHANCE_YOUR_CALM)
+})
+
+t.test('who resets too often keeps what is under way, and begins no more', async (t) => {
+  const server = served(Buffer.concat([preface(), headers(1, post)]))
+  for (let id = 3; id < 1_400; id += 2) {
+    server.bytes.receive(headers(id, post))
+    server.bytes.receive(reset(id))
+  }
+  t.strictSame([server.exchanges.length, unended(server)], [502, 1])
+  t.strictSame([server.bytes.goaway(), server.bytes.state], [{ lastId: 1_003, code: 0 }, 'open'])
+})
+
+t.test('thousands of resets in one read end the connection at once', async (t) => {
+  const { bytes, exchanges } = served(Buffer.concat([preface(), headers(1, post)]))
+  const ids = Array.from({ length: 2_000 }, (_, index) => 3 + 2 * index)
+  bytes.receive(...ids.flatMap((id) => [headers(id, post), reset(id)]))
+  t.strictSame(
+    [bytes.state, bytes.goaway()?.code, exchanges.length],
+    ['closed', ENHANCE_YOUR_CALM, 1],
+  )
 })
 
 /** What ends a stream that has been passed on; but for the first these are MadeYouReset (CVE-2025-8671). */
@@ -59,7 +78,7 @@ for (const [name, ending] of Object.entries(resets)) {
   t.test(`streams ended by ${name} end the connection, and all their exchanges`, async (t) => {
     const server = served()
     const rounds = flood(server, (id) => [headers(id, request(), END_STREAM), ending(id)])
-    t.ok(rounds <= 501, `${rounds} rounds`)
+    t.ok(rounds <= 502, `${rounds} rounds`)
     t.strictSame([server.bytes.state, unended(server)], ['closed', 0])
   })
 }
@@ -67,7 +86,7 @@ for (const [name, ending] of Object.entries(resets)) {
 t.test('bodies that belie their length count as resets', async (t) => {
   const server = served()
   const head = [...post, 'content-length', '1']
-  t.ok(flood(server, (id) => [headers(id, head), data(id, 'xx')]) <= 501)
+  t.ok(flood(server, (id) => [headers(id, head), data(id, 'xx')]) <= 502)
 })
 
 t.test('a client that cancels now and then stays', async (t) => {
@@ -140,7 +159,7 @@ for (const [name, make] of Object.entries(useless)) {
 t.test('fields without a name are not kept (CVE-2019-9516)', async (t) => {
   const server = served()
   const fields = fieldBlock([...post, ...Array.from({ length: 2_000 }, () => '')])
-  t.ok(flood(server, (id) => [headers(id, fields)]) <= 501)
+  t.ok(flood(server, (id) => [headers(id, fields)]) <= 502)
   t.strictSame(server.exchanges, [])
 })
 
@@ -161,7 +180,8 @@ t.test('small bombs are answered, but not for long', async (t) => {
   const server = served()
   server.bytes.receive(headers(1, fieldBlock([...post, 'bomb', 'x'.repeat(3_000)], true)))
   const bomb = Buffer.concat([fieldBlock(post), Buffer.alloc(30, 0x80 | 62)])
-  t.ok(flood(server, (id) => [headers(id, bomb, END_STREAM)]) < 60)
+  for (let id = 3; id < 400; id += 2) server.bytes.receive(headers(id, bomb, END_STREAM))
+  t.ok(server.bytes.frames(types.headers).length < 60)
   t.match(`${server.bytes.body(3)}`, 'at most 65536 bytes')
 })
 
@@ -208,12 +228,4 @@ t.test('uploads that are answered and not taken do not pile up', async (t) => {
     exchange.response.head(ok(0))
   }
   t.strictSame([server.connection.isIdle, unended(server)], [true, 0])
-})
-
-t.test('heads below 200 do not pile up', async (t) => {
-  const { bytes, exchange } = served()
-  bytes.receive(headers(1, post))
-  for (let count = 0; count < 1_000; count++) exchange(0).response.head({ ...ok(0), status: 103 })
-  exchange(0).response.head(ok(0))
-  t.equal(bytes.frames(types.headers, 1).length, 17)
 })

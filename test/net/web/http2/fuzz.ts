@@ -256,6 +256,7 @@ function proxied(random: Random): number {
     if (side.nextId > 1)
       bytes.receive(windowUpdate(1 + 2 * below(random, side.nextId >> 1), 20_000))
     if (chance(random, 5)) bytes.drain(pick(random, [0, 1_000, 1e6]))
+    if (chance(random, 20)) connection.expire(0)
     if (chance(random, 200)) pick(random, [connection, task]).retire()
     if (chance(random, 40) && exchanges.length > 0) bytes.turn(pick(random, exchanges).breakOff)
   }
