@@ -92,6 +92,7 @@ const batched = [
   'nghttp2_option_new',
   'nghttp2_option_set_no_auto_window_update',
   'nghttp2_option_set_max_reserved_remote_streams',
+  'nghttp2_option_set_peer_max_concurrent_streams',
   'nghttp2_option_set_max_send_header_block_length',
   'nghttp2_session_callbacks_new',
   'nghttp2_session_callbacks_set_on_begin_headers_callback',
@@ -351,6 +352,8 @@ function makeOptions(): number {
   const at = made(batch.call(callees.nghttp2_option_new, memory.locate(argumentAt)))
   batch.call(callees.nghttp2_option_set_no_auto_window_update, at, 1)
   batch.call(callees.nghttp2_option_set_max_reserved_remote_streams, at, 0)
+  // Until the other side has said how many it takes: a request with a body that is refused cannot be sent again.
+  batch.call(callees.nghttp2_option_set_peer_max_concurrent_streams, at, 1)
   // Above all that writePairs lets through: nghttp2 would drop such a head, and its stream would wait.
   batch.call(callees.nghttp2_option_set_max_send_header_block_length, at, 2 * sentBytesMax)
   return at

@@ -10,7 +10,7 @@ import { Http2Session } from './session.ts'
 /** Servers may ask for the length of their bodies, also of an empty one (RFC 9110, 8.6). */
 const methodsWithBody: readonly string[] = ['POST', 'PUT', 'PATCH']
 
-/** Until the task has said how many streams it takes, 100 are assumed; it refuses those that are too many. */
+/** Until the task has said how many streams it takes, there is room for 100; those that are too many wait their turn. */
 export function openHttp2Task(stream: ByteStream): TaskConnection {
   return new Http2Task(new Http2Session(stream))
 }

@@ -112,6 +112,15 @@ t.test('calls stream both ways at once, more of them than a connection has strea
   t.ok((await Promise.all(sizes.map(talk))).every((isRight) => isRight))
 })
 
+t.test('a task that takes few streams refuses none of the first calls', async (t) => {
+  const server = createServer({ settings: { maxConcurrentStreams: 2 } }, (request, response) => {
+    request.pipe(response)
+  })
+  const session = client(t, await serveH2c(t, await asTask(t, 'shop', server)))
+  const bodies = Array.from({ length: 30 }, (_, index) => `call ${index}`)
+  t.same(await Promise.all(bodies.map((body) => text(session.request(post()).end(body)))), bodies)
+})
+
 t.test('after GOAWAY of a task its calls end, and new ones take a new link', async (t) => {
   const server = createServer()
   server.on('stream', (stream: ServerHttp2Stream) => {
