@@ -103,6 +103,8 @@ export interface ControlApi {
   readonly kernelLacks: () => readonly string[]
   /** What could not be read on this node's disk, and what to do: sentences, for /info. */
   readonly damages: () => readonly string[]
+  /** Host names that this node would answer for by HTTPS if it had their keys, for /info. */
+  readonly namesWithoutKey: () => readonly string[]
   readonly nowMs: () => number
   /** What this node knows of the overlay networks that it is on; nothing without a cluster. */
   readonly overlay: () => OverlayState

@@ -10,7 +10,7 @@ import { type ClusterTrust, formatClusterInfo } from '../../core/spec/cluster-js
 import type { View } from '../../core/store/view.ts'
 import { apiVersionMin } from '../base/api-version.ts'
 import { commit, libraryVersions } from '../base/version.ts'
-import type { LocalState } from './backend.ts'
+import type { ControlApi, LocalState } from './backend.ts'
 import type { ClusterRequestContext } from './cluster-context.ts'
 import { engineTimeoutMs, parseObject } from './engine.ts'
 import { sendJson } from './request-context.ts'
@@ -122,12 +122,26 @@ export async function info(call: ClusterRequestContext): Promise<void> {
   const { swarm, warnings } = await swarmInfo(call)
   const engineWarnings = Array.isArray(document['Warnings']) ? document['Warnings'] : []
   const { backend } = call.api
-  const lacks = [...backend.damages(), ...backend.kernelLacks()].map((text) => `WARNING: ${text}`)
+  const lacks = [...backend.damages(), ...backend.kernelLacks(), ...keyLacks(backend)].map(
+    (text) => `WARNING: ${text}`,
+  )
   const all = [...engineWarnings, ...lacks, ...warnings]
   sendJson(call, 200, {
     ...{ ...document, Swarm: swarm, Warnings: all.length === 0 ? null : all },
     Agent: { Version: backend.state().agentVersion, Commit: commit },
   })
+}
+
+/** A locked manager has no keys; nor has a node that was started anew and may keep none on its disk. */
+function keyLacks(backend: ControlApi): readonly string[] {
+  const [first, ...more] = backend.namesWithoutKey().toSorted()
+  if (first === undefined) return []
+  const names = more.length === 0 ? first : `${first} and ${more.length} more`
+  return [
+    backend.state().state === 'locked'
+      ? `This manager is locked, and serves no HTTPS for ${names}: "agent unlock" gives it the keys`
+      : `This node serves no HTTPS for ${names}: it gets the keys once it reaches a manager`,
+  ]
 }
 
 /** The engine's own document; undefined without one, or while it does not answer. */

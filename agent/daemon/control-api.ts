@@ -286,6 +286,10 @@ export class LocalControlApi implements ControlApi {
     return this.#options.damages.texts()
   }
 
+  namesWithoutKey(): readonly string[] {
+    return this.#local.node?.namesWithoutKey ?? []
+  }
+
   nowMs(): number {
     return this.#options.clock.nowMs()
   }

@@ -157,6 +157,11 @@ export class ClusterNode {
     return this.#worker.standalone
   }
 
+  /** Host names that it would answer for by HTTPS if it had their keys. */
+  get namesWithoutKey(): readonly string[] {
+    return this.#worker.host.namesWithoutKey()
+  }
+
   /** What this node knows of the overlay networks that it is on. */
   get overlay(): OverlayState {
     return this.#worker.overlay

@@ -141,6 +141,17 @@ t.test('wrong settings are refused, and change nothing', async (t) => {
   t.match(await api.json('GET', '/skep/acme'), { Directory: /letsencrypt/ })
 })
 
+t.test('info says for which names this node has no keys, and what brings them', async (t) => {
+  const { api } = await start(t)
+  const warning = async (): Promise<string> => (await api.json('GET', '/info')).Warnings.at(-1)
+  t.notMatch(await warning(), 'HTTPS')
+  Object.assign(api.backend, { namesWithoutKey: () => ['c.lan', 'a.lan', 'b.lan'] })
+  t.match(await warning(), /serves no HTTPS for a\.lan and 2 more: .* reaches a manager$/)
+  const state = { ...api.backend.state(), state: 'locked' }
+  Object.assign(api.backend, { state: () => state })
+  t.match(await warning(), /is locked, and serves no HTTPS for a\.lan and 2 more: "agent unlock"/)
+})
+
 t.test('who is no manager, or has an older one beside it, says so', async (t) => {
   const [alone, older] = [await startApi(), await startCluster()]
   t.teardown(() => Promise.all([alone.close(), older.close()]))

@@ -229,6 +229,7 @@ export function createMemoryBackend(): MemoryBackend {
     portReports: async (_service, nodes) => nodes.map((id) => ({ nodeId: id, reports: [] })),
     kernelLacks: () => ['Network: no IPv6'],
     damages: () => [],
+    namesWithoutKey: () => [],
     nowMs: () => Date.now(),
   }
   return backend
