@@ -3,12 +3,13 @@
 import { formatTime } from '../../core/base/time.ts'
 import { type CertificateStatus, certificateStatus } from '../../core/control/certificate-status.ts'
 import { parseHostName } from '../../core/object/host-labels.ts'
+import { isHostPort } from '../../core/object/host-route.ts'
 import { nodeName } from '../../core/object/node.ts'
 import type { Service } from '../../core/object/service.ts'
 import { isUp } from '../../core/object/task.ts'
 import { foreignTroubles } from '../../core/store/foreign-hosts.ts'
 import { routePorts } from '../../core/store/host-ports.ts'
-import type { Host, ServiceRoute } from '../../core/store/hosts.ts'
+import { type Host, routesOfService, type ServiceRoute } from '../../core/store/hosts.ts'
 import type { View } from '../../core/store/view.ts'
 
 export type HostJson = ReturnType<typeof formatHost>
@@ -73,26 +74,23 @@ function formatCertificate(status: CertificateStatus) {
   }
 }
 
-/** What is in the way, and is no single name's matter: of a node, or of a service. */
+/** What is in the way of these services, and is no single name's matter: ports of nodes, routers of others' labels. */
 export function formatWarnings(
   view: View,
-  asked: { readonly isAsked: (service: Service) => boolean; readonly hasHosts: boolean },
+  isAsked: (service: Service) => boolean,
 ): readonly object[] {
-  const nodes = asked.hasHosts ? view.all('node') : []
-  const ofNodes = nodes.flatMap((node) =>
-    (node.description?.deafPorts ?? [])
-      .filter(({ port, protocol }) => protocol === 'tcp' && (port === 80 || port === 443))
-      .map(({ reason }) => ({ NodeID: node.id, Hostname: nodeName(node), Message: reason })),
-  )
-  const ofServices = view
-    .servicesWithHosts()
-    .filter(asked.isAsked)
-    .flatMap((service) =>
-      foreignTroubles(view, service).map((Message) => ({
-        ServiceID: service.id,
-        ServiceName: service.spec.name,
-        Message,
-      })),
-    )
+  const services = view.servicesWithHosts().filter(isAsked)
+  const routed = services.filter((service) => routesOfService(view, service).length > 0)
+  const names = new Set(routed.map(({ spec }) => spec.name))
+  const ofNodes = view.all('node').flatMap((node) => {
+    const { deafPorts = [] } = node.description ?? {}
+    const taken = deafPorts.filter((port) => isHostPort(port) && names.has(port.service))
+    const reasons = new Set(taken.map(({ reason }) => reason))
+    return [...reasons].map((Message) => ({ NodeID: node.id, Hostname: nodeName(node), Message }))
+  })
+  const ofServices = services.flatMap((service) => {
+    const named = { ServiceID: service.id, ServiceName: service.spec.name }
+    return foreignTroubles(view, service).map((Message) => ({ ...named, Message }))
+  })
   return [...ofNodes, ...ofServices]
 }

@@ -3,6 +3,7 @@
 import { CodedError } from '../../core/base/error.ts'
 import { shownText } from '../../core/base/text.ts'
 import { parseHostName } from '../../core/object/host-labels.ts'
+import type { Service } from '../../core/object/service.ts'
 import { type Host, hostsOf } from '../../core/store/hosts.ts'
 import {
   checkFilters,
@@ -25,7 +26,7 @@ export async function listHosts(call: ClusterRequestContext): Promise<void> {
   const wantsTrouble = readSwitch(filters, 'trouble')
   const view = await readView(call)
   const nowMs = call.api.backend.nowMs()
-  const isAsked = ({ id, spec }: Host['routes'][number]['service']): boolean =>
+  const isAsked = ({ id, spec }: Service): boolean =>
     matchesExactly(filters, 'service', id) || matchesExactly(filters, 'service', spec.name)
   const Hosts = [...hostsOf(view).values()]
     .map((host) => ({ ...host, routes: host.routes.filter(({ service }) => isAsked(service)) }))
@@ -33,8 +34,7 @@ export async function listHosts(call: ClusterRequestContext): Promise<void> {
     .map((host) => formatHost(view, host, { nowMs, hasChain: false }))
     .filter((host) => matchesName(filters, host))
     .filter((host) => wantsTrouble === undefined || wantsTrouble === isInTrouble(host))
-  const Warnings = formatWarnings(view, { isAsked, hasHosts: Hosts.length > 0 })
-  sendJson(call, 200, { Hosts, Warnings })
+  sendJson(call, 200, { Hosts, Warnings: formatWarnings(view, isAsked) })
 }
 
 function matchesName(filters: QueryFilters, { Name, DisplayName }: HostJson): boolean {

@@ -10,6 +10,7 @@
 import { mayHaveMac } from '../allocate/mac.ts'
 import { condensedRoutes } from '../allocate/routes.ts'
 import { plainAddress } from '../base/address.ts'
+import { isHostPort } from '../object/host-route.ts'
 import { isLeased } from '../object/lease.ts'
 import type { NodeDescription, UnavailablePort } from '../object/node.ts'
 import {
@@ -20,6 +21,7 @@ import {
   type TaskStatus,
 } from '../object/task.ts'
 import type { Draft } from '../store/draft.ts'
+import { routesOfService } from '../store/hosts.ts'
 
 type Rules<Report, Subject> = {
   readonly [Field in keyof Required<Report>]: (
@@ -135,7 +137,11 @@ function ownEndpoint(draft: Draft, task: Task, report: TaskEndpoint): readonly T
   ]
 }
 
-function isPublished(draft: Draft, { port, protocol, service }: UnavailablePort): boolean {
-  const ports = draft.named('service', service)?.endpoint.ports ?? []
+/** Host names publish ports 80 and 443. */
+function isPublished(draft: Draft, { port, protocol, service: name }: UnavailablePort): boolean {
+  const service = draft.named('service', name)
+  if (service === undefined) return false
+  if (isHostPort({ port, protocol }) && routesOfService(draft, service).length > 0) return true
+  const { ports } = service.endpoint
   return ports.some((each) => each.publishedPort === port && each.protocol === protocol)
 }

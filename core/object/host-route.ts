@@ -49,3 +49,8 @@ export interface HostRoute {
   readonly nodes: readonly string[]
   readonly basicAuth?: BasicAuth
 }
+
+/** True for the two ports on which nodes answer for names. */
+export function isHostPort(at: { readonly port: number; readonly protocol: string }): boolean {
+  return at.protocol === 'tcp' && (at.port === 80 || at.port === 443)
+}

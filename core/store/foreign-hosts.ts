@@ -3,6 +3,7 @@
 import type { ServiceId } from '../base/id.ts'
 import type { HostLabels } from '../object/cluster.ts'
 import { type ForeignReading, readForeignRoutes } from '../object/foreign/foreign-routes.ts'
+import { isHostPort } from '../object/host-route.ts'
 import type { PortConfig, Service } from '../object/service.ts'
 import type { View } from './view.ts'
 
@@ -44,10 +45,8 @@ export function foreignTroubles(view: View, { id }: Pick<Service, 'id'>): readon
 
 /** 80 or 443, if one of them is published: by a proxy, mostly. */
 export function webPortOf(ports: readonly PortConfig[]): number | undefined {
-  return ports.find(
-    ({ protocol, publishedPort }) =>
-      protocol === 'tcp' && (publishedPort === 80 || publishedPort === 443),
-  )?.publishedPort
+  return ports.find(({ protocol, publishedPort: port = 0 }) => isHostPort({ port, protocol }))
+    ?.publishedPort
 }
 
 /** Why others' labels cannot be read now: their names would be taken from a proxy that guards them. */

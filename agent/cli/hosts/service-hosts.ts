@@ -34,10 +34,14 @@ export async function showHosts(
 }
 
 /** What keeps a certificate or a route of these services away, on standard error. */
-export async function warnOfHosts(context: Context, services: readonly string[]): Promise<void> {
-  for (const text of troublesOf(await hostsOfServices(context, services))) {
-    writeWarning(context.io, text)
-  }
+export async function warnOfHosts(
+  context: Context,
+  services: readonly string[],
+  { arePortsTold = false }: { readonly arePortsTold?: boolean } = {},
+): Promise<void> {
+  const { Hosts, Warnings: all } = await hostsOfServices(context, services)
+  const Warnings = all.filter(({ Hostname }) => Hostname === undefined || !arePortsTold)
+  for (const text of troublesOf({ Hosts, Warnings })) writeWarning(context.io, text)
 }
 
 /** Ours in `service inspect --pretty`; '' for a service without names. */

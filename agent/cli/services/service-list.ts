@@ -153,7 +153,7 @@ export async function listServiceTasks(context: CommandContext): Promise<undefin
   await printFiltered(context, { ...filtersOf(flags.all('filter')), service: found.ids })
   if (!flags.isOn('quiet')) {
     await warnOfServicePorts(context, found.names)
-    await warnOfHosts(context, found.ids)
+    await warnOfHosts(context, found.ids, { arePortsTold: true })
   }
   if (found.missing.length > 0) throw exitError(found.missing.join('\n'), 1)
   return undefined

@@ -2,6 +2,7 @@
 // cluster in memory.
 
 import t, { type Test } from 'tap'
+import { present } from '../../../../core/base/assert.ts'
 import { learnLevel, startApi } from '../../api/api.ts'
 import { chainOf, HostCluster, issuedEnd } from '../../api/host-support.ts'
 import { startApiServer } from '../support/api-server.ts'
@@ -74,6 +75,28 @@ t.test('what keeps a certificate or a route away is one sentence everywhere', as
   )
   t.equal((await agent('service ps -q blog')).err, '')
   t.equal((await agent('service ps other')).err, '', 'not of another service')
+})
+
+t.test('a node on which another program has port 80 is named once', async (t) => {
+  const { cluster, agent } = await start(t)
+  await cluster.create('shop', 'shop.lan:80')
+  await cluster.create('blog', 'blog.lan:80')
+  await cluster.sign()
+  const reason = 'port 80/tcp is in use by nginx'
+  const description = present(cluster.api.backend.stale().view.all('node')[0]?.description, 'n1')
+  const deafPorts = ['shop', 'blog'].map((service) => ({
+    port: 80,
+    protocol: 'tcp' as const,
+    service,
+    reason,
+  }))
+  await cluster.api.backend.submit({
+    ...{ type: 'node.describe', id: cluster.nodeId, address: '127.0.0.1' },
+    description: { ...description, deafPorts },
+  })
+  t.equal((await agent('host ls')).err, `WARNING: node n1: ${reason}\n`)
+  t.equal((await agent('service update shop')).err, `WARNING: node n1: ${reason}\n`)
+  t.equal((await agent('service ps shop')).err, `WARNING: node n1, service shop: ${reason}\n`)
 })
 
 t.test('service create ends with the address, once the certificate is there', async (t) => {
