@@ -68,6 +68,8 @@ export const testNeeds: readonly Need[] = [
   { program: 'nft', debianPackage: 'nftables' },
   // Opens a page through every node.
   { program: 'chromium', debianPackage: 'chromium' },
+  // Makes it trust the root of an authority.
+  { program: 'certutil', debianPackage: 'libnss3-tools' },
   // A client of HTTP/2 that keeps many streams busy.
   { program: 'h2load', debianPackage: 'nghttp2-client' },
   { program: 'docker-registry', debianPackage: 'docker-registry' },

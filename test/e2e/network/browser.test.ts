@@ -5,6 +5,7 @@ import { join } from 'node:path'
 import t from 'tap'
 import { importImage, visitImage } from '../../support/images.ts'
 import { waitFor } from '../../support/wait.ts'
+import type { Visit } from '../support/browser.program.ts'
 import { openCluster } from '../support/cluster.ts'
 
 const cluster = await openCluster(t, { managers: 3, workers: 2, farHosts: 2 })
@@ -19,12 +20,6 @@ const nodes = await cluster.nodes()
 const idOf = (place: number): string =>
   nodes.find(({ hostname }) => hostname === hosts[place]?.name)?.id ?? ''
 await cluster.must(0, 'node', 'update', '--availability', 'drain', idOf(idle))
-
-interface Visit {
-  readonly url: string
-  readonly text?: string
-  readonly error?: string
-}
 
 const pattern = /^version (\d\.\d) on [0-9a-f]{12} for \[?([0-9a-f.:]+)\]?\.$/
 

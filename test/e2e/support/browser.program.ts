@@ -1,7 +1,9 @@
 // A browser that looks at pages in turn, again and again until SIGTERM, and prints what a person would
 // see there, a line of JSON for each visit: {"url": ..., "text": ...} or {"url": ..., "error": ...}.
 //
-//   node browser.program.ts PROFILE_FOLDER URL...
+//   node browser.program.ts PROFILE_FOLDER [--FLAG_OF_CHROMIUM...] URL...
+//
+// A page by HTTPS has "padlock" too. The folder is the browser's home: it trusts the roots of .pki/nssdb there.
 //
 // It is Debian's Chromium without a window, spoken to as its own developer tools do (a WebSocket
 // with JSON). Each page has a tab of its own.
@@ -10,19 +12,51 @@ import { type ChildProcess, spawn } from 'node:child_process'
 
 const visitMsMax = 30_000
 const pauseMs = 100
-const [profile = '', ...urls] = process.argv.slice(2)
+const [profile = '', ...words] = process.argv.slice(2)
+const urls = words.filter((word) => !word.startsWith('--'))
 
 const flags = [
   ...['--headless', '--disable-gpu', '--disable-quic', '--no-first-run'],
   ...['--disable-background-networking', '--disable-component-update', '--disable-sync'],
   ...(process.getuid?.() === 0 ? ['--no-sandbox'] : []),
+  ...words.filter((word) => word.startsWith('--')),
   ...['--remote-debugging-port=0', `--user-data-dir=${profile}`, 'about:blank'],
 ]
+
+/** What a click on the padlock shows, and who has answered. */
+export interface Padlock {
+  /** As the address bar has it: "secure", "insecure-broken". */
+  readonly state: string
+  readonly issuer: string
+  readonly names: readonly string[]
+  readonly address: string
+  /** "h2", "http/1.1". */
+  readonly protocol: string
+}
+
+export interface Visit {
+  readonly url: string
+  readonly text?: string
+  readonly padlock?: Padlock
+  readonly error?: string
+}
+
+/** Network.Response of the DevTools protocol. */
+interface PageAnswer {
+  readonly remoteIPAddress: string
+  readonly protocol: string
+  readonly securityDetails?: { readonly issuer: string; readonly sanList: readonly string[] }
+}
 
 interface Message {
   readonly id?: number
   readonly method?: string
   readonly sessionId?: string
+  readonly params?: {
+    readonly type?: string
+    readonly response?: PageAnswer
+    readonly visibleSecurityState?: { readonly securityState: string }
+  }
   readonly result?: Readonly<Record<string, unknown>>
   readonly error?: { readonly message: string }
 }
@@ -45,6 +79,8 @@ class Tools {
   readonly #socket: WebSocket
   readonly #answers = new Map<number, PromiseWithResolvers<Readonly<Record<string, unknown>>>>()
   readonly #loaded = new Map<string, () => void>()
+  readonly #pages = new Map<string, PageAnswer>()
+  readonly #states = new Map<string, string>()
   #id = 0
 
   constructor(socket: WebSocket) {
@@ -67,22 +103,33 @@ class Tools {
   async openTab(): Promise<string> {
     const { targetId } = await this.call('Target.createTarget', { url: 'about:blank' })
     const { sessionId } = await this.call('Target.attachToTarget', { targetId, flatten: true })
-    await this.call('Page.enable', {}, String(sessionId))
+    for (const domain of ['Page', 'Network', 'Security']) {
+      await this.call(`${domain}.enable`, {}, String(sessionId))
+    }
     return String(sessionId)
   }
 
-  /** The text of the page as it is shown. */
-  async visit(tab: string, url: string): Promise<string> {
+  /** The page as it is shown. */
+  async visit(tab: string, url: string): Promise<Visit> {
     const loaded = new Promise<void>((resolve) => this.#loaded.set(tab, resolve))
     const { errorText } = await this.call('Page.navigate', { url }, tab)
     if (errorText !== undefined) throw new Error(String(errorText))
     await loaded
     const expression = 'document.body.innerText'
     const { result } = await this.call('Runtime.evaluate', { expression }, tab)
-    return String((result as { readonly value?: unknown }).value)
+    const text = String((result as { readonly value?: unknown }).value).trim()
+    const page = this.#pages.get(tab)
+    if (page?.securityDetails === undefined) return { url, text }
+    const { issuer, sanList: names } = page.securityDetails
+    const { remoteIPAddress: address, protocol } = page
+    const state = this.#states.get(tab) ?? ''
+    return { url, text, padlock: { state, issuer, names, address, protocol } }
   }
 
-  #take({ id, method, sessionId = '', result = {}, error }: Message): void {
+  #take({ id, method, sessionId = '', params = {}, result = {}, error }: Message): void {
+    const { type, response, visibleSecurityState: visible } = params
+    if (type === 'Document' && response !== undefined) this.#pages.set(sessionId, response)
+    if (visible !== undefined) this.#states.set(sessionId, visible.securityState)
     if (method === 'Page.loadEventFired') this.#loaded.get(sessionId)?.()
     const answer = this.#answers.get(id ?? 0)
     this.#answers.delete(id ?? 0)
@@ -93,7 +140,7 @@ class Tools {
 
 const browser = spawn('chromium', flags, {
   stdio: ['ignore', 'ignore', 'pipe'],
-  env: { ...process.env, TMPDIR: profile },
+  env: { ...process.env, TMPDIR: profile, HOME: profile },
 })
 let isEnding = false
 process.once('SIGTERM', () => {
@@ -113,9 +160,8 @@ for (;;) {
     const late = new Promise<never>((_, reject) => {
       setTimeout(() => reject(new Error(`no page in ${visitMsMax} ms`)), visitMsMax).unref()
     })
-    const seen = await Promise.race([tools.visit(tab, url), late]).then(
-      (text) => ({ url, text: text.trim() }),
-      (error: Error) => ({ url, error: error.message }),
+    const seen = await Promise.race([tools.visit(tab, url), late]).catch(
+      (error: Error): Visit => ({ url, error: error.message }),
     )
     // What our own end has cut short was not seen.
     if (!isEnding) process.stdout.write(`${JSON.stringify(seen)}\n`)

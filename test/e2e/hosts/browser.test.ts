@@ -1,0 +1,111 @@
+// A site with one label, in a browser: Chromium shows its padlock on five nodes, before and after the death of the
+// manager that has ordered the certificate. It trusts Pebble's root as a person's would, and ignores no error.
+
+import { mkdirSync } from 'node:fs'
+import { join } from 'node:path'
+import t from 'tap'
+import { run } from '../../../scripts/process.ts'
+import { openLab } from '../../support/lab.ts'
+import { startPebble } from '../../support/pebble.ts'
+import { waitFor } from '../../support/wait.ts'
+import type { Visit } from '../support/browser.program.ts'
+import { formCluster } from '../support/cluster.ts'
+
+const name = 'shop.example'
+t.setTimeout(600_000)
+const lab = await openLab({ hosts: 5 })
+t.teardown(() => lab.close())
+const pebble = await startPebble(lab)
+const cluster = await formCluster(lab, {
+  ...{ managers: 3, workers: 2, initFlags: ['--acme', pebble.directoryUrl] },
+  agents: () => ({ env: pebble.env }),
+})
+const addresses = lab.hosts.map(({ address }) => address)
+await pebble.setAddresses(name, addresses)
+
+let browsers = 0
+
+/** A new browser opens the site once on each of these nodes. It finds no other name. */
+async function visit(nodes: readonly string[], root?: string): Promise<readonly Visit[]> {
+  const home = join(lab.folder, `browser-${++browsers}`)
+  if (root !== undefined) await trust(home, root)
+  mkdirSync(home, { recursive: true })
+  // It has one address for a name and port: ports stand for the nodes, as behind a router that forwards them.
+  const rules = nodes.map((address, at) => `MAP ${name}:${4431 + at} ${address}:443`)
+  const urls = nodes.map((_, at) => `https://${name}:${4431 + at}/`)
+  const browser = lab.startOnSwitch(`browser-${browsers}`, [
+    ...[process.execPath, join(import.meta.dirname, '../support/browser.program.ts'), home],
+    ...[`--host-resolver-rules=${[...rules, 'MAP * ~NOTFOUND'].join(',')}`, ...urls],
+  ])
+  try {
+    const what = { what: 'visits', timeoutMs: 180_000, describe: () => browser.log() }
+    const lines = await waitFor(what, () => {
+      const seen = browser.log().match(/^\{.*\}$/gm) ?? []
+      return seen.length >= urls.length ? seen : undefined
+    })
+    return lines.slice(0, urls.length).map((line) => JSON.parse(line) as Visit)
+  } finally {
+    await browser.stop()
+  }
+}
+
+/** As "Import" in the browser's settings does. */
+async function trust(home: string, root: string): Promise<void> {
+  const folder = join(home, '.pki/nssdb')
+  mkdirSync(folder, { recursive: true })
+  for (const words of [
+    ['-N', '--empty-password'],
+    ['-A', '-n', 'root', '-t', 'C,,', '-i', root],
+  ]) {
+    const ended = await run('certutil', ['-d', `sql:${folder}`, ...words], { timeoutMs: 60_000 })
+    if (ended.code !== 0) throw new Error(`certutil ${words.join(' ')}: ${ended.stderr}`)
+  }
+}
+
+function secureOn(nodes: readonly string[]): readonly object[] {
+  return nodes.map((address) => ({
+    text: /version 1\.0 on /,
+    padlock: { state: /^secure$/, issuer: /^Pebble/, names: [name], address, protocol: 'h2' },
+  }))
+}
+
+/** A node has the certificate a moment after the managers, and forgets a dead node's tasks a moment after them. */
+async function awaitServed(nodes: readonly string[]): Promise<void> {
+  for (const address of nodes) {
+    const curl = ['curl', '-fsS', '--noproxy', '*', '--cacert', pebble.rootPath]
+    let said = ''
+    const what = { what: `site on ${address}`, timeoutMs: 60_000, describe: () => said }
+    await waitFor(what, async () => {
+      const words = [...curl, '--resolve', `${name}:443:${address}`, `https://${name}/`]
+      const { code, stderr } = await lab.runOnSwitch(words)
+      said = stderr
+      return code === 0
+    })
+  }
+}
+
+t.test('a browser that trusts the authority shows a padlock on every node', async (t) => {
+  const { stdout, stderr } = await cluster.cli(
+    ...([1, 'service', 'create', '--name', 'shop', '--label', `skep.host=${name}`] as const),
+    ...['--replicas', '3', '--no-resolve-image', 'nigelpoulton/ddd-web:1.0'],
+  )
+  t.match(stdout, /converged\nhttps:\/\/shop\.example: certificate until \d{4}-\d\d-\d\d\n$/)
+  t.match(stderr, /accepts its terms of service/)
+  await awaitServed(addresses)
+  t.match(await visit(addresses, pebble.rootPath), secureOn(addresses))
+  t.match(await visit(addresses.slice(0, 1)), [{ error: 'ERR_CERT_AUTHORITY_INVALID' }], 'no other')
+})
+
+t.test('and on those that are left when the manager that has ordered is dead', async (t) => {
+  const orderer = await cluster.must(0, 'host', 'inspect', '-f', '{{.Certificate.Manager}}', name)
+  const place = lab.hosts.findIndex((host) => host.name === orderer)
+  await lab.host(place).powerOff()
+  await cluster.awaitNodes(
+    (lines) => lines.some(({ hostname, status }) => hostname === orderer && status === 'Down'),
+    { index: place === 0 ? 1 : 0 },
+  )
+  const left = addresses.toSpliced(place, 1)
+  await awaitServed(left)
+  t.match(await visit(left, pebble.rootPath), secureOn(left))
+  t.equal(pebble.countOrders(), 1, 'by the one certificate')
+})
