@@ -18,6 +18,7 @@ import {
   END_STREAM,
   frame,
   headers,
+  parseFrames,
   preface,
   request,
   reset,
@@ -139,7 +140,10 @@ async function judge(frames: readonly Buffer[]): Promise<Verdict | undefined> {
       own.isWhole = !stream.closed
     })
   })
-  for (const bytes of [preface(), ...frames]) {
+  // Frame by frame, as they are after spoiling: Node drops what is right if the same read has something wrong.
+  const whole = parseFrames(Buffer.concat(frames)).map((one) => frame(one.type, one))
+  const rest = Buffer.concat(frames).subarray(Buffer.concat(whole).length)
+  for (const bytes of [preface(), ...whole, rest]) {
     socket.push(bytes)
     await nextTurn()
   }
