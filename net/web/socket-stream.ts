@@ -18,6 +18,8 @@ export const endEvents = EPOLLRDHUP | EPOLLHUP | EPOLLERR
 /** Reads before the others have their turn. */
 const readsPerTurn = 4
 const lingerMsMax = 5_000
+/** Of what TLS answers by itself after the handshake: it refuses each renegotiation, also to one who reads nothing. */
+const repliedBytesMax = 16_384
 
 export interface SocketStreamOptions {
   readonly tools: StreamTools
@@ -62,6 +64,7 @@ export class SocketStream implements ByteStream, Served {
   #isToEnd = false
   #isShut = false
   #isDrainOwed = false
+  #repliedBytes = 0
 
   /** The caller lets the loop watch the descriptor for it. */
   constructor(options: SocketStreamOptions) {
@@ -229,8 +232,12 @@ export class SocketStream implements ByteStream, Served {
     this.receivedBytes += count
     if (tls === undefined) return this.#user.onData(received.bytes.subarray(0, count))
     const wasShaking = tls.state === 'handshake'
+    // What is staged must get behind what was written before it, while that still waits.
+    if (wasShaking) this.flush()
     const plainCount = tls.open(received.at, count, plain.at)
-    this.#sendSealed()
+    const replied = this.#sendSealed()
+    if (!wasShaking) this.#repliedBytes += replied
+    if (this.#repliedBytes > repliedBytesMax) return this.fail()
     // Its alert has left, and is not to be overtaken by a reset.
     if (tls.state === 'broken') return this.#finish('broken', { isReset: !wasShaking })
     if (tls.state === 'ended') this.#isReadable = true
@@ -239,7 +246,6 @@ export class SocketStream implements ByteStream, Served {
   }
 
   #noteSecure(): void {
-    this.flush()
     this.#options.onSecure?.()
     const early = this.#early
     this.#early = undefined
@@ -277,12 +283,13 @@ export class SocketStream implements ByteStream, Served {
     this.#user.onDrain()
   }
 
-  #sendSealed(): void {
+  /** How many there were. */
+  #sendSealed(): number {
     const { tls, sealed } = this.#tools
-    for (;;) {
+    for (let before = 0; ; before += sealed.bytes.length) {
       const count = tls.takeOutput(sealed.at, sealed.bytes.length)
       if (count > 0) this.#send(sealed, count)
-      if (count < sealed.bytes.length) return
+      if (count < sealed.bytes.length) return before + count
     }
   }
 

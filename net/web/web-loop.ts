@@ -24,8 +24,11 @@ export class WebLoop {
   readonly #onFault: (error: unknown) => void
   /** By descriptor. */
   readonly #served: (Served | undefined)[] = []
+  /** By descriptor: the turn in which it was added. */
+  readonly #addedIn: number[] = []
+  #turns = 0
   #soon: Act[] = []
-  #again: { readonly fd: number; readonly served: Served }[] = []
+  #again = new Map<number, Served>()
 
   /** Throws unavailable. */
   constructor(onFault: (error: unknown) => void) {
@@ -41,6 +44,7 @@ export class WebLoop {
       throw error
     }
     this.#served[fd] = served
+    this.#addedIn[fd] = this.#turns
     return true
   }
 
@@ -60,25 +64,26 @@ export class WebLoop {
     this.#soon.push(act)
   }
 
-  /** Calls its `onReady` in the next turn, without any event; others have theirs first. */
+  /** Calls its `onReady` in the next turn, once and without any event; others have theirs first. */
   again(fd: number, served: Served): void {
-    this.#again.push({ fd, served })
+    this.#again.set(fd, served)
   }
 
   /** One turn; it waits for so long at most, and not at all while something was put off. */
   turn(timeoutMs: number): void {
-    const again = this.#again
-    if (again.length > 0) this.#again = []
+    const again = this.#again.size > 0 ? this.#again : undefined
+    if (again !== undefined) this.#again = new Map()
     const epoll = this.#epoll
-    const count = epoll.wait(again.length > 0 || this.#soon.length > 0 ? 0 : timeoutMs)
-    const againCount = again.length
+    const count = epoll.wait(again !== undefined || this.#soon.length > 0 ? 0 : timeoutMs)
+    const turn = ++this.#turns
     this.nowMs = steadyMs()
     for (let index = 0; index < count; index++) {
-      this.#serve(epoll.fdAt(index), epoll.eventsAt(index))
+      const fd = epoll.fdAt(index)
+      // Else the events are those of a socket that had this number when the turn began.
+      if (this.#addedIn[fd] !== turn) this.#serve(fd, epoll.eventsAt(index))
     }
-    for (let index = 0; index < againCount; index++) {
-      const one = again[index]
-      if (one !== undefined && this.#served[one.fd] === one.served) this.#serve(one.fd, 0)
+    if (again !== undefined) {
+      for (const [fd, served] of again) if (this.#served[fd] === served) this.#serve(fd, 0)
     }
     while (this.#soon.length > 0) {
       const acts = this.#soon
