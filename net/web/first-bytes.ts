@@ -61,7 +61,7 @@ function readClear(bytes: Buffer, isShared: boolean): FirstBytes | undefined {
   if (!isShared) return { protocol: 'http1' }
   const end = text.search(/[^\r\n]\r?\n\r?\n/)
   const head = end < 0 ? text : `${text.slice(0, end + 1)}\n`
-  const host = /\nhost:[ \t]*([!-~]*)[ \t\r]*\n/i.exec(head)?.[1]
+  const host = /\nhost:[ \t]*([!-~]+)[ \t\r]*\n/i.exec(head)?.[1]
   if (host !== undefined) return { protocol: 'http1', name: nameOf(host) }
   const firstLine = /^[\r\n]*([^\r\n]+)\r?\n/.exec(text)?.[1]
   if (firstLine !== undefined && !/ HTTP\/1\.\d$/.test(firstLine)) return { protocol: 'other' }

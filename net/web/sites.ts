@@ -88,7 +88,7 @@ export function nameOf(authority: string): string {
 
 /**
  * The route of a target; undefined: none. `ambiguous`: servers read such a path in different ways, and one of these
- * leads behind a password that its own route does not ask for.
+ * may lead out of its route, or behind a password that its own route does not ask for.
  */
 export function findRoute(site: Site, target: string): Routed | 'ambiguous' | undefined {
   const { routes } = site
@@ -105,6 +105,7 @@ export function findRoute(site: Site, target: string): Routed | 'ambiguous' | un
     }),
   )
   if (route === undefined) return undefined
+  if ((site.hasPasswords || route.path !== '/') && hidesDots(path)) return 'ambiguous'
   if (site.hasPasswords && isAmbiguous(routes, route, path)) return 'ambiguous'
   if (route.isStripped && route.path !== '/') {
     const rest = path.slice(route.path.length)
@@ -129,26 +130,41 @@ function takes(
   return path.startsWith(text) && (isWhole || route.prefix !== undefined)
 }
 
-/** Servers decode slashes, take backslashes for them, join them, pass over ";parameters", and do not mind the case. */
+/** Of a path without dot segments: "..%2F", "..\" and "..;" lead upwards on some servers, each to another place. */
+function hidesDots(path: string): boolean {
+  return path.includes('..') && /\/\.\.(?:[/;]|$)/.test(unwrap(path))
+}
+
+/**
+ * Servers decode slashes, take backslashes for them, join them, pass over ";parameters" before or after all that, take
+ * what follows "//" for a host, and do not mind the case.
+ */
 function isAmbiguous(routes: readonly Route[], found: Route, path: string): boolean {
   if (!/[%\\;A-Z]|\/\//.test(path) && routes.every((one) => !/[%A-Z]/.test(one.path))) return false
-  const unwrapped = decodeAll(path).replaceAll('\\', '/').toLowerCase()
-  const readings = [unwrapped, unwrapped.replaceAll(/;[^/]*/g, '')].flatMap((one) => {
-    const joined = one.replaceAll(/\/+/g, '/')
-    return [joined, withoutDots(joined), withoutDots(one).replaceAll(/\/+/g, '/')]
-  })
-  return readings.some((reading) => {
-    const other = routes.find((one) =>
-      takes(one, { path: reading, text: decodeAll(textOf(one)).toLowerCase() }),
+  const unwrapped = unwrap(path)
+  const parameters = /;[^/]*/g
+  const readings = new Set([
+    ...[unwrapped, unwrapped.replace(/^\/{2,}[^/]*/, '')],
+    ...[unwrapped.replaceAll(parameters, ''), unwrap(path.replaceAll(parameters, ''))],
+  ])
+  return [...readings].some((one) => {
+    const reading = withoutDots(one.replaceAll(/\/+/g, '/'))
+    const other = routes.find((route) =>
+      takes(route, { path: reading, text: unwrap(textOf(route)) }),
     )
     const password = other?.basicAuth
     return password !== undefined && password.users.join() !== found.basicAuth?.users.join()
   })
 }
 
-/** RFC 3986, 6.2.2: these mean the same either way. */
+function unwrap(path: string): string {
+  return decodeAll(path).replaceAll('\\', '/').toLowerCase()
+}
+
+/** RFC 3986, 6.2.2: these mean the same either way. A stray "%" must make no escape with what is decoded behind it. */
 function decodeUnreserved(path: string): string {
-  return path.replaceAll(/%[\da-f]{2}/gi, (escaped) => {
+  return path.replaceAll(/%(?:[\da-f]{2})?/gi, (escaped) => {
+    if (escaped === '%') return '%25'
     const plain = decodeAll(escaped)
     return /[\w.~-]/.test(plain) ? plain : escaped.toUpperCase()
   })

@@ -1,0 +1,106 @@
+// Names and paths, and the spellings by which others were led round their routes and passwords.
+
+import t from 'tap'
+import { present } from '../../../core/base/assert.ts'
+import type { SiteRoute } from '../../../core/dispatch/host-table.ts'
+import { findRoute, nameOf, Sites } from '../../../net/web/sites.ts'
+import { site, upstream } from '../../support/web.ts'
+
+const upstreams = [upstream('shop', [])]
+const basicAuth = { realm: '', users: ['ann:x'], isRemoved: false }
+const prefixed = (text: string, isCaseless = false): Partial<SiteRoute> => ({
+  ...{ path: text.replace(/\/$/, ''), prefix: { text, isCaseless } },
+})
+
+/** The route's path and what its task is asked for. */
+function router(...routes: readonly Partial<SiteRoute>[]): (target: string) => string | undefined {
+  const sites = new Sites({ sites: [site('a.test', ...routes)], upstreams })
+  return (target) => {
+    const found = findRoute(present(sites.find('a.test'), 'the site'), target)
+    return typeof found === 'object' ? `${found.route.path} ${found.target}` : found
+  }
+}
+
+t.test('a name is spelt one way', async (t) => {
+  const table = {
+    ...{ 'Shop.Test': 'shop.test', 'shop.test.:443': 'shop.test', 'shop.test:': 'shop.test' },
+    ...{ '10.0.0.1:80': '10.0.0.1', '[2001:DB8:0::1]:80': '2001:db8::1', '[zz]': '', '[1:2]': '' },
+    ...{
+      '*.shop.test': '',
+      'a@shop.test': '',
+      'shop.test/': '',
+      'shop.test\0': '',
+      'a:b': '',
+      '': '',
+    },
+  }
+  for (const [given, want] of Object.entries(table))
+    t.equal(nameOf(given), want, JSON.stringify(given))
+})
+
+t.test('a wildcard stands for one label, and behind a name of its own', async (t) => {
+  const sites = new Sites({ sites: [site('*.a.test'), site('www.a.test')], upstreams })
+  const names = ['www.a.test', 'x.a.test', 'a.test', '.a.test', 'y.x.a.test', 'xa.test', '']
+  t.strictSame(
+    names.flatMap((name) => sites.find(name)?.name ?? []),
+    ['www.a.test', '*.a.test'],
+  )
+})
+
+t.test('the longest path takes a request, and its task comes to the same place', async (t) => {
+  const route = router(
+    {},
+    { path: '/api' },
+    { path: '/api/v2', isStripped: true },
+    { ...prefixed('/old', true), isStripped: true },
+    prefixed('/dir/'),
+  )
+  const table = {
+    ...{ '/apix': '/ /apix', '/api': '/api /api', '/api?/v2': '/api /api?/v2', '/API': '/ /API' },
+    ...{ '/api/v2': '/api/v2 /', '/api/v2?a': '/api/v2 /?a', '/api/v2/a%2Fb': '/api/v2 /a%2Fb' },
+    ...{ '/%61pi/x': '/api /%61pi/x', '/api%2Fv2': '/ /api%2Fv2', '/api/100%': '/api /api/100%' },
+    ...{ '/api/../x?/../y': '/ /x?/../y', '/../api/./x/..': '/api /api/', '/api/%2e%2E/x': '/ /x' },
+    ...{ '/OLDer': '/old /er', '/old../x': '/old /x', '/dir': '/ /dir', '/dir/x': '/dir /dir/x' },
+    ...{ '/api/a..b/...': '/api /api/a..b/...', '/x/..%2Fy': '/ /x/..%2Fy', '*': '/ *' },
+  }
+  for (const [target, want] of Object.entries(table)) t.equal(route(target), want, target)
+  t.equal(router({})('/a/../%62'), '/ /a/../%62', 'where all leads to one place nothing is changed')
+})
+
+t.test('no spelling leads out of a path that alone is served', async (t) => {
+  const route = router({ path: '/only' })
+  const table = {
+    '/only/../secret': undefined,
+    '/only/%2e./secret': undefined,
+    // Traefik CVE-2025-47952, Envoy CVE-2021-29492.
+    '/only/..%2fsecret': 'ambiguous',
+    '/only/%2e%2e%5csecret': 'ambiguous',
+    '/only/..\\secret': 'ambiguous',
+    // Tomcat's parameters (mod_jk CVE-2018-11759).
+    '/only/..;/secret': 'ambiguous',
+    // Apache CVE-2021-42013.
+    '/only/./%%32%65%%32%65/secret': '/only /only/%252e%252e/secret',
+  }
+  for (const [target, want] of Object.entries(table)) t.equal(route(target), want, target)
+})
+
+t.test('no spelling leads round a password', async (t) => {
+  const route = router({}, { ...prefixed('/admin'), basicAuth }, { path: '/admin/open' })
+  const refused = [
+    ...['//admin', '/ADMIN', '/%2fadmin', '/\\admin', '/;a/admin', '/.;/admin', '/.%2fadmin'],
+    ...['/x/..%2fadmin', '/x/..;/admin', '/admin/open/..%2fusers'],
+    // nginx decodes the slash and keeps the backslash; WHATWG's URL does the reverse.
+    ...['/a\\b/..%2fadmin', '/a%2fb\\..\\admin'],
+    // Servlet containers drop parameters before they decode.
+    '/;a%2fb/admin',
+    // What new URL(target, base) takes for a host.
+    ...['//x/admin', '/\\x/admin'],
+  ]
+  for (const target of refused) t.equal(route(target), 'ambiguous', target)
+  for (const target of ['/admin.php', '/%61dmin', '/admin/open/../x', '/admin/OPEN']) {
+    t.match(route(target), /^\/admin /, target)
+  }
+  for (const target of ['/Open//a%2Fb;c', '/x/admin', '/x?/../admin', '/a..b%2F']) {
+    t.equal(route(target), `/ ${target}`)
+  }
+})
