@@ -9,6 +9,11 @@ export interface OwnAnswer {
   readonly fields?: Fields
 }
 
+export const busy: OwnAnswer = {
+  ...{ status: 503, text: 'too many requests wait on this node' },
+  fields: ['Retry-After', '1'],
+}
+
 const reasons: Readonly<Record<number, string>> = {
   200: 'OK',
   308: 'Permanent Redirect',

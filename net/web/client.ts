@@ -7,11 +7,12 @@ import { parseIp } from '../../core/base/address.ts'
 import type { Descriptors } from '../balance/descriptors.ts'
 import type { ProxiedPair } from '../balance/proxy-protocol.ts'
 import type { Scheme } from '../balance/web-messages.ts'
-import type { OwnAnswer } from './answers.ts'
+import { busy, type OwnAnswer } from './answers.ts'
 import type { PasswordChecker } from './basic-auth.ts'
 import type { ClientConnection } from './connection.ts'
 import { Exchange, type ExchangeHost } from './exchange.ts'
 import { forwardedFields, type Origin } from './forwarded.ts'
+import { HeadBudget } from './head-budget.ts'
 import { serveHttp1 } from './http1/client-connection.ts'
 import { serveHttp2 } from './http2/client-connection.ts'
 import { LinkPool } from './link-pool.ts'
@@ -38,8 +39,7 @@ export interface ClientHost extends ExchangeHost {
   readonly sites: () => Sites
   /** True while a service publishes that port, and gets the clients of other names. */
   readonly isShared: (scheme: Scheme) => boolean
-  /** Counts its head among those that wait, until it is settled; false if they are too many. */
-  readonly keep: (exchange: Exchange, head: RequestHead) => boolean
+  readonly budget: HeadBudget
   readonly checkPassword: PasswordChecker['check']
   /** Connections of one address to one upstream, as far as that has a bound. */
   readonly connectionCounts: Map<string, number>
@@ -66,13 +66,14 @@ interface Visit {
 const challengePath = /^\/\.well-known\/acme-challenge\/([\w-]{1,256})$/
 /** A task's silence is noticed first, so that its client gets an answer. */
 const graceMs = 2_000
-/** Upstreams and names that one connection may ask for. */
+/** Upstreams and names to which one connection may have links at a time. */
 const poolsMax = 256
 
 export class WebClient {
   readonly stream: SocketStream
   readonly #host: ClientHost
   readonly #arrival: Arrival
+  readonly #budget: HeadBudget
   readonly #pools = new Map<string, LinkPool>()
   /** Its keys of `connectionCounts`. */
   #counted: Set<string> | undefined
@@ -88,6 +89,7 @@ export class WebClient {
   constructor(host: ClientHost, arrival: Arrival, idleMsMax: number) {
     this.#host = host
     this.#arrival = arrival
+    this.#budget = new HeadBudget(host.budget)
     this.#idleMsMax = idleMsMax
     this.stream = new SocketStream({
       ...{ tools: host.tools, fd: arrival.fd },
@@ -137,8 +139,9 @@ export class WebClient {
   }
 
   readonly #send: Send = (head, response) => {
-    const exchange = new Exchange(this.#host, head, response)
-    const found = this.#host.keep(exchange, head) ? this.#route(head) : busy
+    const exchange = new Exchange({ host: this.#host, budget: this.#budget }, head, response)
+    if (exchange.isOver) return exchange
+    const found = this.#route(head)
     if ('status' in found) exchange.answer(found)
     else this.#admit(exchange, head, found)
     return exchange
@@ -214,7 +217,7 @@ export class WebClient {
     const key = protocol === 'http' ? upstream.key : `${upstream.key} ${protocol} ${serverName}`
     let pool = this.#pools.get(key)
     if (pool?.options.policy !== upstream.policy) {
-      if (pool === undefined && this.#pools.size >= poolsMax) return exchange.answer(misdirected)
+      if (pool === undefined && !this.#hasRoomForPool()) return exchange.answer(misdirected)
       const options = {
         ...{ links: this.#host.links, places: this.#places, upstream: upstream.key },
         ...{ pair, policy: upstream.policy, protocol, serverName },
@@ -227,6 +230,12 @@ export class WebClient {
     const { method, authority, length, takesTrailers, upgrade } = head
     const fields = forwardedFields(head, origin, prefix)
     exchange.forward({ method, target, authority, fields, length, takesTrailers, upgrade }, pool)
+  }
+
+  /** A balancer asks for all names by one connection, for as long as it likes. */
+  #hasRoomForPool(): boolean {
+    for (const [key, pool] of this.#pools) if (pool.isEmpty) this.#pools.delete(key)
+    return this.#pools.size < poolsMax
   }
 
   /** A PROXY header is believed by those services that list its sender. */
@@ -308,11 +317,7 @@ function greedy({ serviceName, policy }: Upstream): OwnAnswer {
 }
 
 const misdirected: OwnAnswer = { status: 421, text: 'this name needs a connection of its own' }
-const busy: OwnAnswer = {
-  ...{ status: 503, text: 'too many requests wait on this node' },
-  fields: ['Retry-After', '1'],
-}
 const ambiguous: OwnAnswer = {
   status: 400,
-  text: 'bad request: this path can be read as one that needs a password; write it plainly',
+  text: 'bad request: this path can be read as one that leads elsewhere; write it plainly',
 }

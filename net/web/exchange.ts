@@ -6,10 +6,13 @@
 //    |   no task: 503
 //    '--------------'  it breaks before any answer: once, if it is idempotent and has no body (RFC 9110, 9.2.2)
 
+import { present } from '../../core/base/assert.ts'
 import type { TaskId } from '../../core/base/id.ts'
-import { type OwnAnswer, spellAnswer } from './answers.ts'
+import { busy, type OwnAnswer, spellAnswer } from './answers.ts'
 import type { TaskResponseSink } from './connection.ts'
 import { isClaim } from './forwarded.ts'
+import { type HeadBudget, sizeOf } from './head-budget.ts'
+import { ByteQueue } from './http2/byte-queue.ts'
 import type { LinkPool, LinkUser } from './link-pool.ts'
 import {
   type Fields,
@@ -24,44 +27,54 @@ import type { TaskLink } from './task-links.ts'
 /** What an exchange needs of its thread. */
 export interface ExchangeHost {
   readonly soon: (act: () => void) => void
-  /** Its final head has been given, or never will: the request's head need not be kept any longer. */
-  readonly settle: (exchange: Exchange, status: number | undefined) => void
+  /** Of each final head. */
+  readonly countAnswer: (serviceName: string, status: number) => void
 }
 
 const idempotent: ReadonlySet<string> = new Set(['GET', 'HEAD', 'OPTIONS', 'PUT', 'DELETE'])
+/** What it takes besides its head. */
+const exchangeBytes = 1_024
 
 export class Exchange implements RequestSink, LinkUser {
   /** '' until it has a route. */
   serviceName = ''
-  /** What its head is counted as, among all that wait. */
-  weight = 0
   avoided: TaskId | undefined
+  readonly isFragile: boolean
   readonly #host: ExchangeHost
+  readonly #budget: HeadBudget
   readonly #response: ResponseSink
-  #head: RequestHead
+  readonly #method: string
+  /** From `forward` until its answer begins. */
+  #head: RequestHead | undefined
+  /** Of the budget, until then. */
+  #takenBytes = 0
   #state: 'held' | 'sent' | 'answering' | 'over' = 'held'
   #pool: LinkPool | undefined
   #link: TaskLink | undefined
   #request: RequestSink | undefined
   /** Of the body, while it is held. */
-  #pieces: Uint8Array[] | undefined
+  #body: ByteQueue | undefined
   #hasBody = false
   #hasEnded = false
   #trailers: Fields | undefined
   #hasInterim = false
 
-  constructor(host: ExchangeHost, head: RequestHead, response: ResponseSink) {
+  /** It is over at once, and answered, where the budget has no room for its head. */
+  constructor(
+    { host, budget }: { readonly host: ExchangeHost; readonly budget: HeadBudget },
+    head: RequestHead,
+    response: ResponseSink,
+  ) {
     this.#host = host
-    this.#head = head
+    this.#budget = budget
     this.#response = response
+    this.#method = head.method
+    this.isFragile = head.length !== 0 || !idempotent.has(head.method)
+    this.#keep(exchangeBytes + head.target.length + head.authority.length + sizeOf(head.fields))
   }
 
   get isOver(): boolean {
     return this.#state === 'over'
-  }
-
-  get isFragile(): boolean {
-    return this.#head.length !== 0 || !idempotent.has(this.#head.method)
   }
 
   /** Sends it on, with this head. */
@@ -76,13 +89,15 @@ export class Exchange implements RequestSink, LinkUser {
 
   /** Answers it without a task. */
   answer(answer: OwnAnswer): void {
-    const { head, body } = spellAnswer(answer, this.#head.method)
+    const { head, body } = spellAnswer(answer, this.#method)
     const response = this.#response
     this.#finish(answer.status)
     this.#host.soon(() => {
       response.head(head)
       if (body.length > 0) response.data(body)
       response.end()
+      // The rest of the request is not wanted, and its client may be waiting for room.
+      if (!this.#hasEnded) response.abort()
     })
   }
 
@@ -91,16 +106,20 @@ export class Exchange implements RequestSink, LinkUser {
       const text = `no task of service ${this.serviceName} takes requests now`
       return this.answer({ status: 503, text, fields: ['Retry-After', '5'] })
     }
-    const request = link.connection.send(this.#head, new TaskSide(this))
-    const pieces = this.#pieces
+    const request = link.connection.send(present(this.#head, 'its head'), new TaskSide(this))
+    const body = this.#body
     this.#state = 'sent'
     this.#link = link
     this.#request = request
-    this.#pieces = undefined
+    this.#body = undefined
     let hasRoom = true
-    for (const piece of pieces ?? []) hasRoom = request.data(piece)
+    while (body !== undefined && body.size > 0) {
+      const piece = body.peek()
+      hasRoom = request.data(piece)
+      body.drop(piece.length)
+    }
     if (this.#hasEnded) request.end(this.#trailers)
-    if (pieces !== undefined && hasRoom) this.#response.resume()
+    if (body !== undefined && hasRoom) this.#response.resume()
   }
 
   // From the client
@@ -108,15 +127,19 @@ export class Exchange implements RequestSink, LinkUser {
   data(bytes: Uint8Array): boolean {
     this.#hasBody = true
     if (this.#state !== 'held') return this.#request?.data(bytes) ?? true
-    this.#pieces ??= []
-    this.#pieces.push(Buffer.from(bytes))
+    this.#body ??= new ByteQueue()
+    this.#body.push(bytes)
     return false
   }
 
   end(trailers?: Fields): void {
     this.#hasEnded = true
-    this.#trailers = trailers && withoutFields(trailers, isClaim)
-    this.#request?.end(this.#trailers)
+    const kept = trailers && withoutFields(trailers, isClaim)
+    if (kept !== undefined && (this.#state === 'held' || this.#state === 'sent')) {
+      this.#trailers = kept
+      this.#keep(sizeOf(trailers ?? kept))
+    }
+    this.#request?.end(kept)
   }
 
   resume(): void {
@@ -132,10 +155,11 @@ export class Exchange implements RequestSink, LinkUser {
   // From the task
 
   onHead(head: ResponseHead): void {
+    if (this.#link !== undefined) this.#link.hasAnswered = true
     if (head.status < 200 && head.status !== 101) this.#hasInterim = true
     else {
       this.#state = 'answering'
-      this.#host.settle(this, head.status)
+      this.#settle(head.status)
     }
     this.#response.head(head)
   }
@@ -163,7 +187,7 @@ export class Exchange implements RequestSink, LinkUser {
     }
     if (this.#state !== 'sent' || link === undefined || pool === undefined) return
     const service = `a task of service ${this.serviceName}`
-    link.hasFailed ||= link.stream.receivedBytes === 0 && !isUntouched
+    link.hasFailed ||= !link.hasAnswered && !isUntouched
     if (link.isTimedOut)
       return this.answer({ status: 504, text: `${service} was silent for too long` })
     const isHarmless = isUntouched ? !this.#hasBody : !this.isFragile && !this.#hasInterim
@@ -173,15 +197,31 @@ export class Exchange implements RequestSink, LinkUser {
     this.avoided = link.taskId
     this.#state = 'held'
     this.#request = undefined
-    this.forward(this.#head, pool)
+    this.forward(present(this.#head, 'its head'), pool)
+  }
+
+  #keep(bytes: number): void {
+    this.#takenBytes += bytes
+    if (this.#budget.take(bytes)) return
+    const request = this.#request
+    this.answer(busy)
+    request?.abort()
+  }
+
+  /** Its final head has been given, or never will. */
+  #settle(status: number | undefined): void {
+    this.#budget.giveBack(this.#takenBytes)
+    this.#head = undefined
+    this.#trailers = undefined
+    if (status !== undefined) this.#host.countAnswer(this.serviceName, status)
   }
 
   #finish(status: number | undefined): void {
     if (this.#state === 'held') this.#pool?.leave(this)
-    if (this.#state === 'held' || this.#state === 'sent') this.#host.settle(this, status)
+    if (this.#state === 'held' || this.#state === 'sent') this.#settle(status)
     this.#state = 'over'
     this.#request = undefined
-    this.#pieces = undefined
+    this.#body = undefined
   }
 }
 

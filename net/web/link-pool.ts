@@ -32,6 +32,11 @@ export class LinkPool {
     this.options = options
   }
 
+  /** It has no link, and dials none. */
+  get isEmpty(): boolean {
+    return this.#open.length + this.#dialing.size === 0
+  }
+
   /** One that has room now, if there is any. */
   find(user: LinkUser): TaskLink | undefined {
     if (user.avoided !== undefined) return undefined

@@ -12,10 +12,9 @@ import { EAGAIN } from '../linux/constants.ts'
 import { EPOLLIN } from '../linux/epoll.ts'
 import type { SocketAddress } from '../linux/socket-address.ts'
 import { exhaustedResults } from '../linux/socket-calls.ts'
-import { spellAnswer } from './answers.ts'
 import { type ClientHost, WebClient } from './client.ts'
 import { type FirstBytes, readFirstBytes } from './first-bytes.ts'
-import { formatResponseHead } from './http1/head.ts'
+import { answerAndClose } from './http1/client-connection.ts'
 import { headMsMax } from './message.ts'
 import { isAmong, parseProxies, type Site } from './sites.ts'
 import { endEvents, streamEvents } from './socket-stream.ts'
@@ -249,8 +248,5 @@ export class Listener {
 /** Mostly it is somebody who has mixed the two ports up. */
 function refuse({ stream }: WebClient, scheme: Scheme): void {
   const text = `bad request: this port speaks ${scheme.toUpperCase()}, ask for ${scheme}://...`
-  const { head, body } = spellAnswer({ status: 400, text }, '')
-  stream.writeText(formatResponseHead(head, 'Connection: close\r\n'))
-  stream.write(body)
-  stream.close()
+  answerAndClose(stream, { status: 400, text })
 }

@@ -31,7 +31,8 @@ export interface TaskLink {
   readonly stream: SocketStream
   /** The task has said nothing for as long as its service allows. */
   isTimedOut: boolean
-  /** A request has ended on it without an answer. */
+  hasAnswered: boolean
+  /** It has broken a request off before its first answer. */
   hasFailed: boolean
 }
 
@@ -151,7 +152,10 @@ export class TaskLinks {
       stream.secure(new TlsSession(tools.tls, this.#contexts.client(), request.serverName))
     }
     const connection = protocol === 'h2c' ? openHttp2Task(stream) : openHttp1Task(stream)
-    const link: TaskLink = { taskId, connection, stream, isTimedOut: false, hasFailed: false }
+    const link: TaskLink = {
+      ...{ taskId, connection, stream },
+      ...{ isTimedOut: false, hasAnswered: false, hasFailed: false },
+    }
     this.#open.set(id, { link, fd, idleTimeoutMs: policy.idleTimeoutMs })
     return link
   }

@@ -57,10 +57,13 @@ export class TlsContexts {
     return this.#client
   }
 
-  /** Frees those of all other chains; connections that use one keep it until they end. */
+  /**
+   * Frees those of all other chains; connections that use one keep it until they end. One that was refused is tried
+   * anew: its key may have been corrected.
+   */
   keep(chains: ReadonlySet<string>): void {
     for (const [chain, context] of this.#servers) {
-      if (chains.has(chain)) continue
+      if (chains.has(chain) && context !== undefined) continue
       this.#servers.delete(chain)
       if (context !== undefined) openSsl().SSL_CTX_free(context)
     }

@@ -13,9 +13,8 @@ import { EPOLLIN } from '../linux/epoll.ts'
 import { drainEventFd } from '../linux/eventfd.ts'
 import { PasswordChecker } from './basic-auth.ts'
 import type { ClientHost } from './client.ts'
-import type { Exchange } from './exchange.ts'
+import { HeadBudget } from './head-budget.ts'
 import { Listener } from './listener.ts'
-import type { RequestHead } from './message.ts'
 import { Sites } from './sites.ts'
 import { StreamTools } from './stream-tools.ts'
 import { TaskLinks } from './task-links.ts'
@@ -33,9 +32,6 @@ const sweepMs = 1_000
 /** Without any client there is nothing to sweep. */
 const sleepMs = 30_000
 const passwordTurnMs = 2
-/** Of heads whose answer has not begun: each connection of HTTP/2 may have a hundred. */
-const waitingBytesMax = 64 * 1024 * 1024
-const exchangeBytes = 1_024
 /** A bug that clients can bring about must not fill the log. */
 const faultsPerSweepMax = 3
 
@@ -53,7 +49,6 @@ export class WebServer {
   #state: 'serving' | 'finishing' | 'closed' = 'serving'
   #passwords: PasswordChecker | undefined
   #checkCount = 0
-  #waitingBytes = 0
   #sweepAtMs = 0
   #faults = 0
 
@@ -66,13 +61,12 @@ export class WebServer {
     this.#contexts = contexts
     this.#links = new TaskLinks({ tools, contexts, report })
     const host: ClientHost = {
-      ...{ tools, links: this.#links, connectionCounts: new Map() },
+      ...{ tools, links: this.#links, connectionCounts: new Map(), budget: new HeadBudget() },
       descriptors: new Descriptors(openFilesMax(), descriptors),
       sites: () => this.#sites,
       isShared: (scheme) => this.#listeners[scheme].isShared,
       soon: (act) => this.#loop.soon(act),
-      keep: (exchange, head) => this.#keep(exchange, head),
-      settle: (exchange, status) => this.#settle(exchange, status),
+      countAnswer: (serviceName, status) => this.#countAnswer(serviceName, status),
       checkPassword: this.#checkPassword,
     }
     const common = { host, contexts, limits, report, log }
@@ -154,17 +148,7 @@ export class WebServer {
     this.#answers.clear()
   }
 
-  #keep(exchange: Exchange, { target, fields }: RequestHead): boolean {
-    let weight = exchangeBytes + target.length
-    for (const text of fields) weight += text.length
-    exchange.weight = weight
-    this.#waitingBytes += weight
-    return this.#waitingBytes <= waitingBytesMax
-  }
-
-  #settle({ weight, serviceName }: Exchange, status: number | undefined): void {
-    this.#waitingBytes -= weight
-    if (status === undefined) return
+  #countAnswer(serviceName: string, status: number): void {
     const counts = this.#answers.get(serviceName) ?? [0, 0, 0, 0, 0, 0]
     const digit = Math.min(5, Math.floor(status / 100))
     counts[digit] = (counts[digit] ?? 0) + 1

@@ -18,8 +18,7 @@ const sizeLine = new RegExp(
 
 export class BodyReader {
   state: 'size' | 'data' | 'data-end' | 'trailers' | 'ended' | 'bad' = 'ended'
-  /** When it has ended, if it had any. */
-  trailers: Fields | undefined
+  #trailers: Fields | undefined
   #isChunked = false
   #left = 0
   #line = ''
@@ -35,10 +34,16 @@ export class BodyReader {
   }
 
   begin(framing: Framing): void {
-    this.trailers = undefined
     this.#isChunked = framing === 'chunked'
     this.#left = typeof framing === 'number' ? framing : framing === 'chunked' ? 0 : Infinity
     this.state = this.#isChunked ? 'size' : this.#left === 0 ? 'ended' : 'data'
+  }
+
+  /** Once when it has ended; undefined if it had none. */
+  takeTrailers(): Fields | undefined {
+    const trailers = this.#trailers
+    this.#trailers = undefined
+    return trailers
   }
 
   /** Reads until the body is over or the bytes are, and returns where that is. */
@@ -84,9 +89,9 @@ export class BodyReader {
     this.#collector ??= new HeadCollector({ isStrict: true })
     const end = this.#collector.take(bytes, from)
     if (end === 'more') return bytes.length
-    const trailers = typeof end === 'number' ? readTrailers(this.#collector.text) : undefined
+    const trailers = typeof end === 'number' ? readTrailers(this.#collector.takeText()) : undefined
     this.state = trailers === undefined ? 'bad' : 'ended'
-    if (trailers !== undefined && trailers.length > 0) this.trailers = trailers
+    if (trailers !== undefined && trailers.length > 0) this.#trailers = trailers
     return typeof end === 'number' ? end : bytes.length
   }
 }

@@ -7,10 +7,11 @@
 // After a fault in a request, and after an answer that did not wait for its body, nobody knows where the next request
 // would begin: the connection is closed.
 
-import { spellAnswer } from '../answers.ts'
+import { type OwnAnswer, spellAnswer } from '../answers.ts'
 import type { ByteStream, ByteStreamUser, ClientConnection } from '../connection.ts'
 import {
   type Fields,
+  fieldOf,
   headBytesMax,
   headMsMax,
   type RequestSink,
@@ -20,7 +21,7 @@ import {
   unknownLength,
 } from '../message.ts'
 import { BodyReader, writeChunk, writeLastChunk } from './body.ts'
-import { formatResponseHead, type ReadRequest, type Refusal, readRequestHead } from './head.ts'
+import { formatResponseHead, type ReadRequest, readRequestHead } from './head.ts'
 import { HeadCollector } from './head-collector.ts'
 
 /** A client that has ended its side is mostly gone: so long may the task be silent then. */
@@ -30,17 +31,27 @@ export function serveHttp1(stream: ByteStream, send: Send): ClientConnection {
   return new Http1Client(stream, send)
 }
 
+/** The last word on a connection. */
+export function answerAndClose(stream: ByteStream, answer: OwnAnswer): void {
+  const { head, body } = spellAnswer(answer, '')
+  stream.writeText(formatResponseHead(head, 'Connection: close\r\n'))
+  stream.write(body)
+  stream.close()
+}
+
 /** One request and its answer. It outlives its use in the hands of the exchange, and then does nothing. */
 class Turn implements ResponseSink {
   request: RequestSink | undefined
   hasAnswer = false
   isChunked = false
-  readonly asked: ReadRequest
+  readonly isOld: boolean
+  readonly method: string
   readonly #client: Http1Client
 
   constructor(client: Http1Client, asked: ReadRequest) {
     this.#client = client
-    this.asked = asked
+    this.isOld = asked.isOld
+    this.method = asked.head.method
   }
 
   head(head: ResponseHead): void {
@@ -113,11 +124,8 @@ class Http1Client implements ClientConnection, ByteStreamUser {
   // What the stream tells
 
   onData(bytes: Buffer): void {
-    for (let at = 0; at < bytes.length && this.#state !== 'closed'; ) {
-      if (this.#state === 'waiting' || this.#held !== undefined)
-        return this.#hold(bytes.subarray(at))
-      at = this.#state === 'head' ? this.#readHead(bytes, at) : this.#readBody(bytes, at)
-    }
+    const rest = this.#held === undefined ? this.#read(bytes) : Buffer.concat([this.#held, bytes])
+    if (rest !== undefined) this.#hold(Buffer.from(rest))
   }
 
   onEnd(): void {
@@ -142,7 +150,7 @@ class Http1Client implements ClientConnection, ByteStreamUser {
   // What the exchange tells
 
   answer(turn: Turn, head: ResponseHead): void {
-    const { isOld } = turn.asked
+    const { isOld } = turn
     if (head.status === 101) return this.#upgrade(turn, head)
     if (head.status < 200) {
       if (!isOld) this.#isFull = !this.#stream.writeText(formatResponseHead(head, ''))
@@ -151,9 +159,9 @@ class Http1Client implements ClientConnection, ByteStreamUser {
     turn.hasAnswer = true
     turn.isChunked = head.length === unknownLength && !isOld
     this.#isLast ||= this.#state === 'body' || (head.length === unknownLength && isOld)
-    const chunks = turn.isChunked ? 'Transfer-Encoding: chunked\r\n' : ''
+    const length = turn.isChunked ? 'Transfer-Encoding: chunked\r\n' : missingLength(turn, head)
     const kept = isOld ? 'Connection: keep-alive\r\n' : ''
-    const framing = chunks + (this.#isLast ? 'Connection: close\r\n' : kept)
+    const framing = length + (this.#isLast ? 'Connection: close\r\n' : kept)
     this.#isFull = !this.#stream.writeText(formatResponseHead(head, framing))
   }
 
@@ -190,19 +198,28 @@ class Http1Client implements ClientConnection, ByteStreamUser {
 
   // Requests
 
+  /** Returns what has to wait for an answer, if anything. */
+  #read(bytes: Buffer): Buffer | undefined {
+    for (let at = 0; at < bytes.length && this.#state !== 'closed'; ) {
+      if (this.#state === 'waiting') return bytes.subarray(at)
+      at = this.#state === 'head' ? this.#readHead(bytes, at) : this.#readBody(bytes, at)
+    }
+    return undefined
+  }
+
   #readHead(bytes: Buffer, from: number): number {
     const end = this.#collector.take(bytes, from)
-    // An empty line before a request is none (RFC 9112, 2.2).
-    if (end === 'more' || (typeof end === 'number' && this.#collector.text.length === 2)) {
-      this.#headAtMs ??= this.#stream.nowMs()
-      return end === 'more' ? bytes.length : end
-    }
-    const asked = typeof end === 'number' ? readRequestHead(this.#collector.text) : faults[end]
-    if ('status' in asked || typeof end !== 'number') {
-      if ('status' in asked) this.#refuse(asked)
+    this.#headAtMs ??= this.#stream.nowMs()
+    if (typeof end !== 'number') {
+      if (end !== 'more') this.#refuse(faults[end])
       return bytes.length
     }
-    this.#begin(asked)
+    const text = this.#collector.takeText()
+    // An empty line before a request is none (RFC 9112, 2.2).
+    if (text === '\r\n') return end
+    const asked = readRequestHead(text)
+    if ('status' in asked) this.#refuse(asked)
+    else this.#begin(asked)
     return end
   }
 
@@ -215,7 +232,7 @@ class Http1Client implements ClientConnection, ByteStreamUser {
     this.#state = head.length === 0 ? 'waiting' : 'body'
     turn.request = this.#send(head, turn)
     if (head.length !== 0) this.#body.begin(head.length === unknownLength ? 'chunked' : head.length)
-    // One that asks to switch has not said all: it ends when it is answered otherwise.
+    // One that asks to switch has not said all: it ends when the client does, after the switch.
     else if (head.upgrade === undefined) turn.request.end()
   }
 
@@ -231,7 +248,7 @@ class Http1Client implements ClientConnection, ByteStreamUser {
     this.#state = 'waiting'
     // To hear of its end.
     this.#stream.resume()
-    turn?.request?.end(this.#body.trailers)
+    turn?.request?.end(this.#body.takeTrailers())
     return at
   }
 
@@ -250,8 +267,9 @@ class Http1Client implements ClientConnection, ByteStreamUser {
     else turn.request?.end()
   }
 
+  /** The bytes are ours: thousands of small requests are not copied again for each of them. */
   #hold(bytes: Buffer): void {
-    this.#held = Buffer.concat([this.#held ?? bytes.subarray(0, 0), bytes])
+    this.#held = bytes
     this.#stream.pause()
   }
 
@@ -263,26 +281,25 @@ class Http1Client implements ClientConnection, ByteStreamUser {
       if (held === undefined || this.#state === 'waiting') return
       this.#held = undefined
       this.#stream.resume()
-      this.onData(held)
+      const rest = this.#read(held)
+      if (rest !== undefined) this.#hold(rest)
     })
   }
 
   // Ends
 
-  #refuse(refusal: Refusal): void {
+  #refuse(refusal: OwnAnswer): void {
     const request = this.turn?.request
-    const { head, body } = spellAnswer(refusal, '')
-    this.#stream.writeText(formatResponseHead(head, 'Connection: close\r\n'))
-    this.#stream.write(body)
-    this.#close()
+    this.#close(refusal)
     request?.abort()
   }
 
-  #close(): void {
+  #close(refusal?: OwnAnswer): void {
     this.turn = undefined
     this.#state = 'closed'
     this.#endedAtMs = undefined
-    this.#stream.close()
+    if (refusal === undefined) this.#stream.close()
+    else answerAndClose(this.#stream, refusal)
   }
 
   #breakOff(): void {
@@ -292,7 +309,13 @@ class Http1Client implements ClientConnection, ByteStreamUser {
   }
 }
 
-const faults: Readonly<Record<'too-long' | 'bare-lf', Refusal>> = {
+/** HTTP/2 ends an empty answer with its head; here the client would wait for the end of the connection. */
+function missingLength({ method }: Turn, { status, length, fields }: ResponseHead): string {
+  if (length !== 0 || method === 'HEAD' || status === 204 || status === 304) return ''
+  return fieldOf(fields, 'content-length') === undefined ? 'Content-Length: 0\r\n' : ''
+}
+
+const faults: Readonly<Record<'too-long' | 'bare-lf', OwnAnswer>> = {
   'too-long': { status: 431, text: `a head has at most ${headBytesMax} bytes` },
   'bare-lf': { status: 400, text: 'bad request: a line ends without CR' },
 }

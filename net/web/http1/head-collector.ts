@@ -7,9 +7,8 @@ const LF = 0x0a
 const CR = 0x0d
 
 export class HeadCollector {
-  /** After `take` has returned a position: all the lines, the empty one too. */
-  text = ''
   readonly #isStrict: boolean
+  #text = ''
   #kept: Buffer | undefined
   #count = 0
   /** Of the present line. */
@@ -43,9 +42,16 @@ export class HeadCollector {
     return 'more'
   }
 
+  /** Once after `take` has returned a position: all the lines, the empty one too. */
+  takeText(): string {
+    const text = this.#text
+    this.#text = ''
+    return text
+  }
+
   #end(bytes: Buffer, from: number, to: number): number {
-    if (this.#kept === undefined) this.text = bytes.toString('latin1', from, to)
-    else this.text = this.#keep(bytes, from, to).toString('latin1', 0, this.#count)
+    if (this.#kept === undefined) this.#text = bytes.toString('latin1', from, to)
+    else this.#text = this.#keep(bytes, from, to).toString('latin1', 0, this.#count)
     this.#kept = undefined
     this.#count = 0
     this.#lineBytes = 0

@@ -3,6 +3,7 @@
 // Of a request nothing is guessed: whatever two readers might understand differently is refused. No head is passed on
 // as it came; each is written anew, with one way to tell where its body ends.
 
+import type { OwnAnswer } from '../answers.ts'
 import {
   type Fields,
   fieldsMax,
@@ -12,11 +13,8 @@ import {
   withoutFields,
 } from '../message.ts'
 
-/** Why a request is not taken: its status, and a sentence for the client. */
-export interface Refusal {
-  readonly status: number
-  readonly text: string
-}
+/** Why a request is not taken. */
+export type Refusal = OwnAnswer
 
 export interface ReadRequest {
   readonly head: RequestHead
@@ -46,14 +44,20 @@ const strictLines = /(?:[!#$%&'*+.^_`|~\w-]+:[\t -~\x80-\xff]*\r\n)*\r\n$/y
 /** Small servers and their scripts end lines with LF alone (RFC 9112, 2.2). */
 const looseLines = /(?:[!#$%&'*+.^_`|~\w-]+:[\t -~\x80-\xff]*\r?\n)*\r?\n$/y
 const absoluteTarget = /^https?:\/\/([^/?]+)(.*)$/i
-export const hostAndPort = /^(?:[\w.-]+|\[[\da-fA-F:.]+\])(?::\d{0,5})?$/
+/** No longer than a name of DNS with its final dot: connections remember theirs. */
+export const hostAndPort = /^(?:[\w.-]{1,254}|\[[\da-fA-F:.]{2,45}\])(?::\d{0,5})?$/
 const decimal = /^\d{1,15}$/
-const upgradeToken = /^[\w.-]+(?:\/[\w.-]+)?$/
+const upgradeToken = /^[\w.-]{1,64}(?:\/[\w.-]{1,64})?$/
+/** Some servers keep the length of a name in one byte (CVE-2021-40346). */
+const nameBytesMax = 255
+/** A part of a text keeps all of it in memory, unseen by who counts the parts. Those of a longer one are copied. */
+const sharedTextMax = 8_192
 
 /** The fields of a head, with those taken out that say how it travels. */
 class SortedFields {
   fields: string[] = []
   count = 0
+  longestName = 0
   readonly hosts: string[] = []
   readonly lengths: string[] = []
   /** Lower case; of several fields, joined. */
@@ -76,6 +80,7 @@ class SortedFields {
 
   #take(name: string, value: string): void {
     this.count += 1
+    this.longestName = Math.max(this.longestName, name.length)
     switch (name.toLowerCase()) {
       case 'host':
         return void this.hosts.push(value)
@@ -95,6 +100,7 @@ class SortedFields {
         return
       case 'keep-alive':
       case 'proxy-connection':
+      case 'http2-settings':
         return
       default:
         this.fields.push(name, value)
@@ -124,6 +130,8 @@ export function readRequestHead(text: string): ReadRequest | Refusal {
   if (sorted.count > fieldsMax) {
     return { status: 431, text: `${sorted.count} fields are more than ${fieldsMax}` }
   }
+  if (sorted.longestName > nameBytesMax)
+    return bad(`a field's name has more than ${nameBytesMax} bytes`)
   const [host = ''] = sorted.hosts
   if (sorted.hosts.length !== 1 || !hostAndPort.test(host))
     return bad('it needs one Host with a name')
@@ -135,8 +143,9 @@ export function readRequestHead(text: string): ReadRequest | Refusal {
   const takesTrailers = sorted.te !== '' && listOf(sorted.te).includes('trailers')
   const upgrade = isOld || length !== 0 ? undefined : upgradeOf(sorted)
   const fields = withOneCookie(sorted.fields)
+  const head = { method, target, authority: host, fields, length, takesTrailers, upgrade }
   return {
-    head: { method, target, authority: host, fields, length, takesTrailers, upgrade },
+    head: text.length > sharedTextMax ? structuredClone(head) : head,
     isOld,
     isLast: sorted.asks('close') || (isOld && !sorted.asks('keep-alive')),
   }
@@ -161,11 +170,11 @@ function requestLength({ lengths, codings }: SortedFields, isOld: boolean): numb
   return codings === 'chunked' ? unknownLength : bad('its Transfer-Encoding is not "chunked"')
 }
 
-/** Never h2c: behind it the client could ask the task for anything, whatever the routes say. */
+/** Never h2c, nor a draft of it (h2c-14): behind it the client could ask the task for anything, whatever the routes say. */
 function upgradeOf(sorted: SortedFields): string | undefined {
   const { upgrade } = sorted
   if (upgrade === '' || !sorted.asks('upgrade') || !upgradeToken.test(upgrade)) return undefined
-  return /^(h2c?|http|tls)(\/|$)/i.test(upgrade) ? undefined : upgrade
+  return /h2c|^(?:h2|http|tls)\b/i.test(upgrade) ? undefined : upgrade
 }
 
 function withOneCookie(fields: string[]): Fields {
@@ -183,7 +192,10 @@ function withOneCookie(fields: string[]): Fields {
 }
 
 /** Undefined for what is no answer to that request. */
-export function readResponseHead(text: string, request: RequestHead): ReadResponse | undefined {
+export function readResponseHead(
+  text: string,
+  request: Pick<RequestHead, 'method' | 'upgrade'>,
+): ReadResponse | undefined {
   const [line, minor, code, reason = ''] = statusLine.exec(text) ?? []
   if (line === undefined) return undefined
   looseLines.lastIndex = line.length

@@ -19,15 +19,20 @@ class Turn implements RequestSink {
   isSent: boolean
   hasAnswer = false
   interims = 0
-  readonly request: RequestHead
+  /** No more of it than that: its answer may take hours. */
+  readonly request: Pick<RequestHead, 'method' | 'length' | 'upgrade'>
   readonly response: TaskResponseSink
   readonly #task: Http1Task
 
-  constructor(task: Http1Task, request: RequestHead, response: TaskResponseSink) {
+  constructor(
+    task: Http1Task,
+    { method, length, upgrade }: RequestHead,
+    response: TaskResponseSink,
+  ) {
     this.#task = task
-    this.request = request
+    this.request = { method, length, upgrade }
     this.response = response
-    this.isSent = request.length === 0
+    this.isSent = length === 0
   }
 
   data(bytes: Uint8Array): boolean {
@@ -127,7 +132,9 @@ class Http1Task implements TaskConnection, ByteStreamUser {
     const end = from < bytes.length ? this.#collector.take(bytes, from) : 'more'
     if (end === 'more') return -1
     const read =
-      typeof end === 'number' ? readResponseHead(this.#collector.text, turn.request) : undefined
+      typeof end === 'number'
+        ? readResponseHead(this.#collector.takeText(), turn.request)
+        : undefined
     if (read === undefined || typeof end !== 'number' || turn.interims++ > interimsMax) {
       this.onBreak()
       return -1
@@ -153,6 +160,8 @@ class Http1Task implements TaskConnection, ByteStreamUser {
     // To hear of its end.
     this.stream.resume()
     if (this.#isLast || !turn.isSent) this.retire()
-    turn.response.end(this.#body.trailers)
+    turn.response.end(this.#body.takeTrailers())
+    // The rest of the request is not wanted, and its client may be waiting for room.
+    if (!turn.isSent) turn.response.abort()
   }
 }
