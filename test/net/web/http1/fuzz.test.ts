@@ -1,0 +1,18 @@
+// The first seeds of test/soak/web-heads.soak.ts.
+
+import t from 'tap'
+import { fuzzHeads } from '../../../support/web-fuzz.ts'
+
+t.setTimeout(300_000)
+
+t.test('Node reads what we take as we do, and what we write as we mean it', async (t) => {
+  let [taken, refused] = [0, 0]
+  for (let seed = 1; seed <= 1_000; seed++) {
+    const found = await fuzzHeads(seed).catch((cause) => {
+      throw new Error(`repeat: node test/soak/web-heads.soak.ts ${seed}`, { cause })
+    })
+    taken += found.taken
+    refused += Number(found.isRefused)
+  }
+  t.ok(taken > 300 && refused > 300, `${taken} were taken, ${refused} refused`)
+})

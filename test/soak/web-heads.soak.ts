@@ -1,0 +1,23 @@
+// Fuzzes heads and chunked bodies of HTTP/1.1 for SOAK_SECONDS with ever new seeds. What it finds is repeated by
+//
+//   node test/soak/web-heads.soak.ts SEED
+
+import { fuzzHeads } from '../support/web-fuzz.ts'
+
+const [onlySeed] = process.argv.slice(2)
+const seconds = onlySeed === undefined ? Number(process.env['SOAK_SECONDS'] ?? 10) : 0
+const end = performance.now() + seconds * 1_000
+const first = Number(onlySeed ?? Date.now() % 2 ** 31)
+let seed = first
+let taken = 0
+try {
+  do taken += (await fuzzHeads(seed++)).taken
+  while (performance.now() < end)
+} catch (error) {
+  console.error(error)
+  console.error(`repeat: node test/soak/web-heads.soak.ts ${seed - 1}`)
+  process.exit(1)
+}
+console.log(
+  `web heads: ${seed - first} seeds from ${first}, ${taken} requests taken, nothing found`,
+)
