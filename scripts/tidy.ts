@@ -38,6 +38,7 @@ export const mayImport: Readonly<Record<string, readonly string[]>> = {
   'core/dispatch': [
     ...['core/base', 'core/object', 'core/spec', 'core/raft', 'core/store', 'core/allocate'],
   ],
+  'core/figures': ['core/base', 'core/object'],
   'core/machine': ['core/*'],
   'net/base': ['core/base'],
   'net/linux': ['core/base', 'net/base'],
