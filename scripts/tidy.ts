@@ -39,6 +39,10 @@ export const mayImport: Readonly<Record<string, readonly string[]>> = {
     ...['core/base', 'core/object', 'core/spec', 'core/raft', 'core/store', 'core/allocate'],
   ],
   'core/figures': ['core/base', 'core/object'],
+  'core/status': [
+    ...['core/base', 'core/object', 'core/spec', 'core/store'],
+    ...['core/schedule', 'core/control'],
+  ],
   'core/machine': ['core/*'],
   'net/base': ['core/base'],
   'net/linux': ['core/base', 'net/base'],
