@@ -221,6 +221,27 @@ async function placesOf(config: DaemonConfig): Promise<DoctorPlaces> {
   }
 }
 
+const uiRow: CliCommand = {
+  type: 'command',
+  name: 'ui',
+  usage: '[OPTIONS]',
+  short: 'Open the page of the cluster in a browser',
+  arguments: none,
+  flags: [
+    {
+      name: 'listen-addr',
+      kind: 'string',
+      help: 'Serve the page at this private IP address, for a phone: only to look at',
+    },
+    { name: 'port', kind: 'uint', help: 'Port of the page; 0: any that is free', default: '7377' },
+  ],
+  run: async (call) => {
+    const { pageFiles } = await import('./page-files.ts')
+    const { runUi } = await import('./cli/ui/ui.ts')
+    return runUi(call, { files: pageFiles(), clock: systemClock })
+  },
+}
+
 const licensesRow: CliCommand = {
   type: 'command',
   name: 'licenses',
@@ -257,6 +278,7 @@ export const localCommands: LocalCommands = [
   uninstallRow,
   stopRow,
   doctorRow,
+  uiRow,
   licensesRow,
   dialStdioRow,
 ]

@@ -4,6 +4,7 @@
 //   agent/main.ts              -> main.cjs         chooses one of these two
 //   agent/run-command.ts       -> agent.cjs        the commands
 //   agent/daemon/run-daemon.ts -> daemon.cjs.zst   the rest, compressed
+//   agent/ui/page.{html,css,ts} -> the same, .gz   for browsers: minified, and sent as they are stored
 //   LICENSE                    with those of all that is inside (licenses.ts)
 //
 // `await import()` stays lazy: esbuild wraps such modules in functions that run when asked for, so
@@ -11,7 +12,7 @@
 
 import { readdirSync, readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
-import { constants, zstdCompressSync } from 'node:zlib'
+import { constants, gzipSync, zstdCompressSync } from 'node:zlib'
 import { buildSync } from 'esbuild'
 import { licenseFile, licenseText } from './licenses.ts'
 import { must } from './node-binary.ts'
@@ -50,7 +51,11 @@ export async function bundle(work: string): Promise<Bundle> {
   for (const source of sourcesEndingIn('.worker.ts')) {
     assets[source] = bundleTo(source, source.replaceAll('/', '-').replace(/\.ts$/, '.cjs'))
   }
-  for (const source of sourcesEndingIn('.html')) assets[source] = join(root, source)
+  for (const [source, bytes] of sourcesEndingIn('.html').flatMap(bundlePage)) {
+    const output = join(work, `${source.replaceAll('/', '-')}.gz`)
+    writeFileSync(output, gzipSync(bytes, { level: constants.Z_BEST_COMPRESSION }))
+    assets[`${source}.gz`] = output
+  }
   const entry = bundleTo('agent/main.ts', 'main.cjs', programWrap)
   const agent = bundleTo('agent/run-command.ts', 'agent.cjs', programWrap)
   const daemon = bundleTo('agent/daemon/run-daemon.ts', 'daemon.cjs', programWrap)
@@ -69,6 +74,20 @@ export async function bundle(work: string): Promise<Bundle> {
     ],
     assets: { ...assets, 'main.cjs': entry, 'agent.cjs': agent, 'daemon.cjs.zst': packedDaemon },
   }
+}
+
+/** A page with the style and the script that lie beside it, each by the path of its source. */
+export function bundlePage(html: string): (readonly [source: string, bytes: Uint8Array])[] {
+  const minified = (source: string): readonly [string, Uint8Array] => {
+    const { outputFiles } = buildSync({
+      ...{ absWorkingDir: root, entryPoints: [source], write: false },
+      ...{ bundle: true, minify: true, format: 'esm', platform: 'browser', charset: 'ascii' },
+      ...{ target: 'es2022', legalComments: 'none', logLevel: 'warning' },
+    })
+    return [source, Buffer.concat(outputFiles.map(({ contents }) => contents))]
+  }
+  const beside = ['.css', '.ts'].map((ending) => minified(html.replace(/\.html$/, ending)))
+  return [[html, readFileSync(join(root, html))], ...beside]
 }
 
 interface Wrap {

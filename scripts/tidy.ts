@@ -111,7 +111,8 @@ export const mayImport: Readonly<Record<string, readonly string[]>> = {
     'agent/containers',
     'agent/node',
   ],
-  'agent/cli': ['core/*', 'agent/base'],
+  'agent/ui': ['core/*'],
+  'agent/cli': ['core/*', 'agent/base', 'agent/ui'],
   'agent/doctor': ['core/base', 'net/linux', 'agent/base', 'agent/cli', 'agent/containers'],
   'agent/daemon': ['core/*', 'net/*', 'agent/*'],
   agent: ['core/*', 'net/*', 'agent/*'],
@@ -130,7 +131,7 @@ const moduleDoors: Readonly<Record<string, readonly string[]>> = {
   'node:net': ['net/linux/tcp-socket.ts'],
   'node:http': [
     ...['agent/api/http-listener.ts', 'agent/api/engine.ts', 'agent/api/containers/server.ts'],
-    'agent/containers/images/registry-http.ts',
+    ...['agent/containers/images/registry-http.ts', 'agent/cli/ui/server.ts'],
   ],
   'node:https': ['agent/containers/images/registry-http.ts', 'agent/hosts/authority-http.ts'],
   'node:sea': ['net/base/assets.ts', 'agent/executable.ts'],

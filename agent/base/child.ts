@@ -41,6 +41,13 @@ export function connectProgram(
   return stream
 }
 
+/** Starts a program that outlives this one. Nothing is heard of it, not even that it is missing. */
+export function startDetached([program, ...args]: readonly [string, ...string[]]): void {
+  spawn(program, args, { stdio: 'ignore', detached: true })
+    .on('error', () => undefined)
+    .unref()
+}
+
 export interface ProgramOptions {
   readonly input: string
   readonly timeoutMs: number

@@ -9,7 +9,7 @@ import { CodedError, type ErrorCode, hasCode } from '../../core/base/error.ts'
 import { explainEngine } from '../../core/spec/pull-faults.ts'
 import { apiVersionMin, commandVersionMax, compareVersions } from '../base/api-version.ts'
 import { type Conversation, openConversation } from '../base/http-upgrade.ts'
-import { HttpClient, type HttpResponse, readText } from '../base/unix-http.ts'
+import { HttpClient, type HttpResponse, type HttpTarget, readText } from '../base/unix-http.ts'
 import { connectFailure, parseHost } from './daemon-host.ts'
 
 /** Names and values behind a `?`; a value left out is not sent. */
@@ -44,9 +44,9 @@ export class ApiClient {
   #staleMs: number | undefined
 
   /** Throws invalid-argument for a host that is neither unix://, tcp:// nor ssh://. */
-  constructor(host: string) {
+  constructor(host: string, target: HttpTarget = parseHost(host)) {
     this.host = host
-    this.#client = new HttpClient(parseHost(host))
+    this.#client = new HttpClient(target)
   }
 
   /** The version that both sides speak. */

@@ -53,17 +53,29 @@ const versionFlag: Flag = {
  * Runs a command line, without the program's own name in it, and resolves with the exit code. Errors are
  * written to stderr; only a bug throws.
  */
-export async function runCli(
+export function runCli(
   argv: readonly string[],
   io: CliIo,
   localCommands: LocalCommands = [],
 ): Promise<number> {
   const commands = [...apiCommands, ...localCommands]
+  return invoke({ argv, io, commands, connect: (host) => new ApiClient(host) })
+}
+
+/** The same for a command of the API, in a process that has its own way to the agent. */
+export function runCliAt(
+  connect: () => ApiClient,
+  line: Pick<Invocation, 'argv' | 'io'>,
+): Promise<number> {
+  return invoke({ ...line, commands: apiCommands, connect })
+}
+
+async function invoke(invocation: Invocation): Promise<number> {
   try {
-    return await dispatch({ argv, io, commands })
+    return await dispatch(invocation)
   } catch (error) {
     if (!(error instanceof CodedError)) throw error
-    if (error.message !== '') writeLine(io.stderr, error.message)
+    if (error.message !== '') writeLine(invocation.io.stderr, error.message)
     const exitCode = error.detail['exitCode']
     return typeof exitCode === 'number' ? exitCode : 1
   }
@@ -73,6 +85,7 @@ interface Invocation {
   readonly argv: readonly string[]
   readonly io: CliIo
   readonly commands: readonly AnyCommand[]
+  readonly connect: (host: string) => ApiClient
 }
 
 type Values = ReadonlyMap<string, readonly string[]>
@@ -173,7 +186,7 @@ async function runCommand(
     (own.has('host') ? undefined : parsed.values.get('host')?.at(-1)) ??
     given.get('host')?.at(-1) ??
     invocation.io.env['AGENT_HOST']
-  const api = new ApiClient(host === undefined || host === '' ? hostDefault : host)
+  const api = invocation.connect(host === undefined || host === '' ? hostDefault : host)
   try {
     const values = flagValues(flags, parsed.values)
     if (command.isAgentStarter !== true) await checkFlagVersions(api, values)

@@ -145,6 +145,7 @@ const examples: Readonly<Record<string, readonly string[]>> = {
     'swarm update --acme https://acme.example/directory',
   ],
   token: ['token worker', 'token manager'],
+  ui: ['ui', 'ui --port 7378', 'ui --listen-addr 192.168.1.11'],
   uninstall: ['uninstall', 'uninstall --force --remove-volumes'],
   unlock: ['unlock'],
   version: ['version', "version --format '{{.Server.Version}}'"],

@@ -104,6 +104,20 @@ export const limits = {
   /** Compose files that one may include or extend behind another, and in all: people have a handful. */
   composeDepthMax: 20,
   composeFilesMax: 200,
+  /** Browsers that have a key of one `agent ui`, and links that wait for one. */
+  uiBrowsersMax: 8,
+  /** A link holds so long: time to open a tunnel, not to be found in the terminal the next day. */
+  uiLinkMs: 10 * 60_000,
+  /** `agent ui` ends when no page has been visible for so long. */
+  uiUnseenMs: 60 * 60_000,
+  /** Visible tabs: each holds up to five connections to the agent. */
+  uiStreamsMax: 16,
+  /** Commands of pages at one time, and how long each waits for its service. */
+  uiCommandsMax: 8,
+  uiCommandMs: 30 * 60_000,
+  /** Other requests of one kind at one time, and connections: a browser makes six. */
+  uiRequestsMax: 48,
+  uiConnectionsMax: 128,
   /** Problems that one error lists; more are counted. */
   problemsMax: 20,
 } as const

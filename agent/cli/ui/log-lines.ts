@@ -1,0 +1,108 @@
+// The log of a service as the page shows it: lines with their time, and the names of their task and node.
+//
+//   an entry of the agent:   2026-11-12T03:12:40.123456789Z com.docker.swarm.node.id=..,..task.id=.. text
+
+import { CodedError, hasCode } from '../../../core/base/error.ts'
+import { FrameDecoder, type LogFrame } from '../../base/log-frames.ts'
+import {
+  type LogLine,
+  logLineCharactersMax,
+  logLinesMax,
+  type StreamLine,
+} from '../../ui/protocol.ts'
+import type { ApiClient } from '../api.ts'
+import type { ServiceJson, TaskJson } from '../api-json.ts'
+import { nameResolver } from '../tasks/task-list.ts'
+
+/** Tasks whose names are remembered: a service that keeps failing makes new ones without end. */
+const namesMax = 4_096
+
+/** Of an entry no more is looked at: its time and ids, and four bytes for each character. */
+const entryBytesMax = 4_096 + 4 * logLineCharactersMax
+
+const entryPattern = /^(\d{4}-\S+) \S*com\.docker\.swarm\.task\.id=(\w+)\S* /
+
+/** Resolves when the agent has answered. Throws not-found for no such service. */
+export async function openLog(
+  api: ApiClient,
+  { name, signal }: { readonly name: string; readonly signal: AbortSignal },
+): Promise<AsyncIterable<StreamLine>> {
+  const service = await api.get<ServiceJson>(`/services/${encodeURIComponent(name)}`, { signal })
+  const query = {
+    ...{ follow: '1', stdout: '1', stderr: '1', timestamps: '1', details: '1' },
+    tail: String(logLinesMax),
+  }
+  const { body } = await api.stream('GET', `/services/${service.ID}/logs`, { query, signal })
+  const isTerminal = service.Spec?.TaskTemplate?.ContainerSpec?.TTY === true
+  const writerOf = writerNames(api, service.Spec?.Name ?? name)
+  return linesOf(body, { cut: isTerminal ? terminalEntries() : framedEntries(), writerOf })
+}
+
+type Writer = Pick<LogLine, 'task' | 'node'>
+/** The entries that end in a chunk. */
+type Cut = (chunk: Uint8Array) => Iterable<LogFrame>
+
+async function* linesOf(
+  body: AsyncIterable<Uint8Array>,
+  { cut, writerOf }: { readonly cut: Cut; readonly writerOf: (taskId: string) => Promise<Writer> },
+): AsyncGenerator<StreamLine> {
+  for await (const chunk of body) {
+    const lines: LogLine[] = []
+    for (const { stream, bytes } of cut(chunk)) {
+      const length = Math.min(bytes.length, entryBytesMax)
+      const entry = Buffer.from(bytes.buffer, bytes.byteOffset, length).toString()
+      if (stream === 'system') throw new CodedError('engine', entry.trim())
+      const [head, time = '', taskId = ''] = entryPattern.exec(entry) ?? []
+      if (head === undefined) continue
+      const { task, node } = await writerOf(taskId)
+      const line = { atMs: Date.parse(time), task, node, text: textOf(entry.slice(head.length)) }
+      lines.push(stream === 'stderr' ? { ...line, isStderr: true } : line)
+    }
+    if (lines.length > 0) yield { type: 'log', lines }
+  }
+}
+
+function textOf(written: string): string {
+  const text = written.replace(/\r?\n$/, '')
+  if (text.length <= logLineCharactersMax) return text
+  return `${text.slice(0, logLineCharactersMax - 1).toWellFormed()}…`
+}
+
+function framedEntries(): Cut {
+  const decoder = new FrameDecoder()
+  return (chunk) => decoder.push(chunk)
+}
+
+/** With a terminal there are no frames: an entry ends with its line. */
+function terminalEntries(): Cut {
+  let begun = Buffer.alloc(0)
+  return function* (chunk) {
+    let rest = Buffer.concat([begun, chunk])
+    for (let end = rest.indexOf('\n'); end >= 0; end = rest.indexOf('\n')) {
+      yield { stream: 'stdout', bytes: rest.subarray(0, end + 1) }
+      rest = rest.subarray(end + 1)
+    }
+    begun = rest.subarray(0, entryBytesMax)
+  }
+}
+
+function writerNames(api: ApiClient, service: string): (taskId: string) => Promise<Writer> {
+  const nodes = nameResolver(api, { isResolving: true })
+  const known = new Map<string, Writer>()
+  const find = async (taskId: string): Promise<Writer> => {
+    try {
+      const { Slot = 0, NodeID = '' } = await api.get<TaskJson>(`/tasks/${taskId}`)
+      return { task: Slot === 0 ? service : `${service}.${Slot}`, node: await nodes.node(NodeID) }
+    } catch (error) {
+      // Its last lines may come when it is removed already.
+      if (hasCode(error, 'not-found')) return { task: service, node: '' }
+      throw error
+    }
+  }
+  return async (taskId) => {
+    const writer = known.get(taskId) ?? (await find(taskId))
+    if (known.size >= namesMax) known.clear()
+    known.set(taskId, writer)
+    return writer
+  }
+}

@@ -1,0 +1,115 @@
+// The routes of agent/ui/protocol.ts. Each asks the agent for one known thing: there is no way through to its API.
+
+import { CodedError } from '../../../core/base/error.ts'
+import { limits } from '../../../core/base/limits.ts'
+import type { Clock } from '../../base/clock.ts'
+import {
+  type KeyAnswer,
+  type PortFigures,
+  paths,
+  type RunLine,
+  type StreamLine,
+} from '../../ui/protocol.ts'
+import type { Query } from '../api.ts'
+import type { CliIo } from '../cli-io.ts'
+import { writeLine } from '../messages.ts'
+import type { Access } from './access.ts'
+import { checkWords, namePattern, runAction } from './actions.ts'
+import type { AgentLine } from './agent-line.ts'
+import { userIdOf } from './local-browser.ts'
+import type { PageCall, PageRoute } from './server.ts'
+import { sendStream } from './stream.ts'
+
+export interface RouteOptions {
+  readonly io: CliIo
+  readonly clock: Clock
+  readonly line: AgentLine
+  readonly access: Access
+  readonly machine: string
+  readonly canRun: boolean
+  /** A page has become visible; returns what to call when it is no more. */
+  readonly onSeen: () => () => void
+}
+
+/** By method and path. */
+export function pageRoutes(options: RouteOptions): ReadonlyMap<string, PageRoute> {
+  const { uiStreamsMax, uiCommandsMax, uiRequestsMax } = limits
+  const route = (handle: typeof sellKey, atOnceMax: number): PageRoute => {
+    return { atOnceMax, handle: (call) => handle(call, options) }
+  }
+  return new Map([
+    [`POST ${paths.key}`, { ...route(sellKey, uiRequestsMax), isOpen: true }],
+    [`GET ${paths.stream}`, route(stream, uiStreamsMax)],
+    [`GET ${paths.history}`, route(history, uiRequestsMax)],
+    [`GET ${paths.ports}`, route(ports, uiRequestsMax)],
+    [`POST ${paths.run}`, route(run, uiCommandsMax)],
+  ])
+}
+
+async function sellKey(call: PageCall, { access }: RouteOptions): Promise<void> {
+  const { secret } = await call.readJson()
+  if (typeof secret !== 'string') throw new CodedError('bad-request', 'secret: must be a string')
+  const answer: KeyAnswer = { key: await access.buyKey(secret, () => userIdOf(call.socket)) }
+  call.sendJson(answer)
+}
+
+async function stream(call: PageCall, options: RouteOptions): Promise<void> {
+  const { line, clock, machine, canRun } = options
+  const logs = nameIn(call, 'logs')
+  const service = nameIn(call, 'service')
+  const query = {
+    ...(logs === undefined ? {} : { logs }),
+    ...(service === undefined ? {} : { service }),
+  }
+  const message = `agent ui has ended on ${machine}: run it again there`
+  const send = call.beginLines<StreamLine>({ type: 'end', message })
+  const unsee = options.onSeen()
+  try {
+    await send({ type: 'hello', machine, canRun })
+    await sendStream({ line, clock, query, send, signal: call.signal })
+  } finally {
+    unsee()
+  }
+}
+
+async function history(call: PageCall, { line }: RouteOptions): Promise<void> {
+  const query = { history: 'true', service: nameIn(call, 'service'), node: nameIn(call, 'node') }
+  call.sendJson(await ask(call, line, { path: '/skep/figures', query }))
+}
+
+async function ports(call: PageCall, { line }: RouteOptions): Promise<void> {
+  const service = nameIn(call, 'service')
+  if (service === undefined) throw new CodedError('bad-request', 'service: a name is needed')
+  // The rest of the answer is the spec, with its environment: it stays here.
+  const { Ingress = { Ports: [] } } = await ask<{ readonly Ingress?: PortFigures }>(call, line, {
+    ...{ path: `/services/${service}`, query: { ingress: 'true' } },
+  })
+  call.sendJson(Ingress)
+}
+
+async function run(call: PageCall, { io, line, canRun }: RouteOptions): Promise<void> {
+  if (!canRun) {
+    const message = 'with --listen-addr the page is only to look at: type the line in a terminal'
+    throw new CodedError('forbidden', message)
+  }
+  const words = checkWords((await call.readJson())['words'])
+  await line.reached()
+  writeLine(io.stdout, `The page runs: agent ${words.join(' ')}`)
+  const signal = AbortSignal.any([call.signal, AbortSignal.timeout(limits.uiCommandMs)])
+  await runAction(words, { io, line, signal, send: call.beginLines<RunLine>() })
+}
+
+function ask<T>(
+  { signal }: PageCall,
+  line: AgentLine,
+  { path, query }: { readonly path: string; readonly query: Query },
+): Promise<T> {
+  return line.reached().then(() => line.shared.get<T>(path, { query, signal }))
+}
+
+/** Throws bad-request for what is no name of a service or node, nor an id. */
+function nameIn({ query }: PageCall, field: string): string | undefined {
+  const name = query.get(field) ?? undefined
+  if (name === undefined || namePattern.test(name)) return name
+  throw new CodedError('bad-request', `${field}: ${JSON.stringify(name)} is no name and no id`)
+}

@@ -1,0 +1,103 @@
+// The one stream of a visible tab, joined from up to four of the agent: a browser has six connections to a server.
+//
+//   asking --answers--> begun --lines--> ends or breaks --says why, waits--> asking
+//
+// Nothing is queued here: a source reads on only when the browser has taken what it wrote (backpressure).
+
+import { CodedError } from '../../../core/base/error.ts'
+import type { Clock } from '../../base/clock.ts'
+import { beatEveryMs, type Source, type StreamLine, type StreamQuery } from '../../ui/protocol.ts'
+import { type ApiClient, formatFilters, type Query } from '../api.ts'
+import { readJsonLines } from '../json-lines.ts'
+import { type AgentLine, sentenceOf } from './agent-line.ts'
+import { openLog } from './log-lines.ts'
+
+export interface StreamOptions {
+  readonly line: AgentLine
+  readonly clock: Pick<Clock, 'sleep'>
+  readonly query: StreamQuery
+  /** Resolves when the browser wants more. */
+  readonly send: (line: StreamLine) => Promise<void>
+  /** The browser has gone. */
+  readonly signal: AbortSignal
+}
+
+/** Resolves when the agent has answered, with what then comes. */
+type Open = (api: ApiClient, signal: AbortSignal) => Promise<AsyncIterable<StreamLine>>
+
+/** After a break; the last one is repeated. */
+const pausesMs = [250, 500, 1_000, 2_000]
+
+/** Sends until the signal ends it. */
+export async function sendStream(options: StreamOptions): Promise<void> {
+  const { logs, service } = options.query
+  const sources: Readonly<Partial<Record<Source, Open>>> = {
+    overview: jsonLines('overview', { path: '/skep/overview', query: { follow: 'true' } }),
+    figures: jsonLines('figures', {
+      path: '/skep/figures',
+      query: { follow: 'true', service },
+    }),
+    events: jsonLines('event', {
+      path: '/events',
+      query: { tasks: 'true', since: '0', filters: formatFilters({ scope: ['swarm'] }) },
+    }),
+    ...(logs === undefined ? {} : { logs: (api, signal) => openLog(api, { name: logs, signal }) }),
+  }
+  const names = ['overview', 'figures', 'events', 'logs'] as const
+  await Promise.all([
+    beat(options),
+    ...names.map((source) => {
+      const open = sources[source]
+      return open && follow(options, { source, open })
+    }),
+  ])
+}
+
+function jsonLines(
+  type: 'overview' | 'figures' | 'event',
+  { path, query }: { readonly path: string; readonly query: Query },
+): Open {
+  async function* wrapped(body: AsyncIterable<Uint8Array>): AsyncGenerator<StreamLine> {
+    // The agent is trusted to speak its own API: which type a value has is the page's affair.
+    for await (const { value } of readJsonLines<never>(body)) yield { type, value }
+  }
+  return async (api, signal) => wrapped((await api.stream('GET', path, { query, signal })).body)
+}
+
+async function beat({ clock, send, signal }: StreamOptions): Promise<void> {
+  for (;;) {
+    await clock.sleep(beatEveryMs, signal).catch(() => undefined)
+    if (signal.aborted) return
+    await send({ type: 'beat' })
+  }
+}
+
+async function follow(
+  { line, clock, send, signal }: StreamOptions,
+  { source, open }: { readonly source: Source; readonly open: Open },
+): Promise<void> {
+  let said = ''
+  for (let tries = 0; !signal.aborted; tries++) {
+    const api = line.connect()
+    let message = 'the agent has ended its answer'
+    try {
+      await line.reached()
+      const lines = await open(api, signal)
+      await send({ type: 'begun', source })
+      said = ''
+      for await (const one of lines) {
+        tries = 0
+        await send(one)
+      }
+    } catch (error) {
+      if (!(error instanceof CodedError)) throw error
+      message = sentenceOf(error)
+    } finally {
+      api.close()
+    }
+    if (signal.aborted) return
+    if (message !== said) await send({ type: 'broken', source, message })
+    said = message
+    await clock.sleep(pausesMs[tries] ?? Math.max(...pausesMs), signal).catch(() => undefined)
+  }
+}
