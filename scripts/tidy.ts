@@ -46,7 +46,9 @@ export const mayImport: Readonly<Record<string, readonly string[]>> = {
   'core/machine': ['core/*'],
   'net/base': ['core/base'],
   'net/linux': ['core/base', 'net/base'],
-  'net/wire': ['core/base', 'core/object', 'core/raft', 'core/dispatch', 'net/base'],
+  'net/wire': [
+    ...['core/base', 'core/object', 'core/raft', 'core/dispatch', 'core/figures', 'net/base'],
+  ],
   'net/secure': ['core/base', 'core/dispatch', 'net/base', 'net/linux', 'net/wire'],
   'net/cluster': [
     ...['core/base', 'core/object', 'core/raft', 'core/dispatch'],
@@ -86,6 +88,7 @@ export const mayImport: Readonly<Record<string, readonly string[]>> = {
     ...['agent/base', 'agent/storage'],
   ],
   'agent/peers': ['core/*', 'net/*', 'agent/base', 'agent/containers'],
+  'agent/figures': ['core/*', 'net/*', 'agent/base', 'agent/containers', 'agent/peers'],
   'agent/hosts': ['core/*', 'net/*', 'agent/base', 'agent/containers'],
   'agent/manager': [
     ...['core/*', 'net/*', 'agent/base', 'agent/storage', 'agent/keys', 'agent/peers'],
@@ -100,7 +103,7 @@ export const mayImport: Readonly<Record<string, readonly string[]>> = {
   ],
   'agent/node': [
     ...['core/*', 'net/*', 'agent/base', 'agent/storage', 'agent/keys', 'agent/containers'],
-    ...['agent/peers', 'agent/manager', 'agent/network', 'agent/worker'],
+    ...['agent/peers', 'agent/manager', 'agent/network', 'agent/worker', 'agent/figures'],
   ],
   'agent/api': [
     'core/*',
@@ -109,6 +112,7 @@ export const mayImport: Readonly<Record<string, readonly string[]>> = {
     'agent/base',
     'agent/storage',
     'agent/containers',
+    'agent/figures',
     'agent/node',
   ],
   'agent/ui': ['core/*'],

@@ -19,6 +19,7 @@ import type {
   DisconnectRequest,
   EndpointRequest,
 } from '../containers/standalone-endpoint.ts'
+import type { ClusterFigures } from '../figures/cluster-figures.ts'
 import type { InitRequest, RecoveryPlan } from '../node/requests.ts'
 
 export interface ControlApi {
@@ -94,6 +95,8 @@ export interface ControlApi {
   readonly recentLog: RecentLog
   /** Figures of this node, in a cluster or not. */
   readonly metrics: () => readonly Metric[]
+  /** What nodes and tasks use: on a manager all, else this node. Throws not-in-swarm. */
+  readonly figures: () => Promise<ClusterFigures>
   /** What these nodes report of the service's published ports; those that do not answer are named. */
   readonly portReports: (
     serviceName: string,

@@ -58,6 +58,8 @@ type Shared = { readonly api: ApiContext }
 const hosts = () => import('./hosts.ts')
 const acme = () => import('./acme.ts')
 const hostLabels = () => import('./host-labels.ts')
+/** Nor does an agent whose figures nobody asks for. */
+const figures = () => import('./figures.ts')
 
 /** In the order in which they are tried. */
 export const routes: readonly Route<Shared>[] = [
@@ -80,6 +82,11 @@ export const routes: readonly Route<Shared>[] = [
   { method: 'POST', path: '/skep/backup', handle: backupSwarm },
   { method: 'POST', path: '/skep/restore', handle: restoreSwarm },
   { method: 'GET', path: '/skep/metrics', handle: showMetrics },
+  {
+    method: 'GET',
+    path: '/skep/figures',
+    handle: async (call) => (await figures()).showFigures(call),
+  },
   { method: 'GET', path: '/skep/nodes/{id}/logs', handle: nodeLog },
   { method: 'GET', path: '/skep/profile', handle: profileAgent },
   { method: 'GET', path: '/skep/logins', handle: listLogins },

@@ -228,6 +228,10 @@ export class LocalControlApi implements ControlApi {
     return this.#local.member().openApi(nodeId, signal)
   }
 
+  async figures(): ReturnType<ControlApi['figures']> {
+    return this.#local.member().figures.cluster()
+  }
+
   async portReports(
     serviceName: string,
     nodes: readonly NodeId[],

@@ -32,7 +32,7 @@ import { realDisk } from '../storage/disk.ts'
 import { createLockingStore, type LockingStore } from '../storage/locking-store.ts'
 import { createLeaseKeeper, type LeaseKeeper } from '../worker/lease-keeper.ts'
 import { createTaskFiles, type HostedTaskFiles } from '../worker/task-files.ts'
-import { WorkerHost } from '../worker/worker-host.ts'
+import { type FiguresPort, WorkerHost } from '../worker/worker-host.ts'
 import { DescriptionKeeper } from './node-description.ts'
 import type { NodeOptions } from './node-options.ts'
 import type { PeerServices } from './peer-services.ts'
@@ -41,6 +41,7 @@ export interface NodeWorkerParts {
   readonly identity: () => NodeIdentity
   readonly nodeKeys: NodeKeys
   readonly services: Pick<PeerServices, 'images' | 'attachments' | 'mesh'>
+  readonly figures: FiguresPort
   /** Where the node takes connections of others, once it does. */
   readonly listenPort: () => number | undefined
   /** True if the manager of this node is to start locked. */
@@ -194,10 +195,10 @@ export class NodeWorker {
 
   #createHost(machine: WorkerMachine): WorkerHost {
     const { clock, log, onFatal } = this.#options
-    const { onReport, onMeshNodes } = this.#parts
+    const { figures, onReport, onMeshNodes } = this.#parts
     const { executor, ingress, networks, description } = this
     return new WorkerHost({
-      ...{ machine, executor, clock, log, onFatal, report: onReport },
+      ...{ machine, executor, figures, clock, log, onFatal, report: onReport },
       ingress: {
         setTable: (rows, nodes) => {
           onMeshNodes(nodes)

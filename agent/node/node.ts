@@ -22,6 +22,7 @@ import type { Identity } from '../../net/secure/handshake.ts'
 import type { SessionOpen } from '../../net/wire/session-messages.ts'
 import { parseHostPort } from '../base/addresses.ts'
 import { levelFeatures, version } from '../base/version.ts'
+import { LazyFigures } from '../figures/lazy-figures.ts'
 import { eraseState, type NodeIdentity } from '../keys/identity.ts'
 import { KeyRotation } from '../keys/key-rotation.ts'
 import type { ManagerKeys } from '../keys/manager-keys.ts'
@@ -57,6 +58,8 @@ const keyChangeMsMax = 5_000
 
 export class ClusterNode {
   readonly trust: Trust
+  /** What this node, its tasks and all others use. */
+  readonly figures: LazyFigures
   readonly #options: NodeOptions
   readonly #parts: NodeParts
   readonly #incarnation: string
@@ -108,7 +111,9 @@ export class ClusterNode {
       executor: () => this.#worker.executor,
       ingress: () => this.ingress,
     })
+    this.figures = this.#createFigures()
     this.#worker = new NodeWorker(options, {
+      figures: this.figures,
       ...{ nodeKeys, identity: () => this.identity, services: this.#services },
       listenPort: () => this.#listenPort,
       isLocking: () => this.#lifecycle.isLocking,
@@ -135,6 +140,7 @@ export class ClusterNode {
       certificateHandlers(() => this.#openedManager(), { clock }),
       this.#session.handlers,
       this.#tableCatchUp.handlers,
+      { streams: this.figures.streams },
       ...this.#services.nodeHandlers(),
     ])
   }
@@ -310,6 +316,7 @@ export class ClusterNode {
     this.#memberTable.close()
     this.#lostNodes.close()
     this.#serviceImages.close()
+    this.figures.close()
     await Promise.all([this.#worker.close(), this.#manager?.close()])
     this.#services.close()
     await this.#peers.close()
@@ -396,6 +403,18 @@ export class ClusterNode {
         this.#manager?.peerDown(id)
       },
       onFault: onFatal,
+    })
+  }
+
+  #createFigures(): LazyFigures {
+    const { stateFolder, clock, onFatal } = this.#options
+    return new LazyFigures({
+      ...{ ownId: this.identity.nodeId, streams: this.#services.streams, clock, onFatal },
+      hostname: () => this.#worker.description.templateNode().hostname,
+      view: () => this.#manager?.machine.view,
+      running: () => this.#worker.host.running(),
+      ports: () => this.ingress.status(),
+      diskFolder: () => stateFolder,
     })
   }
 

@@ -12,6 +12,7 @@ import type { Assignments } from '../../core/dispatch/protocol.ts'
 import type { OperationName, OperationResult } from '../../core/machine/task-driver.ts'
 import type {
   ClusterIngressRow,
+  RunningTask,
   WorkerEffect,
   WorkerEvent,
   WorkerMachine,
@@ -35,10 +36,18 @@ export interface IngressPort {
   readonly drain: (taskId: TaskId, deadlineMs: number) => Promise<void>
 }
 
+/** Who measures containers. */
+export interface FiguresPort {
+  /** That of this task has just been started; without one: the engine has said which there are. */
+  readonly started: (id?: TaskId) => void
+  readonly stopping: (id: TaskId) => void
+}
+
 export interface WorkerHostOptions {
   readonly machine: WorkerMachine
   readonly executor: Executor
   readonly ingress: IngressPort
+  readonly figures?: FiguresPort
   readonly overlay: Pick<OverlayKeeper, 'setState' | 'ready' | 'started' | 'ended' | 'engineFound'>
   readonly clock: Clock
   readonly log: Log
@@ -131,11 +140,18 @@ export class WorkerHost {
 
   assign(assignments: Assignments): void {
     this.#dispatch({ type: 'assigned', nowMs: this.#nowMs(), assignments })
+    // Containers may have been found before it was known whose they are.
+    if (assignments.isComplete) this.#options.figures?.started()
   }
 
   /** What there is to say of all tasks: a session opens with it. */
   reports(): readonly TaskReport[] {
     return this.#options.machine.reports()
+  }
+
+  /** Tasks whose containers run. */
+  running(): readonly RunningTask[] {
+    return this.#options.machine.running()
   }
 
   /** The named volumes that are here; undefined: nobody has looked yet. */
@@ -259,6 +275,7 @@ export class WorkerHost {
         this.#options.overlay.ended(event.taskId)
         this.#follow(event.taskId, event.started)
         this.#dispatch({ ...event, nowMs })
+        this.#options.figures?.started(event.taskId)
         return
       case 'health':
         this.#dispatch({ type: 'healthChanged', nowMs, taskId: event.taskId, health: event.health })
@@ -280,6 +297,7 @@ export class WorkerHost {
         this.#follow(taskId, started)
       }
       this.#dispatch({ type: 'listed', nowMs: this.#nowMs(), containers })
+      this.#options.figures?.started()
     } catch (error) {
       this.#options.log('warn', 'engine.list-failed', { error: reasonOf(error) })
       void this.#relist()
@@ -313,6 +331,7 @@ export class WorkerHost {
       this.#options.log('info', 'task.operation-failed', { task: task.id, operation, message })
     }
     this.#dispatch({ type: 'operationEnded', nowMs: this.#nowMs(), taskId: task.id, result })
+    if (result.type === 'started') this.#options.figures?.started(task.id)
     if (result.type === 'failed' && result.isEngineLost) void this.#relist()
   }
 
@@ -402,6 +421,7 @@ export class WorkerHost {
     this.#draining.add(task.id)
     await ingress.drain(task.id, clock.nowMs() + graceMs * (1 - stopShare))
     this.#draining.delete(task.id)
+    this.#options.figures?.stopping(task.id)
     const leftMs = Math.max(graceMs * stopShare, graceMs - (clock.steadyMs() - beganMs))
     await executor.stop(task, Math.round(leftMs) * nsPerMs, signal)
   }

@@ -118,6 +118,10 @@ export const limits = {
   /** Other requests of one kind at one time, and connections: a browser makes six. */
   uiRequestsMax: 48,
   uiConnectionsMax: 128,
+  /** Tasks of one node that are measured, and slots that it tells of: each is five files to read. */
+  measuredTasksMax: 4_000,
+  /** Services in the history of one node, 4 to 5 kB each. */
+  historyServicesMax: 64,
   /** Problems that one error lists; more are counted. */
   problemsMax: 20,
 } as const

@@ -11,7 +11,14 @@ import { withKnownParts } from '../dispatch/clear-task.ts'
 import { fileReferences } from '../dispatch/files.ts'
 import type { Assignments, FileContent, FileId } from '../dispatch/protocol.ts'
 import { isLeased } from '../object/lease.ts'
-import { isEnded, isWanted, stateRank, type Task, type TaskReport } from '../object/task.ts'
+import {
+  type ContainerStatus,
+  isEnded,
+  isWanted,
+  stateRank,
+  type Task,
+  type TaskReport,
+} from '../object/task.ts'
 import type { NodeVolumes } from '../object/volume.ts'
 import { OverlayView } from './overlay-view.ts'
 import { PublishedPorts } from './published-ports.ts'
@@ -47,6 +54,11 @@ export type {
   WorkerMemory,
 } from './worker-events.ts'
 
+export interface RunningTask {
+  readonly task: Task
+  readonly container: ContainerStatus
+}
+
 /** A leader that fails is replaced sooner than this; until then what ends waits for it. */
 const aloneAfterMs = 5_000
 
@@ -78,6 +90,13 @@ export class WorkerMachine {
   /** What there is to say of all tasks: a session opens with it. */
   reports(): readonly TaskReport[] {
     return [...this.#drivers.values()].map(({ task, status }) => ({ id: task.id, status }))
+  }
+
+  /** Tasks whose containers run, healthy or not, as far as is known. */
+  running(): readonly RunningTask[] {
+    return [...this.#drivers.values()].flatMap(({ task, started, exit }) =>
+      started === undefined || exit !== undefined ? [] : [{ task, container: started.container }],
+    )
   }
 
   /** The named volumes that are here: a session opens with them. Undefined: nobody has looked yet. */

@@ -25,6 +25,14 @@ import { CodedError, reasonOf, shortReasonOf } from '../../../core/base/error.ts
 import { type DeviceRule, filterDevices } from '../../../net/linux/device-filter.ts'
 import { mountCgroups } from '../../../net/linux/mount.ts'
 import { readTextIfAny } from '../../../net/linux/text-file.ts'
+import {
+  type CgroupFolder,
+  cgroupMountsIn,
+  readCpuNs,
+  readField,
+  readMemory,
+  readNumber,
+} from '../cgroup-usage.ts'
 import type { ContainerLimits } from '../container-config.ts'
 
 export interface CgroupPlan {
@@ -109,17 +117,11 @@ export function openCgroups(): Cgroups {
 
 /** Those that are mounted by these lines of /proc/self/mounts. */
 export function cgroupsIn(mounts: string): Cgroups | undefined {
-  const trees = new Map<string, string>()
-  let unified: string | undefined
-  for (const line of mounts.split('\n')) {
-    const [, path = '', type, options = ''] = line.split(' ')
-    if (type === 'cgroup2') unified ??= path
-    if (type !== 'cgroup') continue
-    for (const option of options.split(',')) {
-      if (controllers.has(option) && !trees.has(option)) trees.set(option, path)
-    }
-  }
-  if (trees.size > 0) return firstVersion(trees)
+  const { trees: all, unified } = cgroupMountsIn(mounts)
+  const trees = [...all].filter(([name]) => controllers.has(name))
+  // It only counts. Last, for the first is asked for processes, and containers of an earlier agent are not in it.
+  const counting = [...all].filter(([name]) => name === 'blkio')
+  if (trees.length > 0) return firstVersion(new Map([...trees, ...counting]))
   return unified === undefined ? undefined : secondVersion(unified)
 }
 
@@ -167,20 +169,22 @@ function firstVersion(trees: ReadonlyMap<string, string>): Cgroups {
           writeFileSync(join(folder('devices', id), 'devices.allow'), deviceLine(rule))
         }
       }),
-    procsFiles: (id) => folders(id).map(procsFileOf),
+    procsFiles: (id) =>
+      folders(id)
+        .filter((path) => path !== folder('blkio', id) || existsSync(path))
+        .map(procsFileOf),
     processes: (id) => pidsIn(folders(id)[0] ?? ''),
     remove: (id) => removeAll(folders(id)),
     usage: (id) => {
       const memory = folder('memory', id)
       return {
-        cpuNs: numberIn(join(folder('cpuacct', id), 'cpuacct.usage')),
-        memoryBytes: numberIn(join(memory, 'memory.usage_in_bytes')),
+        cpuNs: readCpuNs({ version: 1, path: folder('cpuacct', id) }) ?? 0,
+        ...memoryIn({ version: 1, path: memory }),
         memoryBytesMax: numberIn(join(memory, 'memory.limit_in_bytes')),
-        cacheBytes: fieldIn(join(memory, 'memory.stat'), 'total_inactive_file'),
         processes: numberIn(join(folder('pids', id), 'pids.current')),
       }
     },
-    oomKills: (id) => fieldIn(join(folder('memory', id), 'memory.oom_control'), 'oom_kill'),
+    oomKills: (id) => readField(join(folder('memory', id), 'memory.oom_control'), 'oom_kill') ?? 0,
     freeze: (id, isFrozen) => {
       writeFileSync(join(folder('freezer', id), 'freezer.state'), isFrozen ? 'FROZEN' : 'THAWED')
     },
@@ -264,13 +268,12 @@ function secondVersion(root: string): Cgroups {
     processes: (id) => pidsIn(folder(id)),
     remove: (id) => removeAll([folder(id)]),
     usage: (id) => ({
-      cpuNs: fieldIn(join(folder(id), 'cpu.stat'), 'usage_usec') * 1_000,
-      memoryBytes: numberIn(join(folder(id), 'memory.current')),
+      cpuNs: readCpuNs({ version: 2, path: folder(id) }) ?? 0,
+      ...memoryIn({ version: 2, path: folder(id) }),
       memoryBytesMax: numberIn(join(folder(id), 'memory.max')),
-      cacheBytes: fieldIn(join(folder(id), 'memory.stat'), 'inactive_file'),
       processes: numberIn(join(folder(id), 'pids.current')),
     }),
-    oomKills: (id) => fieldIn(join(folder(id), 'memory.events'), 'oom_kill'),
+    oomKills: (id) => readField(join(folder(id), 'memory.events'), 'oom_kill') ?? 0,
     freeze: (id, isFrozen) => {
       writeFileSync(join(folder(id), 'cgroup.freeze'), isFrozen ? '1' : '0')
     },
@@ -292,7 +295,7 @@ function enableControllers(root: string): ReadonlySet<string> {
     const path = join(folder, 'cgroup.subtree_control')
     const enabled = wordsIn(path)
     const there = wordsIn(join(folder, 'cgroup.controllers'))
-    for (const controller of ['cpu', 'memory', 'pids']) {
+    for (const controller of ['cpu', 'memory', 'pids', 'io']) {
       if (enabled.has(controller) || !there.has(controller)) continue
       try {
         writeFileSync(path, `+${controller}`)
@@ -443,13 +446,10 @@ function textIn(path: string): string {
 
 /** 0 where there is no number: "max", or no file. */
 function numberIn(path: string): number {
-  const number = Number(textIn(path))
-  return Number.isFinite(number) ? number : 0
+  return readNumber(path) ?? 0
 }
 
-function fieldIn(path: string, name: string): number {
-  const line = textIn(path)
-    .split('\n')
-    .find((each) => each.startsWith(`${name} `))
-  return Number(line?.slice(name.length + 1) ?? 0)
+function memoryIn(folder: CgroupFolder): Pick<CgroupUsage, 'memoryBytes' | 'cacheBytes'> {
+  const { bytes = 0, cacheBytes = 0 } = readMemory(folder) ?? {}
+  return { memoryBytes: bytes, cacheBytes }
 }

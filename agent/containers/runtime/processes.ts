@@ -19,7 +19,8 @@ export interface ProcessFacts {
   readonly command: string
 }
 
-const ticksPerSecond = 100
+/** USER_HZ: in these /proc tells times. */
+export const ticksPerSecond = 100
 const commandBytesMax = 4_096
 
 /**
@@ -84,11 +85,11 @@ export interface TrafficCount {
   readonly dropped: number
 }
 
-/** Traffic of the interfaces that a process sees, but for lo. */
-export function readTraffic(pid: number): readonly InterfaceUse[] {
+/** Traffic of the interfaces that a process sees, but for lo. `root` has proc in it. */
+export function readTraffic(pid: number | 'self', root = ''): readonly InterfaceUse[] {
   // Two lines of headings, then "name: bytes packets errors dropped fifo frame compressed multicast",
   // and the same for what was sent.
-  const lines = readTextIfAny(`/proc/${pid}/net/dev`).trim().split('\n').slice(2)
+  const lines = readTextIfAny(`${root}/proc/${pid}/net/dev`).trim().split('\n').slice(2)
   return lines.flatMap((line) => {
     const [name = '', numbers = ''] = line.split(':')
     const counts = numbers.trim().split(/\s+/).map(Number)

@@ -1,0 +1,298 @@
+// Cluster figures: those of all nodes, as one answer. A manager asks the others, all at once, and names those that are
+// down, slow or too old; any other node tells of itself alone. Nothing is asked while nobody looks.
+
+import { defined } from '../../core/base/defined.ts'
+import { CodedError } from '../../core/base/error.ts'
+import type { NodeId, TaskId } from '../../core/base/id.ts'
+import type { ClusterCounters } from '../../core/figures/counters.ts'
+import { historyOf } from '../../core/figures/curves.ts'
+import type { Figures, History, ServiceTrends } from '../../core/figures/figures.ts'
+import type { UsageReport } from '../../core/figures/reading.ts'
+import {
+  type Answers,
+  countersOf,
+  figuresOf,
+  type NamedNode,
+  trendsOf,
+} from '../../core/figures/summary.ts'
+import type { Task } from '../../core/object/task.ts'
+import { trafficProfileLabel } from '../../core/object/traffic-profile.ts'
+import { findNode, findService } from '../../core/store/query.ts'
+import type { View } from '../../core/store/view.ts'
+import {
+  createUsageReader,
+  type FiguresQuestion,
+  readExcerpt,
+  readTotals,
+  readTrends,
+} from '../../net/wire/figure-messages.ts'
+import type { NodeStreams } from '../peers/node-streams.ts'
+import { askFigures } from './figure-streams.ts'
+import { type NodeAnswer, NodeWatch, noAnswerYet } from './node-watch.ts'
+import { type Recorder, type RecorderOptions, reportEveryMs } from './recorder.ts'
+import { SharedFeed } from './shared-feed.ts'
+
+export interface ClusterFiguresOptions extends Pick<RecorderOptions, 'running' | 'clock'> {
+  readonly ownId: NodeId
+  readonly hostname: () => string
+  /** While this node is a manager, and open. */
+  readonly view: () => View | undefined
+  readonly streams: Pick<NodeStreams, 'open'>
+}
+
+interface KnownNode extends NamedNode {
+  readonly isDown: boolean
+}
+
+/** One question, and how this node and others answer it. */
+interface Inquiry<Report> {
+  readonly question: FiguresQuestion
+  readonly own: (signal: AbortSignal) => AsyncIterable<Report>
+  /** Makes what checks the messages of one stream. */
+  readonly reader: () => (message: unknown) => Report
+}
+
+interface Round {
+  readonly figures: Figures
+  /** No node is still waited for. */
+  readonly isSettled: boolean
+}
+
+/** Those who follow see the nodes that have answered by then. */
+const firstRoundMsMax = 2_000
+const down = { reason: 'the node is down' }
+
+export class ClusterFigures {
+  readonly #options: ClusterFiguresOptions
+  readonly #recorder: Recorder
+  readonly #feed = new SharedFeed<Round>((publish, signal) => this.#gather(publish, signal))
+  readonly #closing = new AbortController()
+
+  constructor(recorder: Recorder, options: ClusterFiguresOptions) {
+    this.#options = options
+    this.#recorder = recorder
+  }
+
+  /** With all tasks, after one to five seconds. Throws unavailable when the signal aborts. */
+  async now(signal: AbortSignal): Promise<Figures> {
+    for await (const round of this.#rounds(signal)) if (round.isSettled) return round.figures
+    throw new CodedError('unavailable', 'the figures were given up before they had come')
+  }
+
+  /** The same again and again, until the signal aborts or this node leaves. */
+  async *follow(signal: AbortSignal): AsyncGenerator<Figures, void, void> {
+    for await (const round of this.#rounds(signal)) yield round.figures
+  }
+
+  /** Throws not-found, bad-request (ambiguous). */
+  async serviceHistory(reference: string, signal: AbortSignal): Promise<History> {
+    const view = this.#view()
+    // Alone, nobody knows which services there are: a name without a history has empty curves.
+    const service =
+      view === undefined
+        ? (this.#ownTask(reference)?.serviceName ?? reference)
+        : findService(view, reference).spec.name
+    return this.#history({ nodes: this.#nodes(), service, signal })
+  }
+
+  /** Throws not-found, bad-request (ambiguous). */
+  async nodeHistory(reference: string, signal: AbortSignal): Promise<History> {
+    const view = this.#view()
+    const meant = reference === 'self' ? this.#options.ownId : reference
+    const id = view === undefined ? meant : findNode(view, meant).id
+    const nodes = this.#nodes().filter((node) => node.id === id || (!view && node.name === id))
+    if (nodes.length > 0) return this.#history({ nodes, signal })
+    const text = `node ${reference} not found: this node is no manager, and knows of itself alone`
+    throw new CodedError('not-found', text)
+  }
+
+  async trends(signal: AbortSignal): Promise<ServiceTrends> {
+    const answers = await this.#askOnce(this.#nodes(), signal, {
+      ...{ question: { type: 'trends' }, reader: () => readTrends },
+      own: () => once(this.#recorder.trends()),
+    })
+    return trendsOf(answers, { services: this.#services(), atMs: this.#options.clock.nowMs() })
+  }
+
+  /** For a scrape. Within five seconds; nodes that do not answer are in `missed`. */
+  async counters(signal: AbortSignal): Promise<ClusterCounters> {
+    const answers = await this.#askOnce(this.#nodes(), signal, {
+      ...{ question: { type: 'totals' }, reader: () => readTotals },
+      own: () => once(this.#recorder.totals()),
+    })
+    return countersOf(answers, this.#services())
+  }
+
+  /** The id of a service, by its name, id or the start of that. Throws not-found, bad-request (ambiguous). */
+  serviceId(reference: string): string {
+    const view = this.#view()
+    if (view !== undefined) return findService(view, reference).id
+    return this.#ownTask(reference)?.serviceId ?? reference
+  }
+
+  close(): void {
+    this.#closing.abort()
+  }
+
+  #rounds(signal: AbortSignal): AsyncIterable<Round> {
+    return this.#feed.watch(AbortSignal.any([signal, this.#closing.signal]))
+  }
+
+  async #gather(publish: (round: Round) => void, signal: AbortSignal): Promise<void> {
+    const { clock } = this.#options
+    const watches = new Map<NodeId, NodeWatch<UsageReport>>()
+    let isMetered = this.#isMetered()
+    const show = (isSettled: boolean): void =>
+      publish({ isSettled, figures: this.#figures(watches, isMetered) })
+    try {
+      const settled = this.#watchNodes(watches, isMetered).then(() => true)
+      const waited = (ms: number) => Promise.race([settled, clock.sleep(ms, signal)])
+      for (let ms = firstRoundMsMax; !(await waited(ms)); ms = reportEveryMs(isMetered)) show(false)
+      for (;;) {
+        show(true)
+        if (isMetered !== this.#isMetered()) {
+          isMetered = !isMetered
+          closeAll(watches)
+        }
+        void this.#watchNodes(watches, isMetered)
+        await clock.sleep(reportEveryMs(isMetered), signal)
+      }
+    } finally {
+      closeAll(watches)
+    }
+  }
+
+  /** One watch for each node that is not down. Resolves when all have answered once, or are given up. */
+  async #watchNodes(
+    watches: Map<NodeId, NodeWatch<UsageReport>>,
+    isMetered: boolean,
+  ): Promise<void> {
+    const wanted = new Set(this.#nodes().flatMap(({ id, isDown }) => (isDown ? [] : [id])))
+    for (const [id, watch] of watches) {
+      if (wanted.delete(id)) watch.resume()
+      else {
+        watch.close()
+        watches.delete(id)
+      }
+    }
+    const inquiry: Inquiry<UsageReport> = {
+      ...{ question: { type: 'usage', isMetered }, reader: createUsageReader },
+      own: (signal) => this.#recorder.usage(isMetered, signal),
+    }
+    for (const id of wanted) watches.set(id, this.#watch(id, inquiry, reportEveryMs(isMetered)))
+    await Promise.all([...watches.values()].map(({ settled }) => settled))
+  }
+
+  #figures(watches: ReadonlyMap<NodeId, NodeWatch<UsageReport>>, isMetered: boolean): Figures {
+    const { clock, running } = this.#options
+    const view = this.#view()
+    const own = new Map(view === undefined ? running().map(({ task }) => [task.id, task]) : [])
+    const taskOf = (id: TaskId): Task | undefined => view?.get('task', id) ?? own.get(id)
+    return {
+      ...{ AtMs: clock.nowMs(), EveryMs: reportEveryMs(isMetered) },
+      ...(view === undefined ? { IsAlone: true } : {}),
+      ...figuresOf(answersOf(this.#nodes(), watches), taskOf),
+    }
+  }
+
+  async #history(asked: {
+    readonly nodes: readonly KnownNode[]
+    readonly service?: string
+    readonly signal: AbortSignal
+  }): Promise<History> {
+    const { nodes, service, signal } = asked
+    const { answered, missed } = await this.#askOnce(nodes, signal, {
+      ...{ question: { type: 'history', ...defined({ service }) }, reader: () => readExcerpt },
+      own: () => once(this.#recorder.excerpt(service)),
+    })
+    const excerpts = answered.flatMap(({ report }) => report ?? [])
+    return historyOf(excerpts, { atMs: this.#options.clock.nowMs(), missed })
+  }
+
+  async #askOnce<Report>(
+    nodes: readonly KnownNode[],
+    signal: AbortSignal,
+    inquiry: Inquiry<Report>,
+  ): Promise<Answers<Report>> {
+    const asked = nodes.filter(({ isDown }) => !isDown)
+    const watches = new Map(asked.map(({ id }) => [id, this.#watch(id, inquiry)]))
+    const giveUp = (): void => closeAll(watches)
+    signal.addEventListener('abort', giveUp)
+    await Promise.all([...watches.values()].map(({ settled }) => settled))
+    signal.removeEventListener('abort', giveUp)
+    return answersOf(nodes, watches)
+  }
+
+  #watch<Report>(nodeId: NodeId, inquiry: Inquiry<Report>, everyMs?: number): NodeWatch<Report> {
+    const { ownId, streams, clock } = this.#options
+    const { question, own, reader } = inquiry
+    async function* remote(signal: AbortSignal): AsyncGenerator<Report, void, void> {
+      const read = reader()
+      for await (const message of askFigures(streams, { nodeId, question, signal })) {
+        yield read(message)
+      }
+    }
+    return new NodeWatch({
+      reports: nodeId === ownId ? own : remote,
+      clock,
+      ...defined({ everyMs }),
+    })
+  }
+
+  /** A manager that has not read its log yet knows no more than a worker. */
+  #view(): View | undefined {
+    const view = this.#options.view()
+    return view?.get('node', this.#options.ownId) === undefined ? undefined : view
+  }
+
+  #nodes(): readonly KnownNode[] {
+    const { ownId, hostname } = this.#options
+    const all = this.#view()?.all('node')
+    if (all === undefined) return [{ id: ownId, name: hostname(), isDown: false }]
+    return all.map(({ id, description, status }) => ({
+      ...{ id, name: description?.hostname ?? id },
+      isDown: status.state === 'down' && id !== ownId,
+    }))
+  }
+
+  /** Name -> id. */
+  #services(): ReadonlyMap<string, string> {
+    const all = this.#view()?.all('service')
+    if (all !== undefined) return new Map(all.map(({ id, spec }) => [spec.name, id]))
+    return new Map(this.#options.running().map(({ task }) => [task.serviceName, task.serviceId]))
+  }
+
+  #ownTask(service: string): Task | undefined {
+    const tasks = this.#options.running().map(({ task }) => task)
+    return tasks.find(({ serviceId, serviceName }) => [serviceId, serviceName].includes(service))
+  }
+
+  #isMetered(): boolean {
+    return this.#view()?.cluster()?.spec.labels[trafficProfileLabel] === 'metered'
+  }
+}
+
+function answersOf<Report>(
+  nodes: readonly KnownNode[],
+  watches: ReadonlyMap<NodeId, NodeWatch<Report>>,
+): Answers<Report> {
+  const all = nodes.map((node): { node: KnownNode; answer: NodeAnswer<Report> } => ({
+    node,
+    answer: node.isDown ? down : (watches.get(node.id)?.answer ?? noAnswerYet),
+  }))
+  return {
+    answered: all.flatMap(({ node, answer }) => ('report' in answer ? [{ node, ...answer }] : [])),
+    missed: all.flatMap(({ node, answer }) =>
+      'reason' in answer ? [{ ID: node.id, Name: node.name, Reason: answer.reason }] : [],
+    ),
+  }
+}
+
+function closeAll<Report>(watches: Map<NodeId, NodeWatch<Report>>): void {
+  for (const watch of watches.values()) watch.close()
+  watches.clear()
+}
+
+async function* once<T>(value: T | Promise<T>): AsyncGenerator<T, void, void> {
+  yield await value
+}

@@ -1,0 +1,201 @@
+// Kernel: the counters of this machine and of its containers, from /proc, /sys and cgroups. No engine is asked. Nothing
+// here throws: what cannot be read is absent.
+//
+// Bytes pass several devices on their way (a partition, dm-crypt, the disk; a veth, a bridge, a VPN, the card). They
+// are counted once, where they leave the machine.
+
+import { existsSync, readlinkSync, statfsSync } from 'node:fs'
+import { defined } from '../../core/base/defined.ts'
+import type { Amounts } from '../../core/figures/measure.ts'
+import type { Capacity } from '../../core/figures/reading.ts'
+import type { ContainerStatus } from '../../core/object/task.ts'
+import { readTextIfAny } from '../../net/linux/text-file.ts'
+import {
+  type BlockUse,
+  blockFileOf,
+  type CgroupFolder,
+  type CgroupMounts,
+  cgroupMountsIn,
+  readBlockUse,
+  readCpuNs,
+  readMemory,
+} from '../containers/cgroup-usage.ts'
+import { type InterfaceUse, readTraffic, ticksPerSecond } from '../containers/runtime/processes.ts'
+
+/** Where the kernel counts for one container. */
+export interface ContainerSources {
+  readonly cpu?: CgroupFolder
+  readonly memory?: CgroupFolder
+  readonly block?: CgroupFolder
+  /** A process in its network; absent where that is the host's. */
+  readonly networkPid?: number
+}
+
+/** Of /proc/diskstats, whatever the disk's own are. */
+const sectorBytes = 512
+/** What a machine that is itself a container has for cards: of LXC, OpenVZ and systemd-nspawn. */
+const cardName = /^(eth|venet|host)\d+$/
+/** Devices and interfaces come and go: so many answers are kept. */
+const keptMax = 4_096
+
+export class Kernel {
+  readonly #root: string
+  readonly #isDisk = remembered((device) => {
+    const path = `${this.#root}/sys/dev/block/${device}`
+    const target = linkIfAny(path)
+    return target !== '' && !target.includes('/virtual/block/') && !existsSync(`${path}/partition`)
+  })
+  readonly #isCard = remembered(
+    (name) => cardName.test(name) || existsSync(`${this.#root}/sys/class/net/${name}/device`),
+  )
+  #mounts: CgroupMounts | undefined
+
+  /** `root` has proc and sys in it. */
+  constructor(root = '') {
+    this.#root = root
+  }
+
+  /** The disk is that of this folder. */
+  readNode(diskFolder: string): { readonly capacity: Capacity; readonly amounts: Amounts } {
+    const stat = readTextIfAny(`${this.#root}/proc/stat`)
+    const meminfo = readTextIfAny(`${this.#root}/proc/meminfo`)
+    const [total, available] = ['MemTotal', 'MemAvailable'].map((name) => {
+      const kilobytes = new RegExp(`^${name}: +(\\d+)`, 'm').exec(meminfo)?.[1]
+      return kilobytes === undefined ? undefined : Number(kilobytes) * 1_024
+    })
+    const disk = readDisk(diskFolder)
+    const cards = readTraffic('self', this.#root).filter(({ name }) => this.#isCard(name))
+    return {
+      capacity: {
+        ...{ cpus: stat.match(/^cpu\d/gm)?.length ?? 1, memoryBytes: total ?? 0 },
+        ...defined({ diskBytes: disk?.totalBytes }),
+      },
+      amounts: {
+        ...defined({ Cpu: busySeconds(stat), Disk: disk?.usedBytes }),
+        ...(total === undefined || available === undefined
+          ? {}
+          : { Memory: Math.max(0, total - available) }),
+        ...(cards.length === 0 ? {} : trafficOf(cards)),
+        ...this.#blockOf(parseDiskStats(readTextIfAny(`${this.#root}/proc/diskstats`))),
+      },
+    }
+  }
+
+  /** Undefined where the process is in no cgroup of that container: it has ended, or its number is another's. */
+  findSources({ id, pid }: Pick<ContainerStatus, 'id' | 'pid'>): ContainerSources | undefined {
+    const proc = `${this.#root}/proc`
+    const paths = containerCgroups(readTextIfAny(`${proc}/${pid}/cgroup`), id)
+    if (paths.size === 0) return undefined
+    const mounts = this.#mounts ?? cgroupMountsIn(readTextIfAny(`${proc}/self/mounts`))
+    if (mounts.trees.size === 0 && mounts.unified === undefined) return undefined
+    this.#mounts = mounts
+    const folderOf = (controller: string): CgroupFolder | undefined => {
+      const [tree, first, second] = [
+        mounts.trees.get(controller),
+        paths.get(controller),
+        paths.get(''),
+      ]
+      if (tree !== undefined && first !== undefined) return { version: 1, path: tree + first }
+      if (mounts.unified === undefined || second === undefined) return undefined
+      return { version: 2, path: mounts.unified + second }
+    }
+    const block = folderOf('blkio')
+    const isHostNetwork = linkIfAny(`${proc}/${pid}/ns/net`) === linkIfAny(`${proc}/self/ns/net`)
+    return defined({
+      ...{ cpu: folderOf('cpuacct'), memory: folderOf('memory') },
+      block: block !== undefined && existsSync(blockFileOf(block)) ? block : undefined,
+      networkPid: isHostNetwork ? undefined : pid,
+    })
+  }
+
+  readContainer({ cpu, memory, block, networkPid }: ContainerSources): Amounts {
+    const cpuNs = cpu && readCpuNs(cpu)
+    const used = memory && readMemory(memory)
+    // It has ended: files that are gone would look like counters at 0.
+    if (cpuNs === undefined && used === undefined) return {}
+    const traffic = networkPid === undefined ? [] : readTraffic(networkPid, this.#root)
+    const disks = block === undefined ? [] : readBlockUse(block)
+    return {
+      ...(cpuNs === undefined ? {} : { Cpu: cpuNs / 1e9 }),
+      ...(used === undefined ? {} : { Memory: Math.max(0, used.bytes - used.cacheBytes) }),
+      ...(traffic.length === 0 ? {} : trafficOf(traffic)),
+      ...(block === undefined ? {} : { Read: 0, Written: 0, ...this.#blockOf(disks) }),
+    }
+  }
+
+  #blockOf(devices: readonly BlockUse[]): Amounts {
+    const disks = devices.filter(({ device }) => this.#isDisk(device))
+    if (disks.length === 0) return {}
+    return {
+      Read: disks.reduce((sum, { readBytes }) => sum + readBytes, 0),
+      Written: disks.reduce((sum, { writtenBytes }) => sum + writtenBytes, 0),
+    }
+  }
+}
+
+/**
+ * Of /proc/PID/cgroup: controller ('' for version 2) -> the cgroup with the container's id in its name. Its first
+ * process may be in one below that; for a controller in which the container has none, it is in that of somebody else.
+ */
+function containerCgroups(text: string, id: string): ReadonlyMap<string, string> {
+  const paths = new Map<string, string>()
+  for (const [, controllers = '', path = ''] of text.matchAll(/^\d+:([^:]*):(.*)$/gm)) {
+    const names = path.split('/')
+    const own = names.findIndex((name) => name.includes(id))
+    if (id === '' || own < 0) continue
+    for (const name of controllers.split(',')) paths.set(name, names.slice(0, own + 1).join('/'))
+  }
+  return paths
+}
+
+/** proc_stat(5): user, nice, system, idle, iowait, irq, softirq. What the hypervisor has taken was not used here. */
+function busySeconds(stat: string): number | undefined {
+  const ticks = /^cpu +(.*)/.exec(stat)?.[1]?.split(' ').map(Number)
+  if (ticks === undefined) return undefined
+  const [user = 0, nice = 0, system = 0, , , irq = 0, softirq = 0] = ticks
+  return (user + nice + system + irq + softirq) / ticksPerSecond
+}
+
+/** iostats.rst: major, minor, name; then reads, merged, sectors, time, and the same of writes. */
+function parseDiskStats(text: string): readonly BlockUse[] {
+  const lines = text.matchAll(/^ *(\d+) +(\d+) \S+ \d+ \d+ (\d+) \d+ \d+ \d+ (\d+)/gm)
+  return [...lines].map(([, major, minor, read, written]) => ({
+    device: `${major}:${minor}`,
+    ...{ readBytes: Number(read) * sectorBytes, writtenBytes: Number(written) * sectorBytes },
+  }))
+}
+
+function trafficOf(interfaces: readonly InterfaceUse[]): Amounts {
+  return {
+    Received: interfaces.reduce((sum, { received }) => sum + received.bytes, 0),
+    Sent: interfaces.reduce((sum, { sent }) => sum + sent.bytes, 0),
+  }
+}
+
+function readDisk(folder: string): { usedBytes: number; totalBytes: number } | undefined {
+  try {
+    const { blocks, bfree, bavail, bsize } = statfsSync(folder)
+    const usedBytes = (blocks - bfree) * bsize
+    return blocks === 0 ? undefined : { usedBytes, totalBytes: usedBytes + bavail * bsize }
+  } catch {
+    return undefined
+  }
+}
+
+function linkIfAny(path: string): string {
+  try {
+    return readlinkSync(path)
+  } catch {
+    return ''
+  }
+}
+
+function remembered(ask: (key: string) => boolean): (key: string) => boolean {
+  const answers = new Map<string, boolean>()
+  return (key) => {
+    if (answers.size >= keptMax) answers.clear()
+    const answer = answers.get(key) ?? ask(key)
+    answers.set(key, answer)
+    return answer
+  }
+}

@@ -1,0 +1,65 @@
+// Lazy figures: all that a node has of figures until its first container runs or somebody asks. Only then is the rest
+// of this folder loaded.
+
+import type { TaskId } from '../../core/base/id.ts'
+import type { StreamHandler } from '../../net/cluster/connection.ts'
+import type { ClusterFigures, ClusterFiguresOptions } from './cluster-figures.ts'
+import type { Recorder, RecorderOptions } from './recorder.ts'
+import { figuresKind } from './stream-kind.ts'
+
+export class LazyFigures {
+  readonly streams: Readonly<Record<string, StreamHandler>> = {
+    [figuresKind]: {
+      from: ['manager'],
+      handle: async (_peer, stream) => {
+        const { answerFigures } = await import('./figure-streams.ts')
+        await answerFigures(await this.#loadRecorder(), stream)
+      },
+    },
+  }
+  readonly #options: RecorderOptions & ClusterFiguresOptions
+  #recorder: Recorder | undefined
+  #cluster: ClusterFigures | undefined
+  #isClosed = false
+
+  constructor(options: RecorderOptions & ClusterFiguresOptions) {
+    this.#options = options
+  }
+
+  /** Containers may run: that of this task has just been started, or the engine has said which there are. */
+  started(id?: TaskId): void {
+    const { running, onFatal } = this.#options
+    if (id === undefined && running().length === 0) return
+    this.#loadRecorder()
+      .then((recorder) => recorder.started(id))
+      .catch(onFatal)
+  }
+
+  /** The container of this task is about to be stopped. */
+  stopping(id: TaskId): void {
+    this.#recorder?.stopping(id)
+  }
+
+  /** For those who ask. */
+  async cluster(): Promise<ClusterFigures> {
+    const recorder = await this.#loadRecorder()
+    const { ClusterFigures } = await import('./cluster-figures.ts')
+    this.#cluster ??= new ClusterFigures(recorder, this.#options)
+    if (this.#isClosed) this.#cluster.close()
+    return this.#cluster
+  }
+
+  close(): void {
+    this.#isClosed = true
+    this.#cluster?.close()
+    this.#recorder?.close()
+  }
+
+  async #loadRecorder(): Promise<Recorder> {
+    const { Kernel } = await import('./kernel.ts')
+    const { Recorder } = await import('./recorder.ts')
+    this.#recorder ??= new Recorder(new Kernel(), this.#options)
+    if (this.#isClosed) this.#recorder.close()
+    return this.#recorder
+  }
+}

@@ -1,0 +1,202 @@
+// Recorder: reads the figures of this node and its tasks. Once a minute for the history, while containers run; every
+// few seconds while somebody watches; and a last time before a task is stopped, since its counters go with it.
+
+import { defined } from '../../core/base/defined.ts'
+import type { TaskId } from '../../core/base/id.ts'
+import { limits } from '../../core/base/limits.ts'
+import { type Trend, trendCodes } from '../../core/figures/curves.ts'
+import { Ledger, type TotalsReport } from '../../core/figures/ledger.ts'
+import {
+  type Capacity,
+  type Counted,
+  containerKey,
+  type Reading,
+  reportBetween,
+  type TaskReading,
+  type UsageReport,
+} from '../../core/figures/reading.ts'
+import { type Excerpt, minuteMs, Ring } from '../../core/figures/ring.ts'
+import type { RunningTask } from '../../core/machine/worker.ts'
+import type { PortReport } from '../../core/object/port-report.ts'
+import { shownSlot } from '../../core/object/task.ts'
+import type { Clock } from '../base/clock.ts'
+import { createTurnstile } from '../base/turn-limiter.ts'
+import type { ContainerSources, Kernel } from './kernel.ts'
+import { SharedFeed } from './shared-feed.ts'
+
+export interface RecorderOptions {
+  readonly running: () => readonly RunningTask[]
+  /** Published ports as this node serves them. */
+  readonly ports: () => readonly PortReport[]
+  /** One on the disk of containers. */
+  readonly diskFolder: () => string
+  readonly clock: Clock
+  readonly onFatal: (error: unknown) => void
+}
+
+/** Between two reports to those who watch. */
+export function reportEveryMs(isMetered: boolean): number {
+  return isMetered ? 10_000 : 2_000
+}
+
+/** Between the two readings of a first report. */
+const firstReportMs = 1_000
+/** A container takes some 0.2 ms. */
+const containersPerTurn = 16
+
+export class Recorder {
+  readonly #options: RecorderOptions
+  readonly #kernel: Pick<Kernel, 'readNode' | 'findSources' | 'readContainer'>
+  readonly #ledger = new Ledger()
+  readonly #ring = new Ring()
+  readonly #sources = new Map<string, ContainerSources>()
+  /** Tasks whose containers were started by this agent. */
+  readonly #fresh = new Set<TaskId>()
+  readonly #feeds = { lan: this.#createFeed(false), metered: this.#createFeed(true) }
+  readonly #turn: () => Promise<void>
+  readonly #closing = new AbortController()
+  #reading: Promise<Reading> | undefined
+  #isRecording = false
+
+  constructor(
+    kernel: Pick<Kernel, 'readNode' | 'findSources' | 'readContainer'>,
+    options: RecorderOptions,
+  ) {
+    this.#options = options
+    this.#kernel = kernel
+    this.#turn = createTurnstile(options.clock, containersPerTurn)
+  }
+
+  /** Containers run: that of this task has just been started, or they have been found. */
+  started(id?: TaskId): void {
+    if (id !== undefined) this.#fresh.add(id)
+    if (this.#isRecording) return
+    this.#isRecording = true
+    this.#record().catch((error: unknown) => {
+      if (!this.#closing.signal.aborted) this.#options.onFatal(error)
+    })
+  }
+
+  /** The container of this task is about to be stopped. */
+  stopping(id: TaskId): void {
+    const found = this.#options.running().find(({ task }) => task.id === id)
+    if (found !== undefined) this.#readTask(found, connectionsByTask(this.#options.ports()))
+  }
+
+  /** The first comes within about a second. Ends when the signal aborts. */
+  usage(isMetered: boolean, signal: AbortSignal): AsyncIterable<UsageReport> {
+    return this.#feeds[isMetered ? 'metered' : 'lan'].watch(signal)
+  }
+
+  async totals(): Promise<TotalsReport> {
+    return this.#ledger.totals(await this.#read())
+  }
+
+  /** Of a service, or without one of the node. */
+  excerpt(service?: string): Excerpt | undefined {
+    return this.#ring.excerpt(this.#options.clock.bootMs(), service)
+  }
+
+  trends(): readonly Trend[] {
+    return this.#ring.services().flatMap((service) => {
+      const excerpt = this.excerpt(service)
+      return excerpt === undefined ? [] : [{ service, codes: trendCodes(excerpt) }]
+    })
+  }
+
+  close(): void {
+    this.#closing.abort()
+  }
+
+  /** Until a minute ends without a container. By the clock that goes on while the machine sleeps: ages stay true. */
+  async #record(): Promise<void> {
+    const { clock, running } = this.#options
+    let atMs = clock.bootMs()
+    // What the machine has used up to now belongs to no minute.
+    this.#readNode()
+    this.#ledger.collect()
+    await this.#read()
+    do {
+      await clock.sleep(Math.max(0, atMs + minuteMs - clock.bootMs()), this.#closing.signal)
+      await this.#read()
+      const minutes = Math.max(1, Math.round((clock.bootMs() - atMs) / minuteMs))
+      atMs += minutes * minuteMs
+      this.#ring.record({ atMs, minutes, ...this.#ledger.collect() })
+    } while (running().length > 0)
+    this.#isRecording = false
+  }
+
+  #createFeed(isMetered: boolean): SharedFeed<UsageReport> {
+    return new SharedFeed(async (publish, signal) => {
+      let before = await this.#read()
+      for (let waitMs = firstReportMs; ; waitMs = reportEveryMs(isMetered)) {
+        await this.#options.clock.sleep(waitMs, signal)
+        const now = await this.#read()
+        publish(reportBetween(before, now))
+        before = now
+      }
+    })
+  }
+
+  /** Who asks while one is under way gets that. */
+  #read(): Promise<Reading> {
+    this.#reading ??= this.#readAll().finally(() => {
+      this.#reading = undefined
+    })
+    return this.#reading
+  }
+
+  async #readAll(): Promise<Reading> {
+    const { running, ports } = this.#options
+    const machine = this.#readNode()
+    const connections = connectionsByTask(ports())
+    const tasks: TaskReading[] = []
+    for (const one of running().slice(0, limits.measuredTasksMax)) {
+      await this.#turn()
+      tasks.push(this.#readTask(one, connections))
+    }
+    const reading = { ...machine, tasks }
+    this.#ledger.closeReading(reading)
+    const keys = new Set(tasks.map(containerKey))
+    for (const key of this.#sources.keys()) if (!keys.has(key)) this.#sources.delete(key)
+    const ids = new Set(running().map(({ task }) => task.id))
+    for (const id of this.#fresh) if (!ids.has(id)) this.#fresh.delete(id)
+    return reading
+  }
+
+  #readNode(): { readonly capacity: Capacity; readonly node: Counted } {
+    const { capacity, amounts } = this.#kernel.readNode(this.#options.diskFolder())
+    const node = { atMs: this.#options.clock.steadyMs(), amounts }
+    this.#ledger.takeNode(node)
+    return { capacity, node }
+  }
+
+  #readTask(
+    { task, container }: RunningTask,
+    connections: ReadonlyMap<TaskId, number>,
+  ): TaskReading {
+    const { id } = task
+    const key = containerKey({ id, pid: container.pid })
+    const sources = this.#sources.get(key) ?? this.#kernel.findSources(container)
+    if (sources !== undefined) this.#sources.set(key, sources)
+    const reading = {
+      ...{ id, pid: container.pid, service: task.serviceName, slot: shownSlot(task) },
+      ...{ isFresh: this.#fresh.has(id), atMs: this.#options.clock.steadyMs() },
+      amounts: {
+        ...(sources === undefined ? {} : this.#kernel.readContainer(sources)),
+        ...defined({ Connections: connections.get(id) }),
+      },
+    }
+    this.#ledger.takeTask(reading)
+    return reading
+  }
+}
+
+/** Counted where the task runs, by whichever node its clients have come: so each is counted once. */
+function connectionsByTask(ports: readonly PortReport[]): ReadonlyMap<TaskId, number> {
+  const counts = new Map<TaskId, number>()
+  for (const { taskId, isHere, connectionsTotal } of ports.flatMap(({ backends }) => backends)) {
+    if (isHere) counts.set(taskId, (counts.get(taskId) ?? 0) + connectionsTotal)
+  }
+  return counts
+}

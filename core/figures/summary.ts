@@ -1,0 +1,113 @@
+// Summary: the reports of nodes, joined with what the cluster knows. A node's word counts for itself and for the tasks
+// that it was given, each once, whatever else it claims to have.
+
+import { defined } from '../base/defined.ts'
+import type { NodeId, TaskId } from '../base/id.ts'
+import { shownSlot, type Task } from '../object/task.ts'
+import type { ClusterCounters, Totals } from './counters.ts'
+import { addTrends, type Trend, trendStepMs } from './curves.ts'
+import type { Figures, MissedNode, ServiceTrends, TaskFigures } from './figures.ts'
+import { slotKey, type TotalsReport } from './ledger.ts'
+import { type Amounts, addAmounts, amountsBy, rounded } from './measure.ts'
+import type { UsageReport } from './reading.ts'
+
+export interface NamedNode {
+  readonly id: NodeId
+  readonly name: string
+}
+
+/** What nodes have said, and which have not. */
+export interface Answers<Report> {
+  readonly answered: readonly { readonly node: NamedNode; readonly report: Report }[]
+  readonly missed: readonly MissedNode[]
+}
+
+/** With all tasks. */
+export function figuresOf(
+  { answered, missed }: Answers<UsageReport>,
+  taskOf: (id: TaskId) => Task | undefined,
+): Pick<Figures, 'Nodes' | 'Services' | 'Tasks' | 'Missed'> {
+  const services = new Map<string, { Name: string; Tasks: number; sum: Amounts }>()
+  const tasks: TaskFigures[] = []
+  const nodes = answered.map(({ node, report }) => {
+    const countBefore = tasks.length
+    for (const [id, claimed] of new Map(report.tasks.map((one) => [one.id, one.usage]))) {
+      const task = taskOf(id)
+      if (task?.nodeId !== node.id) continue
+      const { Disk: _disk, ...usage } = claimed
+      const { serviceId: ServiceID, serviceName: Name } = task
+      const { Tasks = 0, sum } = services.get(ServiceID) ?? {}
+      services.set(ServiceID, { Name, Tasks: Tasks + 1, sum: addAmounts(sum, usage) })
+      tasks.push({ ID: id, ServiceID, NodeID: node.id, Slot: shownSlot(task), ...shown(usage) })
+    }
+    const { cpus, memoryBytes, diskBytes } = report.capacity
+    return {
+      ...{ ID: node.id, Name: node.name, Cpus: cpus, MemoryTotal: memoryBytes },
+      ...{ ...defined({ DiskTotal: diskBytes }), ...shown(report.node) },
+      Tasks: tasks.length - countBefore,
+    }
+  })
+  return {
+    Nodes: byName(nodes),
+    Services: byName([...services].map(([ID, { sum, ...one }]) => ({ ID, ...one, ...shown(sum) }))),
+    Tasks: tasks,
+    Missed: byName(missed),
+  }
+}
+
+/** Of the services that there are: name -> id. */
+export function trendsOf(
+  { answered, missed }: Answers<readonly Trend[]>,
+  { services, atMs }: { readonly services: ReadonlyMap<string, string>; readonly atMs: number },
+): ServiceTrends {
+  const trends = answered.flatMap(({ report }) => report)
+  const rows = [...Map.groupBy(trends, ({ service }) => service)].flatMap(([Name, parts]) => {
+    const [ID, Cpu] = [services.get(Name), addTrends(parts)]
+    return ID === undefined || Cpu === undefined ? [] : [{ ID, Name, Cpu }]
+  })
+  return { AtMs: atMs, StepMs: trendStepMs, Services: byName(rows), Missed: byName(missed) }
+}
+
+/** Of the services that there are. */
+export function countersOf(
+  { answered, missed }: Answers<TotalsReport>,
+  services: ReadonlyMap<string, string>,
+): ClusterCounters {
+  return {
+    nodes: answered.map(({ node, report: { capacity, node: amounts } }) => ({
+      ...{ nodeId: node.id, node: node.name },
+      ...{ cpus: capacity.cpus, memoryTotalBytes: capacity.memoryBytes },
+      ...defined({ diskUsedBytes: amounts.Disk, diskTotalBytes: capacity.diskBytes }),
+      ...totalsOf(amounts),
+    })),
+    slots: answered.flatMap(({ node, report }) =>
+      [...new Map(report.slots.map((one) => [slotKey(one), one])).values()]
+        .filter(({ service }) => services.has(service))
+        .map(({ service, slot, totals }) => ({
+          ...{ service, slot, nodeId: node.id, node: node.name },
+          ...totalsOf(totals),
+        })),
+    ),
+    missed: byName(missed),
+  }
+}
+
+function totalsOf({ Cpu, Memory, Received, Sent, Read, Written }: Amounts): Totals {
+  return defined({
+    ...{ cpuSeconds: Cpu, memoryBytes: Memory, receivedBytes: Received, sentBytes: Sent },
+    ...{ readBytes: Read, writtenBytes: Written },
+  })
+}
+
+function shown(amounts: Amounts): Amounts {
+  return amountsBy((measure) => {
+    const amount = amounts[measure]
+    return amount === undefined ? undefined : rounded(amount)
+  })
+}
+
+function byName<Row extends { readonly Name: string }>(rows: readonly Row[]): readonly Row[] {
+  return rows.toSorted(
+    (one, other) => Number(one.Name > other.Name) - Number(one.Name < other.Name),
+  )
+}
