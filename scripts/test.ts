@@ -89,6 +89,7 @@ const phases: Readonly<Record<string, Phase>> = {
     needsRoot: false,
     programs: [
       program('tsc --noEmit', 'typescript/bin/tsc', ['--noEmit']),
+      program('tsc -p agent/ui', 'typescript/bin/tsc', ['-p', 'agent/ui']),
       program('biome check', '@biomejs/biome/bin/biome', ['check', '--error-on-warnings', '.']),
     ],
   },

@@ -115,7 +115,7 @@ export const mayImport: Readonly<Record<string, readonly string[]>> = {
     'agent/figures',
     'agent/node',
   ],
-  'agent/ui': ['core/*'],
+  'agent/ui': ['core/*', 'agent/base'],
   'agent/cli': ['core/*', 'agent/base', 'agent/ui'],
   'agent/doctor': ['core/base', 'net/linux', 'agent/base', 'agent/cli', 'agent/containers'],
   'agent/daemon': ['core/*', 'net/*', 'agent/*'],
@@ -162,18 +162,22 @@ const clock = 'agent/base/clock.ts'
 
 /** Outside things that need no import. */
 const nameDoors: readonly NameDoor[] = [
-  { pattern: /\bDate\.now\b|\bnew Date\(\)|\bDate\(\)/, what: 'the date', doors: [clock] },
+  {
+    pattern: /\bDate\.now\b|\bnew Date\(\)|\bDate\(\)/,
+    what: 'the date',
+    doors: [clock, 'agent/ui/page.ts'],
+  },
   {
     pattern: /\bperformance\.(now|timeOrigin)\b|\bprocess\.hrtime\b/,
     what: 'the clock',
-    doors: [clock, 'net/linux/clock.ts'],
+    doors: [clock, 'net/linux/clock.ts', 'agent/ui/follow.ts'],
   },
   {
     // The deadline of a socket or a process stands beside it. What drives the machines, keeps
     // state or joins the parts is given a Clock, so that a test decides what time it is.
     pattern: /(?<![.\w])set(Timeout|Interval|Immediate)\b/,
     what: 'a timer',
-    doors: [clock, 'net/', 'agent/api/', 'agent/containers/', 'agent/cli/'],
+    doors: [clock, 'net/', 'agent/api/', 'agent/containers/', 'agent/cli/', 'agent/ui/'],
   },
   {
     pattern: /\bMath\.random\b|\brandom(UUID|UUIDv7|Int|Fill|FillSync)\b|\bgetRandomValues\b/,
@@ -255,6 +259,10 @@ const banned: readonly { readonly pattern: RegExp; readonly why: string }[] = [
   { pattern: /\b(as|:) any\b|<any>/, why: 'no any' },
   { pattern: /\b(t|test)\.only\b/, why: 'a test that runs alone hides the others' },
 ]
+
+/** What makes markup out of strings. The page may not even name it: there a name or a line of a log stays text. */
+const markupMakers =
+  /\b((inner|outer)HTML|insertAdjacentHTML|(set|parse)HTML\w*|createContextualFragment|DOMParser|srcdoc|document\.write\w*)\b/
 
 /** Looked for in the comments too. */
 const bannedInText: readonly { readonly pattern: RegExp; readonly why: string }[] = [
@@ -338,6 +346,9 @@ function checkLines(path: string, text: SourceText): string[] {
     if (path !== 'scripts/tidy.ts' && path !== 'test/tidy.test.ts') {
       for (const { pattern, why } of bannedInText)
         report(pattern.exec(text.lines[index] ?? ''), why)
+    }
+    if (path.startsWith('agent/ui/')) {
+      report(markupMakers.exec(text.lines[index] ?? ''), 'no markup out of strings: use h()')
     }
     if (pureTests.some((folder) => path.startsWith(folder))) {
       report(
@@ -495,6 +506,7 @@ function unreached(texts: ReadonlyMap<string, SourceText>): string[] {
   const isEntry = (path: string): boolean =>
     path === 'agent/main.ts' ||
     path === 'agent/executable.ts' ||
+    path === 'agent/ui/page.ts' ||
     path.endsWith('.worker.ts') ||
     path.endsWith('.test.ts') ||
     path.endsWith('.bench.ts') ||

@@ -24,6 +24,11 @@ function house(files: Readonly<Record<string, string>>): ReadonlyMap<string, str
 
 const planted = [
   {
+    name: 'markup out of a string, in the page',
+    files: { 'agent/ui/x.ts': "// X.\nh('p', { 'innerHTML': name })\n" },
+    want: 'agent/ui/x.ts:2: innerHTML: no markup out of strings: use h()',
+  },
+  {
     name: 'core that imports net',
     files: {
       'core/raft/log.ts': "// Log.\nimport { x } from '../../net/wire/codec.ts'\n",
@@ -93,14 +98,14 @@ const planted = [
   {
     name: 'the clock outside its door',
     files: { 'net/cluster/peers.ts': '// Peers.\nconst at = Date.now()\n' },
-    want: 'net/cluster/peers.ts:2: Date.now: the date belongs to agent/base/clock.ts',
+    want: 'net/cluster/peers.ts:2: Date.now: the date belongs to agent/base/clock.ts, agent/ui/page.ts',
   },
   {
     name: 'a timer outside its door',
     files: { 'agent/node/x.ts': '// X.\nsetTimeout(f, 5)\n' },
     want:
       'agent/node/x.ts:2: setTimeout: a timer belongs to agent/base/clock.ts, net/, ' +
-      'agent/api/, agent/containers/, agent/cli/',
+      'agent/api/, agent/containers/, agent/cli/, agent/ui/',
   },
   {
     name: 'randomness outside its doors',

@@ -1,0 +1,136 @@
+// The buttons of actions, and the panel below them: a tap shows the command line, another one runs it.
+
+import { formatShellWords } from '../base/shell.ts'
+import { judge } from './actions.ts'
+import { whyGrey } from './known.ts'
+import { mark } from './marks.ts'
+import { type Action, wordsOf } from './protocol.ts'
+import { type Content, h, type Tree } from './tree.ts'
+import type { Panel, View } from './view.ts'
+
+export function actionButton(view: View, name: string, action: Action): Tree {
+  const { panel } = view.local
+  const isOpen = panel?.action.type === action.type
+  const onclick = (): void =>
+    view.set({ panel: isOpen && panel.output === undefined ? undefined : { action } })
+  return h('button', { key: name, onclick, 'aria-expanded': String(isOpen) }, name)
+}
+
+/** Each tap counts on from the line that is shown. */
+export function scaleButtons(view: View, service: string, replicas: number): Tree {
+  const { action, output } = view.local.panel ?? {}
+  const shown = action?.type === 'scale' && output === undefined ? action.replicas : replicas
+  const step = (by: number) => (): void => {
+    const to = Math.max(0, shown + by)
+    view.set({
+      panel: to === replicas ? undefined : { action: { type: 'scale', service, replicas: to } },
+    })
+  }
+  return h(
+    'span',
+    { class: 'step', key: 'scale' },
+    h('button', { onclick: step(-1), 'aria-label': 'One task fewer' }, '\u2212'),
+    h(
+      'span',
+      {},
+      String(replicas),
+      h('span', { class: 'wide' }, replicas === 1 ? '\u00a0task' : '\u00a0tasks'),
+    ),
+    h('button', { onclick: step(1), 'aria-label': 'One task more' }, '+'),
+  )
+}
+
+export function actionPanel(view: View): Content {
+  const { panel } = view.local
+  if (panel === undefined) return undefined
+  return h(
+    'div',
+    {
+      key: 'panel',
+      id: 'panel',
+      class: 'do',
+      role: 'group',
+      'aria-label': 'Command',
+      tabindex: -1,
+    },
+    h('div', { class: 'line' }, h('code', {}, lineOf(panel.action))),
+    panel.output === undefined ? offer(view, panel) : outcome(view, panel),
+  )
+}
+
+/** What the page's one live region says. */
+export function announcement(view: View): string {
+  const { panel } = view.local
+  if (panel === undefined) return ''
+  if (panel.output === undefined)
+    return [
+      `${lineOf(panel.action)}.`,
+      judge(panel.action, view.standings).effect,
+      whyNoRun(view) ?? '',
+    ].join(' ')
+  if (panel.result === undefined) return 'It runs.'
+  return `${panel.result === 'done' ? 'Done' : 'Failed'}: ${panel.output.trim().split('\n').at(-1)}`
+}
+
+function lineOf(action: Action): string {
+  return formatShellWords(['agent', ...wordsOf(action)])
+}
+
+function offer(view: View, { action }: Panel): Content {
+  const { effect, isRefused, undo } = judge(action, view.standings)
+  const hindrance = isRefused ? undefined : whyNoRun(view)
+  const canRun = !isRefused && hindrance === undefined
+  return [
+    h('p', {}, effect),
+    hindrance && h('p', { class: 'dim' }, hindrance),
+    h(
+      'div',
+      { class: 'keys' },
+      canRun &&
+        h(
+          'button',
+          { key: 'run', class: 'run', onclick: single(() => view.run({ action, undo })) },
+          'Run',
+        ),
+      closeButton(view, canRun ? 'Cancel' : 'Close'),
+    ),
+  ]
+}
+
+function outcome(view: View, { output, result, undo }: Panel): Content {
+  const takeBack = single(() => view.set({ panel: undo && { action: undo } }))
+  return [
+    h('pre', {}, output?.trimEnd()),
+    result === undefined &&
+      h('p', { class: 'move' }, mark('move'), ' It runs, and goes on if you close this.'),
+    result === 'failed' && h('p', { class: 'bad' }, mark('bad'), ' It has failed.'),
+    h(
+      'div',
+      { class: 'keys' },
+      // Also while it runs: a command that waits for tasks which cannot start never ends.
+      undo &&
+        output !== '' &&
+        result !== 'failed' &&
+        h('button', { key: 'undo', onclick: takeBack }, 'Take back'),
+      closeButton(view, 'Close'),
+    ),
+  ]
+}
+
+function closeButton(view: View, name: string): Tree {
+  return h('button', { key: 'close', onclick: single(() => view.set({ panel: undefined })) }, name)
+}
+
+/** The second click of a double one would land on whatever the first has put there. */
+function single(work: () => void): (event: MouseEvent) => void {
+  return ({ detail }) => {
+    if (detail < 2) work()
+  }
+}
+
+function whyNoRun({ known, overview }: View): string | undefined {
+  if (known.hello?.canRun !== true)
+    return 'This page is for looking only: type the line on a manager.'
+  if (whyGrey(known) !== undefined) return 'Nothing can be run while this page is not live.'
+  return overview.Cluster.IsStale ? 'Nothing can be changed until a manager leads.' : undefined
+}

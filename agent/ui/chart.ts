@@ -1,0 +1,185 @@
+// Charts of a day, or of an hour: what bent the curve stands at the curve. Each says its present and its highest value
+// in words.
+
+import { hourMs, minuteMs } from '../../core/base/time.ts'
+import type { Points } from '../../core/figures/figures.ts'
+import { boxOf, rankOf, type Tone } from './marks.ts'
+import { type Content, classes, h, type Tree } from './tree.ts'
+import type { View } from './view.ts'
+import { type Clock, formatTimeOfDay } from './words.ts'
+
+export interface Chart {
+  readonly name: string
+  readonly points: Points
+  readonly stepMs: number
+  /** When the last point was. */
+  readonly endMs: number
+  /** The live figure; undefined where there is none. */
+  readonly now: number | undefined
+  readonly format: (value: number) => string
+  readonly limit?: number | undefined
+  readonly bends: readonly Bend[]
+}
+
+export interface Bend {
+  readonly atMs: number
+  readonly tone: Tone
+  readonly text: string
+}
+
+const plane = { viewBox: '0 0 100 100', preserveAspectRatio: 'none', 'aria-hidden': 'true' }
+const bendsMax = 12
+/** In percent of the width: labels that are nearer would lie on each other on a phone. */
+const labelsApart = 30
+
+export function chart(view: View, plan: Chart): Tree {
+  const { name, points, stepMs, endMs, now, format, limit } = plan
+  const last = points.length - 1
+  const timeOf = (index: number): string =>
+    formatTimeOfDay(endMs - (last - index) * stepMs, view.clock, 'minutes')
+  const highest = Math.max(0, ...points.map((point) => point ?? 0))
+  const most = Math.max(highest, now ?? 0)
+  // A limit far above would press the curve flat.
+  const top = Math.max(most, limit !== undefined && limit < most * 3 ? limit : 0) * 1.12 || 1
+  const limitAt = limit !== undefined && limit < top ? 100 - (limit / top) * 100 : undefined
+  const { pointed } = view.local
+  const index = pointed?.chart === name ? Math.round(pointed.at * last) : undefined
+  const value = index === undefined ? now : points[index]
+  const point = (event: PointerEvent & { readonly currentTarget: Element }): void => {
+    const { left, width } = event.currentTarget.getBoundingClientRect()
+    view.set({
+      pointed: { chart: name, at: Math.max(0, Math.min(1, (event.clientX - left) / width)) },
+    })
+  }
+  const onpointerleave = (): void => view.set({ pointed: undefined })
+  const bends = placeBends(plan)
+  return h(
+    'figure',
+    { key: name },
+    h(
+      'figcaption',
+      {},
+      h('h3', {}, name),
+      h(
+        'span',
+        { class: 'now' },
+        `${index === undefined ? 'now' : timeOf(index)} ${typeof value === 'number' ? format(value) : 'no figure'}`,
+      ),
+      h(
+        'span',
+        { class: 'dim' },
+        `most ${format(most)} at ${timeOf(most > highest ? last : points.lastIndexOf(highest))}`,
+      ),
+    ),
+    h(
+      'div',
+      { class: 'plot', onpointermove: point, onpointerdown: point, onpointerleave },
+      h(
+        'svg',
+        plane,
+        h('path', { class: 'area', d: areaPath(points, top) }),
+        h('path', { class: 'grid', d: 'M0 100H100M0 50H100' }),
+        limitAt !== undefined && h('path', { class: 'limit', d: `M0 ${limitAt}H100` }),
+        h('path', { d: linePath(points, top) }),
+        bends.map(({ at, tone }) =>
+          h('path', { class: classes('event', boxOf(tone)), d: `M${at} 8V100` }),
+        ),
+        index !== undefined && h('path', { class: 'at', d: `M${(index / last) * 100} 0V100` }),
+      ),
+      most > 0 && h('span', { class: 'y', '--at': '50%', 'aria-hidden': 'true' }, format(top / 2)),
+      limitAt !== undefined &&
+        h('span', { class: 'y warn', '--at': `${limitAt}%` }, `limit ${format(limit ?? 0)}`),
+      bends.map((bend) => bendLabel(bend, view.clock)),
+    ),
+    h(
+      'div',
+      { class: 'hours', 'aria-hidden': 'true' },
+      ticks(plan, view.clock),
+      h('span', {}, 'now'),
+    ),
+  )
+}
+
+/** A small curve without words, for a row of a table. */
+export function spark(points: Points): Tree {
+  const values = points.filter((point) => point !== null)
+  const mean = values.reduce((sum, value) => sum + value, 0) / values.length
+  // What is even lies in the middle, not at the top.
+  const top = Math.max(...values, 2 * mean) * 1.1 || 1
+  return h('svg', { class: 'spark', ...plane }, h('path', { d: linePath(points, top) }))
+}
+
+/** In a plane of 100 by 100. It breaks at holes; a point between two of them is a dot. */
+export function linePath(points: Points, top: number): string {
+  return stretchesOf(points, top)
+    .map((stretch) => `M${stretch.join('L')}${stretch.length === 1 ? 'h0' : ''}`)
+    .join('')
+}
+
+function areaPath(points: Points, top: number): string {
+  return stretchesOf(points, top)
+    .map((stretch) => `M${stretch[0]?.[0]},100L${stretch.join('L')}V100Z`)
+    .join('')
+}
+
+function stretchesOf(points: Points, top: number): (readonly [x: number, y: number])[][] {
+  const stretches: (readonly [number, number])[][] = []
+  const rounded = (part: number): number => Math.round(part * 10_000) / 100
+  points.forEach((value, index) => {
+    if (value === null) return
+    if (typeof points[index - 1] !== 'number') stretches.push([])
+    stretches.at(-1)?.push([rounded(index / (points.length - 1)), rounded(1 - value / top)])
+  })
+  return stretches
+}
+
+interface PlacedBend extends Bend {
+  /** In percent of the width. */
+  readonly at: number
+  readonly hasRoom: boolean
+}
+
+/** Those within the chart. Where labels would meet, the worse one has the room, then the later one. */
+export function placeBends({
+  bends,
+  points,
+  stepMs,
+  endMs,
+}: Pick<Chart, 'bends' | 'points' | 'stepMs' | 'endMs'>): readonly PlacedBend[] {
+  const spanMs = (points.length - 1) * stepMs
+  const placed: PlacedBend[] = []
+  for (const bend of bends.toSorted((a, b) => rankOf(a.tone) - rankOf(b.tone) || b.atMs - a.atMs)) {
+    const at = Math.min(100, 100 - ((endMs - bend.atMs) / spanMs) * 100)
+    const near = placed.filter((other) => Math.abs(other.at - at) < labelsApart)
+    const isDouble = near.some((other) => other.text === bend.text && Math.abs(other.at - at) < 2)
+    if (at < 0 || isDouble || placed.length === bendsMax) continue
+    placed.push({ ...bend, at, hasRoom: !near.some(({ hasRoom }) => hasRoom) })
+  }
+  return placed
+}
+
+function bendLabel({ at, atMs, tone, text, hasRoom }: PlacedBend, clock: Clock): Tree {
+  const time = h('i', { class: 'hide' }, ` at ${formatTimeOfDay(atMs, clock, 'minutes')}`)
+  return h(
+    'span',
+    { class: hasRoom ? classes('event', boxOf(tone)) : 'hide', '--at': `${at}%` },
+    text,
+    time,
+  )
+}
+
+/** Round times of the day, where they are. */
+function ticks({ points, stepMs, endMs }: Chart, clock: Clock): Content {
+  const spanMs = (points.length - 1) * stepMs
+  const everyMs = spanMs > hourMs ? 6 * hourMs : 15 * minuteMs
+  const sinceLastMs = (endMs + clock.utcOffsetMs) % everyMs
+  return [3, 2, 1, 0].map((count) => {
+    const agoMs = sinceLastMs + count * everyMs
+    const at = 100 - (agoMs / spanMs) * 100
+    return (
+      at >= 0 &&
+      at < 82 &&
+      h('span', { '--at': `${at}%` }, formatTimeOfDay(endMs - agoMs, clock, 'minutes'))
+    )
+  })
+}

@@ -1,0 +1,78 @@
+// Requests to `agent ui` (protocol.ts), and the key that they need.
+
+import { type KeyAnswer, type KeyRequest, keyHeader, paths, type Refusal } from './protocol.ts'
+
+/** `agent ui` has answered, and said no. Any other error means that it was not reached. */
+export class Refused extends Error {
+  readonly status: number
+
+  constructor(status: number, message: string) {
+    super(message)
+    this.status = status
+  }
+}
+
+export interface Ask {
+  readonly query?: Readonly<Record<string, string>>
+  /** With one it is a POST. */
+  readonly body?: object
+  readonly signal?: AbortSignal
+}
+
+/** The key of a browser that is set to store nothing. */
+let unstoredKey: string | undefined
+
+/** Spends the secret of a link. All tabs of this browser have the key then. */
+export async function buyKey(secret: string): Promise<void> {
+  const { key } = await askJson<KeyAnswer>(paths.key, { body: { secret } satisfies KeyRequest })
+  try {
+    localStorage.setItem(keyHeader, key)
+  } catch {
+    unstoredKey = key
+  }
+}
+
+function currentKey(): string {
+  try {
+    return unstoredKey ?? localStorage.getItem(keyHeader) ?? ''
+  } catch {
+    return ''
+  }
+}
+
+export async function askJson<T>(path: string, ask: Ask): Promise<T> {
+  return (await request(path, ask)).json()
+}
+
+/** The lines of JSON of an answer, as they come. */
+export async function* askLines<T>(path: string, ask: Ask): AsyncGenerator<T> {
+  const reader = (await request(path, ask)).body?.pipeThrough(new TextDecoderStream()).getReader()
+  let rest = ''
+  for (let read = await reader?.read(); read?.done === false; read = await reader?.read()) {
+    const lines = (rest + read.value).split('\n')
+    rest = lines.pop() ?? ''
+    for (const line of lines) {
+      ask.signal?.throwIfAborted()
+      yield JSON.parse(line)
+    }
+  }
+}
+
+async function request(path: string, { query, body, signal }: Ask): Promise<Response> {
+  const response = await fetch(
+    query === undefined ? path : `${path}?${new URLSearchParams(query)}`,
+    {
+      headers: { [keyHeader]: currentKey(), ...(body && { 'content-type': 'application/json' }) },
+      ...{ signal: signal ?? null, cache: 'no-store' },
+      ...(body && { method: 'POST', body: JSON.stringify(body) }),
+    },
+  )
+  if (response.ok) return response
+  const refusal: Partial<Refusal> = await response.json().catch(() => ({}))
+  throw new Refused(response.status, refusal.message ?? `the answer was ${response.status}`)
+}
+
+/** In words for people. */
+export function whyFailed(error: unknown): string {
+  return error instanceof Refused ? error.message : 'agent ui does not answer'
+}

@@ -1,0 +1,72 @@
+// The first screen: what is wrong, the nodes with their tasks, the services, what has happened lately.
+
+import { formatAge, formatCount, formatHeadline } from '../../core/status/wording.ts'
+import { isFolded, nodeRows, smallMap } from './node-map.ts'
+import { conditionList, eventList, heading, note } from './parts.ts'
+import { portTable, serviceTable } from './service-table.ts'
+import { type Content, h } from './tree.ts'
+import type { View } from './view.ts'
+
+const latelyMax = 8
+
+export function clusterScreen(view: View): Content {
+  const { Cluster, Services, Conditions, MoreConditions } = view.overview
+  const running = Services.reduce((sum, { Running }) => sum + Running, 0)
+  const isWhole = Cluster.Scope === 'cluster'
+  const ports = portTable(view)
+  return [
+    h(
+      'section',
+      { key: 'state' },
+      h('h1', { class: 'head' }, headline(view)),
+      !isFolded(view) && smallMap(view),
+      Conditions.length === 0 && isWhole && h('p', { class: 'dim' }, summary(view, running)),
+      conditionList(view, Conditions),
+      MoreConditions > 0 && note(`And ${MoreConditions} more.`),
+    ),
+    h(
+      'section',
+      { key: 'nodes' },
+      heading('Nodes and their tasks', `${running} running`),
+      nodeRows(view),
+      isFolded(view) && smallMap(view),
+    ),
+    (isWhole || Services.length > 0) &&
+      h(
+        'div',
+        { key: 'rest', class: 'two' },
+        h('section', {}, heading('Services'), serviceTable(view)),
+        h(
+          'section',
+          {},
+          heading('Lately', h('a', { href: '#/events' }, 'All events')),
+          eventList(view, view.known.events.slice(0, latelyMax)),
+          ports && h('div', { key: 'ports', class: 'below' }, heading('Published ports'), ports),
+        ),
+      ),
+  ]
+}
+
+/** A node that sees only itself, or only the past, cannot say that all is well. */
+function headline({ overview }: View): string {
+  const { Cluster, Conditions, MoreConditions } = overview
+  const count = Conditions.length + MoreConditions
+  const isPartial = Cluster.Scope === 'node' || Cluster.IsStale
+  return count === 0 && isPartial
+    ? `${Cluster.AnsweredBy} knows of nothing wrong`
+    : formatHeadline(count)
+}
+
+function summary({ overview, clock }: View, running: number): string {
+  const { Cluster, Nodes, Services } = overview
+  const counts = [
+    formatCount(Nodes.length, 'node'),
+    formatCount(Services.length, 'service'),
+    formatCount(running, 'task'),
+  ]
+  const backup =
+    Cluster.LastBackupMs === undefined
+      ? ''
+      : ` Last backup ${formatAge(clock.nowMs - Cluster.LastBackupMs)} ago.`
+  return `${counts.join(', ')}.${backup}`
+}

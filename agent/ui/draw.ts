@@ -1,0 +1,91 @@
+// Lays a tree over the document, and touches only what differs from the tree before. This is the one file that
+// makes elements, and it stands for a framework. Every text passes `visibleText` here, so no view can forget it.
+
+import { visibleText } from './foreign-text.ts'
+import { type Content, flatten, type Tree } from './tree.ts'
+
+const svgNamespace = 'http://www.w3.org/2000/svg'
+const drawn = new WeakMap<Node, Tree>()
+
+/** Makes the children of `parent` show the content. */
+export function draw(parent: Element, content: Content): void {
+  const focused = document.activeElement
+  drawChildren(parent, flatten(content))
+  // An element that changes its place loses the focus.
+  if (focused instanceof HTMLElement && focused.isConnected && focused !== document.activeElement) {
+    focused.focus({ preventScroll: true })
+  }
+}
+
+function drawChildren(parent: Element, children: Tree['children']): void {
+  const keyed = keepKeyed(parent, children)
+  let at = parent.firstChild
+  for (const child of children) {
+    const key = keyOf(child)
+    const old = key === undefined ? at : keyed.get(key)
+    keyed.delete(key)
+    const node = old && fits(old, child) ? old : make(parent, child)
+    if (node === at) at = at.nextSibling
+    else parent.insertBefore(node, at)
+    if (typeof child !== 'string') update(node as HTMLElement, child)
+    else if (node.nodeValue !== child) node.nodeValue = visibleText(child)
+  }
+  while (at !== null) {
+    const next: ChildNode | null = at.nextSibling
+    at.remove()
+    at = next
+  }
+}
+
+/** Removes the elements whose keys are gone, first, or all behind them would have to move. Returns the others. */
+function keepKeyed(parent: Element, children: Tree['children']): Map<unknown, ChildNode> {
+  const keyed = new Map<unknown, ChildNode>()
+  let wanted: ReadonlySet<unknown> | undefined
+  for (let node = parent.firstElementChild; node !== null; ) {
+    const [key, next] = [keyOf(drawn.get(node)), node.nextElementSibling]
+    if (key !== undefined) {
+      wanted ??= new Set(children.map(keyOf))
+      if (wanted.has(key)) keyed.set(key, node)
+      else node.remove()
+    }
+    node = next
+  }
+  return keyed
+}
+
+function keyOf(child: Tree | string | undefined): unknown {
+  return typeof child === 'object' ? child.props['key'] : undefined
+}
+
+function fits(node: Node, child: Tree | string): boolean {
+  if (typeof child === 'string') return node.nodeType === Node.TEXT_NODE
+  const before = drawn.get(node)
+  return before?.tag === child.tag && keyOf(before) === keyOf(child)
+}
+
+function make(parent: Element, child: Tree | string): ChildNode {
+  if (typeof child === 'string') return document.createTextNode('')
+  return child.tag === 'svg' || parent instanceof SVGElement
+    ? document.createElementNS(svgNamespace, child.tag)
+    : document.createElement(child.tag)
+}
+
+function update(element: HTMLElement, tree: Tree): void {
+  if (drawn.get(element) === tree) return
+  const before = drawn.get(element)?.props ?? {}
+  for (const name in before) if (!(name in tree.props)) setProp(element, name, undefined)
+  for (const name in tree.props) {
+    if (name !== 'key' && tree.props[name] !== before[name])
+      setProp(element, name, tree.props[name])
+  }
+  drawn.set(element, tree)
+  drawChildren(element, tree.children)
+}
+
+function setProp(element: HTMLElement, name: string, value: Tree['props'][string]): void {
+  if (name.startsWith('on')) Reflect.set(element, name, value ?? null)
+  // The policy allows no attribute `style`, but this.
+  else if (name.startsWith('--')) element.style.setProperty(name, String(value ?? ''))
+  else if (value === undefined || value === false) element.removeAttribute(name)
+  else element.setAttribute(name, value === true ? '' : visibleText(String(value)))
+}

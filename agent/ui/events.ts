@@ -1,0 +1,95 @@
+// Events of the cluster as sentences. Those of tasks bring their own; Docker's have only attributes.
+
+import { formatCount } from '../../core/status/wording.ts'
+import type { Tone } from './marks.ts'
+import type { EventJson } from './protocol.ts'
+import { shortImage, versionOf } from './words.ts'
+
+export interface Happening {
+  /** A later one with the same key takes its place. */
+  readonly key: string
+  readonly atMs: number
+  readonly tone: Tone
+  readonly subject: string
+  /** Begins with the subject. */
+  readonly message: string
+  /** Names of those whom it concerns. */
+  readonly service?: string | undefined
+  readonly node?: string | undefined
+  /** What it is called at their curves, if it may have bent them. */
+  readonly bend?: string | undefined
+}
+
+type Attributes = Readonly<Record<string, string | undefined>>
+type Said = readonly [tone: Tone, predicate: string, bend?: string]
+
+const taskTones: Readonly<Record<string, Tone>> = { fail: 'bad', lose: 'bad', wait: 'wait' }
+
+const updateStates: Readonly<Record<string, Said>> = {
+  updating: ['move', 'is updated', 'update'],
+  paused: ['warn', 'has paused its update'],
+  completed: ['well', 'is new everywhere: update completed'],
+  rollback_started: ['move', 'is rolled back', 'rollback'],
+  rollback_paused: ['warn', 'has paused its rollback'],
+  rollback_completed: ['well', 'is as before everywhere: rollback completed'],
+}
+
+const availabilities: Readonly<Record<string, Said>> = {
+  drain: ['move', 'is drained', 'drained'],
+  pause: ['move', 'takes no new tasks'],
+  active: ['well', 'is used again', 'used again'],
+}
+
+/** Undefined for an event that tells people nothing, as when a node describes itself anew. */
+export function happeningOf(event: EventJson): Happening | undefined {
+  const [type, attributes] = [event.Type, event.Actor.Attributes]
+  const { name = '', message, series, service, node } = attributes
+  const atMs = Math.round(event.timeNano / 1e6)
+  const key = series ?? `${event.Actor.ID} ${event.Action} ${atMs} ${Object.values(attributes)}`
+  if (message !== undefined) {
+    const tone = type === 'task' ? (taskTones[event.Action] ?? 'well') : 'told'
+    const bend = { lose: `${node} down`, fail: 'failed' }[event.Action]
+    return { key, atMs, tone, subject: name, message, service, bend }
+  }
+  const said = saidOf(type, event.Action, attributes)
+  // A node that joins has no name yet: it is told of when it is ready.
+  if (said === undefined || name === '') return undefined
+  const [tone, predicate, bend] = said
+  const isOwnKind = type === 'service' || type === 'node'
+  const subject = isOwnKind ? name : `${type} ${name}`
+  const whom = isOwnKind ? { [type]: name } : {}
+  return { key, atMs, tone, subject, message: `${subject} ${predicate}`, bend, ...whom }
+}
+
+function saidOf(type: string, action: string, attributes: Attributes): Said | undefined {
+  if (action === 'create') return ['well', type === 'node' ? 'has joined' : 'was created']
+  if (action === 'remove') return ['well', 'was removed']
+  if (type === 'service') return serviceChange(attributes)
+  return type === 'node' ? nodeChange(attributes) : ['well', 'was changed']
+}
+
+function serviceChange(attributes: Attributes): Said | undefined {
+  const { 'image.old': oldImage, 'image.new': image, 'updatestate.new': state = '' } = attributes
+  const { 'replicas.old': oldReplicas, 'replicas.new': replicas } = attributes
+  if (oldImage !== undefined && image !== undefined) {
+    const nameOf = (each: string): string =>
+      versionOf(oldImage) === versionOf(image)
+        ? shortImage(each).replace(/(@sha256:.{12}).*/, '$1')
+        : versionOf(each)
+    const verb = state === 'rollback_started' ? 'rolled back' : 'updated'
+    return ['move', `is ${verb} from ${nameOf(oldImage)} to ${nameOf(image)}`, versionOf(image)]
+  }
+  if (oldReplicas !== undefined && replicas !== undefined) {
+    const tasks = formatCount(Number(replicas), 'task')
+    return ['move', `is scaled from ${oldReplicas} to ${tasks}`, tasks]
+  }
+  return updateStates[state]
+}
+
+function nodeChange(attributes: Attributes): Said | undefined {
+  const { 'state.new': state, 'role.new': role, 'availability.new': availability = '' } = attributes
+  if (state === 'down') return ['bad', 'is down', 'down']
+  if (state === 'ready')
+    return ['well', attributes['state.old'] === 'down' ? 'is back' : 'is ready']
+  return role === undefined ? availabilities[availability] : ['move', `is a ${role} now`]
+}

@@ -1,0 +1,132 @@
+// What a visible tab keeps asking: the one stream, and for some screens curves and the counters of ports. Each goes on
+// until its signal says otherwise.
+
+import { minuteMs } from '../../core/base/time.ts'
+import type { History, ServiceTrends } from '../../core/figures/figures.ts'
+import { askJson, askLines, Refused, whyFailed } from './client.ts'
+import type { Place } from './place.ts'
+import { type PortReading, portRatesOf } from './port-rates.ts'
+import {
+  beatEveryMs,
+  type PortFigures,
+  paths,
+  type StreamLine,
+  type StreamQuery,
+} from './protocol.ts'
+import type { Asked, Local } from './view.ts'
+
+const retryMs = { min: 1_000, max: 15_000 }
+/** The small curves gain a point each half hour. */
+const trendsEveryMs = 10 * minuteMs
+
+export function streamQueryOf(place: Place): StreamQuery {
+  if (place.type === 'logs' && place.name !== '') return { logs: place.name }
+  return place.type === 'service' ? { service: place.name } : {}
+}
+
+/** A stream that breaks ends with a line `end` too, and is opened anew: ssh may come back. */
+export async function followStream(
+  query: StreamQuery,
+  take: (line: StreamLine) => void,
+  signal: AbortSignal,
+): Promise<void> {
+  let waitMs = retryMs.min
+  while (!signal.aborted) {
+    const stop = new AbortController()
+    const abort = (): void => stop.abort()
+    signal.addEventListener('abort', abort)
+    let silence = setTimeout(abort, 2 * beatEveryMs)
+    let refused: Refused | undefined
+    try {
+      for await (const line of askLines<StreamLine>(paths.stream, {
+        query: { ...query },
+        signal: stop.signal,
+      })) {
+        clearTimeout(silence)
+        silence = setTimeout(abort, 2 * beatEveryMs)
+        take(line)
+        if (line.type === 'overview') waitMs = retryMs.min
+        if (line.type === 'end') return
+      }
+    } catch (error) {
+      if (error instanceof Refused) refused = error
+    } finally {
+      clearTimeout(silence)
+      signal.removeEventListener('abort', abort)
+      abort()
+    }
+    if (signal.aborted) return
+    take({ type: 'end', message: refused?.message ?? '' })
+    // Only a new link helps.
+    if (refused?.status === 401) return
+    await pause(waitMs)
+    waitMs = Math.min(2 * waitMs, retryMs.max)
+  }
+}
+
+export interface Poller {
+  readonly set: (change: Local) => void
+  /** Of the place's service: how often to read its ports, or undefined while it has none in the mesh. */
+  readonly portsEveryMs: () => number | undefined
+  readonly signal: AbortSignal
+}
+
+/** Asks again and again what the screen of that place shows besides the stream. */
+export function pollFor(place: Place, poller: Poller): void {
+  const { set } = poller
+  if (place.type === 'cluster' || place.type === 'services') {
+    void poll<ServiceTrends>(
+      { query: {}, everyMs: trendsEveryMs },
+      (trends) => set({ trends }),
+      poller,
+    )
+  }
+  if (place.type === 'service' || place.type === 'node') {
+    void poll<History>(
+      { query: { [place.type]: place.name }, everyMs: minuteMs },
+      (history) => set({ history }),
+      poller,
+    )
+  }
+  if (place.type === 'service') void pollPorts(place.name, poller)
+}
+
+async function poll<T>(
+  { query, everyMs }: { readonly query: Record<string, string>; readonly everyMs: number },
+  take: (asked: Asked<T>) => void,
+  { signal }: Poller,
+): Promise<void> {
+  while (!signal.aborted) {
+    const asked = await attempt(askJson<T>(paths.history, { query, signal }))
+    if (!signal.aborted) take(asked)
+    await pause('value' in asked ? everyMs : retryMs.max)
+  }
+}
+
+async function pollPorts(service: string, { set, portsEveryMs, signal }: Poller): Promise<void> {
+  let before: PortReading | undefined
+  while (!signal.aborted) {
+    const everyMs = portsEveryMs()
+    const asked =
+      everyMs === undefined
+        ? { value: { Ports: [] } }
+        : await attempt(askJson<PortFigures>(paths.ports, { query: { service }, signal }))
+    if (signal.aborted) return
+    const after = 'value' in asked ? { atMs: performance.now(), figures: asked.value } : undefined
+    if ('failure' in asked) set({ ports: asked })
+    else if (before && after) set({ ports: { value: portRatesOf(before, after) } })
+    before = everyMs === undefined && before === undefined ? undefined : after
+    await pause(everyMs ?? retryMs.min)
+  }
+}
+
+function attempt<T>(work: Promise<T>): Promise<Asked<T>> {
+  return work.then(
+    (value) => ({ value }),
+    (error) => ({ failure: whyFailed(error) }),
+  )
+}
+
+function pause(ms: number): Promise<void> {
+  return new Promise((resolve) => setTimeout(resolve, ms))
+}

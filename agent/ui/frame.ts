@@ -1,0 +1,140 @@
+// The frame around all screens: the bar with the ways, why the page is not live or not whole, and which screen a
+// place has.
+
+import { formatAge } from '../../core/status/wording.ts'
+import { announcement } from './action-panel.ts'
+import { clusterScreen } from './cluster-screen.ts'
+import { type Known, whyGrey } from './known.ts'
+import { logsScreen } from './logs-screen.ts'
+import { mark } from './marks.ts'
+import { nodeScreen } from './node-screen.ts'
+import { eventList, note } from './parts.ts'
+import { formatPlace, type Place } from './place.ts'
+import { serviceScreen } from './service-screen.ts'
+import { serviceTable } from './service-table.ts'
+import { findNode, findService } from './standing.ts'
+import { type Content, h, type Tree } from './tree.ts'
+import type { View } from './view.ts'
+import { formatTimeOfDay } from './words.ts'
+
+const ways: readonly {
+  readonly name: string
+  readonly href: string
+  readonly has: readonly Place['type'][]
+}[] = [
+  { name: 'Cluster', href: '#/', has: ['cluster', 'node'] },
+  { name: 'Services', href: '#/services', has: ['services', 'service'] },
+  { name: 'Logs', href: '#/logs', has: ['logs'] },
+  { name: 'Events', href: '#/events', has: ['events'] },
+]
+
+/** `silentMs`: how long ago the overview was last known to be true. */
+export function frame(view: View, place: Place, silentMs: number): Content {
+  const { clock, overview } = view
+  const grey = whyGrey(view.known)
+  const notice =
+    grey === undefined
+      ? overview.Cluster.Notice
+      : `${grey.replace(/\.$/, '')}. This is what was known ${formatAge(silentMs)} ago.`
+  const skip = (event: Event): void => {
+    // To follow the link would change the place.
+    event.preventDefault()
+    document.getElementById('main')?.focus()
+  }
+  return [
+    h('a', { class: 'hide skip', href: formatPlace(place), onclick: skip }, 'To the content'),
+    h(
+      'header',
+      {},
+      h(
+        'div',
+        { class: 'bar' },
+        h('a', { class: 'who', href: '#/' }, overview.Cluster.Name),
+        place.type !== 'cluster' && state(view),
+        h(
+          'nav',
+          { key: 'ways', 'aria-label': 'Pages' },
+          ways.map(({ name, href, has }) =>
+            h('a', { href, 'aria-current': has.includes(place.type) && 'page' }, name),
+          ),
+        ),
+        h('time', { class: 'live' }, formatTimeOfDay(clock.nowMs, clock, 'seconds')),
+      ),
+      notice && h('div', { class: 'notice' }, h('p', {}, mark('warn'), h('span', {}, notice))),
+    ),
+    h(
+      'main',
+      { key: place.type === 'logs' ? 'logs' : formatPlace(place), id: 'main', tabindex: -1 },
+      screen(view, place),
+    ),
+    h('div', { key: 'said', class: 'hide', role: 'status' }, announcement(view)),
+  ]
+}
+
+/** All there is before the first overview. */
+export function emptyFrame(known: Known): Content {
+  const why = whyGrey(known)
+  return h(
+    'main',
+    {},
+    h(
+      'section',
+      {},
+      h('h1', { class: 'head' }, why === undefined ? 'Asking the cluster ...' : 'Nothing to show'),
+      why && h('p', {}, why),
+    ),
+  )
+}
+
+/** "(3) shop_web · berlin": a tab that is too narrow for more still shows the count. */
+export function titleOf({ overview }: View, place: Place): string {
+  const count = overview.Conditions.length + overview.MoreConditions
+  const way = ways.find(({ has }) => has[0] === place.type)?.name
+  const screen =
+    place.type === 'cluster' ? '' : `${way ?? ('name' in place ? place.name : '')} \u00b7 `
+  return `${count === 0 ? '' : `(${count}) `}${screen}${overview.Cluster.Name}`
+}
+
+function state({ overview }: View): Content {
+  const { Cluster, Conditions, MoreConditions } = overview
+  const props = { key: 'state', class: 'state', href: '#/' }
+  if (Conditions.length === 0)
+    return Cluster.Notice === undefined && h('a', props, mark('well'), 'well')
+  const tone = Conditions.some(({ Urgent }) => Urgent) ? 'bad' : 'warn'
+  return h(
+    'a',
+    props,
+    mark(tone),
+    h('span', { class: tone }, `${Conditions.length + MoreConditions} wrong`),
+  )
+}
+
+function screen(view: View, place: Place): Content {
+  switch (place.type) {
+    case 'cluster':
+      return clusterScreen(view)
+    case 'services':
+      return titled('Services', serviceTable(view))
+    case 'events':
+      return titled(
+        'Events',
+        eventList(view, view.known.events),
+        note(h('code', {}, 'agent events --since 24h')),
+      )
+    case 'node': {
+      const node = findNode(view.standings, place.name)
+      return node ? nodeScreen(view, node) : titled(place.name, note('There is no such node.'))
+    }
+    case 'service':
+    case 'logs': {
+      if (place.name === '') return titled('Logs', note('There is no service.'))
+      const service = findService(view.standings, place.name)
+      if (service === undefined) return titled(place.name, note('There is no such service.'))
+      return place.type === 'logs' ? logsScreen(view, place.name) : serviceScreen(view, service)
+    }
+  }
+}
+
+function titled(title: string, ...content: readonly Content[]): Tree {
+  return h('section', {}, h('h1', { class: 'head' }, title), content)
+}

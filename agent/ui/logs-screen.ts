@@ -1,0 +1,139 @@
+// The logs of all tasks of a service in order of time, with what happened to it between the lines. Scrolling decides:
+// at the end the log follows, anywhere else it stands still.
+
+import type { Happening } from './events.ts'
+import { parseColours, type Span } from './foreign-text.ts'
+import type { Known, NumberedLine } from './known.ts'
+import { boxOf } from './marks.ts'
+import { note } from './parts.ts'
+import { formatPlace } from './place.ts'
+import { logLinesMax } from './protocol.ts'
+import { type Content, classes, h, type Tree } from './tree.ts'
+import type { View } from './view.ts'
+import { formatTimeOfDay } from './words.ts'
+
+/** Who is nearer to the end than this is at the end. */
+const endPixels = 24
+/** A task is known to run a moment after its first line; what led to it is a little older. */
+const eventsBeforeMs = 10_000
+
+export function logsScreen(view: View, name: string): Content {
+  const { known, local, clock, overview } = view
+  const { filter = '', held } = local
+  const entries = logEntries(held ?? known, { service: name, filter })
+  const onscroll = ({ currentTarget: box }: Event & { readonly currentTarget: Element }): void => {
+    const isAtEnd = box.scrollHeight - box.scrollTop - box.clientHeight < endPixels
+    if (isAtEnd !== (held === undefined)) view.set({ held: isAtEnd ? undefined : known })
+  }
+  const onchange = ({ target }: { readonly target: HTMLSelectElement }): void => {
+    location.hash = formatPlace({ type: 'logs', name: target.value })
+  }
+  const oninput = ({ target }: { readonly target: HTMLInputElement }): void =>
+    view.set({ filter: target.value, held: undefined })
+  const item = (entry: NumberedLine | Happening): Tree =>
+    'number' in entry
+      ? h(
+          'li',
+          { key: entry.number },
+          h('time', {}, formatTimeOfDay(entry.atMs, clock, 'milliseconds')),
+          h('span', {}, sourceOf(entry)),
+          h('span', {}, marked(parseColours(entry.text), filter)),
+        )
+      : h(
+          'li',
+          { key: entry.key, class: classes('note', boxOf(entry.tone)) },
+          h('time', {}, formatTimeOfDay(entry.atMs, clock, 'seconds')),
+          h('span', {}, '\u2014'),
+          h('span', {}, entry.message),
+        )
+  const hasLines = entries.some((entry) => 'number' in entry)
+  const sourceWidth = Math.max(
+    16,
+    ...entries.map((entry) => ('number' in entry ? sourceOf(entry).length : 0)),
+  )
+  return h(
+    'section',
+    {},
+    h('h1', { class: 'head' }, `Logs of ${name}`),
+    h(
+      'div',
+      { class: 'tools' },
+      h(
+        'select',
+        { 'aria-label': 'Service', onchange },
+        overview.Services.map(({ Name }) =>
+          h('option', { key: `${Name} ${Name === name}`, selected: Name === name }, Name),
+        ),
+      ),
+      h('input', {
+        key: name,
+        type: 'search',
+        placeholder: 'Only lines with ...',
+        'aria-label': 'Only lines with',
+        oninput,
+      }),
+      h(
+        'button',
+        { key: 'follow', class: 'on', onclick: () => view.set({ held: undefined }) },
+        held ? 'To the newest' : 'Following',
+      ),
+    ),
+    h(
+      'ul',
+      {
+        key: 'log',
+        id: 'log',
+        class: 'log',
+        tabindex: 0,
+        'aria-label': 'Log, the newest last',
+        '--source': `${Math.min(40, sourceWidth)}ch`,
+        onscroll,
+      },
+      entries.map(item),
+    ),
+    known.broken.logs
+      ? note(`No new lines: ${known.broken.logs}`)
+      : !hasLines &&
+          note(
+            filter === '' ? 'No lines so far.' : `None of the last ${logLinesMax} lines has that.`,
+          ),
+    note(h('code', {}, `agent service logs --follow --tail ${logLinesMax} ${name}`)),
+  )
+}
+
+function sourceOf({ task, node }: NumberedLine): string {
+  return `${task} ${node}`
+}
+
+/** The lines that have the filter's text, in any case, and the service's events from the time of the first line on. */
+export function logEntries(
+  { log, events }: Pick<Known, 'log' | 'events'>,
+  { service, filter }: { readonly service: string; readonly filter: string },
+): readonly (NumberedLine | Happening)[] {
+  const pattern = patternOf(filter)
+  const textOf = (line: NumberedLine): string =>
+    parseColours(line.text)
+      .map(({ text }) => text)
+      .join('')
+  const lines =
+    filter === '' ? log : log.filter((line) => pattern.test(`${sourceOf(line)} ${textOf(line)}`))
+  const sinceMs = (log[0]?.atMs ?? 0) - eventsBeforeMs
+  const notes = events.filter((event) => event.service === service && event.atMs >= sinceMs)
+  return [...notes.reverse(), ...lines].sort((a, b) => a.atMs - b.atMs)
+}
+
+function patternOf(filter: string): RegExp {
+  return new RegExp(`(${filter.replace(/[\\^$.*+?()[\]{}|]/g, '\\$&')})`, 'i')
+}
+
+function marked(spans: readonly Span[], filter: string): Content {
+  return spans.map(({ text, style }) => {
+    // The first few are enough to find it, and a line of one letter must not become thousands of elements.
+    const parts = filter === '' ? [] : text.split(patternOf(filter), 8)
+    const content = [
+      parts.map((part, index) => (index % 2 === 1 ? h('mark', {}, part) : part)),
+      text.slice(parts.join('').length),
+    ]
+    return style === '' ? content : h('span', { class: style }, content)
+  })
+}

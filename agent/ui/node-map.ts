@@ -1,0 +1,190 @@
+// The map of the cluster, twice: rows, each a node with the names of its tasks; and small, for a thumb, a box for a
+// node and a square for a task. From 13 nodes on only those in trouble keep a row.
+
+import type { NodeFigures } from '../../core/figures/figures.ts'
+import type { NodeRow, TaskRow } from '../../core/status/overview.ts'
+import { formatAge, formatBytes, formatCount } from '../../core/status/wording.ts'
+import { boxOf, colourOf, mark, type Tone } from './marks.ts'
+import { byId, track } from './parts.ts'
+import { formatPlace } from './place.ts'
+import { type NodeStanding, type TaskStanding, worstFirst } from './standing.ts'
+import { type Content, classes, h, type Tree } from './tree.ts'
+import type { View } from './view.ts'
+import { formatPercent } from './words.ts'
+
+const unfoldedNodesMax = 12
+/** So many fit into a box; more are counted. */
+const squaresMax = 12
+
+export function isFolded({ standings }: View): boolean {
+  return standings.nodes.size > unfoldedNodesMax
+}
+
+export function nodeRows(view: View): Tree {
+  const { nodes, unplaced } = view.standings
+  const { Nodes, Missed } = view.known.figures ?? {}
+  const [figures, missed] = [byId(Nodes), byId(Missed)]
+  const row = (node: NodeStanding): Tree => {
+    const { ID, Name, State } = node.row
+    const colour = colourOf(node.tone)
+    return h(
+      'li',
+      { key: ID },
+      h(
+        'div',
+        { class: 'name' },
+        colour && mark(node.tone),
+        h('a', { href: node.href, class: colour }, Name || ID),
+        h('span', { class: 'dim' }, roleOf(node.row)),
+      ),
+      State === 'down'
+        ? h('div', { class: colour ?? 'dim' }, downFor(view, node.row))
+        : uses(view, node, figures.get(ID) ?? missed.get(ID)?.Reason ?? view.known.broken.figures),
+      State === 'down' && node.tasks.length === 0
+        ? h('div', { class: 'dim' }, 'No task is left there.')
+        : taskList(view, node.tasks, `Tasks on ${Name}`),
+    )
+  }
+  return h(
+    'ul',
+    { class: 'map' },
+    [...nodes.values()].filter((node) => !isFolded(view) || isTroubled(node)).map(row),
+    unplaced.length > 0 &&
+      h(
+        'li',
+        { key: 'unplaced' },
+        h('div', { class: 'name' }, h('b', {}, 'No node yet')),
+        h('div', { class: 'warn wide' }, 'waits'),
+        taskList(view, unplaced, 'Tasks without a node'),
+      ),
+  )
+}
+
+function isTroubled({ tone, tasks }: NodeStanding): boolean {
+  return tone !== 'well' || tasks.some((task) => task.tone === 'bad' || task.tone === 'wait')
+}
+
+function roleOf({ Availability, Role }: NodeRow): string {
+  return { drain: 'drained', pause: 'paused', active: Role }[Availability]
+}
+
+function downFor({ clock }: View, { HasLeft, DownSinceMs }: NodeRow): string {
+  if (HasLeft) return 'has left'
+  return DownSinceMs === undefined ? 'down' : `down for ${formatAge(clock.nowMs - DownSinceMs)}`
+}
+
+/** `figures` may be the reason why there are none. */
+function uses(view: View, { row }: NodeStanding, figures: NodeFigures | string | undefined): Tree {
+  if (typeof figures !== 'object') return h('div', { class: 'dim' }, figures)
+  const { Cpu, Cpus, Memory, MemoryTotal, Disk, DiskTotal } = figures
+  const isFull = view.overview.Conditions.some(
+    ({ Kind, NodeID }) => Kind === 'disk' && NodeID === row.ID,
+  )
+  const use = (name: string, part: number, text = formatPercent(part)): Tree =>
+    h(
+      'div',
+      { class: classes('use', name === 'Disk' && isFull && 'is-warn') },
+      h('span', {}, h('span', {}, name), text),
+      track(part),
+    )
+  return h(
+    'div',
+    { class: 'uses' },
+    Cpu !== undefined && use('CPU', Cpu / Cpus),
+    Memory !== undefined && use('Memory', Memory / MemoryTotal, formatBytes(Memory)),
+    Disk !== undefined && DiskTotal !== undefined && use('Disk', Disk / DiskTotal),
+  )
+}
+
+/** Who points at a task sees the others of its service. */
+export function taskList(view: View, tasks: readonly TaskStanding[], label: string): Tree {
+  const enter = ({ target }: Event & { readonly target: Element }): void => {
+    view.set({ kin: target.closest('a')?.getAttribute('data-service') ?? undefined })
+  }
+  const leave = (): void => view.set({ kin: undefined })
+  return h(
+    'ul',
+    { class: 'tasks', 'aria-label': label, onmouseover: enter, onmouseleave: leave },
+    tasks.map((task) => chip(task, task.service.ID === view.local.kin)),
+  )
+}
+
+/** There may be thousands, and few change: a tree that is the same as before is not even compared. */
+const chips = new WeakMap<TaskRow, { readonly look: string; readonly tree: Tree }>()
+
+function chip({ row, name, service, tone, word }: TaskStanding, isKin: boolean): Tree {
+  const look = `${word} ${isKin}`
+  const before = chips.get(row)
+  if (before?.look === look) return before.tree
+  const props = {
+    class: classes('task', boxOf(tone), isKin && 'is-kin'),
+    href: formatPlace({ type: 'service', name: service.Name }),
+    'aria-label': `${name}, ${word}`,
+    'data-service': service.ID,
+  }
+  const isOver = tone === 'well' && row.State !== 'running'
+  const tree = h(
+    'li',
+    { key: row.ID },
+    h('a', props, (tone !== 'well' || isOver) && mark(tone), name),
+  )
+  chips.set(row, { look, tree })
+  return tree
+}
+
+/** Beside the rows it says nothing new, and keyboards and screen readers pass it over. */
+export function smallMap(view: View): Tree {
+  const { nodes, unplaced, services } = view.standings
+  const isAlone = isFolded(view)
+  const tabindex = isAlone ? undefined : -1
+  const box = ({ row, href, tone, tasks }: NodeStanding): Tree => {
+    const isDown = row.State === 'down'
+    const label = `${row.Name}, ${isDown ? 'down' : formatCount(tasks.length, 'task')}`
+    return h(
+      'li',
+      { key: row.ID },
+      h(
+        'a',
+        { href, tabindex, class: classes(boxOf(tone), isDown && 'is-down'), 'aria-label': label },
+        isDown ? h('div', { class: 'box' }, tone === 'well' ? 'off' : mark(tone)) : squares(tasks),
+        h('span', {}, row.Name),
+      ),
+    )
+  }
+  const waiting = services.get(unplaced[0]?.service.ID ?? '')
+  return h(
+    'ul',
+    {
+      key: 'small',
+      class: classes('mini', isAlone && 'is-folded'),
+      ...(isAlone ? { 'aria-label': 'Nodes' } : { 'aria-hidden': 'true' }),
+    },
+    [...nodes.values()].map(box),
+    waiting &&
+      h(
+        'li',
+        { key: 'unplaced' },
+        h(
+          'a',
+          { href: waiting.href, tabindex, class: 'is-none' },
+          squares(unplaced),
+          h('span', {}, 'waits'),
+        ),
+      ),
+  )
+}
+
+function squares(tasks: readonly TaskStanding[]): Tree {
+  if (tasks.length <= squaresMax) {
+    return h(
+      'div',
+      { class: 'box', '--columns': Math.min(4, tasks.length) || 1 },
+      tasks.map(({ tone }) => h('i', { class: boxOf(tone) })),
+    )
+  }
+  const worst: Tone = worstFirst(tasks)[0]?.tone ?? 'well'
+  const count = tasks.filter(({ tone }) => tone === worst).length
+  const trouble: Content =
+    worst !== 'well' && h('div', { class: colourOf(worst) }, mark(worst), ` ${count}`)
+  return h('div', { class: 'box is-counted' }, h('div', {}, String(tasks.length)), trouble)
+}

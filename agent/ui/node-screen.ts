@@ -1,0 +1,109 @@
+// One node: what it is, its actions, what is wrong with it, its tasks, its curves.
+
+import type { NodeRow } from '../../core/status/overview.ts'
+import { formatBytes, formatClock, formatCount } from '../../core/status/wording.ts'
+import { actionButton, actionPanel } from './action-panel.ts'
+import { bendsOf, historySection } from './history-section.ts'
+import { colourOf } from './marks.ts'
+import { taskList } from './node-map.ts'
+import { byId, conditionList, heading, note } from './parts.ts'
+import { type NodeStanding, partsOf } from './standing.ts'
+import { type Content, h, type Tree } from './tree.ts'
+import type { View } from './view.ts'
+import { formatByteRate, formatPercent } from './words.ts'
+
+export function nodeScreen(view: View, node: NodeStanding): Content {
+  const { row, reference, tasks } = node
+  const wrong = conditionList(
+    view,
+    view.overview.Conditions.filter((each) =>
+      partsOf(each).some(({ NodeID }) => NodeID === row.ID),
+    ),
+  )
+  const canChange = view.overview.Cluster.Scope === 'cluster' && !row.HasLeft
+  return [
+    h(
+      'section',
+      { key: 'head' },
+      h('h1', {}, row.Name || row.ID),
+      facts(view, node),
+      !wrong && row.Message && note(row.Message),
+      canChange &&
+        h(
+          'div',
+          { key: 'actions', class: 'actions' },
+          row.Availability !== 'drain' &&
+            actionButton(view, 'Drain', { type: 'drain', node: reference }),
+          row.Availability !== 'active' &&
+            actionButton(view, 'Use again', { type: 'activate', node: reference }),
+        ),
+      actionPanel(view),
+    ),
+    wrong && h('section', { key: 'wrong' }, wrong),
+    tasks.length > 0 &&
+      h(
+        'section',
+        { key: 'tasks' },
+        heading('Tasks'),
+        taskList(view, tasks, `Tasks on ${row.Name}`),
+      ),
+    curves(view, row),
+  ]
+}
+
+function facts({ clock }: View, { row, tone }: NodeStanding): Tree {
+  const { State, Availability, DownSinceMs, HasLeft, Architecture, CPUs, MemoryBytes } = row
+  const since = DownSinceMs === undefined ? '' : ` since ${formatClock(DownSinceMs, clock)}`
+  return h(
+    'p',
+    { class: 'facts' },
+    h(
+      'span',
+      { class: State === 'down' && colourOf(tone) },
+      HasLeft ? 'has left' : `${State}${since}`,
+    ),
+    Availability !== 'active' && h('span', {}, Availability === 'drain' ? 'drained' : 'paused'),
+    h('span', {}, row.Role),
+    row.Address && h('span', { class: 'mono' }, row.Address),
+    Architecture &&
+      h('span', {}, `${Architecture}, ${formatCount(CPUs, 'CPU')}, ${formatBytes(MemoryBytes)}`),
+    row.AgentVersion && h('span', {}, `agent ${row.AgentVersion}`),
+  )
+}
+
+function curves(view: View, row: NodeRow): Tree {
+  const now = byId(view.known.figures?.Nodes).get(row.ID)
+  const cpus = now?.Cpus || row.CPUs || 1
+  return historySection(view, {
+    bends: bendsOf(view, 'node', row.Name),
+    charts: [
+      {
+        name: 'CPU',
+        pointsOf: ({ Cpu }) => Cpu,
+        now: now?.Cpu,
+        format: (cpu) => formatPercent(cpu / cpus),
+      },
+      {
+        name: 'Memory',
+        pointsOf: ({ Memory }) => Memory,
+        now: now?.Memory,
+        format: formatBytes,
+        limit: now?.MemoryTotal,
+      },
+      {
+        name: 'Disk',
+        pointsOf: ({ Disk }) => Disk,
+        now: now?.Disk,
+        format: formatBytes,
+        limit: now?.DiskTotal,
+      },
+      {
+        name: 'Network, in and out',
+        pointsOf: ({ Received, Sent }) =>
+          Received?.map((bytes, at) => (bytes === null ? null : bytes + (Sent?.[at] ?? 0))),
+        now: now?.Received === undefined ? undefined : now.Received + (now.Sent ?? 0),
+        format: formatByteRate,
+      },
+    ],
+  })
+}

@@ -1,0 +1,46 @@
+// Rates of published ports, from two readings of their counters.
+
+import type { PortCounts, PortFigures } from './protocol.ts'
+
+export interface PortRates {
+  /** "80/tcp". */
+  readonly port: string
+  readonly perSecond: number
+  /** Since the agents started. */
+  readonly failures: number
+  /** By which node clients came in, and which task answered them: connections a second, by id. */
+  readonly nodes: ReadonlyMap<string, number>
+  readonly tasks: ReadonlyMap<string, number>
+}
+
+export interface PortReading {
+  readonly atMs: number
+  readonly figures: PortFigures
+}
+
+/** Who is not in both readings has the rate 0, and so has a counter that began anew with its agent. */
+export function portRatesOf(before: PortReading, after: PortReading): readonly PortRates[] {
+  const seconds = Math.max(after.atMs - before.atMs, 1) / 1000
+  const ratesOf = <Row extends PortCounts>(
+    old: readonly Row[] = [],
+    rows: readonly Row[],
+    idOf: (row: Row) => string,
+  ): Map<string, number> => {
+    const counts = new Map(old.map((row) => [idOf(row), row.Connections]))
+    return new Map(
+      rows.map((row) => [
+        idOf(row),
+        Math.max(0, row.Connections - (counts.get(idOf(row)) ?? Infinity)) / seconds,
+      ]),
+    )
+  }
+  const nameOf = (port: PortFigures['Ports'][number]): string =>
+    `${port.PublishedPort}/${port.Protocol}`
+  return after.figures.Ports.map((port) => {
+    const old = before.figures.Ports.find((each) => nameOf(each) === nameOf(port))
+    const nodes = ratesOf(old?.Nodes, port.Nodes, ({ NodeID }) => NodeID)
+    const tasks = ratesOf(old?.Tasks, port.Tasks, ({ ID }) => ID)
+    const perSecond = [...nodes.values()].reduce((sum, rate) => sum + rate, 0)
+    return { port: nameOf(port), perSecond, failures: port.Failures, nodes, tasks }
+  })
+}

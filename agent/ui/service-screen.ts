@@ -1,0 +1,276 @@
+// One service: its roll-out, its actions, what is wrong with it, its tasks, who comes to its ports, its curves.
+
+import { type PortRow, shortId, type UpdateRow } from '../../core/status/overview.ts'
+import { formatAge, formatBytes } from '../../core/status/wording.ts'
+import { actionButton, actionPanel, scaleButtons } from './action-panel.ts'
+import type { Bend } from './chart.ts'
+import { bendsOf, historySection } from './history-section.ts'
+import { colourOf, mark } from './marks.ts'
+import { byId, conditionList, figure, heading, note, table, track } from './parts.ts'
+import { formatPlace } from './place.ts'
+import type { PortRates } from './port-rates.ts'
+import { partsOf, type ServiceStanding, type TaskStanding, worstFirst } from './standing.ts'
+import { type Content, h, type Tree } from './tree.ts'
+import type { View } from './view.ts'
+import { formatByteRate, formatPercent, formatRate, versionOf } from './words.ts'
+
+/** Of more tasks the table has those in trouble first, and counts the rest. */
+const taskRowsMax = 200
+const slotSquaresMax = 40
+const barsMax = 12
+
+const onFailure: Readonly<Record<UpdateRow['OnFailure'], string>> = {
+  pause: 'If a new task fails, it pauses, and the old ones run on.',
+  rollback: 'If a new task fails, all go back.',
+  continue: 'It goes on even if a new task fails.',
+}
+
+export function serviceScreen(view: View, service: ServiceStanding): Content {
+  const { ID, Name, Mode, Desired, PreviousImage } = service.row
+  const wrong = conditionList(
+    view,
+    view.overview.Conditions.filter((each) =>
+      partsOf(each).some(({ ServiceID }) => ServiceID === ID),
+    ),
+  )
+  const canChange = view.overview.Cluster.Scope === 'cluster'
+  return [
+    h(
+      'section',
+      { key: 'head' },
+      h('h1', {}, Name),
+      facts(service),
+      rollOut(view, service),
+      canChange &&
+        h(
+          'div',
+          { key: 'actions', class: 'actions' },
+          Mode === 'replicated' && scaleButtons(view, Name, Desired),
+          actionButton(view, 'Restart', { type: 'restart', service: Name }),
+          PreviousImage !== undefined &&
+            actionButton(view, 'Roll back', { type: 'rollback', service: Name }),
+          h('a', { key: 'logs', href: formatPlace({ type: 'logs', name: Name }) }, 'Logs'),
+        ),
+      actionPanel(view),
+    ),
+    wrong && h('section', { key: 'wrong' }, wrong),
+    h('section', { key: 'tasks' }, heading('Tasks'), taskTable(view, service)),
+    portSections(view, service),
+    curves(view, service),
+  ]
+}
+
+function facts({ row, tone }: ServiceStanding): Tree {
+  const port = ({ Published, Target, Protocol, IsHostMode }: PortRow): Tree =>
+    h(
+      'span',
+      {},
+      'port ',
+      h('b', {}, `${Published || 'any'} to ${Target}/${Protocol}`),
+      IsHostMode ? ' on the nodes of its tasks' : ' on every node',
+    )
+  return h(
+    'p',
+    { class: 'facts' },
+    h(
+      'span',
+      {},
+      h(
+        'b',
+        { class: row.Running < row.Desired && colourOf(tone) },
+        `${row.Running} of ${row.Desired}`,
+      ),
+      ' running',
+    ),
+    row.Completed !== undefined && h('span', {}, h('b', {}, String(row.Completed)), ' done'),
+    h('span', { class: 'mono' }, row.Image),
+    row.Ports?.map(port),
+    row.Hosts?.map((host) => h('span', {}, 'at ', h('b', {}, host))),
+  )
+}
+
+function rollOut({ clock }: View, { row, tasks }: ServiceStanding): Content {
+  const update = row.Update
+  if (update === undefined || update.State.endsWith('completed')) return undefined
+  const { State, Done, Total, StartedMs, OnFailure } = update
+  const [isPaused, isBack] = [State.endsWith('paused'), State.startsWith('rollback')]
+  const tone = isPaused ? 'warn' : 'move'
+  const since = StartedMs === undefined ? '' : `, since ${formatAge(clock.nowMs - StartedMs)}`
+  const fresh = tasks.filter((task) => task.row.OldImage === undefined)
+  const failed = fresh.filter((task) => task.tone === 'bad').length
+  const coming = fresh.filter((task) => task.tone === 'move' || task.tone === 'wait').length
+  const count = Math.min(Total, slotSquaresMax)
+  const square = (_: unknown, index: number): Tree => {
+    const slot = (index * Total) / count
+    return h('i', {
+      class:
+        slot < Done
+          ? 'is-new'
+          : slot < Done + failed
+            ? 'is-bad'
+            : slot < Done + failed + coming && 'is-now',
+    })
+  }
+  return h(
+    'div',
+    { key: 'roll', class: 'roll', role: 'group', 'aria-label': 'Update' },
+    h(
+      'p',
+      {},
+      h(
+        'span',
+        { class: tone },
+        mark(tone),
+        ` ${isBack ? 'Rollback' : 'Update'} to ${versionOf(row.Image)}${isPaused ? ' is paused' : ''}: `,
+      ),
+      h('b', {}, `${Done} of ${Total} done`),
+      h('span', { class: 'dim' }, `${since}. `, State === 'updating' && onFailure[OnFailure]),
+    ),
+    h('div', { class: 'slots', 'aria-hidden': 'true' }, Array.from({ length: count }, square)),
+  )
+}
+
+function taskTable(view: View, { row: service, tasks }: ServiceStanding): Content {
+  if (tasks.length === 0) return note('It has none.')
+  const figures = byId(view.known.figures?.Tasks)
+  const nodeCell = ({ row }: TaskStanding): Content => {
+    const node = view.standings.nodes.get(row.NodeID)
+    return node === undefined ? '\u2013' : h('a', { href: node.href }, node.row.Name)
+  }
+  const stateCell = ({ row, tone, word }: TaskStanding): Content => [
+    h('span', { class: colourOf(tone) }, tone !== 'well' && [mark(tone), '\u00a0'], word),
+    word === row.State &&
+      h(
+        'span',
+        { class: 'dim' },
+        ` ${formatAge(view.clock.nowMs - row.SinceMs).replace(' ', '\u00a0')}`,
+      ),
+    row.Error && h('span', { class: 'sub' }, row.Error),
+  ]
+  const more = tasks.length - taskRowsMax
+  return [
+    table<TaskStanding>(
+      [
+        { title: 'Task', class: 'short', cell: ({ name }) => h('span', { class: 'mono' }, name) },
+        { title: 'Node', class: 'short', cell: nodeCell },
+        { title: 'State', cell: stateCell },
+        {
+          title: 'Version',
+          class: 'wide short',
+          cell: ({ row }) => h('span', { class: 'mono' }, versionOf(row.OldImage ?? service.Image)),
+        },
+        {
+          title: 'CPU',
+          class: 'num wide',
+          cell: ({ row }) => figure(figures.get(row.ID)?.Cpu, formatPercent),
+        },
+        {
+          title: 'Memory',
+          class: 'num',
+          cell: ({ row }) => figure(figures.get(row.ID)?.Memory, formatBytes),
+        },
+      ],
+      more > 0 ? worstFirst(tasks).slice(0, taskRowsMax) : tasks,
+    ),
+    more > 0 && note(`And ${more} more: `, h('code', {}, `agent service ps ${service.Name}`)),
+  ]
+}
+
+function portSections(view: View, service: ServiceStanding): Content {
+  const { ports } = view.local
+  if (ports === undefined) return undefined
+  if ('failure' in ports)
+    return h('section', { key: 'ports' }, heading('Ports'), note(`No figures: ${ports.failure}`))
+  const nodeName = (id: string): string | undefined => view.standings.nodes.get(id)?.row.Name
+  const taskNames = new Map(
+    service.tasks.map(({ row, name }) => [row.ID, row.Slot === 0 ? nodeName(row.NodeID) : name]),
+  )
+  const section = ({ port, perSecond, failures, nodes, tasks }: PortRates): Tree =>
+    h(
+      'section',
+      { key: port },
+      heading(
+        `Port ${port}`,
+        `${formatRate(perSecond).replace('/', ' connections/')}, ${failures === 0 ? 'none failed' : `${failures} failed so far`}`,
+      ),
+      h(
+        'div',
+        { class: 'charts' },
+        bars('Clients come in by', nodes, nodeName),
+        bars('and are answered by', tasks, (id) => taskNames.get(id)),
+      ),
+    )
+  return ports.value.map(section)
+}
+
+/** Of many, the busiest. */
+function bars(
+  title: string,
+  rates: ReadonlyMap<string, number>,
+  nameOf: (id: string) => string | undefined,
+): Tree {
+  const all = [...rates].flatMap(([id, rate]) => {
+    const name = nameOf(shortId(id))
+    return name === undefined ? [] : [{ id, name, rate }]
+  })
+  all.sort((a, b) => a.name.localeCompare(b.name, 'en', { numeric: true }))
+  const shown =
+    all.length > barsMax ? all.toSorted((a, b) => b.rate - a.rate).slice(0, barsMax) : all
+  const most = Math.max(...shown.map(({ rate }) => rate))
+  return h(
+    'div',
+    {},
+    h('div', { class: 'head dim' }, title),
+    h(
+      'ul',
+      { class: 'in' },
+      shown.map(({ id, name, rate }) =>
+        h(
+          'li',
+          { key: id },
+          h('span', { class: 'mono' }, name),
+          track(rate / most),
+          h('span', { class: 'num' }, formatRate(rate)),
+        ),
+      ),
+    ),
+    all.length > barsMax && note(`And ${all.length - barsMax} more.`),
+  )
+}
+
+function curves(view: View, { row }: ServiceStanding): Tree {
+  const now = byId(view.known.figures?.Services).get(row.ID)
+  const limit = row.MemoryLimitBytes && row.MemoryLimitBytes * Math.max(1, row.Desired)
+  const told = bendsOf(view, 'service', row.Name)
+  // Events are forgotten, and begin anew with their agent; the last update is not.
+  const atMs = row.Update?.StartedMs
+  const isTold = told.some((bend) => Math.abs(bend.atMs - (atMs ?? 0)) < 10_000)
+  const update: readonly Bend[] =
+    atMs === undefined || isTold ? [] : [{ atMs, tone: 'move', text: versionOf(row.Image) }]
+  return historySection(view, {
+    aside: 'all tasks together',
+    bends: [...told, ...update],
+    charts: [
+      { name: 'CPU', pointsOf: ({ Cpu }) => Cpu, now: now?.Cpu, format: formatPercent },
+      {
+        name: 'Memory',
+        pointsOf: ({ Memory }) => Memory,
+        now: now?.Memory,
+        format: formatBytes,
+        limit,
+      },
+      {
+        name: 'Network, out',
+        pointsOf: ({ Sent }) => Sent,
+        now: now?.Sent,
+        format: formatByteRate,
+      },
+      {
+        name: 'Connections',
+        pointsOf: ({ Connections }) => Connections,
+        now: now?.Connections,
+        format: formatRate,
+      },
+    ],
+  })
+}

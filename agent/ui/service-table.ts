@@ -1,0 +1,109 @@
+// The tables of all services, the worst first, and of their published ports.
+
+import type { PortRow } from '../../core/status/overview.ts'
+import { formatBytes } from '../../core/status/wording.ts'
+import { spark } from './chart.ts'
+import { colourOf, mark } from './marks.ts'
+import { byId, figure, note, table } from './parts.ts'
+import type { ServiceStanding } from './standing.ts'
+import { type Content, h } from './tree.ts'
+import { answerOf, type View } from './view.ts'
+import { formatPercent, formatRate, shortImage } from './words.ts'
+
+export function serviceTable(view: View): Content {
+  const services = [...view.standings.services.values()]
+  if (services.length === 0)
+    return note(
+      'No service yet. This makes one: ',
+      h('code', {}, 'agent service create --name NAME IMAGE'),
+    )
+  const figures = byId(view.known.figures?.Services)
+  const trends = byId(answerOf(view.local.trends)?.Services)
+  const trendOf = ({ row }: ServiceStanding): Content => {
+    const trend = trends.get(row.ID)
+    return trend && spark(trend.Cpu)
+  }
+  return table<ServiceStanding>(
+    [
+      { title: 'Service', cell: nameCell },
+      { title: 'Running', class: 'num', cell: runningCell },
+      {
+        title: 'Port',
+        class: 'wide',
+        cell: ({ row }) => h('span', { class: 'mono one' }, row.Ports?.map(shortPort).join('\n')),
+      },
+      {
+        title: 'CPU',
+        class: 'num',
+        cell: ({ row }) => figure(figures.get(row.ID)?.Cpu, formatPercent),
+      },
+      {
+        title: 'Memory',
+        class: 'num end',
+        cell: ({ row }) => figure(figures.get(row.ID)?.Memory, formatBytes),
+      },
+      {
+        title: 'Connections',
+        class: 'num wide',
+        cell: ({ row }) => figure(figures.get(row.ID)?.Connections, formatRate),
+      },
+      { title: 'CPU, 24 h', class: 'wide', cell: trendOf },
+    ],
+    services,
+  )
+}
+
+function nameCell({ row, href, tone, word }: ServiceStanding): Content {
+  return [
+    h('a', { href }, h('b', {}, row.Name)),
+    word && h('span', { class: colourOf(tone) }, ' ', mark(tone), `\u00a0${word}`),
+    h('span', { class: 'sub mono' }, shortImage(row.Image)),
+  ]
+}
+
+function runningCell({ row, tone }: ServiceStanding): Content {
+  return [
+    h(
+      'span',
+      { class: row.Running < row.Desired && colourOf(tone) },
+      `${row.Running}/${row.Desired}`,
+    ),
+    row.Completed !== undefined && h('span', { class: 'sub' }, `${row.Completed} done`),
+  ]
+}
+
+function shortPort({ Published, IsHostMode }: PortRow): string {
+  return `${IsHostMode ? 'host' : '*'}:${Published || 'any'}`
+}
+
+/** The busiest first. Undefined where no service has a port on every node. */
+export function portTable(view: View): Content {
+  const figures = byId(view.known.figures?.Services)
+  const rateOf = ({ row }: ServiceStanding): number | undefined => figures.get(row.ID)?.Connections
+  const portsOf = ({ row }: ServiceStanding): readonly string[] =>
+    (row.Ports ?? [])
+      .filter(({ IsHostMode }) => !IsHostMode)
+      .map(({ Published, Protocol }) => `${Published}/${Protocol}`)
+  // By tens, or rows would change places under the finger.
+  const classOf = (service: ServiceStanding): number =>
+    Math.floor(Math.log10(1 + (rateOf(service) ?? 0)))
+  const open = [...view.standings.services.values()].filter(
+    (service) => portsOf(service).length > 0,
+  )
+  if (open.length === 0) return undefined
+  return table<ServiceStanding>(
+    [
+      {
+        title: 'On every node',
+        cell: (service) => h('span', { class: 'mono one' }, portsOf(service).join('\n')),
+      },
+      { title: 'Leads to', cell: ({ row, href }) => h('a', { href }, row.Name) },
+      {
+        title: 'Connections',
+        class: 'num',
+        cell: (service) => figure(rateOf(service), formatRate),
+      },
+    ],
+    open.sort((a, b) => classOf(b) - classOf(a)),
+  )
+}

@@ -1,0 +1,154 @@
+// Standing: how each task, service and node of an overview is doing, as a tone and a word, and which task is where.
+// The worst task gives a service its tone.
+
+import type { ConditionKind } from '../../core/status/condition.ts'
+import type {
+  ConditionRow,
+  ConsequenceRow,
+  NodeRow,
+  Overview,
+  ServiceWithTasks,
+  TaskRow,
+} from '../../core/status/overview.ts'
+import { rankOf, type Tone } from './marks.ts'
+import { formatPlace } from './place.ts'
+
+export interface Standing {
+  readonly tone: Tone
+  readonly word: string
+}
+
+export interface TaskStanding extends Standing {
+  readonly row: TaskRow
+  /** "shop_web.3"; of a global service "base_dns". */
+  readonly name: string
+  readonly service: ServiceWithTasks
+}
+
+export interface ServiceStanding extends Standing {
+  readonly row: ServiceWithTasks
+  readonly href: string
+  readonly tasks: readonly TaskStanding[]
+}
+
+export interface NodeStanding {
+  readonly row: NodeRow
+  /** What addresses and commands call it: its name, or its id where another node has the same. */
+  readonly reference: string
+  readonly href: string
+  /** Of the machine, whatever its tasks do. */
+  readonly tone: Tone
+  readonly tasks: readonly TaskStanding[]
+}
+
+export interface Standings {
+  /** By id; services with the worst first. */
+  readonly nodes: ReadonlyMap<string, NodeStanding>
+  readonly services: ReadonlyMap<string, ServiceStanding>
+  /** Tasks without a node. */
+  readonly unplaced: readonly TaskStanding[]
+}
+
+const serviceWords: Readonly<Partial<Record<ConditionKind, string>>> = {
+  'task-fails': 'keeps failing',
+  update: 'update paused',
+  port: 'port not open',
+  host: 'not reached by name',
+  certificate: 'certificate wanting',
+}
+
+const well: Standing = { tone: 'well', word: '' }
+
+export function standingsOf({ Nodes, Services, Conditions }: Overview): Standings {
+  const down = new Set(Nodes.filter(({ State }) => State === 'down').map(({ ID }) => ID))
+  const services = Services.map((row): ServiceStanding => {
+    const tasks = row.Tasks.map((task) => ({
+      ...{ row: task, service: row, name: task.Slot === 0 ? row.Name : `${row.Name}.${task.Slot}` },
+      ...taskStanding(task, down.has(task.NodeID)),
+    }))
+    const href = formatPlace({ type: 'service', name: row.Name })
+    return { row, href, tasks, ...serviceStanding(row, tasks, Conditions) }
+  })
+  const byNode = Map.groupBy(
+    services.flatMap(({ tasks }) => tasks),
+    ({ row }) => row.NodeID,
+  )
+  const byName = Map.groupBy(Nodes, ({ Name }) => Name)
+  const nodes = Nodes.map((row): NodeStanding => {
+    const reference = row.Name !== '' && byName.get(row.Name)?.length === 1 ? row.Name : row.ID
+    const own = Conditions.filter(({ NodeID }) => NodeID === row.ID)
+    const tone = own.length === 0 ? 'well' : own.some(({ Urgent }) => Urgent) ? 'bad' : 'warn'
+    const href = formatPlace({ type: 'node', name: reference })
+    return {
+      row,
+      reference,
+      href,
+      tone: isMissed(row) ? 'bad' : tone,
+      tasks: byNode.get(row.ID) ?? [],
+    }
+  })
+  return {
+    nodes: new Map(nodes.map((node) => [node.row.ID, node])),
+    services: new Map(worstFirst(services).map((service) => [service.row.ID, service])),
+    unplaced: byNode.get('') ?? [],
+  }
+}
+
+/** Down, and nobody has meant it so. */
+function isMissed({ State, Availability, HasLeft }: NodeRow): boolean {
+  return State === 'down' && Availability !== 'drain' && HasLeft !== true
+}
+
+function taskStanding({ State, Error: error }: TaskRow, isNodeDown: boolean): Standing {
+  if (State === 'complete' || State === 'shutdown') return { tone: 'well', word: State }
+  if (isNodeDown) return { tone: 'bad', word: 'node is down' }
+  if (State === 'running') return { tone: 'well', word: State }
+  if (State === 'failed' || State === 'rejected' || State === 'orphaned')
+    return { tone: 'bad', word: State }
+  return { tone: error === undefined ? 'move' : 'wait', word: State }
+}
+
+function serviceStanding(
+  row: ServiceWithTasks,
+  tasks: readonly TaskStanding[],
+  conditions: readonly ConditionRow[],
+): Standing {
+  const told = conditions.flatMap((condition) =>
+    partsOf(condition).flatMap(({ ServiceID, Kind }): Standing[] => {
+      const word = ServiceID === row.ID ? serviceWords[Kind] : undefined
+      return word === undefined ? [] : [{ tone: condition.Urgent ? 'bad' : 'warn', word }]
+    }),
+  )
+  const has = (tone: Tone): TaskStanding | undefined => tasks.find((task) => task.tone === tone)
+  const [failed, waiting, state] = [has('bad'), has('wait'), row.Update?.State]
+  const seen: readonly (Standing | false | undefined)[] = [
+    failed && {
+      tone: 'bad',
+      word: failed.word === 'node is down' ? 'on a node that is down' : 'has failed',
+    },
+    waiting && { tone: 'wait', word: waiting.row.NodeID === '' ? 'waits for a node' : 'waits' },
+    state === 'updating' && { tone: 'move', word: 'updating' },
+    state === 'rollback_started' && { tone: 'move', word: 'rolling back' },
+    has('move') && { tone: 'move', word: 'starting' },
+  ]
+  return worstFirst([...told, ...seen.filter((each) => typeof each === 'object')])[0] ?? well
+}
+
+/** The cause, and what follows from it. */
+export function partsOf(condition: ConditionRow): readonly ConsequenceRow[] {
+  return [condition, ...condition.Follows]
+}
+
+/** Those of one tone keep their order. */
+export function worstFirst<T extends { readonly tone: Tone }>(all: readonly T[]): readonly T[] {
+  const byTone = [...Map.groupBy(all, ({ tone }) => tone)]
+  return byTone.sort(([a], [b]) => rankOf(a) - rankOf(b)).flatMap(([, some]) => some)
+}
+
+export function findService({ services }: Standings, name: string): ServiceStanding | undefined {
+  return [...services.values()].find(({ row }) => row.Name === name)
+}
+
+export function findNode({ nodes }: Standings, reference: string): NodeStanding | undefined {
+  return nodes.get(reference) ?? [...nodes.values()].find(({ row }) => row.Name === reference)
+}
