@@ -15,6 +15,7 @@ import type { LocalCommands } from './cli/cli.ts'
 import { type CliCommand, type CommandContext, exactly, none } from './cli/command.ts'
 import { hostDefault } from './cli/daemon-host.ts'
 import { checkFlagVersions } from './cli/flag-versions.ts'
+import { listFormatFlag } from './cli/flags/common-flags.ts'
 import type { Flag, FlagValues } from './cli/flags/flags.ts'
 import { parseNodeAddress } from './cli/flags/swarm.ts'
 import { writeLine } from './cli/messages.ts'
@@ -209,6 +210,35 @@ const doctorRow: CliCommand = {
   },
 }
 
+/** A client of any agent; it is here because it calls the doctor where that of this machine does not answer. */
+const statusRow: CliCommand = {
+  type: 'command',
+  name: 'status',
+  usage: '[OPTIONS]',
+  short: 'Say what is wrong in the cluster, and what helps; exit code 1 if anything is',
+  arguments: none,
+  flags: [
+    listFormatFlag,
+    { name: 'quiet', short: 'q', kind: 'bool', help: 'Only set the exit code' },
+  ],
+  run: async (call) => {
+    const { showStatus } = await import('./cli/status/status.ts')
+    return showStatus(call, () => examineWithoutAgent(call))
+  },
+}
+
+/** What the doctor finds, if the agent that does not answer is one of this machine. */
+async function examineWithoutAgent(call: CommandContext): Promise<string> {
+  if (!call.api.host.startsWith('unix://')) return ''
+  const { parseDaemonConfig, formatDaemonFlags } = await import('./base/config.ts')
+  const { findingsWithoutAgent, formatFindings } = await import('./doctor/doctor.ts')
+  const config = parseDaemonConfig(
+    formatDaemonFlags({ socket: call.api.host.slice('unix://'.length) }),
+  )
+  const findings = await findingsWithoutAgent(await placesOf(config))
+  return findings.length === 0 ? '' : formatFindings(findings)
+}
+
 async function placesOf(config: DaemonConfig): Promise<DoctorPlaces> {
   const { parseHostPort } = await import('./base/addresses.ts')
   const { initKind } = await import('./daemon/boot-service.ts')
@@ -278,6 +308,7 @@ export const localCommands: LocalCommands = [
   uninstallRow,
   stopRow,
   doctorRow,
+  statusRow,
   uiRow,
   licensesRow,
   dialStdioRow,

@@ -117,7 +117,14 @@ export const mayImport: Readonly<Record<string, readonly string[]>> = {
   ],
   'agent/ui': ['core/*', 'agent/base'],
   'agent/cli': ['core/*', 'agent/base', 'agent/ui'],
-  'agent/doctor': ['core/base', 'net/linux', 'agent/base', 'agent/cli', 'agent/containers'],
+  'agent/doctor': [
+    'core/base',
+    'core/object',
+    'net/linux',
+    'agent/base',
+    'agent/cli',
+    'agent/containers',
+  ],
   'agent/daemon': ['core/*', 'net/*', 'agent/*'],
   agent: ['core/*', 'net/*', 'agent/*'],
 }

@@ -6,8 +6,9 @@ import type { ClusterId, NodeId, TaskId } from '../../core/base/id.ts'
 import type { Command, CommandAnswer } from '../../core/command/command.ts'
 import type { OverlayState } from '../../core/dispatch/overlay.ts'
 import type { Cluster } from '../../core/object/cluster.ts'
-import type { ManagerStatus } from '../../core/object/node.ts'
+import type { ManagerStatus, Node } from '../../core/object/node.ts'
 import type { NodePorts } from '../../core/object/port-report.ts'
+import type { Task } from '../../core/object/task.ts'
 import type { Applied } from '../../core/store/change.ts'
 import type { View } from '../../core/store/view.ts'
 import type { Metric } from '../base/metrics.ts'
@@ -35,6 +36,10 @@ export interface ControlApi {
    * Throws `not-in-swarm`, `not-a-manager`, `locked`.
    */
   readonly stale: () => { readonly view: View; readonly ageMs: number }
+  /** The leader's clocks as of the last read: the cluster's, which objects bear, and its host's. Throws the same. */
+  readonly leaderTime: () => { readonly nowMs: number; readonly wallMs: number }
+  /** What this machine knows of itself, in a cluster or not. `isExamined`: the doctor looks now, at all. */
+  readonly own: (how: { readonly isExamined: boolean }) => OwnNode
   /** Resolves when committed. Throws the same, and whatever the command breaks. */
   readonly submit: (command: Command) => Promise<CommandAnswer>
   /** POST /swarm/init. Resolves to the node's id. */
@@ -118,6 +123,14 @@ export interface ControlApi {
   readonly connectContainer: (request: ConnectRequest) => Promise<void>
   /** Takes it away from there. */
   readonly disconnectContainer: (request: DisconnectRequest) => Promise<void>
+}
+
+export interface OwnNode {
+  /** As far as it knows: what managers say of it is left at its default. */
+  readonly node: Node
+  readonly tasks: readonly Task[]
+  /** For how long no manager has answered; undefined while one does, and without a cluster. */
+  readonly cutOffMs: number | undefined
 }
 
 export interface TrustRootFacts {

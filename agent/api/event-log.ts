@@ -1,19 +1,27 @@
 // Event log: what changed in the cluster, in the words of `docker events`. Keeps the last 256 (as
 // the engine does for its own) for `--since`, and calls listeners for each new one.
 
+import { CodedError } from '../../core/base/error.ts'
 import type { Node } from '../../core/object/node.ts'
 import type { ClusterObject } from '../../core/object/object.ts'
 import type { Service } from '../../core/object/service.ts'
+import {
+  describeHappening,
+  type TaskAction,
+  type TaskHappening,
+  TaskHistory,
+} from '../../core/status/task-event.ts'
 import type { Applied } from '../../core/store/change.ts'
 import type { QueryFilters } from '../../core/store/query.ts'
 import { matchesExactly, matchesLabels, matchesPrefix } from '../../core/store/query.ts'
+import { localOffsetMs } from '../base/time-zones.ts'
 import type { ControlApi } from './backend.ts'
 
 export type EventAction = 'create' | 'update' | 'remove'
 
 export interface ClusterEvent {
-  readonly type: 'service' | 'node' | 'network' | 'secret' | 'config'
-  readonly action: EventAction
+  readonly type: 'service' | 'node' | 'network' | 'secret' | 'config' | 'task'
+  readonly action: EventAction | TaskAction
   readonly id: string
   readonly attributes: Readonly<Record<string, string>>
   readonly atMs: number
@@ -24,21 +32,34 @@ export interface EventLog {
   readonly start: () => void
   readonly stop: () => void
   /** Those kept, oldest first. */
-  readonly recent: () => readonly ClusterEvent[]
+  readonly recent: (kinds?: EventKinds) => readonly ClusterEvent[]
   /** Calls the listener with each new event; returns how to stop. */
-  readonly listen: (listener: (event: ClusterEvent) => void) => () => void
+  readonly listen: (listener: (event: ClusterEvent) => void, kinds?: EventKinds) => () => void
+}
+
+/** Docker has no events of tasks, so only who asks for them gets them. As many of them are kept, apart. */
+export interface EventKinds {
+  readonly hasTasks: boolean
 }
 
 /** Events kept for `--since`. */
 const eventsKept = 256
 
 /** A log of what the backend says has changed. */
-export function createEventLog(backend: Pick<ControlApi, 'watch' | 'nowMs'>): EventLog {
+export function createEventLog(backend: Pick<ControlApi, 'watch' | 'nowMs' | 'stale'>): EventLog {
   const kept: ClusterEvent[] = []
   const listeners = new Set<(event: ClusterEvent) => void>()
+  const tasks = new TaskHistory(eventsKept)
+  const taskListeners = new Set<(event: ClusterEvent) => void>()
   let unwatch: (() => void) | undefined
   const take = (applied: readonly Applied[]): void => {
     for (const one of applied) {
+      const happening = tasks.take(one)
+      if (happening !== undefined && taskListeners.size > 0) {
+        for (const event of taskEvents(backend, [happening])) {
+          for (const listener of [...taskListeners]) listener(event)
+        }
+      }
       const event = eventOf(one, backend.nowMs())
       if (event === undefined) continue
       kept.push(event)
@@ -54,11 +75,37 @@ export function createEventLog(backend: Pick<ControlApi, 'watch' | 'nowMs'>): Ev
       unwatch?.()
       unwatch = undefined
     },
-    recent: () => [...kept],
-    listen: (listener) => {
+    recent: (kinds) =>
+      kinds?.hasTasks === true
+        ? [...kept, ...taskEvents(backend, tasks.recent())].sort((a, b) => a.atMs - b.atMs)
+        : [...kept],
+    listen: (listener, kinds) => {
       listeners.add(listener)
-      return () => void listeners.delete(listener)
+      if (kinds?.hasTasks === true) taskListeners.add(listener)
+      return () => {
+        listeners.delete(listener)
+        taskListeners.delete(listener)
+      }
     },
+  }
+}
+
+/** None where this node is no manager, or no more. */
+function taskEvents(
+  backend: Pick<ControlApi, 'nowMs' | 'stale'>,
+  happenings: readonly TaskHappening[],
+): readonly ClusterEvent[] {
+  try {
+    const { view } = backend.stale()
+    const nowMs = backend.nowMs()
+    const circumstances = { nowMs, utcOffsetMs: localOffsetMs(nowMs) }
+    return happenings.map((happening) => ({
+      ...{ type: 'task', id: happening.id, atMs: happening.atMs },
+      ...describeHappening(view, happening, circumstances),
+    }))
+  } catch (error) {
+    if (error instanceof CodedError) return []
+    throw error
   }
 }
 
@@ -157,8 +204,10 @@ export function isWanted(event: ClusterEvent, filters: QueryFilters): boolean {
     matchesExactly(filters, 'event', event.action) &&
     matchesExactly(filters, 'type', event.type) &&
     matchesExactly(filters, 'scope', 'swarm') &&
-    nameFilters.every(
-      (key) => matchesPrefix(filters, key, event.id) || matchesPrefix(filters, key, name),
+    nameFilters.every((key) =>
+      event.type === 'task' && (key === 'service' || key === 'node')
+        ? matchesExactly(filters, key, event.attributes[key] ?? '')
+        : matchesPrefix(filters, key, event.id) || matchesPrefix(filters, key, name),
     ) &&
     matchesExactly(filters, 'image', event.id) &&
     matchesLabels(filters, 'label', event.attributes)

@@ -10,7 +10,8 @@
 import { CodedError } from '../../core/base/error.ts'
 import { parseFilters, type QueryFilters } from '../../core/store/query.ts'
 import type { ClusterRequestContext } from './cluster-context.ts'
-import { type ClusterEvent, formatEvent, isWanted } from './event-log.ts'
+import { type ClusterEvent, type EventKinds, formatEvent, isWanted } from './event-log.ts'
+import { readFlag } from './request-context.ts'
 import { pathForEngine } from './version.ts'
 
 /** Longest line of the engine; its events are some 500 bytes, labels and all. */
@@ -28,7 +29,7 @@ const timerMsMax = 2 ** 31 - 1
 /** What a slow client may leave unread before it is cut off. */
 const unreadBytesMax = 4 * 1024 * 1024
 
-/** GET /events. Throws bad-request for unreadable times and filters. */
+/** GET /events; with `tasks=true` also what happens to tasks. Throws bad-request for unreadable times and filters. */
 export async function streamEvents(call: ClusterRequestContext): Promise<void> {
   const since = readTime(call, 'since')
   const until = readTime(call, 'until')
@@ -39,15 +40,16 @@ export async function streamEvents(call: ClusterRequestContext): Promise<void> {
     )
   }
   const filters = parseFilters(call.query.get('filters') ?? undefined)
+  const kinds = { hasTasks: readFlag(call, 'tasks') }
   const nowMs = call.api.backend.nowMs()
   const isPast = until !== undefined && until <= nowMs
 
-  const merge = startMerge(call, pastEvents(call, { filters, since, until }))
+  const merge = startMerge(call, pastEvents(call, { filters, since, until, kinds }))
   const stopListening = isPast
     ? undefined
     : call.api.events.listen((event) => {
         if (isWanted(event, filters)) merge.take(event)
-      })
+      }, kinds)
   const timer =
     until === undefined || isPast
       ? undefined
@@ -87,13 +89,14 @@ function pastEvents(
     readonly filters: QueryFilters
     readonly since: number | undefined
     readonly until: number | undefined
+    readonly kinds: EventKinds
   },
 ): readonly ClusterEvent[] {
-  const { filters, since, until } = asked
+  const { filters, since, until, kinds } = asked
   // As with Docker, `until` alone replays all that is kept.
   if (since === undefined && until === undefined) return []
   return call.api.events
-    .recent()
+    .recent(kinds)
     .filter((event) => event.atMs >= (since ?? 0) && event.atMs <= (until ?? Infinity))
     .filter((event) => isWanted(event, filters))
 }

@@ -8,7 +8,7 @@ import { CodedError } from '../../core/base/error.ts'
 import type { View } from '../../core/store/view.ts'
 import type { ClusterRequestContext } from './cluster-context.ts'
 
-const staleHeader = 'Skep-Stale'
+export const staleHeader = 'Skep-Stale'
 const waitedFor: readonly string[] = ['no-leader', 'timeout']
 
 /** A view for reading. Throws what Backend.read throws; `unavailable` if none is up to date. */

@@ -88,6 +88,11 @@ export const routes: readonly Route<Shared>[] = [
     handle: async (call) => (await figures()).showFigures(call),
   },
   { method: 'GET', path: '/skep/nodes/{id}/logs', handle: nodeLog },
+  {
+    method: 'GET',
+    path: '/skep/overview',
+    handle: async (call) => (await import('./overview.ts')).showOverview(call),
+  },
   { method: 'GET', path: '/skep/profile', handle: profileAgent },
   { method: 'GET', path: '/skep/logins', handle: listLogins },
   { method: 'POST', path: '/skep/logins/create', handle: createLogin },

@@ -3,6 +3,7 @@
 import { isDirty } from '../../core/control/slots.ts'
 import type { Task } from '../../core/object/task.ts'
 import { formatTask } from '../../core/spec/task-json.ts'
+import { shownError } from '../../core/status/task-words.ts'
 import { findTask, parseFilters, tasksOf } from '../../core/store/query.ts'
 import type { View } from '../../core/store/view.ts'
 import type { ClusterRequestContext } from './cluster-context.ts'
@@ -32,17 +33,7 @@ export async function inspectTask(call: ClusterRequestContext): Promise<void> {
 }
 
 function format(view: View, task: Task): unknown {
-  return formatTask(withDeafPorts(view, task), (id) => view.get('network', id))
-}
-
-/** A task that runs where nobody listens on a published port of its service shows that as its error. */
-function withDeafPorts(view: View, task: Task): Task {
-  const { status, nodeId } = task
-  if (nodeId === undefined || status.state !== 'running') return task
-  const deaf = view.get('node', nodeId)?.description?.deafPorts ?? []
-  const own = deaf.filter(({ port, protocol }) =>
-    task.ports.some((each) => each.publishedPort === port && each.protocol === protocol),
-  )
-  if (own.length === 0) return task
-  return { ...task, status: { ...status, error: own.map(({ reason }) => reason).join('; ') } }
+  const error = shownError(view, task)
+  const shown = error === undefined ? task : { ...task, status: { ...task.status, error } }
+  return formatTask(shown, (id) => view.get('network', id))
 }

@@ -16,6 +16,11 @@ export const zoneOffset: ZoneOffset = (zone, atMs) => {
   return sign === '-' ? -ms : ms
 }
 
+/** How far ahead of UTC the clocks of this machine are. */
+export function localOffsetMs(atMs: number): number {
+  return 0 - new Date(atMs).getTimezoneOffset() * 60_000
+}
+
 function formatOf(zone: string): Intl.DateTimeFormat | undefined {
   const key = zone.toLowerCase()
   const known = formats.get(key)

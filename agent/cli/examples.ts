@@ -41,7 +41,12 @@ const examples: Readonly<Record<string, readonly string[]>> = {
   daemon: ['daemon', 'daemon --state-dir /srv/skep --listen-addr 0.0.0.0:2377'],
   doctor: ['doctor', 'doctor --save report.tar.gz'],
   exec: ['exec web.1 ps', 'exec --interactive --tty web.1 sh'],
-  events: ['events', 'events --since 10m --filter type=service', "events --format '{{json .}}'"],
+  events: [
+    'events',
+    'events --tasks --since 1h',
+    'events --since 10m --filter type=service',
+    "events --format '{{json .}}'",
+  ],
   'host ca': ['host ca'],
   'host inspect': [
     'host inspect shop.example',
@@ -131,6 +136,7 @@ const examples: Readonly<Record<string, readonly string[]>> = {
   'stack ps': ['stack ps shop', 'stack ps --filter desired-state=running shop'],
   'stack rm': ['stack rm shop'],
   'stack services': ['stack services shop'],
+  status: ['status', 'status --quiet', "status --format '{{.Kind}} {{.Subject}}'"],
   stop: ['stop'],
   'swarm ca': ['swarm ca', 'swarm ca --rotate'],
   'swarm init': ['swarm init', 'swarm init --advertise-addr eth0'],

@@ -25,6 +25,7 @@ import type {
   JoinCall,
   LocalState,
   LogFollower,
+  OwnNode,
   RecoverCall,
   RestoreCall,
   TaskLogEntry,
@@ -39,6 +40,7 @@ import type { RecentLog } from '../base/recent-log.ts'
 import { version } from '../base/version.ts'
 import type { LogOptions } from '../containers/executor.ts'
 import type { ConnectRequest, DisconnectRequest } from '../containers/standalone-endpoint.ts'
+import type { MachineWatch } from '../doctor/machine-watch.ts'
 import { makeBackup } from '../node/backup.ts'
 import type { InitRequest, RecoveryPlan } from '../node/requests.ts'
 import { swarmTexts } from '../node/swarm-texts.ts'
@@ -47,6 +49,7 @@ import { formatUnlockKey, makeUnlockKey, parseUnlockKey } from '../storage/keyst
 import type { Embedded } from './embedded.ts'
 import type { LocalNode } from './local-node.ts'
 import { nodeMetrics } from './metrics.ts'
+import { ownNode } from './own-node.ts'
 
 /** What the kernel lacks is found by trials; clients that look each second shall not repeat them. */
 const lacksKeptMs = 60_000
@@ -58,6 +61,7 @@ export interface LocalControlApiOptions {
   /** Absent with Docker. */
   readonly embedded?: Pick<Embedded, 'lacks' | 'rest'> | undefined
   readonly damages: Pick<Damages, 'texts'>
+  readonly machine: MachineWatch
   readonly recentLog: RecentLog
 }
 
@@ -116,6 +120,22 @@ export class LocalControlApi implements ControlApi {
     return this.#local.member().stale()
   }
 
+  leaderTime(): ReturnType<ControlApi['leaderTime']> {
+    return this.#local.member().leaderTime()
+  }
+
+  own({ isExamined }: { readonly isExamined: boolean }): OwnNode {
+    const { machine } = this.#options
+    const found = isExamined ? machine.examine(this.#warnings()) : machine.look()
+    return ownNode(this.state(), { ...this.#local.node?.own(), found })
+  }
+
+  /** Those of /info that the description of a node does not have anyway. */
+  #warnings(): readonly string[] {
+    const lacks = this.kernelLacks().filter((text) => !text.startsWith('No overlay networks'))
+    return [...this.damages(), ...lacks]
+  }
+
   async submit(command: Parameters<ControlApi['submit']>[0]): ReturnType<ControlApi['submit']> {
     const node = this.#local.member()
     const answer = await node.submit(command)
@@ -155,11 +175,12 @@ export class LocalControlApi implements ControlApi {
 
   async backup(unlockKey: string): Promise<BackupAnswer> {
     const node = this.#local.member()
+    // First: the cluster notes a backup as it begins.
+    const given = unlockKey === '' ? undefined : parseUnlockKey(unlockKey)
     const parts = await node.backup()
     const inUse = node.stale().view.cluster()?.unlockKey
-    const isGiven = unlockKey !== ''
-    const key = isGiven ? parseUnlockKey(unlockKey) : (inUse ?? makeUnlockKey())
-    const isNew = !isGiven && inUse === undefined
+    const key = given ?? inUse ?? makeUnlockKey()
+    const isNew = given === undefined && inUse === undefined
     return { bytes: makeBackup(parts, key), ...(isNew ? { unlockKey: formatUnlockKey(key) } : {}) }
   }
 

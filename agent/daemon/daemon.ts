@@ -14,12 +14,14 @@ import type { RecentLog } from '../base/recent-log.ts'
 import { version } from '../base/version.ts'
 import { createDockerExecutor } from '../containers/docker/docker-executor.ts'
 import { dockerImageExchange } from '../containers/docker/lazy-image-exchange.ts'
+import { createMachineWatch } from '../doctor/machine-watch.ts'
 import { eraseUnfinished, loadIdentity } from '../keys/identity.ts'
 import type { NodeOptions } from '../node/node-options.ts'
 import { type Damages, isUnreadable } from '../storage/damage.ts'
 import { realDisk } from '../storage/disk.ts'
 import { DurableFiles } from '../storage/durable-files.ts'
 import { openStateFolder } from '../storage/state-folder.ts'
+import { initKind } from './boot-service.ts'
 import { LocalControlApi } from './control-api.ts'
 import type { Embedded } from './embedded.ts'
 import { loadKernelModules } from './kernel-modules.ts'
@@ -45,6 +47,9 @@ export interface DaemonOptions {
 /** For an engine that does not answer: the unit (service-unit.ts) gives the agent 90 s in all. */
 const stopMsMax = 80_000
 
+/** Where Docker keeps images unless it is told otherwise; they may be on a disk of their own. */
+const dockerFolders = ['/var/lib/docker', '/var/lib/containerd']
+
 /** Starts everything; resolves when the API answers. */
 export async function startDaemon(options: DaemonOptions): Promise<Daemon> {
   const { config, clock, log, recentLog } = options
@@ -60,9 +65,24 @@ export async function startDaemon(options: DaemonOptions): Promise<Daemon> {
     kind === 'embedded'
       ? await (await import('./embedded.ts')).openEmbedded({ config, clock, log, damages })
       : undefined
-  const local = new LocalNode(nodeOptions(options, { damages, embedded, files }))
+  const machine = createMachineWatch({
+    ...{ stateFolder: config.stateFolder, init: initKind(), clock },
+    otherFolders: kind === 'docker' ? dockerFolders : [],
+  })
+  const local = new LocalNode({
+    ...nodeOptions(options, { damages, embedded, files }),
+    machine: machine.look,
+  })
   await local.resume()
-  const backend = new LocalControlApi({ config, clock, local, embedded, damages, recentLog })
+  const backend = new LocalControlApi({
+    config,
+    clock,
+    local,
+    embedded,
+    damages,
+    machine,
+    recentLog,
+  })
   mkdirSync(dirname(config.socketPath), { recursive: true })
   const server = createApiServer({
     backend,
@@ -134,7 +154,7 @@ function nodeOptions(
     readonly embedded: Embedded | undefined
     readonly files: DurableFiles
   },
-): Omit<NodeOptions, 'onApplied'> {
+): Omit<NodeOptions, 'onApplied' | 'machine'> {
   const { stateFolder, socketPath, engineSocket, markBit } = config
   const volumeMemory = { path: join(stateFolder, 'worker/volumes.json'), files }
   return {

@@ -3,12 +3,13 @@
 
 import { gzipSync } from 'node:zlib'
 import { CodedError, reasonOf } from '../../core/base/error.ts'
+import type { Finding } from '../../core/object/node.ts'
 import { readText } from '../base/unix-http.ts'
 import type { ApiClient } from '../cli/api.ts'
 import type { CommandContext } from '../cli/command.ts'
 import { writeLine } from '../cli/messages.ts'
 import { tarEnd, tarFile } from '../containers/images/tar-writer.ts'
-import { examine, type Finding } from './examine.ts'
+import { examine } from './examine.ts'
 import { readMachineFacts, type Whereabouts } from './machine-facts.ts'
 
 export type DoctorPlaces = Omit<Whereabouts, 'agentWarnings'>
@@ -31,6 +32,11 @@ export async function runDoctor(call: CommandContext, places: DoctorPlaces): Pro
     writeLine(call.io.stderr, `Saved ${path}: versions, settings, log and states, no secrets.`)
   }
   return findings.length === 0 ? 0 : 1
+}
+
+/** For `agent status`, where no agent answers. */
+export async function findingsWithoutAgent(places: DoctorPlaces): Promise<readonly Finding[]> {
+  return examine(await readMachineFacts({ ...places, agentWarnings: [] }))
 }
 
 /** For those who start an agent here: the worst, if it will keep something from working. */

@@ -1,6 +1,8 @@
 // What a machine lacks, or has in the way of an agent: a table of rules over what machine-facts.ts has read.
 // Each finding names the one command that helps. Rules stand in the order of what they cost their owner.
 
+import type { Finding } from '../../core/object/node.ts'
+
 /** What is looked at. Absent: it cannot be told here, which is no finding. */
 export interface MachineFacts {
   readonly isRoot: boolean
@@ -35,13 +37,6 @@ export interface MachineFacts {
   readonly agent: 'absent' | 'answers' | 'silent'
   /** What a running agent warns of, as `agent info` shows it. */
   readonly agentWarnings: readonly string[]
-}
-
-export interface Finding {
-  /** A fault keeps the agent, or containers, from working; a limit takes something from them. */
-  readonly level: 'fault' | 'limit'
-  readonly text: string
-  readonly remedy: string
 }
 
 type Rule = (facts: MachineFacts) => Finding | undefined

@@ -34,26 +34,35 @@ export async function readMachineFacts(at: Whereabouts): Promise<MachineFacts> {
   const hasAgent = await isListening(at.agentSocket)
   const hasDocker = await isListening(at.dockerSocket)
   const holder = hasAgent ? undefined : findPortHolder(at.port)
+  return {
+    ...readLastingFacts(at.stateFolder),
+    isRoot: process.getuid?.() === 0,
+    init: at.init,
+    ...(holder === undefined ? {} : { portHolder: { port: at.port, ...holder } }),
+    closedPorts: closed(at.port),
+    docker: presence(isDockerThere, hasDocker),
+    agent: presence(isAgentThere, hasAgent),
+    agentWarnings: at.agentWarnings,
+  }
+}
+
+/** Those that hold whoever asks and whatever runs; a running agent reads them now and then. */
+export function readLastingFacts(
+  stateFolder: string,
+): Omit<MachineFacts, 'isRoot' | 'init' | 'closedPorts' | 'docker' | 'agent' | 'agentWarnings'> {
   const clock = isClockSynchronized()
   const folder = `/lib/modules/${release()}`
   return {
-    isRoot: process.getuid?.() === 0,
     kernel: release(),
     hostname: hostname(),
     hasModules: existsSync(folder),
     missingModules: modules.filter((name) => !hasModule(name, folder)),
     missingControllers: missingControllers(),
     isRaspberryPi: readTextIfAny('/proc/device-tree/model').startsWith('Raspberry Pi'),
-    init: at.init,
     ...(clock === undefined ? {} : { isClockSynchronized: clock }),
     hasDefaultRoute: hasDefaultRoute(),
     hasNameserver: /^\s*nameserver\s+\S/m.test(readTextIfAny('/etc/resolv.conf')),
-    disk: diskOf(at.stateFolder),
-    ...(holder === undefined ? {} : { portHolder: { port: at.port, ...holder } }),
-    closedPorts: closed(at.port),
-    docker: presence(isDockerThere, hasDocker),
-    agent: presence(isAgentThere, hasAgent),
-    agentWarnings: at.agentWarnings,
+    disk: diskOf(stateFolder),
   }
 }
 

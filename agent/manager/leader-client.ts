@@ -27,7 +27,16 @@ export interface LeaderClientOptions {
   readonly leader: () => Leader
   /** On the leader: the members of raft that have answered lately. */
   readonly reachable: () => readonly string[]
+  /** The cluster's time at a time of this host. */
+  readonly clusterMs: (hostMs: number) => number
   readonly clock: Clock
+}
+
+export interface LeaderTime {
+  /** By the cluster's clock, which objects bear. */
+  readonly nowMs: number
+  /** By the clock of the leader's host. */
+  readonly wallMs: number
 }
 
 /** How long to wait for a leader, and for its answer. */
@@ -44,6 +53,8 @@ export class LeaderClient {
   #lostAtMs: number | undefined
   /** Members of raft that have answered their leader, as of the last read. */
   #reachable: readonly string[] | undefined
+  /** How far another leader's clocks are ahead of the steady one here, as of the last read. */
+  #ahead: LeaderTime | undefined
 
   constructor(options: LeaderClientOptions) {
     this.#options = options
@@ -88,6 +99,7 @@ export class LeaderClient {
       async (leaderId) => {
         const reply = await this.#requestIndex(leaderId)
         this.#reachable = readList(reply, 'reachable', { max: 100, item: String })
+        this.#takeTime(reply)
         await host.applied(readCount(reply, 'index'))
         return host.view
       },
@@ -101,6 +113,17 @@ export class LeaderClient {
     const lostAtMs = this.#lostAtMs
     const ageMs = lostAtMs === undefined ? 0 : Math.round(clock.steadyMs() - lostAtMs)
     return { view: host.view, ageMs }
+  }
+
+  /** What the leader's clocks show now; this host's own while it has not said, as an older one does not. */
+  leaderTime(): LeaderTime {
+    const { leader, clock, clusterMs } = this.#options
+    if (this.#ahead === undefined || leader().type === 'self') {
+      const wallMs = clock.nowMs()
+      return { nowMs: clusterMs(wallMs), wallMs }
+    }
+    const steadyMs = Math.round(clock.steadyMs())
+    return { nowMs: steadyMs + this.#ahead.nowMs, wallMs: steadyMs + this.#ahead.wallMs }
   }
 
   /** Another leader, or none. */
@@ -136,10 +159,16 @@ export class LeaderClient {
         handle: async () => {
           this.#checkLeads()
           const { host, reachable } = this.#options
-          return { index: await host.readIndex(), reachable: reachable() }
+          return { index: await host.readIndex(), reachable: reachable(), ...this.leaderTime() }
         },
       },
     },
+  }
+
+  #takeTime({ nowMs, wallMs }: Fields): void {
+    const steadyMs = Math.round(this.#options.clock.steadyMs())
+    const isTold = typeof nowMs === 'number' && typeof wallMs === 'number'
+    this.#ahead = isTold ? { nowMs: nowMs - steadyMs, wallMs: wallMs - steadyMs } : undefined
   }
 
   /** Does it here or there, again as long as it was certainly not done. */

@@ -172,6 +172,7 @@ export class Manager {
     })
     this.leaderClient = new LeaderClient({
       ...{ host: this.host, leader, clock, peers },
+      clusterMs: (hostMs) => machine.clusterMs(hostMs),
       reachable: () => {
         const { members } = machine.raft.membership
         return members.map(({ id }) => id).filter((id) => machine.isReachable(id))

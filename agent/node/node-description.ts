@@ -1,11 +1,13 @@
 // Node description: what a node says of itself when it opens a session: its engine, the networks of its
-// machine, the published ports that it cannot listen on. Where one of them changes the session is opened
+// machine, the published ports that it cannot listen on, a full disk, what the doctor finds.
+// Where one of them changes the session is opened
 // anew, and so all that the managers know of a node is from one moment.
 
 import { equal } from '../../core/base/equal.ts'
 import { CodedError, reasonOf } from '../../core/base/error.ts'
 import type { Log } from '../../core/base/log-record.ts'
 import {
+  type MachineState,
   type NetworkDescription,
   type NodeDescription,
   type UnavailablePort,
@@ -23,6 +25,8 @@ export interface DescriptionKeeperOptions {
   readonly readNetwork: () => NetworkDescription
   /** Published ports as this node serves them. */
   readonly ports: () => readonly PortReport[]
+  /** Its disk and what the doctor finds: the same object while nothing is new. */
+  readonly machine: () => MachineState
   /** Where the node takes connections of others, once it does. */
   readonly listenPort: () => number | undefined
   /** The description has changed. */
@@ -53,6 +57,7 @@ export class DescriptionKeeper {
   #fault: string | undefined
   #network: NetworkDescription | undefined
   #isNetworkUnread = false
+  #machine: MachineState | undefined
   #unavailablePorts: readonly UnavailablePort[] = []
   #cancelFault: (() => void) | undefined
   #cancelNetworkCheck: (() => void) | undefined
@@ -69,8 +74,20 @@ export class DescriptionKeeper {
     if (this.#network === undefined) return undefined
     const ports = unavailablePorts(this.#options.ports())
     this.#unavailablePorts = ports
+    this.#machine = this.#options.machine()
     const description = {
-      ...{ ...this.#engine, network: this.#network },
+      ...{ ...this.#engine, ...this.#machine, network: this.#network },
+      ...(ports.length === 0 ? {} : { deafPorts: ports }),
+    }
+    return { description, fault: this.#fault }
+  }
+
+  /** For who looks at this node: it asks no kernel, and does not count as told. */
+  peek(): Described | undefined {
+    if (this.#engine === undefined) return undefined
+    const ports = unavailablePorts(this.#options.ports())
+    const description = {
+      ...{ ...this.#engine, ...(this.#network === undefined ? {} : { network: this.#network }) },
       ...(ports.length === 0 ? {} : { deafPorts: ports }),
     }
     return { description, fault: this.#fault }
@@ -82,11 +99,12 @@ export class DescriptionKeeper {
     return { hostname, platform }
   }
 
-  /** Begins to watch the networks of this machine. */
+  /** Begins to watch the networks and the state of this machine. */
   start(): void {
-    const { clock, onChange } = this.#options
+    const { clock, onChange, machine } = this.#options
     this.#cancelNetworkCheck = clock.after(networkCheckMs, () => {
       if (this.#network !== undefined && !equal(this.#network, this.#readNetwork())) onChange()
+      else if (this.#machine !== undefined && this.#machine !== machine()) onChange()
       this.start()
     })
   }

@@ -2,6 +2,7 @@
 
 import type { NodeId } from '../../core/base/id.ts'
 import type { Log } from '../../core/base/log-record.ts'
+import type { MachineState } from '../../core/object/node.ts'
 import type { Applied } from '../../core/store/change.ts'
 import type { Clock } from '../base/clock.ts'
 import type { Executor } from '../containers/executor.ts'
@@ -29,6 +30,8 @@ export interface NodeOptions {
   readonly makeExecutor: (nodeId: NodeId, files: TaskFiles, neighbors: Neighbors) => Executor
   /** This machine's images, for other nodes too. */
   readonly images: LocalImages
+  /** Its disk and what the doctor finds: the same object while nothing is new. */
+  readonly machine: () => MachineState
   /** Told of what cannot be read. */
   readonly damages: Damages
   /** Told of everything that is committed. */

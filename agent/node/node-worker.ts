@@ -92,6 +92,7 @@ export class NodeWorker {
       ...{ executor, clock, log, listenPort: parts.listenPort, onChange: parts.onChange },
       readNetwork: () => readNetwork(parts.identity()),
       ports: () => this.ingress.status(),
+      machine: options.machine,
     })
     this.networks = createOverlayKeeper({
       ...{ ownId, executor, clock, log, links: createOverlayLinks() },

@@ -13,6 +13,7 @@ import type { NodeId, TaskId } from '../../core/base/id.ts'
 import type { Command, CommandAnswer } from '../../core/command/command.ts'
 import type { OverlayState } from '../../core/dispatch/overlay.ts'
 import type { ManagerStatus } from '../../core/object/node.ts'
+import type { Task } from '../../core/object/task.ts'
 import type { Restored } from '../../core/raft/types.ts'
 import type { View } from '../../core/store/view.ts'
 import type { Ingress } from '../../net/balance/ingress.ts'
@@ -31,6 +32,7 @@ import { createTrust, type Trust } from '../keys/trust.ts'
 import { certificateHandlers, createCertificateService } from '../manager/certificate-service.ts'
 import { addHandlers, type HandlerTable } from '../manager/handler-table.ts'
 import { joinAdmission, joinHandlers } from '../manager/join-service.ts'
+import type { LeaderTime } from '../manager/leader-client.ts'
 import type { Manager } from '../manager/manager.ts'
 import { ManagerLifecycle, type ManagerStart } from '../manager/manager-lifecycle.ts'
 import { createMemberTablePublisher, type MemberTablePublisher } from '../manager/member-table.ts'
@@ -43,6 +45,7 @@ import type { BackupParts } from './backup.ts'
 import { createLostNodeCaller, type LostNodeCaller } from './lost-nodes.ts'
 import { ManagerRecovery, type RecoverRequest } from './manager-recovery.ts'
 import { Membership } from './membership.ts'
+import type { Described } from './node-description.ts'
 import type { NodeOptions, NodeParts } from './node-options.ts'
 import { NodeWorker } from './node-worker.ts'
 import { createPeerAddresses, type PeerAddresses } from './peer-addresses.ts'
@@ -220,6 +223,20 @@ export class ClusterNode {
     return this.#openedManager().leaderClient.stale()
   }
 
+  /** The leader's clocks, as of the last read. Throws locked, not-a-manager. */
+  leaderTime(): LeaderTime {
+    return this.#openedManager().leaderClient.leaderTime()
+  }
+
+  /** What this node knows of itself, without any manager. */
+  own(): Partial<Described> & {
+    readonly tasks: readonly Task[]
+    readonly cutOffMs: number | undefined
+  } {
+    const { description, host } = this.#worker
+    return { ...description.peek(), tasks: host.tasks(), cutOffMs: this.#session.cutOffMs }
+  }
+
   /** The logs of tasks of the whole cluster. Throws locked, not-a-manager. */
   readLogs(
     tasks: readonly TaskId[],
@@ -286,6 +303,11 @@ export class ClusterNode {
   async backup(): Promise<BackupParts> {
     const { leaderClient, machine } = this.#openedManager()
     await leaderClient.read()
+    // Before the copy, so that a cluster that is restored knows of it. A leader that is older, or whose disk is full,
+    // refuses: that is no reason to have no backup.
+    await leaderClient.submit({ type: 'cluster.backedUp' }).catch((error: unknown) => {
+      this.#options.log('info', 'backup.not-noted', { reason: reasonOf(error) })
+    })
     const { head: snapshot, objects } = machine.copy()
     return {
       madeAtMs: this.#options.clock.nowMs(),

@@ -127,6 +127,11 @@ export class SessionClient implements LocalWorker {
     return this.#isOpen
   }
 
+  /** For how long no manager has answered; undefined while the session is open. */
+  get cutOffMs(): number | undefined {
+    return this.#isOpen ? undefined : Math.round(this.#options.clock.bootMs() - this.#answeredAtMs)
+  }
+
   /** The manager that the session is held with. */
   get gateway(): NodeId | undefined {
     return this.#isOpen ? this.#session?.gateway : undefined

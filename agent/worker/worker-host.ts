@@ -122,6 +122,11 @@ export class WorkerHost {
     this.#dispatch({ type: 'restored', nowMs: this.#nowMs(), ...memory })
   }
 
+  /** All tasks, each with what has become of it here. */
+  tasks(): readonly Task[] {
+    return this.#options.machine.tasks()
+  }
+
   /** A manager is reached, or none has been for so long. */
   setReached(isReached: boolean, silentMs: number): void {
     if (isReached) this.#dispatch({ type: 'sessionOpened', nowMs: this.#nowMs() })

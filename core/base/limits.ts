@@ -122,6 +122,13 @@ export const limits = {
   measuredTasksMax: 4_000,
   /** Services in the history of one node, 4 to 5 kB each. */
   historyServicesMax: 64,
+  /** Things that are wrong, and what follows from each, that are told; more are counted. */
+  conditionsMax: 100,
+  consequencesMax: 10,
+  /** Of a task's error in such a sentence. */
+  reasonCharactersMax: 500,
+  /** What the doctor's rules find on one machine: there are about a dozen. */
+  findingsMax: 16,
   /** Problems that one error lists; more are counted. */
   problemsMax: 20,
 } as const

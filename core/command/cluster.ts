@@ -75,6 +75,14 @@ function rotatedKey(
   return { key: next.key, formerKeys: [...formerKeys, present].slice(-limits.formerKeysMax) }
 }
 
+/** Notes the time, by which an old backup is told. */
+export function noteBackup(draft: Draft): CommandAnswer {
+  const cluster = draft.cluster()
+  if (cluster === undefined) throw new CodedError('not-found', 'cluster not found')
+  draft.put<Cluster>({ ...cluster, lastBackupMs: draft.nowMs })
+  return { id: cluster.id, warnings: [] }
+}
+
 /** One manager goes on alone: the others are workers from here on, until they join anew. */
 export function recoverCluster(
   draft: Draft,

@@ -71,6 +71,8 @@ export type Command =
        */
       readonly nextKey?: { readonly key: ClusterKey; readonly signature?: Uint8Array }
     }
+  /** A manager makes a backup now. */
+  | { readonly type: 'cluster.backedUp' }
   /** A manager goes on alone, in a new epoch; only its machine asks. */
   | {
       readonly type: 'cluster.recover'

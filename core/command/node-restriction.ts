@@ -81,6 +81,9 @@ const descriptionRules: Rules<NodeDescription, Draft> = {
   listenPort: own,
   // Routes keep networks off this node, and off no other (core/allocate/networks.ts).
   network: condensedRoutes,
+  // Shown as this node's word.
+  fullDisk: own,
+  findings: own,
   deafPorts: (ports, draft) => {
     const published = ports.filter((port) => isPublished(draft, port))
     return published.length === 0 ? undefined : published

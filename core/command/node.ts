@@ -5,7 +5,7 @@ import { equal } from '../base/equal.ts'
 import { CodedError } from '../base/error.ts'
 import type { NodeId } from '../base/id.ts'
 import { leaveVolumes } from '../control/volumes.ts'
-import { memberIdOf, type Node } from '../object/node.ts'
+import { memberIdOf, type Node, type NodeDescription, troubleKeyOf } from '../object/node.ts'
 import { validateNode } from '../spec/validate.ts'
 import type { Draft } from '../store/draft.ts'
 import { agentOf, checkLevel, levelFault } from '../store/level.ts'
@@ -194,9 +194,11 @@ export function describeNode(
     ...(description.deafPorts ?? []).map((port) => port.reason),
   ]
   const message = faults.join('; ')
+  const { troublesSinceMs: _before, ...rest } = node
   const described: Node = {
-    ...node,
+    ...rest,
     description,
+    ...troubleTimes(node, description, draft.nowMs),
     ...(command.trustedKey === undefined ? {} : { trustedKey: command.trustedKey }),
     status:
       fault === undefined
@@ -207,6 +209,21 @@ export function describeNode(
   // With a new leader all sessions open again, and most nodes are what they were.
   if (!equal(described, node)) draft.put<Node>(described)
   return { id: node.id, warnings: [] }
+}
+
+/** A node's own clock may be anywhere, and its agent forgets at each start. */
+function troubleTimes(
+  { troublesSinceMs: known }: Node,
+  { fullDisk, deafPorts = [], findings = [] }: NodeDescription,
+  nowMs: number,
+): Pick<Node, 'troublesSinceMs'> {
+  const keys = [
+    ...(fullDisk === undefined ? [] : [troubleKeyOf.disk()]),
+    ...deafPorts.map(troubleKeyOf.port),
+    ...findings.filter(({ level }) => level === 'fault').map(troubleKeyOf.finding),
+  ]
+  if (keys.length === 0) return {}
+  return { troublesSinceMs: Object.fromEntries(keys.map((key) => [key, known?.[key] ?? nowMs])) }
 }
 
 /** A node that is to be a manager says its key and address once it has them. */

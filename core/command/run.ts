@@ -14,7 +14,7 @@ import {
   keepWindow,
   retryCertificate,
 } from './certificate.ts'
-import { initCluster, recoverCluster, updateCluster } from './cluster.ts'
+import { initCluster, noteBackup, recoverCluster, updateCluster } from './cluster.ts'
 import type { Command, CommandAnswer, CommandType } from './command.ts'
 import type { CommandContext } from './context.ts'
 import { setHostLabels } from './host-labels.ts'
@@ -58,6 +58,7 @@ const runners: { readonly [Type in CommandType]: Runner<Type> } = {
   'cluster.init': initCluster,
   'cluster.update': updateCluster,
   'cluster.recover': recoverCluster,
+  'cluster.backedUp': noteBackup,
   'node.join': joinNode,
   'node.update': updateNode,
   'node.rekey': rekeyNode,

@@ -11,7 +11,7 @@ import { findWait } from './dependencies.ts'
 import { hasCompleted, isActive, putShutdown, putTask, slotsOf } from './slots.ts'
 
 /** A task that ran for so long counts as sound: its failure is a first one again. */
-const stableMs = 30_000
+export const stableMs = 30_000
 /** The delay does not grow beyond this (a policy's own delay may be longer). */
 export const delayMsMax = 60_000
 
@@ -135,6 +135,7 @@ export function decideRestart(task: Task, nowMs: number): RestartDecision {
     restarts: {
       count: isLost ? before.count : before.count + 1,
       failures: isLost ? inARow : failures + 1,
+      failingSinceMs: (inARow > 0 ? task.restarts?.failingSinceMs : undefined) ?? task.status.atMs,
       ...(windowMs > 0 && policy.maxAttempts > 0
         ? {
             // The window is one of tries: waiting for the next one does not count.

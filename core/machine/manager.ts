@@ -145,6 +145,11 @@ export class ManagerMachine {
     return this.#isReady && this.#members.isQuorate
   }
 
+  /** The cluster's time at a time of the host, as far as this manager knows: a leader does. */
+  clusterMs(hostMs: number): number {
+    return Math.max(this.#clock.nowMs, this.#clock.fromHostMs(hostMs))
+  }
+
   /** When a part wants to be woken; undefined: not by time. */
   get wakeAtMs(): number | undefined {
     const parts = [this.#controllers, this.#sessions, this.#members]

@@ -16,7 +16,7 @@ import type { Assignments } from '../dispatch/protocol.ts'
 import { RetiredKeys } from '../dispatch/retired-keys.ts'
 import { defaultClusterSpec } from '../object/defaults.ts'
 import { isLeased } from '../object/lease.ts'
-import { leftMessage, shutDownMessage } from '../object/node.ts'
+import { leftMessage, shutDownMessage, silentMessage } from '../object/node.ts'
 import { levelOfKind } from '../object/object.ts'
 import { isEnded, type TaskReport } from '../object/task.ts'
 import { timingOf } from '../object/traffic-profile.ts'
@@ -177,7 +177,7 @@ export class Sessions {
       log('warn', 'node.silent', { node: nodeId, state, silentMs })
       this.close(nodeId)
       emit({ type: 'endSession', nodeId })
-      const message = state === 'down' ? 'heartbeat failure' : 'heartbeat failure of many nodes'
+      const message = state === 'down' ? silentMessage : `${silentMessage} of many nodes`
       runOwn({ type: 'node.state', id: nodeId, state, message }, nowMs)
     }
     this.#judgeAtMs = this.#liveness.wakeAtMs(nowMs) ?? Infinity

@@ -99,6 +99,11 @@ export class WorkerMachine {
     )
   }
 
+  /** All tasks, each with what has become of it here. */
+  tasks(): readonly Task[] {
+    return [...this.#drivers.values()].map(({ task, status }) => ({ ...task, status }))
+  }
+
   /** The named volumes that are here: a session opens with them. Undefined: nobody has looked yet. */
   volumes(): NodeVolumes | undefined {
     if (this.#volumes === undefined) return undefined

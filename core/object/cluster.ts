@@ -111,6 +111,8 @@ export interface Cluster extends Meta<ClusterId> {
   readonly epoch?: ClusterEpoch
   /** What an agent must know to be a manager (core/store/level.ts); absent: 1. */
   readonly stateLevel?: number
+  /** When a manager has last made a backup. Absent: none has, or none whose leader noted it. */
+  readonly lastBackupMs?: number
   // What concerns host names stands beside the spec, and has commands of its own: a client that does not
   // know it sends a whole spec without it.
   /** Absent: `defaultAcme`. */

@@ -80,6 +80,31 @@ export interface UnavailablePort {
 /** So many are reported. */
 export const unavailablePortsMax = 32
 
+/** The fullest disk that a node's state and images lie on, as of when it last said so. */
+export interface FullDisk {
+  /** As df has it. */
+  readonly percent: number
+  readonly freeBytes: number
+}
+
+/** What a machine lacks, or has in the way of an agent. */
+export interface Finding {
+  /** A fault keeps the agent, or containers, from working; a limit takes something from them. */
+  readonly level: 'fault' | 'limit'
+  readonly text: string
+  readonly remedy: string
+}
+
+/** What each trouble of a description is known by while it lasts, whatever its numbers are. */
+export const troubleKeyOf = {
+  disk: (): string => 'disk',
+  port: ({ port, protocol }: UnavailablePort): string => `port:${port}/${protocol}`,
+  finding: ({ text }: Finding): string =>
+    `machine:${(text.toLowerCase().match(/[a-z]+/g) ?? []).join('-').slice(0, 64)}`,
+} as const
+
+export type MachineState = Pick<NodeDescription, 'fullDisk' | 'findings'>
+
 /** What a node says of itself when its session opens, and again when it changes. */
 export interface NodeDescription {
   readonly hostname: string
@@ -104,6 +129,10 @@ export interface NodeDescription {
   readonly network?: NetworkDescription
   /** Absent: none. */
   readonly deafPorts?: readonly UnavailablePort[]
+  /** Absent: it has room, or is an agent of before. */
+  readonly fullDisk?: FullDisk
+  /** The worst first. Absent: none, or an agent of before. */
+  readonly findings?: readonly Finding[]
 }
 
 export interface NodeStatus {
@@ -115,7 +144,9 @@ export interface NodeStatus {
   readonly downAtMs?: number
 }
 
-/** Message of a node that has said good-bye itself, for good. */
+/** Message of a node that is not heard any more. */
+export const silentMessage = 'heartbeat failure'
+/** Of one that has said good-bye itself, for good. */
 export const leftMessage = 'node left'
 /** Of one whose machine is switched off, or started anew. */
 export const shutDownMessage = 'machine was shut down'
@@ -148,6 +179,8 @@ export interface Node extends Meta<NodeId> {
   readonly rotation?: number
   readonly description?: NodeDescription
   readonly status: NodeStatus
+  /** Since when its description has had each trouble (`troubleKeyOf`), by the clock of the leader. Absent: none. */
+  readonly troublesSinceMs?: Readonly<Record<string, number>>
   /** The cluster's public key that its certificate is signed with, as its session has reported. */
   readonly trustedKey?: Uint8Array
   /** host:port where this manager is reached; absent on workers. */

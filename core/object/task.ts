@@ -113,6 +113,8 @@ export interface RestartHistory {
   readonly count: number
   /** Failures one after another, each soon after its start: what makes the delay grow. */
   readonly failures: number
+  /** When the first of them was; absent where an older leader has counted. */
+  readonly failingSinceMs?: number
   /** When the last restarts were, at most `maxAttempts` of them; only kept with a window. */
   readonly timesMs?: readonly number[]
 }

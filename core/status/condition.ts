@@ -24,10 +24,11 @@ export type ConditionKind =
   /** A node cannot listen on a published port. */
   | 'port'
   | 'backup'
+  /** Ends within ten days and is not renewed, or has ended. */
   | 'certificate'
-  /** Requests for a host name do not reach its service. */
+  /** Any other trouble of a host name: no certificate comes, requests reach no task. */
   | 'host'
-  /** What `agent doctor` finds on a node. */
+  /** A fault that `agent doctor` finds on a node. */
   | 'machine'
   /** A target of alerts refuses them. */
   | 'alert-target'
@@ -37,7 +38,7 @@ export type ConditionKind =
 export interface Condition extends Consequence {
   /** The message without times, counts and reasons, for headlines: "edge-3 is down". */
   readonly title: string
-  /** When it began, by the cluster's clock. It may move while the condition lasts, as old tasks are forgotten. */
+  /** When it began, by the cluster's clock. It may move while the condition lasts. */
   readonly sinceMs: number
   /** Something that should run does not (red); else that will come if nobody acts (amber). */
   readonly isUrgent: boolean
@@ -72,6 +73,28 @@ export interface Circumstances {
   readonly utcOffsetMs?: number
   /** Since when this manager has known of no leader; absent: one leads. */
   readonly leaderlessSinceMs?: number
+  /** Managers that do not answer the leader, and since when: the store does not know that one is locked. */
+  readonly silentManagers?: ReadonlyMap<NodeId, number>
+  /** The view is of the node that is asked, and no more (own-view.ts). */
+  readonly alone?: Alone
+}
+
+/** Why an agent knows only its own node. */
+export type Alone =
+  | { readonly type: 'worker' }
+  /** `addresses`: of the managers that it knows. */
+  | { readonly type: 'cut-off'; readonly sinceMs: number; readonly addresses: readonly string[] }
+  | { readonly type: 'locked'; readonly sinceMs: number }
+  | { readonly type: 'failed'; readonly sinceMs: number; readonly reason: string }
+  /** In no cluster. */
+  | { readonly type: 'outside'; readonly sinceMs: number }
+
+/** A condition as a finder gives it. */
+export interface Found extends Condition {
+  /** If one of these is found too, this one follows from the first such. */
+  readonly causeIds?: readonly string[]
+  /** Its message then. */
+  readonly asConsequence?: string
 }
 
 export interface Conditions {

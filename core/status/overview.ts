@@ -59,6 +59,8 @@ export interface NodeRow {
   readonly CPUs: number
   readonly MemoryBytes: number
   readonly AgentVersion: string
+  /** What `agent doctor` finds there that only takes something from it. Its faults are conditions. */
+  readonly Limits?: readonly { readonly Text: string; readonly Remedy: string }[]
 }
 
 export interface ServiceRow {

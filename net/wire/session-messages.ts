@@ -24,6 +24,8 @@ import { type MeshChange, noMeshChange } from '../../core/dispatch/mesh.ts'
 import { noOverlayChange, type OverlayChange } from '../../core/dispatch/overlay.ts'
 import type { Assignments } from '../../core/dispatch/protocol.ts'
 import {
+  type Finding,
+  type FullDisk,
   type GenericResource,
   type NetworkDescription,
   type NodeDescription,
@@ -342,6 +344,10 @@ function readDescription(value: unknown): NodeDescription {
   const deafPorts = readOptional(fields, 'deafPorts', () =>
     readList(fields, 'deafPorts', { max: unavailablePortsMax, item: readDeafPort }),
   )
+  const fullDisk = readOptional(fields, 'fullDisk', () => readFullDisk(fields['fullDisk']))
+  const findings = readOptional(fields, 'findings', () =>
+    readList(fields, 'findings', { max: limits.findingsMax, item: readFinding }),
+  )
   const agentCommit = readOptional(fields, 'agentCommit', () =>
     readShown(fields, 'agentCommit', textMax),
   )
@@ -377,6 +383,8 @@ function readDescription(value: unknown): NodeDescription {
     ...(stateLevel === undefined ? {} : { stateLevel }),
     ...(listenPort === undefined ? {} : { listenPort }),
     ...(deafPorts === undefined ? {} : { deafPorts }),
+    ...(fullDisk === undefined ? {} : { fullDisk }),
+    ...(findings === undefined ? {} : { findings }),
   }
   const sizeBytes = estimateSize(description)
   if (sizeBytes > descriptionBytesMax) {
@@ -390,6 +398,21 @@ function readDescription(value: unknown): NodeDescription {
 /** Reads the highest state level that an agent knows. */
 export function readLevel(fields: Fields): number {
   return readCount(fields, 'stateLevel', { min: 1, max: levelMax })
+}
+
+function readFullDisk(value: unknown): FullDisk {
+  const fields = readFields(value, 'fullDisk')
+  const percent = readCount(fields, 'percent', { min: 0, max: 100 })
+  return { percent, freeBytes: readCount(fields, 'freeBytes') }
+}
+
+function readFinding(value: unknown): Finding {
+  const fields = readFields(value, 'finding')
+  return {
+    level: readWord(fields, 'level', ['fault', 'limit']),
+    text: readShown(fields, 'text', sentenceMax),
+    remedy: readShown(fields, 'remedy', sentenceMax),
+  }
 }
 
 function readDeafPort(value: unknown): UnavailablePort {

@@ -150,8 +150,13 @@ export async function listServiceTasks(context: CommandContext): Promise<undefin
   const { api, args, flags } = context
   const found = await findServices(api, args)
   if (found.ids.length === 0) throw exitError(found.missing.join('\n'), 1)
-  await printFiltered(context, { ...filtersOf(flags.all('filter')), service: found.ids })
+  const filters = { ...filtersOf(flags.all('filter')), service: found.ids }
+  const tasks = await printFiltered(context, filters)
   if (!flags.isOn('quiet')) {
+    // Who has given a format wants that and no more.
+    if (flags.text('format') === '' && tasks.some(({ Status }) => (Status?.Err ?? '') !== '')) {
+      await (await import('../status/status.ts')).warnOfTasks(context, found.ids)
+    }
     await warnOfServicePorts(context, found.names)
     await warnOfHosts(context, found.ids, { arePortsTold: true })
   }
@@ -165,7 +170,10 @@ export async function listTasks(context: CommandContext): Promise<undefined> {
   return undefined
 }
 
-async function printFiltered(context: CommandContext, filters: FilterValues): Promise<void> {
+async function printFiltered(
+  context: CommandContext,
+  filters: FilterValues,
+): Promise<readonly TaskJson[]> {
   const nodes: string[] = []
   for (const node of filters['node'] ?? []) nodes.push(await nodeReference(context.api, node))
   const resolved = nodes.length === 0 ? filters : { ...filters, node: nodes }
@@ -173,6 +181,7 @@ async function printFiltered(context: CommandContext, filters: FilterValues): Pr
     query: { filters: formatFilters(resolved) },
   })
   await printTasks(context, tasks)
+  return tasks
 }
 
 async function findServices(

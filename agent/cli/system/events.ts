@@ -23,6 +23,7 @@ export async function showEvents({ api, flags, io }: CommandContext): Promise<un
       filters: formatFilters(filtersOf(flags.all('filter'))),
       since: time('since'),
       until: time('until'),
+      tasks: flags.isOn('tasks') ? 'true' : undefined,
     },
   })
   for await (const line of readJsonLines<EventJson>(answer.body)) {

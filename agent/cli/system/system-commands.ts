@@ -13,6 +13,7 @@ export const systemCommands: readonly CliCommand[] = [
     flags: [
       { name: 'since', kind: 'string', help: 'Show all events created since timestamp' },
       { name: 'until', kind: 'string', help: 'Stream events until this timestamp' },
+      { name: 'tasks', kind: 'bool', help: 'Show also how tasks start, wait, move and end' },
       filterFlag,
       { name: 'format', kind: 'string', help: inspectFormatHelp },
     ],

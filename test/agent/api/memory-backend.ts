@@ -3,6 +3,7 @@
 
 import type { ControlApi, LocalState, TaskLogEntry } from '../../../agent/api/backend.ts'
 import { createRecentLog } from '../../../agent/base/recent-log.ts'
+import { ownNode } from '../../../agent/daemon/own-node.ts'
 import type { InitRequest } from '../../../agent/node/requests.ts'
 import { swarmTexts } from '../../../agent/node/swarm-texts.ts'
 import { CodedError } from '../../../core/base/error.ts'
@@ -209,6 +210,11 @@ export function createMemoryBackend(): MemoryBackend {
     },
     makeJoinSecret: () => crypto.randomUUID().replaceAll('-', '').slice(0, 25),
     stale: () => ({ view: store.committed, ageMs: 0 }),
+    leaderTime: () => ({ nowMs: Date.now(), wallMs: Date.now() }),
+    own: () => {
+      const { description } = store.committed.get('node', nodeId ?? '') ?? {}
+      return ownNode(backend.state(), { ...(description && { description }), found: {} })
+    },
     trustRoot: ({ key }) => trustRootOf(key),
     issuerKey: (key) => issuerOf(key).publicKey,
     makeClusterKey: () => ({ key: makeSigningKeys() }),

@@ -35,6 +35,7 @@ interface Stage {
 function openStage(): Stage {
   const clock = manualClock()
   const client = new LeaderClient({
+    clusterMs: (hostMs) => hostMs,
     host: {
       submit: async () => ({ id: 'here', warnings: [] }),
       readIndex: async () => 7,

@@ -3,7 +3,11 @@
 import { setImmediate as turn } from 'node:timers/promises'
 import t from 'tap'
 import { DescriptionKeeper } from '../../../agent/node/node-description.ts'
-import type { NetworkDescription, NodeDescription } from '../../../core/object/node.ts'
+import type {
+  MachineState,
+  NetworkDescription,
+  NodeDescription,
+} from '../../../core/object/node.ts'
 import { systemError } from '../../../net/linux/ffi.ts'
 import { manualClock } from '../../support/memory-net.ts'
 
@@ -12,7 +16,9 @@ t.test('without descriptors the network is said to be as it was', async (t) => {
   const logged: string[] = []
   let network: NetworkDescription | undefined
   let news = 0
+  let machine: MachineState = {}
   const self = new DescriptionKeeper({
+    machine: () => machine,
     executor: { kind: 'embedded', describe: async () => ({ hostname: 'n1' }) as NodeDescription },
     readNetwork: () => {
       if (network === undefined) throw systemError('open of a netlink socket', 24)
@@ -54,4 +60,11 @@ t.test('without descriptors the network is said to be as it was', async (t) => {
   clock.advance(30_000)
   t.equal(news, 1, 'what has changed is said when it can be read')
   t.same(logged, ['node.network-unread', 'node.network-unread'], 'once for each time')
+  self.describe()
+  clock.advance(30_000)
+  t.equal(news, 1, 'a machine that is as it was is no news')
+  machine = { fullDisk: { percent: 93, freeBytes: 1e9 } }
+  clock.advance(30_000)
+  t.equal(news, 2)
+  t.same(self.describe()?.description.fullDisk, machine.fullDisk)
 })

@@ -1,0 +1,105 @@
+// Conditions: all that is wrong with a cluster, in the sentences that `agent status`, `service ps`, the page and
+// alerts share. Each finder looks at one matter; what follows from another's condition goes below that one.
+//
+// A condition is there from its first moment: how long to wait before somebody is woken is not decided here.
+
+import { limits } from '../base/limits.ts'
+import { dayMs } from '../base/time.ts'
+import type { View } from '../store/view.ts'
+import { findAgentConditions } from './agent-conditions.ts'
+import type { Circumstances, Condition, Conditions, Consequence, Found } from './condition.ts'
+import { findHostConditions } from './host-conditions.ts'
+import { findMachineConditions } from './machine-conditions.ts'
+import { findNodeConditions } from './node-conditions.ts'
+import { findServiceConditions } from './service-conditions.ts'
+
+type Finder = (view: View, circumstances: Circumstances) => readonly Found[]
+
+const finders: readonly Finder[] = [
+  findAgentConditions,
+  findNodeConditions,
+  findMachineConditions,
+  findServiceConditions,
+  findHostConditions,
+  findOldBackup,
+]
+
+/** Takes time by the number of tasks. Some conditions begin and end by the clock alone, without a change of the view. */
+export function conditionsOf(view: View, circumstances: Circumstances): Conditions {
+  const all = underCauses(finders.flatMap((find) => find(view, circumstances))).sort(byWeight)
+  return {
+    conditions: all.slice(0, limits.conditionsMax),
+    moreCount: Math.max(0, all.length - limits.conditionsMax),
+  }
+}
+
+/** Those without a cause, each with all that follows from it, however indirectly. */
+function underCauses(found: readonly Found[]): Condition[] {
+  const byId = new Map(found.map((each) => [each.id, each]))
+  const follows = Map.groupBy(found, (each) => rootOf(each, byId))
+  return [...follows].map(([root, members]) => {
+    const { causeIds: _causes, asConsequence: _words, ...condition } = root
+    const others = members.filter((each) => each !== root).sort(byWeight)
+    const all = [
+      ...root.follows,
+      ...others.flatMap((each) => [consequenceOf(each), ...each.follows]),
+    ]
+    const isUrgent = members.some((each) => each.isUrgent)
+    return { ...condition, isUrgent, follows: bounded(root, all) }
+  })
+}
+
+/** Of causes that go in a circle each is its own. */
+function rootOf(found: Found, byId: ReadonlyMap<string, Found>): Found {
+  const seen = new Set<Found>()
+  for (let at = found; !seen.has(at); ) {
+    seen.add(at)
+    const cause = at.causeIds?.map((id) => byId.get(id)).find((each) => each !== undefined)
+    if (cause === undefined) return at
+    at = cause
+  }
+  return found
+}
+
+function consequenceOf(found: Found): Consequence {
+  const { id, kind, subject, message, asConsequence = message, nodeId, serviceId } = found
+  return {
+    ...{ id, kind, subject, message: asConsequence },
+    ...(nodeId === undefined ? {} : { nodeId }),
+    ...(serviceId === undefined ? {} : { serviceId }),
+  }
+}
+
+/** What is left of the managers is never cut. */
+function bounded({ id, kind }: Found, follows: readonly Consequence[]): readonly Consequence[] {
+  const last = follows.filter((each) => each.kind === 'managers')
+  const rest = follows.filter((each) => each.kind !== 'managers')
+  if (rest.length <= limits.consequencesMax) return [...rest, ...last]
+  const subject = `${rest.length - limits.consequencesMax + 1} more things`
+  const count = { id: `${id}:rest`, kind, subject, message: `${subject} follow from it` }
+  return [...rest.slice(0, limits.consequencesMax - 1), count, ...last]
+}
+
+/** While nobody leads all else may be old, so that comes first. */
+function byWeight(a: Condition, b: Condition): number {
+  const rank = ({ kind, isUrgent }: Condition): number =>
+    kind === 'leader' || kind === 'agent' ? 0 : isUrgent ? 1 : 2
+  return rank(a) - rank(b) || a.sinceMs - b.sinceMs || (a.id < b.id ? -1 : 1)
+}
+
+const backupDaysMax = 30
+
+/** Who has never made one has other ways. */
+function findOldBackup(view: View, { nowMs }: Circumstances): readonly Found[] {
+  const atMs = view.cluster()?.lastBackupMs
+  if (atMs === undefined || nowMs - atMs < backupDaysMax * dayMs) return []
+  const subject = 'the last backup'
+  return [
+    {
+      ...{ id: 'backup', kind: 'backup', subject, title: `${subject} is old` },
+      message: `${subject} is ${Math.floor((nowMs - atMs) / dayMs)} days old`,
+      ...{ sinceMs: atMs + backupDaysMax * dayMs, isUrgent: false, follows: [] },
+      command: 'agent backup cluster.backup',
+    },
+  ]
+}

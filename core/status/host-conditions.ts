@@ -1,0 +1,97 @@
+// Host conditions: certificates that end or do not come, and names whose requests reach no task. The sentences are
+// those of `host ls`, which hold their own remedies.
+
+import { dayMs, formatDay } from '../base/time.ts'
+import { type CertificateStatus, certificateStatus } from '../control/certificate-status.ts'
+import { formatRoute } from '../object/host-labels.ts'
+import type { Service } from '../object/service.ts'
+import { isUp, listeningSettleMs } from '../object/task.ts'
+import { foreignTroubles } from '../store/foreign-hosts.ts'
+import { routePorts } from '../store/host-ports.ts'
+import { type Host, hostsOf, routesOfService } from '../store/hosts.ts'
+import type { View } from '../store/view.ts'
+import type { Circumstances, Found } from './condition.ts'
+
+/** So long before its end a certificate is somebody's business. */
+const warnMs = 10 * dayMs
+
+export function findHostConditions(view: View, circumstances: Circumstances): readonly Found[] {
+  // A worker has the labels of its tasks, and no certificates.
+  if (circumstances.alone !== undefined) return []
+  return [
+    ...[...hostsOf(view).values()].flatMap((host) => ofCertificate(view, host, circumstances)),
+    ...view.servicesWithHosts().flatMap((service) => ofRoutes(view, service, circumstances)),
+  ]
+}
+
+function ofCertificate(
+  view: View,
+  { name, routes }: Host,
+  { nowMs, wallMs = nowMs }: Circumstances,
+): readonly Found[] {
+  const status = certificateStatus(view, name, wallMs)
+  if (status.wildcard !== undefined) return []
+  const certificate = view.get('certificate', name)
+  const own = status.source === 'secret' ? certificate?.supplied : certificate?.issued
+  const endMs = status.source === 'root' ? undefined : own?.endMs
+  const isEnding = endMs !== undefined && endMs - wallMs <= warnMs
+  const sentence = status.trouble ?? (isEnding ? endingText(status, endMs) : undefined)
+  if (sentence === undefined) return []
+  // Certificates are dated by the wall clock.
+  const sinceWallMs = isEnding
+    ? Math.max(endMs - warnMs, certificate?.trouble?.sinceMs ?? 0)
+    : certificate?.trouble?.sinceMs
+  const kind = isEnding ? 'certificate' : 'host'
+  const isWithout = status.source !== 'root' && (endMs ?? 0) <= wallMs
+  const serviceId = routes.at(-1)?.service.id
+  return [
+    {
+      ...{ id: `${kind}:${name}`, kind, subject: name, message: about(name, sentence) },
+      title: `${name} ${isWithout ? 'has no valid certificate' : isEnding ? 'has a certificate that ends soon' : 'gets no new certificate'}`,
+      sinceMs:
+        sinceWallMs === undefined
+          ? (certificate?.updatedAtMs ?? nowMs)
+          : sinceWallMs + nowMs - wallMs,
+      ...{ isUrgent: isWithout, follows: [] },
+      ...(serviceId === undefined ? {} : { serviceId }),
+    },
+  ]
+}
+
+/** An authority's is renewed, or has a trouble that says why not; some are good for six days only. */
+function endingText({ source }: CertificateStatus, endMs: number): string | undefined {
+  if (source !== 'secret') return undefined
+  return `its certificate ends on ${formatDay(endMs)}: make a secret of a new one, and name that in skep.host.https`
+}
+
+/** One condition for each different sentence: the names of a service mostly share a port. */
+function ofRoutes(view: View, service: Service, { nowMs }: Circumstances): readonly Found[] {
+  const common = { kind: 'host', serviceId: service.id, follows: [] } as const
+  const startedMs = view
+    .tasksOfService(service.id)
+    .filter(isUp)
+    .reduce((first, { status }) => Math.min(first, status.runningSinceMs ?? status.atMs), nowMs)
+  const unreached = new Map<string, Found>()
+  for (const route of routesOfService(view, service)) {
+    const { trouble, mayPass, ports } = routePorts(view, { route, service })
+    if (trouble === undefined || unreached.has(trouble)) continue
+    const sinceMs = startedMs + (mayPass === true ? listeningSettleMs : 0)
+    if (sinceMs > nowMs) continue
+    const subject = formatRoute(route).replace(/\/$/, '')
+    unreached.set(trouble, {
+      ...{ ...common, id: `route:${subject}`, subject, message: about(subject, trouble), sinceMs },
+      ...{ title: `${subject} does not reach ${service.spec.name}`, isUrgent: ports.length === 0 },
+    })
+  }
+  const subject = service.spec.name
+  const unserved = foreignTroubles(view, service).map((sentence, at) => ({
+    ...{ ...common, id: `router:${service.id}:${at}`, subject, message: about(subject, sentence) },
+    ...{ title: `${subject} has a route that is not served`, isUrgent: false },
+    sinceMs: service.updatedAtMs,
+  }))
+  return [...unreached.values(), ...unserved]
+}
+
+function about(subject: string, sentence: string): string {
+  return sentence.startsWith(`${subject} `) ? sentence : `${subject}: ${sentence}`
+}

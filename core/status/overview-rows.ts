@@ -1,0 +1,154 @@
+// Overview rows: objects of the store as the overview shows them. Every field is named here, one by one: no spec, which
+// may hold passwords, goes out whole.
+
+import type { NodeId } from '../base/id.ts'
+import { limits } from '../base/limits.ts'
+import { shownText } from '../base/text.ts'
+import { isDirty, type TaskSlot } from '../control/slots.ts'
+import { updateConfigOf } from '../control/update-settings.ts'
+import { formatRoute } from '../object/host-labels.ts'
+import { hasLeft, type Node, nodeName } from '../object/node.ts'
+import type { PortConfig, Service } from '../object/service.ts'
+import { shownSlot, stateRank, type Task } from '../object/task.ts'
+import { hasVolumes } from '../object/volume.ts'
+import { routesOfService } from '../store/hosts.ts'
+import { countTasks } from '../store/query.ts'
+import type { View } from '../store/view.ts'
+import type { Condition, Consequence } from './condition.ts'
+import { downSinceMs } from './node-conditions.ts'
+import {
+  type ConditionRow,
+  type ConsequenceRow,
+  type NodeRow,
+  type PortRow,
+  type ServiceRow,
+  shortId,
+  type TaskRow,
+  type UpdateRow,
+} from './overview.ts'
+import { countNew, presentSlots } from './service-conditions.ts'
+import { imageOf, shownError, waitOf } from './task-words.ts'
+
+export function nodeRow(node: Node, leaderId: NodeId | undefined): NodeRow {
+  const { id, spec, status, description } = node
+  const limitsFound = [
+    ...(description?.findings ?? []).filter(({ level }) => level === 'limit'),
+    ...(description?.network?.missing ?? []).map((why) => ({
+      text: `no overlay networks: ${why}`,
+      remedy: '',
+    })),
+  ].map(({ text, remedy }) => ({ Text: text, Remedy: remedy }))
+  return {
+    ...{ ID: shortId(id), Name: nodeName(node), Role: id === leaderId ? 'leader' : spec.role },
+    ...{ State: status.state, Availability: spec.availability },
+    ...(status.message === undefined || status.message === '' ? {} : { Message: status.message }),
+    ...(status.state === 'down' ? { DownSinceMs: downSinceMs(node) } : {}),
+    ...(hasLeft(node) ? { HasLeft: true } : {}),
+    Address: status.address ?? '',
+    Architecture: description?.platform.architecture ?? '',
+    CPUs: (description?.resources.nanoCpus ?? 0) / 1e9,
+    MemoryBytes: description?.resources.memoryBytes ?? 0,
+    AgentVersion: description?.agentVersion ?? '',
+    ...(limitsFound.length === 0 ? {} : { Limits: limitsFound }),
+  }
+}
+
+export interface ServiceRows {
+  readonly service: ServiceRow
+  readonly tasks: readonly TaskRow[]
+}
+
+export function serviceRows(view: View, service: Service): ServiceRows {
+  const slots = presentSlots(view, service)
+  return {
+    service: serviceRow(view, service, slots),
+    tasks: slots.flatMap(shownTasks).map((task) => taskRow(view, service, task)),
+  }
+}
+
+function serviceRow(view: View, service: Service, slots: readonly TaskSlot[]): ServiceRow {
+  const { id, spec, previousSpec, endpoint, job } = service
+  const { running, desired, completed } = countTasks(view, service)
+  const limitBytes = spec.task.resources?.limits?.memoryBytes ?? 0
+  const hosts = routesOfService(view, service).map((route) => formatRoute(route).replace(/\/$/, ''))
+  const update = updateRow(service, slots)
+  return {
+    ...{ ID: shortId(id), Name: spec.name, Mode: spec.mode.type, Image: imageOf(spec.task) },
+    ...(previousSpec === undefined ? {} : { PreviousImage: imageOf(previousSpec.task) }),
+    ...{ Running: running, Desired: desired },
+    ...(job === undefined ? {} : { Completed: completed }),
+    ...(limitBytes === 0 ? {} : { MemoryLimitBytes: limitBytes }),
+    ...(hasVolumes(spec.task) ? { HasVolume: true } : {}),
+    ...(endpoint.ports.length === 0 ? {} : { Ports: endpoint.ports.map(portRow) }),
+    ...(hosts.length === 0 ? {} : { Hosts: hosts }),
+    ...(update === undefined ? {} : { Update: update }),
+  }
+}
+
+function portRow({ publishedPort = 0, targetPort, protocol, publishMode }: PortConfig): PortRow {
+  return {
+    ...{ Published: publishedPort, Target: targetPort, Protocol: protocol },
+    ...(publishMode === 'host' ? { IsHostMode: true } : {}),
+  }
+}
+
+function updateRow(service: Service, slots: readonly TaskSlot[]): UpdateRow | undefined {
+  if (service.updateStatus === undefined) return undefined
+  const { state, startedAtMs, completedAtMs, message } = service.updateStatus
+  return {
+    State: state,
+    ...(startedAtMs === undefined ? {} : { StartedMs: startedAtMs }),
+    ...(completedAtMs === undefined ? {} : { CompletedMs: completedAtMs }),
+    ...{ Done: countNew(service, slots), Total: slots.length },
+    OnFailure: updateConfigOf(service).failureAction,
+    Message: shownText(message, limits.reasonCharactersMax),
+  }
+}
+
+/** Between two tries a slot shows the failure, not the task that is only waiting for its time. */
+function shownTasks({ tasks, active }: TaskSlot): readonly Task[] {
+  const newest = active.at(-1)
+  if (newest === undefined) return tasks.slice(-1)
+  const before = tasks[tasks.indexOf(newest) - 1]
+  const hasFailed = before?.status.state === 'failed' || before?.status.state === 'rejected'
+  const isResting = newest.startAtMs !== undefined && waitOf(newest) === undefined
+  const isStarted = stateRank(newest.status.state) >= stateRank('starting')
+  return hasFailed && isResting && !isStarted ? [...active.slice(0, -1), before] : active
+}
+
+function taskRow(view: View, service: Service, task: Task): TaskRow {
+  const { state, atMs, runningSinceMs = atMs } = task.status
+  const error = shownError(view, task) ?? ''
+  return {
+    ...{ ID: shortId(task.id), Slot: shownSlot(task), NodeID: shortId(task.nodeId ?? '') },
+    SinceMs: Math.floor((state === 'running' ? runningSinceMs : atMs) / 1000) * 1000,
+    State: state,
+    ...(error === '' ? {} : { Error: shownText(error, limits.reasonCharactersMax) }),
+    ...(isDirty(service, task) ? { OldImage: imageOf(task.spec) } : {}),
+  }
+}
+
+export function conditionRow(condition: Condition): ConditionRow {
+  const { title, sinceMs, isUrgent, follows, help, command } = condition
+  return {
+    ...{ ...consequenceRow(condition), Title: title, SinceMs: sinceMs, Urgent: isUrgent },
+    Follows: follows.map(consequenceRow),
+    ...(help === undefined ? {} : { Help: help }),
+    ...(command === undefined ? {} : { Command: command }),
+  }
+}
+
+function consequenceRow({
+  id,
+  kind,
+  subject,
+  message,
+  nodeId,
+  serviceId,
+}: Consequence): ConsequenceRow {
+  return {
+    ...{ ID: id, Kind: kind, Subject: subject, Message: message },
+    ...(nodeId === undefined ? {} : { NodeID: shortId(nodeId) }),
+    ...(serviceId === undefined ? {} : { ServiceID: shortId(serviceId) }),
+  }
+}

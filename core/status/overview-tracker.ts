@@ -1,0 +1,212 @@
+// Overview tracker: the rows that readers have, and what is different from them now. It lives only while somebody looks.
+//
+//   applied -> note: which services need a look      look: their rows anew, compared -> a line of changes
+//
+// Tasks change all the time, and touch only their service. What else changes is rare, and then all is looked at.
+
+import { equal } from '../base/equal.ts'
+import type { NodeId, ServiceId } from '../base/id.ts'
+import type { Applied } from '../store/change.ts'
+import type { View } from '../store/view.ts'
+import { clusterName } from './cluster-name.ts'
+import type { Circumstances } from './condition.ts'
+import { conditionsOf } from './conditions.ts'
+import {
+  type ClusterRow,
+  type ConditionRow,
+  type NodeRow,
+  type OverviewChange,
+  type PackedTask,
+  packTask,
+  type ServiceRow,
+  shortId,
+  type TaskRow,
+} from './overview.ts'
+import { conditionRow, nodeRow, type ServiceRows, serviceRows } from './overview-rows.ts'
+import { formatAge } from './wording.ts'
+
+/** What one agent knows at one moment. */
+export interface Sight extends Circumstances {
+  readonly view: View
+  /** Of the node that answers. */
+  readonly ownName: string
+  readonly leaderId?: NodeId
+}
+
+interface Told {
+  readonly Conditions: readonly ConditionRow[]
+  readonly MoreConditions: number
+}
+
+/** Conditions, and the sentence that counts seconds without a leader, are made at most so often. */
+const conditionsMs = 1_000
+/** And at least so often: some begin and end by the clock. */
+const conditionsMsMax = 5_000
+
+export class OverviewTracker {
+  readonly #hasServices: boolean
+  #view: View | undefined
+  #nowMs = 0
+  #cluster: ClusterRow | undefined
+  #nodes: readonly NodeRow[] = []
+  readonly #services = new Map<ServiceId, ServiceRows>()
+  #told: Told = { Conditions: [], MoreConditions: 0 }
+  #toldAtMs = -Infinity
+  #toldBasis: unknown
+  #dirty: Set<ServiceId> | 'all' = 'all'
+  #areConditionsDirty = true
+
+  /** `hasServices`: false leaves out services and their tasks, for who only wants to know what is wrong. */
+  constructor({ hasServices = true } = {}) {
+    this.#hasServices = hasServices
+  }
+
+  /** The view has changed. */
+  note(applied: readonly Applied[]): void {
+    this.#areConditionsDirty = true
+    for (const { before, after } of applied) {
+      const object = after ?? before
+      if (this.#dirty === 'all') return
+      if (object?.kind === 'task') this.#dirty.add(object.serviceId)
+      else if (['node', 'service', 'cluster'].includes(object?.kind ?? '')) this.#dirty = 'all'
+    }
+  }
+
+  /** What is different since the last look; undefined: nothing. `steadyMs` is by any clock that never jumps. */
+  look(sight: Sight, steadyMs: number): OverviewChange | undefined {
+    if (sight.view !== this.#view) {
+      this.#dirty = 'all'
+      this.#areConditionsDirty = true
+    }
+    this.#view = sight.view
+    this.#nowMs = sight.nowMs
+    const change = {
+      ...this.#lookAtConditions(sight, steadyMs),
+      ...this.#lookAtNodes(sight),
+      ...(this.#hasServices ? this.#lookAtServices(sight.view) : {}),
+    }
+    return Object.keys(change).length === 0 ? undefined : { NowMs: sight.nowMs, ...change }
+  }
+
+  /** All, as of the last look. */
+  whole(): OverviewChange {
+    const services = [...this.#services.values()]
+    return {
+      ...{ NowMs: this.#nowMs, IsWhole: true },
+      ...(this.#cluster === undefined ? {} : { Cluster: this.#cluster }),
+      ...{ ...this.#told, Nodes: this.#nodes, Services: services.map(({ service }) => service) },
+      ...packed(services.map(({ service, tasks }) => [service.ID, tasks])),
+    }
+  }
+
+  #lookAtConditions(sight: Sight, steadyMs: number): Partial<OverviewChange> {
+    const { view, leaderlessSinceMs, silentManagers = [], alone } = sight
+    const basis = [leaderlessSinceMs === undefined, [...silentManagers], alone]
+    const isDirty =
+      this.#areConditionsDirty || leaderlessSinceMs !== undefined || !equal(basis, this.#toldBasis)
+    if (steadyMs - this.#toldAtMs < (isDirty ? conditionsMs : conditionsMsMax)) return {}
+    const { conditions, moreCount } = conditionsOf(view, sight)
+    const told = { Conditions: conditions.map(conditionRow), MoreConditions: moreCount }
+    const cluster = clusterRow(sight)
+    const change = {
+      ...(equal(cluster, this.#cluster) ? {} : { Cluster: cluster }),
+      ...(equal(told, this.#told) ? {} : told),
+    }
+    this.#cluster = cluster
+    this.#told = told
+    this.#toldAtMs = steadyMs
+    this.#toldBasis = basis
+    this.#areConditionsDirty = false
+    return change
+  }
+
+  #lookAtNodes({ view, leaderId }: Sight): Partial<OverviewChange> {
+    const rows = view.all('node').map((node) => nodeRow(node, leaderId))
+    const { put, gone } = difference(this.#nodes, rows)
+    this.#nodes = rows
+    return {
+      ...(put.length === 0 ? {} : { Nodes: put }),
+      ...(gone.length === 0 ? {} : { GoneNodes: gone }),
+    }
+  }
+
+  #lookAtServices(view: View): Partial<OverviewChange> {
+    const ids =
+      this.#dirty === 'all'
+        ? new Set([...this.#services.keys(), ...view.all('service').map(({ id }) => id)])
+        : this.#dirty
+    this.#dirty = new Set()
+    const Services: ServiceRow[] = []
+    const GoneServices: string[] = []
+    const tasks: [string, readonly TaskRow[]][] = []
+    const goneTasks: [string, readonly string[]][] = []
+    for (const id of ids) {
+      const service = view.get('service', id)
+      const before = this.#services.get(id)
+      if (service === undefined) {
+        if (this.#services.delete(id)) GoneServices.push(shortId(id))
+        continue
+      }
+      const rows = serviceRows(view, service)
+      this.#services.set(id, rows)
+      if (!equal(rows.service, before?.service)) Services.push(rows.service)
+      const { put, gone } = difference(before?.tasks ?? [], rows.tasks)
+      if (put.length > 0) tasks.push([shortId(id), put])
+      if (gone.length > 0) goneTasks.push([shortId(id), gone])
+    }
+    return {
+      ...(Services.length === 0 ? {} : { Services }),
+      ...packed(tasks),
+      ...(GoneServices.length === 0 ? {} : { GoneServices }),
+      ...(goneTasks.length === 0 ? {} : { GoneTasks: Object.fromEntries(goneTasks) }),
+    }
+  }
+}
+
+function clusterRow(sight: Sight): ClusterRow {
+  const { view, ownName, utcOffsetMs = 0, nowMs, leaderlessSinceMs, alone } = sight
+  const common = { AnsweredBy: ownName, UtcOffsetMs: utcOffsetMs }
+  if (alone !== undefined) {
+    const isWorker = alone.type === 'worker'
+    const hint = isWorker ? ': a manager shows the cluster' : ''
+    return {
+      ...{ Name: ownName, Scope: 'node', ...common },
+      ...(alone.type === 'cut-off' ? { IsStale: true } : {}),
+      Notice: `this is ${ownName} alone${isWorker ? ', a worker' : ''}${hint}`,
+    }
+  }
+  const lastBackupMs = view.cluster()?.lastBackupMs
+  const age = leaderlessSinceMs === undefined ? undefined : formatAge(nowMs - leaderlessSinceMs)
+  return {
+    ...{ Name: clusterName(view), Scope: 'cluster', ...common },
+    ...(age === undefined
+      ? {}
+      : { IsStale: true, Notice: `no manager leads for ${age}: this is what ${ownName} knows` }),
+    ...(lastBackupMs === undefined ? {} : { LastBackupMs: lastBackupMs }),
+  }
+}
+
+function difference<Row extends { readonly ID: string }>(
+  before: readonly Row[],
+  after: readonly Row[],
+): { readonly put: readonly Row[]; readonly gone: readonly string[] } {
+  const left = new Map(before.map((row) => [row.ID, row]))
+  const put = after.filter((row) => !equal(row, left.get(row.ID)))
+  for (const { ID } of after) left.delete(ID)
+  return { put, gone: [...left.keys()] }
+}
+
+function packed(
+  byService: readonly (readonly [string, readonly TaskRow[]])[],
+): Pick<OverviewChange, 'Tasks' | 'Texts'> {
+  if (byService.length === 0) return {}
+  const indexes = new Map<string, number>()
+  const indexOf = (text: string): number => {
+    const index = indexes.get(text) ?? indexes.size
+    indexes.set(text, index)
+    return index
+  }
+  const Tasks: Record<string, readonly PackedTask[]> = {}
+  for (const [id, rows] of byService) Tasks[id] = rows.map((row) => packTask(row, indexOf))
+  return { Tasks, ...(indexes.size === 0 ? {} : { Texts: [...indexes.keys()] }) }
+}

@@ -1,0 +1,44 @@
+// Own view: what a node without the cluster's state knows, as a view of one node. A worker is given tasks and no
+// services, so each service is made of its tasks here; then rows and sentences come about as on a manager.
+
+import type { Node } from '../object/node.ts'
+import type { Service } from '../object/service.ts'
+import { isWanted, type Task } from '../object/task.ts'
+import { Store } from '../store/store.ts'
+import type { View } from '../store/view.ts'
+
+/** `tasks` have the status that the node itself knows. */
+export function ownView(node: Node, tasks: readonly Task[]): View {
+  const services = [...Map.groupBy(tasks, ({ serviceId }) => serviceId).values()].flatMap(serviceOf)
+  const store = new Store()
+  store.restore(1, [node, ...services, ...tasks])
+  return store.committed
+}
+
+/** Nothing for a service of which only ended tasks are here: they may run elsewhere by now. */
+function serviceOf(tasks: readonly Task[]): readonly Service[] {
+  const wanted = tasks.filter(isWanted).toSorted((a, b) => a.specVersion - b.specVersion)
+  const newest = wanted.at(-1)
+  if (newest === undefined) return []
+  const { serviceId: id, serviceName: name, serviceLabels: labels, jobIteration } = newest
+  const replicas = new Set(wanted.map(({ slot }) => slot)).size
+  const isGlobal = newest.slot === 0
+  const job = { maxConcurrent: replicas, totalCompletions: replicas }
+  const mode =
+    jobIteration === undefined
+      ? isGlobal
+        ? ({ type: 'global' } as const)
+        : ({ type: 'replicated', replicas } as const)
+      : isGlobal
+        ? ({ type: 'global-job' } as const)
+        : ({ type: 'replicated-job', ...job } as const)
+  return [
+    {
+      ...{ kind: 'service', id, version: 1, specVersion: newest.specVersion },
+      ...{ createdAtMs: newest.createdAtMs, updatedAtMs: newest.createdAtMs },
+      spec: { name, labels, task: newest.spec, mode },
+      endpoint: { ports: newest.ports, virtualIps: [] },
+      ...(jobIteration === undefined ? {} : { job: { iteration: jobIteration } }),
+    },
+  ]
+}

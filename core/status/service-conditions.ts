@@ -1,0 +1,228 @@
+// Service conditions: tasks that fail or wait, and updates that have paused. Fifty replicas with the same bad image are
+// one thing that is wrong: the first speaks for all, and the others are counted.
+
+import { limits } from '../base/limits.ts'
+import { shownText } from '../base/text.ts'
+import { takesNewTasks } from '../control/global.ts'
+import { decideRestart, stableMs } from '../control/restart.ts'
+import { hasCompleted, isDirty, slotsOf, type TaskSlot } from '../control/slots.ts'
+import { type Node, nodeName } from '../object/node.ts'
+import type { Service } from '../object/service.ts'
+import { isUp, type Task, type TaskState } from '../object/task.ts'
+import { usageOf } from '../schedule/node-usage.ts'
+import { mayHave } from '../schedule/ranking.ts'
+import { matchesNode, parseConstraints } from '../spec/constraint.ts'
+import type { View } from '../store/view.ts'
+import type { Circumstances, Consequence, Found } from './condition.ts'
+import { downSinceMs, isMissed } from './node-conditions.ts'
+import {
+  adviceOf,
+  failureReason,
+  formatWait,
+  isOutOfMemory,
+  placeOf,
+  shortName,
+  waitOf,
+} from './task-words.ts'
+import { formatCount } from './wording.ts'
+
+/** One or two failures are what restarts are for. */
+const failuresMin = 3
+const ownEnds: readonly TaskState[] = ['failed', 'rejected', 'complete']
+
+export function findServiceConditions(view: View, { nowMs }: Circumstances): readonly Found[] {
+  const missed = view
+    .all('node')
+    .filter(isMissed)
+    .toSorted((a, b) => downSinceMs(a) - downSinceMs(b) || (a.id < b.id ? -1 : 1))
+  return view.all('service').flatMap((service) => {
+    const slots = presentSlots(view, service)
+    const waiting = slots.filter((slot) => waitIn(slot) !== undefined)
+    const failures = slots.flatMap((slot) =>
+      waitIn(slot) === undefined ? (failureIn(slot, nowMs) ?? []) : [],
+    )
+    return [
+      ...updatePaused(service, slots),
+      ...tasksFail(view, service, failures),
+      ...tasksWait(view, service, { waiting, missed }),
+    ]
+  })
+}
+
+/** The slots that are to be filled now: of a job those of its present run, of a global service nodes that may have it. */
+export function presentSlots(view: View, service: Service): readonly TaskSlot[] {
+  const { job, spec } = service
+  const tasks = view.tasksOfService(service.id)
+  const slots = slotsOf(tasks.filter(({ jobIteration }) => jobIteration === job?.iteration))
+  const constraints = parseConstraints(spec.task.placement?.constraints ?? [])
+  return slots.filter(({ number, active, tasks: [first] }) => {
+    if (number > 0 || active.some(({ status }) => status.state !== 'pending')) return true
+    const node = view.get('node', first?.nodeId ?? '')
+    return node !== undefined && takesNewTasks(node) && matchesNode(constraints, node)
+  })
+}
+
+/** In how many of these slots the newest spec runs. */
+export function countNew(service: Service, slots: readonly TaskSlot[]): number {
+  return slots.filter(({ active }) => active.some((task) => isUp(task) && !isDirty(service, task)))
+    .length
+}
+
+function updatePaused(service: Service, slots: readonly TaskSlot[]): readonly Found[] {
+  const { id, spec, updateStatus: status, previousSpec } = service
+  if (status?.state !== 'paused' && status?.state !== 'rollback_paused') return []
+  const isBack = status.state === 'rollback_paused'
+  const progress = `${countNew(service, slots)} of ${slots.length} tasks are ${isBack ? 'back' : 'new'}`
+  const mayGoBack = !isBack && status.isWaiting !== true && previousSpec !== undefined
+  return [
+    {
+      ...{ id: `update:${id}`, kind: 'update', subject: spec.name, serviceId: id },
+      title: `${spec.name}: ${isBack ? 'rollback' : 'update'} paused`,
+      message: `${spec.name}: ${oneLine(status.message)}, ${progress}`,
+      ...{ sinceMs: service.updatedAtMs, isUrgent: false, follows: [] },
+      command: `agent service ${mayGoBack ? 'rollback' : 'ps --no-trunc'} ${spec.name}`,
+    },
+  ]
+}
+
+interface Failure {
+  /** The newest of its slot. */
+  readonly task: Task
+  /** The last that has ended, unless the cluster keeps no history. */
+  readonly ended: Task | undefined
+  /** In a row; undefined: it is not restarted. */
+  readonly count: number | undefined
+  readonly sinceMs: number
+  /** An older version serves meanwhile. */
+  readonly isCovered: boolean
+}
+
+/** A task that has failed often is failing until it has run for as long as the restart policy wants it to. */
+function failureIn({ tasks, active }: TaskSlot, nowMs: number): Failure | undefined {
+  const task = active.at(-1) ?? tasks.at(-1)
+  if (task === undefined || tasks.some(hasCompleted)) return undefined
+  const { state, atMs, runningSinceMs = atMs } = task.status
+  if (active.length === 0) {
+    const isFailed = state === 'failed' || state === 'rejected' || state === 'orphaned'
+    if (!isFailed || decideRestart(task, atMs).isAllowed) return undefined
+    return { task, ended: task, count: undefined, sinceMs: atMs, isCovered: false }
+  }
+  const { failures: count = 0, failingSinceMs } = task.restarts ?? {}
+  if (count < failuresMin) return undefined
+  if (state === 'running' && nowMs - runningSinceMs >= stableMs) return undefined
+  const ended = tasks[tasks.indexOf(task) - 1]
+  // One that is moved takes its slot's count along, however long ago that was.
+  if (ended !== undefined && !ownEnds.includes(ended.status.state)) return undefined
+  const isCovered = active.some((other) => other !== task && isUp(other))
+  return { task, ended, count, sinceMs: failingSinceMs ?? task.createdAtMs, isCovered }
+}
+
+function tasksFail(view: View, service: Service, failures: readonly Failure[]): readonly Found[] {
+  const [first] = failures
+  if (first === undefined) return []
+  const { task, ended, count } = first
+  const subject = shortName(task)
+  const name = `${subject}${placeOf(view, task)}`
+  const how = count === undefined ? 'and is not restarted' : `${count} times`
+  const why = ended === undefined ? '' : `: ${oneLine(failureReason(ended))}`
+  const head = {
+    id: `task-fails:${service.id}`,
+    kind: 'task-fails',
+    serviceId: service.id,
+  } as const
+  return [
+    {
+      ...{ ...head, subject, message: `${name} has failed ${how}${why}` },
+      title: `${name} ${count === undefined ? 'has failed' : 'keeps failing'}`,
+      sinceMs: failures.reduce((oldest, { sinceMs }) => Math.min(oldest, sinceMs), Infinity),
+      isUrgent: failures.some(({ isCovered }) => !isCovered),
+      follows: others(head, { service, count: failures.length - 1, verb: 'fail' }),
+      command: remedyOf(service, ended),
+      causeIds: isDirty(service, task) ? [] : [`update:${service.id}`],
+    },
+  ]
+}
+
+function remedyOf({ spec: { name } }: Service, ended: Task | undefined): string {
+  const limitBytes = ended?.spec.resources?.limits?.memoryBytes ?? 0
+  if (ended !== undefined && isOutOfMemory(ended) && limitBytes > 0) {
+    return `agent service update --limit-memory ${Math.ceil(limitBytes / 2 ** 19)}M ${name}`
+  }
+  if (ended?.status.state === 'orphaned') return `agent service update --force ${name}`
+  // What could not even be prepared has no log.
+  const isLogged = ended?.status.state !== 'rejected'
+  return `agent service ${isLogged ? 'logs --tail 20' : 'ps --no-trunc'} ${name}`
+}
+
+function waitIn({ active }: TaskSlot): string | undefined {
+  const newest = active.at(-1)
+  return newest === undefined ? undefined : waitOf(newest)
+}
+
+function tasksWait(
+  view: View,
+  service: Service,
+  { waiting, missed }: { readonly waiting: readonly TaskSlot[]; readonly missed: readonly Node[] },
+): readonly Found[] {
+  const tasks = waiting.flatMap(({ active }) => active.slice(-1))
+  const [task] = tasks
+  if (task === undefined) return []
+  const wait = oneLine(waitOf(task) ?? '')
+  const subject = shortName(task)
+  const name = `${subject}${placeOf(view, task)}`
+  const head = {
+    id: `task-waits:${service.id}`,
+    kind: 'task-waits',
+    serviceId: service.id,
+  } as const
+  const isPending = task.status.state === 'pending'
+  const node = isPending ? missed.find((each) => wouldTake(view, each, task)) : undefined
+  const other = isPending
+    ? undefined
+    : view.named('service', /^waits for (\S+)/.exec(wait)?.[1] ?? '')
+  return [
+    {
+      ...{ ...head, subject, title: `${name} waits`, message: `${name} ${formatWait(wait)}` },
+      sinceMs: tasks.reduce((oldest, { createdAtMs }) => Math.min(oldest, createdAtMs), Infinity),
+      isUrgent: waiting.some(({ active }) => !active.some(isUp)),
+      follows: others(head, { service, count: tasks.length - 1, verb: 'wait' }),
+      causeIds: [
+        ...(node === undefined ? [] : [`node:${node.id}`]),
+        ...(other === undefined ? [] : [`task-fails:${other.id}`, `task-waits:${other.id}`]),
+        ...(isDirty(service, task) ? [] : [`update:${service.id}`]),
+      ],
+      ...(node === undefined ? {} : { asConsequence: `${name} ${waitsForNode(node, wait)}` }),
+    },
+  ]
+}
+
+/** True if the node would have the task, were it up. */
+function wouldTake(view: View, node: Node, task: Task): boolean {
+  if (task.nodeId !== undefined) return false
+  const usage = usageOf(view, node)
+  return mayHave(view, { ...usage, node: { ...node, status: { state: 'ready' } } }, task)
+}
+
+/** Below "edge-3 is down" the advice need not say so again. */
+function waitsForNode(node: Node, wait: string): string {
+  if (wait.startsWith('waits for ')) return wait
+  const rest = adviceOf(wait)
+    .split('; ')
+    .filter((part) => !part.split(', ').includes(`${nodeName(node)} is down`))
+  return `waits for it${rest.length === 0 ? '' : `: ${rest.join('; ')}`}`
+}
+
+function others(
+  head: Pick<Consequence, 'id' | 'kind' | 'serviceId'>,
+  { service, count, verb }: { service: Service; count: number; verb: 'fail' | 'wait' },
+): readonly Consequence[] {
+  if (count === 0) return []
+  const subject = `${formatCount(count, 'more task')} of ${service.spec.name}`
+  const message = `${subject} ${verb}${count === 1 ? 's' : ''}`
+  return [{ ...head, id: `${head.id}:others`, subject, message }]
+}
+
+/** Errors come from engines and registries, and may be pages. */
+function oneLine(text: string): string {
+  return shownText(text, limits.reasonCharactersMax)
+}
