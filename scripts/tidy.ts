@@ -38,7 +38,7 @@ export const mayImport: Readonly<Record<string, readonly string[]>> = {
   'core/dispatch': [
     ...['core/base', 'core/object', 'core/spec', 'core/raft', 'core/store', 'core/allocate'],
   ],
-  'core/figures': ['core/base', 'core/object'],
+  'core/figures': ['core/base', 'core/object', 'core/status'],
   'core/status': [
     ...['core/base', 'core/object', 'core/spec', 'core/store'],
     ...['core/schedule', 'core/control'],

@@ -17,6 +17,7 @@ import {
 } from '../../core/figures/summary.ts'
 import type { Task } from '../../core/object/task.ts'
 import { trafficProfileLabel } from '../../core/object/traffic-profile.ts'
+import { shortId } from '../../core/status/overview.ts'
 import { findNode, findService } from '../../core/store/query.ts'
 import type { View } from '../../core/store/view.ts'
 import {
@@ -100,7 +101,9 @@ export class ClusterFigures {
     const view = this.#view()
     const meant = reference === 'self' ? this.#options.ownId : reference
     const id = view === undefined ? meant : findNode(view, meant).id
-    const nodes = this.#nodes().filter((node) => node.id === id || (!view && node.name === id))
+    const nodes = this.#nodes().filter(
+      (node) => node.id === id || (!view && [node.name, shortId(node.id)].includes(id)),
+    )
     if (nodes.length > 0) return this.#history({ nodes, signal })
     const text = `node ${reference} not found: this node is no manager, and knows of itself alone`
     throw new CodedError('not-found', text)
@@ -123,11 +126,11 @@ export class ClusterFigures {
     return countersOf(answers, this.#services())
   }
 
-  /** The id of a service, by its name, id or the start of that. Throws not-found, bad-request (ambiguous). */
+  /** The id of a service as figures have it, by its name, id or the start of that. Throws not-found, bad-request (ambiguous). */
   serviceId(reference: string): string {
     const view = this.#view()
-    if (view !== undefined) return findService(view, reference).id
-    return this.#ownTask(reference)?.serviceId ?? reference
+    if (view !== undefined) return shortId(findService(view, reference).id)
+    return shortId(this.#ownTask(reference)?.serviceId ?? reference)
   }
 
   close(): void {
@@ -264,7 +267,9 @@ export class ClusterFigures {
 
   #ownTask(service: string): Task | undefined {
     const tasks = this.#options.running().map(({ task }) => task)
-    return tasks.find(({ serviceId, serviceName }) => [serviceId, serviceName].includes(service))
+    return tasks.find(({ serviceId, serviceName }) =>
+      [serviceId, shortId(serviceId), serviceName].includes(service),
+    )
   }
 
   #isMetered(): boolean {
@@ -283,7 +288,7 @@ function answersOf<Report>(
   return {
     answered: all.flatMap(({ node, answer }) => ('report' in answer ? [{ node, ...answer }] : [])),
     missed: all.flatMap(({ node, answer }) =>
-      'reason' in answer ? [{ ID: node.id, Name: node.name, Reason: answer.reason }] : [],
+      'reason' in answer ? [{ ID: shortId(node.id), Name: node.name, Reason: answer.reason }] : [],
     ),
   }
 }

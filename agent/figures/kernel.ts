@@ -103,7 +103,7 @@ export class Kernel {
     const isHostNetwork = linkIfAny(`${proc}/${pid}/ns/net`) === linkIfAny(`${proc}/self/ns/net`)
     return defined({
       ...{ cpu: folderOf('cpuacct'), memory: folderOf('memory') },
-      block: block !== undefined && existsSync(blockFileOf(block)) ? block : undefined,
+      block: block !== undefined && isCounting(block, mounts) ? block : undefined,
       networkPid: isHostNetwork ? undefined : pid,
     })
   }
@@ -146,6 +146,12 @@ function containerCgroups(text: string, id: string): ReadonlyMap<string, string>
     for (const name of controllers.split(',')) paths.set(name, names.slice(0, own + 1).join('/'))
   }
   return paths
+}
+
+/** Newer kernels count in version 1 only for disks that somebody has throttled: not even its root has a line then. */
+function isCounting(block: CgroupFolder, { trees }: CgroupMounts): boolean {
+  if (block.version === 2) return existsSync(blockFileOf(block))
+  return readBlockUse({ version: 1, path: trees.get('blkio') ?? '' }).length > 0
 }
 
 /** proc_stat(5): user, nice, system, idle, iowait, irq, softirq. What the hypervisor has taken was not used here. */

@@ -8,7 +8,8 @@
 //   /skep/figures?history=true&node=NAME      History         the whole machine
 //   /skep/figures?history=true                ServiceTrends   a small curve of CPU for each service
 //
-// NAME may also be an id. A worker, or a locked manager, answers for itself alone.
+// NAME may also be an id. A worker, or a locked manager, answers for itself alone. Ids are cut to 12 characters, as
+// the overview has them.
 
 /** What something uses. A figure that the kernel does not count there is absent, never 0. */
 export interface Usage {

@@ -4,6 +4,7 @@
 import { defined } from '../base/defined.ts'
 import type { NodeId, TaskId } from '../base/id.ts'
 import { shownSlot, type Task } from '../object/task.ts'
+import { shortId } from '../status/overview.ts'
 import type { ClusterCounters, Totals } from './counters.ts'
 import { addTrends, type Trend, trendStepMs } from './curves.ts'
 import type { Figures, MissedNode, ServiceTrends, TaskFigures } from './figures.ts'
@@ -35,14 +36,18 @@ export function figuresOf(
       const task = taskOf(id)
       if (task?.nodeId !== node.id) continue
       const { Disk: _disk, ...usage } = claimed
-      const { serviceId: ServiceID, serviceName: Name } = task
+      const [ServiceID, NodeID, Name] = [
+        shortId(task.serviceId),
+        shortId(node.id),
+        task.serviceName,
+      ]
       const { Tasks = 0, sum } = services.get(ServiceID) ?? {}
       services.set(ServiceID, { Name, Tasks: Tasks + 1, sum: addAmounts(sum, usage) })
-      tasks.push({ ID: id, ServiceID, NodeID: node.id, Slot: shownSlot(task), ...shown(usage) })
+      tasks.push({ ID: shortId(id), ServiceID, NodeID, Slot: shownSlot(task), ...shown(usage) })
     }
     const { cpus, memoryBytes, diskBytes } = report.capacity
     return {
-      ...{ ID: node.id, Name: node.name, Cpus: cpus, MemoryTotal: memoryBytes },
+      ...{ ID: shortId(node.id), Name: node.name, Cpus: cpus, MemoryTotal: memoryBytes },
       ...{ ...defined({ DiskTotal: diskBytes }), ...shown(report.node) },
       Tasks: tasks.length - countBefore,
     }
@@ -63,7 +68,7 @@ export function trendsOf(
   const trends = answered.flatMap(({ report }) => report)
   const rows = [...Map.groupBy(trends, ({ service }) => service)].flatMap(([Name, parts]) => {
     const [ID, Cpu] = [services.get(Name), addTrends(parts)]
-    return ID === undefined || Cpu === undefined ? [] : [{ ID, Name, Cpu }]
+    return ID === undefined || Cpu === undefined ? [] : [{ ID: shortId(ID), Name, Cpu }]
   })
   return { AtMs: atMs, StepMs: trendStepMs, Services: byName(rows), Missed: byName(missed) }
 }
