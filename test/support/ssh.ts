@@ -2,7 +2,7 @@
 // pipes, so that no port is taken.
 
 import { spawnSync } from 'node:child_process'
-import { mkdirSync, mkdtempSync, rmSync, statSync, writeFileSync } from 'node:fs'
+import { mkdirSync, mkdtempSync, readFileSync, rmSync, statSync, writeFileSync } from 'node:fs'
 import { tmpdir, userInfo } from 'node:os'
 import { join } from 'node:path'
 import type { Test } from 'tap'
@@ -15,6 +15,8 @@ export const hasSsh: boolean = ssh !== '' && sshd !== ''
 export function prepareSsh(test: Pick<Test, 'teardown'>): {
   readonly url: string
   readonly countLogins: () => number
+  /** The pid of each sshd that was started: one for each connection, however many commands it carries. */
+  readonly servers: () => readonly string[]
 } {
   const folder = mkdtempSync(join(tmpdir(), 'skep-ssh-'))
   test.teardown(() => rmSync(folder, { recursive: true }))
@@ -23,6 +25,9 @@ export function prepareSsh(test: Pick<Test, 'teardown'>): {
   const logins = join(folder, 'logins')
   writeFileSync(logins, '')
   program('agent', `echo >>${logins}\nexec ${agentCommand().join(' ')} "$@"`)
+  const servers = join(folder, 'servers')
+  writeFileSync(servers, '')
+  program('far', `echo $$ >>${servers}\nexec ${sshd} -i -f ${folder}/server`)
   program('ssh', `exec ${ssh} -F ${folder}/client "$@"`)
   process.env['PATH'] = `${folder}:${process.env['PATH']}`
   for (const key of ['host-key', 'user-key']) {
@@ -38,13 +43,17 @@ IdentityFile ${folder}/user-key
 UserKnownHostsFile ${folder}/known
 StrictHostKeyChecking accept-new
 Host far
-  ProxyCommand ${sshd} -i -f ${folder}/server
+  ProxyCommand ${folder}/far
 Host *
   ProxyCommand false`
   writeFileSync(join(folder, 'client'), client)
   // Debian's service makes it when it starts; an sshd of root's does not go on without.
   if (process.getuid?.() === 0) mkdirSync('/run/sshd', { recursive: true })
-  return { url: `ssh://${userInfo().username}@far:22`, countLogins: () => statSync(logins).size }
+  return {
+    url: `ssh://${userInfo().username}@far:22`,
+    countLogins: () => statSync(logins).size,
+    servers: () => readFileSync(servers, 'utf8').match(/\d+/g) ?? [],
+  }
 }
 
 /** Where a program is; '' if this machine has none of that name. */

@@ -1,0 +1,118 @@
+// `agent ui` in the test's process, with a clock in the test's hands, before the real API of a cluster in memory.
+
+import { once } from 'node:events'
+import type { Writable } from 'node:stream'
+import { gzipSync } from 'node:zlib'
+import type { Test } from 'tap'
+import { type Clock, systemClock } from '../../../../agent/base/clock.ts'
+import { runCli } from '../../../../agent/cli/cli.ts'
+import type { CliCommand } from '../../../../agent/cli/command.ts'
+import { runUi } from '../../../../agent/cli/ui/ui.ts'
+import { localCommands } from '../../../../agent/local-commands.ts'
+import { linksIn } from '../../../support/ui.ts'
+import { waitFor } from '../../../support/wait.ts'
+import { serviceBody, startCluster, type TestApi } from '../../api/api.ts'
+import { memoryIo } from '../support/memory-io.ts'
+
+export interface RunningUi {
+  readonly api: TestApi
+  readonly link: string
+  readonly written: { readonly out: string; readonly err: string }
+  readonly pressEnter: () => string
+  /** Lets so much time pass for links and for the wait for a page. */
+  readonly pass: (ms: number) => void
+  /** True while it waits for a page to become visible. */
+  readonly isWaiting: () => boolean
+  readonly exitCode: Promise<number>
+  readonly stop: () => Promise<number>
+}
+
+export const script = 'export {}\n'
+
+/** With a service `web` of two tasks. Ended in a teardown. */
+export async function runningUi(
+  t: Test,
+  options: { readonly flags?: readonly string[]; readonly env?: Record<string, string> } = {},
+): Promise<RunningUi> {
+  const api = await startCluster()
+  const spec = { ...serviceBody('web', 2), UpdateConfig: { Monitor: 1_000_000 } }
+  spec.TaskTemplate.ContainerSpec.Env = ['PASSWORD=hunter2']
+  await api.ask('POST', '/services/create', spec)
+  // Nothing runs in it that a kernel could count.
+  api.backend.figures = async () => ({
+    follow: async function* (signal: AbortSignal) {
+      yield { AtMs: 0, EveryMs: 2_000, Nodes: [], Services: [], Tasks: [], Missed: [] }
+      await once(signal, 'abort')
+    },
+  })
+  const { clock, pass, isWaiting } = handClock()
+  const written = { out: '', err: '' }
+  const memory = memoryIo(written, { env: options.env ?? {} })
+  let typed: Writable | undefined
+  let signal = (_: string): void => undefined
+  const io: typeof memory = {
+    ...memory,
+    now: systemClock.nowMs,
+    sleep: (ms, until) => systemClock.sleep(ms, until).catch(() => undefined),
+    stdin: {
+      ...memory.stdin,
+      pipe: (target) => {
+        typed = target
+        return () => undefined
+      },
+    },
+    onSignal: (handler) => {
+      signal = handler
+      return () => undefined
+    },
+  }
+  const files = new Map([
+    ['/', { type: 'text/html', bytes: Buffer.from('<!doctype html>'), isGzipped: false }],
+    ['/page.js', { type: 'text/javascript', bytes: gzipSync(script), isGzipped: true }],
+  ])
+  const row = localCommands.find(({ name }) => name === 'ui') as CliCommand
+  const exitCode = runCli(
+    ['-H', `unix://${api.socket}`, 'ui', '--port', '0', ...(options.flags ?? [])],
+    io,
+    [{ ...row, run: (call) => runUi(call, { files, clock }) }],
+  )
+  const stop = (): Promise<number> => {
+    signal('SIGINT')
+    return exitCode
+  }
+  t.teardown(async () => {
+    await stop()
+    await api.close()
+  })
+  const describe = (): string => written.err
+  const link = await waitFor(
+    { what: 'link', timeoutMs: 60_000, describe },
+    () => linksIn(written.out)[0],
+  )
+  const pressEnter = (): string => {
+    typed?.write('\n')
+    return linksIn(written.out).at(-1) ?? ''
+  }
+  return { api, link, written, pressEnter, pass, isWaiting, exitCode, stop }
+}
+
+function handClock(): Pick<RunningUi, 'pass' | 'isWaiting'> & { readonly clock: Clock } {
+  let nowMs = 0
+  const timers = new Map<() => void, number>()
+  return {
+    clock: {
+      ...systemClock,
+      bootMs: () => nowMs,
+      after: (ms, callback) => {
+        timers.set(callback, nowMs + ms)
+        return () => void timers.delete(callback)
+      },
+    },
+    pass: (ms) => {
+      nowMs += ms
+      for (const [callback, atMs] of timers)
+        if (atMs <= nowMs && timers.delete(callback)) callback()
+    },
+    isWaiting: () => timers.size > 0,
+  }
+}

@@ -1,0 +1,199 @@
+// The command `agent ui`: what it says, what it refuses, when it ends; as a process also its files, ssh and the browser.
+
+import { spawn } from 'node:child_process'
+import { once } from 'node:events'
+import { existsSync, mkdirSync, readdirSync, readFileSync, writeFileSync } from 'node:fs'
+import { hostname } from 'node:os'
+import { join } from 'node:path'
+import t from 'tap'
+import { readAddress } from '../../../../agent/cli/ui/ui.ts'
+import { localCommands } from '../../../../agent/local-commands.ts'
+import { run as runProgram } from '../../../../scripts/process.ts'
+import { agentCommand } from '../../../support/agent.ts'
+import { hasSsh, prepareSsh } from '../../../support/ssh.ts'
+import { askPage, linksIn, openPage, spendLink, startUi } from '../../../support/ui.ts'
+import { waitFor } from '../../../support/wait.ts'
+import { serviceBody, startCluster } from '../../api/api.ts'
+import { startApiServer } from '../support/api-server.ts'
+import { run } from '../support/memory-io.ts'
+import { runningUi } from './running-ui.ts'
+
+t.setTimeout(600_000)
+const timeoutMs = 120_000
+const hourMs = 3_600_000
+
+t.test('over ssh it says how to come by the page', async (t) => {
+  const env = { SSH_CONNECTION: '192.168.1.50 50022 192.168.1.11 22', USER: 'root' }
+  const { link, written } = await runningUi(t, { env })
+  const { port } = new URL(link)
+  t.equal(
+    written.out,
+    `This page is open until Ctrl-C:
+
+    ${link}
+
+The link opens one browser; Enter makes another one. You are on ${hostname()} by ssh, so run this first on
+the machine with the browser:
+
+    ssh -L ${port}:127.0.0.1:${port} root@192.168.1.11
+
+`,
+  )
+  const other = { SSH_CONNECTION: '::1 50022 fd00::11 2222', USER: 'root', SUDO_USER: 'ann' }
+  t.match((await runningUi(t, { env: other })).written.out, / ssh -p 2222 -L \S+ ann@fd00::11\n/)
+  t.notMatch((await runningUi(t)).written.out, 'ssh')
+})
+
+t.test('--listen-addr takes private addresses only', async (t) => {
+  const read = (text: string, port = '7377') =>
+    readAddress({ isSet: () => true, text: (name) => (name === 'port' ? port : text) })
+  for (const host of ['10.8.0.4', '172.31.0.1', '192.168.1.11', '100.64.0.1', 'fd00::1', '::1']) {
+    t.same(read(host), { host, port: 7377 })
+  }
+  for (const host of ['0.0.0.0', '::', '172.32.0.1', '203.0.113.1', '2001:db8::1', '::ffff:0:0']) {
+    t.throws(() => read(host), /must be one private address of this machine/, host)
+  }
+  for (const host of ['', 'edge-1', '10.8.0.4:80'])
+    t.throws(() => read(host), /must be an IP/, host)
+  t.throws(() => read('10.8.0.4', '65536'), /"--port" flag: must be at most 65535/)
+})
+
+t.test('a taken port is named with the remedy; so is an agent without a page', async (t) => {
+  const { link, api } = await runningUi(t)
+  const { port } = new URL(link)
+  const ui = (host: string) => run(['-H', host, 'ui', '--port', port], {}, localCommands)
+  t.same(await ui(`unix://${api.socket}`), {
+    ...{ exitCode: 1, out: '' },
+    err: `cannot listen on 127.0.0.1:${port}: port ${port} is taken. If that is another agent ui, press Enter there for a link; else choose a port: agent ui --port 7378\n`,
+  })
+  t.match(await ui(`unix://${api.folder}/none`), { exitCode: 1, err: /Is the agent running/ })
+  const old = await startApiServer({})
+  t.teardown(old.close)
+  t.match(await ui(old.host), { exitCode: 1, err: /has no page: .* upgrade it/ })
+})
+
+t.test('it ends an hour after the last page was visible', async (t) => {
+  const ui = await runningUi(t)
+  const page = await openPage(ui.link)
+  ui.pass(hourMs - 1)
+  const look = await page.look()
+  ui.pass(5 * hourMs)
+  look.hangUp()
+  await waitFor({ what: 'end of the stream', timeoutMs }, ui.isWaiting)
+  ui.pass(hourMs - 1)
+  t.equal((await page.ask({ path: '/' })).status, 200)
+  ui.pass(1)
+  t.equal(await ui.exitCode, 0)
+  t.match(ui.written.out, /Nobody has looked at the page for an hour/)
+})
+
+t.test('as a process', async (t) => {
+  const api = await startCluster()
+  t.teardown(api.close)
+  await api.ask('POST', '/services/create', {
+    ...serviceBody('web'),
+    UpdateConfig: { Monitor: 1e6 },
+  })
+  const host = `unix://${api.socket}`
+
+  await t.test(
+    'it serves the page with all that its script imports, and no other source',
+    async (t) => {
+      const ui = await startUi(host)
+      t.teardown(() => ui.stop())
+      const waiting = new Set(['/', '/page.css', '/page.js'])
+      for (const path of waiting) {
+        const { status, text } = await askPage(ui.link, { path })
+        t.equal(status, 200, path)
+        for (const [, to = ''] of text.matchAll(/(?:from|import) '([./][^']+)'/g)) {
+          waiting.add(new URL(to, new URL(path, ui.link)).pathname)
+        }
+      }
+      t.equal((await askPage(ui.link, { path: '/agent/main.ts' })).status, 404)
+      const look = await (await openPage(await ui.pressEnter())).look()
+      t.equal(await ui.stop('SIGINT'), 0)
+      t.same(await look.next('last line', ({ type }) => type === 'end'), {
+        ...{ type: 'end', message: `agent ui has ended on ${hostname()}: run it again there` },
+      })
+    },
+  )
+
+  await t.test('it ends with its terminal', async (t) => {
+    const line = `exec ${agentCommand().join(' ')} -H ${host} ui --port 0`
+    const terminal = spawn('script', ['-qc', line, '/dev/null'], {
+      env: { PATH: process.env['PATH'] },
+    })
+    t.teardown(() => terminal.kill('SIGKILL'))
+    let output = ''
+    terminal.stdout.on('data', (bytes) => {
+      output += String(bytes).replaceAll('\r', '')
+    })
+    const link = await waitFor({ what: 'link', timeoutMs }, () => linksIn(output)[0])
+    const look = await (await openPage(link)).look()
+    terminal.kill('SIGKILL')
+    await once(terminal, 'exit')
+    t.ok(await look.next('last line', ({ type }) => type === 'end'))
+  })
+
+  await t.test('as the command of an ssh without a terminal it ends with its input', async (t) => {
+    const ui = await startUi(host, { env: { SSH_CONNECTION: '::1 50022 ::1 22' } })
+    t.teardown(() => ui.stop())
+    ui.endInput()
+    t.equal(await ui.exitCode, 0)
+  })
+
+  await t.test(
+    "the link that opens this machine's browser holds for this user alone",
+    async (t) => {
+      const opened = join(api.folder, 'opened')
+      writeFileSync(join(api.folder, 'xdg-open'), `#!/bin/sh\necho "$1" >${opened}\n`, {
+        mode: 0o755,
+      })
+      const ui = await startUi(host, { env: { DISPLAY: ':9', PATH: api.folder } })
+      t.teardown(() => ui.stop())
+      const link = await waitFor(
+        { what: 'browser', timeoutMs },
+        () => linksIn(readFileSync(opened, 'utf8'))[0],
+      )
+      if (process.getuid?.() === 0) {
+        const { origin, hash } = new URL(link)
+        const curl = [
+          'curl',
+          '-s',
+          '--noproxy',
+          '*',
+          '-d',
+          `{"secret":"${hash.slice(1)}"}`,
+          `${origin}/key`,
+        ]
+        const other = await runProgram('setpriv', ['--reuid=65534', ...curl], { timeoutMs })
+        t.match(other.stdout, /press Enter/)
+      }
+      t.equal((await spendLink(link)).status, 200)
+      t.equal((await spendLink(ui.link)).status, 200, 'the printed one is another')
+    },
+  )
+
+  await t.test('over ssh one login carries all, and ends with it', { skip: !hasSsh }, async (t) => {
+    const ssh = prepareSsh(t)
+    const folder = join(api.folder, 'tmp')
+    mkdirSync(folder)
+    const ui = await startUi(`${ssh.url}${api.socket}`, { env: { TMPDIR: folder } })
+    t.teardown(() => ui.stop())
+    const page = await openPage(ui.link)
+    const look = await page.look('?logs=web')
+    await waitFor(
+      { what: 'three sources', timeoutMs },
+      () => look.lines.filter(({ type }) => type === 'begun').length >= 3,
+    )
+    const scaled = await page.ask({ path: '/run', body: { words: ['service', 'scale', 'web=2'] } })
+    t.match(scaled.text, '{"type":"exit","code":0}')
+    t.equal(ssh.servers().length, 1)
+    t.equal(await ui.stop(), 0)
+    t.same(readdirSync(folder), [])
+    await waitFor(
+      { what: 'end of the login', timeoutMs },
+      () => !existsSync(`/proc/${ssh.servers()[0]}/fd/0`),
+    )
+  })
+})

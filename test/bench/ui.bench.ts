@@ -1,0 +1,65 @@
+// `agent ui`: its anonymous memory while it runs, and the size of its page. Only the executable counts: from source
+// the process holds a compiler of TypeScript. The agent is the real API over a cluster in memory.
+
+import { setTimeout as sleep } from 'node:timers/promises'
+import { paths } from '../../agent/ui/protocol.ts'
+import { serviceBody, startCluster } from '../agent/api/api.ts'
+import { askPage, openAnswer, openPage, startUi } from '../support/ui.ts'
+import { type Figure, printFigures } from './figures.ts'
+import { memoryOf } from './process-usage.ts'
+
+const seconds = 15
+const api = await startCluster()
+for (let count = 0; count < 50; count++) {
+  const spec = { ...serviceBody(`web${count}`, 20), UpdateConfig: { Monitor: 1e9 } }
+  await api.ask('POST', '/services/create', spec)
+}
+const ui = await startUi(`unix://${api.socket}`)
+
+/** The most that it has while that is done, and for some seconds after. */
+async function memory(what: string, act: () => Promise<unknown>): Promise<Figure> {
+  let most = 0
+  const timer = setInterval(() => {
+    most = Math.max(most, memoryOf(ui.pid).anonymousBytes)
+  }, 100)
+  await Promise.all([act(), sleep(seconds * 1_000)])
+  clearInterval(timer)
+  return { what, value: most / 1e6, unit: 'MB', budget: { of: 'value', max: 30 } }
+}
+
+async function pageSize(what: string, how: { encoding: string; max: number }): Promise<Figure> {
+  const headers = { 'accept-encoding': how.encoding }
+  const answers = await Promise.all(
+    [paths.page, paths.style, paths.script].map((path) => askPage(ui.link, { path, headers })),
+  )
+  const bytes = answers.reduce((sum, one) => sum + Number(one.headers['content-length']), 0)
+  return { what, value: bytes / 1e3, unit: 'kB', budget: { of: 'value', max: how.max } }
+}
+
+try {
+  const page = await openPage(ui.link)
+  const figures = [
+    await pageSize('page, minified', { encoding: 'identity', max: 100 }),
+    await pageSize('page, in the executable', { encoding: 'gzip', max: 35 }),
+    await memory('anonymous, one tab on 1,000 tasks', () => page.look()),
+    await memory('the same, and a service is scaled', () =>
+      page.ask({ path: paths.run, body: { words: ['service', 'scale', 'web0=40'] } }),
+    ),
+  ]
+  const [{ id: taskId, nodeId, serviceName }] = api.backend.stale().view.all('task')
+  const data = Buffer.from(`${'x'.repeat(99)}\n`)
+  const entry = { taskId, nodeId, stream: 'stdout', time: '2026-11-22T14:25:07.5Z', data }
+  api.backend.logs = async function* (_tasks, _options, { signal }) {
+    for (; !signal.aborted; await sleep(100)) yield Array(1_000).fill(entry)
+  }
+  const flood = { path: `${paths.stream}?logs=${serviceName}`, headers: page.headers }
+  figures.push(
+    await memory('the same, and a log of 10,000 lines a second', async () =>
+      (await openAnswer(ui.link, flood)).on('error', () => undefined).resume(),
+    ),
+  )
+  printFigures('agent ui', figures)
+} finally {
+  await ui.stop()
+  await api.close()
+}
