@@ -350,6 +350,7 @@ function startingAgent(
       })
       await command.check(call)
       if (command.needsPort === true) await checkPort(listenOn, config)
+      await checkMetricsAddress(config)
       const { worstFault } = await import('./doctor/doctor.ts')
       const worst = await worstFault(await placesOf(config))
       if (worst !== undefined) writeLine(call.io.stderr, `WARNING: ${worst}`)
@@ -374,6 +375,13 @@ function startingAgent(
     })
   }
   return { isAgentStarter: true, run }
+}
+
+/** Listens for a moment, and throws as the daemon would. */
+async function checkMetricsAddress({ metricsAddress }: DaemonConfig): Promise<void> {
+  if (metricsAddress === undefined) return
+  const { openMetricsServer } = await import('./api/metrics-server.ts')
+  await (await openMetricsServer(metricsAddress, () => undefined)).close()
 }
 
 /** The others are the daemon's flags, too. */

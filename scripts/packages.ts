@@ -24,6 +24,7 @@ const unpacked: Readonly<Record<string, readonly string[]>> = {
   'docker-cli': [],
   'docker-registry': [],
   pebble: [],
+  prometheus: [],
 }
 
 /** What real engines need besides. */
@@ -76,6 +77,8 @@ export const testNeeds: readonly Need[] = [
   // An ACME authority with a name server for it, and the judge of our certificates.
   { program: 'pebble', debianPackage: 'pebble' },
   { program: 'openssl', debianPackage: 'openssl' },
+  // Scrapes the metrics; its promtool judges their text.
+  { program: 'prometheus', debianPackage: 'prometheus' },
   // Answers --host ssh://...
   { program: 'sshd', debianPackage: 'openssh-server' },
   // These two read the completions that we print for them.

@@ -1,4 +1,4 @@
-// HTTP listener: a server on a unix socket whose clients may do what they like. What one of them does
+// HTTP listener: a server on a unix socket or a port, whose clients may do what they like. What one of them does
 // wrong ends its own request or connection: also one that has left HTTP (an upgrade), which Node's
 // server no longer looks after, and one that the kernel could not accept.
 
@@ -9,12 +9,14 @@ import {
   type ServerResponse,
 } from 'node:http'
 import type { Duplex } from 'node:stream'
+import type { HostPort } from '../../core/base/address.ts'
 import { CodedError, reasonOf, shortReasonOf } from '../../core/base/error.ts'
 import type { Log } from '../../core/base/log-record.ts'
+import { formatHostPort } from '../base/addresses.ts'
 
 export interface HttpListener {
-  /** Resolves when clients can connect: root alone, at first. Throws unavailable as the system says. */
-  readonly listen: (path: string) => Promise<void>
+  /** Resolves when clients can connect: to a socket root alone, at first. Throws unavailable as the system says. */
+  readonly listen: (at: string | HostPort) => Promise<void>
   /** Stops accepting, and ends what is left after so long. Node removes the socket's file. */
   readonly close: (graceMs: number) => Promise<void>
 }
@@ -66,16 +68,17 @@ export function createHttpListener(options: HttpListenerOptions): HttpListener {
     log('warn', 'http.not-accepted', { reason: reasonOf(error) })
   })
   return {
-    listen: (path) =>
+    listen: (at) =>
       new Promise((resolve, reject) => {
         const fail = (error: Error): void => {
-          const message = `cannot listen on ${path}: ${shortReasonOf(error)}`
+          const where = typeof at === 'string' ? at : formatHostPort(at)
+          const message = `cannot listen on ${where}: ${shortReasonOf(error)}`
           reject(new CodedError('unavailable', message, { cause: error }))
         }
         // The socket exists from bind on: its first mode must not be wider than its last.
         const mask = process.umask(0o177)
         server.once('error', fail)
-        server.listen(path, () => {
+        server.listen(typeof at === 'string' ? { path: at } : at, () => {
           server.off('error', fail)
           resolve()
         })

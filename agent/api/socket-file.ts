@@ -17,16 +17,16 @@ export function checkPath(path: string): void {
 }
 
 /** Removes a socket that nobody listens on. Throws conflict if somebody does, or it is no socket. */
-export async function removeStale(path: string): Promise<void> {
+export async function removeStale(path: string, flag = 'socket'): Promise<void> {
   const stat = lstatSync(path, { throwIfNoEntry: false })
   if (stat === undefined) return
   if (!stat.isSocket()) {
-    throw new CodedError('conflict', `${path} exists and is no socket: remove it, or use --socket`)
+    throw new CodedError('conflict', `${path} exists and is no socket: remove it, or use --${flag}`)
   }
   if (await isListening(path)) {
     throw new CodedError(
       'conflict',
-      `another daemon listens on ${path}: stop it, or use another --socket`,
+      `another daemon listens on ${path}: stop it, or use another --${flag}`,
     )
   }
   unlinkSync(path)

@@ -1,7 +1,9 @@
 // Config: the flags of `agent daemon`, their defaults and their bounds. `init` takes the same ones
 // and hands them on to the daemon that it starts.
 
+import { resolve } from 'node:path'
 import { parseArgs } from 'node:util'
+import { type HostPort, parseIp } from '../../core/base/address.ts'
 import { CodedError, reasonOf } from '../../core/base/error.ts'
 import type { Level } from '../../core/base/log-record.ts'
 import { defaultAddress, formatHostPort, parseHostPort } from './addresses.ts'
@@ -35,9 +37,14 @@ export interface DaemonConfig {
   readonly registries: RegistrySettings
   /** Only where no Docker is. */
   readonly traits: NodeTraits
+  /** Absent: metrics are on the API's socket alone. */
+  readonly metricsAddress?: MetricsAddress
   readonly logLevel: Level
   readonly logFormat: 'text' | 'json'
 }
+
+/** The path of a unix socket, or an IP address with a port. */
+export type MetricsAddress = string | HostPort
 
 interface FlagRow {
   readonly value: string
@@ -84,6 +91,10 @@ export const daemonFlags = {
     value: 'name=value,...',
     help: 'Resources that services may reserve (ssd=3,gpu=GPU-a), on nodes without Docker',
   },
+  'metrics-addr': {
+    value: 'ip:port|unix://path',
+    help: 'Address to serve /metrics on, for Prometheus: IP:PORT or unix://PATH',
+  },
   'log-level': { value: 'level', help: `One of ${logLevels.join(', ')} (default "info")` },
   'log-format': { value: 'text|json', help: 'Format of log lines (default "text")' },
 } as const satisfies Record<string, FlagRow>
@@ -96,7 +107,7 @@ export function parseDaemonConfig(args: readonly string[]): DaemonConfig {
   const socketPath = unixPath(given.socket ?? defaultSocket, 'socket')
   const listenAddress = checked('listen-addr', given['listen-addr'] ?? '0.0.0.0:2377')
   const { port } = parseHostPort(listenAddress)
-  const { runtime } = given
+  const { runtime, 'metrics-addr': metrics } = given
   return {
     stateFolder: given['state-dir'] ?? defaultStateFolder,
     socketPath,
@@ -120,6 +131,9 @@ export function parseDaemonConfig(args: readonly string[]): DaemonConfig {
       labels: read(given, 'engine-label', parseEngineLabels),
       generic: read(given, 'node-generic-resource', parseNodeResources),
     },
+    ...(metrics === undefined
+      ? {}
+      : { metricsAddress: parseMetricsAddress(metrics, { socketPath, port }) }),
     logLevel: oneOf('log-level', given['log-level'] ?? 'info', logLevels),
     logFormat: oneOf('log-format', given['log-format'] ?? 'text', ['text', 'json']),
   }
@@ -163,6 +177,27 @@ function parseMark(value: string): number {
   const isSingleBit = mark > 0 && mark < 2 ** 32 && Number.isInteger(Math.log2(mark))
   if (isSingleBit) return mark
   throw invalid('ingress-mark', value, 'must be a single bit of 32, as 0x2000')
+}
+
+/** `taken`: what the agent has for other things. */
+function parseMetricsAddress(
+  value: string,
+  taken: { readonly socketPath: string; readonly port: number },
+): MetricsAddress {
+  const flag = 'metrics-addr'
+  if (/^(unix:|\/)/.test(value)) {
+    const path = unixPath(value, flag)
+    if (resolve(path) !== resolve(taken.socketPath)) return path
+    throw invalid(flag, value, "that is the API's socket: choose another path")
+  }
+  const form = 'must be IP:PORT, as 127.0.0.1:9323, or unix:///PATH'
+  if (!/^(\[.*\]|[^:]*):\d+$/.test(value)) throw invalid(flag, value, form)
+  const { host: named, port } = read({ [flag]: value }, flag, parseHostPort)
+  // Both as dockerd takes them.
+  const host = named === '' ? '0.0.0.0' : named === 'localhost' ? '127.0.0.1' : named
+  if (parseIp(host) === undefined) throw invalid(flag, value, form)
+  if (port !== taken.port) return { host, port }
+  throw invalid(flag, value, 'that is the port for other nodes: choose another, as 9323')
 }
 
 function oneOf<T extends string>(flag: DaemonFlag, value: string, all: readonly T[]): T {

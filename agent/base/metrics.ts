@@ -4,7 +4,8 @@
 //   # TYPE skep_ingress_connections_total counter
 //   skep_ingress_connections_total{service="web",port="8080"} 12
 //
-// A metric is plain data. Whoever has figures makes a list of them; agent/daemon/metrics.ts has all lists.
+// A metric is plain data. Whoever has figures makes a list of them; agent/daemon/metrics.ts has those of a node,
+// agent/api/cluster-metrics.ts those of the cluster.
 
 export interface Metric {
   /** `skep_...`; a counter ends in `_total`, and units are whole: seconds, bytes. */
@@ -20,11 +21,40 @@ export interface Sample {
   readonly value: number
 }
 
+/** One figure of each row; undefined where a row has none. */
+export interface Column<Row> {
+  readonly name: string
+  readonly help: string
+  readonly type: Metric['type']
+  readonly labels?: Readonly<Record<string, string>>
+  readonly value: (row: Row) => number | undefined
+}
+
 export const metricsContentType = 'text/plain; version=0.0.4; charset=utf-8'
 
 /** A metric with one figure. */
 export function single(metric: Omit<Metric, 'samples'>, value: number): Metric {
   return { ...metric, samples: [{ value }] }
+}
+
+/** One metric for each name; columns of one name differ by their labels. */
+export function tabulate<Row>(
+  columns: readonly Column<Row>[],
+  rows: readonly { readonly labels: Readonly<Record<string, string>>; readonly row: Row }[],
+): readonly Metric[] {
+  const metrics = new Map<string, Metric>()
+  for (const { name, help, type, labels, value } of columns) {
+    const samples: readonly Sample[] = rows.flatMap((each) => {
+      const figure = value(each.row)
+      return figure === undefined ? [] : [{ labels: { ...each.labels, ...labels }, value: figure }]
+    })
+    const known = metrics.get(name)
+    metrics.set(name, {
+      ...(known ?? { name, help, type }),
+      samples: [...(known?.samples ?? []), ...samples],
+    })
+  }
+  return [...metrics.values()]
 }
 
 /** The text of all; what has no samples is left out. */

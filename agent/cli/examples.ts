@@ -38,7 +38,11 @@ const examples: Readonly<Record<string, readonly string[]>> = {
   'container stop': ['container stop web', 'container stop --timeout 60 db'],
   'container unpause': ['container unpause web'],
   'container wait': ['container wait backup'],
-  daemon: ['daemon', 'daemon --state-dir /srv/skep --listen-addr 0.0.0.0:2377'],
+  daemon: [
+    'daemon',
+    'daemon --state-dir /srv/skep --listen-addr 0.0.0.0:2377',
+    'daemon --metrics-addr 127.0.0.1:9323',
+  ],
   doctor: ['doctor', 'doctor --save report.tar.gz'],
   exec: ['exec web.1 ps', 'exec --interactive --tty web.1 sh'],
   events: [

@@ -5,6 +5,8 @@ import { dirname, join } from 'node:path'
 import { CodedError } from '../../core/base/error.ts'
 import type { Log } from '../../core/base/log-record.ts'
 import { watchKernelChanges } from '../../net/linux/kernel-changes.ts'
+import { scrapeCluster } from '../api/metrics.ts'
+import type { MetricsServer } from '../api/metrics-server.ts'
 import { createApiServer } from '../api/server.ts'
 import type { Clock } from '../base/clock.ts'
 import type { DaemonConfig } from '../base/config.ts'
@@ -20,7 +22,7 @@ import type { NodeOptions } from '../node/node-options.ts'
 import { type Damages, isUnreadable } from '../storage/damage.ts'
 import { realDisk } from '../storage/disk.ts'
 import { DurableFiles } from '../storage/durable-files.ts'
-import { openStateFolder } from '../storage/state-folder.ts'
+import { openStateFolder, type StateFolder } from '../storage/state-folder.ts'
 import { initKind } from './boot-service.ts'
 import { LocalControlApi } from './control-api.ts'
 import type { Embedded } from './embedded.ts'
@@ -52,8 +54,33 @@ const dockerFolders = ['/var/lib/docker', '/var/lib/containerd']
 
 /** Starts everything; resolves when the API answers. */
 export async function startDaemon(options: DaemonOptions): Promise<Daemon> {
-  const { config, clock, log, recentLog } = options
+  const { config, log } = options
   const folder = await openStateFolder(realDisk, config.stateFolder, log)
+  // Before all else: an address that cannot be had ends the agent while nothing runs yet.
+  const metrics =
+    config.metricsAddress === undefined
+      ? undefined
+      : await (await import('../api/metrics-server.ts')).openMetricsServer(
+          config.metricsAddress,
+          log,
+        )
+  try {
+    return await startParts(options, { folder, metrics })
+  } catch (error) {
+    // It would keep the process alive.
+    await metrics?.close()
+    throw error
+  }
+}
+
+async function startParts(
+  options: DaemonOptions,
+  {
+    folder,
+    metrics,
+  }: { readonly folder: StateFolder; readonly metrics: MetricsServer | undefined },
+): Promise<Daemon> {
+  const { config, clock, log, recentLog } = options
   const { damages } = folder
   await loadKernelModules()
   if (await eraseUnfinished(config.stateFolder)) log('warn', 'cluster.unfinished', {})
@@ -91,6 +118,7 @@ export async function startDaemon(options: DaemonOptions): Promise<Daemon> {
     log,
   })
   await server.listen()
+  metrics?.serve(() => scrapeCluster(backend))
   const stopTrimming = startTrimming({ clock })
   const stopUpkeep = startUpkeep({
     ...{ clock, log, watch: watchKernelChanges },
@@ -107,6 +135,7 @@ export async function startDaemon(options: DaemonOptions): Promise<Daemon> {
     close: async ({ isMachineStopping } = { isMachineStopping: false }) => {
       stopTrimming()
       stopUpkeep()
+      await metrics?.close()
       await server.close()
       if (isMachineStopping) {
         log('info', 'machine.stopping', {})

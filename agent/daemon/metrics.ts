@@ -3,7 +3,7 @@
 
 import type { BackendReport, PortReport } from '../../core/object/port-report.ts'
 import type { HostFigures } from '../../net/balance/ingress.ts'
-import { type Metric, type Sample, single } from '../base/metrics.ts'
+import { type Column, type Metric, single, tabulate } from '../base/metrics.ts'
 import { version } from '../base/version.ts'
 
 /** All metrics of a node; without a cluster it has no ports. */
@@ -37,14 +37,6 @@ function processMetrics(): readonly Metric[] {
       process.memoryUsage.rss(),
     ),
   ]
-}
-
-interface Column<Row> {
-  readonly name: string
-  readonly help: string
-  readonly type: Metric['type']
-  readonly labels?: Readonly<Record<string, string>>
-  readonly value: (row: Row) => number
 }
 
 const portColumns: readonly Column<PortReport>[] = [
@@ -168,24 +160,4 @@ function hostMetrics(hosts: readonly HostFigures[]): readonly Metric[] {
 
 function portLabels({ serviceName, port, protocol }: PortReport): Readonly<Record<string, string>> {
   return { service: serviceName, port: String(port), protocol }
-}
-
-/** One metric for each name; columns of one name differ by their labels. */
-function tabulate<Row>(
-  columns: readonly Column<Row>[],
-  rows: readonly { readonly labels: Readonly<Record<string, string>>; readonly row: Row }[],
-): readonly Metric[] {
-  const metrics = new Map<string, Metric>()
-  for (const { name, help, type, labels, value } of columns) {
-    const samples: readonly Sample[] = rows.map((each) => ({
-      labels: { ...each.labels, ...labels },
-      value: value(each.row),
-    }))
-    const known = metrics.get(name)
-    metrics.set(name, {
-      ...(known ?? { name, help, type }),
-      samples: [...(known?.samples ?? []), ...samples],
-    })
-  }
-  return [...metrics.values()]
 }

@@ -129,6 +129,8 @@ export const limits = {
   reasonCharactersMax: 500,
   /** What the doctor's rules find on one machine: there are about a dozen. */
   findingsMax: 16,
+  /** Connections to --metrics-addr: a few servers of Prometheus have one each. */
+  scrapersMax: 32,
   /** Problems that one error lists; more are counted. */
   problemsMax: 20,
 } as const

@@ -60,3 +60,24 @@ t.test('registries are listed as dockerd lists them', async (t) => {
     t.throws(() => parse(`--${flag}`, value), { code: 'invalid-argument', message: why })
   }
 })
+
+t.test('--metrics-addr is an address with a port, as dockerd has it, or a socket', async (t) => {
+  const parse = (value: string): unknown =>
+    parseDaemonConfig(['--advertise-addr', '10.0.0.1', '--metrics-addr', value]).metricsAddress
+  t.same(parse('10.0.0.1:9323'), { host: '10.0.0.1', port: 9323 })
+  t.same(parse(':9323'), { host: '0.0.0.0', port: 9323 })
+  t.same(parse('localhost:9323'), { host: '127.0.0.1', port: 9323 })
+  t.same(parse('[::1]:9323'), { host: '::1', port: 9323 })
+  t.equal(parse('unix:///run/metrics.sock'), '/run/metrics.sock')
+  for (const [value, why] of [
+    ...['', '9323', '10.0.0.1', '::1', 'shop.example:9323', 'http://10.0.0.1:9323'].map(
+      (text) => [text, /for --metrics-addr: must be IP:PORT, as 127.0.0.1:9323/] as const,
+    ),
+    ['10.0.0.1:0', /port must be 1 to 65535/],
+    ['10.0.0.1:2377', /the port for other nodes/],
+    ['unix://metrics.sock', /must be unix:\/\/\/PATH/],
+    ['unix:///run/skep//agent.sock', /the API's socket/],
+  ] as const) {
+    t.throws(() => parse(value), { code: 'invalid-argument', message: why }, value)
+  }
+})
