@@ -43,6 +43,7 @@ export const mayImport: Readonly<Record<string, readonly string[]>> = {
     ...['core/base', 'core/object', 'core/spec', 'core/store'],
     ...['core/schedule', 'core/control'],
   ],
+  'core/alert': ['core/base', 'core/object', 'core/spec', 'core/store', 'core/status'],
   'core/machine': ['core/*'],
   'net/base': ['core/base'],
   'net/linux': ['core/base', 'net/base'],
@@ -89,10 +90,11 @@ export const mayImport: Readonly<Record<string, readonly string[]>> = {
   ],
   'agent/peers': ['core/*', 'net/*', 'agent/base', 'agent/containers'],
   'agent/figures': ['core/*', 'net/*', 'agent/base', 'agent/containers', 'agent/peers'],
-  'agent/hosts': ['core/*', 'net/*', 'agent/base', 'agent/containers'],
+  'agent/outbound': ['core/*', 'net/linux', 'agent/base', 'agent/containers'],
+  'agent/hosts': ['core/*', 'net/*', 'agent/base', 'agent/containers', 'agent/outbound'],
   'agent/manager': [
     ...['core/*', 'net/*', 'agent/base', 'agent/storage', 'agent/keys', 'agent/peers'],
-    'agent/hosts',
+    ...['agent/hosts', 'agent/outbound'],
   ],
   'agent/network': [
     ...['core/*', 'net/*', 'agent/base', 'agent/containers', 'agent/peers', 'agent/manager'],
@@ -114,6 +116,7 @@ export const mayImport: Readonly<Record<string, readonly string[]>> = {
     'agent/containers',
     'agent/figures',
     'agent/node',
+    'agent/outbound',
   ],
   'agent/ui': ['core/*', 'agent/base'],
   'agent/cli': ['core/*', 'agent/base', 'agent/ui'],
@@ -143,8 +146,9 @@ const moduleDoors: Readonly<Record<string, readonly string[]>> = {
   'node:http': [
     ...['agent/api/http-listener.ts', 'agent/api/engine.ts', 'agent/api/containers/server.ts'],
     ...['agent/containers/images/registry-http.ts', 'agent/cli/ui/server.ts'],
+    'agent/outbound/outbound-http.ts',
   ],
-  'node:https': ['agent/containers/images/registry-http.ts', 'agent/hosts/authority-http.ts'],
+  'node:https': ['agent/containers/images/registry-http.ts', 'agent/outbound/outbound-http.ts'],
   'node:sea': ['net/base/assets.ts', 'agent/executable.ts'],
   'node:child_process': [
     ...['agent/base/child.ts', 'agent/daemon/service-unit.ts', 'agent/daemon/init-script.ts'],
