@@ -220,8 +220,14 @@ const statusRow: CliCommand = {
   flags: [
     listFormatFlag,
     { name: 'quiet', short: 'q', kind: 'bool', help: 'Only set the exit code' },
+    {
+      name: 'tell',
+      kind: 'string',
+      help: 'Send it to the target of alerts in this secret, to try that; exit code 1 if it is not taken',
+    },
   ],
   run: async (call) => {
+    if (call.flags.isSet('tell')) return (await import('./cli/status/tell.ts')).tellTarget(call)
     const { showStatus } = await import('./cli/status/status.ts')
     return showStatus(call, () => examineWithoutAgent(call))
   },

@@ -20,8 +20,8 @@ import type { ControlApi } from './backend.ts'
 export type EventAction = 'create' | 'update' | 'remove'
 
 export interface ClusterEvent {
-  readonly type: 'service' | 'node' | 'network' | 'secret' | 'config' | 'task'
-  readonly action: EventAction | TaskAction
+  readonly type: 'service' | 'node' | 'network' | 'secret' | 'config' | 'task' | 'alert'
+  readonly action: EventAction | TaskAction | 'tell'
   readonly id: string
   readonly attributes: Readonly<Record<string, string>>
   readonly atMs: number
@@ -37,7 +37,7 @@ export interface EventLog {
   readonly listen: (listener: (event: ClusterEvent) => void, kinds?: EventKinds) => () => void
 }
 
-/** Docker has no events of tasks, so only who asks for them gets them. As many of them are kept, apart. */
+/** Docker has no events of tasks and alerts, so only who asks for them gets them. As many of them are kept, apart. */
 export interface EventKinds {
   readonly hasTasks: boolean
 }
@@ -50,6 +50,7 @@ export function createEventLog(backend: Pick<ControlApi, 'watch' | 'nowMs' | 'st
   const kept: ClusterEvent[] = []
   const listeners = new Set<(event: ClusterEvent) => void>()
   const tasks = new TaskHistory(eventsKept)
+  const told: ClusterEvent[] = []
   const taskListeners = new Set<(event: ClusterEvent) => void>()
   let unwatch: (() => void) | undefined
   const take = (applied: readonly Applied[]): void => {
@@ -59,6 +60,10 @@ export function createEventLog(backend: Pick<ControlApi, 'watch' | 'nowMs' | 'st
         for (const event of taskEvents(backend, [happening])) {
           for (const listener of [...taskListeners]) listener(event)
         }
+      }
+      for (const event of toldEvents(one)) {
+        if (told.push(event) > eventsKept) told.shift()
+        for (const listener of [...taskListeners]) listener(event)
       }
       const event = eventOf(one, backend.nowMs())
       if (event === undefined) continue
@@ -77,7 +82,7 @@ export function createEventLog(backend: Pick<ControlApi, 'watch' | 'nowMs' | 'st
     },
     recent: (kinds) =>
       kinds?.hasTasks === true
-        ? [...kept, ...taskEvents(backend, tasks.recent())].sort((a, b) => a.atMs - b.atMs)
+        ? [...kept, ...told, ...taskEvents(backend, tasks.recent())].sort((a, b) => a.atMs - b.atMs)
         : [...kept],
     listen: (listener, kinds) => {
       listeners.add(listener)
@@ -107,6 +112,18 @@ function taskEvents(
     if (error instanceof CodedError) return []
     throw error
   }
+}
+
+/** One for each target of alerts that has taken a message. */
+function toldEvents({ before, after }: Applied): readonly ClusterEvent[] {
+  if (before?.kind !== 'cluster' || after?.kind !== 'cluster') return []
+  return (after.told?.targets ?? []).flatMap(({ id, last }) => {
+    const earlier = before.told?.targets.find((each) => each.id === id)?.last
+    if (last === undefined || last.id === earlier?.id) return []
+    const { secretName: name, title } = last
+    const attributes = { name, message: `${name} was told: ${title}` }
+    return { type: 'alert', action: 'tell', id, attributes, atMs: after.updatedAtMs }
+  })
 }
 
 /** What a change is called; undefined for what Docker has no event for (tasks, the cluster). */

@@ -102,6 +102,11 @@ export const routes: readonly Route<Shared>[] = [
   { method: 'POST', path: '/skep/volumes/prune', handle: pruneClusterVolumes },
   { method: 'GET', path: '/skep/volumes/{name}', handle: inspectClusterVolume },
   { method: 'DELETE', path: '/skep/volumes/{name}', handle: removeClusterVolume },
+  {
+    method: 'POST',
+    path: '/skep/alerts/{secret}/tell',
+    handle: async (call) => (await import('./alerts.ts')).tellTarget(call),
+  },
   { method: 'GET', path: '/skep/hosts', handle: async (call) => (await hosts()).listHosts(call) },
   {
     method: 'GET',

@@ -8,6 +8,7 @@ import type { Log } from '../../core/base/log-record.ts'
 import type { Command, CommandAnswer } from '../../core/command/command.ts'
 import type { Assignments } from '../../core/dispatch/protocol.ts'
 import type { ManagerEffect, ManagerEvent, ManagerMachine } from '../../core/machine/manager.ts'
+import type { TellEffect } from '../../core/machine/manager-events.ts'
 import type { ClusterObject } from '../../core/object/object.ts'
 import { timingOf } from '../../core/object/traffic-profile.ts'
 import type {
@@ -42,6 +43,8 @@ export interface ManagerHostOptions {
   readonly send: (outgoing: Outgoing) => void
   readonly assign: (nodeId: NodeId, assignments: Assignments) => void
   readonly endSession: (nodeId: NodeId) => void
+  /** Needed once the machine has its part for alerts. */
+  readonly tell?: (effect: TellEffect) => void
   /** Another leader, none, or this one is ready to lead. */
   readonly onLeader: () => void
   /** This member has no place in the cluster any more. */
@@ -247,6 +250,9 @@ export class ManagerHost {
         return
       case 'endSession':
         this.#options.endSession(effect.nodeId)
+        return
+      case 'tell':
+        this.#options.tell?.(effect)
         return
       case 'applied':
         for (const watcher of this.#watchers) watcher(effect.applied)

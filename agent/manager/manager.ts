@@ -26,6 +26,7 @@ import { realDisk } from '../storage/disk.ts'
 import { openRaftStorage, type RaftStorage } from '../storage/raft-storage.ts'
 import { recordStart } from '../storage/starts.ts'
 import { levelsOf } from '../storage/state-folder.ts'
+import { type Alerts, keepAlerts } from './alerts.ts'
 import { type DiskSpaceWatcher, watchDiskSpace } from './disk-space.ts'
 import type { Handlers } from './handler-table.ts'
 import { type HostCertificates, keepHostCertificates } from './host-certificates.ts'
@@ -123,6 +124,7 @@ export class Manager {
   readonly #space: DiskSpaceWatcher
   readonly #transport: RaftTransport
   readonly #certificates: HostCertificates
+  readonly #alerts: Alerts
 
   /** Joins the parts. See `openManager`. */
   constructor(
@@ -150,6 +152,7 @@ export class Manager {
       send: (outgoing) => this.#transport.send(outgoing),
       assign: (id, assignments) => this.router.assign(id, assignments),
       endSession: (id) => this.router.endSession(id),
+      tell: (effect) => this.#alerts.tell(effect),
       onLeader: () => {
         this.leaderClient.leaderChanged()
         this.router.leaderChanged()
@@ -182,6 +185,7 @@ export class Manager {
       ...{ nodeId, host: this.host, leaderClient: this.leaderClient, clock, log },
       ...{ isDiskFull: space.isFull, onFatal: options.onFatal },
     })
+    this.#alerts = keepAlerts({ machine, host: this.host, clock, log, onFatal: options.onFatal })
     space.follow(storage, (isFull) => this.#followSpace(isFull, options))
   }
 
@@ -220,6 +224,7 @@ export class Manager {
 
   async close(): Promise<void> {
     this.#certificates.close()
+    this.#alerts.close()
     this.#space.stop()
     this.#transport.close()
     this.host.close()

@@ -95,6 +95,17 @@ export const limits = {
   pemCharactersMax: 64 * 1024,
   /** An authority's directory, an order or an account; also an external account's id and key. */
   acmeUrlCharactersMax: 2_048,
+  /** Secrets that alerts are sent to: each is a request for every message. */
+  alertTargetsMax: 16,
+  /** Alerts that the cluster remembers: all are written anew with each change. */
+  alertsMax: 200,
+  /** The URL of a target: those of Teams and Power Automate have some hundreds. */
+  alertUrlCharactersMax: 2_048,
+  /** The template of a target, and what it makes of a message. */
+  alertTemplateCharactersMax: 4_096,
+  alertBodyCharactersMax: 32 * 1024,
+  /** The text of a message: Discord takes 2,000 characters, and ntfy makes a file of more than 4,096 bytes. */
+  alertTextBytesMax: 1_800,
   /** Ended tasks kept per slot; each is some kB. */
   taskHistoryMax: 1_000,
   /** The longest heartbeat period: a lost node must be noticed within the hour. */

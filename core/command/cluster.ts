@@ -2,10 +2,12 @@
 
 import { CodedError } from '../base/error.ts'
 import { limits } from '../base/limits.ts'
-import type { Cluster } from '../object/cluster.ts'
+import { type Cluster, nameLabel } from '../object/cluster.ts'
 import type { Node } from '../object/node.ts'
 import { validateCluster } from '../spec/validate.ts'
 import type { Draft } from '../store/draft.ts'
+import { isKnownToAll } from '../store/level.ts'
+import { settingsVersionOf } from './alerts.ts'
 import type { Command, CommandAnswer } from './command.ts'
 import { demoted } from './node.ts'
 import { checkVersion } from './version.ts'
@@ -50,8 +52,9 @@ export function updateCluster(
 ): CommandAnswer {
   const cluster = draft.cluster()
   if (cluster === undefined) throw new CodedError('not-found', 'cluster not found')
-  checkVersion(cluster, command.version)
+  checkVersion({ ...cluster, specVersion: settingsVersionOf(cluster) }, command.version)
   validateCluster(command.spec)
+  checkNameIsKnown(draft, command.spec.labels[nameLabel])
   const { unlockKey: _before, ...rest } = cluster
   const unlockKey = unlockKeyOf(cluster, command)
   draft.put<Cluster>({
@@ -62,6 +65,17 @@ export function updateCluster(
     joinSecrets: { ...cluster.joinSecrets, ...command.rotate },
   })
   return { id: cluster.id, warnings: [] }
+}
+
+/** The first state level whose agents know the label. */
+const nameLevel = 3
+
+/** An older leader would refuse each change of the cluster's settings, new tokens too, for the label that they carry. */
+function checkNameIsKnown(draft: Draft, name: string | undefined): void {
+  if (name === undefined || name === draft.cluster()?.spec.labels[nameLabel]) return
+  if (isKnownToAll(draft, nameLevel)) return
+  const text = `not all managers know the label ${nameLabel}: upgrade their agents ("agent node ls" has the versions), then try again`
+  throw new CodedError('failed-precondition', text)
 }
 
 /** The next key, and the present one among those before it. The version says that it is present. */

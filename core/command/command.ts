@@ -13,6 +13,7 @@ import type {
   SecretId,
   ServiceId,
 } from '../base/id.ts'
+import type { Told } from '../object/alert.ts'
 import type { OrderFault, SecretFinding, Validity } from '../object/certificate.ts'
 import type {
   AcmeSettings,
@@ -80,6 +81,8 @@ export type Command =
       /** Its id in Raft. */
       readonly memberId: string
     }
+  /** What was told, and to whom not yet; only the leader's machine asks. */
+  | { readonly type: 'cluster.told'; readonly told: Told }
   /** Raft has let this member of a node go; only the leader's machine asks. */
   | { readonly type: 'node.retire'; readonly id: NodeId; readonly memberId: string }
   | {

@@ -9,6 +9,7 @@ import { validateConfig, validateSecret, validateSecretChange } from '../spec/va
 import type { Draft } from '../store/draft.ts'
 import type { View } from '../store/view.ts'
 import { checkTemplating } from '../template/expand.ts'
+import { checkTargetCount } from './alerts.ts'
 import type { Command, CommandAnswer } from './command.ts'
 import type { CommandContext } from './context.ts'
 import { hostSecretUsers } from './hosts.ts'
@@ -32,6 +33,7 @@ export function createSecret(
   }
   checkTemplating(spec)
   checkName(draft, 'secret', spec.name)
+  checkTargetCount(draft, spec)
   const { id } = draft.put<Secret>({ kind: 'secret', id: makeId<SecretId>(context.random), spec })
   return { id, warnings: [] }
 }
@@ -61,6 +63,7 @@ export function updateSecret(
   const secret = objectOf(draft, 'secret', command.id)
   validateSecretChange('secret', secret.spec, command.spec)
   checkVersion(secret, command.version)
+  checkTargetCount(draft, command.spec)
   // Host names find a version of a stack's secret by this label.
   const versionOf = secret.spec.labels[versionLabel]
   if (versionOf !== undefined && versionOf !== command.spec.labels[versionLabel]) {

@@ -4,6 +4,7 @@
 import { CodedError } from '../base/error.ts'
 import type { Draft } from '../store/draft.ts'
 import { keepAccountKey, keepAccountUrl, keepRoot, setAcme } from './acme.ts'
+import { keepTold } from './alerts.ts'
 import {
   keepAddresses,
   keepFailure,
@@ -59,6 +60,7 @@ const runners: { readonly [Type in CommandType]: Runner<Type> } = {
   'cluster.update': updateCluster,
   'cluster.recover': recoverCluster,
   'cluster.backedUp': noteBackup,
+  'cluster.told': keepTold,
   'node.join': joinNode,
   'node.update': updateNode,
   'node.rekey': rekeyNode,

@@ -5,6 +5,7 @@
 
 import { equal } from '../base/equal.ts'
 import type { ClusterId, NodeId } from '../base/id.ts'
+import { isOnlyTold } from '../object/cluster.ts'
 import type { Node, NodePublicKeys, NodeRole } from '../object/node.ts'
 import type { Applied } from '../store/change.ts'
 import type { View } from '../store/view.ts'
@@ -66,6 +67,8 @@ export function kindOfTableChange(applied: readonly Applied[]): 'none' | 'worker
   let news: 'none' | 'workers' = 'none'
   for (const { before, after } of applied) {
     const kind = (after ?? before)?.kind
+    if (before?.kind === 'cluster' && after?.kind === 'cluster' && isOnlyTold(before, after))
+      continue
     if (kind === 'cluster') return 'other'
     if (kind !== 'node') continue
     const was = before?.kind === 'node' ? rowOf(before) : undefined

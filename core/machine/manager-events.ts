@@ -6,8 +6,10 @@ import type { NodeId } from '../base/id.ts'
 import type { LogRecord } from '../base/log-record.ts'
 import type { Command, CommandAnswer } from '../command/command.ts'
 import type { Assignments } from '../dispatch/protocol.ts'
+import type { AlertMessage, TargetFault } from '../object/alert.ts'
 import type { NodeDescription } from '../object/node.ts'
 import type { ClusterObject } from '../object/object.ts'
+import type { SecretSpec } from '../object/secret.ts'
 import type { TaskReport } from '../object/task.ts'
 import type { NodeVolumes } from '../object/volume.ts'
 import type {
@@ -98,6 +100,13 @@ export type ManagerEvent =
       readonly snapshotId: string
       readonly objects: readonly ClusterObject[]
     }
+  /** What has come of `tell`; without a fault the target has taken it. */
+  | {
+      readonly type: 'told'
+      readonly nowMs: number
+      readonly deliveryId: number
+      readonly fault: TargetFault | undefined
+    }
   | { readonly type: 'diskFull'; readonly nowMs: number }
   | { readonly type: 'diskFreed'; readonly nowMs: number }
 
@@ -124,6 +133,16 @@ export type ManagerEffect =
   /** Raft has stopped, or should be: this member has no place in the cluster any more. */
   | { readonly type: 'stop'; readonly reason: StopReason }
   | { readonly type: 'log'; readonly record: LogRecord }
+  | TellEffect
+
+/** Try once to bring this to a target of alerts, in bounded time, then say `told`. */
+export interface TellEffect {
+  readonly type: 'tell'
+  readonly deliveryId: number
+  readonly target: SecretSpec
+  /** Undefined: a sign of life. */
+  readonly message: AlertMessage | undefined
+}
 
 /** What an entry of the log says: the time of its making and its changes. */
 export interface EntryData {

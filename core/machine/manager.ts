@@ -15,7 +15,7 @@
 //   proposer.ts            commands, their entries and answers      sessions.ts    what nodes are told
 //   pending-reads.ts       reads, and commands that change nothing  members.ts     who is a manager
 //   controller-runner.ts   which services need a look, and when     snapshots.ts   of the store
-//   certificate-runner.ts  the same for certificates
+//   certificate-runner.ts  the same for certificates                alert-runner.ts  who is told what
 
 import { assert, unreachable } from '../base/assert.ts'
 import type { Random } from '../base/random.ts'
@@ -25,6 +25,7 @@ import type { Entry, Raft, RaftEvent, RaftUpdate, RoleState, SnapshotHead } from
 import type { Applied } from '../store/change.ts'
 import { Store } from '../store/store.ts'
 import type { View } from '../store/view.ts'
+import type { AlertRunner } from './alert-runner.ts'
 import { CertificateRunner } from './certificate-runner.ts'
 import { ClusterClock } from './cluster-clock.ts'
 import { ControllerRunner } from './controller-runner.ts'
@@ -59,6 +60,7 @@ export class ManagerMachine {
   readonly #sessions: Sessions
   readonly #members: Members
   readonly #snapshots: Snapshots
+  #alerts: AlertRunner | undefined
   /** A leader is ready once this is applied: the first entry of its term. */
   #readyAtIndex: number | undefined
   #isReady = false
@@ -108,6 +110,11 @@ export class ManagerMachine {
     }
   }
 
+  /** Adds the part that only a cluster with targets of alerts needs. It acts from the next step on. */
+  addAlerts(make: (context: ManagerContext, clock: ClusterClock) => AlertRunner): void {
+    this.#alerts ??= make(this.#makeContext(), this.#clock)
+  }
+
   /** What is committed, on this manager; see `readRequested` for a view that is up to date. */
   get view(): View {
     return this.#store.committed
@@ -153,7 +160,7 @@ export class ManagerMachine {
   /** When a part wants to be woken; undefined: not by time. */
   get wakeAtMs(): number | undefined {
     const parts = [this.#controllers, this.#sessions, this.#members]
-    const atMs = Math.min(...parts.map((part) => part.wakeAtMs))
+    const atMs = Math.min(...parts.map((part) => part.wakeAtMs), this.#alerts?.wakeAtMs ?? Infinity)
     return atMs === Infinity ? undefined : this.#clock.toHostMs(atMs)
   }
 
@@ -179,6 +186,7 @@ export class ManagerMachine {
       this.#members.reconcile(nowMs)
       this.#members.forgetOverdueJoins(nowMs)
     }
+    this.#alerts?.run(this.#clock.nowMs)
     const effects = this.#effects
     this.#effects = []
     return effects
@@ -226,6 +234,8 @@ export class ManagerMachine {
         return this.#snapshots.failed()
       case 'snapshotRead':
         return this.#restore(event.snapshotId, event.objects)
+      case 'told':
+        return this.#alerts?.settle(event.deliveryId, event.fault, nowMs)
       default:
         return unreachable(event)
     }
@@ -296,6 +306,7 @@ export class ManagerMachine {
     this.#controllers.end()
     this.#sessions.end()
     this.#members.end()
+    this.#alerts?.end()
   }
 
   #apply(entries: readonly Entry[]): void {
@@ -328,6 +339,7 @@ export class ManagerMachine {
     this.#effects.push({ type: 'applied', applied })
     this.#members.follow(applied, this.#clock.nowMs)
     this.#sessions.follow(applied)
+    this.#alerts?.follow(applied, this.#clock.nowMs)
   }
 }
 

@@ -1,7 +1,12 @@
 // Cluster: the one object that holds what all nodes share: settings, join secrets, root keys.
 
+import { equal } from '../base/equal.ts'
 import type { ClusterId } from '../base/id.ts'
+import type { StoredTold } from './alert.ts'
 import type { Annotations, Meta } from './meta.ts'
+
+/** Label of the cluster: what it is called in titles and messages. */
+export const nameLabel = 'skep.name'
 
 export interface ClusterSpec extends Annotations {
   readonly orchestration: { readonly taskHistoryLimit: number }
@@ -121,4 +126,13 @@ export interface Cluster extends Meta<ClusterId> {
   readonly hostRoot?: HostRoot
   /** Absent: only ours are read. */
   readonly hostLabels?: HostLabels
+  /** Absent without targets of alerts. An older leader tells nobody, and keeps this as it is. */
+  readonly told?: StoredTold
+}
+
+/** True if nothing but `told` differs: no controller and no node needs to hear of it. */
+export function isOnlyTold(before: Cluster | undefined, after: Cluster): boolean {
+  if (before === undefined || equal(before.told?.versions, after.told?.versions)) return false
+  const blank = { told: undefined, version: 0, updatedAtMs: 0 }
+  return equal({ ...before, ...blank }, { ...after, ...blank })
 }

@@ -3,7 +3,11 @@
 
 import { nextTime, parseCron } from '../base/cron.ts'
 import { CodedError } from '../base/error.ts'
+import { limits } from '../base/limits.ts'
 import { similarNames } from '../base/similar.ts'
+import { shownText } from '../base/text.ts'
+import { alertLabel } from '../object/alert.ts'
+import { nameLabel } from '../object/cluster.ts'
 import { dependenciesOf, dependsOnLabel } from '../object/dependency.ts'
 import { devicesLabel, hostAccessOf, privilegedLabel } from '../object/host-access.ts'
 import { ingressLabelFaults, ingressLabels, ingressPrefix } from '../object/ingress-labels.ts'
@@ -17,6 +21,7 @@ import { offlineLabel, offlineSecretsLabel, versionLabel } from '../object/secre
 import { isJob, type ServiceSpec } from '../object/service.ts'
 import { trafficProfileLabel, trafficProfiles } from '../object/traffic-profile.ts'
 import { sharedVolumesLabel } from '../object/volume.ts'
+import { alertLabelFault } from './alert-target.ts'
 import { hostRules } from './host-rules.ts'
 import { invalid, type Problem } from './problem.ts'
 
@@ -27,12 +32,20 @@ type Problems = Generator<Problem, void, undefined>
 const ownPrefix = 'skep.'
 const isEither = oneOf('true', 'false')
 const isAny: Refuse = () => undefined
+const isName: Refuse = (value) =>
+  shownText(value, limits.nameCharactersMax).trim() === value
+    ? undefined
+    : `a name is one line of ${limits.nameCharactersMax} characters at most, without spaces around it`
 
 /** Kind of object -> the labels that it knows. Those of services need the rest of the spec. */
 const rules = {
-  secret: { [offlineLabel]: isEither, [versionLabel]: isAny },
+  secret: { [offlineLabel]: isEither, [versionLabel]: isAny, [alertLabel]: alertLabelFault },
   config: { [versionLabel]: isAny },
-  cluster: { [offlineSecretsLabel]: isEither, [trafficProfileLabel]: oneOf(...trafficProfiles) },
+  cluster: {
+    [offlineSecretsLabel]: isEither,
+    [trafficProfileLabel]: oneOf(...trafficProfiles),
+    [nameLabel]: isName,
+  },
 } as const satisfies Readonly<Record<string, Readonly<Record<string, Refuse>>>>
 
 function serviceRules({ mode, name }: ServiceSpec): Readonly<Record<string, Refuse>> {

@@ -17,6 +17,7 @@ import {
 } from '../object/network.ts'
 import type { NodeSpec } from '../object/node.ts'
 import type { ConfigSpec, SecretSpec } from '../object/secret.ts'
+import { checkAlertTarget } from './alert-target.ts'
 import { checkOwnLabels } from './own-labels.ts'
 import { invalid, type Problem, throwFirst } from './problem.ts'
 
@@ -164,6 +165,7 @@ function* checkSecret(spec: SecretSpec): Problems {
   if (spec.data.length >= most || spec.data.length < 1) {
     yield invalid('Spec.Data', `secret data must be larger than 0 and less than ${most} bytes`)
   }
+  yield* checkAlertTarget(spec)
 }
 
 /** Throws the first rule that a config's spec breaks. */
@@ -207,6 +209,7 @@ export function validateSecretChange(
   }
   throwFirst(checkLabels(after.labels, 'Spec.Labels'))
   throwFirst(checkOwnLabels(kind, after.labels))
+  throwFirst(checkAlertTarget({ ...before, labels: after.labels }))
 }
 
 /** Looks at every byte, so that the time taken does not tell how much was guessed. */

@@ -1,11 +1,12 @@
 // Cluster name: what a cluster is called in titles and messages.
 
+import { nameLabel } from '../object/cluster.ts'
 import { nodeName } from '../object/node.ts'
 import type { View } from '../store/view.ts'
 
 /** The label skep.name, else the name of the oldest manager. */
 export function clusterName(view: Pick<View, 'cluster' | 'all'>): string {
-  const given = view.cluster()?.spec.labels['skep.name'] ?? ''
+  const given = view.cluster()?.spec.labels[nameLabel] ?? ''
   if (given !== '') return given
   const [first] = view
     .all('node')

@@ -12,6 +12,7 @@ import { findHostConditions } from './host-conditions.ts'
 import { findMachineConditions } from './machine-conditions.ts'
 import { findNodeConditions } from './node-conditions.ts'
 import { findServiceConditions } from './service-conditions.ts'
+import { findTargetConditions } from './target-conditions.ts'
 
 type Finder = (view: View, circumstances: Circumstances) => readonly Found[]
 
@@ -22,6 +23,7 @@ const finders: readonly Finder[] = [
   findServiceConditions,
   findHostConditions,
   findOldBackup,
+  findTargetConditions,
 ]
 
 /** Takes time by the number of tasks. Some conditions begin and end by the clock alone, without a change of the view. */

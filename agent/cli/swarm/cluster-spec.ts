@@ -2,6 +2,7 @@
 
 import { decodeTextFile } from '../../../core/base/text-file.ts'
 import { nsPerMs, parseDuration } from '../../../core/base/time.ts'
+import { nameLabel } from '../../../core/object/cluster.ts'
 import { offlineSecretsLabel } from '../../../core/object/secret.ts'
 import {
   heartbeatMsOf,
@@ -58,8 +59,11 @@ export async function clusterSpec(
     return value === undefined ? {} : { [field]: value }
   }
   const link = given(flags, 'link', readLink)
+  const { [nameLabel]: nameBefore = '', ...others } = spec.Labels ?? {}
+  const name = given(flags, 'name', String) ?? nameBefore
   const labels = {
-    ...spec.Labels,
+    ...others,
+    ...(name === '' ? {} : { [nameLabel]: name }),
     ...(flags.isSet('offline-secrets')
       ? { [offlineSecretsLabel]: String(flags.isOn('offline-secrets')) }
       : {}),

@@ -133,6 +133,11 @@ export const swarmCommands: readonly CliCommand[] = [
         help: 'Change manager autolocking setting (true|false)',
       },
       {
+        name: 'name',
+        kind: 'string',
+        help: 'What the cluster is called in alerts, by status and on its page ("": as its first manager)',
+      },
+      {
         name: 'offline-secrets',
         kind: 'bool',
         help: 'Let workers keep encrypted copies of secrets, to restart tasks without a manager (true|false)',

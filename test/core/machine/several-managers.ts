@@ -23,6 +23,7 @@ import type {
   StorageOperation,
 } from '../../../core/raft/types.ts'
 import type { View } from '../../../core/store/view.ts'
+import type { Inbox } from './inbox.ts'
 
 const tickMs = 100
 const messageMs = 10
@@ -62,6 +63,7 @@ export class SeveralManagers {
   readonly #managers = new Map<string, Manager>()
   #queue: { readonly atMs: number; readonly run: () => void }[] = []
   #requestId = 0
+  #inbox: Inbox | undefined
 
   /** A cluster of these managers; `aheadMs` of some of their clocks. */
   constructor(ids: readonly string[], aheadMs: Readonly<Record<string, number>> = {}) {
@@ -137,7 +139,14 @@ export class SeveralManagers {
       ...{ answers: new Map(), writes: [], readers: new Map() },
     }
     this.#managers.set(id, manager)
+    this.#inbox?.attach(machine)
     this.#step(manager, { type: 'started', nowMs: this.#timeOf(manager) })
+  }
+
+  /** From now on managers have their part for alerts. Who is cut off from the others still reaches the targets. */
+  tellTo(inbox: Inbox): void {
+    this.#inbox = inbox
+    for (const { machine } of this.#managers.values()) inbox.attach(machine)
   }
 
   /** What the manager's disk holds. */
@@ -263,6 +272,16 @@ export class SeveralManagers {
             const nowMs = this.#timeOf(other)
             this.#step(other, { type: 'received', nowMs, from: manager.id, message })
           },
+        })
+        return
+      }
+      case 'tell': {
+        const { deliveryId } = effect
+        const fault = this.#inbox?.take(effect, this.nowMs)
+        this.#queue.push({
+          atMs: this.nowMs + messageMs,
+          run: () =>
+            this.#step(manager, { type: 'told', nowMs: this.#timeOf(manager), deliveryId, fault }),
         })
         return
       }

@@ -38,6 +38,7 @@ import { createRaft } from '../../../core/raft/raft.ts'
 import type { Entry, HardState } from '../../../core/raft/types.ts'
 import type { View } from '../../../core/store/view.ts'
 import { expandMounts } from '../../../core/template/expand.ts'
+import type { Inbox } from './inbox.ts'
 import { VolumeDisk } from './volume-disk.ts'
 
 interface Due {
@@ -118,6 +119,7 @@ export class SmallCluster {
   /** By image. */
   readonly #listening = new Map<string, Listening>()
   #manager: ManagerMachine
+  #inbox: Inbox | undefined
   #requestId = 0
   #incarnation = 0
   /** Number of the newest timer; older ones are void. */
@@ -165,6 +167,16 @@ export class SmallCluster {
     return this.#manager.view
   }
 
+  get wakeAtMs(): number | undefined {
+    return this.#manager.wakeAtMs
+  }
+
+  /** From now on managers have their part for alerts. */
+  tellTo(inbox: Inbox): void {
+    this.#inbox = inbox
+    inbox.attach(this.#manager)
+  }
+
   #makeManager(): ManagerMachine {
     const ticks = { heartbeatTicks: 1, electionTicks: 10 }
     const config = { id: 'n1', ...ticks, limits: raftLimits, random: this.#random }
@@ -177,6 +189,7 @@ export class SmallCluster {
   changeLeader(): void {
     this.#timer++
     this.#manager = this.#makeManager()
+    this.#inbox?.attach(this.#manager)
     this.#step({ type: 'started', nowMs: this.nowMs })
     while (!this.#manager.isReady) this.advance(100)
     for (const worker of this.#workers.values()) if (!worker.isCut) this.#openSession(worker)
@@ -451,6 +464,15 @@ export class SmallCluster {
         this.#at(this.nowMs, () => {
           if (manager !== this.#manager) return
           this.#step({ type: 'persisted', nowMs: this.nowMs, operation })
+        })
+        return
+      }
+      case 'tell': {
+        const [manager, { deliveryId }] = [this.#manager, effect]
+        const fault = this.#inbox?.take(effect, this.nowMs)
+        this.#at(this.nowMs + (this.#inbox?.answerMs ?? 0), () => {
+          if (manager !== this.#manager) return
+          this.#step({ type: 'told', nowMs: this.nowMs, deliveryId, fault })
         })
         return
       }

@@ -1,0 +1,17 @@
+// status --tell: has a manager send what is wrong now to one target of alerts, so that people can try it.
+
+import { type CommandContext, exitError } from '../command.ts'
+import { writeLine } from '../messages.ts'
+
+/** Throws, with the reason, if the target has not taken it. */
+export async function tellTarget({ api, flags, io }: CommandContext): Promise<undefined> {
+  const secret = flags.text('tell')
+  if (secret === '')
+    throw exitError('--tell needs the name of a secret with the label skep.alert', 1)
+  if (flags.isSet('format')) throw exitError('--tell prints no status: leave --format out', 1)
+  const { Name } = await api.post<{ readonly Name: string }>(
+    `/skep/alerts/${encodeURIComponent(secret)}/tell`,
+  )
+  if (!flags.isOn('quiet')) writeLine(io.stdout, `${Name} was told.`)
+  return undefined
+}

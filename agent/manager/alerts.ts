@@ -1,0 +1,65 @@
+// Alerts: gives the manager machine its part for them, and carries out what that wants told. Both are loaded with
+// the first target in the log: a cluster without one has none of it in memory.
+
+import type { Log } from '../../core/base/log-record.ts'
+import type { ManagerMachine } from '../../core/machine/manager.ts'
+import type { TellEffect } from '../../core/machine/manager-events.ts'
+import { isAlertTarget } from '../../core/object/alert.ts'
+import type { ClusterObject } from '../../core/object/object.ts'
+import type { Clock } from '../base/clock.ts'
+import { localOffsetMs } from '../base/time-zones.ts'
+import type { Teller } from '../outbound/teller.ts'
+import type { ManagerHost } from './manager-host.ts'
+
+export interface AlertsOptions {
+  readonly machine: Pick<ManagerMachine, 'addAlerts'>
+  readonly host: Pick<ManagerHost, 'view' | 'watch' | 'dispatch'>
+  readonly clock: Clock
+  readonly log: Log
+  readonly onFatal: (error: unknown) => void
+}
+
+export interface Alerts {
+  readonly tell: (effect: TellEffect) => void
+  readonly close: () => void
+}
+
+export function keepAlerts({ machine, host, clock, log, onFatal }: AlertsOptions): Alerts {
+  let teller: Teller | undefined
+  let isClosed = false
+  const load = async (): Promise<void> => {
+    stopWatching()
+    const { AlertRunner } = await import('../../core/machine/alert-runner.ts')
+    const { Teller } = await import('../outbound/teller.ts')
+    if (isClosed) return
+    teller = new Teller({ clock, log })
+    machine.addAlerts(
+      (context, clock) => new AlertRunner(context, { clock, utcOffsetMs: localOffsetMs }),
+    )
+    host.dispatch({ type: 'ticked', nowMs: clock.nowMs(), ticks: 0 })
+  }
+  const stopWatching = host.watch((applied) => {
+    if (applied.some(({ after }) => needsAlerts(after))) load().catch(onFatal)
+  })
+  // What a snapshot has brought is announced by nobody.
+  if ([host.view.cluster(), ...host.view.all('secret')].some(needsAlerts)) load().catch(onFatal)
+  return {
+    tell: ({ deliveryId, target, message }) => {
+      teller
+        ?.tell(target, message)
+        .then((fault) => host.dispatch({ type: 'told', nowMs: clock.nowMs(), deliveryId, fault }))
+        .catch(onFatal)
+    },
+    close: () => {
+      isClosed = true
+      stopWatching()
+      teller?.close()
+    },
+  }
+}
+
+/** Also what is left of targets that were removed under an older leader: it is to be cleared. */
+function needsAlerts(object: ClusterObject | undefined): boolean {
+  if (object?.kind === 'cluster') return object.told !== undefined
+  return object?.kind === 'secret' && isAlertTarget(object.spec)
+}

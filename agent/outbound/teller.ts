@@ -1,0 +1,68 @@
+// Teller: makes one try to bring a message to a target of alerts. What is sent, and when again, is core/alert's.
+
+import { faultOfStatus, requestOf } from '../../core/alert/request.ts'
+import { hasCode, reasonOf } from '../../core/base/error.ts'
+import { limits } from '../../core/base/limits.ts'
+import type { Log } from '../../core/base/log-record.ts'
+import { shownText } from '../../core/base/text.ts'
+import { type AlertMessage, alertLabel, type TargetFault } from '../../core/object/alert.ts'
+import type { SecretSpec } from '../../core/object/secret.ts'
+import { urlOfTarget } from '../../core/spec/alert-target.ts'
+import { registryOptions } from '../containers/images/docker-settings.ts'
+import { placeOf } from '../containers/images/proxy-rules.ts'
+import { OutboundHttp, type OutboundHttpOptions } from './outbound-http.ts'
+
+export interface TellerOptions extends Omit<OutboundHttpOptions, 'proxies'> {
+  readonly log: Log
+  /** Absent: as the machine has them for pulls. */
+  readonly proxies?: OutboundHttpOptions['proxies']
+}
+
+/** Enough for a slow line and a name server that is asked twice. */
+const answerMsMax = 20_000
+const reasonCharactersMax = 160
+
+export class Teller {
+  readonly #http: OutboundHttp
+  readonly #closing = new AbortController()
+
+  constructor(options: TellerOptions) {
+    const { log } = options
+    const { proxies = {} } =
+      options.proxies === undefined
+        ? registryOptions({ insecure: [], mirrors: [] }, { env: process.env, log })
+        : options
+    const bounds = { answerMsMax, answerBytesMax: 0, hostsMax: limits.alertTargetsMax }
+    this.#http = new OutboundHttp({ ...options, proxies }, bounds)
+  }
+
+  /** Undefined if the target has taken it. Without a message it is a sign of life. Never throws. */
+  async tell(
+    target: SecretSpec,
+    message: AlertMessage | undefined,
+  ): Promise<TargetFault | undefined> {
+    const url = URL.parse(urlOfTarget(target))
+    if (url === null) return { reason: 'its URL cannot be read', isRefusal: true }
+    try {
+      const request = requestOf(target.labels[alertLabel] ?? '', message)
+      const { status } = await this.#http.send(url, { ...request, signal: this.#closing.signal })
+      return faultOfStatus(status)
+    } catch (error) {
+      const reason = shownText(withoutHost(reasonOf(error), url), reasonCharactersMax)
+      return { reason, isRefusal: hasCode(error, 'invalid-argument') }
+    }
+  }
+
+  close(): void {
+    this.#closing.abort()
+    this.#http.close()
+  }
+}
+
+/** Of some services the host's name is all that is secret. No reason has more of a URL than that. */
+function withoutHost(reason: string, url: URL): string {
+  const { host, port } = placeOf(url)
+  const letters = host.replaceAll('.', '\\.')
+  const name = new RegExp(`(?<![\\w.-])\\[?${letters}\\]?(:${port})?(?![\\w-]|[.:]\\w)`, 'g')
+  return reason.replace(name, (_, withPort) => (withPort === undefined ? 'HOST' : 'HOST:PORT'))
+}

@@ -1,0 +1,230 @@
+// Ledger: how `Told` moves on, when conditions come and go and when targets answer. The states are drawn in
+// core/object/alert.ts. Alerts that change together get the same turn, and a turn is one message for each target.
+
+import type { SecretId } from '../base/id.ts'
+import { limits } from '../base/limits.ts'
+import type { Alert, TargetFault, TargetStatus, Told } from '../object/alert.ts'
+import type { Condition } from '../status/condition.ts'
+import { textOf } from './message.ts'
+import { flappingCount, flappingMs, gatherMs, quietMs, ruleOf } from './rules.ts'
+
+export const nothingTold: Told = { alerts: [], targets: [] }
+
+/** What is wrong at one moment. */
+export interface Sighting {
+  readonly nowMs: number
+  /** Those that may be told, the cause first. */
+  readonly conditions: readonly Sighted[]
+  /** Also true for what only follows from another condition, and for what may be there unseen. */
+  readonly isThere: (alert: Alert) => boolean
+}
+
+export interface Sighted {
+  readonly condition: Condition
+  readonly delayMs: number
+  /** Since when this manager has seen it as a condition of its own. */
+  readonly seenAtMs: number
+}
+
+/** A change of state that is to come. */
+interface Due {
+  readonly atMs: number
+  /** Not before: what comes meanwhile goes with it. */
+  readonly heldUntilMs: number
+  readonly make: (turnMs: number) => Alert
+}
+
+/** These are the targets now; a new one is owed what lasts. `listeners` are those that take messages. */
+export function withTargets(
+  told: Told,
+  {
+    ids,
+    listeners,
+  }: { readonly ids: readonly SecretId[]; readonly listeners: readonly SecretId[] },
+): Told {
+  if (ids.length === 0) return nothingTold
+  const statusOf = (id: SecretId) => told.targets.find((each) => each.id === id)
+  const fresh = listeners.filter((id) => statusOf(id) === undefined)
+  const kept = (some: readonly SecretId[]) => some.filter((id) => listeners.includes(id))
+  const alerts = told.alerts.map((alert) => ({
+    ...alert,
+    owed: [...kept(alert.owed), ...(alert.state === 'over' ? [] : fresh)],
+    missed: kept(alert.missed),
+  }))
+  // One that is not tried any more could never be rid of its fault.
+  const isIdle = (id: SecretId) =>
+    listeners.includes(id) && !alerts.some(({ owed }) => owed.includes(id))
+  const targets = ids.map((id) => statusOf(id) ?? { id })
+  return { alerts, targets: targets.map((each) => (isIdle(each.id) ? withoutFault(each) : each)) }
+}
+
+function withoutFault({ id, last }: TargetStatus): TargetStatus {
+  return last === undefined ? { id } : { id, last }
+}
+
+/** What is to be told by now, and when that may be more without a change of conditions (Infinity: never). */
+export function advance(
+  told: Told,
+  sighting: Sighting,
+  listeners: readonly SecretId[],
+): { readonly told: Told; readonly wakeAtMs: number } {
+  const { nowMs, conditions } = sighting
+  const alerts = new Map(
+    told.alerts
+      .filter((alert) => forgottenAtMs(alert) > nowMs)
+      .map((alert) => [alert.id, withPresence(alert, sighting)]),
+  )
+  const beginnings = conditions.flatMap(
+    (each) => beginningOf(each, alerts.get(each.condition.id), listeners) ?? [],
+  )
+  const ends = [...alerts.values()].flatMap((alert) => endOf(alert, listeners) ?? [])
+  let turnMs = Math.max(nowMs, ...told.alerts.map((alert) => alert.turnMs + 1))
+  let wakeAtMs = Infinity
+  for (const dues of [beginnings, ends]) {
+    let left = dues
+    if (gatheredAtMs(dues) <= nowMs) {
+      for (const { make } of dues.filter(({ atMs }) => atMs <= nowMs)) keep(alerts, make(turnMs))
+      left = dues.filter(({ atMs }) => atMs > nowMs)
+      turnMs++
+    }
+    wakeAtMs = Math.min(wakeAtMs, gatheredAtMs(left))
+  }
+  const kept = [...alerts.values()]
+  return {
+    told: { targets: told.targets, alerts: kept },
+    wakeAtMs: Math.min(wakeAtMs, ...kept.map(forgottenAtMs)),
+  }
+}
+
+/** What is over is remembered for as long as it may come and go, and until all have heard. */
+function forgottenAtMs({ state, owed, turnMs }: Alert): number {
+  return state === 'over' && owed.length === 0 ? turnMs + flappingMs : Infinity
+}
+
+function withPresence(alert: Alert, { nowMs, isThere }: Sighting): Alert {
+  if (alert.state === 'over') return alert
+  const { goneAtMs, againAtMs: _again, ...rest } = alert
+  if (isThere(alert) === (goneAtMs === undefined)) return alert
+  if (goneAtMs === undefined) return { ...rest, goneAtMs: nowMs }
+  return { ...rest, againAtMs: nowMs, ...(alert.state === 'flapping' ? { sinceMs: nowMs } : {}) }
+}
+
+function beginningOf(
+  { condition, delayMs, seenAtMs }: Sighted,
+  before: Alert | undefined,
+  listeners: readonly SecretId[],
+): Due | undefined {
+  const heldUntilMs = seenAtMs + gatherMs
+  const startsBy = (turnMs: number): readonly number[] => [
+    ...(before?.startsMs ?? []).filter((atMs) => atMs > turnMs - flappingMs),
+    turnMs,
+  ]
+  const begin = (turnMs: number, startsMs = startsBy(turnMs)): Alert => ({
+    ...factsOf(condition),
+    state: startsMs.length >= flappingCount ? 'flapping' : 'begun',
+    ...{ turnMs, startsMs, owed: listeners, missed: [] },
+  })
+  if (before === undefined || before.state === 'over') {
+    // A task that has waited for a node for hours is a condition of its own for a moment when that is back.
+    return { atMs: Math.max(condition.sinceMs + delayMs, seenAtMs), heldUntilMs, make: begin }
+  }
+  if (before.state === 'flapping') {
+    const atMs = (before.againAtMs ?? before.turnMs) + flappingMs
+    return { atMs, heldUntilMs, make: (turnMs) => begin(turnMs, [turnMs]) }
+  }
+  // Without a delay each restart of a failing task would count.
+  const { againAtMs, ...rest } = before
+  if (againAtMs === undefined || delayMs === 0) return undefined
+  const count = (turnMs: number): Alert => {
+    const startsMs = startsBy(turnMs)
+    return startsMs.length >= flappingCount ? begin(turnMs) : { ...rest, startsMs }
+  }
+  return { atMs: againAtMs + delayMs, heldUntilMs, make: count }
+}
+
+function factsOf(condition: Condition) {
+  const { id, kind, title, isUrgent, sinceMs, nodeId, serviceId } = condition
+  const subject = ruleOf(kind)?.subject ?? condition.subject
+  return {
+    ...{ id, kind, subject, title, isUrgent, sinceMs, text: textOf(condition) },
+    ...(nodeId === undefined ? {} : { nodeId }),
+    ...(serviceId === undefined ? {} : { serviceId }),
+  }
+}
+
+function endOf(alert: Alert, listeners: readonly SecretId[]): Due | undefined {
+  const { state, goneAtMs, kind } = alert
+  // Of a kind that only a newer leader knows, this one cannot see whether it is over.
+  if (state === 'over' || goneAtMs === undefined || ruleOf(kind) === undefined) return undefined
+  const atMs = goneAtMs + (state === 'flapping' ? flappingMs : quietMs)
+  const make = (turnMs: number): Alert => {
+    return { ...alert, state: 'over', turnMs, owed: listeners, missed: alert.owed }
+  }
+  return { atMs, heldUntilMs: atMs, make }
+}
+
+/** When the first of them is told: it waits for those that are due within `gatherMs` of it. */
+function gatheredAtMs(dues: readonly Due[]): number {
+  const first = dues.toSorted((a, b) => a.atMs - b.atMs)[0]
+  if (first === undefined) return Infinity
+  const near = dues.filter(({ atMs }) => atMs <= first.atMs + gatherMs)
+  return Math.max(first.heldUntilMs, ...near.map(({ atMs }) => atMs))
+}
+
+/** Behind all others, so that a message has the order of the conditions. Where room lacks, the oldest gives way. */
+function keep(alerts: Map<string, Alert>, alert: Alert): void {
+  alerts.delete(alert.id)
+  alerts.set(alert.id, alert)
+  if (alerts.size <= limits.alertsMax) return
+  const all = [...alerts.values()]
+  const oldest =
+    all.find(({ state, owed }) => state === 'over' && owed.length === 0) ??
+    all.find(({ goneAtMs }) => goneAtMs !== undefined) ??
+    all[0]
+  if (oldest !== undefined) alerts.delete(oldest.id)
+}
+
+/** The alerts of the oldest message that a target is owed; none if it has had all. */
+export function owedTo({ alerts }: Told, target: SecretId): readonly Alert[] {
+  const owed = alerts.filter((alert) => alert.owed.includes(target))
+  const turnMs = Math.min(...owed.map((alert) => alert.turnMs))
+  return owed.filter((alert) => alert.turnMs === turnMs)
+}
+
+/** A target has taken the message of that turn; without one, a sign of life. */
+export function withSuccess(
+  told: Told,
+  target: SecretId,
+  { turnMs, last }: Pick<TargetStatus, 'last'> & { readonly turnMs?: number },
+): Told {
+  const others = (ids: readonly SecretId[]) => ids.filter((id) => id !== target)
+  const alerts = told.alerts.map((alert) =>
+    alert.turnMs === turnMs
+      ? { ...alert, owed: others(alert.owed), missed: others(alert.missed) }
+      : alert,
+  )
+  const isBehind = alerts.some(({ owed }) => owed.includes(target))
+  const targets = told.targets.map((status) => {
+    const { id, lateReason } = status
+    if (id !== target) return status
+    return {
+      ...withoutFault(status),
+      ...(isBehind && lateReason !== undefined ? { lateReason } : {}),
+      ...(last === undefined ? {} : { last }),
+    }
+  })
+  return { alerts, targets }
+}
+
+export function withFault(
+  told: Told,
+  target: SecretId,
+  { nowMs, ...fault }: TargetFault & { readonly nowMs: number },
+): Told {
+  const targets = told.targets.map((status) => {
+    if (status.id !== target) return status
+    const sinceMs = status.fault?.sinceMs ?? nowMs
+    return { ...status, fault: { ...fault, sinceMs }, lateReason: fault.reason }
+  })
+  return { alerts: told.alerts, targets }
+}

@@ -1,0 +1,150 @@
+// Message: the words of an alert. What has begun is said as `agent status` says it; the rest is said here.
+//
+//   edge-3 is down since 02:58. shop_report.1 waits for it: no node meets node.labels.printer==yes
+//   edge-3 is back after 31 min
+//   edge-3 comes and goes
+//   edge-3 was down from 02:10 to 02:31 (not told before: no name server answers)
+
+import { present } from '../base/assert.ts'
+import type { SecretId } from '../base/id.ts'
+import { limits } from '../base/limits.ts'
+import { encodeText, shownText } from '../base/text.ts'
+import { minuteMs } from '../base/time.ts'
+import type { Alert, AlertMessage } from '../object/alert.ts'
+import { hasLeft } from '../object/node.ts'
+import type { Condition, Conditions } from '../status/condition.ts'
+import { formatAge, formatClock, formatHeadline } from '../status/wording.ts'
+import type { View } from '../store/view.ts'
+import { ruleOf } from './rules.ts'
+
+/** Who speaks, and when. */
+export interface Sender {
+  /** No other sender has it. */
+  readonly id: string
+  readonly cluster: string
+  readonly nowMs: number
+  readonly utcOffsetMs: number
+}
+
+/** Of one condition, so that the first of a message always fits with the reason of its being late. */
+const sentencesBytesMax = 900
+const commandBytesMax = 300
+const titleCharactersMax = 200
+/** A message that is later than this says why. */
+const lateMs = minuteMs
+
+/** A condition with what follows from it, and below that the command that helps. */
+export function textOf({ message, follows, command }: Condition): string {
+  const sentences = [message, ...follows.map((each) => each.message)]
+  const text = joinWithin(
+    sentences.map((each) => shownText(each, sentencesBytesMax)),
+    { separator: '. ', bytesMax: sentencesBytesMax },
+  )
+  // Half a command would be worse than none.
+  const isWhole = command !== undefined && encodeText(command).length <= commandBytesMax
+  return isWhole ? `${text}\n${shownText(command, commandBytesMax)}` : text
+}
+
+/** The message of alerts that have one turn, for one target. */
+export function messageOf(
+  alerts: readonly Alert[],
+  options: {
+    readonly view: Pick<View, 'get'>
+    readonly sender: Sender
+    readonly target: SecretId
+    readonly lateReason: string | undefined
+  },
+): AlertMessage {
+  const { view, sender, target, lateReason } = options
+  const first = present(alerts[0], 'an alert')
+  const said = alerts.map((alert) => {
+    const isMissed = alert.missed.includes(target)
+    const { title, text } = isMissed ? missedWords(alert, sender) : wordsOf(alert, view)
+    const isLate = lateReason !== undefined && (isMissed || sender.nowMs - alert.turnMs > lateMs)
+    return {
+      title,
+      text: isLate ? text.replace(/$/m, () => ` (not told before: ${lateReason})`) : text,
+    }
+  })
+  const state = first.state === 'over' ? 'over' : 'begun'
+  return {
+    ...{ id: `${sender.id}-${first.turnMs}`, state, cluster: sender.cluster },
+    ...{ subject: first.subject, sinceMs: first.sinceMs },
+    ...titleAndText(said),
+    isUrgent: state === 'begun' && alerts.some(({ isUrgent }) => isUrgent),
+    conditions: alerts.map(({ id }) => id),
+  }
+}
+
+/** All that is wrong now, or that nothing is: for who tries a target. */
+export function statusMessage({ conditions, moreCount }: Conditions, sender: Sender): AlertMessage {
+  const headline = formatHeadline(conditions.length + moreCount)
+  const [first] = conditions
+  const texts = first === undefined ? [headline] : conditions.map(textOf)
+  return {
+    ...{ id: `${sender.id}-${sender.nowMs}`, cluster: sender.cluster, title: headline },
+    state: first === undefined ? 'over' : 'begun',
+    ...{ subject: first?.subject ?? sender.cluster, sinceMs: first?.sinceMs ?? sender.nowMs },
+    text: joinWithin(texts, { separator: '\n', bytesMax: limits.alertTextBytesMax, moreCount }),
+    isUrgent: conditions.some(({ isUrgent }) => isUrgent),
+    conditions: conditions.map(({ id }) => id),
+  }
+}
+
+type Words = Pick<AlertMessage, 'title' | 'text'>
+
+function wordsOf(alert: Alert, view: Pick<View, 'get'>): Words {
+  const { state, subject, sinceMs, goneAtMs = alert.turnMs } = alert
+  if (state === 'begun') return alert
+  if (state === 'flapping') {
+    const title = `${subject} comes and goes`
+    return { title, text: `${title}. ${alert.text}` }
+  }
+  const title = `${subject} ${endWords(alert, view)}`
+  return { title, text: `${title} after ${formatAge(goneAtMs - sinceMs)}` }
+}
+
+/** A condition also ends when people give up what it is about: then nothing is back. */
+function endWords({ kind, nodeId, serviceId }: Alert, view: Pick<View, 'get'>): string {
+  if (serviceId !== undefined) {
+    if (view.get('service', serviceId) === undefined) return 'was removed'
+  } else if (nodeId !== undefined) {
+    const node = view.get('node', nodeId)
+    if (node === undefined || hasLeft(node)) return 'was removed'
+    if (node.status.state === 'down' && node.spec.availability === 'drain') return 'was drained'
+  }
+  return ruleOf(kind)?.over ?? 'is well again'
+}
+
+function missedWords(alert: Alert, sender: Sender): Words {
+  const { subject, kind, sinceMs, goneAtMs = alert.turnMs } = alert
+  const title = `${subject} ${ruleOf(kind)?.was ?? 'was in trouble'}`
+  const [from, to] = [sinceMs, goneAtMs].map((atMs) => formatClock(atMs, sender))
+  return { title, text: `${title} from ${from} to ${to}` }
+}
+
+function titleAndText(said: readonly Words[]): Words {
+  const title = shownText(said[0]?.title ?? '', titleCharactersMax)
+  const texts = said.map(({ text }) => text)
+  return {
+    title: said.length > 1 ? `${title}, and ${said.length - 1} more` : title,
+    text: joinWithin(texts, { separator: '\n', bytesMax: limits.alertTextBytesMax }),
+  }
+}
+
+/** As many as fit, and a count of the others. The first is cut if it must be. */
+function joinWithin(
+  [first = '', ...rest]: readonly string[],
+  options: { readonly separator: string; readonly bytesMax: number; readonly moreCount?: number },
+): string {
+  const { separator, bytesMax, moreCount = 0 } = options
+  const room = bytesMax - `${separator}and 1000000 more`.length
+  let text = first.slice(0, new TextEncoder().encodeInto(first, new Uint8Array(room)).read)
+  let leftCount = rest.length + moreCount
+  for (const each of rest) {
+    if (encodeText(text + separator + each).length > room) break
+    text += separator + each
+    leftCount--
+  }
+  return leftCount === 0 ? text : `${text}${separator}and ${leftCount} more`
+}

@@ -1,0 +1,100 @@
+// Targets of alerts as input: a secret with a URL in it, and a label that says what is sent there. The URL is what
+// is secret: no message repeats it, or a part of it.
+
+import { parseIp } from '../base/address.ts'
+import { CodedError, reasonOf } from '../base/error.ts'
+import { limits } from '../base/limits.ts'
+import { decodeTextFile } from '../base/text-file.ts'
+import { formatTime } from '../base/time.ts'
+import { type AlertMessage, alertLabel, isAlertTarget } from '../object/alert.ts'
+import type { SecretSpec } from '../object/secret.ts'
+import { makeStruct, plainValue } from '../template/go-print.ts'
+import { compileTemplate, runTemplate } from '../template/template.ts'
+import { invalid, type Problem } from './problem.ts'
+
+const formats = ['ntfy', 'webhook', 'alive']
+const example = '{"text":{{json .Message}}}'
+const functions = { json: (value: unknown) => JSON.stringify(plainValue(value) ?? null) }
+
+/** With all that breaks JSON which was put together by hand. */
+const sample: AlertMessage = {
+  ...{ id: 'id', state: 'begun', cluster: 'berlin', subject: 'web.1', sinceMs: 0, isUrgent: true },
+  ...{ title: 'web.1 fails', text: 'web.1 has failed: "a\\ b"\nagent', conditions: ['id'] },
+}
+
+/** What is wrong with a value of the label; undefined: nothing. */
+export function alertLabelFault(value: string): string | undefined {
+  if (formats.includes(value)) return undefined
+  if (!value.includes('{{')) {
+    return `it is ${formats.join(', ')}, or a template such as ${example}`
+  }
+  const max = limits.alertTemplateCharactersMax
+  if (value.length > max) return `the template has ${value.length} characters, ${max} are allowed`
+  try {
+    const over = { ...sample, state: 'over', isUrgent: false } as const
+    const bodies = [sample, over].map((message) => fillTemplate(value, message).trim())
+    const isBroken = bodies.some((body) => /^(\{|\[\s*[{"])/.test(body) && !isJson(body))
+    return isBroken
+      ? `the template makes no valid JSON of a message with quotes and line ends: write texts as in ${example}`
+      : undefined
+  } catch (error) {
+    const names = Object.keys(fieldsOf(sample)).map((name) => `.${name}`)
+    return `${reasonOf(error)}; a template has ${names.join(' ')} and the function json`
+  }
+}
+
+/** The body that a template makes of a message. Throws invalid-argument. */
+export function fillTemplate(text: string, message: AlertMessage): string {
+  const template = compileTemplate(text, { name: 'alert', functions: Object.keys(functions) })
+  const body = runTemplate(template, makeStruct('alert', fieldsOf(message)), { functions })
+  const max = limits.alertBodyCharactersMax
+  if (body.length <= max) return body
+  const why = `the template makes ${body.length} characters, ${max} are allowed`
+  throw new CodedError('invalid-argument', why)
+}
+
+function fieldsOf(message: AlertMessage): Readonly<Record<string, unknown>> {
+  return {
+    ...{ ID: message.id, State: message.state, Subject: message.subject, Title: message.title },
+    ...{ Message: message.text, Since: formatTime(message.sinceMs), Cluster: message.cluster },
+    ...{ Urgent: message.isUrgent, Conditions: message.conditions },
+  }
+}
+
+export function isJson(text: string): boolean {
+  try {
+    JSON.parse(text)
+    return true
+  } catch {
+    return false
+  }
+}
+
+/** The URL in a target, without the line end that `echo` and editors put behind it; empty if it holds no text. */
+export function urlOfTarget({ data }: Pick<SecretSpec, 'data'>): string {
+  try {
+    return decodeTextFile(data).trim()
+  } catch {
+    return ''
+  }
+}
+
+const urlForm =
+  /^https?:\/\/(?:(?:[\w.~!$&'()*+,;=:-]|%[\da-f]{2})*@)?(\[[\da-f:.]+\]|[\w.-]+)(?::(\d{1,5}))?([/?][!-~]*)?$/i
+
+/** The problems of a secret's content, if it is a target. */
+export function* checkAlertTarget(spec: SecretSpec): Generator<Problem, void, undefined> {
+  if (!isAlertTarget(spec)) return
+  const max = limits.alertUrlCharactersMax
+  const form = spec.data.length > max ? null : urlForm.exec(urlOfTarget(spec))
+  const [, host = '', port = '80', path = ''] = form ?? []
+  // What ends in a number is read as an address (WHATWG URL, 3.5).
+  const isBadIp = /^\[|(^|\.)\d+$/.test(host) && parseIp(host.replace(/^\[|\]$/g, '')) === undefined
+  const head = `secret ${spec.name} has the label ${alertLabel}, so it must hold`
+  if (form === null || isBadIp || Number(port) > limits.portMax) {
+    const text = `${head} one URL and nothing else: http[s]://[USER:PASSWORD@]HOST[:PORT]/PATH, in ASCII without spaces, of ${max} characters at most`
+    yield invalid('Spec.Data', text)
+  } else if (spec.labels[alertLabel] === 'ntfy' && !/^\/[^?#]/.test(path)) {
+    yield invalid('Spec.Data', `${head} the URL of a topic: https://ntfy.sh/TOPIC`)
+  }
+}

@@ -1,0 +1,26 @@
+// Target conditions: secrets of alerts that nothing reaches. They are named by the secret: its URL is never shown.
+
+import { minuteMs } from '../base/time.ts'
+import type { View } from '../store/view.ts'
+import type { Circumstances, Found } from './condition.ts'
+import { formatClock } from './wording.ts'
+
+/** A server or a line that is away for a moment is what retries are for. */
+const unreachedMsMin = 5 * minuteMs
+
+export function findTargetConditions(view: View, circumstances: Circumstances): readonly Found[] {
+  return (view.cluster()?.told?.targets ?? []).flatMap(({ id, fault }) => {
+    const subject = view.get('secret', id)?.spec.name
+    if (subject === undefined || fault === undefined) return []
+    const { reason, isRefusal, sinceMs } = fault
+    if (!isRefusal && circumstances.nowMs - sinceMs < unreachedMsMin) return []
+    const title = `${subject} ${isRefusal ? 'refuses alerts' : 'gets no alerts'}`
+    return {
+      ...{ id: `alert-target:${id}`, kind: 'alert-target', subject, title, sinceMs },
+      message: `${title} since ${formatClock(sinceMs, circumstances)}: ${reason}`,
+      ...{ isUrgent: false, follows: [] },
+      help: 'The leader goes on trying. If the URL is wrong, remove the secret and make it anew. To try it now:',
+      command: `agent status --tell ${subject}`,
+    }
+  })
+}

@@ -1,0 +1,150 @@
+// The teller against servers on loopback that answer, refuse, drop and delay.
+
+import { once } from 'node:events'
+import { mkdirSync, writeFileSync } from 'node:fs'
+import { createServer, type IncomingMessage, type Server, type ServerResponse } from 'node:http'
+import { createServer as createSecureServer } from 'node:https'
+import type { AddressInfo } from 'node:net'
+import { text } from 'node:stream/consumers'
+import t, { type Test } from 'tap'
+import { Teller, type TellerOptions } from '../../../agent/outbound/teller.ts'
+import { encodeText } from '../../../core/base/text.ts'
+import type { AlertMessage } from '../../../core/object/alert.ts'
+import { testAuthority, testServer } from '../../support/certificates.ts'
+import { manualClock } from '../../support/memory-net.ts'
+
+t.setTimeout(120_000)
+
+const message: AlertMessage = {
+  ...{ id: 'c-1', state: 'begun', cluster: 'Köln', subject: 'n2', sinceMs: 0, isUrgent: true },
+  ...{ title: 'n2 is down\r\nX-Email: a@b.example', text: '節 "is"\ndown', conditions: ['node:2'] },
+}
+
+type Handler = (request: IncomingMessage, response: ServerResponse) => void
+
+async function listen(t: Test, server: Server): Promise<string> {
+  await once(server.listen(0, '127.0.0.1'), 'listening')
+  t.teardown(() => void server.close().closeAllConnections())
+  return `127.0.0.1:${(server.address() as AddressInfo).port}`
+}
+
+function open(t: Test, options: Partial<TellerOptions> = {}) {
+  const time = manualClock()
+  const clock = { after: time.after, nowMs: Date.now }
+  const teller = new Teller({ clock, log: () => undefined, proxies: {}, ...options })
+  t.teardown(() => teller.close())
+  const tell = (url: string, format = 'webhook') =>
+    teller.tell({ name: 'phone', labels: { 'skep.alert': format }, data: encodeText(url) }, message)
+  return { teller, tell, time }
+}
+
+t.test('a message arrives with its text as text, and a login as RFC 7617 has it', async (t) => {
+  let seen: unknown
+  const server = createServer(async (request, response) => {
+    seen = { url: request.url, headers: request.headers, body: await text(request) }
+    response.end()
+  })
+  const url = `http://phil:p%40ss@${await listen(t, server)}/topic?a=b\n`
+  t.equal(await open(t).tell(url, 'ntfy'), undefined)
+  t.match(seen, {
+    ...{ url: '/topic?a=b', body: message.text },
+    headers: { authorization: `Basic ${btoa('phil:p@ss')}`, 'x-title': /^=\?UTF-8/ },
+  })
+  t.notMatch(JSON.stringify(seen), 'x-email')
+})
+
+const answers: readonly [string, Handler, unknown][] = [
+  ['answers 204', (_, response) => response.writeHead(204).end(), undefined],
+  ['never ends its body', (_, response) => response.write('x'.repeat(200_000)), undefined],
+  [
+    'answers 500',
+    (_, response) => response.writeHead(500).end(),
+    { reason: 'it answers 500', isRefusal: false },
+  ],
+  [
+    'answers 404, with the path',
+    (request, response) => response.writeHead(404, request.url).end(request.url),
+    { reason: 'it answers 404', isRefusal: true },
+  ],
+  [
+    'redirects',
+    (_, response) => response.writeHead(307, { Location: '/other' }).end(),
+    { reason: 'it answers 307, and no redirect is followed', isRefusal: true },
+  ],
+  [
+    'drops the connection',
+    (request) => request.socket.destroy(),
+    { reason: 'the connection was closed', isRefusal: false },
+  ],
+]
+for (const [name, handle, want] of answers) {
+  t.test(`a target that ${name} is asked once`, async (t) => {
+    let count = 0
+    const server = createServer(handle).on('request', () => count++)
+    t.same(await open(t).tell(`http://${await listen(t, server)}/s3cr3t`), want)
+    t.equal(count, 1)
+  })
+}
+
+t.test('one that delays is given 20 s, and holds up no other', async (t) => {
+  const slow = createServer()
+  const quick = createServer((_, response) => response.end())
+  const { tell, time } = open(t)
+  const url = `http://${await listen(t, slow)}/`
+  const [inTime, asked] = [tell(url), once(slow, 'request')]
+  const [, response] = await asked
+  t.equal(await tell(`http://${await listen(t, quick)}/`), undefined)
+  time.advance(19_999)
+  response.end()
+  t.equal(await inTime, undefined)
+  const late = tell(url)
+  const [request] = await once(slow, 'request')
+  time.advance(20_000)
+  t.same(await late, { reason: 'timeout', isRefusal: false })
+  await once(request.socket, 'close')
+})
+
+t.test('closing ends what is on its way; a closed port is a reason', async (t) => {
+  const server = createServer()
+  const url = `http://${await listen(t, server)}/`
+  const { teller, tell } = open(t)
+  const told = tell(url)
+  await once(server, 'request')
+  teller.close()
+  t.match(await told, { isRefusal: false })
+  server.close()
+  t.same(await open(t).tell(url), { reason: 'connection refused', isRefusal: false })
+})
+
+t.test('HTTPS is told once its root is trusted, and the reason has no host', async (t) => {
+  const place = await listen(
+    t,
+    createSecureServer(testServer, (_, response) => response.end()),
+  )
+  const certificatesFolder = t.testdir()
+  const { tell } = open(t, { certificatesFolder })
+  const reason =
+    'its certificate is not trusted; put its root into /etc/docker/certs.d/HOST:PORT/ca.crt'
+  t.same(await tell(`https://${place}/s3cr3t`), { reason, isRefusal: false })
+  mkdirSync(`${certificatesFolder}/${place}`)
+  writeFileSync(`${certificatesFolder}/${place}/ca.crt`, testAuthority)
+  t.equal(await tell(`https://${place}/s3cr3t`), undefined)
+})
+
+t.test('a proxy is asked in the place of the target, and its refusal shows no URL', async (t) => {
+  const asked: unknown[] = []
+  const proxy = createServer((request, response) => {
+    asked.push(request.url)
+    response.end()
+  }).on('connect', (request, socket) => {
+    asked.push(request.url)
+    socket.end('HTTP/1.1 403 Forbidden\r\n\r\n')
+  })
+  const place = await listen(t, proxy)
+  const { tell } = open(t, { proxies: { http: place, https: place } })
+  t.equal(await tell('http://hook.invalid/s3cr3t'), undefined)
+  t.match(await tell('https://hook.invalid/s3cr3t'), {
+    reason: `the proxy ${place} does not lead there`,
+  })
+  t.same(asked, ['http://hook.invalid/s3cr3t', 'hook.invalid:443'])
+})

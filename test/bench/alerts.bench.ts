@@ -1,0 +1,24 @@
+// From a killed node to the message at its target. A minute of that is meant: a node that is back sooner wakes nobody.
+
+import { startAlertLab } from '../support/alert-lab.ts'
+import { mustDocker } from '../support/docker-cli.ts'
+import { openLab } from '../support/lab.ts'
+import { printFigures } from './figures.ts'
+
+const lab = await openLab({ hosts: 2 })
+try {
+  const { manager, worker, url, awaitRequest } = await startAlertLab(lab)
+  const words = ['secret', 'create', '--label', 'skep.alert=webhook', 'hook', '-']
+  await mustDocker({ host: manager.url, input: `${url}/hook` }, ...words)
+  const killedAtMs = Date.now()
+  await worker.kill()
+  const { atMs, body } = await awaitRequest('/hook')
+  const downAtMs = Date.parse((JSON.parse(body) as { since: string }).since)
+  printFigures('Alerts', [
+    { what: 'from a killed node to the message', value: (atMs - killedAtMs) / 1000, unit: 's' },
+    { what: '  until it is called down', value: (downAtMs - killedAtMs) / 1000, unit: 's' },
+    { what: '  beyond the 60 s that it is given', value: atMs - downAtMs - 60_000, unit: 'ms' },
+  ])
+} finally {
+  lab.close()
+}

@@ -1,0 +1,111 @@
+// When each kind of condition is told, and the bounds of what is kept and said.
+
+import t from 'tap'
+import { Outbox } from '../../../core/alert/outbox.ts'
+import { limits } from '../../../core/base/limits.ts'
+import { encodeText } from '../../../core/base/text.ts'
+import type { AlertMessage } from '../../../core/object/alert.ts'
+import type { Secret } from '../../../core/object/secret.ts'
+import type { Condition, ConditionKind } from '../../../core/status/condition.ts'
+import type { View } from '../../../core/store/view.ts'
+
+const phone = {
+  id: 's1',
+  spec: { name: 'phone', labels: { 'skep.alert': 'ntfy' } },
+} as unknown as Secret
+
+function conditionOf(kind: ConditionKind, more: Partial<Condition> = {}): Condition {
+  const words = { subject: 'x', title: 'x is bad', message: 'x is bad' }
+  return { id: kind, kind, ...words, sinceMs: 0, isUrgent: false, follows: [], ...more }
+}
+
+interface Story {
+  readonly seconds: number
+  readonly at: (second: number) => readonly Condition[]
+  readonly moreCount?: number
+  /** Of every node. */
+  readonly state?: string
+  readonly isDeaf?: boolean
+}
+
+/** Looks each ten seconds; the messages with their seconds. */
+function play({ seconds, at, moreCount = 0, state = 'ready', isDeaf = false }: Story) {
+  const node = { status: { state }, spec: {} }
+  const view = { get: (_: string, id: string) => (id === '' ? undefined : node) } as unknown as View
+  const outbox = new Outbox({ alerts: [], targets: [] })
+  const told: [number, AlertMessage | undefined][] = []
+  for (let second = 0; second <= seconds; second += 10) {
+    const nowMs = second * 1000
+    outbox.look({ conditions: at(second), moreCount }, { view, targets: [phone], nowMs })
+    for (const each of outbox.take(view, { id: 'c', cluster: 'c', nowMs, utcOffsetMs: 0 })) {
+      told.push([second, each.message])
+      outbox.settle(each, isDeaf ? { reason: 'timeout', isRefusal: false } : undefined, nowMs)
+    }
+  }
+  return { told, outbox, lines: told.map(([second, message]) => `${second} ${message?.text}`) }
+}
+
+const table: Readonly<Record<ConditionKind, readonly string[]>> = {
+  node: ['60 x is bad', '900 x is back after 10 min'],
+  leader: ['120 x is bad', '900 the leader is back after 10 min'],
+  'task-fails': ['10 x is bad', '900 x fails no more after 10 min'],
+  'task-waits': ['60 x is bad', '900 x waits no more after 10 min'],
+  update: ['10 x is bad', '900 x has no paused update any more after 10 min'],
+  disk: ['300 x is bad', '900 x has room on its disk again after 10 min'],
+  port: ['60 x is bad', '900 x serves its port again after 10 min'],
+  backup: ['10 x is bad', '900 x is fresh again after 10 min'],
+  certificate: ['10 x is bad', '900 x has a certificate that lasts after 10 min'],
+  host: ['300 x is bad', '900 x is in order again after 10 min'],
+  ...{ managers: [], machine: [], 'alert-target': [], agent: [] },
+}
+
+t.test('each kind has its delay, and its words for the end', async (t) => {
+  for (const [kind, want] of Object.entries(table)) {
+    const at = (second: number) => (second < 600 ? [conditionOf(kind as ConditionKind)] : [])
+    t.same(play({ seconds: 1_200, at }).lines, want, kind)
+  }
+})
+
+t.test('a condition whose time moves on is told all the same', async (t) => {
+  const at = (second: number) => [conditionOf('port', { sinceMs: second * 1000 })]
+  t.same(play({ seconds: 200, at }).lines, ['60 x is bad'])
+})
+
+t.test('what cannot be seen is not called over', async (t) => {
+  const disk = conditionOf('disk', { nodeId: 'n1' } as Partial<Condition>)
+  const at = (second: number) => (second < 400 ? [disk] : [])
+  t.equal(play({ seconds: 900, at }).told.length, 2)
+  t.equal(play({ seconds: 900, at, state: 'down' }).told.length, 1, 'its node is down')
+  t.equal(play({ seconds: 900, at, moreCount: 1 }).told.length, 1, 'it may be among the counted')
+  const cause = conditionOf('machine', { follows: [disk] })
+  const below = (second: number) => [second < 400 ? disk : cause]
+  t.equal(play({ seconds: 900, at: below }).told.length, 1, 'it follows from another')
+})
+
+t.test('a hundred long conditions are one message that ntfy and Discord take', async (t) => {
+  const message = '節'.repeat(2_000)
+  const all = Array.from({ length: 100 }, (_, at) =>
+    conditionOf('update', { id: `${at}`, message }),
+  )
+  const { told } = play({ seconds: 60, at: () => all })
+  const text = told[0]?.[1]?.text ?? ''
+  t.equal(told.length, 1)
+  t.match(text, /^(節+\n)+and 98 more$/)
+  t.ok(encodeText(text).length <= limits.alertTextBytesMax)
+})
+
+t.test(
+  'what waits for a target that never answers is bounded, and the newest is kept',
+  async (t) => {
+    const at = (second: number) => {
+      const sinceMs = second * 1000
+      return [0, 10].map((ago) => conditionOf('update', { id: `${second - ago}`, sinceMs }))
+    }
+    const { alerts } = play({ seconds: 3_000, at, isDeaf: true }).outbox.told
+    t.equal(alerts.length, limits.alertsMax)
+    t.same(
+      [alerts.some(({ id }) => id === '0'), alerts.some(({ id }) => id === '2990')],
+      [false, true],
+    )
+  },
+)

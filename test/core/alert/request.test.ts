@@ -1,0 +1,66 @@
+// What targets are sent. ntfy's side is as docs.ntfy.sh/publish and its server/util.go have it: a header is read by
+// RFC 2047, and the body is the message.
+
+import t from 'tap'
+import { requestOf } from '../../../core/alert/request.ts'
+import type { AlertMessage } from '../../../core/object/alert.ts'
+
+const message: AlertMessage = {
+  ...{ id: 'c-1', state: 'begun', cluster: 'berlin', subject: 'edge-3', sinceMs: 0 },
+  ...{ title: 'edge-3 is down', text: 'a "b"\\\n節', isUrgent: true, conditions: ['node:3'] },
+}
+
+/** RFC 2047, 6.2: space between encoded words is none. Each is decoded by itself. */
+function decodeHeader(value = ''): string {
+  return value.replace(/=\?UTF-8\?B\?([^?]*)\?=(?: (?==\?))?/gi, (_, data) =>
+    Buffer.from(data, 'base64').toString(),
+  )
+}
+
+t.test(
+  'ntfy gets a title, the sentence, and a high priority where something does not run',
+  async (t) => {
+    const headers = {
+      'Content-Type': 'text/plain; charset=utf-8',
+      'X-Title': 'berlin: edge-3 is down',
+    }
+    const want = { method: 'POST', headers, body: message.text }
+    t.same(requestOf('ntfy', message), { ...want, headers: { ...headers, 'X-Priority': 'high' } })
+    t.same(requestOf('ntfy', { ...message, isUrgent: false }), want)
+  },
+)
+
+t.test('a title of any letters is one line of ASCII that ntfy reads back', async (t) => {
+  for (const [cluster, want = cluster] of [
+    ['Köln'],
+    ['東京'.repeat(20)],
+    ['😀'.repeat(30)],
+    ['=?UTF-8?B?YQ==?='],
+    ['a\r\nX-Actions: b', 'a  X-Actions: b'],
+  ] as const) {
+    const title = requestOf('ntfy', { ...message, cluster }).headers['X-Title'] ?? ''
+    t.match(title, /^[ -~]+$/)
+    t.ok(title.split(' ').every((word) => word.length <= 75))
+    t.equal(decodeHeader(title), `${want}: edge-3 is down`)
+  }
+})
+
+t.test('a webhook gets JSON, a template what it makes, alive a GET', async (t) => {
+  t.same(JSON.parse(requestOf('webhook', message).body ?? ''), {
+    ...{ id: 'c-1', state: 'begun', subject: 'edge-3', message: message.text, cluster: 'berlin' },
+    ...{
+      since: '1970-01-01T00:00:00Z',
+      urgent: true,
+      title: 'edge-3 is down',
+      conditions: ['node:3'],
+    },
+  })
+  t.same(requestOf('{"text":{{json .Message}}}', message), {
+    ...{ method: 'POST', headers: { 'Content-Type': 'application/json' } },
+    body: JSON.stringify({ text: message.text }),
+  })
+  t.match(requestOf('[{{.Cluster}}] {{if .Urgent}}!{{end}}{{.Title}}', message), {
+    ...{ headers: { 'Content-Type': /^text\/plain/ }, body: '[berlin] !edge-3 is down' },
+  })
+  t.same(requestOf('alive', message), { method: 'GET', headers: {} })
+})

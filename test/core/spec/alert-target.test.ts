@@ -1,0 +1,56 @@
+// Which secrets are targets of alerts, and what is said of those that cannot be.
+
+import t from 'tap'
+import { encodeText } from '../../../core/base/text.ts'
+import { validateSecret, validateSecretChange } from '../../../core/spec/validate.ts'
+
+function specOf(format: string, content: string | Uint8Array = 'https://h.example/s3cr3t') {
+  const data = typeof content === 'string' ? encodeText(content) : content
+  return { name: 'phone', labels: { 'skep.alert': format }, data }
+}
+
+t.test('URLs as services hand them out are taken', async (t) => {
+  for (const [format, url] of [
+    ['ntfy', 'https://ntfy.sh/berlin-7f3a\n'],
+    ['ntfy', '\ufeffhttps://:tk_abc@ntfy.lan:8443/a?auth=QQ\r\n'],
+    ['webhook', 'http://[fd00::1]:8080'],
+    ['alive', 'https://hc-ping.com/0b1c'],
+    ['{"text":{{json .Message}}}', 'https://hooks.example/services/T/B/x'],
+    ['[{{.Cluster}}] {{.Message}}', 'http://10.0.0.1/'],
+    ['', 'no URL, and no target'],
+  ] as const) {
+    t.doesNotThrow(() => validateSecret(specOf(format, url)), url)
+  }
+})
+
+t.test('all else is refused, without a word of the content', async (t) => {
+  const noUrl = /secret phone has the label skep.alert, so it must hold one URL/
+  const table: readonly (readonly [string, string | Uint8Array | undefined, RegExp])[] = [
+    ['webhook', 'h.example/s3cr3t', noUrl],
+    ['webhook', 'ftp://h.example/s3cr3t', noUrl],
+    ['webhook', 'https://h.example/s3cr3t\nhttps://h.example/b', noUrl],
+    ['webhook', 'https://h.example:99999/s3cr3t', noUrl],
+    ['webhook', 'https://a:%zz@h.example/s3cr3t', noUrl],
+    ['webhook', 'http://10.0.0.256/s3cr3t', noUrl],
+    ['webhook', 'http://[1:2]/s3cr3t', noUrl],
+    ['webhook', `https://h.example/${'s3cr3t'.repeat(400)}`, /2048 characters at most/],
+    ['alive', Uint8Array.of(0xff, 0xe4, 1), noUrl],
+    ['ntfy', 'https://s3cr3t.example/', /the URL of a topic/],
+    ['slack', undefined, /it is ntfy, webhook, alive, or a template/],
+    ['{{.Message', undefined, /unclosed action/],
+    ['{{if not .Urgent}}{{.Text}}{{end}}', undefined, /field Text.*a template has .ID .State/],
+    ['{"text":"{{.Message}}"}', undefined, /no valid JSON.*\{\{json .Message\}\}/],
+    ['{{printf "%99999d" 1}}', undefined, /makes 99999 characters, 32768 are allowed/],
+    [`{{.ID}}${' '.repeat(5_000)}`, undefined, /has 5007 characters, 4096 are allowed/],
+  ]
+  for (const [format, content, want] of table) {
+    const error = t.throws(() => validateSecret(specOf(format, content)), want)
+    t.notMatch(String(error), 's3cr3t')
+  }
+})
+
+t.test('a label that comes later is checked against what the secret holds', async (t) => {
+  const after = specOf('webhook', '')
+  t.throws(() => validateSecretChange('secret', specOf('', 'password'), after), /one URL/)
+  t.doesNotThrow(() => validateSecretChange('secret', specOf(''), after))
+})

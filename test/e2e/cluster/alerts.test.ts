@@ -1,0 +1,97 @@
+// Alerts with real agents: targets are made and tried, a node is killed, and its message arrives. What takes longer
+// than a minute is tried in virtual time, in test/core/machine/alerts.test.ts.
+
+import { writeFileSync } from 'node:fs'
+import { join } from 'node:path'
+import t from 'tap'
+import { startAlertLab } from '../../support/alert-lab.ts'
+import { docker, mustDocker } from '../../support/docker-cli.ts'
+import { openLab } from '../../support/lab.ts'
+import { waitFor } from '../../support/wait.ts'
+
+t.setTimeout(600_000)
+const lab = await openLab({ hosts: 2 })
+t.teardown(() => lab.close())
+const { manager, worker, url, received, awaitRequest } = await startAlertLab(lab)
+const host = manager.url
+
+function create(name: string, format: string): readonly string[] {
+  return ['secret', 'create', '--label', `skep.alert=${format}`, name, '-']
+}
+
+await manager.mustCli('swarm', 'update', '--name', 'Köln')
+await mustDocker({ host, input: `${url}/s3cr3t-hook\n` }, ...create('hook', 'webhook'))
+const killedAtMs = Date.now()
+await worker.kill()
+
+t.test('what is no target is refused, by docker too and in a stack file', async (t) => {
+  const bad = await docker({ host, input: 'ntfy.sh/s3cr3t' }, ...create('bad', 'ntfy'))
+  t.match(bad, { code: 1, stderr: /secret bad has the label skep.alert, so it must hold one URL/ })
+  const template = await manager.cliWith(`${url}/s3cr3t`, ...create('bad', '{{.Text}}'))
+  t.match(template, { code: 1, stderr: /can't evaluate field Text.*a template has .ID/ })
+  const stack = await deploy('s3cr3t')
+  t.match(stack, { code: 1, stderr: /must hold one URL/ })
+  t.notMatch(bad.stderr + template.stderr + stack.stderr, 's3cr3t')
+  t.equal(await manager.mustCli('secret', 'ls', '--format', '{{.Name}}'), 'hook')
+})
+
+/** A stack with a target that holds this. */
+function deploy(content: string) {
+  const folder = manager.host.folder
+  writeFileSync(join(folder, 'url'), content)
+  const chat = { file: './url', labels: { 'skep.alert': '{"text":{{json .Message}}}' } }
+  const idle = { image: 'idle.example/none', deploy: { replicas: 0 } }
+  const path = join(folder, 'stack.yml')
+  writeFileSync(path, JSON.stringify({ services: { idle }, secrets: { chat } }))
+  return manager.cli('stack', 'deploy', '--detach', '--resolve-image', 'never', '-c', path, 'ops')
+}
+
+t.test('targets of each kind are made, and status --tell tries them', async (t) => {
+  t.match(await deploy(`${url}/s3cr3t-chat`), { code: 0 })
+  await mustDocker({ host, input: `${url}/s3cr3t-phone` }, ...create('phone', 'ntfy'))
+  await mustDocker({ host, input: `${url}/s3cr3t-watch` }, ...create('watch', 'alive'))
+  await mustDocker({ host, input: `${url}/gone/s3cr3t` }, ...create('gone', 'webhook'))
+  await mustDocker({ host, input: 'password' }, 'secret', 'create', 'plain', '-')
+  t.match(await awaitRequest('/s3cr3t-watch'), { method: 'GET', body: '' })
+  t.match(await manager.cli('status', '--tell', 'phone'), { code: 0, stdout: /^phone was told/ })
+  t.match(received('/s3cr3t-phone')[0], { method: 'POST', body: /All is well|n2 is down/ })
+  const gone = await manager.cli('status', '--tell', 'gone')
+  t.match(gone, { code: 1, stderr: /gone was not told: it answers 404/ })
+  t.match(await manager.cli('status', '--tell', 'plain'), { code: 1, stderr: /is no target/ })
+})
+
+t.test("a killed node's message arrives at each target, once", async (t) => {
+  const hook = await awaitRequest('/s3cr3t-hook')
+  t.comment(`from the kill to the message: ${((hook.atMs - killedAtMs) / 1000).toFixed(1)} s`)
+  const message = /^n2 is down since \d\d:\d\d$/
+  t.match(JSON.parse(hook.body), {
+    ...{ id: String, state: 'begun', subject: 'n2', message, since: String },
+    ...{ cluster: 'Köln', urgent: true },
+  })
+  t.match(JSON.parse((await awaitRequest('/s3cr3t-chat')).body), { text: message })
+  const phone = await waitFor({ what: 'the message for ntfy', timeoutMs: 60_000 }, async () =>
+    received('/s3cr3t-phone').at(1),
+  )
+  t.match(phone, { body: message, headers: { 'x-priority': 'high', 'x-title': /^=\?UTF-8\?B\?/ } })
+  await awaitRequest('/gone/s3cr3t', 2)
+  t.equal(received('/s3cr3t-hook').length, 1, 'who is asked again is asked alone')
+})
+
+t.test('status names the target that refuses, and nothing shows a URL', async (t) => {
+  const { stdout } = await manager.cli('status')
+  t.match(stdout, /^Köln: /)
+  t.match(stdout, /gone refuses alerts since \d\d:\d\d: it answers 404/)
+  const until = Math.ceil(Date.now() / 1000)
+  const paths = [
+    '/swarm',
+    '/secrets',
+    '/info',
+    '/skep/overview',
+    `/events?tasks=true&since=1&until=${until}`,
+  ]
+  const answers = await Promise.all(paths.map((path) => manager.request({ path })))
+  t.same(new Set(answers.map(({ status }) => status)), new Set([200]))
+  t.match(answers.at(-1)?.body, 'hook was told: n2 is down')
+  t.match(manager.log(), /alert\.not-told .*target=gone/)
+  t.notMatch([stdout, manager.log(), ...answers.map(({ body }) => body)].join(), /s3cr3t|:8099/)
+})
