@@ -82,7 +82,10 @@ export class TaskHistory {
     const atMs = action === 'wait' ? after.updatedAtMs : after.status.atMs
     const key = keyOf({ serviceId, slot, action, ...(nodeId === undefined ? {} : { nodeId }) })
     const last = this.#last.get(key)
-    const isAgain = last?.specVersion === specVersion && atMs - last.atMs < repeatMs
+    // A start elsewhere is news, unless it is one of a slot that keeps failing.
+    const isMove =
+      action === 'start' && last?.nodeId !== nodeId && (after.restarts?.failures ?? 0) === 0
+    const isAgain = last?.specVersion === specVersion && atMs - last.atMs < repeatMs && !isMove
     const happening = {
       ...{ id, serviceId, serviceName, slot, createdAtMs, specVersion, action, atMs },
       ...(nodeId === undefined ? {} : { nodeId }),

@@ -1,0 +1,62 @@
+// Machine watch: when a disk is told, and that its numbers are those of df.
+
+import { spawnSync } from 'node:child_process'
+import { rmSync, writeFileSync } from 'node:fs'
+import { join } from 'node:path'
+import t from 'tap'
+import { createMachineWatch, nextFullDisk } from '../../../agent/doctor/machine-watch.ts'
+
+t.test('a disk is full from 90 % until below 85 %, and small moves are not told', async (t) => {
+  const table = [
+    [undefined, 89, 0, undefined],
+    [undefined, 90, 0, 90],
+    [90, 91, 60, 90],
+    [90, 95, 4, 90],
+    [90, 92, 5, 92],
+    [99, 100, 5, 100],
+    [90, 85, 0, 90],
+    [90, 84, 0, undefined],
+  ] as const
+  for (const [told, now, minutes, want] of table) {
+    const disk = (percent: number) => ({ percent, freeBytes: 0 })
+    const next = nextFullDisk(told && disk(told), disk(now), minutes * 60_000)
+    t.equal(next?.percent, want, `${told} -> ${now} after ${minutes} min`)
+  }
+})
+
+t.test(
+  'a real disk that fills and empties',
+  { skip: process.getuid?.() !== 0 && 'needs root' },
+  async (t) => {
+    const folder = t.testdir()
+    t.equal(spawnSync('mount', ['-t', 'tmpfs', '-o', 'size=10m', 'tmpfs', folder]).status, 0)
+    try {
+      let steadyMs = 0
+      const clock = { steadyMs: () => steadyMs }
+      const watch = createMachineWatch({
+        stateFolder: folder,
+        otherFolders: ['/no/such'],
+        init: 'systemd',
+        clock,
+      })
+      const texts = () => (watch.look().findings ?? []).map(({ text }) => text).join('\n')
+      t.match(texts(), '10 MB are free')
+      t.match(texts(), 'is in memory')
+      const before = watch.look()
+      writeFileSync(join(folder, 'a'), Buffer.alloc(2 ** 21))
+      steadyMs += 3_600_000
+      t.equal(watch.look(), before, 'other numbers are no news')
+      writeFileSync(join(folder, 'b'), Buffer.alloc(7.25 * 2 ** 20))
+      const df = spawnSync('df', ['--output=pcent,avail', '-B1', folder], {
+        encoding: 'utf8',
+      }).stdout
+      const [percent, freeBytes] = (df.match(/\d+/g) ?? []).map(Number)
+      t.same(watch.look().fullDisk, { percent, freeBytes })
+      t.notMatch(texts(), 'MB are free', 'one thing, not two')
+      rmSync(join(folder, 'b'))
+      t.equal(watch.look().fullDisk, undefined)
+    } finally {
+      spawnSync('umount', [folder])
+    }
+  },
+)

@@ -1,0 +1,243 @@
+// Overview tracker: its rows, and that its changes laid over an overview come to a fresh one, whatever happens.
+
+import { deepStrictEqual } from 'node:assert'
+import fc from 'fast-check'
+import t from 'tap'
+import { CodedError } from '../../../core/base/error.ts'
+import { applyChange, type Overview, type OverviewChange } from '../../../core/status/overview.ts'
+import { OverviewTracker, type Sight } from '../../../core/status/overview-tracker.ts'
+import { ownView } from '../../../core/status/own-view.ts'
+import { Store } from '../../../core/store/store.ts'
+import { labelNode } from '../machine/host-story.ts'
+import { create, open, setNode, spec, update } from '../machine/one-service.ts'
+import type { SmallCluster } from '../machine/small-cluster.ts'
+import { berlin, minutesAgo, nowMs, service, task, viewOf, worker } from './objects.ts'
+import { objectsOf } from './small-store.ts'
+
+const sent = (line: OverviewChange): OverviewChange => JSON.parse(JSON.stringify(line))
+
+function fresh(sight: Sight): Overview {
+  const tracker = new OverviewTracker()
+  tracker.look(sight, 0)
+  return applyChange(undefined, sent(tracker.whole()))
+}
+
+t.test('rows have what a page shows: the failure between two tries, and who waits', async (t) => {
+  const overview = fresh({
+    view: viewOf(berlin()),
+    nowMs,
+    ownName: 'edge-1',
+    leaderId: worker('edge-2').id,
+  })
+  t.same(overview.Cluster, {
+    Name: 'berlin',
+    Scope: 'cluster',
+    AnsweredBy: 'edge-1',
+    UtcOffsetMs: 0,
+  })
+  t.same(
+    overview.Nodes.map(({ Role }) => Role),
+    ['manager', 'leader', 'manager', 'worker'],
+  )
+  t.equal(overview.Nodes[2]?.DownSinceMs, minutesAgo(14))
+  t.match(overview.Services, [
+    {
+      Name: 'iot_collector',
+      Running: 0,
+      Desired: 1,
+      MemoryLimitBytes: 2 ** 27,
+      Tasks: [{ State: 'failed' }],
+    },
+    { Name: 'shop_report', Tasks: [{ State: 'pending', NodeID: '', Error: /^no suitable node/ }] },
+  ])
+  t.equal(overview.Services[0]?.Tasks.length, 1)
+})
+
+t.test('without a leader it says how old it is', async (t) => {
+  const sight = {
+    view: viewOf(berlin()),
+    nowMs,
+    ownName: 'edge-1',
+    leaderlessSinceMs: nowMs - 2_000,
+  }
+  t.match(fresh(sight).Cluster, {
+    IsStale: true,
+    Notice: 'no manager leads for 2 s: this is what edge-1 knows',
+  })
+})
+
+t.test('a node that is cut off makes services of its tasks', async (t) => {
+  const [web, gone] = [service('web'), service('gone')]
+  const tasks = [
+    task(web, {}),
+    task(web, { state: 'starting' }, { slot: 4 }),
+    task(gone, { state: 'shutdown' }),
+  ]
+  const alone = { type: 'cut-off', sinceMs: minutesAgo(2), addresses: ['10.0.0.1:2377'] } as const
+  const overview = fresh({ view: ownView(worker('n4'), tasks), nowMs, ownName: 'n4', alone })
+  t.match(overview.Cluster, {
+    Name: 'n4',
+    Scope: 'node',
+    IsStale: true,
+    Notice: 'this is n4 alone',
+  })
+  t.same(
+    overview.Services.map(({ Name, Running, Desired }) => [Name, Running, Desired]),
+    [['web', 1, 2]],
+  )
+  t.match(overview.Conditions, [{ Message: /^n4 reaches no manager that leads since 03:10/ }])
+})
+
+t.test('an update counts its slots, and old tasks have their image', async (t) => {
+  const small = open()
+  const three = {
+    mode: { type: 'replicated', replicas: 3 },
+    update: { parallelism: 1, delayNs: 60e9 },
+  } as const
+  const id = create(small, spec('good', {}, three))
+  small.advance(10_000)
+  update(small, id, spec('slow:100', {}, three))
+  small.advance(20_000)
+  const [row] = fresh({ view: small.view, nowMs: small.nowMs, ownName: 'n1' }).Services
+  t.match(row, {
+    Image: 'slow:100',
+    PreviousImage: 'good',
+    Update: { State: 'updating', Done: 1, Total: 3 },
+  })
+  t.same(
+    row?.Tasks.map(({ OldImage }) => OldImage),
+    [undefined, 'good', 'good'],
+  )
+})
+
+t.test(
+  'conditions are made once a second at most, and nothing is sent while nothing changes',
+  async (t) => {
+    const store = new Store()
+    store.restore(1, [worker('n1')])
+    const tracker = new OverviewTracker()
+    const look = (steadyMs: number) =>
+      tracker.look({ view: store.committed, nowMs, ownName: 'n1' }, steadyMs)
+    look(0)
+    tracker.note(store.restore(2, [worker('n1', { version: 2, status: { state: 'down' } })]))
+    t.same(Object.keys(look(250) ?? {}), ['NowMs', 'Nodes'])
+    t.equal(look(750), undefined)
+    t.match(look(1_000), { Conditions: [{ Kind: 'node' }] })
+    t.equal(look(60_000), undefined)
+  },
+)
+
+const name = fc.constantFrom('a', 'b', 'c')
+const node = fc.constantFrom('n2', 'n3')
+const wanted = fc
+  .record({
+    name,
+    image: fc.constantFrom('good', 'slow:2000', 'broken', 'crash:500', 'done:500'),
+    mode: fc.oneof(
+      fc.nat(4).map((replicas) => ({ type: 'replicated', replicas }) as const),
+      fc.constant({ type: 'global' } as const),
+      fc.constant({ type: 'replicated-job', maxConcurrent: 1, totalCompletions: 2 } as const),
+    ),
+    constraints: fc.constantFrom([], ['node.labels.disk==ssd']),
+    order: fc.constantFrom('stop-first' as const, 'start-first' as const),
+  })
+  .map(({ name, image, mode, constraints, order }) =>
+    spec(
+      image,
+      { placement: { constraints } },
+      {
+        name,
+        mode,
+        ...(mode.type === 'replicated-job' ? {} : { update: { parallelism: 1, order } }),
+      },
+    ),
+  )
+
+type Deed = (small: SmallCluster) => unknown
+const deed: fc.Arbitrary<Deed> = fc.oneof(
+  {
+    weight: 4,
+    arbitrary: wanted.map(
+      (next): Deed =>
+        (small) => {
+          const known = small.view.named('service', next.name)
+          return known === undefined ? create(small, next) : update(small, known.id, next)
+        },
+    ),
+  },
+  name.map(
+    (each): Deed =>
+      (small) => {
+        const known = small.view.named('service', each)
+        return known && small.submit({ type: 'service.remove', id: known.id })
+      },
+  ),
+  node.map(
+    (each): Deed =>
+      (small) =>
+        small.worker(each).isCut ? small.mend(each) : small.cut(each),
+  ),
+  fc.tuple(node, fc.constantFrom('active' as const, 'drain' as const)).map(
+    ([each, to]): Deed =>
+      (small) =>
+        setNode(small, each, to),
+  ),
+  node.map(
+    (each): Deed =>
+      (small) =>
+        labelNode(small, each, { disk: 'ssd' }),
+  ),
+  fc.constant<Deed>((small) => small.startWorker('n4')),
+  fc.constant<Deed>((small) => {
+    if (small.view.get('node', 'n4') === undefined) return
+    small.leave('n4')
+    small.submit({ type: 'node.remove', id: small.worker('n4').id, force: true })
+  }),
+)
+
+t.test('changes laid over an overview equal a fresh overview', async (t) => {
+  const fields = new Set<string>()
+  const story = fc.array(fc.tuple(deed, fc.nat(12)), { minLength: 5, maxLength: 12 })
+  fc.assert(
+    fc.property(story, (steps) => {
+      const small = open('n2', 'n3')
+      const store = new Store()
+      const tracker = new OverviewTracker()
+      let overview: Overview | undefined
+      for (const [act, looks] of steps) {
+        try {
+          act(small)
+        } catch (error) {
+          // A service cannot change its mode.
+          if (!(error instanceof CodedError)) throw error
+        }
+        for (let look = 0; look <= looks; look++) {
+          small.advance(look % 2 === 0 ? 300 : 2_000)
+          tracker.note(store.restore(small.entryCount, objectsOf(small)))
+          const sight = { view: store.committed, nowMs: small.nowMs, ownName: 'n1' }
+          // By a clock so fast that conditions are made at each look.
+          const change = tracker.look(sight, small.nowMs * 100) ?? { NowMs: small.nowMs }
+          if (overview !== undefined) for (const field of Object.keys(change)) fields.add(field)
+          overview = applyChange(overview, sent(overview === undefined ? tracker.whole() : change))
+          deepStrictEqual(overview, fresh(sight))
+        }
+      }
+    }),
+    { numRuns: 60, seed: Number(process.env['SEED'] || 1) },
+  )
+  const all = [
+    'Conditions',
+    'GoneNodes',
+    'GoneServices',
+    'GoneTasks',
+    'Nodes',
+    'Services',
+    'Tasks',
+    'Texts',
+  ]
+  t.same(
+    all.filter((field) => !fields.has(field)),
+    [],
+    'each kind of change has come up',
+  )
+})

@@ -1,0 +1,72 @@
+// Task events: what a small cluster does, as lines.
+
+import t from 'tap'
+import { describeHappening, TaskHistory } from '../../../core/status/task-event.ts'
+import { Store } from '../../../core/store/store.ts'
+import { create, open, running, spec } from '../machine/one-service.ts'
+import type { SmallCluster } from '../machine/small-cluster.ts'
+import { objectsOf } from './small-store.ts'
+
+function record(small: SmallCluster, countMax = 256) {
+  const [store, history] = [new Store(), new TaskHistory(countMax)]
+  const series = new Set<string>()
+  const describe = (each: Parameters<typeof describeHappening>[1]) =>
+    describeHappening(small.view, each, small)
+  return {
+    series,
+    pass: (ms: number): void => {
+      for (let passed = 0; passed < ms; passed += 100) {
+        for (const applied of store.restore(small.entryCount, objectsOf(small))) {
+          const happening = history.take(applied)
+          if (happening !== undefined) series.add(describe(happening).attributes.series)
+        }
+        small.advance(100)
+      }
+    },
+    lines: () =>
+      history
+        .recent()
+        .map(describe)
+        .map(({ action, attributes }) => `${action}: ${attributes.message}`),
+  }
+}
+
+t.test('a task starts, is lost with its node, and moves', async (t) => {
+  const small = open('n2', 'n3')
+  const { pass, lines } = record(small)
+  const id = create(small, spec('shop:2.4', { placement: { constraints: ['node.hostname!=n1'] } }))
+  pass(5_000)
+  t.same(lines(), ['start: web.1 runs 2.4 on n2'])
+  small.cut(running(small, id)[0]?.nodeId ?? '')
+  pass(20_000)
+  t.same(lines(), [
+    'start: web.1 runs 2.4 on n2',
+    'lose: web.1 is lost with n2',
+    'move: web.1 runs 2.4 on n3, moved from n2',
+  ])
+})
+
+t.test('a crash loop is two lines, however long it goes on', async (t) => {
+  const small = open()
+  const { pass, lines, series } = record(small)
+  create(small, spec('crash:1500'))
+  pass(200_000)
+  t.match(lines().toSorted(), [
+    /^fail: web\.1 failed on n1, \d times since 00:16: non-zero exit \(1\)$/,
+    /^start: web\.1 runs 1500 on n1, started \d times since 00:16$/,
+  ])
+  t.same([lines().length, series.size], [2, 2])
+})
+
+t.test('who waits says so once, and only so many lines are kept', async (t) => {
+  const small = open()
+  const { pass, lines } = record(small, 2)
+  const mode = { type: 'replicated', replicas: 3 } as const
+  create(small, spec('good', { placement: { constraints: ['node.labels.a==b'] } }, { mode }))
+  pass(2_000)
+  small.startWorker('n2')
+  pass(2_000)
+  t.equal(lines().length, 2)
+  for (const line of lines())
+    t.match(line, /^wait: web\.\d waits: no node meets node\.labels\.a==b$/)
+})

@@ -1,0 +1,103 @@
+// What is wrong, as real agents say it: a dead node, a task that waits for it, one that fails, a lost leader.
+
+import t from 'tap'
+import { applyChange, type OverviewChange } from '../../../core/status/overview.ts'
+import type { TaskEventJson } from '../../../core/status/task-event.ts'
+import type { Ended } from '../../../scripts/process.ts'
+import { waitFor } from '../../support/wait.ts'
+import { openCluster } from '../support/cluster.ts'
+import { shell } from '../support/one-node.ts'
+
+const cluster = await openCluster(t, { managers: 3, workers: 1 })
+
+function awaitStatus(place: number, pattern: RegExp): Promise<Ended> {
+  let last: Ended | undefined
+  const what = `status like ${pattern}`
+  return waitFor(
+    { what, timeoutMs: 90_000, everyMs: 500, describe: () => JSON.stringify(last) },
+    async () => {
+      last = await cluster.cli(place, 'status')
+      return pattern.test(last.stdout) && last
+    },
+  )
+}
+
+function create(name: string, node: string, ...rest: readonly string[]): Promise<string> {
+  const flags = ['--detach', '--no-resolve-image', '--constraint', node]
+  return cluster.must(0, 'service', 'create', '--name', name, ...flags, ...rest)
+}
+
+t.test(
+  'a cluster that is well says so, and a worker says that it shows itself alone',
+  async (t) => {
+    await cluster.must(0, 'node', 'update', '--label-add', 'printer=yes', 'n3')
+    await create('report', 'node.labels.printer==yes', shell, 'sleep', '3600')
+    await create('edge', 'node.hostname==n4', shell, 'sleep', '3600')
+    await cluster.awaitRunning('report', 1)
+    await cluster.awaitRunning('edge', 1)
+    t.equal((await awaitStatus(1, /^n1: all is well\n/)).code, 0)
+    const alone = await awaitStatus(3, /^n4: all is well\n/)
+    t.match(alone.stdout, '(this is n4 alone, a worker: a manager shows the cluster)')
+    const line = (await cluster.agent(3).json({ path: '/skep/overview' })) as OverviewChange
+    t.match(applyChange(undefined, line), {
+      Cluster: { Scope: 'node' },
+      Nodes: [{ Name: 'n4', Role: 'worker' }],
+      Services: [{ Name: 'edge', Running: 1, Desired: 1, Tasks: [{ Slot: 1, State: 'running' }] }],
+    })
+  },
+)
+
+t.test('a backup is noted', async (t) => {
+  await cluster.must(1, 'backup', `${cluster.lab.host(1).folder}/cluster.backup`)
+  const line = (await cluster.agent(0).json({ path: '/skep/overview' })) as OverviewChange
+  t.type(line.Cluster?.LastBackupMs, 'number')
+})
+
+t.test('a dead node is the cause of what waits for it, beside a task that fails', async (t) => {
+  await create(
+    'collector',
+    'node.hostname==n2',
+    '--restart-delay',
+    '2s',
+    shell,
+    'sh',
+    '-c',
+    'exit 3',
+  )
+  await cluster.agent(2).kill()
+  const { stdout, code } = await awaitStatus(1, /(?=.*has failed)(?=.*waits for it)/s)
+  t.equal(code, 1)
+  t.match(stdout, /^n1: 2 things are wrong\n\n/)
+  t.match(
+    stdout,
+    /^n3 is down since \d\d:\d\d\n {2}report\.1 waits for it: no node meets node\.labels\.printer==yes\n {2}2 of 3 managers are left: one more loss, and nothing can be changed\n/m,
+  )
+  const failing =
+    /collector\.1 has failed \d+ times: non-zero exit \(3\)\n {2}agent service logs --tail 20 collector\n/
+  t.match(stdout, failing)
+  t.match((await cluster.cli(0, 'service', 'ps', 'collector')).stderr, failing)
+
+  const window = ['--since', '1h', '--until', '0s', '--filter', 'type=task', '--format', 'json']
+  const events = (await cluster.must(0, 'events', '--tasks', ...window))
+    .split('\n')
+    .map((line) => (JSON.parse(line) as TaskEventJson).Actor.Attributes.message)
+  t.equal(
+    events.filter((text) => /^collector\.1 failed on n2, \d+ times since /.test(text)).length,
+    1,
+  )
+  t.ok(events.includes('report.1 is lost with n3'))
+})
+
+t.test(
+  'without a majority a manager tells what it knows, and a worker that it is cut off',
+  async (t) => {
+    await cluster.agent(0).kill()
+    const { stdout, code } = await awaitStatus(1, /\n\nno manager leads since \d\d:\d\d: /)
+    t.equal(code, 1)
+    t.match(stdout, 'n3 is down since')
+    t.equal((await awaitStatus(3, /n4 reaches no manager that leads since \d\d:\d\d/)).code, 1)
+    const gone = await cluster.cli(0, 'status')
+    t.equal(gone.code, 1)
+    t.match(gone.stdout, 'an agent is installed, and does not answer')
+  },
+)
