@@ -142,8 +142,8 @@ export async function warnOfTasks(
   serviceIds: readonly string[],
 ): Promise<void> {
   const { Conditions = [] } = await readConditions(api).catch((error: unknown) => {
-    // An older agent, or Docker.
-    if (hasCode(error, 'not-found')) return { Conditions: [] }
+    // An older agent, Docker, or a proxy that lets only lists through: the list is what was asked for.
+    if (error instanceof CodedError) return { Conditions: [] }
     throw error
   })
   const isAsked = ({ Kind, ServiceID = '-' }: ConditionRow['Follows'][number]): boolean =>
