@@ -91,6 +91,20 @@ t.test('a command goes to the leader, and is done here too when it is answered',
   t.same(awaited, [9])
 })
 
+t.test(
+  "after a read the time is the leader's, or this host's if an older one tells none",
+  async (t) => {
+    const stage = openStage()
+    stage.answer = { index: 9, reachable: [], nowMs: 5e12, wallMs: 4e12 }
+    await stage.client.read()
+    stage.pass(1_000)
+    t.same(stage.client.leaderTime(), { nowMs: 5e12 + 1_000, wallMs: 4e12 + 1_000 })
+    stage.answer = { index: 9, reachable: [] }
+    await stage.client.read()
+    t.ok(stage.client.leaderTime().nowMs < 4e12)
+  },
+)
+
 t.test('a command waits for a leader, and not for ever', async (t) => {
   const stage = openStage()
   stage.leader = { type: 'none' }

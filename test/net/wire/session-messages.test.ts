@@ -30,6 +30,8 @@ const open = {
     engine: { version: '20.10', labels: { a: 'b' }, plugins: [{ type: 'Log', name: 'json-file' }] },
     runtime: 'docker',
     agentVersion: '0.1.0',
+    fullDisk: { percent: 93, freeBytes: 1.9e9 },
+    findings: [{ level: 'fault', text: '/var is read-only', remedy: 'mount -o remount,rw /var' }],
   },
   address: '10.0.0.1',
   tableIndex: 12,
@@ -69,6 +71,16 @@ const wrong: readonly (readonly [string, (open: Record<string, unknown>) => unkn
   ['no session', (sent) => ({ ...sent, session: undefined }), /session/],
   ['a session of 300 characters', (sent) => ({ ...sent, session: 'x'.repeat(300) }), /session/],
   ['no description', (sent) => ({ ...sent, description: 7 }), /description/],
+  [
+    'a disk more than full',
+    (sent) => withDescription(sent, { fullDisk: { percent: 101, freeBytes: 0 } }),
+    /percent/,
+  ],
+  [
+    '17 findings',
+    (sent) => withDescription(sent, { findings: Array(17).fill(open.description.findings[0]) }),
+    /findings/,
+  ],
   ['reports that are no list', (sent) => ({ ...sent, reports: {} }), /reports/],
   ['volumes without names', (sent) => ({ ...sent, volumes: { names: [7] } }), /name/],
   [
