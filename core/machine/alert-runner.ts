@@ -15,9 +15,10 @@ import { gatherMs } from '../alert/rules.ts'
 import { equal } from '../base/equal.ts'
 import { minuteMs } from '../base/time.ts'
 import { isAlertTarget, type TargetFault, type Told } from '../object/alert.ts'
+import { nodeName, nodeOfMember } from '../object/node.ts'
 import type { Secret } from '../object/secret.ts'
 import { clusterName } from '../status/cluster-name.ts'
-import type { Conditions } from '../status/condition.ts'
+import type { Condition, Conditions } from '../status/condition.ts'
 import { conditionsOf } from '../status/conditions.ts'
 import type { Applied } from '../store/change.ts'
 import type { View } from '../store/view.ts'
@@ -137,8 +138,7 @@ export class AlertRunner {
     const targets = this.#targets.filter((target) => !isAlive(target))
     if (nowMs >= this.#ownLookAtMs || targets.length === 0) {
       const isAlone = this.#leaderlessSinceMs !== undefined && targets.length > 0
-      const all = isAlone ? this.#conditions(nowMs).conditions : []
-      const conditions = all.filter(({ kind }) => kind === 'leader')
+      const conditions = isAlone ? this.#noLeader(nowMs) : []
       own.look({ conditions, moreCount: 0 }, { view: this.#view, targets, nowMs })
       this.#ownLookAtMs = own.lookAtMs
     }
@@ -209,6 +209,15 @@ export class AlertRunner {
       ...{ nowMs, wallMs: this.#options.clock.hostMs, utcOffsetMs: this.#utcOffsetMs },
       ...(leaderlessSinceMs === undefined ? {} : { leaderlessSinceMs }),
     })
+  }
+
+  /** It may be this manager alone that is cut off, so it says who it is. */
+  #noLeader(nowMs: number): readonly Condition[] {
+    const node = this.#view.get('node', nodeOfMember(this.#context.raft.id))
+    const source = node === undefined ? '' : `; this is what ${nodeName(node)} knows`
+    return this.#conditions(nowMs)
+      .conditions.filter(({ kind }) => kind === 'leader')
+      .map((condition) => ({ ...condition, message: condition.message + source }))
   }
 
   get #view(): View {

@@ -372,6 +372,8 @@ t.test(
     t.same(inbox.messages(), [])
     pass(managers, 8)
     t.match(inbox.texts(), [/^no manager leads since 00:16: what runs/, /^no manager leads/])
+    const sources = inbox.texts().map((text) => /this is what (\w+) knows/.exec(text)?.[1])
+    t.same(sources.toSorted(), ['n1', 'n2'])
     t.equal(new Set(inbox.messages().map(({ id }) => id)).size, 2)
     t.equal(inbox.arrivals.filter(({ target }) => target === 'watch').length, 1)
     managers.manager('n2').isCut = false
