@@ -63,13 +63,13 @@ function findHost(view: View, text: string): Host {
   throw new CodedError('not-found', `no service has the host ${shownText(text, 300)}`)
 }
 
-/** GET /skep/host-ca. Throws failed-precondition while the cluster has no root. */
+/** GET /skep/host-ca. Throws not-found while the cluster has no root. */
 export async function showHostRoot(call: ClusterRequestContext): Promise<void> {
   const root = (await readView(call)).cluster()?.hostRoot
   if (root === undefined) {
     const text =
-      'the cluster has no root certificate yet: it is made for the first service with the label skep.host'
-    throw new CodedError('failed-precondition', text)
+      'the cluster has no root certificate yet: it is made for the first name (label skep.host) that has HTTPS'
+    throw new CodedError('not-found', text)
   }
   sendJson(call, 200, { Certificate: root.certificate })
 }

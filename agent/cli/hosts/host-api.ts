@@ -42,12 +42,13 @@ export function getHosts(api: ApiClient, filters: FilterValues): Promise<HostLis
   return explainingAge(api.get<HostListJson>('/skep/hosts', { query }))
 }
 
-/** An older agent leaves our routes to its engine, which has no such page. Throws not-supported then. */
+/** An older agent leaves our routes to its engine, which has no such page (404; its own runtime: 501). Throws not-supported. */
 export async function explainingAge<T>(answer: Promise<T>): Promise<T> {
   try {
     return await answer
   } catch (error) {
-    if (!hasCode(error, 'not-found') || !error.message.includes('page not found')) throw error
+    const isNoPage = hasCode(error, 'not-found') && error.message.includes('page not found')
+    if (!isNoPage && !hasCode(error, 'not-supported')) throw error
     const text =
       'the agent that answers knows no host names: upgrade it ("agent version" shows both sides)'
     throw new CodedError('not-supported', text)

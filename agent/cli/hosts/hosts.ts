@@ -76,7 +76,7 @@ export async function showHostRoot(context: CommandContext): Promise<undefined> 
   const { api, io } = context
   const ask = () => explainingAge(api.get<{ readonly Certificate: string }>('/skep/host-ca'))
   const root = await ask().catch(async (error: unknown) => {
-    if (!hasCode(error, 'bad-request')) throw error
+    if (!hasCode(error, 'not-found')) throw error
     await waitOnHosts(context, {
       filters: {},
       isDue: ({ Certificate }) => Certificate.Pending && Certificate.NotAfter === undefined,
