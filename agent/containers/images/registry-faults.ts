@@ -47,6 +47,10 @@ export function faultOf(error: unknown, { url, proxy }: Way): string {
   if (wantsCertificate.test(code)) {
     return `${url.host} ends the TLS handshake: if it wants a client's certificate, put client.cert and client.key into ${folder}`
   }
+  // As a node answers for a name that no service has. The code is EPROTO where that breaks a write.
+  if (reasonOf(error).includes('tlsv1 unrecognized name')) {
+    return `${url.host} leads to a server that does not know this name: check its address in DNS`
+  }
   if (isPlainAnswer(error)) {
     return `${url.host}: server gave HTTP response to HTTPS client: list it with --insecure-registry ${url.host} if that is meant`
   }
