@@ -1,6 +1,7 @@
 // The story of a cluster: five machines on two subnets, of which three are managers. A leader is
 // killed and a worker loses its power while visitors ask for the page and get it.
 
+import { nameStep, visitStep } from './host-steps.ts'
 import { count, expect, expectCount, type Line, type Story } from './step.ts'
 import { loadImages } from './story.ts'
 
@@ -77,6 +78,12 @@ export const clusterStory: Story = {
         return 'ten replicas spread over them'
       },
     },
+    nameStep(service),
+    visitStep({
+      title: 'Every node answers by that name, and curl checks the certificate',
+      machines: [1, 2, 3, 4, 5],
+      proof: 'a name with HTTPS on all of them',
+    }),
     {
       title: 'One network over both subnets: each container finds and reaches all others',
       lines: [
@@ -117,6 +124,11 @@ export const clusterStory: Story = {
         return 'a killed leader replaced without a lost request'
       },
     },
+    visitStep({
+      title: 'The certificate has not died with it',
+      machines: [2, 3, 4, 5],
+      proof: '',
+    }),
     {
       title: 'Its agent comes back: its containers ran on, and it joins its own again',
       lines: [],

@@ -1,6 +1,7 @@
 // The story that the demo tells: one machine, from nothing to a rolling update.
 
 import { isInPath } from '../packages.ts'
+import { nameStep, visitStep } from './host-steps.ts'
 import { hasEngine } from './stage.ts'
 import { count, expect, expectAnswers, expectCount, type Step, type Story } from './step.ts'
 
@@ -60,6 +61,12 @@ export const story: Story = {
         return '20 requests answered by 5 containers'
       },
     },
+    nameStep(service),
+    visitStep({
+      title: 'The page by its name: port 80 leads to HTTPS, and curl checks the certificate',
+      machines: [1],
+      proof: 'a name with HTTPS by one label',
+    }),
     {
       title: 'A container dies; another takes its place',
       told: "The oldest web server is killed by its process, behind the agent's back.",

@@ -1,0 +1,50 @@
+// What both stories tell of host names: one label, and the page answers by name and by HTTPS. The name is a private
+// one, so the cluster's own root signs for it; curl is told where it leads, as DNS would.
+
+import type { Stage } from './stage.ts'
+import { expect, expectCount, type Step } from './step.ts'
+
+const name = 'web.lan'
+const rootFile = '~/cluster.crt'
+
+export function nameStep(service: string): Step {
+  return {
+    title: 'One label gives it a name and a certificate',
+    told: "No authority is asked here: the cluster's own root signs.",
+    lines: [
+      'agent swarm update --acme off',
+      `agent service update --label-add skep.host=${name} ${service}`,
+      'agent host ls',
+      `agent host ca > ${rootFile}`,
+    ],
+    check: ([, updated = '', list = '']) => {
+      expect(updated, /^https:\/\/web\.lan: certificate .*until /m, 'the update names the page')
+      expect(list, /^web\.lan +web-fe:8080 +of this cluster, until /m, 'the name is listed')
+      return ''
+    },
+  }
+}
+
+/** Opens the page on the machines of these numbers: by HTTP, which leads on to HTTPS. */
+export function visitStep(options: {
+  readonly title: string
+  readonly machines: readonly number[]
+  readonly proof: string
+}): Step {
+  const { title, machines, proof } = options
+  const text = (stage: Stage): string => {
+    const addresses = machines.map((number) => stage.host(number).address).join(' ')
+    const curl = `curl --silent --show-error --location --cacert ${rootFile} --connect-to ::$node:`
+    const told = String.raw`--write-out '%{url_effective} on %{remote_ip}, HTTP/%{http_version}\n'`
+    return `for node in ${addresses}; do ${curl} ${told} http://${name}/; done`
+  }
+  return {
+    title,
+    lines: [{ on: 1, text }],
+    check: ([pages = '']) => {
+      expectCount(pages, /version \d\.\d on /g, machines.length, 'pages')
+      expectCount(pages, /https:\/\/web\.lan\/ on /g, machines.length, 'answers by HTTPS')
+      return proof
+    },
+  }
+}
