@@ -10,6 +10,7 @@ import type { Log } from '../../../core/base/log-record.ts'
 import { below, type Random } from '../../../core/base/random.ts'
 import { noMeshChange } from '../../../core/dispatch/mesh.ts'
 import { emptyOverlay } from '../../../core/dispatch/overlay.ts'
+import { packSites } from '../../../core/dispatch/sites.ts'
 import { makeTask } from '../containers/task.ts'
 import { type Driven, drive } from './power-cuts.ts'
 import { createPowerDisk } from './power-disk.ts'
@@ -116,4 +117,43 @@ t.test('what finds no room is stored once there is some', async (t) => {
   for (const run of timers.splice(0)) run()
   await store.close()
   t.equal((await storeOn(disk, log).load()).tasks.length, 1)
+})
+
+const sites = packSites({
+  sites: [
+    {
+      ...{ name: 'shop.lan', routes: [], isOrdered: false },
+      certificate: { isStandIn: false, isOffline: true, keys: { chain: 'chain', key: 'honey' } },
+    },
+  ],
+  ...{ removedSites: [], accountThumbprint: undefined },
+})
+const withoutSites = { tasks: [], files: [], overlay: emptyOverlay, mesh: noMeshChange }
+
+t.test('the keys of host names lie sealed, and their file goes with the last name', async (t) => {
+  const disk = createPowerDisk()
+  const store = storeOn(disk, () => undefined)
+  store.store({ ...withoutSites, sites })
+  await store.flush()
+  t.same((await storeOn(disk, () => undefined).load()).sites, sites)
+  t.notMatch(Buffer.from(disk.files().get(`${folder}/sites`) ?? 'honey').toString(), 'honey')
+  store.store(withoutSites)
+  await store.flush()
+  t.notOk(disk.files().has(`${folder}/sites`))
+})
+
+t.test('where the sites find no room the tasks are stored, and they later', async (t) => {
+  const disk = createPowerDisk()
+  let isFull = true
+  const open: Disk['open'] = (path, mode) =>
+    isFull && path.includes('sites') ? Promise.reject(new Error('ENOSPC')) : disk.open(path, mode)
+  const events: string[] = []
+  const store = storeOn({ ...disk, open }, (_level, event) => events.push(event))
+  store.store({ ...withoutSites, tasks: [makeTask({ image: 'web:1' })], sites })
+  await store.flush()
+  t.same(events, ['assignments.not-stored'])
+  t.equal((await storeOn(disk, () => undefined).load()).tasks.length, 1)
+  isFull = false
+  await store.flush()
+  t.same((await storeOn(disk, () => undefined).load()).sites, sites)
 })

@@ -7,8 +7,10 @@ import t from 'tap'
 import { systemClock } from '../../../agent/base/clock.ts'
 import { realDisk } from '../../../agent/storage/disk.ts'
 import { createLockingStore, type LockingStore } from '../../../agent/storage/locking-store.ts'
+import { createWorkerStore } from '../../../agent/storage/worker-store.ts'
 import { noMeshChange } from '../../../core/dispatch/mesh.ts'
 import { emptyOverlay } from '../../../core/dispatch/overlay.ts'
+import { packSites } from '../../../core/dispatch/sites.ts'
 import { makeTask } from '../../agent/containers/task.ts'
 
 t.test('locked, opened and locked again, it still knows the whole tasks', async (t) => {
@@ -40,3 +42,46 @@ t.test('locked, opened and locked again, it still knows the whole tasks', async 
   }
   t.same(await again(), ['PASSWORD=honey'])
 })
+
+t.test(
+  'while it locks, the keys of host names are neither on the disk nor in memory',
+  async (t) => {
+    const root = mkdtempSync(join(tmpdir(), 'skep-lock-'))
+    const memoryFolder = join(root, 'run/memory')
+    const common = {
+      disk: realDisk,
+      storageKey: new Uint8Array(32),
+      clock: systemClock,
+      log: () => {},
+    }
+    let isLocked = false
+    const store = createLockingStore({
+      ...common,
+      folder: root,
+      memoryFolder,
+      isLocking: () => isLocked,
+    })
+    t.teardown(() => {
+      store.erase()
+      rmSync(root, { recursive: true, force: true })
+    })
+    const sitesIn = async (folder: string) =>
+      (await createWorkerStore({ ...common, folder }).load()).sites
+    const certificate = {
+      isStandIn: false,
+      isOffline: true,
+      keys: { chain: 'chain', key: 'honey' },
+    }
+    const site = { name: 'shop.lan', routes: [], isOrdered: false, certificate }
+    const sites = packSites({ sites: [site], removedSites: [], accountThumbprint: undefined })
+    store.store({ tasks: [], files: [], overlay: emptyOverlay, mesh: noMeshChange, sites })
+    await store.flush()
+    isLocked = true
+    await store.followLock()
+    t.match(await sitesIn(root), { sites: [{ name: 'shop.lan' }] })
+    t.notMatch(JSON.stringify([await sitesIn(root), await sitesIn(memoryFolder)]), 'honey')
+    isLocked = false
+    await store.followLock()
+    t.same(await sitesIn(root), sites)
+  },
+)

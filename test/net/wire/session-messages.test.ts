@@ -182,3 +182,15 @@ t.test('what managers answer is read alike', async (t) => {
 
 const opened: SessionOpen = readSessionOpen(open)
 t.equal(opened.reports.length, 1)
+
+t.test('what a container listens on is a few ports', async (t) => {
+  const read = (listening: unknown): unknown => {
+    const reports = open.reports.map(({ id, status }) => ({ id, status: { ...status, listening } }))
+    return readSessionOpen({ ...open, reports }).reports[0]?.status.listening
+  }
+  const listening = { ports: [3000, 9229], loopbackPorts: [] }
+  t.strictSame(read({ ...listening, more: 1 }), listening)
+  for (const ports of [[0], [65_536], ['80'], Array(17).fill(80), undefined]) {
+    t.throws(() => read({ ...listening, ports }), { code: 'bad-request' }, String(ports))
+  }
+})

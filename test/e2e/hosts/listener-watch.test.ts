@@ -1,0 +1,84 @@
+// What a process listens on, as the kernel says it of real sockets in a network namespace of their own, and for how
+// long it is asked. The clock is the test's.
+
+import { spawn } from 'node:child_process'
+import { once } from 'node:events'
+import { createInterface } from 'node:readline'
+import t, { type Test } from 'tap'
+import { ListenerWatch } from '../../../agent/worker/listener-watch.ts'
+import { asId, type TaskId } from '../../../core/base/id.ts'
+import type { Listening } from '../../../core/object/task.ts'
+import { manualClock } from '../../support/memory-net.ts'
+
+t.setTimeout(120_000)
+
+/** Listens on each "HOST PORT" that it reads, connects to that a hundred times, and says so. */
+const program = `
+const net = require('node:net')
+require('node:readline').createInterface({ input: process.stdin }).on('line', (line) => {
+  const [host, port] = line.split(' ')
+  let count = 0
+  net.createServer(() => ++count === 100 && console.log('done')).listen({ host, port, ipv6Only: true }, () => {
+    for (let at = 0; at < 100; at++) net.connect({ host, port })
+  })
+}).on('close', () => process.exit())`
+
+async function openWatch(t: Test) {
+  const script = 'ip link set lo up && echo up && exec "$0" -e "$1"'
+  const child = spawn('unshare', ['--net', 'sh', '-c', script, process.execPath, program], {
+    stdio: ['pipe', 'pipe', 'inherit'],
+  })
+  t.teardown(() => void child.kill('SIGKILL'))
+  const lines = createInterface({ input: child.stdout })
+  await once(lines, 'line')
+  const clock = manualClock()
+  const seen: Listening[] = []
+  const watch = new ListenerWatch({ clock, onSeen: (_, listening) => seen.push(listening) })
+  watch.set([{ taskId: asId<TaskId>('task'), pid: child.pid ?? 0 }])
+  const listen = async (host: string, port: number): Promise<void> => {
+    child.stdin.write(`${host} ${port}\n`)
+    await once(lines, 'line')
+  }
+  return { child, clock, seen, watch, listen }
+}
+
+t.test('ports are told as they come, without those of resolvers and of localhost', async (t) => {
+  const { clock, seen, listen } = await openWatch(t)
+  await listen('127.0.0.11', 40_001)
+  await listen('127.0.0.53', 40_002)
+  clock.advance(100_000)
+  t.same(seen.splice(0), [{ ports: [], loopbackPorts: [] }], 'once')
+  await listen('127.0.0.1', 9229)
+  await listen('::1', 81)
+  clock.advance(5_000)
+  t.same(seen.splice(0), [{ ports: [], loopbackPorts: [81, 9229] }])
+  await listen('::', 3000)
+  await listen('0.0.0.0', 3000)
+  clock.advance(5_000)
+  t.same(seen.splice(0), [{ ports: [3000], loopbackPorts: [] }])
+  await listen('0.0.0.0', 4000)
+  clock.advance(100_000)
+  t.same(seen, [], 'it has been found: nobody looks any more')
+})
+
+t.test('a second port of a young container is seen; one that has ended says nothing', async (t) => {
+  const { child, clock, seen, listen } = await openWatch(t)
+  await listen('0.0.0.0', 9229)
+  clock.advance(20_000)
+  await listen('::', 3000)
+  clock.advance(5_000)
+  child.kill('SIGKILL')
+  await once(child, 'exit')
+  clock.advance(5_000)
+  t.same(
+    seen.map(({ ports }) => ports),
+    [[9229], [3000, 9229]],
+  )
+})
+
+t.test('a container that is watched no more is left alone', async (t) => {
+  const { clock, seen, watch } = await openWatch(t)
+  watch.set([])
+  clock.advance(5_000)
+  t.same(seen, [])
+})

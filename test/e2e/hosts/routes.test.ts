@@ -1,0 +1,125 @@
+// From a label to a container: n1 has Docker, n2 none, n3 the agent that was released, and n4 is a client. No service
+// publishes a port or names one, and no authority is asked.
+
+import { writeFileSync } from 'node:fs'
+import { join } from 'node:path'
+import t from 'tap'
+import { importTestImages } from '../../support/images.ts'
+import { releasedLack } from '../../support/released.ts'
+import { waitFor } from '../../support/wait.ts'
+import { openMixedCluster } from '../support/mixed-cluster.ts'
+import { shell } from '../support/one-node.ts'
+
+t.setTimeout(560_000)
+const lack = await releasedLack()
+if (lack !== undefined) {
+  t.plan(0, lack)
+  process.exit(0)
+}
+const cluster = await openMixedCluster()
+t.teardown(() => cluster.lab.close())
+const releases = ['present', 'present', 'released'] as const
+await Promise.all(releases.map((release, place) => cluster.put(place, release)))
+await cluster.must(0, 'swarm', 'init', '--acme', 'off')
+const token = await cluster.must(0, 'token', 'worker', '-q')
+for (const place of [1, 2]) {
+  await cluster.must(place, 'join', token)
+  await importTestImages(cluster.agent(place))
+}
+await cluster.awaitNodes((lines) => lines.filter(({ status }) => status === 'Ready').length === 3)
+const root = join(cluster.lab.folder, 'root.crt')
+
+/** A page with the node's name and the port, on each of these addresses. */
+function serving(...addresses: readonly string[]): string {
+  const servers = addresses.map((address) => `httpd -p ${address} -h /www`).join('; ')
+  return `mkdir -p /www; echo $NODE ${addresses[0]} >/www/index.html; ${servers}; trap 'exit 0' TERM; sleep 1000000 & wait`
+}
+
+/** Waits until that node has given each of these pages by HTTPS. */
+async function awaitPages(place: number, pages: readonly string[]): Promise<void> {
+  const { address } = cluster.lab.host(place)
+  const words = ['--cacert', root, '--resolve', `shop.lan:443:${address}`, 'https://shop.lan/']
+  const seen = new Set<string>()
+  const describe = (): string => [...seen].join('\n')
+  await waitFor({ what: `${pages} by n${place + 1}`, timeoutMs: 90_000, describe }, async () => {
+    const { stdout, stderr } = await cluster.lab.host(3).run(['curl', '-sS', '-m', '15', ...words])
+    seen.add((stdout + stderr).trim())
+    return pages.every((page) => seen.has(page))
+  })
+}
+
+/** Waits until `host ls` says so. */
+async function awaitListed(wanted: RegExp): Promise<void> {
+  let said = ''
+  await waitFor({ what: `${wanted}`, timeoutMs: 90_000, describe: () => said }, async () => {
+    const { stdout, stderr } = await cluster.cli(0, 'host', 'ls')
+    said = stdout + stderr
+    return wanted.test(said)
+  })
+}
+
+function change(...words: readonly string[]): Promise<string> {
+  return cluster.must(0, 'service', 'update', '--detach', ...words, 'shop')
+}
+
+function run(...addresses: readonly string[]): Promise<string> {
+  return change('--args', `-c "${serving(...addresses)}"`)
+}
+
+await t.test('a label on a service that runs leads to its tasks, and restarts none', async (t) => {
+  await cluster.must(0, 'network', 'create', '--driver', 'overlay', 'back')
+  await cluster.must(
+    ...[0, 'service', 'create', '--detach', '--name', 'shop', '--replicas', '3'],
+    ...['--network', 'back', '--env', 'NODE={{.Node.Hostname}}', '--entrypoint', 'sh'],
+    ...['--update-parallelism', '0', shell, '-c', serving('3000', '127.0.0.1:9229')],
+  )
+  await cluster.awaitRunning('shop', 3)
+  const containers = (): Promise<unknown> =>
+    Promise.all([0, 1, 2].map((at) => cluster.containers(at)))
+  const before = await containers()
+  await change('--label-add', 'skep.host=shop.lan')
+  await awaitListed(/shop:3000 +of this cluster/)
+  await awaitListed(/tasks of shop on n3 get no requests for shop.lan: upgrade the agent there/)
+  writeFileSync(root, await cluster.must(0, 'host', 'ca'))
+  for (const place of [0, 1]) await awaitPages(place, ['n1 3000', 'n2 3000'])
+  t.same(await containers(), before)
+})
+
+await t.test('the released agent answers once it is upgraded', async (t) => {
+  await cluster.replace(t, 2, 'present')
+  await awaitPages(2, ['n1 3000', 'n3 3000'])
+  await awaitPages(0, ['n3 3000'])
+})
+
+await t.test('where it is not clear what a version listens on, that is said', async (t) => {
+  await run('127.0.0.1:3000')
+  await awaitListed(/shop listens on 3000 only at localhost/)
+  await run('3000', '9229')
+  await awaitListed(/shop listens on 3000 and 9229: say which, as in skep.host=shop.lan:3000/)
+  await run('8080')
+  await awaitPages(0, ['n1 8080', 'n2 8080'])
+  t.match(await cluster.cli(0, 'host', 'ls'), { stdout: /shop:8080/, stderr: /^$/ })
+})
+
+await t.test('after a power cut a node serves from its disk, with no manager', async (t) => {
+  // An agent that ends has written all.
+  await cluster.agent(1).stop()
+  await cluster.agent(0).stop()
+  await cluster.lab.host(1).powerOff()
+  await cluster.lab.host(1).powerOn()
+  await cluster.agent(1).start()
+  await awaitPages(1, ['n2 8080'])
+  const grep = ['grep', '-r', '-l', 'PRIVATE KEY', join(cluster.agent(1).stateFolder, 'worker')]
+  t.match(await cluster.lab.host(1).run(grep), { code: 1 }, 'the key lies there sealed')
+})
+
+await t.test('a node that leaves serves no more', async (t) => {
+  await cluster.must(1, 'swarm', 'leave')
+  const { address } = cluster.lab.host(1)
+  for (const port of [80, 443]) {
+    const asked = await cluster.lab
+      .host(3)
+      .run(['curl', '-s', '-m', '15', `http://${address}:${port}`])
+    t.equal(asked.code, 7, `nobody listens on ${port}`)
+  }
+})

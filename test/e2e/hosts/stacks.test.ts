@@ -1,0 +1,88 @@
+// Host names in stacks, on a real manager: what is refused before anything is made, how a name goes from one service
+// to another, and the versions of a certificate's secret. No service has a task, and no authority is asked.
+
+import { writeFileSync } from 'node:fs'
+import { join } from 'node:path'
+import t from 'tap'
+import type { Ended } from '../../../scripts/process.ts'
+import { startAgent } from '../../support/agent.ts'
+import { openLab } from '../../support/lab.ts'
+
+t.setTimeout(300_000)
+const lab = await openLab({ hosts: 1 })
+t.teardown(() => lab.close())
+const agent = await startAgent(lab.host(0), {})
+await agent.mustCli('swarm', 'init', '--acme', 'off')
+
+type Labels = Readonly<Record<string, string>>
+
+/** `services`: key -> its `skep.host`, or all its labels. */
+function deploy(
+  stack: string,
+  services: Readonly<Record<string, string | Labels>>,
+  { flags = [], secret }: { readonly flags?: readonly string[]; readonly secret?: string } = {},
+): Promise<Ended> {
+  const all = Object.entries(services).map(([key, said]) => {
+    const labels = typeof said === 'string' ? { 'skep.host': said } : said
+    return [key, { image: 'web', deploy: { replicas: 0, labels } }]
+  })
+  if (secret !== undefined) writeFileSync(join(lab.folder, 'tls.pem'), secret)
+  const secrets = secret === undefined ? {} : { secrets: { tls: { file: './tls.pem' } } }
+  const path = join(lab.folder, 'stack.yml')
+  writeFileSync(path, JSON.stringify({ services: Object.fromEntries(all), ...secrets }))
+  const words = ['--detach=true', '--resolve-image=never', ...flags, '-c', path, stack]
+  return agent.cli('stack', 'deploy', ...words)
+}
+
+async function list(path: string): Promise<readonly { Name: string; Labels: Labels }[]> {
+  const all = (await agent.json({ path })) as { Spec: { Name: string; Labels: Labels } }[]
+  return all.map(({ Spec }) => Spec).sort((a, b) => (a.Name < b.Name ? -1 : 1))
+}
+
+async function hosts(): Promise<readonly string[]> {
+  const services = await list('/services')
+  return services.map(({ Name, Labels }) => `${Name} ${Labels['skep.host'] ?? '-'}`)
+}
+
+await t.test('a name that is taken is refused before anything is made', async (t) => {
+  t.match(await deploy('shop', { a: 'a.lan,both.lan', b: 'b.lan' }), { code: 0 })
+  const missing = { 'skep.host': 'z.lan', 'skep.host.https': 'secret:none' }
+  const refused = await deploy('other', { w: 'w.lan', x: 'A.lan:81', y: 'w.lan/', z: missing })
+  t.equal(refused.code, 1)
+  t.match(refused.stderr, 'services.x.deploy.labels: host a.lan/ belongs to service shop_a')
+  t.match(refused.stderr, 'services.y.deploy.labels: host w.lan/ belongs to service other_w')
+  t.match(refused.stderr, 'services.z.deploy.labels: secret not found: none')
+  t.notMatch(await agent.mustCli('network', 'ls'), 'other_default')
+  t.same(await hosts(), ['shop_a a.lan,both.lan', 'shop_b b.lan'])
+})
+
+await t.test('two services exchange their names in one deployment', async (t) => {
+  const b = { 'skep.host': 'a.lan', 'skep.host.https': 'off' }
+  const moved = await deploy('shop', { a: 'b.lan,both.lan', b })
+  t.match(moved, { code: 0, stdout: /Moving host b.lan\/ from service shop_b to shop_a/ })
+  t.same(await hosts(), ['shop_a b.lan,both.lan', 'shop_b a.lan'])
+  t.match(await deploy('shop', { a: 'a.lan', b: 'both.lan' }), { code: 0 })
+  t.same(await hosts(), ['shop_a a.lan', 'shop_b both.lan'])
+})
+
+await t.test(
+  'a service that the file has no more keeps its name, unless it is pruned',
+  async (t) => {
+    t.match(await deploy('shop', { c: 'a.lan' }), { code: 1, stderr: /belongs to service shop_a/ })
+    t.match(await deploy('shop', { c: 'a.lan' }, { flags: ['--prune'] }), { code: 0 })
+    t.same(await hosts(), ['shop_c a.lan'])
+  },
+)
+
+await t.test('the secret of a certificate is made, and kept in its newest version', async (t) => {
+  const services = { c: { 'skep.host': 'a.lan', 'skep.host.https': 'secret:tls' } }
+  t.match(await deploy('shop', services, { secret: 'first' }), { code: 0 })
+  t.match(await list('/services'), [{ Labels: { 'skep.host.https': 'secret:shop_tls' } }])
+  t.match(await deploy('shop', services, { secret: 'second' }), { code: 0 })
+  const secrets = (await list('/secrets')).map(({ Name }) => Name)
+  t.match(secrets.join(), /^shop_tls\.[0-9a-f]{10}$/)
+  t.match(await agent.cli('secret', 'rm', ...secrets), { code: 1, stderr: /in use by .* shop_c/ })
+  t.match(await deploy('shop', services, { secret: 'second' }), { code: 0 })
+  await agent.mustCli('stack', 'rm', 'shop')
+  t.same(await list('/secrets'), [])
+})
