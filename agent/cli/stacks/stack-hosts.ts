@@ -46,7 +46,7 @@ export async function findHostProblems(
       if (owner === undefined) owners.set(route, scopedName(stack, key))
       else refuse(`host ${route} belongs to service ${owner}`)
     }
-    const missing = await findMissingSecret(context, file, key)
+    const missing = await findMissingSecret(context, { stack, file, key })
     if (missing !== undefined)
       refuse(`secret not found: ${missing}; add it to the secrets of the file`)
   }
@@ -56,14 +56,18 @@ export async function findHostProblems(
 /** The secret that the service's `skep.host.https` names, if neither the file nor the cluster has it. */
 async function findMissingSecret(
   context: CommandContext,
-  file: ComposeFile,
-  key: string,
+  {
+    stack,
+    file,
+    key,
+  }: { readonly stack: string; readonly file: ComposeFile; readonly key: string },
 ): Promise<string | undefined> {
   const https = hostRoutesOf(labelsOf(file, key))[0]?.https
   if (https?.type !== 'secret') return undefined
   const { name } = https
   const own = Object.entries(file.secrets ?? {})
-  if (own.some(([each, secret]) => each === name || secret.name === name)) return undefined
+  if (own.some(([each, secret]) => [each, scopedName(stack, each, secret)].includes(name)))
+    return undefined
   const found = await findObjects(context, 'secret', [name])
   const isThere = found.some(({ Spec: spec }) =>
     [spec?.Name, spec?.Labels?.[versionLabel]].includes(name),
