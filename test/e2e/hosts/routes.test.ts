@@ -3,7 +3,7 @@
 
 import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
-import t from 'tap'
+import t, { type Test } from 'tap'
 import { importTestImages } from '../../support/images.ts'
 import { releasedLack } from '../../support/released.ts'
 import { waitFor } from '../../support/wait.ts'
@@ -20,7 +20,8 @@ const cluster = await openMixedCluster()
 t.teardown(() => cluster.lab.close())
 const releases = ['present', 'present', 'released'] as const
 await Promise.all(releases.map((release, place) => cluster.put(place, release)))
-await cluster.must(0, 'swarm', 'init', '--acme', 'off')
+// No node is to be taken for lost on a busy machine.
+await cluster.must(0, 'swarm', 'init', '--acme', 'off', '--dispatcher-heartbeat', '10s')
 const token = await cluster.must(0, 'token', 'worker', '-q')
 for (const place of [1, 2]) {
   await cluster.must(place, 'join', token)
@@ -51,11 +52,23 @@ async function awaitPages(place: number, pages: readonly string[]): Promise<void
 /** Waits until `host ls` says so. */
 async function awaitListed(wanted: RegExp): Promise<void> {
   let said = ''
-  await waitFor({ what: `${wanted}`, timeoutMs: 90_000, describe: () => said }, async () => {
+  const describe = async (): Promise<string> =>
+    `${said}${await cluster.must(0, 'service', 'ps', '--no-trunc', 'shop')}`
+  await waitFor({ what: `${wanted}`, timeoutMs: 90_000, describe }, async () => {
     const { stdout, stderr } = await cluster.cli(0, 'host', 'ls')
     said = stdout + stderr
     return wanted.test(said)
   })
+}
+
+async function checkClosed(t: Test, place: number): Promise<void> {
+  const { address } = cluster.lab.host(place)
+  for (const port of [80, 443]) {
+    const asked = await cluster.lab
+      .host(3)
+      .run(['curl', '-s', '-m', '15', `http://${address}:${port}`])
+    t.equal(asked.code, 7, `nobody listens on ${port}`)
+  }
 }
 
 function change(...words: readonly string[]): Promise<string> {
@@ -69,7 +82,7 @@ function run(...addresses: readonly string[]): Promise<string> {
 await t.test('a label on a service that runs leads to its tasks, and restarts none', async (t) => {
   await cluster.must(0, 'network', 'create', '--driver', 'overlay', 'back')
   await cluster.must(
-    ...[0, 'service', 'create', '--detach', '--name', 'shop', '--replicas', '3'],
+    ...[0, 'service', 'create', '--detach', '--name', 'shop', '--mode', 'global'],
     ...['--network', 'back', '--env', 'NODE={{.Node.Hostname}}', '--entrypoint', 'sh'],
     ...['--update-parallelism', '0', shell, '-c', serving('3000', '127.0.0.1:9229')],
   )
@@ -79,16 +92,18 @@ await t.test('a label on a service that runs leads to its tasks, and restarts no
   const before = await containers()
   await change('--label-add', 'skep.host=shop.lan')
   await awaitListed(/shop:3000 +of this cluster/)
-  await awaitListed(/tasks of shop on n3 get no requests for shop.lan: upgrade the agent there/)
   writeFileSync(root, await cluster.must(0, 'host', 'ca'))
+  await awaitListed(/tasks of shop on n3 get no requests for shop.lan: upgrade the agent there/)
   for (const place of [0, 1]) await awaitPages(place, ['n1 3000', 'n2 3000'])
   t.same(await containers(), before)
 })
 
 await t.test('the released agent answers once it is upgraded', async (t) => {
-  await cluster.replace(t, 2, 'present')
+  const before = await cluster.containers(2)
+  await cluster.put(2, 'present')
   await awaitPages(2, ['n1 3000', 'n3 3000'])
   await awaitPages(0, ['n3 3000'])
+  t.same(await cluster.containers(2), before)
 })
 
 await t.test('where it is not clear what a version listens on, that is said', async (t) => {
@@ -99,6 +114,18 @@ await t.test('where it is not clear what a version listens on, that is said', as
   await run('8080')
   await awaitPages(0, ['n1 8080', 'n2 8080'])
   t.match(await cluster.cli(0, 'host', 'ls'), { stdout: /shop:8080/, stderr: /^$/ })
+})
+
+await t.test('a locked manager leaves the name to the others, and says so', async (t) => {
+  await cluster.must(0, 'swarm', 'update', '--autolock=true')
+  const key = await cluster.must(0, 'swarm', 'unlock-key', '-q')
+  await cluster.put(0, 'present')
+  const { stdout, stderr } = await cluster.cli(0, 'info')
+  t.match(stdout + stderr, 'is locked, and serves no HTTPS for shop.lan')
+  await checkClosed(t, 0)
+  await awaitPages(1, ['n2 8080'])
+  t.match(await cluster.agent(0).cliWith(key, 'swarm', 'unlock'), { code: 0 })
+  await awaitPages(0, ['n1 8080'])
 })
 
 await t.test('after a power cut a node serves from its disk, with no manager', async (t) => {
@@ -115,11 +142,5 @@ await t.test('after a power cut a node serves from its disk, with no manager', a
 
 await t.test('a node that leaves serves no more', async (t) => {
   await cluster.must(1, 'swarm', 'leave')
-  const { address } = cluster.lab.host(1)
-  for (const port of [80, 443]) {
-    const asked = await cluster.lab
-      .host(3)
-      .run(['curl', '-s', '-m', '15', `http://${address}:${port}`])
-    t.equal(asked.code, 7, `nobody listens on ${port}`)
-  }
+  await checkClosed(t, 1)
 })

@@ -76,9 +76,10 @@ await t.test(
 
 await t.test('the secret of a certificate is made, and kept in its newest version', async (t) => {
   const services = { c: { 'skep.host': 'a.lan', 'skep.host.https': 'secret:tls' } }
-  t.match(await deploy('shop', services, { secret: 'first' }), { code: 0 })
-  t.match(await list('/services'), [{ Labels: { 'skep.host.https': 'secret:shop_tls' } }])
+  const inFull = { c: { ...services.c, 'skep.host.https': 'secret:shop_tls' } }
+  t.match(await deploy('shop', inFull, { secret: 'first' }), { code: 0 })
   t.match(await deploy('shop', services, { secret: 'second' }), { code: 0 })
+  t.match(await list('/services'), [{ Labels: { 'skep.host.https': 'secret:shop_tls' } }])
   const secrets = (await list('/secrets')).map(({ Name }) => Name)
   t.match(secrets.join(), /^shop_tls\.[0-9a-f]{10}$/)
   t.match(await agent.cli('secret', 'rm', ...secrets), { code: 1, stderr: /in use by .* shop_c/ })
