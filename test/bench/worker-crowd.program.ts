@@ -190,7 +190,7 @@ function openWorker(
   const host = new WorkerHost({
     machine,
     executor: makeExecutor(),
-    ingress: { setTable: () => {}, drain: async () => {} },
+    ingress: { setTable: () => {}, setHosts: () => {}, drain: async () => {} },
     clock,
     log,
     report: (reports, volumes) => client?.report(reports, volumes),

@@ -81,7 +81,10 @@ class Cluster {
       this.store.propose(this.#index, changes)
       return this.store.apply(this.#index, changes)
     })
-    const told = assignmentChanges(this.store.committed, applied, () => true, new Map())
+    const told = assignmentChanges(this.store.committed, applied, () => true, {
+      overlay: new Map(),
+      sites: new Map(),
+    })
     for (const [node, { files, removedFiles }] of told) {
       const has = this.has.get(node)
       for (const { id, data } of files) {
@@ -129,7 +132,10 @@ t.test('they go with the last task that needs them', async (t) => {
   cluster.commit([put({ ...plan, id: 't2', state: 'shutdown', secrets: ['a', 'b'] })])
   t.same(cluster.names('n1'), [], 'an ended task needs none, though it is remembered')
   t.equal(
-    completeAssignments(cluster.store.committed, asId<NodeId>('n1'), noOverlayChange).files.length,
+    completeAssignments(cluster.store.committed, asId<NodeId>('n1'), {
+      overlay: noOverlayChange,
+      sites: undefined,
+    }).files.length,
     0,
   )
 })
@@ -175,7 +181,10 @@ t.test('whatever happens, the differences come to what a new session would be to
         for (const entries of steps) {
           cluster.commit(...entries)
           for (const node of nodes) {
-            const { files } = completeAssignments(cluster.store.committed, node, noOverlayChange)
+            const { files } = completeAssignments(cluster.store.committed, node, {
+              overlay: noOverlayChange,
+              sites: undefined,
+            })
             const whole = files.map(({ id }) => String(id)).sort()
             if (whole.join() !== cluster.names(node).join()) return false
           }

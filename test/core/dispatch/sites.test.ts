@@ -16,7 +16,7 @@ import { muxLimits } from '../../../net/wire/mux.ts'
 import { readAssign } from '../../../net/wire/session-messages.ts'
 
 const route = {
-  ...{ path: '/', http: 'redirect', isStripped: false, protocol: 'http' },
+  ...({ path: '/', http: 'redirect', isStripped: false, protocol: 'http' } as const),
   ...{ serviceId: asId<ServiceId>('a'.repeat(25)), serviceName: 'tenant_web' },
 } as const
 

@@ -182,7 +182,8 @@ t.test(
     const { version = 0, spec: had } = cluster.view.cluster() ?? {}
     if (had === undefined) throw new Error('no cluster')
     const labels = { 'skep.offline-secrets': 'false' }
-    cluster.submit({ type: 'cluster.update', version, spec: { ...had, labels } })
+    const rest = { rotate: {}, freshUnlockKey: new Uint8Array(32), isUnlockKeyRotated: false }
+    cluster.submit({ type: 'cluster.update', version, spec: { ...had, labels }, ...rest })
     t.same(stored(), [])
     t.equal(cluster.worker('n2').hosts.sites.filter(({ certificate }) => certificate).length, 2)
     cluster.advance(5_000)

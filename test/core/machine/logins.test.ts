@@ -36,7 +36,10 @@ function create(
 
 /** The login that the node is sent for each service. */
 function sent(cluster: SmallCluster): Readonly<Record<string, string | undefined>> {
-  const { tasks } = completeAssignments(cluster.view, n1, noOverlayChange)
+  const { tasks } = completeAssignments(cluster.view, n1, {
+    overlay: noOverlayChange,
+    sites: undefined,
+  })
   return Object.fromEntries(tasks.map((task) => [task.serviceName, task.registryAuth]))
 }
 
@@ -73,7 +76,10 @@ t.test('a change of a login is told to the nodes that pull with it', async (t) =
   const told = (registry: string): readonly (string | undefined)[] => {
     const after = { kind: 'login', registry } as Login
     const applied = [{ index: 1, before: undefined, after }]
-    const changes = assignmentChanges(cluster.view, applied, () => true, new Map())
+    const changes = assignmentChanges(cluster.view, applied, () => true, {
+      overlay: new Map(),
+      sites: new Map(),
+    })
     return changes.get(n1)?.tasks.map(({ registryAuth }) => registryAuth) ?? []
   }
   t.same(told('reg.example'), [authOf('bee')])
@@ -87,7 +93,10 @@ t.test(
     cluster.advance(1_000)
     create(cluster, { name: 'web', image: 'good' })
     cluster.submit(set('docker.io', 'ann'))
-    const [task] = completeAssignments(cluster.view, n1, noOverlayChange).tasks
+    const [task] = completeAssignments(cluster.view, n1, {
+      overlay: noOverlayChange,
+      sites: undefined,
+    }).tasks
     if (task === undefined) return t.fail('no task')
     t.equal(task.registryAuth, authOf('ann'))
     const clear = clearTask(task)
