@@ -136,7 +136,7 @@ export class AuthorityJobs {
     const { view, clock, log } = this.#options
     const prepare = async (token: string): Promise<void> => {
       const late = await awaitNodes({
-        ...{ addresses: addressesToCheck(view(), name), port: httpPort },
+        ...{ addresses: () => addressesToCheck(view(), name), port: httpPort },
         ...{ name, token, thumbprint: account.thumbprint, clock, signal },
       })
       if (late.length > 0) log('warn', 'acme.nodes-silent', { name, addresses: late.join() })

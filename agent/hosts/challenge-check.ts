@@ -12,7 +12,8 @@ import { dialTcp } from '../../net/linux/tcp-socket.ts'
 import type { Clock } from '../base/clock.ts'
 
 export interface ChallengeCheck {
-  readonly addresses: readonly string[]
+  /** Asked again and again: a node that is called down meanwhile is waited for no longer. */
+  readonly addresses: () => readonly string[]
   readonly port: number
   readonly name: string
   readonly token: string
@@ -45,11 +46,13 @@ export function addressesToCheck(view: View, name: string): readonly string[] {
 
 /** Waits until they give the answer. Returns those that can be reached and still do not. Throws the signal's reason. */
 export async function awaitNodes(check: ChallengeCheck): Promise<readonly string[]> {
-  const { addresses, clock, signal } = check
+  const { clock, signal } = check
+  const addresses = check.addresses()
   const deadlineMs = clock.steadyMs() + waitMsMax
   const isLate = async (address: string): Promise<boolean> => {
     for (let pauseMs = pauseMsMin; ; pauseMs = Math.min(2 * pauseMs, pauseMsMax)) {
       if ((await ask(address, deadlineMs, check)) !== 'not-yet') return false
+      if (!check.addresses().includes(address)) return false
       if (clock.steadyMs() >= deadlineMs) return true
       await clock.sleep(pauseMs, signal)
     }

@@ -21,7 +21,13 @@ async function startNode(t: Test, answer: RequestListener) {
     nowMs += ms
   }
   const check: ChallengeCheck = {
-    ...{ addresses: ['127.0.0.1'], port, name: '2001:db8::9', token: 'abc', thumbprint: 'xyz' },
+    ...{
+      addresses: () => ['127.0.0.1'],
+      port,
+      name: '2001:db8::9',
+      token: 'abc',
+      thumbprint: 'xyz',
+    },
     clock: { after: () => () => undefined, sleep, steadyMs: () => nowMs },
     signal: new AbortController().signal,
   }
@@ -46,6 +52,13 @@ t.test('a node is asked until it listens, knows the name, and knows the account'
 t.test('one that never answers so is named after a while', async (t) => {
   const { check } = await startNode(t, (_, response) => response.write('x'.repeat(10_000)))
   t.same(await awaitNodes(check), ['127.0.0.1'])
+})
+
+t.test('one that is called down meanwhile is waited for no longer', async (t) => {
+  const ready = ['127.0.0.1']
+  const { check } = await startNode(t, (_, response) => response.end(ready.pop()))
+  t.same(await awaitNodes({ ...check, addresses: () => [...ready] }), [])
+  t.equal(check.clock.steadyMs(), 0)
 })
 
 t.test('the wait ends with its job', async (t) => {
