@@ -96,8 +96,6 @@ export class Exchange implements RequestSink, LinkUser {
       response.head(head)
       if (body.length > 0) response.data(body)
       response.end()
-      // The rest of the request is not wanted, and its client may be waiting for room.
-      if (!this.#hasEnded) response.abort()
     })
   }
 

@@ -43,8 +43,7 @@ export interface ResponseHead {
 
 /**
  * One party of an exchange, as the other sees it. After `abort`, by either, and after both have called `end`, all is
- * over, and further calls do nothing. `abort` after the end of an answer leaves that whole, and says that the rest of
- * the request is not wanted. Any call may lead to calls back before it returns.
+ * over, and further calls do nothing. Any call may lead to calls back before it returns.
  */
 export interface MessageSink {
   /** Takes all the bytes, which are valid only during the call. False: it is full, and calls `resume` when it has room. */

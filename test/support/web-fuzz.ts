@@ -27,19 +27,33 @@ interface Read {
   isWhole: boolean
 }
 
-const methods = 'GET GET POST POST PUT HEAD OPTIONS DELETE M-SEARCH CONNECT PRI get'.split(' ')
-const targets = '/ / /a/b?c=d&e /%41;x //x * http://a.test/p?q HTTPS://A.test?q'.split(' ')
+const methods = 'GET POST PUT HEAD OPTIONS DELETE M-SEARCH'.split(' ')
+const oddStarts = [
+  'CONNECT a.test:80',
+  'PRI *',
+  'get /',
+  'OPTIONS *',
+  'GET *',
+  'GET http://b.test/',
+]
+const targets = '/ / /a/b?c=d&e /%41;x //x http://a.test/p?q HTTPS://A.test?q'.split(' ')
 const lines = [
   ...['Accept: */*', 'X-A:b', 'X-B: \t caf\xe9 \t', 'X-Empty:', 'Cookie: a=1', 'cookie: b=2'],
-  ...['Accept: a, b', 'TE: trailers', 'Keep-Alive: timeout=5', 'Trailer: Sum', 'Host: a.test'],
+  ...['Accept: a, b', 'TE: trailers', 'Keep-Alive: timeout=5', 'Trailer: Sum'],
   ...['Connection: keep-alive', 'Connection: close', 'Connection: X-A, Content-Length'],
   ...['Connection: Upgrade\r\nUpgrade: websocket', 'Connection: upgrade\r\nUpgrade: h2c'],
   ...['Proxy-Connection: close', 'Expect: 100-continue', 'Content_Length: 3'],
 ]
-const lengths = ['Content-Length: 0', 'Content-Length: 3', 'Transfer-Encoding: chunked']
-const extensions = ['', '', '', ';a', ';a=b', ';a="b;\\"c"', ';a="b c";d', ';', ' ', ';a=']
+const doubles = [
+  'Host: a.test',
+  'Content-Length: 0',
+  'Content-Length: 3',
+  'Transfer-Encoding: chunked',
+]
+const extensions = ['', '', '', ';a', ';a=b', ';a="b;\\"c"', ';a="b c";d']
+const blanks = [' ', '\t', '\r', '\n']
 const splinters = [
-  ...['\r', '\n', '\r\n', '\r\n ', ' ', '\t', '\0', '\v', '\f', '\x7f', '\x85', '\xa0', '\xff'],
+  ...['\r\n', '\r\n ', '\0', '\v', '\f', '\x7f', '\x85', '\xa0', '\xff'],
   ...[':', ';', ',', '"', '\\', '=', '#', '@', '?', '/', '[', '{', '^', '_', '.', '+', '-'],
   ...['0', '1', 'f', '0x', 'chunked', ', identity', '0\r\n\r\n', 'ffffffffffffffff'],
 ]
@@ -49,7 +63,7 @@ const smuggled = 'GET /smuggled HTTP/1.1\r\nHost: a.test\r\n\r\n'
 export async function fuzzHeads(seed: number): Promise<{ taken: number; isRefused: boolean }> {
   const random = numberedRandom(seed)
   const requests = Array.from({ length: 1 + below(random, 3) }, () => makeRequest(random))
-  const text = requests.map((one) => (chance(random, 2) ? spoilText(random, one) : one)).join('')
+  const text = requests.map((one) => (chance(random, 3) ? one : spoilText(random, one))).join('')
   const said = (what: string): string => `${what}: ${JSON.stringify(text)}`
 
   const ours = readOurselves([text])
@@ -80,7 +94,7 @@ function makeRequest(random: Random): string {
   const data = (): string => pick(random, ['abc', '0\r\n\r\n', smuggled, '\r\n', 'x'.repeat(26)])
   let body = kind === 'length' ? data() : ''
   add('Host: a.test')
-  if (chance(random, 10)) add(pick(random, lengths))
+  if (chance(random, 10)) add(pick(random, doubles))
   if (kind === 'length') add(`Content-Length: ${body.length}`)
   if (kind === 'chunks') {
     add(pick(random, ['Transfer-Encoding: chunked', 'transfer-encoding:CHUNKED']))
@@ -89,10 +103,11 @@ function makeRequest(random: Random): string {
     for (const piece of Array.from({ length: below(random, 3) }, data)) {
       body += `${size(piece.length)}${piece}\r\n`
     }
-    const trailer = chance(random, 3) ? `${pick(random, ['Sum: 1', ...lines, ...lengths])}\r\n` : ''
+    const trailer = chance(random, 3) ? `${pick(random, ['Sum: 1', ...lines, ...doubles])}\r\n` : ''
     body += `${size(0)}${trailer}\r\n`
   }
-  const first = `${pick(random, methods)} ${pick(random, targets)} HTTP/1.${chance(random, 10) ? 0 : 1}`
+  const usual = `${pick(random, methods)} ${pick(random, targets)}`
+  const first = `${chance(random, 30) ? pick(random, oddStarts) : usual} HTTP/1.${chance(random, 30) ? 0 : 1}`
   return `${chance(random, 10) ? '\r\n' : ''}${[first, ...fields].join('\r\n')}\r\n\r\n${body}`
 }
 
@@ -102,7 +117,7 @@ function spoilText(random: Random, text: string): string {
   const seams = [...text.matchAll(/[\r\n:; ]/g)].map(({ index }) => index + below(random, 2))
   const at =
     chance(random, 4) || seams.length === 0 ? below(random, text.length + 1) : pick(random, seams)
-  const middle = chance(random, 6) ? '' : pick(random, splinters)
+  const middle = chance(random, 6) ? '' : pick(random, chance(random, 2) ? blanks : splinters)
   const spoilt =
     text.slice(0, at) + middle + text.slice(at + (middle === '' ? 1 : below(random, 2)))
   return chance(random, 4) ? spoilText(random, spoilt) : spoilt

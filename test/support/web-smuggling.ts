@@ -46,6 +46,7 @@ export const smugglingCases: readonly Case[] = [
   ['TE.TE: a Kelvin sign (RFC 9110, 5.6.2)', coded('Transfer-Encoding: chun\xe2\x84\xaaed'), '400'],
   ['TE.TE: a space before the colon (Go CVE-2019-16276)', coded('Transfer-Encoding : chunked'), '400'],
   ['TE.TE: folded (llhttp CVE-2022-32215)', coded('Transfer-Encoding: chunked\r\n , identity'), '400'],
+  ['TE.TE: a tab behind it (llhttp)', coded('Transfer-Encoding: chunked\t'), '400', 'POST / abc, last'],
   ['TE.TE: capitals and tabs (RFC 9112, 7)', coded('TRANSFER-ENCODING:\tChunked'), whole],
   ['chunks in HTTP/1.0 (Tomcat CVE-2021-33037)', chunks(abc).replace('1.1', '1.0'), '400', 'POST / abc'],
   ['Transfer_Encoding, for CGI (RFC 3875, 4.1.18)', post('Transfer_Encoding: evil\r\nContent-Length: 3\r\n', 'abc'), whole, 'POST / abc +transfer_encoding, last'],

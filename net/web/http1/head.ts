@@ -46,6 +46,8 @@ const looseLines = /(?:[!#$%&'*+.^_`|~\w-]+:[\t -~\x80-\xff]*\r?\n)*\r?\n$/y
 const absoluteTarget = /^https?:\/\/([^/?]+)(.*)$/i
 /** No longer than a name of DNS with its final dot: connections remember theirs. */
 export const hostAndPort = /^(?:[\w.-]{1,254}|\[[\da-fA-F:.]{2,45}\])(?::\d{0,5})?$/
+/** Node reads this as another coding. */
+const chunkedAndTab = /\ntransfer-encoding:[ \t]*chunked *\t/i
 const decimal = /^\d{1,15}$/
 const upgradeToken = /^[\w.-]{1,64}(?:\/[\w.-]{1,64})?$/
 /** Some servers keep the length of a name in one byte (CVE-2021-40346). */
@@ -140,6 +142,7 @@ export function readRequestHead(text: string): ReadRequest | Refusal {
   const isOld = version === '1.0'
   const length = requestLength(sorted, isOld)
   if (typeof length !== 'number') return length
+  if (length === unknownLength && chunkedAndTab.test(text)) return bad('a tab follows "chunked"')
   const takesTrailers = sorted.te !== '' && listOf(sorted.te).includes('trailers')
   const upgrade = isOld || length !== 0 ? undefined : upgradeOf(sorted)
   const fields = withOneCookie(sorted.fields)

@@ -161,7 +161,5 @@ class Http1Task implements TaskConnection, ByteStreamUser {
     this.stream.resume()
     if (this.#isLast || !turn.isSent) this.retire()
     turn.response.end(this.#body.takeTrailers())
-    // The rest of the request is not wanted, and its client may be waiting for room.
-    if (!turn.isSent) turn.response.abort()
   }
 }

@@ -9,7 +9,6 @@ import {
   connect as connectHttp2,
   createServer as createHttp2Server,
 } from 'node:http2'
-import { createServer } from 'node:net'
 import { Duplex } from 'node:stream'
 import { connect as connectTls } from 'node:tls'
 import t, { type Test } from 'tap'
@@ -256,34 +255,6 @@ t.test('large heads that wait keep other large heads out, but no ordinary one', 
   t.equal(await ask({ cookie: 'a'.repeat(4_000) }), 200)
   for (const session of [...sessions, ...small]) session.destroy()
   await until('it is given back', async () => (await ask(large)) === 200)
-})
-
-t.test('an upload by HTTP/2 that is answered early comes to an end', async (t) => {
-  const web = await openWeb(t, { limits: { holdMs: 300 } })
-  const deaf = createServer((socket) => {
-    const answer = (): boolean => socket.write('HTTP/1.1 413 Large\r\nContent-Length: 0\r\n\r\n')
-    socket.once('readable', () => deaf.once('full', answer))
-  })
-  await web.serve({
-    sites: [site('shop.test'), site('none.test', { upstream: 'none' })],
-    upstreams: [upstream('shop', [await asTask(t, 'deaf', deaf)]), upstream('none', [])],
-  })
-  const session = openHttp2(t, web)
-  for (const [name, want] of [
-    ['none.test', 503],
-    ['shop.test', 413],
-  ] as const) {
-    const request = session.request({ ':authority': name, ':method': 'POST' })
-    const response = once(request, 'response')
-    request.resume().end(Buffer.alloc(32 * 1024 * 1024))
-    await until('the upload stands still', async () => {
-      const before = session.socket.bytesWritten
-      for (let round = 0; round < 10; round++) await web.ask('http://other.test/')
-      return session.socket.bytesWritten === before && (want === 503 || deaf.emit('full'))
-    })
-    t.equal((await response)[0][':status'], want)
-    await until(`the stream to ${name} is closed`, () => request.closed)
-  }
 })
 
 t.test('an empty answer of HTTP/2 tells a client of HTTP/1.1 its length', async (t) => {

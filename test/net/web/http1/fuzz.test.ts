@@ -7,12 +7,12 @@ t.setTimeout(300_000)
 
 t.test('Node reads what we take as we do, and what we write as we mean it', async (t) => {
   let [taken, refused] = [0, 0]
-  for (let seed = 1; seed <= 1_000; seed++) {
+  for (let seed = 1; seed <= 3_000; seed++) {
     const found = await fuzzHeads(seed).catch((cause) => {
       throw new Error(`repeat: node test/soak/web-heads.soak.ts ${seed}`, { cause })
     })
     taken += found.taken
     refused += Number(found.isRefused)
   }
-  t.ok(taken > 300 && refused > 300, `${taken} were taken, ${refused} refused`)
+  t.ok(taken > 1_000 && refused > 1_000, `${taken} were taken, ${refused} refused`)
 })
