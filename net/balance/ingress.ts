@@ -29,6 +29,7 @@ import { UdpPort } from './datagrams.ts'
 import { Descriptors } from './descriptors.ts'
 import { relayTools } from './fast-path.ts'
 import { type HostPort, Hosts, type HostsOptions } from './hosts.ts'
+import { orAnotherPort } from './listen.ts'
 import type { DatagramEvents, DatagramPipe, MeshDialer } from './mesh.ts'
 import type { MeshTarget } from './mesh-target.ts'
 import { TcpPort } from './proxy.ts'
@@ -242,7 +243,7 @@ class NodeIngress {
       return names.map(
         (serviceName): IngressStatus => ({
           ...{ port, serviceName, state, totals: noTotals, backends: [] },
-          ...(reason === undefined ? {} : { reason }),
+          ...(reason === undefined ? {} : { reason: reason.replace(orAnotherPort, '') }),
           protocol: 'tcp',
           isOfHosts: true,
         }),

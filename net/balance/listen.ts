@@ -56,13 +56,16 @@ function isWithoutIpv6(error: unknown): boolean {
   return ['EAFNOSUPPORT', 'EADDRNOTAVAIL', 'EINVAL', 'EPROTONOSUPPORT'].includes(errnoNameOf(error))
 }
 
+/** Of no help where host names need the port. */
+export const orAnotherPort = ', or publish another port'
+
 /** Why a port cannot be listened on, and what to do. */
 export function explainListen(port: number, protocol: 'tcp' | 'udp', error: unknown): string {
   const name = `port ${port}/${protocol}`
   const code = errnoNameOf(error)
   if (code === 'EADDRINUSE') {
     const option = protocol === 'tcp' ? '-ltnp' : '-lunp'
-    return `${name} is taken by another program on this node (ss ${option} 'sport = :${port}' names it): stop it, or publish another port; tried again every second`
+    return `${name} is taken by another program on this node (ss ${option} 'sport = :${port}' names it): stop it${orAnotherPort}; tried again every second`
   }
   if (code === 'EACCES') return `${name} needs root or CAP_NET_BIND_SERVICE: run the agent as root`
   return `${name} cannot be listened on: ${reasonOf(error)}`

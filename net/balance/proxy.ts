@@ -239,8 +239,10 @@ export class TcpPort implements ProtocolPort {
       client.resetAndDestroy()
       return
     }
-    const isWanted = (): boolean => !client.destroyed
-    const found = await this.connector.find({ from: pair.source, first, isWanted })
+    const gone = new AbortController()
+    if (client.destroyed) gone.abort('gone')
+    client.once('close', () => gone.abort('gone'))
+    const found = await this.connector.find({ from: pair.source, first, signal: gone.signal })
     if (found === undefined) {
       this.#admission.refused += 1
       client.resetAndDestroy()

@@ -7,6 +7,7 @@
 
 import type { Duplex } from 'node:stream'
 import { CodedError } from '../../core/base/error.ts'
+import type { TaskId } from '../../core/base/id.ts'
 import type { IngressPolicy } from '../../core/object/ingress-policy.ts'
 import {
   BackendPool,
@@ -24,6 +25,8 @@ import { type JoinedClient, relayStreams } from './stream-relay.ts'
 
 /** How often a connection without a backend tries those that failed it once more. */
 const retryMs = 250
+/** In place of an error with a stack for each. */
+const woken = 'woken'
 
 export type ConnectorOptions = Pick<PortOptions, 'clock' | 'limits' | 'mesh' | 'clients'>
 
@@ -31,23 +34,43 @@ export interface Search {
   readonly from: ClientAddress
   /** Is tried before all others. */
   readonly first: TaskBackend | undefined
-  /** False once the client is gone. */
-  readonly isWanted: () => boolean
+  /** Is tried after all others. */
+  readonly avoided?: TaskId | undefined
+  /** Aborted when the client is gone. */
+  readonly signal: AbortSignal
 }
 
 export class TaskConnector {
   readonly pool = new BackendPool()
   /** Absent: the defaults. */
   policy: IngressPolicy | undefined
-  /** Clients that wait for a backend. */
-  held = 0
   readonly #options: ConnectorOptions
-  /** Wakes them. */
-  #changed = new AbortController()
+  /** One for each client that waits for a backend: the listeners of a shared signal cost the square of their count. */
+  readonly #held = new Set<AbortController>()
   #isClosed = false
 
   constructor(options: ConnectorOptions) {
     this.#options = options
+  }
+
+  /** Clients that wait for a backend. */
+  get held(): number {
+    return this.#held.size
+  }
+
+  /** The one for a new connection; `avoided` only if there is no other. */
+  pick(
+    tried: ReadonlySet<TaskBackend>,
+    { from, avoided }: Pick<Search, 'from' | 'avoided'>,
+  ): TaskBackend | undefined {
+    const { pool } = this
+    const nowMs = this.#options.clock.nowMs()
+    if (avoided === undefined) return pool.pick(nowMs, tried, from.address)
+    const unwanted = new Set([
+      ...tried,
+      ...pool.all().filter(({ place }) => place.taskId === avoided),
+    ])
+    return pool.pick(nowMs, unwanted, from.address) ?? pool.pick(nowMs, tried, from.address)
   }
 
   get connectTimeoutMs(): number {
@@ -69,9 +92,7 @@ export class TaskConnector {
 
   /** To be called after a change of the pool. */
   wake(): void {
-    const before = this.#changed
-    this.#changed = new AbortController()
-    before.abort()
+    for (const waiting of this.#held) waiting.abort(woken)
   }
 
   /** Nobody waits for a backend any more; what is connected goes on. */
@@ -81,13 +102,14 @@ export class TaskConnector {
   }
 
   /** A connected backend, counted as connecting; undefined when none answered in time. */
-  async find({ from, first, isWanted }: Search): Promise<Omit<JoinedClient, 'client'> | undefined> {
+  async find(search: Search): Promise<Omit<JoinedClient, 'client'> | undefined> {
     const { clock, limits } = this.#options
-    let chosen = first
+    const { from, signal } = search
+    let chosen = search.first
     const giveUpAtMs = clock.nowMs() + limits.holdMs
     const tried = new Set<TaskBackend>()
-    while (isWanted()) {
-      const backend = chosen ?? this.pool.pick(clock.nowMs(), tried, from.address)
+    while (!signal.aborted) {
+      const backend = chosen ?? this.pick(tried, search)
       chosen = undefined
       if (backend !== undefined) {
         tried.add(backend)
@@ -96,9 +118,10 @@ export class TaskConnector {
         continue
       }
       const leftMs = giveUpAtMs - clock.nowMs()
-      if (leftMs <= 0 || this.#isClosed) return undefined
+      const isFull = this.#held.size >= limits.connectionsPerPortMax
+      if (leftMs <= 0 || this.#isClosed || isFull) return undefined
       // None at all: only a change helps. All failed: they may be about to listen.
-      await this.#hold(tried.size === 0 ? leftMs : Math.min(leftMs, retryMs))
+      await this.#hold(tried.size === 0 ? leftMs : Math.min(leftMs, retryMs), signal)
       tried.clear()
     }
     return undefined
@@ -147,10 +170,14 @@ export class TaskConnector {
     return flow
   }
 
-  async #hold(ms: number): Promise<void> {
-    this.held += 1
-    await this.#options.clock.sleep(ms, this.#changed.signal).catch(() => undefined)
-    this.held -= 1
+  async #hold(ms: number, gone: AbortSignal): Promise<void> {
+    const waiting = new AbortController()
+    const wake = (): void => waiting.abort(woken)
+    this.#held.add(waiting)
+    gone.addEventListener('abort', wake)
+    await this.#options.clock.sleep(ms, waiting.signal).catch(() => undefined)
+    gone.removeEventListener('abort', wake)
+    this.#held.delete(waiting)
   }
 
   /** The connection; undefined when it was refused or took too long. */

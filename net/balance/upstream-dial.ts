@@ -33,8 +33,8 @@ export interface UpstreamDial extends Pick<DialReport, 'client' | 'avoided'> {
   readonly connector: TaskConnector
   readonly tools: RelayTools
   readonly options: ConnectorOptions & { readonly descriptors: Descriptors }
-  /** False once the client is gone. */
-  readonly isWanted: () => boolean
+  /** Aborted when the client is gone; asked for only where it has to wait. */
+  readonly signal: () => AbortSignal
   /** Called once, perhaps at once; undefined: no task has answered in time. */
   readonly settle: (dialed: DialedUpstream | undefined) => void
   /** Later: the far side of the socket pair has broken. */
@@ -47,11 +47,13 @@ export interface DialedUpstream {
   readonly fd: number
   /** Of a socket pair: to be called when the web thread has closed its end. The relay counts the bytes. */
   readonly release?: (isAborted: boolean) => void
+  /** It goes by a stream of the multiplexer, which costs several times what the tunnel does. */
+  readonly isStream?: true
 }
 
 export function dialUpstream(dial: UpstreamDial): void {
-  const { tools, options, client } = dial
-  const backend = pick(dial)
+  const { connector, tools, options, client, avoided } = dial
+  const backend = connector.pick(new Set(), { from: client, avoided })
   if (backend === undefined) return search(dial, undefined)
   const { place } = backend
   if (!('address' in place)) return dialByTunnel(dial, backend, place)
@@ -62,19 +64,6 @@ export function dialUpstream(dial: UpstreamDial): void {
     noteSuccess(backend)
     dial.settle({ backend, fd: dialed.fd })
   })
-}
-
-function pick({
-  connector: { pool },
-  options,
-  client,
-  avoided,
-}: UpstreamDial): TaskBackend | undefined {
-  const nowMs = options.clock.nowMs()
-  const others = pool.all().filter(({ place }) => place.taskId === avoided)
-  return (
-    pool.pick(nowMs, new Set(others), client.address) ?? pool.pick(nowMs, new Set(), client.address)
-  )
 }
 
 function dialByTunnel(dial: UpstreamDial, backend: TaskBackend, place: RemoteBackend): void {
@@ -129,10 +118,11 @@ function fail(dial: UpstreamDial, backend: TaskBackend): void {
 }
 
 function search(dial: UpstreamDial, first: TaskBackend | undefined): void {
-  const { connector, client: from, isWanted } = dial
+  const { connector, client: from, avoided } = dial
+  const signal = dial.signal()
   // Node's sockets live by promises, which a turn of the fast path does not run.
   setImmediate(async () => {
-    const found = await connector.find({ from, first, isWanted })
+    const found = await connector.find({ from, first, avoided, signal })
     if (found === undefined) return dial.settle(undefined)
     const { backend, upstream } = found
     let dialed: DialedUpstream | undefined
@@ -172,7 +162,7 @@ function joinByPair(
     client.once('close', () => {
       if (!isReleased && !client.writableFinished) onBroken()
     })
-    return { backend, fd: pair.other, release }
+    return { backend, fd: pair.other, release, isStream: true }
   } catch (error) {
     closeFd(pair.other)
     release(true)

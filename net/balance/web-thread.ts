@@ -41,6 +41,8 @@ interface Lent {
   readonly connector: TaskConnector
   /** Absent while it is dialed. */
   joined?: DialedUpstream & { readonly flow: ClientFlow }
+  /** Ends the wait for a task. */
+  gone?: AbortController
   isRetired: boolean
 }
 
@@ -94,7 +96,11 @@ export class WebThread {
   }
 
   #retireIfLeaving(id: number, lent: Lent): void {
-    if (lent.isRetired || lent.joined?.backend.isChosen !== false) return
+    if (lent.joined?.backend.isChosen === false) this.#retire(id, lent)
+  }
+
+  #retire(id: number, lent: Lent): void {
+    if (lent.isRetired) return
     lent.isRetired = true
     this.send({ type: 'retire', id })
   }
@@ -124,7 +130,11 @@ export class WebThread {
     this.#lent.set(id, lent)
     dialUpstream({
       ...{ connector, tools: options.tools, options, client, avoided },
-      isWanted: () => this.#lent.has(id),
+      signal: () => {
+        lent.gone ??= new AbortController()
+        if (!this.#lent.has(id)) lent.gone.abort('gone')
+        return lent.gone.signal
+      },
       onBroken: () => this.send({ type: 'broken', id }),
       settle: (dialed) => {
         if (dialed !== undefined) return this.#lend(id, lent, dialed)
@@ -159,15 +169,22 @@ export class WebThread {
   #book({ id, bytesIn, bytesOut, end }: UseReport): void {
     const lent = this.#lent.get(id)
     if (end !== undefined) this.#lent.delete(id)
-    if (lent?.joined === undefined) return
-    const { backend, flow, release } = lent.joined
+    if (lent?.joined === undefined) return lent?.gone?.abort('gone')
+    const { backend, flow, release, isStream } = lent.joined
     if (release === undefined) {
       backend.bytesIn += bytesIn
       backend.bytesOut += bytesOut
       if (bytesOut > 0) noteAnswer(backend)
       if (end === 'unanswered') noteBreak(backend, this.#options.clock.nowMs())
     }
-    if (end === undefined) return
+    if (end === undefined) {
+      // The first clients of a node have come before its tunnel stood, and may stay for days.
+      const nodeId =
+        isStream === true && 'nodeId' in backend.place ? backend.place.nodeId : undefined
+      if (nodeId !== undefined && this.#options.mesh.lineTo?.(nodeId)?.isUsable === true)
+        this.#retire(id, lent)
+      return
+    }
     release?.(end !== 'closed')
     backend.flows.delete(flow)
     lent.connector.pool.sweep()

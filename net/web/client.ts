@@ -192,8 +192,7 @@ export class WebClient {
       return exchange.answer(redirect(name, head.target))
     if (basicAuth === undefined) return this.#forward(exchange, head, { ...found, visit, name })
     const authorization = fieldOf(head.fields, 'authorization')
-    this.#host.checkPassword(basicAuth, authorization, visit.origin.address, (verdict) => {
-      if (exchange.isOver) return
+    const onVerdict = exchange.awaitVerdict((verdict) => {
       if (verdict !== 'right')
         return exchange.answer(verdict === 'busy' ? busy : ask(basicAuth.realm))
       // One is checked: the task must not see another.
@@ -201,6 +200,7 @@ export class WebClient {
       if (!basicAuth.isRemoved) fields.push('Authorization', authorization ?? '')
       this.#forward(exchange, { ...head, fields }, { ...found, visit, name })
     })
+    this.#host.checkPassword(basicAuth, authorization, visit.origin.address, onVerdict)
   }
 
   #forward(

@@ -4,15 +4,17 @@
 //   held --link--> sent --head--> answering --end--> over
 //    ^  \           |  \--it breaks, and cannot be sent again--> 502, or 504 after silence
 //    |   no task: 503
-//    '--------------'  it breaks before any answer: once, if it is idempotent and has no body (RFC 9110, 9.2.2)
+//    '--------------'  it breaks before any answer: once, if it is idempotent and has no body (RFC 9110, 9.2.2),
+//                     or if a task of HTTP/2 says that it has not begun it and its body is small
 
 import { present } from '../../core/base/assert.ts'
 import type { TaskId } from '../../core/base/id.ts'
 import { busy, type OwnAnswer, spellAnswer } from './answers.ts'
+import type { Verdict } from './basic-auth.ts'
+import { ByteQueue } from './byte-queue.ts'
 import type { TaskResponseSink } from './connection.ts'
 import { isClaim } from './forwarded.ts'
 import { type HeadBudget, sizeOf } from './head-budget.ts'
-import { ByteQueue } from './http2/byte-queue.ts'
 import type { LinkPool, LinkUser } from './link-pool.ts'
 import {
   type Fields,
@@ -34,6 +36,8 @@ export interface ExchangeHost {
 const idempotent: ReadonlySet<string> = new Set(['GET', 'HEAD', 'OPTIONS', 'PUT', 'DELETE'])
 /** What it takes besides its head. */
 const exchangeBytes = 1_024
+/** Most calls of gRPC are smaller, and none is idempotent: one that crosses its task's GOAWAY would be lost. */
+const copiedBytesMax = 16 * 1024
 
 export class Exchange implements RequestSink, LinkUser {
   /** '' until it has a route. */
@@ -54,7 +58,9 @@ export class Exchange implements RequestSink, LinkUser {
   #request: RequestSink | undefined
   /** Of the body, while it is held. */
   #body: ByteQueue | undefined
-  #hasBody = false
+  /** Of the body that a task of HTTP/2 was sent; `lost` once that is not all of it. */
+  #copy: ByteQueue | 'lost' | undefined
+  #onVerdict: ((verdict: Verdict) => void) | undefined
   #hasEnded = false
   #trailers: Fields | undefined
   #hasInterim = false
@@ -75,6 +81,12 @@ export class Exchange implements RequestSink, LinkUser {
 
   get isOver(): boolean {
     return this.#state === 'over'
+  }
+
+  /** What is to be given the verdict on its password. That holds nothing of a request that has ended before. */
+  awaitVerdict(act: (verdict: Verdict) => void): (verdict: Verdict) => void {
+    this.#onVerdict = act
+    return this.#takeVerdict.bind(this)
   }
 
   /** Sends it on, with this head. */
@@ -113,7 +125,7 @@ export class Exchange implements RequestSink, LinkUser {
     let hasRoom = true
     while (body !== undefined && body.size > 0) {
       const piece = body.peek()
-      hasRoom = request.data(piece)
+      hasRoom = this.#pass(piece)
       body.drop(piece.length)
     }
     if (this.#hasEnded) request.end(this.#trailers)
@@ -123,8 +135,7 @@ export class Exchange implements RequestSink, LinkUser {
   // From the client
 
   data(bytes: Uint8Array): boolean {
-    this.#hasBody = true
-    if (this.#state !== 'held') return this.#request?.data(bytes) ?? true
+    if (this.#state !== 'held') return this.#pass(bytes)
     this.#body ??= new ByteQueue()
     this.#body.push(bytes)
     return false
@@ -179,6 +190,7 @@ export class Exchange implements RequestSink, LinkUser {
   onBreak(isUntouched: boolean): void {
     const link = this.#link
     const pool = this.#pool
+    const copy = this.#copy
     if (this.#state === 'answering') {
       this.#finish(undefined)
       return this.#response.abort()
@@ -188,14 +200,40 @@ export class Exchange implements RequestSink, LinkUser {
     link.hasFailed ||= !link.hasAnswered && !isUntouched
     if (link.isTimedOut)
       return this.answer({ status: 504, text: `${service} was silent for too long` })
-    const isHarmless = isUntouched ? !this.#hasBody : !this.isFragile && !this.#hasInterim
+    const isHarmless = isUntouched ? copy !== 'lost' : !this.isFragile && !this.#hasInterim
     if (!isHarmless || this.avoided !== undefined) {
       return this.answer({ status: 502, text: `${service} gave no answer in HTTP` })
     }
     this.avoided = link.taskId
     this.#state = 'held'
     this.#request = undefined
+    this.#body = copy === 'lost' ? undefined : copy
+    this.#copy = 'lost'
     this.forward(present(this.#head, 'its head'), pool)
+  }
+
+  #takeVerdict(verdict: Verdict): void {
+    const act = this.#onVerdict
+    this.#onVerdict = undefined
+    act?.(verdict)
+  }
+
+  #pass(piece: Uint8Array): boolean {
+    if (this.#copy !== 'lost') {
+      const size = (this.#copy?.size ?? 0) + piece.length
+      if (this.#pool?.options.protocol !== 'h2c' || size > copiedBytesMax) this.#dropCopy()
+      else {
+        this.#copy ??= new ByteQueue()
+        this.#copy.push(piece)
+      }
+    }
+    return this.#request?.data(piece) ?? true
+  }
+
+  #dropCopy(): void {
+    // Its block is used again.
+    if (typeof this.#copy === 'object') this.#copy.drop(this.#copy.size)
+    this.#copy = 'lost'
   }
 
   #keep(bytes: number): void {
@@ -211,6 +249,8 @@ export class Exchange implements RequestSink, LinkUser {
     this.#budget.giveBack(this.#takenBytes)
     this.#head = undefined
     this.#trailers = undefined
+    this.#onVerdict = undefined
+    this.#dropCopy()
     if (status !== undefined) this.#host.countAnswer(this.serviceName, status)
   }
 

@@ -1,7 +1,7 @@
 // The body that a stream sends: what windows or the socket have not let out yet, and how it ends.
 
+import { ByteQueue } from '../byte-queue.ts'
 import type { Fields } from '../message.ts'
-import { ByteQueue } from './byte-queue.ts'
 import type { BodySource } from './nghttp2.ts'
 
 export class OutgoingBody implements BodySource {

@@ -7,8 +7,8 @@
 // nghttp2's callbacks only take notes here. The peer is called from `deliver` alone, when nghttp2 has returned: so it
 // may do what it likes.
 
+import { ByteQueue } from '../byte-queue.ts'
 import type { Fields, MessageSink, ResponseHead, ResponseSink } from '../message.ts'
-import { ByteQueue } from './byte-queue.ts'
 import { FieldBlock } from './field-block.ts'
 import { errorCodes, type Nghttp2Session } from './nghttp2.ts'
 import { OutgoingBody } from './outgoing-body.ts'

@@ -36,8 +36,10 @@ class Http2Task implements TaskConnection {
     const native = present(session.native, 'the connection to a task that has room')
     const id = native.submitRequest(firstFieldsOf(head), head.fields, head.length !== 0)
     if (id === undefined) return unsendable(response)
+    // No more of the head than that: its answer may take hours.
+    const { method } = head
     const stream = session.open(id, (answer, block) => {
-      const parsed = parseResponseHead(block, head.method)
+      const parsed = parseResponseHead(block, method)
       if (parsed === undefined) answer.fail(errorCodes.protocol)
       else response.head(parsed)
       return block.status < 200 ? undefined : parsed?.length

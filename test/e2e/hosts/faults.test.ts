@@ -5,6 +5,7 @@ import { randomBytes } from 'node:crypto'
 import { once } from 'node:events'
 import { readdirSync } from 'node:fs'
 import { Agent, createServer as createHttpServer, type ServerResponse } from 'node:http'
+import { connect as connectHttp2, constants, createServer as createHttp2Server } from 'node:http2'
 import { createServer } from 'node:net'
 import { type Duplex, duplexPair } from 'node:stream'
 import t, { type Test } from 'tap'
@@ -26,6 +27,7 @@ import {
   openWeb,
   RawClient,
   shop,
+  site,
   until,
   type Web,
 } from '../../support/web.ts'
@@ -43,6 +45,7 @@ interface Shop extends Web {
   /** As a worker does before it stops one; the other node hears of it from the managers. */
   readonly drain: (task: IngressBackend, graceMs: number) => Promise<void>
   readonly tunnels: readonly IngressTunnel[]
+  readonly openTunnel: () => Promise<readonly IngressTunnel[]>
 }
 
 const url = 'http://shop.test/'
@@ -63,8 +66,12 @@ async function openShop(t: Test, way: Way, limits: Partial<IngressLimits> = {}):
   }
   const web = await openWeb(t, { limits, mesh })
   const far = way === 'here' ? web : await openWeb(t, { limits })
-  const tunnels =
-    way === 'tunnel' ? await openTunnels(t, { near: web.ingress, far: far.ingress }) : []
+  const tunnels: IngressTunnel[] = []
+  const openTunnel = async (): Promise<readonly IngressTunnel[]> => {
+    tunnels.push(...(await openTunnels(t, { near: web.ingress, far: far.ingress })))
+    return tunnels
+  }
+  if (way === 'tunnel') await openTunnel()
   t.teardown(() => {
     for (const tunnel of tunnels) tunnel.close()
   })
@@ -80,7 +87,7 @@ async function openShop(t: Test, way: Way, limits: Partial<IngressLimits> = {}):
     )
   }
   return {
-    ...{ ...web, tunnels },
+    ...{ ...web, tunnels, openTunnel },
     setTasks: async (tasks, policy) => {
       if (way !== 'here') far.ingress.setHosts({ ...shop(tasks, policy), sites: [] })
       await tell(tasks, policy)
@@ -258,6 +265,65 @@ t.test('a request in the hands of a node that is lost goes to another task', asy
   web.tunnels[0]?.close()
   t.equal(echoOf(await answer).task, 'near')
 })
+
+t.test('a client that came before the tunnel stood moves to it', async (t) => {
+  const web = await openShop(t, 'stream')
+  await web.setTasks([await echoTask(t, 'one')])
+  const agent = new Agent({ keepAlive: true })
+  await web.ask(url, { agent })
+  const [tunnel] = await web.openTunnel()
+  await until('its requests go by the tunnel', async () => {
+    t.equal((await web.ask(url, { agent, method: 'POST', body: 'b' })).status, 200)
+    return tunnel?.streamCount === 1
+  })
+})
+
+t.test('a call that a task of HTTP/2 has not begun goes to another, with its body', async (t) => {
+  const web = await openShop(t, 'here')
+  let refusals = 0
+  const server = createHttp2Server().on('stream', (stream, headers) => {
+    stream.on('error', () => undefined)
+    if (headers[':path'] === '/always' || refusals % 2 === 0) {
+      stream.once('data', () => stream.close(constants.NGHTTP2_REFUSED_STREAM))
+    } else {
+      stream.respond({ ':status': 200 })
+      stream.pipe(stream)
+    }
+    refusals += 1
+  })
+  await web.serve({
+    ...shop([await asTask(t, 'one', server)]),
+    sites: [site('shop.test', { protocol: 'h2c' })],
+  })
+  t.match(await web.ask(url, { method: 'POST', body: 'small' }), { status: 200, text: 'small' })
+  t.equal((await web.ask(`${url}always`, { method: 'POST', body: 'small' })).status, 502)
+  t.equal(refusals, 4, 'once more, and no more')
+})
+
+t.test(
+  'so many requests wait for a task, and those of clients that are gone do not count',
+  async (t) => {
+    const web = await openShop(t, 'here', { connectionsPerPortMax: 5, holdMs: farMs })
+    await web.setTasks([])
+    const fill = async (): Promise<void> => {
+      const session = connectHttp2(`http://127.0.0.1:${web.ports.http}`)
+      const statuses: unknown[] = []
+      for (let count = 0; count < 8; count++) {
+        session
+          .request({ ':authority': 'shop.test' })
+          .on('response', (head) => statuses.push(head[':status']))
+      }
+      await until('the last ones are refused', () => statuses.length >= 3)
+      await web.ask('http://other.test/')
+      t.same(statuses, [503, 503, 503])
+      session.destroy()
+      await once(session, 'close')
+    }
+    await fill()
+    await web.ask('http://other.test/')
+    await fill()
+  },
+)
 
 t.test('without a task a request is held, and then told so', async (t) => {
   const web = await openShop(t, 'here')

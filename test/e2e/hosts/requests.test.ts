@@ -594,7 +594,7 @@ t.test('a port that another program has is named, and taken when it is free', as
       port: web.ports.http,
       serviceName: 'shop',
       state: 'failed',
-      reason: /taken by another program/,
+      reason: /another program.*stop it;/,
     },
     { port: web.ports.https, serviceName: 'shop', state: 'listening' },
   ])

@@ -1,7 +1,7 @@
 // Bytes that wait, first in, first out. They are copied into blocks of one size, so that a million pieces of one byte
 // cost a megabyte; an empty queue holds no block.
 
-import { present } from '../../../core/base/assert.ts'
+import { present } from '../../core/base/assert.ts'
 
 const blockBytes = 16 * 1024
 /** Blocks that a thread keeps for the next use: one for each stream of a busy connection. */
