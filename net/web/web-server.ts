@@ -11,7 +11,7 @@ import { Descriptors, openFilesMax } from '../balance/descriptors.ts'
 import type { Scheme, WebCommand, WebReport, WebSettings } from '../balance/web-messages.ts'
 import { EPOLLIN } from '../linux/epoll.ts'
 import { drainEventFd } from '../linux/eventfd.ts'
-import { PasswordChecker } from './basic-auth.ts'
+import type { PasswordChecker, Verdict } from './basic-auth.ts'
 import type { ClientHost } from './client.ts'
 import { HeadBudget } from './head-budget.ts'
 import { Listener } from './listener.ts'
@@ -51,6 +51,9 @@ export class WebServer {
   #checkCount = 0
   #sweepAtMs = 0
   #faults = 0
+  /** The thread's start and its clients leave garbage, which V8 keeps while nothing more is asked for. */
+  #hasGarbage = true
+  #collectAtMs = 0
 
   /** Throws unavailable. */
   constructor(options: WebServerOptions) {
@@ -86,12 +89,23 @@ export class WebServer {
       if (this.#state === 'closed' || (this.#state === 'finishing' && !isBusy)) return this.#close()
       const isDue = isBusy || http.isPaused || https.isPaused || this.#answers.size > 0
       const waitMs = isDue ? Math.max(0, Math.ceil(this.#sweepAtMs - loop.nowMs)) : sleepMs
+      this.#hasGarbage ||= isBusy
+      if (!isDue) this.#collect()
       loop.turn(this.#checkCount > 0 ? passwordTurnMs : waitMs)
       isNodesTurn = this.#checkCount > 0 || loop.nowMs >= this.#sweepAtMs
       if (loop.nowMs >= this.#sweepAtMs) this.#sweep(loop.nowMs)
       this.#post()
     }
     setImmediate(() => this.run())
+  }
+
+  /** Before a sleep, and no more often than one lasts. */
+  #collect(): void {
+    const { nowMs } = this.#loop
+    if (!this.#hasGarbage || nowMs < this.#collectAtMs) return
+    this.#hasGarbage = false
+    this.#collectAtMs = nowMs + sleepMs
+    globalThis.gc?.()
   }
 
   #takeCommands(): void {
@@ -156,12 +170,25 @@ export class WebServer {
   }
 
   readonly #checkPassword: PasswordChecker['check'] = (auth, authorization, client, onVerdict) => {
-    this.#passwords ??= new PasswordChecker((error) => this.#noteFault(error))
-    this.#checkCount += 1
-    this.#passwords.check(auth, authorization, client, (verdict) => {
+    const onKnown = (verdict: Verdict): void => {
       this.#checkCount -= 1
       this.#loop.soon(() => onVerdict(verdict))
-    })
+    }
+    this.#checkCount += 1
+    if (this.#passwords !== undefined)
+      return this.#passwords.check(auth, authorization, client, onKnown)
+    // With the first password: Node's crypto takes 2.6 MB in each thread that loads it.
+    import('./basic-auth.ts').then(
+      ({ PasswordChecker }) => {
+        this.#passwords ??= new PasswordChecker((error) => this.#noteFault(error))
+        if (this.#state === 'closed') onKnown('busy')
+        else this.#passwords.check(auth, authorization, client, onKnown)
+      },
+      (error: unknown) => {
+        this.#noteFault(error)
+        onKnown('busy')
+      },
+    )
   }
 
   readonly #report = (report: WebReport): void => {

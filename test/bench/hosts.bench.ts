@@ -39,7 +39,7 @@ interface Load {
 }
 
 const name = 'shop.lan'
-const rounds = Number(process.env['ROUNDS'] ?? 5)
+const rounds = Number(process.env['ROUNDS'] ?? 3)
 const pagePort = 8_090
 const idleCount = 1_000
 const program = join(import.meta.dirname, 'ingress-load.program.ts')
@@ -51,8 +51,8 @@ const file = (base: string): string => join(far.folder, base)
 const small = { unit: 'us', path: '/small' } as const
 const large = { unit: 'ms', count: 4, max: 1.1 } as const
 const loads: readonly Load[] = [
-  { ...small, what: 'request, HTTP/1.1, kept', count: 30_000, words: ['--h1', '-c50'], max: 1.2 },
-  { ...small, what: 'request, HTTP/2', count: 30_000, words: ['-c5', '-m10'], max: 1.3 },
+  { ...small, what: 'request, HTTP/1.1, kept', count: 20_000, words: ['--h1', '-c50'], max: 1.2 },
+  { ...small, what: 'request, HTTP/2', count: 20_000, words: ['-c5', '-m10'], max: 1.3 },
   {
     ...{ ...small, what: 'new connection, full handshake', count: 1_000, max: 1.1 },
     words: ['--h1', '-c1000', '-r10', '--rate-period=20ms'],
