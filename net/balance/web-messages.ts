@@ -44,6 +44,13 @@ export interface Publisher {
   readonly trustedProxies: readonly string[]
 }
 
+export interface DialedLink {
+  readonly fd: number
+  readonly taskId: TaskId
+  /** One of a socket pair, with the main thread at its other end. */
+  readonly isPair: boolean
+}
+
 export type WebCommand =
   | { readonly type: 'table'; readonly table: WebTable }
   | { readonly type: 'listen'; readonly scheme: Scheme; readonly fd: number }
@@ -53,7 +60,7 @@ export type WebCommand =
       readonly scheme: Scheme
       readonly publisher: Publisher | undefined
     }
-  | { readonly type: 'dialed'; readonly id: number; readonly fd: number; readonly taskId: TaskId }
+  | ({ readonly type: 'dialed'; readonly id: number } & DialedLink)
   | { readonly type: 'unanswered'; readonly id: number }
   | { readonly type: 'retire'; readonly id: number }
   /** What lies behind a socket pair has broken, which that cannot say by itself. */

@@ -162,7 +162,7 @@ export class WebThread {
     }
     backend.flows.add(flow)
     lent.joined = { ...dialed, flow }
-    this.send({ type: 'dialed', id, fd, taskId: backend.place.taskId })
+    this.send({ type: 'dialed', id, fd, taskId: backend.place.taskId, isPair: 'release' in dialed })
     this.#retireIfLeaving(id, lent)
   }
 

@@ -17,6 +17,7 @@ export const streamEvents = EPOLLIN | EPOLLOUT | EPOLLRDHUP | EPOLLET
 export const endEvents = EPOLLRDHUP | EPOLLHUP | EPOLLERR
 /** Reads before the others have their turn. */
 const readsPerTurn = 4
+const smallBytesMax = 4_096
 const lingerMsMax = 5_000
 /** Of what TLS answers by itself after the handshake: it refuses each renegotiation, also to one who reads nothing. */
 const repliedBytesMax = 16_384
@@ -27,6 +28,8 @@ export interface SocketStreamOptions {
   readonly fd: number
   /** A task's is read to its end also when it has broken: it may have answered before. */
   readonly peer: 'client' | 'task'
+  /** The main thread reads it, and is woken by each write: small ones of a turn leave in a row, and wake it once. */
+  readonly isPair?: boolean
   /** The handshake of TLS is over; comes before any bytes. */
   readonly onSecure?: () => void
   /** The descriptor is closed, and the user has been told if that was not its own doing. */
@@ -295,7 +298,10 @@ export class SocketStream implements ByteStream, Served {
 
   #send(area: Area, count: number): void {
     if (this.#isFailing || this.#isShut) return
-    const sent = this.#backlog === undefined ? this.#sendFrom(area.at, count) : 0
+    const isFirst = this.#backlog === undefined
+    const isPutOff = isFirst && this.#options.isPair === true && count <= smallBytesMax
+    if (isPutOff) this.soon(() => this.onReady(this.#fd, EPOLLOUT))
+    const sent = isFirst && !isPutOff ? this.#sendFrom(area.at, count) : 0
     if (sent === count || this.#isFailing) return
     this.#backlog ??= []
     this.#backlog.push(Buffer.from(area.bytes.subarray(sent, count)))

@@ -5,7 +5,7 @@ import type { TaskId } from '../../core/base/id.ts'
 import type { TaskProtocol } from '../../core/object/host-route.ts'
 import type { IngressPolicy } from '../../core/object/ingress-policy.ts'
 import { encodeProxyHeader, type ProxiedPair } from '../balance/proxy-protocol.ts'
-import type { DialReport, UseReport, WebReport } from '../balance/web-messages.ts'
+import type { DialedLink, DialReport, UseReport, WebReport } from '../balance/web-messages.ts'
 import type { TaskConnection } from './connection.ts'
 import { openHttp1Task } from './http1/task-connection.ts'
 import { openHttp2Task } from './http2/task-connection.ts'
@@ -82,7 +82,7 @@ export class TaskLinks {
   }
 
   /** The main thread's answer; undefined: no task. */
-  settle(id: number, dialed: { readonly fd: number; readonly taskId: TaskId } | undefined): void {
+  settle(id: number, dialed: DialedLink | undefined): void {
     const request = this.#asked.get(id)
     this.#asked.delete(id)
     if (request !== undefined) request.onDialed(dialed && this.#begin(id, request, dialed))
@@ -126,7 +126,7 @@ export class TaskLinks {
   #begin(
     id: number,
     request: LinkRequest,
-    { fd, taskId }: { readonly fd: number; readonly taskId: TaskId },
+    { fd, taskId, isPair }: DialedLink,
   ): TaskLink | undefined {
     const tools = this.#tools
     const { protocol, policy } = request
@@ -139,7 +139,7 @@ export class TaskLinks {
       })
       request.onClosed(link)
     }
-    const stream = new SocketStream({ tools, fd, peer: 'task', onClosed })
+    const stream = new SocketStream({ tools, fd, peer: 'task', isPair, onClosed })
     if (!tools.loop.add(fd, streamEvents, stream)) {
       tools.loop.calls.reset(fd)
       this.#report({ type: 'used', id, bytesIn: 0, bytesOut: 0, end: 'aborted' })

@@ -53,7 +53,7 @@ export class WebServer {
   #faults = 0
   /** The thread's start and its clients leave garbage, which V8 keeps while nothing more is asked for. */
   #hasGarbage = true
-  #collectAtMs = 0
+  #busyAtMs = -Infinity
 
   /** Throws unavailable. */
   constructor(options: WebServerOptions) {
@@ -89,8 +89,7 @@ export class WebServer {
       if (this.#state === 'closed' || (this.#state === 'finishing' && !isBusy)) return this.#close()
       const isDue = isBusy || http.isPaused || https.isPaused || this.#answers.size > 0
       const waitMs = isDue ? Math.max(0, Math.ceil(this.#sweepAtMs - loop.nowMs)) : sleepMs
-      this.#hasGarbage ||= isBusy
-      if (!isDue) this.#collect()
+      this.#collectWhenQuiet(isBusy)
       loop.turn(this.#checkCount > 0 ? passwordTurnMs : waitMs)
       isNodesTurn = this.#checkCount > 0 || loop.nowMs >= this.#sweepAtMs
       if (loop.nowMs >= this.#sweepAtMs) this.#sweep(loop.nowMs)
@@ -99,12 +98,13 @@ export class WebServer {
     setImmediate(() => this.run())
   }
 
-  /** Before a sleep, and no more often than one lasts. */
-  #collect(): void {
+  /** Not between two clients: with the last objects of a shape V8 forgets the code that it has made for them. */
+  #collectWhenQuiet(isBusy: boolean): void {
     const { nowMs } = this.#loop
-    if (!this.#hasGarbage || nowMs < this.#collectAtMs) return
+    if (isBusy) this.#busyAtMs = nowMs
+    this.#hasGarbage ||= isBusy
+    if (!this.#hasGarbage || nowMs - this.#busyAtMs < sleepMs) return
     this.#hasGarbage = false
-    this.#collectAtMs = nowMs + sleepMs
     globalThis.gc?.()
   }
 

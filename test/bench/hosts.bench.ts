@@ -26,6 +26,8 @@ interface Proxy {
   /** host:port */
   readonly address: string
   readonly pids: readonly number[]
+  /** A published port: no TLS, and no HTTP is read. */
+  readonly isClear?: true
 }
 
 interface Load {
@@ -74,7 +76,7 @@ async function measure(proxy: Proxy, load: Load): Promise<number> {
     `-n${count}`,
     `--connect-to=${proxy.address}`,
     ...words,
-    `https://${name}${path}`,
+    `${proxy.isClear ? 'http' : 'https'}://${name}${path}`,
   ]
   const usedMs = await cpuMsDuring(proxy.pids, async () => {
     const { stdout } = await far.run(command, 300_000)
@@ -240,11 +242,17 @@ try {
   // First: what large loads leave behind would be used again.
   const idle = new Map<Proxy, number>()
   for (const proxy of proxies) idle.set(proxy, await idleKB(proxy))
+  const port = {
+    ...across,
+    name: 'a published port',
+    address: `${near.address}:8080`,
+    isClear: true,
+  } as const
   const costs = new Map<string, number[]>()
   // The first round warms up.
   for (let round = 0; round <= rounds; round++) {
     for (const load of loads) {
-      for (const proxy of proxies) {
+      for (const proxy of load === loads[0] ? [...proxies, port] : proxies) {
         const [key, cost] = [proxy.name + load.what, await measure(proxy, load)]
         costs.set(key, round === 0 ? [] : [...(costs.get(key) ?? []), cost])
       }
@@ -253,7 +261,7 @@ try {
   const rows = [
     ...loads.map((load) => ({
       ...load,
-      of: (proxy: Proxy) => median(costs.get(proxy.name + load.what) ?? []),
+      of: (proxy: Proxy) => median(costs.get(proxy.name + load.what) ?? [Number.NaN]),
     })),
     {
       what: `each of ${idleCount} idle connections`,
@@ -271,10 +279,10 @@ try {
     'a name with its task on this node: CPU, memory',
     rivals.flatMap((rival) => beside(here, rival)),
   )
-  printFigures(
-    'its task on another node: both agents together',
-    beside(across, present(rivals[0], 'haproxy')),
-  )
+  printFigures('its task on another node: both agents together', [
+    ...beside(across, present(rivals[0], 'haproxy')),
+    ...beside(across, port).slice(0, 1),
+  ])
   printFigures('the first name, beside the same agent before it', [
     {
       what: 'anonymous memory, more',
