@@ -21,9 +21,11 @@ import { type Lab, openLab } from '../support/lab.ts'
 import { type Machine, startMachine } from '../support/machine.ts'
 import {
   awaitKeeper,
+  awaitNamedPage,
   awaitPage,
   checkNarrowSockets,
   freshPackage,
+  nameThePage,
   patience,
   startNotes,
 } from '../support/machine-story.ts'
@@ -104,6 +106,13 @@ async function tell(t: Test, name: UsualMachine): Promise<void> {
     await openPorts(t, first, await first.run('agent info'))
   })
 
+  await t.test('a label makes the page answer by name and HTTPS', async (t) => {
+    await nameThePage(first)
+    await openPorts(t, first, await first.run('agent info'))
+    await awaitNamedPage(lab, first)
+    note('a name answers')
+  })
+
   await t.test('its containers are confined, and reach others and are reached', async (t) => {
     writeFileSync(join(lab.folder, 'outside'), 'outside')
     const server = ['busybox', 'httpd', '-f', '-p', '10.99.0.1:8000', '-h', lab.folder]
@@ -154,6 +163,7 @@ async function tell(t: Test, name: UsualMachine): Promise<void> {
       .match(/Waiting for process.*|.*SIGKILL to PID.*/g)
     t.equal(said, null, 'nothing of ours is left for systemd to end')
     await awaitPage(lab, first)
+    await awaitNamedPage(lab, first)
     await awaitKeeper(first)
     if (isThorough) await awaitServers(first, 9 + plainCount)
     note('all is back')

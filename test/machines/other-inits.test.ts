@@ -18,8 +18,10 @@ import { type Lab, openLab } from '../support/lab.ts'
 import { type Machine, startMachine } from '../support/machine.ts'
 import {
   awaitKeeper,
+  awaitNamedPage,
   awaitPage,
   freshPackage,
+  nameThePage,
   startNotes,
   waitMs,
 } from '../support/machine-story.ts'
@@ -59,6 +61,9 @@ for (const name of otherInits) {
     note('a cluster')
     await runServices(t, { lab, machine, parts, name })
     note('services run')
+    await nameThePage(machine)
+    await awaitNamedPage(lab, machine)
+    note('a name answers')
     if (name === 'selinux') await checkSelinux(t, machine, said.stderr)
     else if (name === 'sysvinit') await checkScript(t, lab, machine, said.stderr)
     else await checkArm64(t, machine, said.stderr)

@@ -1,5 +1,6 @@
 // What the stories on real machines have in common: README's page, a container that notes its end, the package.
 
+import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import type { Test } from 'tap'
 import { EACCES } from '../../net/linux/constants.ts'
@@ -42,6 +43,37 @@ export function awaitPage(lab: Lab, machine: Machine): Promise<string> {
     const got = await lab.runOnSwitch(curl)
     if (got.code !== 0) throw new Error(got.stderr)
     return got.stdout
+  })
+}
+
+/** Gives the page a name, which needs no authority. */
+export async function nameThePage(machine: Machine): Promise<void> {
+  await machine.must('agent service update --label-add skep.host=web.lan web-fe', waitMs)
+}
+
+/** Waits until a stranger who trusts the cluster's root gets the page by that name, and by HTTP/2. */
+export async function awaitNamedPage(lab: Lab, machine: Machine): Promise<void> {
+  const root = join(lab.folder, 'root.pem')
+  writeFileSync(
+    root,
+    await waitFor({ what: 'the root', ...patience }, () => machine.must('agent host ca')),
+  )
+  const curl = [
+    ...['curl', '--silent', '--show-error', '--max-time', '20', '--noproxy', '*', '--cacert', root],
+    ...[
+      '--resolve',
+      `web.lan:443:${machine.address}`,
+      '--write-out',
+      'by %{http_version}',
+      'https://web.lan/',
+    ],
+  ]
+  const describe = async (): Promise<string> =>
+    (await machine.run('agent host ls 2>&1; agent node logs self | tail -n 40')).stdout
+  await waitFor({ what: 'the page by its name', ...patience, describe }, async () => {
+    const { stdout, stderr } = await lab.runOnSwitch(curl)
+    if (/ddd-web version.*by 2$/s.test(stdout)) return true
+    throw new Error(stderr + stdout)
   })
 }
 

@@ -22,7 +22,8 @@ function open({ isLinked = true, budget = new HeadBudget() } = {}) {
   // As after a report of its use.
   const stream = { receivedBytes: 0 }
   const link = { ...marks, stream, connection: openHttp1Task(task) } as TaskLink
-  const pool: Pick<LinkPool, 'find' | 'wait' | 'leave'> = {
+  const pool: Pick<LinkPool, 'find' | 'wait' | 'leave'> & { readonly options: object } = {
+    options: { protocol: 'http' },
     ...{ find: () => (isLinked ? link : undefined), wait: () => true, leave: () => undefined },
   }
   const host = { soon: (act: () => void) => client.soon(act), countAnswer: () => undefined }
