@@ -25,6 +25,7 @@ const unpacked: Readonly<Record<string, readonly string[]>> = {
   'docker-registry': [],
   pebble: [],
   prometheus: [],
+  promtool: [],
 }
 
 /** What real engines need besides. */
@@ -141,6 +142,8 @@ export async function installMissing(
   if (missing.includes('docker.io') && !isInPath('docker')) {
     await install(['docker-cli']).catch(() => undefined)
   }
+  // Where it is not a part of the package prometheus, it is one of its own.
+  if (missing.includes('prometheus') && !isInPath('promtool')) await install(['promtool'])
 }
 
 /** Whether a program is in PATH, or where root's programs are. */
