@@ -272,6 +272,10 @@ const uiRow: CliCommand = {
     { name: 'port', kind: 'uint', help: 'Port of the page; 0: any that is free', default: '7377' },
   ],
   run: async (call) => {
+    // It runs for hours, and only passes lines on: under a busy log a growing heap and the optimising compilers
+    // would nearly double its memory.
+    const { setFlagsFromString } = await import('node:v8')
+    setFlagsFromString('--semi-space-growth-factor=1 --no-turbofan --no-maglev')
     const { pageFiles } = await import('./page-files.ts')
     const { runUi } = await import('./cli/ui/ui.ts')
     return runUi(call, { files: pageFiles(), clock: systemClock })
