@@ -14,7 +14,7 @@ import { openLog } from './log-lines.ts'
 
 export interface StreamOptions {
   readonly line: AgentLine
-  readonly clock: Pick<Clock, 'sleep'>
+  readonly clock: Pick<Clock, 'sleep' | 'after'>
   readonly query: StreamQuery
   /** Resolves when the browser wants more. */
   readonly send: (line: StreamLine) => Promise<void>
@@ -27,6 +27,9 @@ type Open = (api: ApiClient, signal: AbortSignal) => Promise<AsyncIterable<Strea
 
 /** After a break; the last one is repeated. */
 const pausesMs = [250, 500, 1_000, 2_000]
+
+/** The overview has a line also when nothing changes, more than twice in this time. */
+const silenceMsMax = 45_000
 
 /** Sends until the signal ends it. */
 export async function sendStream(options: StreamOptions): Promise<void> {
@@ -77,27 +80,45 @@ async function follow(
   { source, open }: { readonly source: Source; readonly open: Open },
 ): Promise<void> {
   let said = ''
+  const sayBroken = async (message: string): Promise<void> => {
+    if (message === said || signal.aborted) return
+    said = message
+    await send({ type: 'broken', source, message })
+  }
   for (let tries = 0; !signal.aborted; tries++) {
     const api = line.connect()
-    let message = 'the agent has ended its answer'
+    let failure: string | undefined
+    /** An agent that hangs closes nothing, and the page would go on showing the past as the present. */
+    const watchSilence = (): (() => void) => {
+      if (source !== 'overview') return () => undefined
+      return clock.after(silenceMsMax, () => {
+        failure = `the agent has not answered for ${silenceMsMax / 1000} s`
+        void sayBroken(failure)
+        api.close()
+      })
+    }
+    let unwatch = watchSilence()
     try {
       await line.reached()
       const lines = await open(api, signal)
-      await send({ type: 'begun', source })
+      failure = undefined
       said = ''
+      await send({ type: 'begun', source })
       for await (const one of lines) {
         tries = 0
+        // The time that the browser takes is not the agent's.
+        unwatch()
         await send(one)
+        unwatch = watchSilence()
       }
     } catch (error) {
       if (!(error instanceof CodedError)) throw error
-      message = sentenceOf(error)
+      failure ??= sentenceOf(error)
     } finally {
+      unwatch()
       api.close()
     }
-    if (signal.aborted) return
-    if (message !== said) await send({ type: 'broken', source, message })
-    said = message
+    await sayBroken(failure ?? 'the agent has ended its answer')
     await clock.sleep(pausesMs[tries] ?? Math.max(...pausesMs), signal).catch(() => undefined)
   }
 }

@@ -9,6 +9,7 @@ import { runCli } from '../../../../agent/cli/cli.ts'
 import type { CliCommand } from '../../../../agent/cli/command.ts'
 import { runUi } from '../../../../agent/cli/ui/ui.ts'
 import { localCommands } from '../../../../agent/local-commands.ts'
+import { limits } from '../../../../core/base/limits.ts'
 import { linksIn } from '../../../support/ui.ts'
 import { waitFor } from '../../../support/wait.ts'
 import { serviceBody, startCluster, type TestApi } from '../../api/api.ts'
@@ -21,7 +22,7 @@ export interface RunningUi {
   readonly pressEnter: () => string
   /** Lets so much time pass for links and for the wait for a page. */
   readonly pass: (ms: number) => void
-  /** True while it waits for a page to become visible. */
+  /** True when it has just begun to wait for a page to become visible. */
   readonly isWaiting: () => boolean
   readonly exitCode: Promise<number>
   readonly stop: () => Promise<number>
@@ -113,6 +114,6 @@ function handClock(): Pick<RunningUi, 'pass' | 'isWaiting'> & { readonly clock: 
       for (const [callback, atMs] of timers)
         if (atMs <= nowMs && timers.delete(callback)) callback()
     },
-    isWaiting: () => timers.size > 0,
+    isWaiting: () => [...timers.values()].includes(nowMs + limits.uiUnseenMs),
   }
 }

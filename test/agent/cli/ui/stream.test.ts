@@ -106,6 +106,18 @@ t.test('when the agent is back, the same stream has a whole overview again', asy
   await look.next('overview', has('overview', '"IsWhole"'))
 })
 
+t.test('an overview that has fallen silent is said to be broken, and asked anew', async (t) => {
+  const { link, pass } = await runningUi(t)
+  const look = await (await openPage(link)).look()
+  await look.next('overview', has('overview', '"IsWhole"'))
+  pass(45_000)
+  t.same(await look.next('break', ({ type }) => type === 'broken'), {
+    ...{ type: 'broken', source: 'overview', message: 'the agent has not answered for 45 s' },
+  })
+  await look.next('overview', has('overview', '"IsWhole"'))
+  t.equal(look.lines.filter(({ type }) => type === 'broken').length, 1)
+})
+
 t.test('a browser that does not read stops the log at its source, until it reads', async (t) => {
   const { link, api } = await runningUi(t)
   const entry = entryOf(api, `${'x'.repeat(1_000)}\n`)
