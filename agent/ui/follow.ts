@@ -4,7 +4,7 @@
 import { minuteMs } from '../../core/base/time.ts'
 import type { History, ServiceTrends } from '../../core/figures/figures.ts'
 import { askJson, askLines, Refused, whyFailed } from './client.ts'
-import type { Place } from './place.ts'
+import { isPlainName, type Place } from './place.ts'
 import { type PortReading, portRatesOf } from './port-rates.ts'
 import {
   beatEveryMs,
@@ -20,7 +20,8 @@ const retryMs = { min: 1_000, max: 15_000 }
 const trendsEveryMs = 10 * minuteMs
 
 export function streamQueryOf(place: Place): StreamQuery {
-  if (place.type === 'logs' && place.name !== '') return { logs: place.name }
+  if (!('name' in place) || !isPlainName(place.name)) return {}
+  if (place.type === 'logs') return { logs: place.name }
   return place.type === 'service' ? { service: place.name } : {}
 }
 

@@ -22,3 +22,8 @@ export function formatPlace(place: Place): string {
   const name = 'name' in place ? encodeURIComponent(place.name.toWellFormed()) : ''
   return name === '' ? `#/${place.type}` : `#/${place.type}/${name}`
 }
+
+/** True for what `agent ui` takes for a name. Those of services all are; a node names itself. */
+export function isPlainName(name: string): boolean {
+  return /^[a-z0-9][\w.-]{0,252}$/i.test(name)
+}

@@ -11,7 +11,7 @@ import type {
   TaskRow,
 } from '../../core/status/overview.ts'
 import { rankOf, type Tone } from './marks.ts'
-import { formatPlace } from './place.ts'
+import { formatPlace, isPlainName } from './place.ts'
 
 export interface Standing {
   readonly tone: Tone
@@ -33,7 +33,7 @@ export interface ServiceStanding extends Standing {
 
 export interface NodeStanding {
   readonly row: NodeRow
-  /** What addresses and commands call it: its name, or its id where another node has the same. */
+  /** What addresses and commands call it: its name, or its id where that is odd or another node's too. */
   readonly reference: string
   readonly href: string
   /** Of the machine, whatever its tasks do. */
@@ -75,7 +75,8 @@ export function standingsOf({ Nodes, Services, Conditions }: Overview): Standing
   )
   const byName = Map.groupBy(Nodes, ({ Name }) => Name)
   const nodes = Nodes.map((row): NodeStanding => {
-    const reference = row.Name !== '' && byName.get(row.Name)?.length === 1 ? row.Name : row.ID
+    const reference =
+      isPlainName(row.Name) && byName.get(row.Name)?.length === 1 ? row.Name : row.ID
     const own = Conditions.filter(({ NodeID }) => NodeID === row.ID)
     const tone = own.length === 0 ? 'well' : own.some(({ Urgent }) => Urgent) ? 'bad' : 'warn'
     const href = formatPlace({ type: 'node', name: reference })

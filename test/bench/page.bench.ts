@@ -1,0 +1,89 @@
+// The page in Chromium with 5,000 tasks: on fifty nodes, which fold, and on twelve, where each task has its name. Times
+// are those that the browser's main thread works: script, style, layout and paint. And its size.
+
+import { join } from 'node:path'
+import { gzipSync } from 'node:zlib'
+import { bundlePage } from '../../scripts/bundle.ts'
+import { builtAgent, openDesk } from '../e2e/support/page.ts'
+import { playAgent, playedNowMs } from '../e2e/support/played-agent.ts'
+import type { Tab } from '../e2e/support/tab.ts'
+import { type Figure, printFigures } from './figures.ts'
+
+const changes = 20
+
+async function busyMs(tab: Tab): Promise<number> {
+  const { metrics } = (await tab.call('Performance.getMetrics')) as {
+    metrics: readonly { name: string; value: number }[]
+  }
+  return 1000 * (metrics.find(({ name }) => name === 'TaskDuration')?.value ?? Number.NaN)
+}
+
+/** Until the frame that shows it is over. Asking again and again would be work too. */
+function awaitDrawn(tab: Tab, selector: string): Promise<void> {
+  return tab.run(
+    (selector) =>
+      new Promise<void>((resolve) => {
+        const look = (): void => {
+          if (globalThis.document.querySelector(selector) === null) return
+          observer.disconnect()
+          globalThis.requestAnimationFrame(() => setTimeout(resolve))
+        }
+        const observer = new globalThis.MutationObserver(look)
+        observer.observe(globalThis.document, { subtree: true, childList: true, attributes: true })
+        look()
+      }),
+    selector,
+  )
+}
+
+const files = bundlePage('agent/ui/page.html').map(([, bytes]) => bytes)
+const kB = (all: readonly Uint8Array[]): number =>
+  all.reduce((sum, { length }) => sum + length, 0) / 1000
+const figures: Figure[] = [
+  { what: 'page, minified', value: kB(files), unit: 'kB', budget: { of: 'value', max: 100 } },
+  {
+    what: 'page, in the executable',
+    value: kB(files.map((bytes) => gzipSync(bytes, { level: 9 }))),
+    unit: 'kB',
+    budget: { of: 'value', max: 35 },
+  },
+]
+
+const desk = await openDesk([await builtAgent()])
+try {
+  for (const nodes of [50, 12]) {
+    const agent = await playAgent(join(desk.folder, `${nodes}.sock`), {
+      nodes,
+      services: 100,
+      replicas: 50,
+    })
+    const { tab } = await desk.open(agent.url)
+    await tab.setScreen({ width: 1280, theme: 'light' })
+    await tab.awaitText(/app1/, 'tbody')
+    const address = await tab.run(() => globalThis.location.origin)
+    await tab.call('Page.navigate', { url: 'about:blank' })
+    // By the thread's own clock: what else the machine does is not in it.
+    await tab.call('Performance.enable', { timeDomain: 'threadTicks' })
+    await tab.call('Page.navigate', { url: address })
+    await awaitDrawn(tab, '.spark')
+    const firstMs = await busyMs(tab)
+    for (let slot = 1; slot <= changes; slot++) {
+      agent.change({
+        Tasks: { s7: [[`t7-${slot}`, slot, 'n9', playedNowMs / 1000, { State: 'failed' }]] },
+      })
+      await awaitDrawn(tab, `[aria-label="app7.${slot}, failed"]`)
+    }
+    figures.push(
+      { what: `${nodes} nodes, 5,000 tasks: load and first draw`, value: firstMs, unit: 'ms' },
+      {
+        what: `${nodes} nodes, 5,000 tasks: a change`,
+        value: ((await busyMs(tab)) - firstMs) / changes,
+        unit: 'ms',
+      },
+    )
+    agent.close()
+  }
+} finally {
+  await desk.close()
+}
+printFigures('The page', figures)

@@ -1,0 +1,64 @@
+// The page in Chromium, served by the built `agent ui`, where the cluster is played: what needs many nodes, a whole
+// day, or the same words in each run. `REWRITE=1` writes page-accessibility.txt anew: read the diff.
+
+import { readFileSync, writeFileSync } from 'node:fs'
+import { join } from 'node:path'
+import t, { type Test } from 'tap'
+import { builtAgent, lookOver, openDesk } from '../support/page.ts'
+import { playAgent, playedNowMs, type Size } from '../support/played-agent.ts'
+
+t.setTimeout(1_200_000)
+const desk = await openDesk([await builtAgent()])
+t.teardown(desk.close)
+let played = 0
+
+async function open(t: Test, size: Size) {
+  const agent = await playAgent(join(desk.folder, `${++played}.sock`), size)
+  t.teardown(agent.close)
+  const { tab } = await desk.open(agent.url)
+  await tab.setScreen({ width: 1280, theme: 'light' })
+  await tab.awaitText(/38\/s/, 'tbody')
+  return { agent, tab }
+}
+
+t.test('a screen reader is given headings, lists, tables, and each curve in words', async (t) => {
+  const { tab } = await open(t, { nodes: 3, services: 1, replicas: 3 })
+  const trees: string[] = []
+  for (const [hash, last] of [
+    ['#/', /is lost with/],
+    ['#/service/app1', /now 38\/s.*edge-3 down/],
+    ['#/node/edge-3', /now 2 MB\/s.* down/],
+  ] as const) {
+    await tab.go(hash, last)
+    trees.push(await tab.accessibilityTree())
+    t.same(await lookOver(tab, `played-${hash.split('/')[1]}`), [])
+  }
+  // The clock goes on meanwhile.
+  const tree = trees
+    .join('\n')
+    .replace(/"03:\d\d:\d\d"/g, '"CLOCK"')
+    .replace(/most (.*?) at (\d\d):\d\d/g, 'most $1 at $2:MM')
+    .replace(/\b(1[4-9]|2\d) min/g, 'N min')
+  const path = join(import.meta.dirname, 'page-accessibility.txt')
+  if (process.env['REWRITE'] === '1') writeFileSync(path, tree)
+  t.equal(tree, readFileSync(path, 'utf8'))
+  t.match(
+    await tab.text('header time'),
+    /^03:\d\d:\d\d$/,
+    "the clock and its zone are the cluster's",
+  )
+  t.match(await tab.text('.wrong time'), /^\d\d min$/, 'and so are ages')
+  t.same(tab.errors, [])
+})
+
+t.test('of fifty nodes only those in trouble keep a row, and all keep their names', async (t) => {
+  const { agent, tab } = await open(t, { nodes: 50, services: 100, replicas: 50 })
+  t.equal(await tab.text('.map .name a'), 'edge-3')
+  t.equal((await tab.text('.mini span')).split('\n').length, 50)
+  agent.change({ Tasks: { s7: [['t7-1', 1, 'n40', playedNowMs / 1000, { State: 'failed' }]] } })
+  await tab.awaitText(/^edge-3\nedge-40$/, '.map .name a')
+  t.equal(await tab.text('.task.is-bad'), 'app7.1')
+  t.match(await tab.text('tbody tr'), /^app7 has failed/, 'the worst task puts its service first')
+  t.same(await lookOver(tab, 'fifty'), [])
+  t.same(tab.errors, [])
+})

@@ -1,0 +1,81 @@
+// `agent ui` of the built agent, and a Chromium that finds nothing but this machine's loopback.
+
+import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { freshAgent } from '../../../scripts/fresh-agent.ts'
+import { Daemon } from '../../support/daemon.ts'
+import { waitFor } from '../../support/wait.ts'
+import { type Browser, openBrowser } from './devtools.ts'
+import { findIllegible } from './legibility.ts'
+import { openTab, type Tab } from './tab.ts'
+
+export interface OpenPage {
+  readonly ui: Daemon
+  /** As it was printed; it is spent. */
+  readonly link: string
+  readonly tab: Tab
+}
+
+export interface Desk {
+  readonly browser: Browser
+  /** For files of the test; it goes with the desk. */
+  readonly folder: string
+  /** Runs `agent ui` for the agent at that address, and opens its link in a new tab. */
+  readonly open: (host: string, ...flags: readonly string[]) => Promise<OpenPage>
+  readonly close: () => Promise<void>
+}
+
+/** The executable that AGENT_BIN names, or one that is built now. */
+export async function builtAgent(): Promise<string> {
+  return process.env['AGENT_BIN'] || freshAgent()
+}
+
+export async function openDesk(command: readonly string[]): Promise<Desk> {
+  const folder = mkdtempSync(join(tmpdir(), 'skep-page-'))
+  const browser = await openBrowser(folder, [
+    '--host-resolver-rules=MAP * ~NOTFOUND,EXCLUDE 127.0.0.1',
+  ])
+  const uis: Daemon[] = []
+  return {
+    ...{ browser, folder },
+    open: async (host, ...flags) => {
+      const ui = new Daemon({
+        ...{
+          name: 'agent ui',
+          enter: [],
+          isForked: false,
+          logPath: join(folder, `ui-${uis.length}.log`),
+        },
+        command: [...command, '--host', host, 'ui', '--port', '0', ...flags],
+        env: { DISPLAY: '', WAYLAND_DISPLAY: '', SSH_CONNECTION: '', SSH_TTY: '' },
+      })
+      uis.push(ui)
+      const what = { what: 'link of agent ui', timeoutMs: 60_000, describe: () => ui.log() }
+      const link = await waitFor(what, () => /http:\/\/\S+#\S+(?=\n)/.exec(ui.log())?.[0])
+      return { ui, link, tab: await openTab(browser, link) }
+    },
+    close: async () => {
+      await Promise.all([browser.close(), ...uis.map((ui) => ui.kill())])
+      rmSync(folder, { recursive: true, force: true, maxRetries: 10 })
+    },
+  }
+}
+
+/** What is hard to read on the screen that the tab shows, in both themes and three widths. SHOTS=FOLDER keeps pictures. */
+export async function lookOver(tab: Tab, name: string): Promise<readonly string[]> {
+  const found: string[] = []
+  const folder = process.env['SHOTS']
+  for (const width of [320, 390, 1280]) {
+    for (const theme of ['dark', 'light'] as const) {
+      await tab.setScreen({ width, theme, height: 1400 })
+      found.push(
+        ...(await tab.run(findIllegible)).map((what) => `${name}, ${theme}, ${width}: ${what}`),
+      )
+      if (folder === undefined) continue
+      mkdirSync(folder, { recursive: true })
+      writeFileSync(join(folder, `${name}-${theme}-${width}.png`), await tab.screenshot())
+    }
+  }
+  return found
+}

@@ -1,0 +1,224 @@
+// A socket that tells `agent ui` of a cluster that no test can have: fifty nodes, 5,000 tasks, a day of curves. Its
+// clock is years from the browser's.
+
+import { once } from 'node:events'
+import { createServer, type ServerResponse } from 'node:http'
+import type { Curves, Figures, History, ServiceTrends } from '../../../core/figures/figures.ts'
+import type { OverviewChange, PackedTask } from '../../../core/status/overview.ts'
+
+export interface PlayedAgent {
+  readonly url: string
+  /** Sends a line of the overview to all who follow it. */
+  readonly change: (change: Omit<OverviewChange, 'NowMs'>) => void
+  readonly close: () => void
+}
+
+export interface Size {
+  readonly nodes: number
+  readonly services: number
+  readonly replicas: number
+}
+
+/** 03:12:40 where the cluster is. */
+export const playedNowMs = Date.UTC(2020, 10, 12, 2, 12, 40)
+const [minuteMs, hourMs] = [60_000, 3_600_000]
+
+export async function playAgent(socket: string, size: Size): Promise<PlayedAgent> {
+  const followers = new Set<ServerResponse>()
+  const line = (value: unknown): string => `${JSON.stringify(value)}\n`
+  const server = createServer((request, response) => {
+    const { pathname, searchParams: query } = new URL(request.url ?? '', 'http://agent')
+    response.setHeader('Content-Type', 'application/json')
+    if (pathname.endsWith('/skep/overview')) {
+      response.write(line(overviewOf(size)))
+      if (query.has('follow')) followers.add(response.on('close', () => followers.delete(response)))
+      else response.end()
+    } else if (pathname.endsWith('/events')) response.write(events.map(line).join(''))
+    else if (query.has('history'))
+      response.end(line(query.has('service') || query.has('node') ? history : trendsOf(size)))
+    else if (pathname.endsWith('/skep/figures')) response.write(line(figuresOf(size)))
+    else response.writeHead(404).end(line({ message: 'page not found' }))
+  })
+  await once(server.listen(socket), 'listening')
+  return {
+    url: `unix://${socket}`,
+    change: (change) => {
+      for (const follower of followers) follower.write(line({ NowMs: playedNowMs, ...change }))
+    },
+    close: () => {
+      server.close()
+      server.closeAllConnections()
+    },
+  }
+}
+
+function numbers(count: number): readonly number[] {
+  return Array.from({ length: count }, (_, index) => index + 1)
+}
+
+/** Node n is `n<n>` and edge-<n>, service n is `s<n>` and app<n>. edge-3 is down, and app1 is being updated. */
+export function overviewOf({ nodes, services, replicas }: Size): OverviewChange {
+  const up = numbers(nodes).filter((node) => node !== 3)
+  const DownSinceMs = playedNowMs - 14 * minuteMs
+  const task = (service: number, slot: number): PackedTask => {
+    const first = [
+      `t${service}-${slot}`,
+      slot,
+      `n${up[(service * replicas + slot) % up.length]}`,
+      (playedNowMs - 144 * hourMs) / 1000,
+    ] as const
+    return service === 1 && slot > 1
+      ? [...first, slot === 2 ? { State: 'starting' } : { State: 'running', OldImage: 0 }]
+      : first
+  }
+  const Update = {
+    State: 'updating',
+    StartedMs: playedNowMs - 20 * minuteMs,
+    Done: 1,
+    Total: replicas,
+    OnFailure: 'pause',
+    Message: '',
+  } as const
+  return {
+    ...{ NowMs: playedNowMs, IsWhole: true, Texts: ['registry.local/shop/app:2.3.1'] },
+    Cluster: { Name: 'berlin', Scope: 'cluster', AnsweredBy: 'edge-1', UtcOffsetMs: hourMs },
+    Nodes: numbers(nodes).map((node) => ({
+      ...{
+        ID: `n${node}`,
+        Name: `edge-${node}`,
+        Role: node === 1 ? 'leader' : 'worker',
+        Availability: 'active',
+      },
+      ...(node === 3 ? { State: 'down', DownSinceMs } : { State: 'ready' }),
+      ...{
+        Address: `10.8.0.${node}`,
+        Architecture: 'x86_64',
+        CPUs: 4,
+        MemoryBytes: 8.2e9,
+        AgentVersion: '1.4.0',
+      },
+    })),
+    Services: numbers(services).map((service) => ({
+      ...{
+        ID: `s${service}`,
+        Name: `app${service}`,
+        Mode: 'replicated',
+        Image: 'registry.local/shop/app:2.4.0',
+      },
+      ...{ Running: replicas, Desired: replicas, MemoryLimitBytes: 5e8 / replicas },
+      ...(service === 1
+        ? { Running: replicas - 1, PreviousImage: 'registry.local/shop/app:2.3.1', Update }
+        : {}),
+    })),
+    Tasks: Object.fromEntries(
+      numbers(services).map((service) => [
+        `s${service}`,
+        numbers(replicas).map((slot) => task(service, slot)),
+      ]),
+    ),
+    Conditions: [
+      {
+        ...{
+          ID: 'node:n3',
+          Kind: 'node',
+          Subject: 'edge-3',
+          NodeID: 'n3',
+          Title: 'edge-3 is down',
+        },
+        ...{
+          Message: 'edge-3 is down since 02:58',
+          SinceMs: DownSinceMs,
+          Urgent: true,
+          Follows: [],
+        },
+        Help: 'It comes back by itself, once it has power and a network.',
+      },
+    ],
+  }
+}
+
+function figuresOf({ nodes, services, replicas }: Size): Figures {
+  const usage = { Cpu: 0.46, Memory: 412e6, Received: 4e5, Sent: 16e5, Connections: 38 }
+  const machine = { Cpus: 4, MemoryTotal: 8.2e9, Disk: 48e9, DiskTotal: 118e9, Tasks: 0 }
+  return {
+    ...{ AtMs: playedNowMs, EveryMs: 2000, Tasks: [], Missed: [] },
+    Nodes: numbers(nodes).map((node) => ({
+      ID: `n${node}`,
+      Name: `edge-${node}`,
+      ...usage,
+      ...machine,
+    })),
+    Services: numbers(services).map((service) => ({
+      ID: `s${service}`,
+      Name: `app${service}`,
+      Tasks: replicas,
+      ...usage,
+    })),
+  }
+}
+
+/** Highest at two thirds of the time, with a hole before. */
+function curvesOf(count: number, StepMs: number): Curves {
+  const hill = (top: number): (number | null)[] =>
+    numbers(count).map((at) =>
+      Math.round((at / count) * 20) === 4
+        ? null
+        : top * (0.3 + 0.7 * Math.exp(-(((at / count - 2 / 3) * 6) ** 2))),
+    )
+  return {
+    StepMs,
+    Cpu: hill(1.3),
+    Memory: hill(460e6),
+    Sent: hill(5e6),
+    Received: hill(1e6),
+    Connections: hill(122),
+    Disk: hill(60e9),
+  }
+}
+
+const history: History = {
+  AtMs: playedNowMs,
+  Hour: curvesOf(60, minuteMs),
+  Day: curvesOf(288, 5 * minuteMs),
+  Missed: [],
+}
+
+function trendsOf({ services }: Size): ServiceTrends {
+  const { Cpu = [], StepMs } = curvesOf(48, 30 * minuteMs)
+  const Services = numbers(services).map((service) => ({
+    ID: `s${service}`,
+    Name: `app${service}`,
+    Cpu,
+  }))
+  return { AtMs: playedNowMs, StepMs, Services, Missed: [] }
+}
+
+const events = [
+  {
+    Type: 'service',
+    Action: 'update',
+    agoMs: 9 * hourMs,
+    Attributes: { name: 'app1', 'image.old': 'shop/app:2.3.0', 'image.new': 'shop/app:2.3.1' },
+  },
+  {
+    Type: 'node',
+    Action: 'update',
+    agoMs: 14 * minuteMs,
+    Attributes: { name: 'edge-3', 'state.old': 'ready', 'state.new': 'down' },
+  },
+  {
+    ...{ Type: 'task', Action: 'lose', agoMs: 14 * minuteMs - 1000 },
+    Attributes: {
+      name: 'app1.3',
+      service: 'app1',
+      node: 'edge-3',
+      message: 'app1.3 is lost with edge-3',
+      series: 'a',
+      count: '1',
+    },
+  },
+].map(({ agoMs, Attributes, ...rest }) => ({
+  ...rest,
+  Actor: { ID: Attributes.name, Attributes },
+  timeNano: (playedNowMs - agoMs) * 1e6,
+}))
