@@ -38,10 +38,9 @@ export const nothingKnown: Known = {
 
 /** `atMs`: when the line came, by the browser's clock. */
 export function takeLine(before: Known, line: StreamLine, atMs: number): Known {
-  const known =
-    before.broken.overview === undefined && before.ended === undefined
-      ? { ...before, heardAtMs: atMs }
-      : before
+  // An end may be noticed long after it was, as by a tab that was hidden.
+  const isLive = whyGrey(before) === undefined && line.type !== 'end' && line.type !== 'broken'
+  const known = isLive ? { ...before, heardAtMs: atMs } : before
   switch (line.type) {
     case 'hello':
       return { ...before, hello: line, broken: { overview: before.broken.overview } }

@@ -8,7 +8,7 @@ import { visibleText } from './foreign-text.ts'
 import { emptyFrame, frame, titleOf } from './frame.ts'
 import { type Known, nothingKnown, takeLine, whyGrey } from './known.ts'
 import { formatPlace, type Place, parsePlace } from './place.ts'
-import { keyHeader, type StreamLine, secretPattern } from './protocol.ts'
+import { beatEveryMs, keyHeader, type StreamLine, secretPattern } from './protocol.ts'
 import { runAction } from './run-action.ts'
 import { findNode, findService, type Standings, standingsOf } from './standing.ts'
 import type { Local, Panel, View } from './view.ts'
@@ -193,7 +193,15 @@ async function openLink(secret: string): Promise<void> {
   askAnew()
 }
 
+/** What a tab knew when it was hidden long ago must not pass for news while the answer is on its way. */
+function changeVisibility(): void {
+  const isOld = known.overview !== undefined && Date.now() - known.heardAtMs > 2 * beatEveryMs
+  if (!document.hidden && isOld)
+    known = { ...known, ended: known.ended ?? 'Asking the cluster anew' }
+  ask()
+}
+
 addEventListener('hashchange', arrive)
 addEventListener('storage', ({ key }) => key === keyHeader && askAnew())
-document.addEventListener('visibilitychange', ask)
+document.addEventListener('visibilitychange', changeVisibility)
 void arrive()

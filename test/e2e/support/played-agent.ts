@@ -37,6 +37,7 @@ export async function playAgent(socket: string, size: Size): Promise<PlayedAgent
     else if (query.has('history'))
       response.end(line(query.has('service') || query.has('node') ? history : trendsOf(size)))
     else if (pathname.endsWith('/skep/figures')) response.write(line(figuresOf(size)))
+    else if (pathname.endsWith('/_ping')) response.end('OK')
     else response.writeHead(404).end(line({ message: 'page not found' }))
   })
   await once(server.listen(socket), 'listening')

@@ -1,0 +1,31 @@
+// Curves with holes, and the labels of what has bent them.
+
+import t from 'tap'
+import { linePath, placeBends } from '../../../agent/ui/chart.ts'
+
+t.test('a curve breaks at a hole, and a point alone is a dot', async (t) => {
+  t.equal(linePath([0, 1, null, 2, null], 2), 'M0,100L25,50M75,0h0')
+  t.equal(linePath([null, null], 1), '')
+})
+
+t.test(
+  'of labels that would meet the worse one is shown; doubles and what is too old are left out',
+  async (t) => {
+    const bends = [
+      { atMs: -1, tone: 'move', text: 'too old' },
+      { atMs: 200, tone: 'move', text: '2.3.1' },
+      { atMs: 900, tone: 'bad', text: 'n3 down' },
+      { atMs: 901, tone: 'bad', text: 'n3 down' },
+      { atMs: 1005, tone: 'move', text: '2.4.0' },
+    ] as const
+    const placed = placeBends({ bends, points: Array(11).fill(0), stepMs: 100, endMs: 1000 })
+    t.same(
+      placed.map(({ text, at, hasRoom }) => [text, Math.round(at), hasRoom]),
+      [
+        ['n3 down', 90, true],
+        ['2.4.0', 100, false],
+        ['2.3.1', 20, true],
+      ],
+    )
+  },
+)

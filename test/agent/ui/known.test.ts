@@ -1,0 +1,133 @@
+// What the lines of a stream come to: the clock, grey, events as sentences, the log with events between its lines.
+
+import t from 'tap'
+import { type Known, nothingKnown, takeLine, whyGrey } from '../../../agent/ui/known.ts'
+import { logEntries } from '../../../agent/ui/logs-screen.ts'
+import type { EventJson, StreamLine } from '../../../agent/ui/protocol.ts'
+
+const Cluster = { Name: 'berlin', Scope: 'cluster', AnsweredBy: 'n1', UtcOffsetMs: 0 } as const
+const whole: StreamLine = { type: 'overview', value: { NowMs: 5000, IsWhole: true, Cluster } }
+const hello: StreamLine = { type: 'hello', machine: 'n1', canRun: true }
+
+/** Line n comes at the time n. */
+function after(...lines: readonly StreamLine[]): Known {
+  return lines.reduce((known, line, at) => takeLine(known, line, at), nothingKnown)
+}
+
+function event(
+  what: `${EventJson['Type']} ${string}`,
+  Attributes: Record<string, string>,
+  atMs = 0,
+): StreamLine {
+  const [Type, Action = ''] = what.split(' ') as [EventJson['Type'], string]
+  return {
+    type: 'event',
+    value: { Type, Action, Actor: { ID: 'id', Attributes }, time: 0, timeNano: atMs * 1e6 },
+  }
+}
+
+function log(...lines: readonly (readonly [atMs: number, text: string])[]): StreamLine {
+  return {
+    type: 'log',
+    lines: lines.map(([atMs, text]) => ({ atMs, text, task: 'web.1', node: 'n1' })),
+  }
+}
+
+t.test(
+  'a page is grey from an end or a break until a new overview, and keeps the age of the old one',
+  async (t) => {
+    for (const stop of [
+      { type: 'end', message: 'why' },
+      { type: 'broken', source: 'overview', message: 'why' },
+    ] as const) {
+      const lines = [
+        hello,
+        whole,
+        stop,
+        { type: 'beat' },
+        hello,
+        { type: 'begun', source: 'overview' },
+      ] as const
+      t.equal(whyGrey(after(...lines)), 'why')
+      t.match(after(...lines), { overview: { Cluster }, heardAtMs: 1, leaderAheadMs: 4999 })
+      t.equal(whyGrey(after(...lines, whole)), undefined)
+    }
+  },
+)
+
+t.test('figures that have broken are not shown as new, and grey nothing', async (t) => {
+  const value = { AtMs: 0, EveryMs: 2000, Nodes: [], Services: [], Tasks: [], Missed: [] }
+  const known = after(
+    whole,
+    { type: 'figures', value },
+    { type: 'broken', source: 'figures', message: 'why' },
+  )
+  t.same([known.figures, whyGrey(known)], [undefined, undefined])
+})
+
+t.test("Docker's events become sentences, or nothing", async (t) => {
+  const said = (...given: Parameters<typeof event>): string | undefined =>
+    after(event(...given)).events[0]?.message
+  const name = 'x'
+  t.equal(
+    said('service update', {
+      name,
+      'image.old': 'r:5000/web:1@sha256:ab',
+      'image.new': 'r:5000/web',
+    }),
+    'x is updated from 1 to latest',
+  )
+  t.equal(
+    said('service update', { name, 'image.old': 'a:1', 'image.new': 'b:1' }),
+    'x is updated from a:1 to b:1',
+  )
+  t.equal(
+    said('service update', { name, 'replicas.old': '2', 'replicas.new': '1' }),
+    'x is scaled from 2 to 1 task',
+  )
+  t.equal(said('node update', { name, 'state.old': 'down', 'state.new': 'ready' }), 'x is back')
+  t.equal(said('secret create', { name }), 'secret x was created')
+  t.equal(said('node update', { name }), undefined)
+})
+
+t.test('what repeats is one event, and a source that begins anew doubles nothing', async (t) => {
+  const failed = (count: number): StreamLine =>
+    event(
+      'task fail',
+      { name: 'web.1', series: 's', message: `web.1 failed ${count} times` },
+      count,
+    )
+  t.same(
+    after(failed(1), failed(2)).events.map(({ message }) => message),
+    ['web.1 failed 2 times'],
+  )
+  t.equal(after(log([1, 'a']), { type: 'begun', source: 'logs' }, log([1, 'a'])).log.length, 1)
+})
+
+t.test('the log keeps its newest 400 lines, in order of time', async (t) => {
+  const { log: kept } = after(
+    log(...Array.from({ length: 500 }, (_, at) => [2 * at, 'a'] as const)),
+    log([997, 'late'], [0, 'too late']),
+  )
+  t.same([kept.length, kept[0]?.atMs, kept.at(-2)?.text], [400, 202, 'late'])
+})
+
+t.test("a service's events stand between its lines, whatever the filter", async (t) => {
+  const started = (service: string, atMs: number): StreamLine =>
+    event(
+      'task start',
+      { name: service, service, series: `${service}${atMs}`, message: 'runs' },
+      atMs,
+    )
+  const known = after(
+    log([60_000, 'a.b'], [62_000, 'A\x1b[31m.B'], [63_000, 'axb']),
+    started('web', 0),
+    started('web', 61_000),
+    started('db', 61_000),
+  )
+  const entries = logEntries(known, { service: 'web', filter: 'a.b' })
+  t.same(
+    entries.map(({ atMs }) => atMs),
+    [60_000, 61_000, 62_000],
+  )
+})

@@ -1,0 +1,29 @@
+// Rates of a port from two readings of its counters.
+
+import t from 'tap'
+import { type PortReading, portRatesOf } from '../../../agent/ui/port-rates.ts'
+
+function reading(atMs: number, byNode: Readonly<Record<string, number>>): PortReading {
+  const counts = { Connections: 0, Open: 0, BytesIn: 0, BytesOut: 0, Failures: 0 }
+  const Nodes = Object.entries(byNode).map(([NodeID, Connections]) => ({
+    ...counts,
+    NodeID,
+    Hostname: '',
+    Connections,
+  }))
+  return {
+    atMs,
+    figures: {
+      Ports: [{ ...counts, PublishedPort: 80, TargetPort: 80, Protocol: 'tcp', Nodes, Tasks: [] }],
+    },
+  }
+}
+
+t.test('a node that was missed before, or has started anew, makes no peak', async (t) => {
+  const [rates] = portRatesOf(
+    reading(0, { a: 10, anew: 900 }),
+    reading(2000, { a: 16, anew: 3, missed: 5000 }),
+  )
+  t.same(Object.fromEntries(rates?.nodes ?? []), { a: 3, anew: 0, missed: 0 })
+  t.equal(rates?.perSecond, 3)
+})
