@@ -74,7 +74,7 @@ function judgeRollback({ row }: ServiceStanding): Verdict {
   if (row.PreviousImage === undefined) return refuse(`${row.Name} has nothing to go back to.`)
   const goal =
     row.PreviousImage === row.Image
-      ? 'the settings before the last change, with the same image'
+      ? 'the settings and the number of tasks before the last change, with the same image'
       : row.PreviousImage
   return { effect: `Back to ${goal}.`, undo: { type: 'rollback', service: row.Name } }
 }

@@ -81,8 +81,8 @@ export function chart(view: View, plan: Chart): Tree {
         h('path', { class: 'grid', d: 'M0 100H100M0 50H100' }),
         limitAt !== undefined && h('path', { class: 'limit', d: `M0 ${limitAt}H100` }),
         h('path', { d: linePath(points, top) }),
-        bends.map(({ at, tone }) =>
-          h('path', { class: classes('event', boxOf(tone)), d: `M${at} 8V100` }),
+        bends.map(({ at, tone, hasRoom }) =>
+          h('path', { class: hasRoom ? classes('event', boxOf(tone)) : 'at', d: `M${at} 8V100` }),
         ),
         index !== undefined && h('path', { class: 'at', d: `M${(index / last) * 100} 0V100` }),
       ),
@@ -178,7 +178,7 @@ function ticks({ points, stepMs, endMs }: Chart, clock: Clock): Content {
     const at = 100 - (agoMs / spanMs) * 100
     return (
       at >= 0 &&
-      at < 82 &&
+      at < 88 &&
       h('span', { '--at': `${at}%` }, formatTimeOfDay(endMs - agoMs, clock, 'minutes'))
     )
   })

@@ -23,6 +23,8 @@ export interface Happening {
 type Attributes = Readonly<Record<string, string | undefined>>
 type Said = readonly [tone: Tone, predicate: string, bend?: string]
 
+const echoMs = 10_000
+
 const taskTones: Readonly<Record<string, Tone>> = { fail: 'bad', lose: 'bad', wait: 'wait' }
 
 const updateStates: Readonly<Record<string, Said>> = {
@@ -59,6 +61,15 @@ export function happeningOf(event: EventJson): Happening | undefined {
   const subject = isOwnKind ? name : `${type} ${name}`
   const whom = isOwnKind ? { [type]: name } : {}
   return { key, atMs, tone, subject, message: `${subject} ${predicate}`, bend, ...whom }
+}
+
+/** That an update begins is told twice: by the change of its image, and then, more vaguely, by the change of its state. */
+export function isEcho(event: Happening, earlier: Happening): boolean {
+  return (
+    event.tone === 'move' &&
+    earlier.message.startsWith(`${event.message} from `) &&
+    event.atMs - earlier.atMs < echoMs
+  )
 }
 
 function saidOf(type: string, action: string, attributes: Attributes): Said | undefined {

@@ -2,7 +2,7 @@
 
 import type { Figures } from '../../core/figures/figures.ts'
 import { applyChange, type Overview } from '../../core/status/overview.ts'
-import { type Happening, happeningOf } from './events.ts'
+import { type Happening, happeningOf, isEcho } from './events.ts'
 import { type Hello, type LogLine, logLinesMax, type Source, type StreamLine } from './protocol.ts'
 
 export interface Known {
@@ -88,7 +88,7 @@ function withEvent(
   events: readonly Happening[],
   event: Happening | undefined,
 ): readonly Happening[] {
-  if (event === undefined) return events
+  if (event === undefined || events.some((earlier) => isEcho(event, earlier))) return events
   const others = events.filter(({ key }) => key !== event.key)
   return [event, ...others].sort((a, b) => b.atMs - a.atMs).slice(0, eventsMax)
 }

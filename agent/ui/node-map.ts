@@ -186,5 +186,10 @@ function squares(tasks: readonly TaskStanding[]): Tree {
   const count = tasks.filter(({ tone }) => tone === worst).length
   const trouble: Content =
     worst !== 'well' && h('div', { class: colourOf(worst) }, mark(worst), ` ${count}`)
-  return h('div', { class: 'box is-counted' }, h('div', {}, String(tasks.length)), trouble)
+  return h(
+    'div',
+    { class: 'box is-counted' },
+    h('div', {}, String(tasks.length)),
+    trouble || h('div', { class: 'dim' }, 'tasks'),
+  )
 }

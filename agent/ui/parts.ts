@@ -80,7 +80,17 @@ export function figure(value: number | undefined, format: (value: number) => str
 function sentence(subject: string, message: string, href?: string): Content {
   if (!message.startsWith(subject)) return message
   const bold = h('b', {}, subject)
-  return [href === undefined ? bold : h('a', { href }, bold), message.slice(subject.length)]
+  return [
+    href === undefined ? bold : h('a', { href }, bold),
+    unbroken(message.slice(subject.length)),
+  ]
+}
+
+/** Browsers would end a line within "edge-3". */
+function unbroken(text: string): Content {
+  return text
+    .split(/\b(\w{1,12}-\w{1,6})\b/)
+    .map((part, index) => (index % 2 === 1 ? h('span', { class: 'one' }, part) : part))
 }
 
 /** Causes first, what follows from them indented below, then what helps. */

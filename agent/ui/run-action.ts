@@ -29,10 +29,7 @@ export async function runAction(
     const body: RunRequest = { words: wordsOf(panel.action) }
     for await (const line of askLines<RunLine>(paths.run, { body, signal: stop.signal })) {
       if (line.type === 'exit') return tell({ result: line.code === 0 ? 'done' : 'failed' })
-      output = (output + line.text)
-        .split('\n')
-        .slice(-outputLinesMax - 1)
-        .join('\n')
+      output = condensed(output + line.text)
       tell()
     }
   } catch (error) {
@@ -40,4 +37,17 @@ export async function runAction(
   }
   output += why
   tell({ result: 'failed' })
+}
+
+/** As a terminal would have it: a line of progress takes the place of the one before with the same head. */
+export function condensed(output: string): string {
+  const lines = new Map<string | number, string>()
+  const all = output.split('\n')
+  const unfinished = all.pop()
+  all.forEach((line, index) => {
+    const [, head, rest] =
+      /^(overall progress|job progress|verify|\d+\/\d+|\w{12}): *(.*)/.exec(line) ?? []
+    if (rest !== '') lines.set(head ?? index, line)
+  })
+  return [...[...lines.values()].slice(-outputLinesMax), unfinished].join('\n')
 }

@@ -131,3 +131,17 @@ t.test("a service's events stand between its lines, whatever the filter", async 
     [60_000, 61_000, 62_000],
   )
 })
+
+t.test('an update is told once, and a restart later on is told too', async (t) => {
+  const begun = (atMs: number): StreamLine =>
+    event('service update', { name: 'web', 'updatestate.new': 'updating' }, atMs)
+  const { events } = after(
+    event('service update', { name: 'web', 'image.old': 'a:1', 'image.new': 'a:2' }),
+    begun(5),
+    begun(60_000),
+  )
+  t.same(
+    events.map(({ message }) => message),
+    ['web is updated', 'web is updated from 1 to 2'],
+  )
+})

@@ -4,7 +4,7 @@
 
 import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
-import t from 'tap'
+import t, { type Test } from 'tap'
 import { type Agent, startAgent } from '../../support/agent.ts'
 import { importImage, shellImage, webImage } from '../../support/images.ts'
 import { openLab } from '../../support/lab.ts'
@@ -33,14 +33,14 @@ async function startNode(place: number, name: string): Promise<Agent> {
   return agent
 }
 
-// The page is served by the second, for the first will die.
-const [leader, agent, third] = await Promise.all([
+// The page is served by the second: the others will die.
+const [first, agent, third] = await Promise.all([
   startNode(0, 'edge-1'),
   startNode(1, 'edge-2'),
   startNode(2, 'edge-3'),
 ])
-await leader.mustCli('swarm', 'init', '--acme', 'off')
-const token = await leader.mustCli('token', 'manager', '-q')
+await first.mustCli('swarm', 'init', '--acme', 'off')
+const token = await first.mustCli('token', 'manager', '-q')
 for (const other of [agent, third]) await other.mustCli('join', token)
 
 function create(name: string, ...words: readonly string[]): Promise<string> {
@@ -64,7 +64,6 @@ await create(
   'node.hostname==edge-3',
   'shop/tools:0.7',
 )
-await create('shop_report', '--constraint', 'node.hostname==edge-1', 'shop/tools:0.7')
 const { ui, link, tab } = await desk.open(agent.url)
 await tab.setScreen({ width: 1280, theme: 'light' })
 
@@ -79,17 +78,22 @@ function streamsOf({ requests }: Tab): number {
   return [...requests.values()].filter((url) => url.includes('/stream')).length
 }
 
-t.afterEach((t) => t.same(tab.errors.splice(0), [], 'the console is empty'))
+function scene(name: string, play: (t: Test) => Promise<void>): void {
+  t.test(name, async (t) => {
+    await play(t)
+    t.same(tab.errors.splice(0), [], 'the console is empty')
+  })
+}
 
-t.test('the link opens the page, and leaves the address', async (t) => {
-  await tab.awaitText(/Nodes and their tasks 5 running edge-1 leader CPU .*edge-3 manager CPU /)
+scene('the link opens the page, and leaves the address', async (t) => {
+  await tab.awaitText(/Nodes and their tasks 4 running edge-1 \w+ CPU .*edge-3 \w+ CPU /)
   t.match(await tab.text('tbody tr'), /shop_web shop\/web:2\.3\.1 3\/3 \*:8080 /)
   t.equal(await tab.run(() => globalThis.location.hash), '#/')
   await tab.awaitText(/shop_db\.1 runs .*on edge-3/, '.events')
   t.same(await lookOver(tab, 'day'), [])
 })
 
-t.test('a service is scaled, and that is taken back, by keyboard only', async (t) => {
+scene('a service is scaled, and that is taken back, by keyboard only', async (t) => {
   const replicas = (): Promise<string> =>
     agent.mustCli('service', 'inspect', '-f', '{{.Spec.Mode.Replicated.Replicas}}', 'shop_web')
   await tab.choose('shop_web')
@@ -121,7 +125,7 @@ t.test('a service is scaled, and that is taken back, by keyboard only', async (t
   )
 })
 
-t.test('clients of a port are counted where they come in', async (t) => {
+scene('clients of a port are counted where they come in', async (t) => {
   await waitFor(
     { what: 'a rate of edge-3', timeoutMs: 90_000, describe: () => tab.text() },
     async () => {
@@ -132,7 +136,7 @@ t.test('clients of a port are counted where they come in', async (t) => {
   t.match(await tab.text('.head'), /Port 8080\/tcp [\d.]+ connections\/s, none failed/)
 })
 
-t.test('a roll-out is seen as it goes, and is rolled back', async (t) => {
+scene('a roll-out is seen as it goes, and is rolled back', async (t) => {
   await agent.mustCli(
     'service',
     'update',
@@ -154,13 +158,13 @@ t.test('a roll-out is seen as it goes, and is rolled back', async (t) => {
   t.same(await lookOver(tab, 'events'), [])
 })
 
-t.test(
+scene(
   'there is no Run where the last task would go, or a volume would be left behind',
   async (t) => {
-    await tab.go('#/service/shop_report', /1 of 1 running/)
+    await tab.go('#/service/shop_db', /1 of 1 running/)
     await tab.choose('One task fewer')
     t.match(
-      await tab.awaitText(/shop_report=0/, '#panel'),
+      await tab.awaitText(/shop_db=0/, '#panel'),
       /The last task would end.* type the line\. Close$/,
     )
     await tab.go('#/node/edge-3', /ready/)
@@ -173,7 +177,7 @@ t.test(
   },
 )
 
-t.test('hostile names and lines stay text', async (t) => {
+scene('hostile names and lines stay text', async (t) => {
   const name = '<img src=x onerror=alert(1)>'
   const odd = await startNode(3, name)
   await odd.mustCli('join', await agent.mustCli('token', 'worker', '-q'))
@@ -224,7 +228,7 @@ t.test('hostile names and lines stay text', async (t) => {
   )
 })
 
-t.test('the log follows at its end, and stands still for who scrolls up', async (t) => {
+scene('the log follows at its end, and stands still for who scrolls up', async (t) => {
   const script = `trap 'exit 0' TERM; seq 500; i=500; while sleep 0.2; do echo $((i += 1)); done`
   await create('counter', 'shop/tools:0.7', 'sh', '-c', script)
   await tab.go('#/logs/counter', / 50\d /)
@@ -258,7 +262,7 @@ t.test('the log follows at its end, and stands still for who scrolls up', async 
   await agent.mustCli('service', 'rm', 'counter')
 })
 
-t.test(
+scene(
   'of seven tabs each one shows the cluster, and only the visible one has a stream',
   async (t) => {
     const tabs = [tab]
@@ -277,10 +281,10 @@ t.test(
         () => tabs.map(streamsOf).join('') === want,
       )
     await awaitStreams('0000001')
-    await agent.mustCli('swarm', 'update', '--name', 'berlin')
+    await create('iot_mqtt', '--mode', 'global', 'shop/tools:0.7')
     await tab.call('Page.bringToFront')
     await awaitStreams('1000000')
-    await tab.awaitText(/^berlin$/, '.who')
+    await tab.awaitText(/iot_mqtt/, 'tbody')
     t.same(
       tabs.flatMap(({ errors }) => errors),
       [],
@@ -289,7 +293,7 @@ t.test(
   },
 )
 
-t.test('with --listen-addr it shows the line, and has no Run', async (t) => {
+scene('with --listen-addr it shows the line, and has no Run', async (t) => {
   const { tab: phone } = await desk.open(agent.url, '--listen-addr', '127.0.0.1')
   await phone.awaitText(/shop_web/)
   await phone.go('#/service/shop_web', /Restart/)
@@ -300,53 +304,68 @@ t.test('with --listen-addr it shows the line, and has no Run', async (t) => {
   await tab.call('Page.bringToFront')
 })
 
-t.test('a leader is killed while it is looked at: the cause comes first', async (t) => {
-  await create(
-    'iot_collector',
+scene('the page is grey while its agent is away, and live again afterwards', async (t) => {
+  await agent.stop()
+  await tab.awaitText(/This is what was known/, '.is-grey .notice')
+  // It does not lead when it is back.
+  await first.mustCli('node', 'update', '--label-add', 'away=yes', 'edge-2')
+  await agent.start()
+  await tab.awaitText(/^$/, '.notice')
+  t.equal(await tab.text('.is-grey'), '')
+})
+
+let survivor = third
+
+scene('a leader is killed while it is looked at: the cause comes first', async (t) => {
+  const isFirst = /^edge-1 leader/.test(await tab.awaitText(/edge-[13] leader/, '.map .name'))
+  const [name, leader] = isFirst ? ['edge-1', first] : ['edge-3', third]
+  survivor = isFirst ? third : first
+  await agent.mustCli('node', 'update', '--label-add', 'printer=yes', name)
+  await create('shop_report', '--constraint', 'node.labels.printer==yes', 'shop/tools:0.7')
+  const failing = [
     '--restart-delay',
     '100ms',
     '--constraint',
     'node.hostname==edge-2',
     'shop/tools:0.7',
-    'sh',
-    '-c',
-    'exit 3',
-  )
-  await tab.awaitText(/edge-1 leader/, '.map')
-  await lab.host(0).powerOff()
+  ]
+  await create('iot_collector', ...failing, 'sh', '-c', 'exit 3')
+  await tab.awaitText(/shop_report shop\/tools:0\.7 1\/1/, 'tbody')
+  await leader.host.powerOff()
   await tab.awaitText(
-    /^edge-1 is down since \d\d:\d\d.* shop_report\.1 waits for it/m,
+    new RegExp(`^${name} is down since .* shop_report\\.1 waits for it`, 'm'),
     '.wrong > li',
   )
   await tab.awaitText(/^iot_collector\.1 has failed \d+ times/m, '.wrong > li')
   await tab.awaitText(
-    /edge-1 manager down for .*edge-[23] leader CPU.*No node yet waits shop_report\.1/,
+    new RegExp(`${name} manager down for .*No node yet waits .*shop_report\\.1`),
     '.map',
   )
+  await tab.awaitText(/edge-\d leader CPU/, '.map')
   await tab.awaitText(/shop_web shop\/web:2\.3\.1 3\/3/, 'tbody')
   t.match(await tab.text('.then'), /2 of 3 managers are left/)
-  t.match(await tab.run(() => globalThis.document.title), /^\(\d\) berlin$/)
+  t.match(await tab.run(() => globalThis.document.title), /^\(\d\) /)
   await photograph('page', { width: 1000, height: 560, theme: 'light' })
   t.same(await lookOver(tab, 'night'), [])
   await tab.go('#/services', /iot_collector keeps failing.*shop_report waits for a node/)
   t.same(await lookOver(tab, 'services'), [])
 })
 
-t.test('without a leader the overview stays, and actions wait', async (t) => {
+scene('without a leader the overview stays, and actions wait', async (t) => {
   await tab.go('#/service/shop_web', /Restart/)
   await tab.choose('Restart')
   await tab.awaitText(/Run Cancel$/, '#panel')
-  await third.kill()
+  await survivor.kill()
   await tab.awaitText(/no manager leads for .*: this is what edge-2 knows/, '.notice')
   await tab.awaitText(/until a manager leads\. Close$/, '#panel')
   t.same(await lookOver(tab, 'leaderless'), [])
-  await third.start()
+  await survivor.start()
   await tab.awaitText(/Run Cancel$/, '#panel')
   t.equal(await tab.text('.notice'), '')
 })
 
-t.test('when agent ui has ended the page greys, and keeps what it knew', async (t) => {
-  await tab.go('#/', /edge-1 is down/)
+scene('when agent ui has ended the page greys, and keeps what it knew', async (t) => {
+  await tab.go('#/', /edge-\d is down/)
   const colour = (): Promise<string> =>
     tab.run(
       () =>
@@ -360,6 +379,6 @@ t.test('when agent ui has ended the page greys, and keeps what it knew', async (
     '.notice',
   )
   t.not(await colour(), red)
-  t.match(await tab.text('.wrong'), /edge-1 is down/)
+  t.match(await tab.text('.wrong'), /edge-\d is down/)
   t.same(await lookOver(tab, 'grey'), [])
 })

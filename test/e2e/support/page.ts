@@ -51,6 +51,7 @@ export async function openDesk(command: readonly string[]): Promise<Desk> {
         env: { DISPLAY: '', WAYLAND_DISPLAY: '', SSH_CONNECTION: '', SSH_TTY: '' },
       })
       uis.push(ui)
+      process.once('exit', () => ui.signal('SIGKILL'))
       const what = { what: 'link of agent ui', timeoutMs: 60_000, describe: () => ui.log() }
       const link = await waitFor(what, () => /http:\/\/\S+#\S+(?=\n)/.exec(ui.log())?.[0])
       return { ui, link, tab: await openTab(browser, link) }
