@@ -44,6 +44,8 @@ const availabilities: Readonly<Record<string, Said>> = {
 
 /** Undefined for an event that tells people nothing, as when a node describes itself anew. */
 export function happeningOf(event: EventJson): Happening | undefined {
+  // An engine's events have the labels of containers among their attributes.
+  if ('scope' in event && event.scope !== 'swarm') return undefined
   const [type, attributes] = [event.Type, event.Actor.Attributes]
   const { name = '', message, series, service, node } = attributes
   const atMs = Math.round(event.timeNano / 1e6)

@@ -8,7 +8,7 @@ import { type Known, whyGrey } from './known.ts'
 import { logsScreen } from './logs-screen.ts'
 import { mark } from './marks.ts'
 import { nodeScreen } from './node-screen.ts'
-import { eventList, note } from './parts.ts'
+import { eventList, note, unbroken } from './parts.ts'
 import { formatPlace, type Place } from './place.ts'
 import { serviceScreen } from './service-screen.ts'
 import { serviceTable } from './service-table.ts'
@@ -60,7 +60,8 @@ export function frame(view: View, place: Place, silentMs: number): Content {
         ),
         h('time', { class: 'live' }, formatTimeOfDay(clock.nowMs, clock, 'seconds')),
       ),
-      notice && h('div', { class: 'notice' }, h('p', {}, mark('warn'), h('span', {}, notice))),
+      notice &&
+        h('div', { class: 'notice' }, h('p', {}, mark('warn'), h('span', {}, unbroken(notice)))),
     ),
     h(
       'main',

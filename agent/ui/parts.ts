@@ -87,7 +87,7 @@ function sentence(subject: string, message: string, href?: string): Content {
 }
 
 /** Browsers would end a line within "edge-3". */
-function unbroken(text: string): Content {
+export function unbroken(text: string): Content {
   return text
     .split(/\b(\w{1,12}-\w{1,6})\b/)
     .map((part, index) => (index % 2 === 1 ? h('span', { class: 'one' }, part) : part))

@@ -145,3 +145,16 @@ t.test('an update is told once, and a restart later on is told too', async (t) =
     ['web is updated', 'web is updated from 1 to 2'],
   )
 })
+
+t.test("an engine's own events are none of the cluster's", async (t) => {
+  const Actor = { ID: 'id', Attributes: { name: 'web.1.abc', message: 'a label' } }
+  const value = {
+    Type: 'network',
+    Action: 'connect',
+    Actor,
+    scope: 'local',
+    time: 0,
+    timeNano: 0,
+  } as const
+  t.same(after({ type: 'event', value }).events, [])
+})

@@ -40,6 +40,7 @@ const [first, agent, third] = await Promise.all([
   startNode(2, 'edge-3'),
 ])
 await first.mustCli('swarm', 'init', '--acme', 'off')
+await first.mustCli('swarm', 'update', '--name', 'berlin')
 const token = await first.mustCli('token', 'manager', '-q')
 for (const other of [agent, third]) await other.mustCli('join', token)
 
@@ -78,10 +79,16 @@ function streamsOf({ requests }: Tab): number {
   return [...requests.values()].filter((url) => url.includes('/stream')).length
 }
 
+/** Once agents die, a request that is under way may be refused, and the browser notes that. */
+let isNight = false
+
 function scene(name: string, play: (t: Test) => Promise<void>): void {
   t.test(name, async (t) => {
     await play(t)
-    t.same(tab.errors.splice(0), [], 'the console is empty')
+    const errors = tab.errors
+      .splice(0)
+      .filter((error) => !(isNight && /status of 50[34]/.test(error)))
+    t.same(errors, [], 'the console is empty')
   })
 }
 
@@ -305,6 +312,7 @@ scene('with --listen-addr it shows the line, and has no Run', async (t) => {
 })
 
 scene('the page is grey while its agent is away, and live again afterwards', async (t) => {
+  isNight = true
   await agent.stop()
   await tab.awaitText(/This is what was known/, '.is-grey .notice')
   // It does not lead when it is back.
@@ -344,7 +352,7 @@ scene('a leader is killed while it is looked at: the cause comes first', async (
   await tab.awaitText(/edge-\d leader CPU/, '.map')
   await tab.awaitText(/shop_web shop\/web:2\.3\.1 3\/3/, 'tbody')
   t.match(await tab.text('.then'), /2 of 3 managers are left/)
-  t.match(await tab.run(() => globalThis.document.title), /^\(\d\) /)
+  t.match(await tab.run(() => globalThis.document.title), /^\(\d\) berlin$/)
   await photograph('page', { width: 1000, height: 560, theme: 'light' })
   t.same(await lookOver(tab, 'night'), [])
   await tab.go('#/services', /iot_collector keeps failing.*shop_report waits for a node/)
