@@ -12,8 +12,8 @@ import { type Content, classes, h, type Tree } from './tree.ts'
 import type { View } from './view.ts'
 import { formatTimeOfDay } from './words.ts'
 
-/** Who is nearer to the end than this is at the end. */
-const endPixels = 24
+/** Room for rounding only: a busy log is put back to its end each frame, and would swallow the start of a scroll. */
+const endPixels = 3
 /** A task is known to run a moment after its first line; what led to it is a little older. */
 const eventsBeforeMs = 10_000
 

@@ -4,6 +4,8 @@
 import { readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import t, { type Test } from 'tap'
+import { waitFor } from '../../support/wait.ts'
+import { findIllegible } from '../support/legibility.ts'
 import { builtAgent, lookOver, openDesk } from '../support/page.ts'
 import { playAgent, playedNowMs, type Size } from '../support/played-agent.ts'
 
@@ -15,10 +17,10 @@ let played = 0
 async function open(t: Test, size: Size) {
   const agent = await playAgent(join(desk.folder, `${++played}.sock`), size)
   t.teardown(agent.close)
-  const { tab } = await desk.open(agent.url)
+  const { tab, link } = await desk.open(agent.url)
   await tab.setScreen({ width: 1280, theme: 'light' })
   await tab.awaitText(/38\/s/, 'tbody')
-  return { agent, tab }
+  return { agent, tab, link }
 }
 
 t.test('a screen reader is given headings, lists, tables, and each curve in words', async (t) => {
@@ -62,3 +64,36 @@ t.test('of fifty nodes only those in trouble keep a row, and all keep their name
   t.same(await lookOver(tab, 'fifty'), [])
   t.same(tab.errors, [])
 })
+
+t.test(
+  'these tests see pale text, sideways scrolling, and a violation of the policy',
+  async (t) => {
+    const { tab } = await open(t, { nodes: 2, services: 1, replicas: 1 })
+    await tab.run(() => {
+      const { document } = globalThis
+      document.querySelector('h1')?.style.setProperty('color', '#777')
+      document.querySelector('main')?.style.setProperty('min-width', '2000px')
+      document.body.setAttribute('style', 'color: red')
+    })
+    t.match(await tab.run(findIllegible), [/^html .* scrolls sideways$/s, /^h1 .* has 4\.48:1$/])
+    t.match(
+      await waitFor({ what: 'error', timeoutMs: 60_000 }, () => tab.errors[0]),
+      /Content Security Policy/,
+    )
+  },
+)
+
+t.test(
+  'a spent link still opens for the browser that has the key, and tells another what to do',
+  async (t) => {
+    const { tab, link } = await open(t, { nodes: 2, services: 1, replicas: 1 })
+    const openAnew = async (pattern: RegExp): Promise<string> => {
+      await tab.call('Page.navigate', { url: 'about:blank' })
+      await tab.call('Page.navigate', { url: link })
+      return tab.awaitText(pattern)
+    }
+    await openAnew(/Nodes and their tasks/)
+    await tab.run(() => globalThis.localStorage.clear())
+    t.match(await openAnew(/Nothing to show/), /press Enter where agent ui runs/)
+  },
+)
