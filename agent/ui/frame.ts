@@ -120,7 +120,7 @@ function screen(view: View, place: Place): Content {
       return titled(
         'Events',
         eventList(view, view.known.events),
-        note(h('code', {}, 'agent events --since 24h')),
+        note(h('code', {}, 'agent events --tasks --since 24h')),
       )
     case 'node': {
       const node = findNode(view.standings, place.name)

@@ -113,7 +113,7 @@ export function taskList(view: View, tasks: readonly TaskStanding[], label: stri
 const chips = new WeakMap<TaskRow, { readonly look: string; readonly tree: Tree }>()
 
 function chip({ row, name, service, tone, word }: TaskStanding, isKin: boolean): Tree {
-  const look = `${word} ${isKin}`
+  const look = `${tone} ${word} ${isKin}`
   const before = chips.get(row)
   if (before?.look === look) return before.tree
   const props = {

@@ -61,10 +61,18 @@ const well: Standing = { tone: 'well', word: '' }
 
 export function standingsOf({ Nodes, Services, Conditions }: Overview): Standings {
   const down = new Set(Nodes.filter(({ State }) => State === 'down').map(({ ID }) => ID))
+  const failing = new Set(
+    Conditions.flatMap(partsOf)
+      .filter(({ Kind }) => Kind === 'task-fails')
+      .map(({ ServiceID }) => ServiceID),
+  )
   const services = Services.map((row): ServiceStanding => {
     const tasks = row.Tasks.map((task) => ({
       ...{ row: task, service: row, name: task.Slot === 0 ? row.Name : `${row.Name}.${task.Slot}` },
-      ...taskStanding(task, down.has(task.NodeID)),
+      ...taskStanding(task, {
+        isNodeDown: down.has(task.NodeID),
+        keepsFailing: failing.has(row.ID),
+      }),
     }))
     const href = formatPlace({ type: 'service', name: row.Name })
     return { row, href, tasks, ...serviceStanding(row, tasks, Conditions) }
@@ -100,13 +108,18 @@ function isMissed({ State, Availability, HasLeft }: NodeRow): boolean {
   return State === 'down' && Availability !== 'drain' && HasLeft !== true
 }
 
-function taskStanding({ State, Error: error }: TaskRow, isNodeDown: boolean): Standing {
+function taskStanding(
+  { State, Error: error, NodeID }: TaskRow,
+  { isNodeDown, keepsFailing }: { readonly isNodeDown: boolean; readonly keepsFailing: boolean },
+): Standing {
   if (State === 'complete' || State === 'shutdown') return { tone: 'well', word: State }
   if (isNodeDown) return { tone: 'bad', word: 'node is down' }
   if (State === 'running') return { tone: 'well', word: State }
   if (State === 'failed' || State === 'rejected' || State === 'orphaned')
     return { tone: 'bad', word: State }
-  return { tone: error === undefined ? 'move' : 'wait', word: State }
+  if (error === undefined) return { tone: 'move', word: State }
+  // Between two tries it waits too, but not for anything that would help.
+  return { tone: keepsFailing && NodeID !== '' ? 'bad' : 'wait', word: State }
 }
 
 function serviceStanding(

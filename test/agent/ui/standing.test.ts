@@ -59,3 +59,10 @@ t.test("a node goes by its id where its name is another's too, or no plain word"
   )
   t.same(references, ['n1', 'id-n1', 'id-n1', 'id-n1', 'id-n1'])
 })
+
+t.test('a task that keeps failing is red also while it waits for its next try', async (t) => {
+  const tasks = [{ State: 'ready', Error: 'starts again in 3 s' }] as const
+  const toneWith = (conditions: NonNullable<Plan['conditions']>): string | undefined =>
+    standingsFor({ tasks, conditions }).nodes.get('id-n1')?.tasks[0]?.tone
+  t.same([toneWith([]), toneWith([{ ServiceID: 'id-web' }])], ['wait', 'bad'])
+})

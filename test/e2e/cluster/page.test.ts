@@ -353,7 +353,7 @@ scene('a leader is killed while it is looked at: the cause comes first', async (
   await tab.awaitText(/shop_web shop\/web:2\.3\.1 3\/3/, 'tbody')
   t.match(await tab.text('.then'), /2 of 3 managers are left/)
   t.match(await tab.run(() => globalThis.document.title), /^\(\d\) berlin$/)
-  await photograph('page', { width: 1000, height: 560, theme: 'light' })
+  await photograph('page', { width: 1000, height: 530, theme: 'light' })
   t.same(await lookOver(tab, 'night'), [])
   await tab.go('#/services', /iot_collector keeps failing.*shop_report waits for a node/)
   t.same(await lookOver(tab, 'services'), [])
