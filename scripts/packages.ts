@@ -86,6 +86,8 @@ export const testNeeds: readonly Need[] = [
   { program: 'zsh', debianPackage: 'zsh' },
   { program: 'fish', debianPackage: 'fish' },
   { program: 'script', debianPackage: 'bsdutils' },
+  // Says what a terminal shows of agent top.
+  { program: 'tmux', debianPackage: 'tmux' },
   { program: 'strip', debianPackage: 'binutils' },
   // Gives the agent wrong answers of the kernel.
   { program: 'strace', debianPackage: 'strace' },

@@ -14,6 +14,7 @@ import { stackCommands } from './stacks/stack-commands.ts'
 import { clusterCommands, swarmCommands } from './swarm/swarm-commands.ts'
 import { systemCommands } from './system/system-commands.ts'
 import { taskCommands } from './tasks/task-commands.ts'
+import { topCommand } from './top/top-commands.ts'
 import { volumeCommands } from './volumes/volume-commands.ts'
 
 const completionCommand: CliCommand = {
@@ -53,5 +54,6 @@ export const apiCommands: readonly AnyCommand[] = [
   ...loginCommands,
   ...taskCommands,
   ...systemCommands,
+  topCommand,
   completionCommand,
 ]

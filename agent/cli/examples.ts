@@ -155,6 +155,7 @@ const examples: Readonly<Record<string, readonly string[]>> = {
     'swarm update --acme https://acme.example/directory',
   ],
   token: ['token worker', 'token manager'],
+  top: ['top', 'top web db', "top --no-stream --format '{{.Name}} {{.CPUPerc}} {{.MemUsage}}'"],
   ui: ['ui', 'ui --port 7378', 'ui --listen-addr 192.168.1.11'],
   uninstall: ['uninstall', 'uninstall --force --remove-volumes'],
   unlock: ['unlock'],

@@ -41,7 +41,7 @@ export function isTableFormat(format: string): boolean {
 
 /** Writes rows in a format. Nothing is written when the template is wrong. */
 export function writeList(
-  output: CliOutput,
+  output: Pick<CliOutput, 'write'>,
   list: { readonly form: ListForm; readonly format: string; readonly rows: readonly ListRow[] },
 ): void {
   const { form, format } = list

@@ -16,17 +16,19 @@ import { truncateId } from '../output/table.ts'
 import { slotTasks } from './slot-tasks.ts'
 import { type NameResolver, nameResolver } from './task-list.ts'
 
-/** service logs, logs */
-export async function showLogs(context: CommandContext): Promise<undefined> {
+/** service logs, logs. The signal gives them up. */
+export async function showLogs(
+  context: CommandContext,
+  signal = new AbortController().signal,
+): Promise<undefined> {
   const { api, flags, io } = context
   const name = context.args[0] ?? ''
   const source = await findSource(api, name)
   const isRaw = flags.isOn('raw')
   if (source.isTty && !isRaw) throw exitError('tty service logs only supported with --raw', 1)
-  const abort = new AbortController()
   const since = flags.text('since')
   const answer = await api.stream('GET', `${source.path}/logs`, {
-    signal: abort.signal,
+    signal,
     query: {
       details: flags.isOn('details') || !isRaw ? '1' : undefined,
       follow: flags.isOn('follow') ? '1' : undefined,

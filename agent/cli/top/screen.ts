@@ -1,0 +1,257 @@
+// The screen of `agent top`: it takes the terminal over, draws whenever something has come, a key was pressed or the
+// size has changed, and gives the terminal back as it was, however it ends. Only lines that differ are written.
+
+import { Writable } from 'node:stream'
+import type { Figures } from '../../../core/figures/figures.ts'
+import { applyChange, type Overview, type OverviewChange } from '../../../core/status/overview.ts'
+import type { CliIo } from '../cli-io.ts'
+import type { CommandContext } from '../command.ts'
+import { paint } from '../output/colour.ts'
+import { fit, formatServices, type Line, layOut } from './layout.ts'
+import { LogView } from './log-view.ts'
+import {
+  nodeLines,
+  type Order,
+  orders,
+  type Scene,
+  type ServiceLine,
+  serviceLines,
+} from './rows.ts'
+
+export interface ScreenOptions {
+  readonly overview: Overview
+  readonly named: readonly string[]
+  /** '': the tables. */
+  readonly format: string
+  readonly isWhole: boolean
+  readonly figures: AsyncIterable<Figures>
+  readonly changes: AsyncIterable<OverviewChange>
+}
+
+/** The other screen, no cursor, and no wrapping: a character wider than we think must not move the lines below. */
+const takeOver = '\x1b[?1049h\x1b[?25l\x1b[?7l'
+const giveBack = '\x1b[?7h\x1b[?25h\x1b[?1049l'
+const [eraseAll, eraseLine, reverse, plain] = ['\x1b[2J', '\x1b[2K', '\x1b[7m', '\x1b[0m']
+const [ctrlC, escapeKey] = ['\x03', '\x1b']
+/** Behind an escape, what a key with a function sends; else one character. */
+const keyPattern = new RegExp(`${escapeKey}(?:\\[[\\d;]*[@-~]|O.)|.`, 'gsu')
+/** What a terminal is that does not say. */
+const sizeDefault = { columns: 80, rows: 24 }
+const filterCharactersMax = 64
+/** What comes within this is drawn at once. */
+const drawDelayMs = 20
+
+/** Key, without its escape -> by how many rows it moves. */
+const moves: Readonly<Record<string, number>> = {
+  ...{ k: -1, '[A': -1, OA: -1, j: 1, '[B': 1, OB: 1, '[5~': -10, '[6~': 10 },
+  ...{
+    '[H': -Infinity,
+    OH: -Infinity,
+    '[1~': -Infinity,
+    '[F': Infinity,
+    OF: Infinity,
+    '[4~': Infinity,
+  },
+}
+
+/** Resolves when people have had enough. Throws what a stream or a template throws. */
+export async function runScreen(context: CommandContext, options: ScreenOptions): Promise<void> {
+  const { io } = context
+  const screen = new Screen(context, options)
+  const releases = [io.onSignal(() => screen.end()), io.stdout.onResize(() => screen.resized())]
+  try {
+    if (io.stdin.isTty)
+      releases.push(
+        await io.stdin.setRaw(),
+        readKeys(io, (key) => screen.press(key)),
+      )
+    io.stdout.write(takeOver)
+    await screen.run()
+  } finally {
+    screen.end()
+    io.stdout.write(giveBack)
+    for (const release of releases.toReversed()) release()
+  }
+}
+
+function readKeys({ stdin }: CliIo, onKey: (key: string) => void): () => void {
+  const decoder = new TextDecoder()
+  const write = (bytes: Uint8Array, _encoding: string, done: () => void): void => {
+    for (const [key] of decoder.decode(bytes, { stream: true }).matchAll(keyPattern)) onKey(key)
+    done()
+  }
+  return stdin.pipe(new Writable({ write }))
+}
+
+class Screen {
+  readonly #context: CommandContext
+  readonly #options: ScreenOptions
+  readonly #ended = Promise.withResolvers<void>()
+  #isEnded = false
+  #overview: Overview
+  /** When it has come, by this machine's clock. */
+  #overviewAtMs: number
+  #figures: Figures | undefined
+  #order: Order = 'trouble'
+  #filter = ''
+  #isTyping = false
+  /** Absent until somebody moves: the top row, whichever that is. */
+  #selectedId: string | undefined
+  #first = 0
+  #logs: LogView | undefined
+  /** What the terminal shows; undefined: anything. */
+  #drawn: readonly string[] | undefined
+  #isDrawDue = false
+
+  constructor(context: CommandContext, options: ScreenOptions) {
+    this.#context = context
+    this.#options = options
+    this.#overview = options.overview
+    this.#overviewAtMs = context.io.now()
+  }
+
+  async run(): Promise<void> {
+    const followFigures = async (): Promise<void> => {
+      for await (const figures of this.#options.figures) {
+        this.#figures = figures
+        this.#changed()
+      }
+    }
+    const followOverview = async (): Promise<void> => {
+      for await (const change of this.#options.changes) {
+        this.#overview = applyChange(this.#overview, change)
+        this.#overviewAtMs = this.#context.io.now()
+        this.#changed()
+      }
+    }
+    this.#changed()
+    await Promise.race([this.#ended.promise, followFigures(), followOverview()])
+  }
+
+  end(): void {
+    this.#isEnded = true
+    this.#logs?.close()
+    this.#ended.resolve()
+  }
+
+  resized(): void {
+    this.#drawn = undefined
+    this.#changed()
+  }
+
+  press(key: string): void {
+    if (key === ctrlC) this.end()
+    else if (this.#logs !== undefined) this.#pressInLogs(key)
+    else if (this.#isTyping) this.#type(key)
+    else this.#pressInTables(key)
+    this.#changed()
+  }
+
+  #pressInLogs(key: string): void {
+    if (key !== 'q' && key !== escapeKey) return
+    this.#logs?.close()
+    this.#logs = undefined
+  }
+
+  #type(key: string): void {
+    if (key === '\r' || key === escapeKey) this.#isTyping = false
+    if (key === escapeKey) this.#filter = ''
+    else if (key === '\x7f' || key === '\b') this.#filter = this.#filter.slice(0, -1)
+    // No name has others.
+    else if (/^[ -~]$/.test(key)) this.#filter = (this.#filter + key).slice(0, filterCharactersMax)
+  }
+
+  #pressInTables(key: string): void {
+    if (key === 'q') this.end()
+    // What a template makes has no rows to choose from.
+    if (this.#options.format !== '') return
+    const lines = this.#services()
+    const at = this.#placeIn(lines)
+    const [move, chosen] = [moves[key.replace(escapeKey, '')], lines[at]]
+    if (move !== undefined)
+      this.#selectedId = lines[Math.max(0, Math.min(lines.length - 1, at + move))]?.id
+    else if (key === 's') this.#order = orders[orders.indexOf(this.#order) + 1] ?? 'trouble'
+    else if (key === '/') this.#isTyping = true
+    else if (key === escapeKey) this.#filter = ''
+    else if (key === '\r' && chosen !== undefined) {
+      const onChange = (): void => this.#changed()
+      this.#logs = new LogView(this.#context, { ...chosen, onChange, onBug: this.#ended.reject })
+    }
+  }
+
+  /** A terminal that is slow gets the newest, not all. */
+  #changed(): void {
+    if (this.#isDrawDue) return
+    this.#isDrawDue = true
+    const { io } = this.#context
+    const draw = async (): Promise<void> => {
+      await io.sleep(drawDelayMs)
+      await io.stdout.drained()
+      this.#isDrawDue = false
+      if (!this.#isEnded) this.#draw()
+    }
+    draw().catch(this.#ended.reject)
+  }
+
+  #draw(): void {
+    const { io } = this.#context
+    const { columns = sizeDefault.columns, rows = sizeDefault.rows } = io.stdout
+    const hasKeys = io.stdin.isTty && rows > 2
+    const body = this.#body({ columns, rows: hasKeys ? rows - 2 : rows })
+    const keys = hasKeys
+      ? [{ text: '' }, ...fit({ text: this.#keys() }, { columns, isWhole: false })]
+      : []
+    const lines = [...body, ...keys].map(({ text, colour, isSelected }) => {
+      const painted = colour === undefined ? text : paint(io, io.stdout, { text, colour })
+      return isSelected === true && hasKeys ? reverse + painted + plain : painted
+    })
+    let output = this.#drawn === undefined ? eraseAll : ''
+    for (let at = 0; at < rows; at++) {
+      const line = lines[at] ?? ''
+      if (line !== (this.#drawn?.[at] ?? '')) output += `\x1b[${at + 1};1H${eraseLine}${line}`
+    }
+    this.#drawn = lines
+    io.stdout.write(output)
+  }
+
+  #body(size: { readonly columns: number; readonly rows: number }): readonly Line[] {
+    if (this.#logs !== undefined) return this.#logs.lines(size)
+    const { format, isWhole } = this.#options
+    const [scene, services] = [this.#scene(), this.#services()]
+    if (format !== '') {
+      const texts = formatServices(services, { format, isWhole }).trimEnd().split('\n')
+      const lines = texts.map((text) => ({ text: text.replaceAll('\t', '  ') }))
+      return lines.flatMap((line) => fit(line, { ...size, isWhole })).slice(0, size.rows)
+    }
+    const { lines, first } = layOut(scene, {
+      ...{ nodes: nodeLines(scene), services, ...size, isWhole },
+      ...{ selected: this.#placeIn(services), first: this.#first },
+    })
+    this.#first = first
+    return lines
+  }
+
+  #keys(): string {
+    if (this.#logs !== undefined) return 'q back'
+    if (this.#options.format !== '') return 'q quit'
+    if (this.#isTyping) return `/${this.#filter}_   Enter keep   Esc all`
+    const order = this.#order === 'trouble' ? '' : `: ${this.#order}`
+    return `q quit   s sort${order}   Enter logs   / filter${this.#filter === '' ? '' : `: ${this.#filter}`}`
+  }
+
+  #scene(): Scene {
+    const nowMs = this.#overview.NowMs + this.#context.io.now() - this.#overviewAtMs
+    return { overview: this.#overview, figures: this.#figures, named: this.#options.named, nowMs }
+  }
+
+  #services(): readonly ServiceLine[] {
+    return serviceLines(this.#scene(), { order: this.#order, filter: this.#filter })
+  }
+
+  #placeIn(lines: readonly ServiceLine[]): number {
+    return Math.max(
+      0,
+      lines.findIndex(({ id }) => id === this.#selectedId),
+    )
+  }
+}

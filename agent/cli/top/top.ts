@@ -1,0 +1,116 @@
+// top: what nodes and services use. It joins two answers of the agent, the overview and the figures, and prints them
+// once, or follows both on a screen (screen.ts).
+
+import { CodedError } from '../../../core/base/error.ts'
+import type { Figures } from '../../../core/figures/figures.ts'
+import { applyChange, type Overview, type OverviewChange } from '../../../core/status/overview.ts'
+import type { ApiClient } from '../api.ts'
+import { type CommandContext, exitError } from '../command.ts'
+import { readJsonLines } from '../json-lines.ts'
+import { writeLine, writeWarning } from '../messages.ts'
+import { paint } from '../output/colour.ts'
+import { formatServices, layOut } from './layout.ts'
+import { nodeLines, type Scene, serviceLines } from './rows.ts'
+
+/** top */
+export async function showTop(context: CommandContext): Promise<undefined> {
+  const { api, args, flags, io } = context
+  const overview = applyChange(
+    undefined,
+    await explained(api.get<OverviewChange>('/skep/overview')),
+  )
+  const named = [...new Set(args.map((reference) => findService(overview, reference)))]
+  const format = flags.text('format') === 'table' ? '' : flags.text('format')
+  const isWhole = flags.isOn('no-trunc')
+  // A template that is wrong is told before anybody has waited.
+  if (format !== '') formatServices([], { format, isWhole })
+  const path = (...more: readonly string[]): string =>
+    `/skep/figures?${[...named.map((id) => `service=${id}`), ...more].join('&')}`
+  if (io.stdout.isTty && io.env['TERM'] !== 'dumb' && !flags.isOn('no-stream')) {
+    const { runScreen } = await import('./screen.ts')
+    const stop = new AbortController()
+    try {
+      const { signal } = stop
+      const figures = await follow<Figures>(api, { path: path('follow=true'), signal })
+      const changes = await follow<OverviewChange>(api, {
+        path: '/skep/overview?follow=true',
+        signal,
+      })
+      await runScreen(context, { overview, named, format, isWhole, figures, changes })
+    } finally {
+      stop.abort()
+    }
+    return undefined
+  }
+  const figures = await explained(api.get<Figures>(path()))
+  printOnce(context, {
+    scene: { overview, figures, named, nowMs: overview.NowMs },
+    format,
+    isWhole,
+  })
+  return undefined
+}
+
+function printOnce(
+  { io }: CommandContext,
+  what: { readonly scene: Scene; readonly format: string; readonly isWhole: boolean },
+): void {
+  const { scene, format, isWhole } = what
+  const services = serviceLines(scene, { order: 'trouble', filter: '' })
+  if (format !== '') {
+    io.stdout.write(formatServices(services, { format, isWhole }))
+    for (const { Name, Reason } of scene.figures?.Missed ?? []) {
+      writeWarning(io, `the figures of ${Name} are missing: ${Reason}`)
+    }
+    return
+  }
+  const size = { columns: io.stdout.columns ?? Infinity, rows: Infinity }
+  const tables = { nodes: nodeLines(scene), services }
+  for (const { text, colour } of layOut(scene, { ...tables, ...size, isWhole }).lines) {
+    writeLine(io.stdout, colour === undefined ? text : paint(io, io.stdout, { text, colour }))
+  }
+}
+
+/** Its id in the overview; by name, id, or the start of an id. */
+function findService({ Services, Cluster }: Overview, reference: string): string {
+  const exact = Services.find(({ Name }) => Name === reference)
+  const isMeant = (id: string): boolean => id.startsWith(reference) || reference.startsWith(id)
+  const found = exact ? [exact] : Services.filter(({ ID }) => reference !== '' && isMeant(ID))
+  if (found.length > 1) {
+    throw exitError(`service ${reference} is ambiguous (${found.length} matches found)`, 1)
+  }
+  if (found[0] !== undefined) return found[0].ID
+  const where = Cluster.Scope === 'node' ? ' on this node, which knows of no others' : ''
+  throw exitError(`no such service${where}: ${reference}`, 1)
+}
+
+/** The lines of an answer that never ends by itself. Throws unavailable when it does. */
+async function follow<T>(
+  api: ApiClient,
+  { path, signal }: { readonly path: string; readonly signal: AbortSignal },
+): Promise<AsyncIterable<T>> {
+  const { body } = await explained(api.stream('GET', path, { signal }))
+  async function* values(): AsyncGenerator<T, void, void> {
+    try {
+      for await (const { value } of readJsonLines<T>(body)) yield value
+    } catch (error) {
+      if (!(error instanceof CodedError)) throw error
+    }
+    const text = `the agent at ${api.host} has stopped sending figures: it has ended, or has left its cluster`
+    throw new CodedError('unavailable', text)
+  }
+  return values()
+}
+
+/** An older agent leaves our routes to its engine, which has no such page. */
+async function explained<T>(answer: Promise<T>): Promise<T> {
+  try {
+    return await answer
+  } catch (error) {
+    const isUnknown = /page not found|\/skep\/\w+ is not offered/
+    if (!(error instanceof CodedError) || !isUnknown.test(error.message)) throw error
+    const text =
+      'the agent that answers tells no figures: upgrade it ("agent version" shows both sides)'
+    throw new CodedError('not-supported', text)
+  }
+}
