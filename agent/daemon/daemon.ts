@@ -189,6 +189,7 @@ function nodeOptions(
   return {
     ...{ stateFolder, socketPath, clock, log, onFatal, damages },
     ...(markBit === undefined ? {} : { markBit }),
+    diskFolders: [stateFolder, ...(embedded === undefined ? dockerFolders : [])],
     startCpuMs: Math.round(ownCpuMs()),
     configured: {
       listen: config.listenAddress,

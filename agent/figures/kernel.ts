@@ -55,15 +55,20 @@ export class Kernel {
     this.#root = root
   }
 
-  /** The disk is that of this folder. */
-  readNode(diskFolder: string): { readonly capacity: Capacity; readonly amounts: Amounts } {
+  /** The disk is the fullest of those that these folders are on. */
+  readNode(diskFolders: readonly string[]): {
+    readonly capacity: Capacity
+    readonly amounts: Amounts
+  } {
     const stat = readTextIfAny(`${this.#root}/proc/stat`)
     const meminfo = readTextIfAny(`${this.#root}/proc/meminfo`)
     const [total, available] = ['MemTotal', 'MemAvailable'].map((name) => {
       const kilobytes = new RegExp(`^${name}: +(\\d+)`, 'm').exec(meminfo)?.[1]
       return kilobytes === undefined ? undefined : Number(kilobytes) * 1_024
     })
-    const disk = readDisk(diskFolder)
+    const [disk] = diskFolders
+      .flatMap((folder) => readDisk(folder) ?? [])
+      .sort((one, other) => other.usedBytes / other.totalBytes - one.usedBytes / one.totalBytes)
     const cards = readTraffic('self', this.#root).filter(({ name }) => this.#isCard(name))
     return {
       capacity: {
@@ -182,7 +187,8 @@ function readDisk(folder: string): { usedBytes: number; totalBytes: number } | u
   try {
     const { blocks, bfree, bavail, bsize } = statfsSync(folder)
     const usedBytes = (blocks - bfree) * bsize
-    return blocks === 0 ? undefined : { usedBytes, totalBytes: usedBytes + bavail * bsize }
+    const totalBytes = usedBytes + bavail * bsize
+    return usedBytes >= 0 && totalBytes > 0 ? { usedBytes, totalBytes } : undefined
   } catch {
     return undefined
   }

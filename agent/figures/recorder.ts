@@ -4,6 +4,7 @@
 import { defined } from '../../core/base/defined.ts'
 import type { TaskId } from '../../core/base/id.ts'
 import { limits } from '../../core/base/limits.ts'
+import { minuteMs } from '../../core/base/time.ts'
 import { type Trend, trendCodes } from '../../core/figures/curves.ts'
 import { Ledger, type TotalsReport } from '../../core/figures/ledger.ts'
 import {
@@ -15,7 +16,7 @@ import {
   type TaskReading,
   type UsageReport,
 } from '../../core/figures/reading.ts'
-import { type Excerpt, minuteMs, Ring } from '../../core/figures/ring.ts'
+import { type Excerpt, Ring } from '../../core/figures/ring.ts'
 import type { RunningTask } from '../../core/machine/worker.ts'
 import type { PortReport } from '../../core/object/port-report.ts'
 import { shownSlot } from '../../core/object/task.ts'
@@ -28,8 +29,8 @@ export interface RecorderOptions {
   readonly running: () => readonly RunningTask[]
   /** Published ports as this node serves them. */
   readonly ports: () => readonly PortReport[]
-  /** One on the disk of containers. */
-  readonly diskFolder: () => string
+  /** Where state, images and volumes are. */
+  readonly diskFolders: readonly string[]
   readonly clock: Clock
   readonly onFatal: (error: unknown) => void
 }
@@ -165,7 +166,7 @@ export class Recorder {
   }
 
   #readNode(): { readonly capacity: Capacity; readonly node: Counted } {
-    const { capacity, amounts } = this.#kernel.readNode(this.#options.diskFolder())
+    const { capacity, amounts } = this.#kernel.readNode(this.#options.diskFolders)
     const node = { atMs: this.#options.clock.steadyMs(), amounts }
     this.#ledger.takeNode(node)
     return { capacity, node }

@@ -15,6 +15,8 @@ import type { Damages } from '../storage/damage.ts'
 
 export interface NodeOptions {
   readonly stateFolder: string
+  /** That, and where an engine keeps images and volumes: the fullest of their disks is the node's. */
+  readonly diskFolders: readonly string[]
   /** The daemon's own addresses, and which of them its flags have named. */
   readonly configured: Addresses & { readonly given: readonly (keyof Addresses)[] }
   /** A single bit of packets' marks, for published ports. */

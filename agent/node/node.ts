@@ -429,14 +429,14 @@ export class ClusterNode {
   }
 
   #createFigures(): LazyFigures {
-    const { stateFolder, clock, onFatal } = this.#options
+    const { diskFolders, clock, onFatal } = this.#options
     return new LazyFigures({
       ...{ ownId: this.identity.nodeId, streams: this.#services.streams, clock, onFatal },
       hostname: () => this.#worker.description.templateNode().hostname,
       view: () => this.#manager?.machine.view,
       running: () => this.#worker.host.running(),
       ports: () => this.ingress.status(),
-      diskFolder: () => stateFolder,
+      diskFolders,
     })
   }
 

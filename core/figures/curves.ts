@@ -1,6 +1,7 @@
 // Curves: what the rings of several nodes say of one thing, as the points that the API shows. Each excerpt ends when
 // it was asked for, so points of one age are added, whatever the nodes' clocks say.
 
+import { minuteMs } from '../base/time.ts'
 import type { Curves, History, MissedNode, Points } from './figures.ts'
 import {
   absentCode,
@@ -12,7 +13,7 @@ import {
   plus,
   rounded,
 } from './measure.ts'
-import { dayPoints, type Excerpt, hourPoints, minuteMs, minutesPerDayPoint } from './ring.ts'
+import { dayPoints, type Excerpt, hourPoints, minutesPerDayPoint } from './ring.ts'
 
 export const trendPoints = 48
 const dayPointsPerTrendPoint = dayPoints / trendPoints

@@ -49,7 +49,7 @@ export interface NodeFigures extends Usage {
   readonly Name: string
   readonly Cpus: number
   readonly MemoryTotal: number
-  /** Bytes in use on the disk of its containers, and those with the free ones: `Disk / DiskTotal` is `df`'s share. */
+  /** Bytes in use on its fullest disk of state and images, and those with the free ones: `Disk / DiskTotal` is `df`'s share. */
   readonly Disk?: number
   readonly DiskTotal?: number
   /** Tasks whose containers run there. */

@@ -6,6 +6,7 @@
 // Minutes are numbered as they pass, and no date is kept: a point has an age, and whoever asks makes a time of it.
 
 import { limits } from '../base/limits.ts'
+import { minuteMs } from '../base/time.ts'
 import type { Collected } from './ledger.ts'
 import {
   type Amounts,
@@ -17,7 +18,6 @@ import {
   measures,
 } from './measure.ts'
 
-export const minuteMs = 60_000
 export const hourPoints = 60
 export const dayPoints = 288
 export const minutesPerDayPoint = 5
