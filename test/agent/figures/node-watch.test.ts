@@ -1,0 +1,57 @@
+// How long a node is waited for, in virtual time, and what is said of one that does not answer as it should.
+
+import t from 'tap'
+import { NodeWatch } from '../../../agent/figures/node-watch.ts'
+import { CodedError } from '../../../core/base/error.ts'
+import { testClock } from './clock.ts'
+
+/** A node that sends a report after each of these pauses, in each attempt, and then nothing. */
+function watchOf(pausesMs: readonly number[], error?: Error) {
+  const clock = testClock()
+  async function* reports(): AsyncGenerator<number> {
+    for (const [at, ms] of pausesMs.entries()) yield clock.sleep(ms).then(() => at)
+    if (error !== undefined) throw error
+    await new Promise(() => undefined)
+  }
+  return { clock, watch: new NodeWatch({ reports, clock, everyMs: 2_000 }) }
+}
+
+t.test('a node is waited for five seconds, also if asking it never ends', async (t) => {
+  const { clock, watch } = watchOf([])
+  await clock.pass(4_999)
+  t.same(watch.answer, { reason: 'no answer yet' })
+  await clock.pass(1)
+  await watch.settled
+  t.same(watch.answer, { reason: 'no answer for 5 s' })
+})
+
+t.test(
+  'figures that are five seconds old give way to the reason, until there are new ones',
+  async (t) => {
+    const { clock, watch } = watchOf([1_000, 2_000])
+    await clock.pass(7_999)
+    t.same(watch.answer, { report: 1 })
+    await clock.pass(1)
+    watch.resume()
+    await clock.pass(999)
+    t.same(watch.answer, { reason: 'no answer for 5 s' })
+    await clock.pass(1)
+    t.same(watch.answer, { report: 0 })
+  },
+)
+
+const faults = [
+  [Array(50).fill(1), undefined, 'it sends figures faster than it was asked to'],
+  [[], new CodedError('unimplemented', 'no'), 'its agent is too old to tell figures: upgrade it'],
+  [[], new CodedError('bad-request', 'field x'), 'its answer cannot be read: field x'],
+  [[], new CodedError('internal', `\x1b[2J${'x'.repeat(999)}`), ` [2J${'x'.repeat(296)}`],
+] as const
+
+for (const [pausesMs, error, reason] of faults) {
+  t.test(`given up: ${reason.slice(0, 50)}`, async (t) => {
+    const { clock, watch } = watchOf(pausesMs, error)
+    await clock.pass(100)
+    t.same(watch.answer, { reason })
+    t.equal(clock.countTimers(), 0)
+  })
+}

@@ -1,0 +1,126 @@
+// Counters of containers that come and go, as those of slots and services; and rates between two readings.
+
+import t from 'tap'
+import { asId, type TaskId } from '../../../core/base/id.ts'
+import { Ledger } from '../../../core/figures/ledger.ts'
+import type { Amounts } from '../../../core/figures/measure.ts'
+import { type Reading, reportBetween, type TaskReading } from '../../../core/figures/reading.ts'
+
+const capacity = { cpus: 4, memoryBytes: 8e9 }
+
+function task(id: string, amounts: Amounts, more: Partial<TaskReading> = {}): TaskReading {
+  return {
+    id: asId<TaskId>(id),
+    pid: 7,
+    service: 'web',
+    slot: 1,
+    isFresh: true,
+    atMs: 0,
+    amounts,
+    ...more,
+  }
+}
+
+function reading(tasks: readonly TaskReading[], amounts: Amounts = {}, atMs = 0): Reading {
+  return { capacity, node: { atMs, amounts }, tasks: tasks.map((one) => ({ ...one, atMs })) }
+}
+
+function take(ledger: Ledger, all: Reading): Reading {
+  ledger.takeNode(all.node)
+  for (const one of all.tasks) ledger.takeTask(one)
+  ledger.closeReading(all)
+  return all
+}
+
+const cases: readonly {
+  name: string
+  readings: readonly (readonly TaskReading[])[]
+  want: Amounts
+}[] = [
+  {
+    name: 'a task that takes the place of another adds all that it has counted',
+    readings: [[task('a', { Cpu: 50 })], [task('a', { Cpu: 60 })], [task('b', { Cpu: 3 })]],
+    want: { Cpu: 63 },
+  },
+  {
+    name: 'so does a container that is started again',
+    readings: [[task('a', { Cpu: 50 })], [task('a', { Cpu: 2 }, { pid: 8 })]],
+    want: { Cpu: 52 },
+  },
+  {
+    name: 'what one has counted before this agent has found it is of no known time',
+    readings: [500, 504].map((Cpu) => [task('a', { Cpu }, { isFresh: false })]),
+    want: { Cpu: 4 },
+  },
+  {
+    name: 'a counter that cannot be read once is not counted again from 0',
+    readings: [{ Cpu: 50 }, {}, { Cpu: 51 }].map((amounts) => [task('a', amounts)]),
+    want: { Cpu: 51 },
+  },
+  {
+    name: 'a sum that falls, as when an interface goes, takes nothing away',
+    readings: [100, 40, 45].map((Sent) => [task('a', { Sent })]),
+    want: { Sent: 105 },
+  },
+  {
+    name: 'memory is the highest sum of tasks that ran together',
+    readings: [
+      [task('a', { Memory: 5 })],
+      [task('a', { Memory: 4 }), task('b', { Memory: 3 })],
+      [task('b', { Memory: 6 })],
+    ],
+    want: { Memory: 7 },
+  },
+]
+
+for (const { name, readings, want } of cases) {
+  t.test(name, async (t) => {
+    const ledger = new Ledger()
+    for (const tasks of readings) take(ledger, reading(tasks))
+    t.same([...ledger.collect().services], [['web', want]])
+    t.same([...ledger.collect().services], [], 'it is collected once')
+  })
+}
+
+t.test(
+  'a slot has one total for all its tasks, which stays for some minutes after the last',
+  async (t) => {
+    const ledger = new Ledger()
+    const slotsAfter = (all: Reading) => ledger.totals(take(ledger, all)).slots
+    take(ledger, reading([task('a', { Cpu: 5, Memory: 9 })]))
+    ledger.collect()
+    const both = [task('a', { Cpu: 6, Memory: 2 }), task('b', { Cpu: 1, Memory: 3 })]
+    t.same(slotsAfter(reading(both)), [{ service: 'web', slot: 1, totals: { Cpu: 7, Memory: 5 } }])
+    t.same(slotsAfter(reading([], {}, 9 * 60_000)), [
+      { service: 'web', slot: 1, totals: { Cpu: 7 } },
+    ])
+    t.same(slotsAfter(reading([], {}, 11 * 60_000)), [])
+  },
+)
+
+t.test(
+  'a node counts from its first reading, and keeps its highest memory for the history',
+  async (t) => {
+    const ledger = new Ledger()
+    take(ledger, reading([], { Cpu: 1_000, Memory: 9 }))
+    const last = take(ledger, reading([], { Cpu: 1_002, Memory: 4 }))
+    t.same(ledger.collect().node, { Cpu: 2, Memory: 9 })
+    t.same(ledger.totals(last).node, { Cpu: 2, Memory: 4 })
+  },
+)
+
+t.test('rates are by the second, and a new task has none yet', async (t) => {
+  const before = reading([task('a', { Cpu: 1, Memory: 1 })], { Sent: 100 }, 1_000)
+  const now = reading(
+    [task('a', { Cpu: 2, Memory: 5 }), task('b', { Cpu: 9, Memory: 7 })],
+    { Sent: 500 },
+    3_000,
+  )
+  t.same(reportBetween(before, now), {
+    ...{ capacity, node: { Sent: 200 } },
+    tasks: [
+      { id: 'a', usage: { Cpu: 0.5, Memory: 5 } },
+      { id: 'b', usage: { Memory: 7 } },
+    ],
+  })
+})
