@@ -72,6 +72,8 @@ function judgeRestart({ row }: ServiceStanding): Verdict {
 
 function judgeRollback({ row }: ServiceStanding): Verdict {
   if (row.PreviousImage === undefined) return refuse(`${row.Name} has nothing to go back to.`)
+  const loss = lossByScaling(row, row.PreviousReplicas ?? row.Desired)
+  if (loss !== undefined) return loss
   const goal =
     row.PreviousImage === row.Image
       ? 'the settings and the number of tasks before the last change, with the same image'

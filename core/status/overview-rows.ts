@@ -75,6 +75,9 @@ function serviceRow(view: View, service: Service, slots: readonly TaskSlot[]): S
   return {
     ...{ ID: shortId(id), Name: spec.name, Mode: spec.mode.type, Image: imageOf(spec.task) },
     ...(previousSpec === undefined ? {} : { PreviousImage: imageOf(previousSpec.task) }),
+    ...(previousSpec?.mode.type === 'replicated'
+      ? { PreviousReplicas: previousSpec.mode.replicas }
+      : {}),
     ...{ Running: running, Desired: desired },
     ...(job === undefined ? {} : { Completed: completed }),
     ...(limitBytes === 0 ? {} : { MemoryLimitBytes: limitBytes }),

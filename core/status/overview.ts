@@ -71,6 +71,8 @@ export interface ServiceRow {
   readonly Image: string
   /** The image that `service rollback` goes to, which may be the same; absent: it has nowhere to go. */
   readonly PreviousImage?: string
+  /** The replicas that it goes to, of a replicated service. */
+  readonly PreviousReplicas?: number
   /** As `service ls` counts them. Of a replicated service `Desired` is its replicas. */
   readonly Running: number
   readonly Desired: number

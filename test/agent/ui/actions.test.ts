@@ -43,6 +43,18 @@ const cases: readonly (Plan & { name: string; action: Action; want: RegExp })[] 
     action: rollback,
     want: /^Run: Back to web:1/,
   },
+  {
+    name: 'a rollback to no task',
+    service: { PreviousImage: 'web:1', PreviousReplicas: 0 },
+    action: rollback,
+    want: /^no Run: The last task/,
+  },
+  {
+    name: 'a rollback that leaves a volume behind',
+    service: { PreviousImage: 'web:1', PreviousReplicas: 1, HasVolume: true },
+    action: rollback,
+    want: /^no Run: A task that ends leaves its volume/,
+  },
   { name: 'a rollback needs a past', action: rollback, want: /^no Run/ },
   {
     name: 'a drain',

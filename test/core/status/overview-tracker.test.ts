@@ -102,6 +102,7 @@ t.test('an update counts its slots, and old tasks have their image', async (t) =
   t.match(row, {
     Image: 'slow:100',
     PreviousImage: 'good',
+    PreviousReplicas: 3,
     Update: { State: 'updating', Done: 1, Total: 3 },
   })
   t.same(
