@@ -113,6 +113,7 @@ export async function streamEvents(call: EngineRequestContext): Promise<void> {
   const send = (action: string, { config }: Container, more: Readonly<Record<string, string>>) => {
     const isWanted =
       matchesExactly(filters, 'type', 'container') &&
+      matchesExactly(filters, 'scope', 'local') &&
       // `health_status` stands for `health_status: healthy` and the others.
       (matchesExactly(filters, 'event', action) ||
         matchesExactly(filters, 'event', action.replace(/: .*/, ''))) &&

@@ -421,6 +421,10 @@ await t.test('a paused container is told from others, and can be stopped', async
 })
 
 await t.test('events tell whether it is healthy', async (t) => {
+  const ofSwarm = lab
+    .host(0)
+    .start('swarm-events', ['docker', '--host', agent.url, 'events', '--filter', 'scope=swarm'])
+  t.teardown(() => ofSwarm.stop())
   const listener = lab
     .host(0)
     .start('events', [
@@ -442,6 +446,7 @@ await t.test('events tell whether it is healthy', async (t) => {
   await awaitWords('health_status: unhealthy well\n')
   await must('rm', '--force', 'well')
   await awaitWords('die well\n')
+  t.notMatch(ofSwarm.log(), 'well', 'those of containers are local')
 })
 
 await t.test('limits are changed while it runs', async (t) => {
