@@ -108,7 +108,10 @@ export class Ring {
 class Track {
   /** The number of the last minute that was written. */
   newest = -1
-  readonly #codes: Partial<Record<Measure, Uint16Array>> = {}
+  /** Those that it has ever had, in the order of their codes. */
+  #measures: readonly Measure[] = []
+  /** One array for all: each would cost a third more than its bytes. */
+  #codes = new Uint16Array(0)
   /** A service uses nothing in a minute without figures; a node does, and nobody has looked. */
   readonly #isHoleIdle: boolean
 
@@ -118,11 +121,9 @@ class Track {
 
   write(span: { readonly last: number; readonly minutes: number }, amounts: Amounts): void {
     const { last, minutes } = span
-    for (const measure of measures) {
-      const amount = amounts[measure]
-      if (amount !== undefined) this.#codes[measure] ??= new Uint16Array(hourPoints + dayPoints)
-      const codes = this.#codes[measure]
-      if (codes === undefined) continue
+    this.#makeRoom(amounts)
+    for (const measure of this.#measures) {
+      const [amount, codes] = [amounts[measure], this.#codesOf(measure)]
       const share = amount === undefined || isLevel(measure) ? amount : amount / minutes
       const first = isLevel(measure) ? last : last - minutes + 1
       // From where it was left: what the ring has there is a day old.
@@ -139,9 +140,8 @@ class Track {
   read(minute: number): Codes {
     const pointOf = (one: number): number => Math.floor(one / minutesPerDayPoint)
     const read: Partial<Record<Measure, Uint16Array>> = {}
-    for (const measure of measures) {
-      const codes = this.#codes[measure]
-      if (codes === undefined) continue
+    for (const measure of this.#measures) {
+      const codes = this.#codesOf(measure)
       const all = new Uint16Array(codes.length)
       all.set(unroll(codes.subarray(0, hourPoints), { newest: this.newest, now: minute }))
       const day = { newest: pointOf(this.newest), now: pointOf(minute) }
@@ -149,6 +149,20 @@ class Track {
       read[measure] = all
     }
     return read
+  }
+
+  #makeRoom(amounts: Amounts): void {
+    const added = measures.filter((one) => one in amounts && !this.#measures.includes(one))
+    if (added.length === 0) return
+    this.#measures = this.#measures.concat(added)
+    const codes = new Uint16Array(this.#measures.length * (hourPoints + dayPoints))
+    codes.set(this.#codes)
+    this.#codes = codes
+  }
+
+  #codesOf(measure: Measure): Uint16Array {
+    const first = this.#measures.indexOf(measure) * (hourPoints + dayPoints)
+    return this.#codes.subarray(first, first + hourPoints + dayPoints)
   }
 
   /** Of the five minutes that this one is in, as far as they have come. */
