@@ -15,6 +15,7 @@ import {
   type NamedNode,
   trendsOf,
 } from '../../core/figures/summary.ts'
+import { hasLeft, type Node } from '../../core/object/node.ts'
 import type { Task } from '../../core/object/task.ts'
 import { trafficProfileLabel } from '../../core/object/traffic-profile.ts'
 import { shortId } from '../../core/status/overview.ts'
@@ -100,10 +101,10 @@ export class ClusterFigures {
   async nodeHistory(reference: string, signal: AbortSignal): Promise<History> {
     const view = this.#view()
     const meant = reference === 'self' ? this.#options.ownId : reference
-    const id = view === undefined ? meant : findNode(view, meant).id
-    const nodes = this.#nodes().filter(
-      (node) => node.id === id || (!view && [node.name, shortId(node.id)].includes(id)),
-    )
+    const nodes =
+      view === undefined
+        ? this.#nodes().filter(({ id, name }) => [id, shortId(id), name].includes(meant))
+        : [this.#known(findNode(view, meant))]
     if (nodes.length > 0) return this.#history({ nodes, signal })
     const text = `node ${reference} not found: this node is no manager, and knows of itself alone`
     throw new CodedError('not-found', text)
@@ -252,10 +253,13 @@ export class ClusterFigures {
     const { ownId, hostname } = this.#options
     const all = this.#view()?.all('node')
     if (all === undefined) return [{ id: ownId, name: hostname(), isDown: false }]
-    return all.map(({ id, description, status }) => ({
-      ...{ id, name: description?.hostname ?? id },
-      isDown: status.state === 'down' && id !== ownId,
-    }))
+    // Nobody misses one that has said good-bye.
+    return all.filter((node) => !hasLeft(node)).map((node) => this.#known(node))
+  }
+
+  #known({ id, description, status }: Node): KnownNode {
+    const isDown = status.state === 'down' && id !== this.#options.ownId
+    return { id, name: description?.hostname ?? id, isDown }
   }
 
   /** Name -> id. */

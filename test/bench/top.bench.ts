@@ -159,19 +159,23 @@ async function meteredLink(lab: Lab): Promise<readonly Figure[]> {
       []
     return Number(counts[0]) + Number(counts[8])
   }
-  const rate = async (seconds: number): Promise<number> => {
-    await sleep(4_000)
-    const before = bytes()
-    await sleep(seconds * 1_000)
-    return (bytes() - before) / seconds
+  /** The median of three rounds: connections are made once, and so are sessions. */
+  const rate = async (): Promise<number> => {
+    const rates: number[] = []
+    while (rates.length < 3) {
+      const before = bytes()
+      await sleep(10_000)
+      rates.push((bytes() - before) / 10)
+    }
+    return median(rates)
   }
-  const alone = await rate(20)
+  const alone = await rate()
   const path = '/skep/figures?follow=true'
   const look = request({ socketPath: manager.socket, path }, (answer) =>
     answer.on('error', () => undefined).resume(),
   )
   look.end()
-  const watched = await rate(30)
+  const watched = await rate()
   look.destroy()
   return [
     { what: 'metered node of 20 tasks, bytes with headers', value: alone, unit: '/s' },

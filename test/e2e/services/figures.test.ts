@@ -232,7 +232,7 @@ t.test('in a terminal top follows keys and sizes, and gives it back as it was', 
   await tmux('resize-window', '-x', '42', '-y', '12')
   await shows(/^NODE +STATUS +CPU +MEMORY$/m)
   await tmux('send-keys', '/', 'b', 'u', 'Enter')
-  t.notMatch(await shows(/\/ filter…/), /^web/m)
+  t.notMatch(await shows(/\/ filter:/), /^web/m)
   await tmux('send-keys', 'Enter')
   await shows(/^Logs of burner.*\| burnt/s)
   t.notMatch(await tmux('display', '-p', '#{pane_title}'), /title/, 'a log line is text')
@@ -270,6 +270,7 @@ t.test(
       stderr: /tells no figures: upgrade it/,
     })
     await old.mustCli('swarm', 'leave')
+    await awaitFigures('', ({ Missed }) => Missed.length === 0)
     await manager.mustCli('node', 'rm', '--force', 'n3')
     await old.stop()
   },
