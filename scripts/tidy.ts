@@ -269,6 +269,10 @@ const banned: readonly { readonly pattern: RegExp; readonly why: string }[] = [
   { pattern: /\bexport \*/, why: 'no export *: a name is found by one grep' },
   { pattern: /\b(as|:) any\b|<any>/, why: 'no any' },
   { pattern: /\b(t|test)\.only\b/, why: 'a test that runs alone hides the others' },
+  {
+    pattern: /\bt\.testdir\b/,
+    why: 'it is named after all files of a batch, too long; use scratchFolder',
+  },
 ]
 
 /** What makes markup out of strings. The page may not even name it: there a name or a line of a log stays text. */

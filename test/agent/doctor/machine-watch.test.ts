@@ -5,6 +5,7 @@ import { rmSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import t from 'tap'
 import { createMachineWatch, nextFullDisk } from '../../../agent/doctor/machine-watch.ts'
+import { scratchFolder } from '../../support/scratch.ts'
 
 t.test('a disk is full from 90 % until below 85 %, and small moves are not told', async (t) => {
   const table = [
@@ -28,7 +29,7 @@ t.test(
   'a real disk that fills and empties',
   { skip: process.getuid?.() !== 0 && 'needs root' },
   async (t) => {
-    const folder = t.testdir()
+    const folder = scratchFolder(t)
     t.equal(spawnSync('mount', ['-t', 'tmpfs', '-o', 'size=10m', 'tmpfs', folder]).status, 0)
     try {
       let steadyMs = 0

@@ -12,6 +12,7 @@ import { encodeText } from '../../../core/base/text.ts'
 import type { AlertMessage } from '../../../core/object/alert.ts'
 import { testAuthority, testServer } from '../../support/certificates.ts'
 import { manualClock } from '../../support/memory-net.ts'
+import { scratchFolder } from '../../support/scratch.ts'
 
 t.setTimeout(120_000)
 
@@ -121,7 +122,7 @@ t.test('HTTPS is told once its root is trusted, and the reason has no host', asy
     t,
     createSecureServer(testServer, (_, response) => response.end()),
   )
-  const certificatesFolder = t.testdir()
+  const certificatesFolder = scratchFolder(t)
   const { tell } = open(t, { certificatesFolder })
   const reason =
     'its certificate is not trusted; put its root into /etc/docker/certs.d/HOST:PORT/ca.crt'
