@@ -153,6 +153,14 @@ async function useVolumes(t: Test, name: string): Promise<void> {
   const list = await cluster.must(1, 'volume', 'ls', '--filter', `name=${name}-data`)
   t.match(list, /n1 +In use by .*\n.* n2 +In use by .*\n.* n3 +In use by .*\n.* n4 +In use by/)
   await cluster.must(0, 'service', 'rm', `${name}-db`)
+  // Its containers end a moment later, and are not to be counted among those that run on.
+  const path = `/containers/json?all=true&filters=${encodeURIComponent(JSON.stringify({ name: [`${name}-db`] }))}`
+  for (const agent of cluster.agents) {
+    await waitFor(
+      { what: `the end of ${name}-db`, timeoutMs: 60_000 },
+      async () => JSON.stringify(await agent.json({ path })) === '[]',
+    )
+  }
 }
 
 await t.test('newer managers and workers under a released leader', { skip }, async (t) => {

@@ -175,8 +175,11 @@ t.test('scaled, updated and removed, it leaves nothing', async (t) => {
   await one.mustCli('service', 'rm', 'web', 'asker', 'door')
   for (const agent of [one, two]) {
     await waitFor({ what: 'no container', timeoutMs: 60_000 }, () => pidsOf(agent, '').length === 0)
-    const links = await agent.host.run(['ip', '-o', 'link'])
-    t.notMatch(links.stdout, /\bsv[0-9a-f]{11}/)
+    // The kernel takes a veth away with its namespace, in its own time.
+    const gone = waitFor({ what: 'no veth', timeoutMs: 30_000 }, async () => {
+      return !/\bsv[0-9a-f]{11}/.test((await agent.host.run(['ip', '-o', 'link'])).stdout)
+    })
+    await t.resolves(gone)
   }
   await one.mustCli('network', 'rm', 'comb')
 })
