@@ -44,7 +44,8 @@ t.test('service logs show all nodes in order of time, on any manager', async (t)
   t.same((await cluster.must(2, ...newest)).split('\n'), all.split('\n').slice(-7), 'of them all')
   t.equal((await dockerAt(0, ...newest)).split('\n').length, 7)
   const since = times[7] ?? ''
-  const later = all.split('\n').filter((line) => line >= since)
+  // It counts in milliseconds, and two nodes may have written in one.
+  const later = all.split('\n').filter((line) => line >= since.slice(0, 23))
   const ask = ['service', 'logs', '--timestamps', '--since', since, 'talk']
   t.same((await cluster.must(2, ...ask)).split('\n'), later, 'of all nodes, from then on')
   t.same((await dockerAt(0, ...ask)).split('\n').length, later.length)
