@@ -22,6 +22,8 @@ export type Middlewares = ReadonlyMap<string, Effects & { readonly chain?: reado
 
 /** Of one router, those in chains included: a chain may name itself. */
 const middlewaresMax = 50
+/** A redirect with one of these in its name may lead to a login. */
+const guardWords = /auth|sso|log-?in|sign-?in|oidc|openid|saml|ldap|keycloak|allow|whitelist/
 
 /** A name that two services define differently means nothing, as with Traefik. */
 export function collectMiddlewares(services: readonly TraefikLabels[]): Middlewares {
@@ -98,9 +100,7 @@ function lookUp(
   const defined = middlewares.get(name)
   if (defined !== undefined) return defined
   // It is taken at its word, unless its name has another word too.
-  if (name.includes('redirect') && !/auth|sso|login|allow|whitelist/.test(name)) {
-    return { isRedirected: true }
-  }
+  if (name.includes('redirect') && !guardWords.test(name)) return { isRedirected: true }
   return { fault: refusal(`middleware ${shown(reference)} is defined in no service's labels`) }
 }
 

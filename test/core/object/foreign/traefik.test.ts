@@ -183,6 +183,9 @@ t.test('middlewares', async (t) => {
       /is forwardauth/,
     ],
     ['a redirect to a login', [router('R.r.middlewares=oauth-redirect@file')], [], /defined in no/],
+    ['one to OIDC', [router('R.r.middlewares=oidc-redirect@file')], [], /defined in no/],
+    ['one to SAML', [router('R.r.middlewares=redirect-saml@file')], [], /defined in no/],
+    ['one to Keycloak', [router('R.r.middlewares=keycloak-redirect@file')], [], /defined in no/],
     [
       'a redirect to HTTP',
       [using('M.m.redirectscheme.scheme=http')],
