@@ -9,15 +9,11 @@
 
 import { equal } from '../base/equal.ts'
 import type { NodeId } from '../base/id.ts'
+import { wildcardOver } from '../object/host-name.ts'
 import type { Node } from '../object/node.ts'
 import { offlineLabel, offlineSecretsLabel, versionLabel } from '../object/secret.ts'
 import { type Constraint, matchesNode, parseConstraints } from '../spec/constraint.ts'
-import {
-  accountThumbprint,
-  certificateFor,
-  isOrdered,
-  wildcardOver,
-} from '../store/certificates.ts'
+import { accountThumbprint, certificateFor, isOrdered } from '../store/certificates.ts'
 import type { Applied } from '../store/change.ts'
 import {
   type Host,

@@ -109,6 +109,12 @@ const privateNetworks = [
   ...['::/3', '4000::/2', '8000::/1'],
 ].flatMap((text) => parseCidr(text) ?? [])
 
+/** The one wildcard that can cover the name (RFC 6125, 6.4.3); '' for a name of one label. */
+export function wildcardOver(name: string): string {
+  const dot = name.indexOf('.')
+  return dot < 0 ? '' : `*${name.slice(dot)}`
+}
+
 /** True if no public authority gives a certificate for it. */
 export function isPrivateName(name: string): boolean {
   const ip = parseIp(name)

@@ -3,6 +3,7 @@
 
 import { equal } from '../base/equal.ts'
 import type { Certificate, KeyedChain } from '../object/certificate.ts'
+import { wildcardOver } from '../object/host-name.ts'
 import { type Host, hostsOf, nodesOfHost } from './hosts.ts'
 import type { View } from './view.ts'
 
@@ -51,12 +52,6 @@ export function wildcardFor(view: View, host: Host): Host | undefined {
   const allowed = nodesOfHost(wildcard)
   const isShared = allowed.length === 0 || equal(allowed, nodesOfHost(host))
   return isShared ? wildcard : undefined
-}
-
-/** The one wildcard that can cover the name (RFC 6125, 6.4.3); '' for a name of one label. */
-export function wildcardOver(name: string): string {
-  const dot = name.indexOf('.')
-  return dot < 0 ? '' : `*${name.slice(dot)}`
 }
 
 /** True if the name's certificates come from an authority: nodes answer its http-01 challenges. */

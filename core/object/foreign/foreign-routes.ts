@@ -9,6 +9,7 @@ import type { ServiceId } from '../../base/id.ts'
 import { limits } from '../../base/limits.ts'
 import type { HostLabels } from '../cluster.ts'
 import { formatRoute, hasHostLabel, hostLabel, hostRoutesOf } from '../host-labels.ts'
+import { wildcardOver } from '../host-name.ts'
 import type { HostRoute, HttpsMode } from '../host-route.ts'
 import type { Labels } from '../meta.ts'
 import { nodeNetworkOf } from '../network.ts'
@@ -105,7 +106,7 @@ function settleAll(
     ({ isGlobal, service }) => (isGlobal ? 'all' : service),
   )
   const names = [...byName.keys()].filter((name) => name !== undefined)
-  const below = Map.groupBy(names, wildcardOf)
+  const below = Map.groupBy(names, wildcardOver)
   const routes: Routed[] = []
   let nameCount = own.size
   const ownCount = [...own.values()].flat().length
@@ -132,11 +133,6 @@ function settleAll(
     routes.push(...settled)
   }
   return routes
-}
-
-/** The wildcard that covers it. */
-function wildcardOf(name: string): string {
-  return name.replace(/^[^.]+/, '*')
 }
 
 function whyFull(counts: Record<'claims' | 'names' | 'routes', number>): string | undefined {
@@ -290,7 +286,7 @@ function merge(
 function sentenceOf(entry: Entry, own: ReadonlyMap<string, readonly Routed[]>): string | undefined {
   const { title, name = '', prefix, why, service } = entry
   if (why === undefined) return undefined
-  const ours = own.get(name) ?? own.get(wildcardOf(name)) ?? []
+  const ours = own.get(name) ?? own.get(wildcardOver(name)) ?? []
   const [taker] = ours
     .filter(({ route }) => route.path === '/' || `${prefix}/`.startsWith(`${route.path}/`))
     .sort((a, b) => b.route.path.length - a.route.path.length)
