@@ -1,22 +1,19 @@
-// The programs that ours is measured beside, as Debian 13 has them: a root folder for the hosts of a lab.
+// The programs that ours is measured beside, in the newest release that Debian has that day: a root folder for
+// the hosts of a lab.
 
 import { rootFolder } from '../../scripts/root-folder.ts'
 import type { Host } from '../support/lab.ts'
 
 const packages = [
-  'haproxy',
-  'caddy',
-  'nginx-light',
-  'nghttp2-client',
-  'iproute2',
-  'procps',
-  'curl',
-  'libatomic1',
+  ...['haproxy', 'caddy', 'nginx-light', 'libnginx-mod-stream', 'wireguard-go', 'nebula'],
+  // What sets them up and puts them under load.
+  ...['wireguard-tools', 'nghttp2-client', 'wrk', 'iputils-ping', 'iproute2', 'procps', 'curl'],
+  'libatomic1', // For the pinned Node.
 ]
 
 /** For `openLab`; built if need be, which takes minutes. */
 export function rivalsRoot(): Promise<string> {
-  return rootFolder({ release: 'trixie', packages })
+  return rootFolder({ release: 'forky', packages })
 }
 
 /** "haproxy 3.0.11-1, caddy 2.6.2-12", as that host has them. */
