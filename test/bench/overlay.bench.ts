@@ -1,234 +1,248 @@
-// What the overlay's data plane carries, sealed, between two hosts on one switch: beside a bare veth
-// and the kernel's VXLAN, which seals nothing. Streams of one and four flows in both directions, a
-// flood of 64-byte datagrams, pings. Each round measures all of them in turn, so that what else the
-// machine does weighs on all alike; shown are medians.
+// What the overlay's data plane carries, sealed, between two hosts on one switch, what that costs, and how long a ping
+// takes: beside the kernel's VXLAN, which seals nothing, wireguard-go and nebula. A bare loop of the plane's system calls,
+// with the cipher and without, shows what no program of this kind gets below. Each round measures all of them in turn,
+// so that what else the machine does weighs on all alike; shown are medians.
 //
-//   n1, n2: the plane as it is (UDP, bulk by TCP beside it), VXLAN, bare
+//   n1, n2: the plane as it is (UDP, bulk by TCP beside it), and all of overlay-rivals.ts
 //   n3, n4: by UDP alone (TCP is blocked)      n5, n6: by TCP alone (UDP is blocked)
 //
 // The switch is like a wire: hosts hand it 64 KB at once, as to any card, packets of 1,500 bytes cross
 // it, and the receiver gathers them (GRO). Between namespaces the kernel would hand over 64 KB by a
 // pointer, which no wire does and which flatters who does not copy; one flow is shown for that, too.
 //
-// Run alone: node test/bench/overlay.bench.ts [ROUNDS]
+// CPU is that of the whole machine, which must be idle otherwise: both hosts with their kernels, sender and receiver.
+//
+// Run alone: node test/bench/overlay.bench.ts [ROUNDS] [ping | flow | more]
 
 import { spawnSync } from 'node:child_process'
-import { type Lab, openLab } from '../support/lab.ts'
+import { rmSync } from 'node:fs'
+import { join } from 'node:path'
+import { installMissing } from '../../scripts/packages.ts'
+import { Daemon, tail } from '../support/daemon.ts'
+import { openLab } from '../support/lab.ts'
 import { introduce, startLoad, TestPlane, waitForPaths } from '../support/planes.ts'
-import { type Figure, median, printFigures } from './figures.ts'
+import { type Budget, type Figure, median, printFigures, type Unit } from './figures.ts'
+import {
+  type Ends,
+  startBareLoop,
+  startNebula,
+  startVxlan,
+  startWireguard,
+} from './overlay-rivals.ts'
+import { rivalsRoot, versionsOf } from './rivals.ts'
 
 const seconds = 1
-const pings = 1_000
 const rounds = Number(process.argv[2] ?? 3)
+const onlyPart = process.argv[3]
 
-/** Two namespaces with a way between them. */
-interface Pair {
-  readonly name: string
-  readonly from: { readonly namespace: string; readonly address: string }
-  readonly to: { readonly namespace: string; readonly address: string }
-  readonly planes: readonly TestPlane[]
+const [plane, udpAlone, tcpAlone] = ['plane', 'plane, UDP alone', 'plane, TCP alone']
+const [vxlan, wireguard, nebula] = ['kernel VXLAN', 'wireguard-go', 'nebula']
+const [sealedLoop, clearLoop] = ['bare loop', 'bare loop without cipher']
+const rivals = [vxlan, wireguard, nebula]
+const loops = [sealedLoop, clearLoop]
+
+/** The figures, in the order in which they are printed. */
+const rows = {
+  one: ['TCP, 1 flow', 'Gbit/s'],
+  cpu: ['CPU a Gbit', 'ms'],
+  paced: ['TCP, 1 flow, paced by bbr', 'Gbit/s'],
+  pacedCpu: ['CPU a Gbit, paced by bbr', 'ms'],
+  p50: ['ping back to back', 'us'],
+  p99: ['ping back to back, p99', 'us'],
+  lone: ['ping every 20 ms', 'us'],
+  first: ['ping every 20 ms, before any other traffic', 'us'],
+  four: ['TCP, 4 flows', 'Gbit/s'],
+  uncut: ['TCP, 1 flow, nothing cut', 'Gbit/s'],
+  uncutCpu: ['CPU a Gbit, nothing cut', 'ms'],
+  kpps: ['UDP of 64 bytes received', 'kpps'],
+} as const satisfies Readonly<Record<string, readonly [string, Unit]>>
+type Row = keyof typeof rows
+
+/** Of the plane as it is, beside VXLAN. */
+const budgets: Partial<Record<Row, Budget>> = {
+  one: { of: 'ratio', min: 0.5 },
+  cpu: { of: 'ratio', max: 2 },
+  pacedCpu: { of: 'ratio', max: 2 },
+  p50: { of: 'value', max: 120 },
+  lone: { of: 'value', max: 120 },
+  first: { of: 'value', max: 120 },
 }
 
-type Six = [TestPlane, TestPlane, TestPlane, TestPlane, TestPlane, TestPlane]
-
-interface Round {
-  /** One flow where nothing is cut. */
-  readonly uncut: number
-  readonly one: number
-  readonly four: number
-  readonly oneBack: number
-  readonly fourBack: number
-  /** Of both planes, a Gbit. */
-  readonly cpuMsPerGbit: number
-  readonly kpps: number
-  readonly p50Us: number
-  readonly p99Us: number
+interface Step {
+  readonly part: 'ping' | 'flow' | 'more'
+  readonly names: readonly string[]
+  readonly rounds: number
+  readonly measure: (ends: Ends) => Promise<Partial<Record<Row, number>>>
 }
 
-function ip(...words: readonly string[]): void {
-  const ended = spawnSync('ip', words, { encoding: 'utf8' })
-  if (ended.status !== 0) throw new Error(`ip ${words.join(' ')}: ${ended.stderr}`)
+const main = [plane, ...rivals, ...loops]
+const steps: readonly Step[] = [
+  // First: code that has not run yet is not compiled either.
+  { part: 'ping', names: main, rounds: 1, measure: async (ends) => ({ first: await lone(ends) }) },
+  { part: 'flow', names: [...main, udpAlone, tcpAlone], rounds, measure: oneFlow },
+  { part: 'flow', names: main, rounds, measure: pacedFlow },
+  { part: 'ping', names: main, rounds, measure: pings },
+  { part: 'more', names: [plane, ...rivals], rounds, measure: moreLoads },
+]
+
+await installMissing(console.log, [{ program: 'ethtool', debianPackage: 'ethtool' }])
+const root = await rivalsRoot()
+const lab = await openLab({ hosts: 6, root })
+
+async function oneFlow(ends: Ends): Promise<{ one: number; cpu: number }> {
+  const { rate, cpuMs } = await stream(ends)
+  return { one: rate, cpu: cpuMs }
 }
 
-/** A container behind a bridge with a VXLAN device, as Swarm does it, without encryption. */
-function addVxlan(plane: TestPlane, other: TestPlane, number: number): Pair['from'] {
-  const { namespace, address } = plane.host
-  const container = `${namespace}v`
-  const own = `10.0.6.${10 + number}`
-  ip('-n', namespace, 'link', 'add', 'vb0', 'type', 'bridge')
-  ip('-n', namespace, 'link', 'set', 'vb0', 'up')
-  ip(
-    ...['-n', namespace, 'link', 'add', 'vx0', 'type', 'vxlan', 'id', '99', 'dstport', '4790'],
-    ...['local', address, 'remote', other.host.address, 'dev', 'eth0'],
-  )
-  ip('-n', namespace, 'link', 'set', 'vx0', 'mtu', '1450', 'master', 'vb0', 'up')
-  ip('netns', 'add', container)
-  ip(
-    ...['link', 'add', 'eth0', 'netns', container, 'mtu', '1450'],
-    ...['type', 'veth', 'peer', 'name', 'v1', 'netns', namespace],
-  )
-  ip('-n', namespace, 'link', 'set', 'v1', 'mtu', '1450', 'master', 'vb0', 'up')
-  ip('-n', container, 'addr', 'add', `${own}/24`, 'dev', 'eth0')
-  ip('-n', container, 'link', 'set', 'eth0', 'up')
-  return { namespace: container, address: own }
+async function pacedFlow(ends: Ends): Promise<{ paced: number; pacedCpu: number }> {
+  const { rate, cpuMs } = await stream(ends, { congestion: 'bbr' })
+  return { paced: rate, pacedCpu: cpuMs }
 }
 
-async function cpuMs(pair: Pair): Promise<number> {
-  const all = await Promise.all(pair.planes.map((plane) => plane.usage()))
-  return all.reduce((sum, usage) => sum + usage.cpuMs, 0)
+async function pings(ends: Ends): Promise<{ p50: number; p99: number; lone: number }> {
+  const times = await ping(ends, { count: 1_000, pauseMs: 0 })
+  return { p50: median(times), p99: times[989] ?? Number.NaN, lone: await lone(ends) }
 }
 
-/** Gbit/s of so many flows. */
-async function stream(from: Pair['from'], to: Pair['from'], flows: number): Promise<number> {
-  const sink = startLoad(to.namespace, 'stream-sink', 5001)
-  await sink.ready
-  const { bytes } = await startLoad(from.namespace, 'stream', to.address, 5001, flows, seconds)
-    .result
-  sink.kill()
-  return (Number(bytes) * 8) / seconds / 1e9
+/** The median of pings between which all processors fall asleep. */
+async function lone(ends: Ends): Promise<number> {
+  return median(await ping(ends, { count: 40, pauseMs: 20 }))
 }
 
-/** Whether packets are cut to what a wire takes, on their way from the switch to the hosts. */
-function cutPackets(lab: Lab, isCut: boolean): void {
-  const [offload, gather] = isCut ? ['off', 'on'] : ['on', 'off']
-  const segments = ['tso', 'tx-udp-segmentation', 'tx-udp_tnl-segmentation']
-  const features = [...segments, 'tx-udp_tnl-csum-segmentation'].flatMap((name) => [name, offload])
-  for (const [index, host] of lab.hosts.entries()) {
-    tune(lab.namespace('sw'), `p${index + 1}`, features)
-    tune(host.namespace, 'eth0', ['gro', gather])
-  }
+/** The times that iputils' ping tells, in us, the shortest first. It writes to a file: a pipe's reader would be woken. */
+async function ping(
+  [from, to]: Ends,
+  { count, pauseMs }: { readonly count: number; readonly pauseMs: number },
+): Promise<number[]> {
+  const daemon = new Daemon({
+    name: 'ping',
+    enter: ['nsenter', `--net=/run/netns/${from.namespace}`, 'chroot', root],
+    command: ['ping', '-n', `-c${count}`, `-i${pauseMs / 1_000}`, to.address],
+    isForked: false,
+    logPath: join(lab.folder, 'ping.log'),
+  })
+  await daemon.ended
+  const text = daemon.log()
+  rmSync(daemon.logPath)
+  const times = [...text.matchAll(/time=([\d.]+) ms/g)].map(([, ms]) => Number(ms) * 1_000)
+  if (times.length < count) throw new Error(`pings were lost: ${tail(text, 3)}`)
+  return times.sort((a, b) => a - b)
 }
 
-function tune(namespace: string, link: string, features: readonly string[]): void {
-  const command = [`--net=/run/netns/${namespace}`, 'ethtool', '-K', link, ...features]
-  const ended = spawnSync('nsenter', command, { encoding: 'utf8' })
-  if (ended.status !== 0) throw new Error(`ethtool -K ${link} (is it installed?): ${ended.stderr}`)
-}
-
-async function measure(lab: Lab, pair: Pair): Promise<Round> {
-  const { from, to } = pair
-  cutPackets(lab, false)
-  const uncut = await stream(from, to, 1)
-  cutPackets(lab, true)
-  const cpuBefore = await cpuMs(pair)
-  const one = await stream(from, to, 1)
-  const cpu = (await cpuMs(pair)) - cpuBefore
-  const four = await stream(from, to, 4)
-  const oneBack = await stream(to, from, 1)
-  const fourBack = await stream(to, from, 4)
+async function moreLoads(ends: Ends): Promise<Partial<Record<Row, number>>> {
+  const [from, to] = ends
+  const four = (await stream(ends, { flows: 4 })).rate
+  cutPackets(false)
+  const uncut = await stream(ends)
+  cutPackets(true)
   const sink = startLoad(to.namespace, 'datagram-sink', 5002, seconds + 4)
   await sink.ready
   await startLoad(from.namespace, 'datagram', to.address, 5002, seconds).result
   const received = await sink.result
-  const ping = await startLoad(from.namespace, 'ping', to.address, pings).result
-  return {
-    ...{ uncut, one, four, oneBack, fourBack, cpuMsPerGbit: cpu / (one * seconds) },
-    kpps: Number(received['packets']) / Number(received['seconds']) / 1000,
-    p50Us: Number(ping['p50Us']),
-    p99Us: Number(ping['p99Us']),
+  const kpps = Number(received['packets']) / Number(received['seconds']) / 1000
+  return { four, uncut: uncut.rate, uncutCpu: uncut.cpuMs, kpps }
+}
+
+/** Gbit/s of so many flows, and the CPU of each Gbit. */
+async function stream(
+  [from, to]: Ends,
+  { flows = 1, congestion = 'cubic' } = {},
+): Promise<{ rate: number; cpuMs: number }> {
+  const sink = startLoad(to.namespace, 'stream-sink', 5001)
+  await sink.ready
+  const words = [to.address, 5001, flows, seconds, congestion]
+  const sent = await startLoad(from.namespace, 'stream', ...words).result
+  sink.kill()
+  const gigabits = (Number(sent['bytes']) * 8) / 1e9
+  return { rate: gigabits / Number(sent['seconds']), cpuMs: Number(sent['busyMs']) / gigabits }
+}
+
+/** Whether packets are cut to what a wire takes, on their way from the switch to the hosts. */
+function cutPackets(isCut: boolean): void {
+  const [offload, gather] = isCut ? ['off', 'on'] : ['on', 'off']
+  const segments = ['tso', 'tx-udp-segmentation', 'tx-udp_tnl-segmentation']
+  const features = [...segments, 'tx-udp_tnl-csum-segmentation'].flatMap((name) => [name, offload])
+  for (const [index, host] of lab.hosts.entries()) {
+    must(lab.namespace('sw'), ['ethtool', '-K', `p${index + 1}`, ...features])
+    must(host.namespace, ['ethtool', '-K', 'eth0', 'gro', gather])
   }
 }
 
-async function main(): Promise<void> {
-  const lab = await openLab({ hosts: 6, isolation: 'network' })
-  try {
-    const planes = lab.hosts.map((host, index) => new TestPlane({ host, number: index + 1 }))
-    const [a, b, c, d, e, f] = planes as Six
-    block([c, d], 'tcp')
-    block([e, f], 'udp')
-    await Promise.all(planes.map((plane) => plane.start()))
-    for (const pair of [
-      [a, b],
-      [c, d],
-      [e, f],
-    ] as const) {
-      await introduce(pair)
-      await waitForPaths(pair, pair[0] === e ? 'tcp' : 'udp', 30_000)
-    }
-    const pairs: readonly Pair[] = [
-      { name: 'bare veth', planes: [], from: bare(a), to: bare(b) },
-      { name: 'kernel VXLAN', planes: [], from: addVxlan(a, b, 1), to: addVxlan(b, a, 2) },
-      { name: 'plane', planes: [a, b], from: inside(a), to: inside(b) },
-      { name: 'plane, UDP alone', planes: [c, d], from: inside(c), to: inside(d) },
-      { name: 'plane, TCP alone', planes: [e, f], from: inside(e), to: inside(f) },
-    ]
-    const results = new Map<string, Round[]>(pairs.map((pair) => [pair.name, []]))
-    for (let round = 0; round < rounds; round++) {
-      for (const pair of pairs) results.get(pair.name)?.push(await measure(lab, pair))
-    }
-    report(results)
-    await Promise.all(planes.map((plane) => plane.close()))
-  } finally {
-    lab.close()
-  }
+function must(namespace: string, command: readonly string[]): void {
+  const words = [`--net=/run/netns/${namespace}`, ...command]
+  const ended = spawnSync('nsenter', words, { encoding: 'utf8' })
+  if (ended.status !== 0) throw new Error(`${command.join(' ')}: ${ended.stderr}`)
 }
 
-function block(planes: readonly TestPlane[], protocol: 'tcp' | 'udp'): void {
-  for (const { host } of planes) {
-    const enter = `--net=/run/netns/${host.namespace}`
-    const drop = ['-I', 'INPUT', '-p', protocol, '--dport', '4789', '-j', 'DROP']
-    spawnSync('nsenter', [enter, 'iptables', ...drop])
+/** Planes on this host and the next. */
+async function startPair(index: number, blocked?: 'tcp' | 'udp'): Promise<Ends> {
+  const at = (place: number): TestPlane =>
+    new TestPlane({ host: lab.host(place), number: place + 1 })
+  const [from, to] = [at(index), at(index + 1)]
+  if (blocked !== undefined) {
+    const drop = ['iptables', '-I', 'INPUT', '-p', blocked, '--dport', '4789', '-j', 'DROP']
+    for (const { host } of [from, to]) must(host.namespace, drop)
   }
-}
-
-const bare = ({ host }: TestPlane): Pair['from'] => ({
-  namespace: host.namespace,
-  address: host.address,
-})
-const inside = (plane: TestPlane): Pair['from'] => ({
-  namespace: plane.container,
-  address: plane.address,
-})
-
-function report(results: ReadonlyMap<string, readonly Round[]>): void {
-  const middle = (name: string, key: keyof Round): number =>
-    median((results.get(name) ?? []).map((round) => round[key]))
-  const vxlan = 'kernel VXLAN'
-  const rows: readonly [string, keyof Round, 'Gbit/s' | 'kpps'][] = [
-    ['TCP, 1 flow', 'one', 'Gbit/s'],
-    ['TCP, 4 flows', 'four', 'Gbit/s'],
-    ['TCP back, 1 flow', 'oneBack', 'Gbit/s'],
-    ['TCP back, 4 flows', 'fourBack', 'Gbit/s'],
-    ['TCP, 1 flow, nothing cut', 'uncut', 'Gbit/s'],
-    ['UDP of 64 bytes received', 'kpps', 'kpps'],
+  await Promise.all([from.start(), to.start()])
+  await introduce([from, to])
+  await waitForPaths([from, to], blocked === 'udp' ? 'tcp' : 'udp', 30_000)
+  return [
+    { namespace: from.container, address: from.address },
+    { namespace: to.container, address: to.address },
   ]
-  for (const [name, min] of [
-    ['plane', 0.5],
-    ['plane, UDP alone', 0.4],
-    ['plane, TCP alone', 0.5],
-  ] as const) {
-    const rates = rows.map(
-      ([what, key, unit]): Figure => ({
-        ...{ what, unit, value: middle(name, key) },
-        beside: { name: vxlan, value: middle(vxlan, key) },
-        ...(unit === 'kpps' || key === 'uncut' ? {} : { budget: { of: 'ratio', min } }),
-      }),
-    )
-    const later = (key: 'p50Us' | 'p99Us'): number => middle(name, key) - middle(vxlan, key)
-    printFigures(`overlay: ${name}, medians of ${rounds} rounds`, [
-      ...rates,
-      {
-        what: 'ping p50, more than VXLAN',
-        unit: 'us',
-        value: later('p50Us'),
-        budget: { of: 'value', max: 60 },
-      },
-      {
-        what: 'ping p99, more than VXLAN',
-        unit: 'us',
-        value: later('p99Us'),
-        budget: { of: 'value', max: 300 },
-      },
-      { what: 'CPU of both planes a Gbit', unit: 'ms', value: middle(name, 'cpuMsPerGbit') },
-    ])
+}
+
+const hosts = [lab.host(0), lab.host(1)] as const
+const starts: Readonly<Record<string, () => Promise<Ends>>> = {
+  [plane]: () => startPair(0),
+  [udpAlone]: () => startPair(2, 'tcp'),
+  [tcpAlone]: () => startPair(4, 'udp'),
+  [vxlan]: () => startVxlan(hosts),
+  [wireguard]: () => startWireguard(hosts),
+  [nebula]: () => startNebula(hosts),
+  [sealedLoop]: () => startBareLoop(hosts, 'sealed'),
+  [clearLoop]: () => startBareLoop(hosts, 'clear'),
+}
+
+/** By name and row. */
+const results = new Map<string, number[]>()
+
+async function run(step: Step, started: Map<string, Ends>): Promise<void> {
+  for (let round = 0; round < step.rounds; round++) {
+    for (const [name, ends] of started) {
+      if (!step.names.includes(name)) continue
+      for (const [row, value] of Object.entries(await step.measure(ends))) {
+        results.getOrInsert(`${name} ${row}`, []).push(value)
+      }
+    }
   }
-  printFigures(
-    `beside: bare veth, medians of ${rounds} rounds`,
-    rows.map(([what, key, unit]): Figure => {
-      const beside = { name: vxlan, value: middle(vxlan, key) }
-      return { what, unit, value: middle('bare veth', key), beside }
+}
+
+/** All that was measured of both. */
+function report(name: string, others: readonly string[]): void {
+  const figures = Object.entries(rows).flatMap(([row, [what, unit]]) =>
+    others.flatMap((other): Figure[] => {
+      const [own, beside] = [results.get(`${name} ${row}`), results.get(`${other} ${row}`)]
+      if (own === undefined || beside === undefined) return []
+      const budget = name === plane && other === vxlan ? budgets[row as Row] : undefined
+      const figure = { what, unit, value: median(own), ...(budget === undefined ? {} : { budget }) }
+      return [{ ...figure, beside: { name: other, value: median(beside) } }]
     }),
   )
+  if (figures.length > 0) printFigures(`overlay: ${name}, medians of ${rounds} rounds`, figures)
 }
 
-await main()
+try {
+  console.log(await versionsOf(hosts[0], [wireguard, nebula]))
+  cutPackets(true)
+  const chosen = steps.filter(({ part }) => part === (onlyPart ?? part))
+  const started = new Map<string, Ends>()
+  for (const [name, start] of Object.entries(starts)) {
+    if (chosen.some(({ names }) => names.includes(name))) started.set(name, await start())
+  }
+  for (const step of chosen) await run(step, started)
+  report(plane, [...rivals, sealedLoop])
+  for (const name of [udpAlone, tcpAlone, ...loops]) report(name, [vxlan])
+} finally {
+  lab.close()
+}

@@ -1,17 +1,17 @@
 // Load for networks, by system calls so that the load itself costs little: TCP streams, a flood of
-// small UDP datagrams, pings. One word and numbers say what to do; the result is one line of JSON.
+// small UDP datagrams. One word and numbers say what to do; the result is one line of JSON.
 //
 //   stream-sink PORT          takes any number of connections and throws away what comes; "ready"
-//   stream HOST PORT FLOWS SECONDS                -> { bytes, seconds }
+//   stream HOST PORT FLOWS SECONDS                -> { bytes, seconds, busyMs } of the whole machine meanwhile
 //   datagram-sink PORT SECONDS                    -> { packets } of the whole time, after "ready"
 //   datagram HOST PORT SECONDS                    -> { packets } sent, 64 bytes each
 //   sum-sink PORT                                 -> { bytes, sha256 } of one connection, after "ready"
 //   sum HOST PORT MEGABYTES                       -> { bytes, sha256 } sent
 //   broadcast HOST PORT COUNT                     -> { packets }
-//   ping HOST COUNT                               -> { p50Us, p99Us, lost }
 
 import { createHash } from 'node:crypto'
 import { once } from 'node:events'
+import { readFileSync } from 'node:fs'
 import { connect, createServer } from 'node:net'
 import { EPOLLIN, EPOLLOUT, Epoll } from '../../net/linux/epoll.ts'
 import { checked, errno, fastLibc, libc } from '../../net/linux/ffi.ts'
@@ -22,7 +22,6 @@ import { dialStream, tuneStream } from '../../net/linux/stream-socket.ts'
 const AF_INET = 2
 const SOCK_STREAM = 1
 const SOCK_DGRAM = 2
-const SOCK_RAW = 3
 const SOCK_NONBLOCK = 0o4000
 const SOL_SOCKET = 1
 const SO_REUSEADDR = 2
@@ -30,7 +29,6 @@ const SO_RCVTIMEO = 20
 const SO_RCVBUFFORCE = 33
 const IPPROTO_TCP = 6
 const TCP_CONGESTION = 13
-const IPPROTO_ICMP = 1
 const MSG_NOSIGNAL = 0x4000
 const chunkBytes = 512 * 1024
 
@@ -99,6 +97,7 @@ function stream(plan: {
     libc().setsockopt(fd, IPPROTO_TCP, TCP_CONGESTION, algorithm, algorithm.length)
     epoll.add(fd, EPOLLOUT)
   }
+  const busyBefore = busyMs()
   const started = performance.now()
   let bytes = 0
   while (performance.now() - started < plan.seconds * 1000) {
@@ -108,7 +107,20 @@ function stream(plan: {
       if (sent > 0) bytes += sent
     }
   }
-  say({ bytes, seconds: (performance.now() - started) / 1000 })
+  say({ bytes, seconds: (performance.now() - started) / 1000, busyMs: busyMs() - busyBefore })
+}
+
+/**
+ * A count of the time in which this machine's processors were not idle, whoever had them: the kernel's work for packets
+ * is often no process's. The kernel times idleness, while it only samples the kinds of work.
+ */
+function busyMs(): number {
+  const processors = readFileSync('/proc/stat', 'utf8').match(/^cpu\d.*/gm) ?? []
+  const nowMs = performance.now()
+  return processors.reduce((sum, line) => {
+    const [idle, waiting] = line.split(' ').slice(4, 6)
+    return sum + nowMs - (Number(idle) + Number(waiting)) * 10
+  }, 0)
 }
 
 /** Counts what comes until nothing has come for a second. */
@@ -145,42 +157,6 @@ function datagrams(host: string, port: number, seconds: number): void {
     for (let turn = 0; turn < 64; turn++) if (calls.send(fd, buffer, 64, 0) > 0) packets++
   }
   say({ packets, seconds: (performance.now() - started) / 1000 })
-}
-
-function ping(host: string, count: number): void {
-  const fd = socket(SOCK_RAW, IPPROTO_ICMP)
-  const timeout = Buffer.alloc(16)
-  timeout.writeBigInt64LE(1n, 0)
-  option(fd, SO_RCVTIMEO, timeout)
-  checked('connect', libc().connect(fd, address(host, 0), 16))
-  const took: number[] = []
-  let lost = 0
-  for (let sequence = 0; sequence < count; sequence++) {
-    const request = Buffer.alloc(64)
-    request[0] = 8
-    request.writeUInt16BE(process.pid & 0xffff, 4)
-    request.writeUInt16BE(sequence & 0xffff, 6)
-    let sum = 0
-    for (let at = 0; at < 64; at += 2) sum += request.readUInt16BE(at)
-    request.writeUInt16BE(~((sum & 0xffff) + (sum >> 16)) & 0xffff, 2)
-    memory.bytes.set(request)
-    const started = performance.now()
-    calls.send(fd, buffer, 64, 0)
-    for (;;) {
-      const got = calls.recv(fd, buffer, 2_048, 0)
-      if (got < 0) {
-        lost++
-        break
-      }
-      const isOurs = memory.bytes[20] === 0 && memory.view.getUint16(26) === (sequence & 0xffff)
-      if (!isOurs) continue
-      took.push((performance.now() - started) * 1000)
-      break
-    }
-  }
-  took.sort((a, b) => a - b)
-  const at = (share: number): number => Math.round(took[Math.floor(took.length * share)] ?? 0)
-  say({ p50Us: at(0.5), p99Us: at(0.99), minUs: Math.round(took[0] ?? 0), lost })
 }
 
 function sumSink(port: number): void {
@@ -231,7 +207,6 @@ else if (what === 'datagram') datagrams(host, Number(numbers[0]), Number(numbers
 else if (what === 'sum-sink') sumSink(Number(host))
 else if (what === 'sum') await sum(host, Number(numbers[0]), Number(numbers[1]))
 else if (what === 'broadcast') broadcast(host, Number(numbers[0]), Number(numbers[1]))
-else if (what === 'ping') ping(host, Number(numbers[0]))
 else {
   const [port, flows, seconds, congestion = 'cubic'] = numbers
   stream({ host, port: Number(port), flows: Number(flows), seconds: Number(seconds), congestion })
