@@ -21,8 +21,8 @@ import { run } from './process.ts'
 export const architectures = ['x64', 'arm64'] as const
 export type Architecture = (typeof architectures)[number]
 
-/** What it runs the agent with. */
-export const nodeFlags = ['--disable-warning=ExperimentalWarning', '--expose-gc']
+/** What it runs the agent with. None may be V8's: see net/base/garbage.ts. */
+export const nodeFlags = ['--disable-warning=ExperimentalWarning', '--disable-warning=DEP0111']
 
 const root = join(import.meta.dirname, '..')
 const cache = join(root, 'node_modules/.cache/skep')

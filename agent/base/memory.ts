@@ -13,6 +13,7 @@
 
 import { readFileSync, readlinkSync } from 'node:fs'
 import { CodedError } from '../../core/base/error.ts'
+import { collectGarbage } from '../../net/base/garbage.ts'
 import { checked, libc, MADV_DONTNEED } from '../../net/linux/ffi.ts'
 import type { Clock } from './clock.ts'
 
@@ -87,13 +88,13 @@ export function startTrimming(options: TrimOptions): () => void {
 }
 
 /**
- * Collects garbage (where the process runs with --expose-gc), trims malloc's heap and drops the
- * clean pages of the executable. Takes some 30 ms of CPU. Linux only; throws internal when a call
+ * Collects garbage, trims malloc's heap and drops the clean pages of the
+ * executable. Takes some 30 ms of CPU. Linux only; throws internal when a call
  * fails, and the process goes on as before then.
  */
 export function giveBackMemory(): Trimmed {
   const rssBytesBefore = process.memoryUsage.rss()
-  globalThis.gc?.()
+  collectGarbage()
   libc().malloc_trim(0n)
   const executable = readlinkSync('/proc/self/exe')
   for (const mapping of cleanMappings(readFileSync('/proc/self/smaps', 'utf8'), executable)) {

@@ -21,4 +21,4 @@ is_there() { for file; do [ -e "$file" ] && return; done; return 1; }
 if ! is_there /usr/lib*/libatomic.so.1 /usr/lib/*/libatomic.so.1 && ! "$node" --version >/dev/null; then
   echo "agent: install that library; Debian has it in libatomic1, Fedora in libatomic" >&2; exit 1
 fi
-exec "$node" --disable-warning=ExperimentalWarning --expose-gc --import "$here/strip-types.mjs" -- "$package/agent/main.ts" "$@"
+exec "$node" --disable-warning=ExperimentalWarning --import "$here/strip-types.mjs" -- "$package/agent/main.ts" "$@"

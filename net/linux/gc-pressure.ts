@@ -5,14 +5,16 @@
 // 100 MB/s that costs more than to move the bytes. So whoever moves many bytes says how many, and
 // after some MB the young ones alone are looked through, which takes a millisecond.
 
+import { collectGarbage } from '../base/garbage.ts'
+
 const bytesMax = 24 * 1024 * 1024
 
 let bytesNoted = 0
 
-/** To be called with the length of what a socket has given. Needs --expose-gc, else does nothing. */
+/** To be called with the length of what a socket has given. */
 export function noteBuffer(length: number): void {
   bytesNoted += length
   if (bytesNoted < bytesMax) return
   bytesNoted = 0
-  globalThis.gc?.({ type: 'minor' })
+  collectGarbage('minor')
 }

@@ -9,6 +9,7 @@ import { reasonOf } from '../../core/base/error.ts'
 import type { Log } from '../../core/base/log-record.ts'
 import { Descriptors, openFilesMax } from '../balance/descriptors.ts'
 import type { Scheme, WebCommand, WebReport, WebSettings } from '../balance/web-messages.ts'
+import { collectGarbage } from '../base/garbage.ts'
 import { EPOLLIN } from '../linux/epoll.ts'
 import { drainEventFd } from '../linux/eventfd.ts'
 import type { PasswordChecker, Verdict } from './basic-auth.ts'
@@ -105,7 +106,7 @@ export class WebServer {
     this.#hasGarbage ||= isBusy
     if (!this.#hasGarbage || nowMs - this.#busyAtMs < sleepMs) return
     this.#hasGarbage = false
-    globalThis.gc?.()
+    collectGarbage()
   }
 
   #takeCommands(): void {

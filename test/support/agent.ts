@@ -48,7 +48,6 @@ export async function agentCommandForAll(host: Host): Promise<readonly string[]>
 export const sourceCommand: readonly string[] = [
   process.execPath,
   '--disable-warning=ExperimentalWarning',
-  '--expose-gc',
   '--', // Else Node takes options like --env-file for its own, wherever they stand.
   join(import.meta.dirname, '../../agent/main.ts'),
 ]

@@ -108,7 +108,7 @@ t.test('the resident memory falls, and the process goes on working', async (t) =
     const second = giveBackMemory()
     await work()
     console.log(JSON.stringify([first, second]))`
-  const flags = ['--disable-warning=ExperimentalWarning', '--expose-gc', '--input-type=module']
+  const flags = ['--disable-warning=ExperimentalWarning', '--input-type=module']
   const ended = spawnSync(process.execPath, [...flags, '-e', script], { cwd: root })
   t.equal(ended.signal, null, 'no crash')
   t.equal(ended.stderr.toString(), '')
