@@ -364,6 +364,9 @@ function checkLines(path: string, text: SourceText): string[] {
     }
     if (path.startsWith('agent/ui/')) {
       report(markupMakers.exec(text.lines[index] ?? ''), 'no markup out of strings: use h()')
+    } else if (productTops.some((top) => path.startsWith(top))) {
+      const why = 'Unicode classes cost each start a millisecond: put the pattern into its function'
+      report(/^(export )?const \w+ = \/.*\\[pP]\{/.exec(text.lines[index] ?? ''), why)
     }
     if (pureTests.some((folder) => path.startsWith(folder))) {
       report(

@@ -24,6 +24,11 @@ function house(files: Readonly<Record<string, string>>): ReadonlyMap<string, str
 
 const planted = [
   {
+    name: 'a pattern of Unicode classes that each start would pay for',
+    files: { 'core/base/x.ts': '// X.\nconst word = /\\p{L}+/u\n' },
+    want: 'core/base/x.ts:2: const word = /\\p{: Unicode classes cost each start a millisecond: put the pattern into its function',
+  },
+  {
     name: 'markup out of a string, in the page',
     files: { 'agent/ui/x.ts': "// X.\nh('p', { 'innerHTML': name })\n" },
     want: 'agent/ui/x.ts:2: innerHTML: no markup out of strings: use h()',

@@ -14,11 +14,10 @@ export function decodeText(data: Uint8Array): string | undefined {
   }
 }
 
-/** What a terminal obeys instead of showing it, and what turns the direction of writing. */
-const unshown = /[\p{Cc}\p{Bidi_Control}\u2028\u2029]/gu
-
 /** The text as one line that a terminal shows as it is, of at most so many characters. */
 export function shownText(text: string, charactersMax: number): string {
+  // What a terminal obeys instead of showing it, and what turns the direction of writing.
+  const unshown = /[\p{Cc}\p{Bidi_Control}\u2028\u2029]/gu
   return text.slice(0, charactersMax).toWellFormed().replace(unshown, ' ')
 }
 

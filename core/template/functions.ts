@@ -27,7 +27,7 @@ export const baseFunctions: Readonly<Record<string, TemplateFunction>> = {
   gt: (one, other) => compare(one, other) > 0,
   ge: (one, other) => compare(one, other) >= 0,
   html: (...values) => printed(values, '').replace(/[\0&<>"']/g, (one) => entities[one] ?? one),
-  js: (...values) => printed(values, '').replace(unsafeInScripts, escapeForScript),
+  js: (...values) => escapeScript(printed(values, '')),
   urlquery: (...values) => escapeQuery(printed(values, '')),
 }
 
@@ -35,8 +35,10 @@ const entities: Readonly<Record<string, string>> = {
   ...{ '\0': '\ufffd', '&': '&amp;', '<': '&lt;', '>': '&gt;', '"': '&#34;', "'": '&#39;' },
 }
 
-/** What could end a text of JavaScript, or the element around the script. */
-const unsafeInScripts = /[\\'"<>&=]|[^\P{C}\p{Cs}\x7f]|[^\P{Z} ]/gu
+/** Escapes what could end a text of JavaScript, or the element around the script. */
+function escapeScript(text: string): string {
+  return text.replace(/[\\'"<>&=]|[^\P{C}\p{Cs}\x7f]|[^\P{Z} ]/gu, escapeForScript)
+}
 
 function escapeForScript(letter: string): string {
   if (/[\\'"]/.test(letter)) return `\\${letter}`

@@ -90,23 +90,37 @@ interface Token {
   readonly isAfterSpace: boolean
 }
 
-/** Patterns of tokens inside {{ }}, tried in this order. */
-const tokenPatterns: readonly (readonly [Token['type'], RegExp])[] = [
+type TokenPatterns = readonly (readonly [Token['type'], RegExp])[]
+
+/** Patterns of tokens inside {{ }}, tried in this order, for a text in ASCII. */
+const asciiPatterns: TokenPatterns = [
   ['literal', /"(?:[^"\\\n]|\\.)*"|`[^`]*`|'(?:[^'\\\n]|\\.)'/y],
   [
     'literal',
     /[-+]?(?:0[xX][\da-fA-F_]+|0[bB][01_]+|0[oO]?[0-7_]+|\d[\d_]*\.?\d*(?:[eE][-+]?\d+)?|\.\d+)/y,
   ],
-  ['field', /\.[\p{L}_][\p{L}\p{N}_]*/uy],
-  ['variable', /\$[\p{L}\p{N}_]*/uy],
-  ['word', /[\p{L}_][\p{L}\p{N}_]*/uy],
+  ['field', /\.[A-Za-z_]\w*/y],
+  ['variable', /\$\w*/y],
+  ['word', /[A-Za-z_]\w*/y],
   ['sign', /:=|[=|(),.]/y],
 ]
+
+/** Names may have any letters. To make a pattern of these takes longer than all else that a list's command does. */
+function patternsFor(text: string): TokenPatterns {
+  if (!/[^\0-\x7f]/.test(text)) return asciiPatterns
+  const names: Partial<Record<Token['type'], RegExp>> = {
+    field: /\.[\p{L}_][\p{L}\p{N}_]*/uy,
+    variable: /\$[\p{L}\p{N}_]*/uy,
+    word: /[\p{L}_][\p{L}\p{N}_]*/uy,
+  }
+  return asciiPatterns.map(([type, pattern]) => [type, names[type] ?? pattern])
+}
 
 function lex(text: string, name: string): readonly Token[] {
   const tokens: Token[] = []
   let at = 0
   let isTrimming = false
+  const patterns = patternsFor(text)
   while (at < text.length) {
     const open = text.indexOf('{{', at)
     const isOpenTrimming = open >= 0 && /^-[ \t\r\n]/.test(text.slice(open + 2, open + 4))
@@ -115,7 +129,8 @@ function lex(text: string, name: string): readonly Token[] {
     if (isOpenTrimming) plain = trimEnd(plain)
     if (plain !== '') tokens.push({ type: 'text', text: plain, at, isAfterSpace: false })
     if (open < 0) break
-    const action = lexAction({ text, name, start: open + (isOpenTrimming ? 3 : 2), open })
+    const start = open + (isOpenTrimming ? 3 : 2)
+    const action = lexAction({ text, name, start, open, patterns })
     tokens.push(...action.tokens)
     at = action.end
     isTrimming = action.isTrimming
@@ -141,6 +156,7 @@ function lexAction(where: {
   name: string
   start: number
   open: number
+  patterns: TokenPatterns
 }): LexedAction {
   const { text } = where
   const fail = (at: number, what: string): CodedError =>
@@ -166,15 +182,19 @@ function lexAction(where: {
       tokens.push({ type: 'close', text: '}}', at, isAfterSpace })
       return { tokens, end: close.lastIndex, isTrimming: closing[1] !== undefined }
     }
-    const token = lexToken(text, at)
+    const token = lexToken(text, at, where.patterns)
     if (token === undefined) throw fail(at, badCharacter(text, at))
     tokens.push({ ...token, isAfterSpace })
     at += token.text.length
   }
 }
 
-function lexToken(text: string, at: number): Omit<Token, 'isAfterSpace'> | undefined {
-  for (const [type, pattern] of tokenPatterns) {
+function lexToken(
+  text: string,
+  at: number,
+  patterns: TokenPatterns,
+): Omit<Token, 'isAfterSpace'> | undefined {
+  for (const [type, pattern] of patterns) {
     pattern.lastIndex = at
     const match = pattern.exec(text)
     if (match !== null) return { type, text: match[0], at }

@@ -70,7 +70,7 @@ const wide =
 /** Columns of a terminal that a text takes: East Asian wide characters take two. */
 export function displayWidth(text: string): number {
   let width = 0
-  for (const character of text) width += wide.test(character) ? 2 : 1
+  for (const character of text) width += character >= '\u1100' && wide.test(character) ? 2 : 1
   return width
 }
 

@@ -4,6 +4,7 @@ import { deepStrictEqual } from 'node:assert/strict'
 import fc from 'fast-check'
 import t from 'tap'
 import { decodeGoText, encodeGoText } from '../../../core/template/go-text.ts'
+import { compileTemplate, runTemplate } from '../../../core/template/template.ts'
 
 t.test('every byte comes out as it went in, also when texts are joined', async () => {
   const piece = fc.oneof(
@@ -24,4 +25,9 @@ t.test('letters are letters, though a byte beside them is none', async (t) => {
   t.equal(decodeGoText(Buffer.from('pä😀\xff', 'latin1')).length, 'pä😀\xff'.length)
   const bytes = Buffer.concat([Buffer.from('pä😀'), Buffer.of(0xff)])
   t.equal(decodeGoText(bytes), 'pä😀\udcff')
+})
+
+t.test('names in a template may have any letters and digits', async (t) => {
+  const template = compileTemplate('{{$größe := .Maß٣}}{{$größe}} {{.a_1}}', {})
+  t.equal(runTemplate(template, { Maß٣: 'x', a_1: 'y' }, {}), 'x y')
 })
