@@ -1,10 +1,11 @@
 // Entry of the executable made by scripts/build.ts: loads the programs inside of it.
 //
-//   main   <- main.ts          chooses one of the others, and stays in memory with it
-//   agent  <- run-command.ts   the commands, 900 kB, of which a run touches what it needs
-//   daemon <- run-daemon.ts    the rest: 2 MB, compressed to a quarter
+//   main     <- main.ts          chooses the next or the last, and stays in memory with it
+//   agent    <- run-command.ts   the tables of commands, and those that list: 150 kB
+//   commands                     the other commands, 1 MB, of which a run touches what it needs
+//   daemon   <- run-daemon.ts    the rest: 2 MB, compressed to a quarter
 //
-// Each is a file of JavaScript, the second with its code cache beside it: functions that V8 has compiled
+// Each is a file of JavaScript, those of commands with a code cache beside them: functions that V8 has compiled
 // at build time, and among them those that a command runs when it runs. The cache that a single
 // executable makes of its own main file lacks these, and costs a command a quarter more time.
 
@@ -18,7 +19,15 @@ type Wrapped = (
   module: { readonly exports: unknown },
 ) => void
 
-function load(program: 'main' | 'agent' | 'daemon', code: Uint8Array): unknown {
+/** One of the two programs that the commands are split into: scripts/split-program.ts. */
+interface Half {
+  readonly files: Readonly<Record<string, () => unknown>>
+}
+
+const halves: { agent?: Half; commands?: Half } = {}
+const files: Record<string, unknown> = {}
+
+function load(program: string, code: Uint8Array): unknown {
   const source = Buffer.from(code.buffer, code.byteOffset, code.byteLength).toString('latin1')
   const cache = Buffer.from(getRawAsset(`${program}.cache`))
   const filename = `${program}.cjs`
@@ -33,10 +42,19 @@ function load(program: 'main' | 'agent' | 'daemon', code: Uint8Array): unknown {
 
 function requireModule(name: string): unknown {
   if (name.endsWith('/run-daemon.ts')) return load('daemon', unpackedDaemon())
-  if (name.endsWith('/run-command.ts')) return load('agent', assetOf('agent.cjs'))
+  if (name.endsWith('/run-command.ts')) return fileOf('agent', 'agent/run-command.ts')
+  const [program = '', path = ''] = name.split(':')
+  if (program === 'agent' || program === 'commands') return fileOf(program, path)
   const found = process.getBuiltinModule(name)
   if (found === undefined) throw new Error(`the executable holds no module ${name}`)
   return found
+}
+
+/** The exports of a source file, which runs when it is first asked for. */
+function fileOf(program: 'agent' | 'commands', path: string): unknown {
+  halves[program] ??= load(program, assetOf(`${program}.cjs`)) as Half
+  files[path] ??= halves[program].files[path]?.()
+  return files[path]
 }
 
 /** Commands do without it, and without the module that unpacks it. */

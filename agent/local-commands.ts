@@ -3,13 +3,13 @@
 
 import { CodedError, hasCode } from '../core/base/error.ts'
 import { systemClock } from './base/clock.ts'
+import type { DaemonConfig } from './base/config.ts'
 import {
-  type DaemonConfig,
   type DaemonFlag,
   daemonFlags,
   defaultSocket,
   defaultStateFolder,
-} from './base/config.ts'
+} from './base/daemon-flags.ts'
 import { ApiClient } from './cli/api.ts'
 import type { LocalCommands } from './cli/cli.ts'
 import { type CliCommand, type CommandContext, exactly, none } from './cli/command.ts'

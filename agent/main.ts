@@ -14,6 +14,8 @@ async function main(args: readonly string[]): Promise<number> {
 main(process.argv.slice(2)).then(
   (code) => {
     process.exitCode = code
+    // When all is written: Node would take its heap apart first, for a millisecond or two.
+    process.once('beforeExit', () => process.exit())
   },
   (error: unknown) => {
     const text = error instanceof Error ? (error.stack ?? error.message) : String(error)

@@ -1,8 +1,9 @@
-// Bundles the agent's code: four files of JavaScript, one for each worker thread, and pages.
+// Bundles the agent's code: five files of JavaScript, one for each worker thread, and pages.
 //
 //   agent/executable.ts        -> executable.cjs   finds and starts the others
 //   agent/main.ts              -> main.cjs         chooses one of these two
-//   agent/run-command.ts       -> agent.cjs        the commands
+//   agent/run-command.ts       -> agent.cjs        the tables of commands, and those that list (split-program.ts)
+//                              -> commands.cjs     the other commands
 //   agent/daemon/run-daemon.ts -> daemon.cjs.zst   the rest, compressed
 //   agent/ui/page.{html,css,ts} -> the same, .gz   for browsers: minified, and sent as they are stored
 //   LICENSE                    with those of all that is inside (licenses.ts)
@@ -13,12 +14,23 @@
 import { readdirSync, readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { constants, gzipSync, zstdCompressSync } from 'node:zlib'
-import { buildSync } from 'esbuild'
+import { type BuildOptions, build, buildSync } from 'esbuild'
 import { licenseFile, licenseText } from './licenses.ts'
 import { must } from './node-binary.ts'
+import { splitProgram } from './split-program.ts'
 
 const root = join(import.meta.dirname, '..')
 const zstdParams = { [constants.ZSTD_c_compressionLevel]: 19 }
+
+/** What is typed most often, and answered at once: nothing but the start is waited for. */
+const quickCommands = [
+  'agent/run-command.ts',
+  'agent/cli/nodes/node-commands.ts',
+  'agent/cli/services/service-commands.ts',
+  'agent/cli/nodes/node-list.ts',
+  'agent/cli/services/service-list.ts',
+  'agent/cli/system/version.ts',
+] as const
 
 export interface Bundle {
   readonly main: string
@@ -42,37 +54,49 @@ export async function bundle(work: string): Promise<Bundle> {
     esbuildDetection: JSON.stringify('bundled'),
   }
   const packages = new Set<string>()
-  const bundleTo = (source: string, name: string, wrap?: Wrap): string => {
-    const inputs = bundleOne({ source, output: join(work, name), define, wrap })
-    for (const input of inputs) packages.add(packageOf(input))
-    return join(work, name)
+  const options = { ...buildOptions, define }
+  const bundleTo = async (name: string, own: BuildOptions): Promise<string> => {
+    const outfile = join(work, name)
+    const { metafile } = await build({ ...options, ...own, outfile, metafile: true })
+    for (const input of Object.keys(metafile.inputs)) packages.add(packageOf(input))
+    return outfile
   }
   const assets: Record<string, string> = {}
   for (const source of sourcesEndingIn('.worker.ts')) {
-    assets[source] = bundleTo(source, source.replaceAll('/', '-').replace(/\.ts$/, '.cjs'))
+    const name = source.replaceAll('/', '-').replace(/\.ts$/, '.cjs')
+    assets[source] = await bundleTo(name, { entryPoints: [source] })
   }
   for (const [source, bytes] of sourcesEndingIn('.html').flatMap(bundlePage)) {
     const output = join(work, `${source.replaceAll('/', '-')}.gz`)
     writeFileSync(output, gzipSync(bytes, { level: constants.Z_BEST_COMPRESSION }))
     assets[`${source}.gz`] = output
   }
-  const entry = bundleTo('agent/main.ts', 'main.cjs', programWrap)
-  const agent = bundleTo('agent/run-command.ts', 'agent.cjs', programWrap)
-  const daemon = bundleTo('agent/daemon/run-daemon.ts', 'daemon.cjs', programWrap)
+  const programs: Program[] = []
+  const addProgram = async (name: string, own: BuildOptions): Promise<void> => {
+    const path = await bundleTo(`${name}.cjs`, { ...own, ...programWrap })
+    assets[`${name}.cjs`] = path
+    programs.push({ name, path, hasCache: name !== 'main' })
+  }
+  const external = ['*/run-daemon.ts', '*/run-command.ts']
+  await addProgram('main', { entryPoints: ['agent/main.ts'], external })
+  const split = { root, roots: quickCommands, names: ['agent', 'commands'] } as const
+  for (const [name, own] of await splitProgram(split, options)) {
+    // Short names load sooner. The daemon keeps its own, for the stack in a log of a machine that is far away.
+    await addProgram(name, { ...own, minifyIdentifiers: true })
+  }
+  const daemon = await bundleTo('daemon.cjs', {
+    ...{ entryPoints: ['agent/daemon/run-daemon.ts'], ...programWrap },
+  })
   const packedDaemon = `${daemon}.zst`
   writeFileSync(packedDaemon, zstdCompressSync(readFileSync(daemon), { params: zstdParams }))
-  const main = bundleTo('agent/executable.ts', 'executable.cjs')
+  const main = await bundleTo('executable.cjs', { entryPoints: ['agent/executable.ts'] })
   packages.delete('')
   writeFileSync(join(work, licenseFile), licenseText([...packages].sort()))
   assets[licenseFile] = join(work, licenseFile)
   return {
     main,
-    programs: [
-      { name: 'main', path: entry, hasCache: false },
-      { name: 'agent', path: agent, hasCache: true },
-      { name: 'daemon', path: daemon, hasCache: false },
-    ],
-    assets: { ...assets, 'main.cjs': entry, 'agent.cjs': agent, 'daemon.cjs.zst': packedDaemon },
+    programs: [...programs, { name: 'daemon', path: daemon, hasCache: false }],
+    assets: { ...assets, 'daemon.cjs.zst': packedDaemon },
   }
 }
 
@@ -90,54 +114,36 @@ export function bundlePage(html: string): (readonly [source: string, bytes: Uint
   return [[html, readFileSync(join(root, html))], ...beside]
 }
 
-interface Wrap {
-  readonly banner: string
-  readonly footer: string
-}
-
 /** The package of a source file, wherever node_modules lies; '' for our own. */
 function packageOf(path: string): string {
   return /.*\bnode_modules\/((?:@[^/]+\/)?[^/]+)/.exec(path)?.[1] ?? ''
 }
 
 /** The function that agent/executable.ts calls. */
-const programWrap: Wrap = { banner: '(function (exports, require, module) {', footer: '})' }
+const programWrap = {
+  banner: { js: '(function (exports, require, module) {' },
+  footer: { js: '})' },
+}
 
-/** Returns the files that went into it. */
-function bundleOne(plan: {
-  readonly source: string
-  readonly output: string
-  readonly define: Record<string, string>
-  readonly wrap: Wrap | undefined
-}): readonly string[] {
-  const { define, wrap } = plan
-  const { metafile } = buildSync({
-    metafile: true,
-    absWorkingDir: root,
-    entryPoints: [plan.source],
-    outfile: plan.output,
-    ...(wrap === undefined ? {} : { banner: { js: wrap.banner }, footer: { js: wrap.footer } }),
-    bundle: true,
-    platform: 'node',
-    format: 'cjs',
-    target: `node${process.versions.node}`,
-    minifySyntax: true,
-    minifyWhitespace: true,
-    charset: 'ascii',
-    // The code cache of a single executable forbids import(); of Node's own modules too.
-    supported: { 'dynamic-import': false },
-    legalComments: 'none',
-    define,
-    external: [
-      'msgpackr-extract', // A native helper of msgpackr, which does without.
-      // Programs of their own: agent/executable.ts loads them.
-      ...['*/run-daemon.ts', '*/run-command.ts'],
-    ],
-    // In the executable there is no folder of sources to ask for; net/base/assets.ts knows.
-    logOverride: { 'empty-import-meta': 'silent' },
-    logLevel: 'warning',
-  })
-  return Object.keys(metafile.inputs)
+const buildOptions: BuildOptions = {
+  absWorkingDir: root,
+  bundle: true,
+  platform: 'node',
+  format: 'cjs',
+  target: `node${process.versions.node}`,
+  minifySyntax: true,
+  minifyWhitespace: true,
+  charset: 'ascii',
+  // The code cache of a single executable forbids import(); of Node's own modules too.
+  supported: { 'dynamic-import': false },
+  legalComments: 'none',
+  external: [
+    'msgpackr-extract', // A native helper of msgpackr, which does without.
+    '*/run-daemon.ts', // A program of its own: agent/executable.ts loads it.
+  ],
+  // In the executable there is no folder of sources to ask for; net/base/assets.ts knows.
+  logOverride: { 'empty-import-meta': 'silent' },
+  logLevel: 'warning',
 }
 
 function sourcesEndingIn(suffix: string): string[] {

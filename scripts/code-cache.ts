@@ -18,7 +18,12 @@ type Wrapped = (
   module: { readonly exports: unknown },
 ) => void
 
-type Program = Pick<typeof import('../agent/run-command.ts'), 'runCommand'>
+/** The half of the commands that has their entry: split-program.ts. */
+interface Program {
+  files?: { readonly [entry]?: () => typeof import('../agent/run-command.ts') }
+}
+
+const entry = 'agent/run-command.ts'
 
 /** What the server says; its header Skep-Version makes the client take the API's version from it. */
 const answers: Readonly<Record<string, unknown>> = {
@@ -94,30 +99,36 @@ async function warm(wrapped: Wrapped): Promise<void> {
 
 /** Runs the program as one process would, and returns what it prints. */
 async function runCommand(wrapped: Wrapped, words: readonly string[]): Promise<string> {
-  const write = process.stdout.write
+  const files: { writeSync: unknown } = process.getBuiltinModule('node:fs')
+  const { writeSync } = files
   let printed = ''
   try {
-    process.stdout.write = (text: string | Uint8Array) => {
-      printed += text
-      return true
+    files.writeSync = (_fd: number, bytes: Buffer) => {
+      printed += bytes
+      return bytes.length
     }
-    const module: { readonly exports: Partial<Program> } = { exports: {} }
-    wrapped(module.exports, requireModule, module)
-    const code = await module.exports.runCommand?.(words)
+    const code = await entryOf(wrapped)?.().runCommand(words)
     if (code !== 0) throw new Error(`code-cache: ${words.join(' ')} failed: ${printed}`)
     return printed
   } finally {
-    process.stdout.write = write
+    files.writeSync = writeSync
   }
 }
 
+function entryOf(wrapped: Wrapped): NonNullable<Program['files']>[typeof entry] {
+  const module: { readonly exports: Program } = { exports: {} }
+  wrapped(module.exports, requireModule, module)
+  return module.exports.files?.[entry]
+}
+
+/** These commands do with what Node has loaded anyway: neither another of its modules, nor the other half. */
 function requireModule(name: string): unknown {
-  const found = process.getBuiltinModule(name)
-  if (found === undefined) throw new Error(`code-cache: no module ${name}`)
-  return found
+  if (['node:fs', 'node:path', 'node:util'].includes(name)) return process.getBuiltinModule(name)
+  throw new Error(`code-cache: a quick command loads ${name}; import it where it is needed`)
 }
 
 const [program = '', output = ''] = process.argv.slice(2)
 const script = new Script(readFileSync(program, 'latin1'), { filename: basename(program) })
-await warm(script.runInThisContext() as Wrapped)
+const wrapped = script.runInThisContext() as Wrapped
+if (entryOf(wrapped) !== undefined) await warm(wrapped)
 writeFileSync(output, script.createCachedData())

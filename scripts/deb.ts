@@ -93,7 +93,7 @@ async function pack(arch: Architecture): Promise<void> {
       const source = join(root, 'agent/main.ts')
       add(path, await must(process.execPath, [source, 'completion', shell]))
     }
-    for (const [name, text] of manualPages(version)) {
+    for (const [name, text] of await manualPages(version)) {
       add(`/usr/share/man/man1/${name}.1.gz`, gzipSync(text, { level: 9 }))
     }
     add('/usr/share/doc/skep/copyright', readFileSync(join(dist, licenseFile)))

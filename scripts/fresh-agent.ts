@@ -5,7 +5,9 @@ import { join } from 'node:path'
 import { run } from './process.ts'
 
 const root = join(import.meta.dirname, '..')
-const scripts = ['build', 'bundle', 'licenses', 'code-cache'].map((name) => `scripts/${name}.ts`)
+const scripts = ['build', 'bundle', 'split-program', 'licenses', 'code-cache'].map(
+  (name) => `scripts/${name}.ts`,
+)
 const sources = ['core', 'net', 'agent', 'package-lock.json', ...scripts]
 const timeoutMs = 15 * 60_000
 

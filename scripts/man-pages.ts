@@ -1,7 +1,7 @@
 // Manual pages, made of the same tables as --help: agent(1), and one for each command,
 // agent-service-create(1).
 
-import { type AnyCommand, type ResolvedCommand, usageLine } from '../agent/cli/command.ts'
+import { type CliCommand, type ResolvedCommand, usageLine } from '../agent/cli/command.ts'
 import { apiCommands } from '../agent/cli/commands.ts'
 import { examplesOf } from '../agent/cli/examples.ts'
 import type { Flag } from '../agent/cli/flags/flags.ts'
@@ -12,18 +12,25 @@ import { localCommands } from '../agent/local-commands.ts'
 const program = 'agent'
 
 /** Name of the page, "agent-node-ls", -> its text. */
-export function manualPages(version: string): ReadonlyMap<string, string> {
-  const commands = [...apiCommands, ...localCommands].flatMap((command) =>
-    resolve(program, command),
-  )
+export async function manualPages(version: string): Promise<ReadonlyMap<string, string>> {
+  const commands = (await allCommands()).filter(({ command }) => command.isHidden !== true)
   const pages = commands.map((each) => [pageName(each.path), pageOf(each, version)] as const)
   return new Map([[program, rootPage(commands, version)], ...pages])
 }
 
-function resolve(parent: string, command: AnyCommand): readonly ResolvedCommand[] {
-  const path = `${parent} ${command.name}`
-  if (command.type === 'group') return command.commands.flatMap((each) => resolve(path, each))
-  return command.isHidden === true ? [] : [{ command, path }]
+/** Those of groups too, each with the words that lead to it. */
+export async function allCommands(): Promise<readonly { command: CliCommand; path: string }[]> {
+  const found = []
+  for (const top of [...apiCommands, ...localCommands]) {
+    const path = `${program} ${top.name}`
+    if (top.type === 'command') found.push({ command: top, path })
+    else {
+      for (const command of await top.loadCommands()) {
+        found.push({ command, path: `${path} ${command.name}` })
+      }
+    }
+  }
+  return found
 }
 
 function rootPage(commands: readonly ResolvedCommand[], version: string): string {

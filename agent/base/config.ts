@@ -1,4 +1,4 @@
-// Config: the flags of `agent daemon`, their defaults and their bounds. `init` takes the same ones
+// Config: the flags of `agent daemon`, read and held to their bounds. `init` takes the same ones
 // and hands them on to the daemon that it starts.
 
 import { resolve } from 'node:path'
@@ -7,6 +7,13 @@ import { type HostPort, parseIp } from '../../core/base/address.ts'
 import { CodedError, reasonOf } from '../../core/base/error.ts'
 import type { Level } from '../../core/base/log-record.ts'
 import { defaultAddress, formatHostPort, parseHostPort } from './addresses.ts'
+import {
+  type DaemonFlag,
+  daemonFlags,
+  defaultEngine,
+  defaultSocket,
+  defaultStateFolder,
+} from './daemon-flags.ts'
 import { logLevels } from './log.ts'
 import { type NodeTraits, parseEngineLabels, parseNodeResources } from './node-traits.ts'
 import {
@@ -15,10 +22,6 @@ import {
   type RegistrySettings,
   withoutLogin,
 } from './registry-settings.ts'
-
-export const defaultStateFolder = '/var/lib/skep'
-export const defaultSocket = '/run/skep/agent.sock'
-export const defaultEngine = 'unix:///var/run/docker.sock'
 
 export interface DaemonConfig {
   readonly stateFolder: string
@@ -45,61 +48,6 @@ export interface DaemonConfig {
 
 /** The path of a unix socket, or an IP address with a port. */
 export type MetricsAddress = string | HostPort
-
-interface FlagRow {
-  readonly value: string
-  readonly help: string
-}
-
-/** Flag -> how its value is called, what it does. The index of `agent daemon --help`. */
-export const daemonFlags = {
-  'state-dir': {
-    value: 'path',
-    help: `Folder of the agent's state (default "${defaultStateFolder}")`,
-  },
-  socket: { value: 'path', help: `Socket of the API (default "${defaultSocket}")` },
-  'docker-host': { value: 'url', help: `Socket of the Docker engine (default "${defaultEngine}")` },
-  'listen-addr': {
-    value: 'ip:port',
-    help: 'Address to listen on for other nodes (default "0.0.0.0:2377")',
-  },
-  'advertise-addr': {
-    value: 'ip[:port]|interface',
-    help: 'Address that other nodes use to reach this one',
-  },
-  'ingress-mark': {
-    value: 'bit',
-    help: 'Bit of packet marks for answers to clients of published ports (default 0x2000)',
-  },
-  runtime: {
-    value: 'docker|embedded',
-    help: 'What runs containers (default: docker if its socket answers, else embedded)',
-  },
-  'insecure-registry': {
-    value: 'host[:port]|subnet,...',
-    help: 'Registries (HOST:PORT) or subnets that may be used without TLS, on nodes without Docker',
-  },
-  'registry-mirror': {
-    value: 'url,...',
-    help: 'Mirrors that are asked before Docker Hub, on nodes without Docker',
-  },
-  'engine-label': {
-    value: 'key=value,...',
-    help: 'Labels for constraints on engine.labels, on nodes without Docker',
-  },
-  'node-generic-resource': {
-    value: 'name=value,...',
-    help: 'Resources that services may reserve (ssd=3,gpu=GPU-a), on nodes without Docker',
-  },
-  'metrics-addr': {
-    value: 'ip:port|unix://path',
-    help: 'Address to serve /metrics on, for Prometheus: IP:PORT or unix://PATH',
-  },
-  'log-level': { value: 'level', help: `One of ${logLevels.join(', ')} (default "info")` },
-  'log-format': { value: 'text|json', help: 'Format of log lines (default "text")' },
-} as const satisfies Record<string, FlagRow>
-
-export type DaemonFlag = keyof typeof daemonFlags
 
 /** Reads the flags. Throws invalid-argument with the flag, the value and what it takes. */
 export function parseDaemonConfig(args: readonly string[]): DaemonConfig {

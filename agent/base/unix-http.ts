@@ -1,12 +1,12 @@
 // HTTP/1.1 to an engine or agent, over a unix socket or plain TCP: one request, one streamed answer.
 // What an answer means is the caller's affair: a status of 404 is no error here.
 //
-// Our own reader on node:net, and not node:http's client: that takes 15 ms to load and to run for
-// the first time, half of what a command takes in all. node:net is loaded on first use.
+// Our own reader, and not node:http's client: that takes 15 ms to load and to run for the first
+// time, half of what a command takes in all. node:net is loaded only for TCP and programs.
 
-import { statSync } from 'node:fs'
 import type { Duplex } from 'node:stream'
 import { CodedError, reasonOf } from '../../core/base/error.ts'
+import { type ByteConnection, type ByteEvents, UnixClient } from '../../net/linux/unix-client.ts'
 import { drained } from './drained.ts'
 import { type HttpHead, type HttpPart, HttpReader } from './http-reader.ts'
 
@@ -54,7 +54,10 @@ export class HttpClient {
   async send(request: HttpRequest): Promise<HttpResponse> {
     try {
       request.signal?.throwIfAborted()
-      const connection = this.#idle.pop() ?? (await this.#connect())
+      let connection = this.#idle.pop()
+      // One that is closed says so only a turn later.
+      while (connection?.isClosed === true) connection = this.#idle.pop()
+      connection ??= await this.#connect()
       return await connection.exchange(request, hostOf(this.#target))
     } catch (error) {
       throw broken(error, request)
@@ -67,8 +70,7 @@ export class HttpClient {
   }
 
   async #connect(): Promise<Connection> {
-    const socket = await openTarget(this.#target)
-    const connection = new Connection(socket, {
+    const connection = new Connection(await openerOf(this.#target), {
       onIdle: () => this.#idle.push(connection),
       onClosed: () => {
         this.#open.delete(connection)
@@ -87,28 +89,56 @@ export async function openTarget(
   { allowHalfOpen = false }: { readonly allowHalfOpen?: boolean } = {},
 ): Promise<Duplex> {
   if (target.type === 'program') return (await import('./child.ts')).connectProgram(target.words)
-  if (target.type === 'unix') statSync(target.path) // Where nothing is, node:net need not be loaded.
   const { dial } = await import('./sockets.ts')
   const to = target.type === 'unix' ? { path: target.path } : target
   return dial({ ...to, allowHalfOpen })
 }
 
+type Opener = (events: ByteEvents) => ByteConnection
+
+async function openerOf(target: HttpTarget): Promise<Opener> {
+  if (target.type === 'unix') return (events) => new UnixClient(target.path, events)
+  const stream = await openTarget(target)
+  return ({ onData, onEnd, onClosed }) => {
+    let failure: Error | undefined
+    stream.on('data', onData).on('end', onEnd)
+    stream.on('error', (error) => {
+      failure ??= error
+    })
+    stream.on('close', () => onClosed(failure))
+    return {
+      write: (bytes) => stream.write(bytes),
+      drained: async () => (stream.writableNeedDrain ? drained(stream) : undefined),
+      pause: () => stream.pause(),
+      resume: () => stream.resume(),
+      close: () => stream.destroy(),
+      get isClosed() {
+        return stream.destroyed
+      },
+    }
+  }
+}
+
 /** One connection, which carries one request after the other. */
 class Connection {
-  readonly #socket: Duplex
+  readonly #socket: ByteConnection
   readonly #on: { readonly onIdle: () => void; readonly onClosed: () => void }
   #exchange: Exchange | undefined
 
-  constructor(socket: Duplex, on: { readonly onIdle: () => void; readonly onClosed: () => void }) {
-    this.#socket = socket
+  constructor(open: Opener, on: { readonly onIdle: () => void; readonly onClosed: () => void }) {
     this.#on = on
-    socket.on('data', (bytes: Buffer) => this.#take((exchange) => exchange.read(bytes)))
-    socket.on('end', () => this.#take((exchange) => exchange.finish()))
-    socket.on('error', (error) => this.#exchange?.fail(error))
-    socket.on('close', () => {
-      this.#exchange?.fail(new Error('the connection was closed'))
-      on.onClosed()
+    this.#socket = open({
+      onData: (bytes) => this.#take((exchange) => exchange.read(bytes)),
+      onEnd: () => this.#take((exchange) => exchange.finish()),
+      onClosed: (error) => {
+        this.#exchange?.fail(error ?? new Error('the connection was closed'))
+        on.onClosed()
+      },
     })
+  }
+
+  get isClosed(): boolean {
+    return this.#socket.isClosed
   }
 
   /** Sends the request; resolves with the head of its answer. */
@@ -124,7 +154,7 @@ class Connection {
     exchange.onOver = () => {
       request.signal?.removeEventListener('abort', abort)
       this.#exchange = undefined
-      if (exchange.isReusable && !this.#socket.destroyed) this.#on.onIdle()
+      if (exchange.isReusable && !this.#socket.isClosed) this.#on.onIdle()
       else this.close()
     }
     if (request.signal?.aborted === true) abort()
@@ -141,7 +171,7 @@ class Connection {
   }
 
   close(): void {
-    this.#socket.destroy()
+    this.#socket.close()
   }
 
   #take(read: (exchange: Exchange) => void): void {
@@ -165,7 +195,7 @@ class Exchange {
   /** Called when all is received, or will never be. */
   onOver: () => void = () => undefined
   readonly #reader: HttpReader
-  readonly #socket: Duplex
+  readonly #socket: ByteConnection
   readonly #waiting: Uint8Array[] = []
   #waitingBytes = 0
   #isOver = false
@@ -173,7 +203,7 @@ class Exchange {
   #settleHead: { resolve: (head: HttpHead) => void; reject: (error: unknown) => void }
   #wake: (() => void) | undefined
 
-  constructor(method: string, socket: Duplex) {
+  constructor(method: string, socket: ByteConnection) {
     this.#reader = new HttpReader(method)
     this.#socket = socket
     const { promise, resolve, reject } = Promise.withResolvers<HttpHead>()
@@ -218,7 +248,7 @@ class Exchange {
 
   /** Nobody reads on: what is still to come would only hold the connection. */
   leave(): void {
-    if (!this.#isOver) this.#socket.destroy()
+    if (!this.#isOver) this.#socket.close()
   }
 
   #takeParts(parts: readonly HttpPart[]): void {
@@ -282,13 +312,14 @@ function isStream(body: HttpRequest['body']): body is AsyncIterable<Uint8Array> 
 }
 
 /** RFC 9112 section 7.1. A server that has answered without wanting the rest is sent no more. */
-async function sendChunks(socket: Duplex, body: AsyncIterable<Uint8Array>): Promise<void> {
+async function sendChunks(socket: ByteConnection, body: AsyncIterable<Uint8Array>): Promise<void> {
   for await (const bytes of body) {
-    if (socket.destroyed) return
+    if (socket.isClosed) return
     if (bytes.length === 0) continue
     socket.write(`${bytes.length.toString(16)}\r\n`)
     socket.write(bytes)
-    if (!socket.write('\r\n')) await drained(socket)
+    socket.write('\r\n')
+    await socket.drained()
   }
   socket.write('0\r\n\r\n')
 }

@@ -6,9 +6,8 @@
 // the daemon has; if that is newer than ours, it is sent again with ours.
 
 import { CodedError, type ErrorCode, hasCode } from '../../core/base/error.ts'
-import { explainEngine } from '../../core/spec/pull-faults.ts'
 import { apiVersionMin, commandVersionMax, compareVersions } from '../base/api-version.ts'
-import { type Conversation, openConversation } from '../base/http-upgrade.ts'
+import type { Conversation } from '../base/http-upgrade.ts'
 import { HttpClient, type HttpResponse, type HttpTarget, readText } from '../base/unix-http.ts'
 import { connectFailure, parseHost } from './daemon-host.ts'
 
@@ -89,9 +88,10 @@ export class ApiClient {
   async upgrade(path: string, body?: unknown): Promise<Conversation> {
     const target = parseHost(this.host)
     const request = { path: `/v${await this.version()}${path}`, body }
+    const { openConversation } = await import('../base/http-upgrade.ts')
     const answer = await openConversation(target, request)
     if ('socket' in answer) return answer
-    throw refusal(answer.status, answer.text.trim())
+    throw await refusal(answer.status, answer.text.trim())
   }
 
   delete<T>(path: string, request: ApiRequest = {}): Promise<T> {
@@ -219,7 +219,7 @@ async function daemonError(answer: HttpResponse): Promise<CodedError> {
   return refusal(answer.status, (await readText(answer.body)).trim())
 }
 
-function refusal(status: number, text: string): CodedError {
+async function refusal(status: number, text: string): Promise<CodedError> {
   let message = text
   try {
     const body: unknown = JSON.parse(text)
@@ -230,6 +230,7 @@ function refusal(status: number, text: string): CodedError {
     // Not JSON: the text itself is the best that is known.
   }
   if (message === '') message = `request returned status ${status} with no message`
+  const { explainEngine } = await import('../../core/spec/pull-faults.ts')
   const words = withOwnCommands(explainEngine(message).text)
   return new CodedError(codeOf(status), `${daemonPrefix}${words}`, { detail: { status } })
 }

@@ -21,7 +21,6 @@ import { apiCommands } from './commands.ts'
 import { hostDefault } from './daemon-host.ts'
 import { checkFlagVersions } from './flag-versions.ts'
 import { type Flag, flagValues, parseFlags } from './flags/flags.ts'
-import { columnsDefault, formatHelp, formatRootHelp } from './help.ts'
 import { writeLine, writeWarning } from './messages.ts'
 import { formatHumanDuration } from './output/units.ts'
 
@@ -31,6 +30,8 @@ export type LocalCommands = readonly AnyCommand[]
 /** The program's name, as help and errors show it. */
 const programName = 'agent'
 const programShort = 'A container orchestrator in one executable'
+/** Columns of help when there is no terminal to ask. */
+const columnsDefault = 80
 
 /** Flags that stand before the command, and behind it where the command has none of that name. */
 const globalFlags: readonly Flag[] = [
@@ -124,13 +125,15 @@ async function dispatch(invocation: Invocation): Promise<number> {
   })
   const [verb, ...words] = inner.rest
   if (verb === undefined || inner.isHelp) {
+    const { formatHelp } = await import('./help.ts')
     const output = inner.isHelp ? io.stdout : io.stderr
-    output.write(formatHelp(resolved, columnsOf(io)))
+    output.write(await formatHelp(resolved, columnsOf(io)))
     return 0
   }
-  const command = findCommand(found.commands, verb)
+  const verbs = await found.loadCommands()
+  const command = findCommand(verbs, verb)
   if (command === undefined || command.type === 'group') {
-    throw unknownCommand({ path: resolved.path, commands: found.commands }, verb)
+    throw unknownCommand({ path: resolved.path, commands: verbs }, verb)
   }
   return runCommand(invocation, {
     resolved: { command, path: `${resolved.path} ${command.name}` },
@@ -272,11 +275,13 @@ function columnsOf(io: CliIo): number {
 
 async function showHelp(io: CliIo, resolved: ResolvedCommand): Promise<number> {
   const { examplesOf } = await import('./examples.ts')
-  io.stdout.write(formatHelp(resolved, columnsOf(io), examplesOf(resolved.path)))
+  const { formatHelp } = await import('./help.ts')
+  io.stdout.write(await formatHelp(resolved, columnsOf(io), examplesOf(resolved.path)))
   return 0
 }
 
-function showRootHelp({ io, commands }: Invocation): number {
+async function showRootHelp({ io, commands }: Invocation): Promise<number> {
+  const { formatRootHelp } = await import('./help.ts')
   const root = {
     name: programName,
     short: programShort,
@@ -295,7 +300,8 @@ async function showHelpTopic(invocation: Invocation, words: readonly string[]): 
   if (found !== undefined && second === undefined) {
     return showHelp(invocation.io, { command: found, path })
   }
-  const inner = found?.type === 'group' ? findCommand(found.commands, second ?? '') : undefined
+  const inner =
+    found?.type === 'group' ? findCommand(await found.loadCommands(), second ?? '') : undefined
   if (inner === undefined || words.length > 2) {
     throw exitError(`unknown help topic: ${words.join(' ')}`, 1)
   }

@@ -50,7 +50,7 @@ export interface CommandGroup {
   readonly type: 'group'
   readonly name: string
   readonly short: string
-  readonly commands: readonly CliCommand[]
+  readonly loadCommands: () => Promise<readonly CliCommand[]>
 }
 
 export type AnyCommand = CliCommand | CommandGroup

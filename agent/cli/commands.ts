@@ -1,21 +1,12 @@
-// Every command that is a client of the API. Each group has its table beside its code, which is loaded when
-// a row runs. Commands that act on this machine stand in agent/local-commands.ts.
+// Every command that is a client of the API. Each group has its table beside its code: the table is loaded when
+// the group is named, the code when a row runs. Commands that act on this machine stand in agent/local-commands.ts.
 
 import { type AnyCommand, type CliCommand, exactly } from './command.ts'
-import { containerCommands } from './containers/container-commands.ts'
-import { hostCommands } from './hosts/host-commands.ts'
-import { imageCommands } from './images/image-commands.ts'
 import { loginCommands } from './logins/login-commands.ts'
-import { networkCommands } from './networks/network-commands.ts'
-import { nodeCommands } from './nodes/node-commands.ts'
-import { configCommands, secretCommands } from './secrets/secret-commands.ts'
-import { serviceCommands } from './services/service-commands.ts'
-import { stackCommands } from './stacks/stack-commands.ts'
 import { clusterCommands, swarmCommands } from './swarm/swarm-commands.ts'
 import { systemCommands } from './system/system-commands.ts'
 import { taskCommands } from './tasks/task-commands.ts'
 import { topCommand } from './top/top-commands.ts'
-import { volumeCommands } from './volumes/volume-commands.ts'
 
 const completionCommand: CliCommand = {
   type: 'command',
@@ -29,27 +20,68 @@ const completionCommand: CliCommand = {
 
 /** The table of `runCli`. */
 export const apiCommands: readonly AnyCommand[] = [
-  { type: 'group', name: 'config', short: 'Manage Swarm configs', commands: configCommands },
+  {
+    type: 'group',
+    name: 'config',
+    short: 'Manage Swarm configs',
+    loadCommands: async () => (await import('./secrets/secret-commands.ts')).configCommands,
+  },
   {
     type: 'group',
     name: 'container',
     short: 'Manage containers of this node',
-    commands: containerCommands,
+    loadCommands: async () =>
+      (await import('./containers/container-commands.ts')).containerCommands,
   },
   {
     type: 'group',
     name: 'host',
     short: 'Manage host names and their certificates',
-    commands: hostCommands,
+    loadCommands: async () => (await import('./hosts/host-commands.ts')).hostCommands,
   },
-  { type: 'group', name: 'image', short: 'Manage images of this node', commands: imageCommands },
-  { type: 'group', name: 'network', short: 'Manage networks', commands: networkCommands },
-  { type: 'group', name: 'node', short: 'Manage Swarm nodes', commands: nodeCommands },
-  { type: 'group', name: 'secret', short: 'Manage Swarm secrets', commands: secretCommands },
-  { type: 'group', name: 'service', short: 'Manage Swarm services', commands: serviceCommands },
-  { type: 'group', name: 'stack', short: 'Manage Swarm stacks', commands: stackCommands },
-  { type: 'group', name: 'swarm', short: 'Manage Swarm', commands: swarmCommands },
-  { type: 'group', name: 'volume', short: 'Manage volumes of all nodes', commands: volumeCommands },
+  {
+    type: 'group',
+    name: 'image',
+    short: 'Manage images of this node',
+    loadCommands: async () => (await import('./images/image-commands.ts')).imageCommands,
+  },
+  {
+    type: 'group',
+    name: 'network',
+    short: 'Manage networks',
+    loadCommands: async () => (await import('./networks/network-commands.ts')).networkCommands,
+  },
+  {
+    type: 'group',
+    name: 'node',
+    short: 'Manage Swarm nodes',
+    loadCommands: async () => (await import('./nodes/node-commands.ts')).nodeCommands,
+  },
+  {
+    type: 'group',
+    name: 'secret',
+    short: 'Manage Swarm secrets',
+    loadCommands: async () => (await import('./secrets/secret-commands.ts')).secretCommands,
+  },
+  {
+    type: 'group',
+    name: 'service',
+    short: 'Manage Swarm services',
+    loadCommands: async () => (await import('./services/service-commands.ts')).serviceCommands,
+  },
+  {
+    type: 'group',
+    name: 'stack',
+    short: 'Manage Swarm stacks',
+    loadCommands: async () => (await import('./stacks/stack-commands.ts')).stackCommands,
+  },
+  { type: 'group', name: 'swarm', short: 'Manage Swarm', loadCommands: async () => swarmCommands },
+  {
+    type: 'group',
+    name: 'volume',
+    short: 'Manage volumes of all nodes',
+    loadCommands: async () => (await import('./volumes/volume-commands.ts')).volumeCommands,
+  },
   ...clusterCommands,
   ...loginCommands,
   ...taskCommands,

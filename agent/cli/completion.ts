@@ -101,7 +101,7 @@ const files: readonly Candidate[] = [{ value: ':files' }]
 
 /** Writes what may stand in place of the last word. Whatever goes wrong, it is silent. */
 export async function completeWords(io: CliIo, request: CompletionRequest): Promise<void> {
-  const cursor = readCursor(request)
+  const cursor = await readCursor(request)
   const names = async (kind: string): Promise<readonly Candidate[]> => {
     const api = new ApiClient(cursor.host ?? (io.env['AGENT_HOST'] || hostDefault))
     try {
@@ -138,7 +138,11 @@ interface CursorPosition {
   readonly host: string | undefined
 }
 
-function readCursor({ words, commands: all, globalFlags }: CompletionRequest): CursorPosition {
+async function readCursor({
+  words,
+  commands: all,
+  globalFlags,
+}: CompletionRequest): Promise<CursorPosition> {
   let commands = all
   let command: CliCommand | undefined
   let flags = globalFlags
@@ -157,7 +161,7 @@ function readCursor({ words, commands: all, globalFlags }: CompletionRequest): C
       const found = commands.find(
         (one) => one.name === word || (one.type === 'command' && one.aliases?.includes(word)),
       )
-      commands = found?.type === 'group' ? found.commands : []
+      commands = found?.type === 'group' ? await found.loadCommands() : []
       if (found?.type === 'command') {
         command = found
         flags = [...found.flags, ...globalFlags]

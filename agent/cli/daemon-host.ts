@@ -1,7 +1,7 @@
 // Where the daemon is: --host as unix://, tcp:// or ssh://, and the error when it cannot be reached.
 
 import { CodedError } from '../../core/base/error.ts'
-import { defaultSocket } from '../base/config.ts'
+import { defaultSocket } from '../base/daemon-flags.ts'
 import type { HttpTarget } from '../base/unix-http.ts'
 import { invalid } from './flags/invalid.ts'
 import { parseUint } from './flags/number.ts'

@@ -6,15 +6,12 @@ import { usageLine } from './command.ts'
 import { type Flag, shownKind } from './flags/flags.ts'
 import { compareText } from './output/natural-order.ts'
 
-/** Columns of help when there is no terminal to ask. */
-export const columnsDefault = 80
-
 /** The help of a command or of a group, with the newline that ends it. */
-export function formatHelp(
+export async function formatHelp(
   resolved: ResolvedCommand,
   columns: number,
   examples: readonly string[] = [],
-): string {
+): Promise<string> {
   const { command } = resolved
   const parts = [
     command.type === 'group'
@@ -23,7 +20,7 @@ export function formatHelp(
     command.short,
   ]
   if (command.type === 'group') {
-    parts.push(`Commands:\n${formatCommands(command.commands)}`)
+    parts.push(`Commands:\n${formatCommands(await command.loadCommands())}`)
     parts.push(`Run '${resolved.path} COMMAND --help' for more information on a command.`)
   } else {
     const aliases = command.aliasPaths ?? aliasesOf(resolved.path, command.aliases)

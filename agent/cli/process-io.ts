@@ -13,8 +13,8 @@ export type CliTools = Pick<CliIo, 'now' | 'sleep' | 'localFiles' | 'imageArchiv
 export function processIo(tools: CliTools): CliIo {
   return {
     ...tools,
-    stdout: outputOf(() => process.stdout),
-    stderr: outputOf(() => process.stderr),
+    stdout: outputOf(1, () => process.stdout),
+    stderr: outputOf(2, () => process.stderr),
     stdin: processInput(),
     env: process.env,
     folder: process.cwd(),
@@ -42,17 +42,26 @@ const endingSignals = ['SIGINT', 'SIGTERM', 'SIGHUP', 'SIGQUIT', 'SIGUSR2'] as c
 /** What a shell reports of a program whose reader went away: 128 + SIGPIPE. */
 const exitCodeOfPipe = 141
 
-/** Looking at a stream opens it, which takes milliseconds, and most commands have no use for stderr. */
-function outputOf(open: () => NodeJS.WriteStream): CliOutput {
+/** Half of what a pipe holds: so much is written without waiting for its reader. */
+const directBytesMax = 32 * 1024
+
+/** Looking at a stream opens it, which takes milliseconds: a short output does without. */
+function outputOf(fd: number, open: () => NodeJS.WriteStream): CliOutput {
   let opened: NodeJS.WriteStream | undefined
+  let directBytes = 0
   const stream = (): NodeJS.WriteStream => {
     opened ??= open().on('error', endOutput)
     return opened
   }
   return {
-    write: (text) => stream().write(text),
+    write: (text) => {
+      const size = Buffer.byteLength(text)
+      directBytes += size
+      const written = opened === undefined && directBytes <= directBytesMax ? tryWrite(fd, text) : 0
+      if (written < size) stream().write(written === 0 ? text : Buffer.from(text).subarray(written))
+    },
     drained: () =>
-      stream().writableNeedDrain
+      opened?.writableNeedDrain === true
         ? new Promise((resolve) => stream().once('drain', () => resolve()))
         : Promise.resolve(),
     get isTty() {
@@ -68,6 +77,15 @@ function outputOf(open: () => NodeJS.WriteStream): CliOutput {
       stream().on('resize', handler)
       return () => stream().off('resize', handler)
     },
+  }
+}
+
+/** How many bytes were taken. The stream meets the same error again, and knows what to do: wait, or end. */
+function tryWrite(fd: number, text: string | Uint8Array): number {
+  try {
+    return writeSync(fd, Buffer.from(text))
+  } catch {
+    return 0
   }
 }
 

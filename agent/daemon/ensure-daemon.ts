@@ -8,14 +8,8 @@ import { CodedError } from '../../core/base/error.ts'
 import { isExecutable } from '../../net/base/assets.ts'
 import { parseHostPort } from '../base/addresses.ts'
 import type { Clock } from '../base/clock.ts'
-import {
-  type DaemonConfig,
-  type DaemonFlag,
-  defaultSocket,
-  defaultStateFolder,
-  formatDaemonFlags,
-  parseDaemonConfig,
-} from '../base/config.ts'
+import { type DaemonConfig, formatDaemonFlags, parseDaemonConfig } from '../base/config.ts'
+import { type DaemonFlag, defaultSocket, defaultStateFolder } from '../base/daemon-flags.ts'
 import { logPathIn } from '../base/log-file.ts'
 import { formatShellWords } from '../base/shell.ts'
 import { isListening } from '../base/sockets.ts'

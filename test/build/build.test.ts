@@ -37,6 +37,9 @@ t.test('dist/agent is one file of at most 125 MB that tells its version', async 
   t.match(ended.stdout, version)
   t.equal(ended.stderr, '', 'no warning: of experiments, or of a rejected code cache')
   t.equal(ended.status, 0)
+  const help = spawnSync(path, ['stack', 'deploy', '--help'], { encoding: 'utf8', cwd: '/' })
+  t.match(help, { status: 0, stdout: '--compose-file' }, 'a command of the second half')
+  t.equal(help.stderr, '')
   const common = ['dl', 'm', 'stdc++', 'gcc_s', 'pthread', 'c']
   const wanted = new Image(readFileSync(path)).needed.map(
     (name) => /^(lib|ld-)?(.+?)\.so/.exec(name)?.[2],

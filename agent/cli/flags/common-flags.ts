@@ -98,3 +98,11 @@ export const availabilityHelp = 'Availability of the node ("active", "pause", "d
 
 /** Shown behind the help of a duration. */
 export const durationUnits = '(ns|us|ms|s|m|h)'
+
+/** --quiet of commands that wait. */
+export const quietProgressFlag: Flag = {
+  name: 'quiet',
+  short: 'q',
+  kind: 'bool',
+  help: 'Suppress progress output',
+}

@@ -37,7 +37,7 @@ export const nodeCommands: readonly CliCommand[] = [
     short: 'List nodes in the swarm',
     arguments: none,
     flags: listFlags,
-    run: async (context) => (await import('./node.ts')).listNodes(context),
+    run: async (context) => (await import('./node-list.ts')).listNodes(context),
   },
   {
     type: 'command',

@@ -1,123 +1,17 @@
-// node ls, ps, inspect, update, promote, demote, rm.
+// node ps, inspect, update, promote, demote, rm.
 
-import { compareVersions } from '../../base/api-version.ts'
 import { type ApiClient, formatFilters } from '../api.ts'
-import type {
-  InfoJson,
-  NodeJson,
-  NodeSpecJson,
-  SwarmInfoJson,
-  TaskJson,
-  TlsInfoJson,
-} from '../api-json.ts'
+import type { NodeJson, NodeSpecJson, TaskJson } from '../api-json.ts'
 import { type CommandContext, exitError, forEachName, messageOf, throwAll } from '../command.ts'
 import { filtersOf, recordOf } from '../flags/key-value.ts'
 import { type WarningsJson, writeLine, writeWarnings } from '../messages.ts'
 import { inspectAll } from '../output/inspect.ts'
-import { capitalize, type ListForm, listFormat, writeList } from '../output/list.ts'
-import { compareNatural } from '../output/natural-order.ts'
 import { inspectFormat } from '../output/pretty.ts'
 import { retryOnConflict } from '../retry-on-conflict.ts'
 import { printTasks } from '../tasks/task-list.ts'
 import { formatNode } from './node-pretty.ts'
 import { nodeReference } from './node-reference.ts'
 import { warnOfUnavailablePorts } from './unavailable-ports.ts'
-
-const nodeForm: ListForm = {
-  typeName: '*node.nodeContext',
-  headings: {
-    ID: 'ID',
-    Self: '',
-    Hostname: 'HOSTNAME',
-    Status: 'STATUS',
-    Availability: 'AVAILABILITY',
-    ManagerStatus: 'MANAGER STATUS',
-    EngineVersion: 'ENGINE VERSION',
-    TLSStatus: 'TLS STATUS',
-    AgentVersion: 'AGENT VERSION',
-    IsBehind: '',
-  },
-  table:
-    'table {{.ID}} {{if .Self}}*{{else}} {{ end }}\t{{.Hostname}}\t{{.Status}}\t{{.Availability}}\t{{.ManagerStatus}}\t{{.EngineVersion}}',
-  raw: {
-    full: 'node_id: {{.ID}}\nhostname: {{.Hostname}}\nstatus: {{.Status}}\navailability: {{.Availability}}\nmanager_status: {{.ManagerStatus}}\n',
-    quiet: 'node_id: {{.ID}}',
-  },
-}
-
-/** Where agents of several versions are, one more column says which. */
-const mixedForm: ListForm = {
-  ...nodeForm,
-  table: `${nodeForm.table}\t{{.AgentVersion}}{{if .IsBehind}} (behind){{end}}`,
-}
-
-function newestAgent(nodes: readonly NodeJson[]): string | undefined {
-  return nodes
-    .flatMap(({ Agent }) => Agent?.Version ?? [])
-    .toSorted(compareAgents)
-    .at(-1)
-}
-
-/** By the numbers alone; a node that has not said which it runs is behind nobody. */
-function compareAgents(one: string | undefined, other: string | undefined): number {
-  if (one === undefined || other === undefined) return 0
-  const numbers = (version: string): string => version.replace(/[^\d.].*$/, '')
-  return compareVersions(numbers(one), numbers(other))
-}
-
-/** node ls */
-export async function listNodes({ api, flags, io }: CommandContext): Promise<undefined> {
-  const isQuiet = flags.isOn('quiet')
-  const filters = formatFilters(filtersOf(flags.all('filter')))
-  const nodes = await api.get<readonly NodeJson[]>('/nodes', { query: { filters } })
-  const isInfoNeeded = nodes.length > 0 && !isQuiet
-  const swarm = isInfoNeeded ? await ownSwarm(api, flags.text('format')) : {}
-  const sorted = nodes.toSorted((one, other) =>
-    compareNatural(one.Description?.Hostname ?? '', other.Description?.Hostname ?? ''),
-  )
-  const newest = newestAgent(nodes)
-  const isBehind = (node: NodeJson): boolean =>
-    newest !== undefined && compareAgents(node.Agent?.Version, newest) < 0
-  const form = nodes.some(isBehind) ? mixedForm : nodeForm
-  writeList(io.stdout, {
-    form,
-    format: listFormat(form, { format: flags.text('format'), isQuiet }),
-    rows: sorted.map((node) => ({
-      fields: { ...nodeFields(node, swarm), IsBehind: isBehind(node) },
-    })),
-  })
-  return undefined
-}
-
-/** What the table says of the node that answers; only other formats can ask for more than its id. */
-async function ownSwarm(api: ApiClient, format: string): Promise<SwarmInfoJson> {
-  const nodeId = format === '' ? await api.nodeId() : undefined
-  if (nodeId !== undefined) return { NodeID: nodeId }
-  const info = await api.get<InfoJson>('/info')
-  return info.Swarm ?? {}
-}
-
-function nodeFields(node: NodeJson, swarm: SwarmInfoJson): Readonly<Record<string, unknown>> {
-  const manager = node.ManagerStatus
-  return {
-    ID: node.ID,
-    Self: node.ID === swarm.NodeID,
-    Hostname: node.Description?.Hostname ?? '',
-    Status: capitalize(node.Status?.State ?? ''),
-    Availability: capitalize(node.Spec?.Availability ?? ''),
-    ManagerStatus: capitalize(manager?.Leader === true ? 'leader' : (manager?.Reachability ?? '')),
-    EngineVersion: node.Description?.Engine?.EngineVersion ?? '',
-    AgentVersion: node.Agent?.Version ?? '',
-    TLSStatus: tlsStatus(node.Description?.TLSInfo ?? {}, swarm.Cluster?.TLSInfo ?? {}),
-  }
-}
-
-function tlsStatus(node: TlsInfoJson, cluster: TlsInfoJson): string {
-  const textOf = (info: TlsInfoJson): string =>
-    [info.TrustRoot, info.CertIssuerSubject, info.CertIssuerPublicKey].join('\n').trim()
-  if (textOf(node) === '' || textOf(cluster) === '') return 'Unknown'
-  return textOf(node) === textOf(cluster) ? 'Ready' : 'Needs Rotation'
-}
 
 /** node ps: tasks of the named nodes, or of this one. */
 export async function listNodeTasks(context: CommandContext): Promise<undefined> {

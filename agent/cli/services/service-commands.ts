@@ -14,9 +14,10 @@ import {
   listFlags,
   logFlags,
   prettyFlag,
+  quietProgressFlag,
   taskFlags,
 } from '../flags/common-flags.ts'
-import { createFlags, detachFlag, quietProgressFlag, updateCommandFlags } from './service-flags.ts'
+import { createFlags, detachFlag, updateCommandFlags } from './service-flags.ts'
 
 export const serviceCommands: readonly CliCommand[] = [
   {

@@ -1,6 +1,6 @@
 // The flags of `service create` and `service update`: those of both, then each one's own.
 
-import { durationUnits } from '../flags/common-flags.ts'
+import { durationUnits, quietProgressFlag } from '../flags/common-flags.ts'
 import type { Flag, FlagKind } from '../flags/flags.ts'
 
 /** name, kind, help; `more` adds a short form, a default, the API version. */
@@ -13,14 +13,13 @@ function flag(
   return { name, kind, help, ...more }
 }
 
-/** --detach and --quiet. */
+/** --detach of commands that change a service. */
 export const detachFlag = flag(
   'detach',
   'bool',
   'Exit immediately instead of waiting for the service to converge',
   { short: 'd', since: '1.29' },
 )
-export const quietProgressFlag = flag('quiet', 'bool', 'Suppress progress output', { short: 'q' })
 
 /** Where help of `create` adds what holds when the flag is not given. */
 const defaults: Readonly<Record<string, string>> = {

@@ -2,8 +2,8 @@
 // without "swarm" start the agent, too, and stand in agent/local-commands.ts.
 
 import { type CliCommand, exactly, none } from '../command.ts'
+import { quietProgressFlag } from '../flags/common-flags.ts'
 import type { Flag } from '../flags/flags.ts'
-import { quietProgressFlag } from '../services/service-flags.ts'
 import {
   caFlags,
   dryRunFlag,

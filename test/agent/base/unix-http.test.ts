@@ -1,8 +1,9 @@
 // The commands' own HTTP client: answers in pieces of any size, and real sockets that end early.
 
-import { createReadStream, mkdtempSync, rmSync } from 'node:fs'
+import { once } from 'node:events'
+import { createReadStream, mkdtempSync, rmSync, writeFileSync } from 'node:fs'
 import { createServer as createHttpServer } from 'node:http'
-import { createServer, type Server, type Socket } from 'node:net'
+import { type AddressInfo, connect, createServer, type Server, type Socket } from 'node:net'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import t from 'tap'
@@ -164,6 +165,45 @@ t.test('a reader that is slow holds the server back, and loses nothing', async (
   t.equal(received, sizeBytes)
 })
 
+t.test('a server that does not read holds an upload back, and gets all of it later', async (t) => {
+  const [pieces, pieceBytes] = [64, 1024 * 1024]
+  const asked = Promise.withResolvers<() => Promise<void>>()
+  const server = createHttpServer((request, response) =>
+    asked.resolve(async () => {
+      let size = 0
+      for await (const chunk of request) size += chunk.length
+      response.end(String(size))
+    }),
+  )
+  const client = new HttpClient({ type: 'unix', path: await listen('upload.sock', server) })
+  t.teardown(() => client.close())
+  let made = 0
+  async function* body(): AsyncGenerator<Uint8Array> {
+    for (; made < pieces; made++) yield Buffer.alloc(pieceBytes)
+  }
+  const sent = client.send({ method: 'POST', path: '/', body: body() })
+  const read = await asked.promise
+  t.ok(made < 3, `${made} pieces were asked for before the server read`)
+  await read()
+  t.equal(await readText((await sent).body), String(pieces * pieceBytes))
+})
+
+t.test('by TCP, too, a stream goes up and an answer comes', async (t) => {
+  const server = createHttpServer((request, response) => request.pipe(response))
+  await new Promise<void>((resolve) => server.listen(0, '127.0.0.1', resolve))
+  const { port } = server.address() as AddressInfo
+  const client = new HttpClient({ type: 'tcp', host: '127.0.0.1', port })
+  t.teardown(() => client.close())
+  async function* body(): AsyncGenerator<Uint8Array> {
+    for (const letter of 'abc') yield Buffer.alloc(100_000, letter)
+  }
+  const answer = await client.send({ method: 'POST', path: '/', body: body() })
+  t.equal(await readText(answer.body), [...'abc'].map((one) => one.repeat(100_000)).join(''))
+  client.close()
+  await new Promise((resolve) => server.close(resolve))
+  await t.rejects(client.send({ method: 'GET', path: '/' }), { cause: { code: 'ECONNREFUSED' } })
+})
+
 t.test('a request that gets no whole answer fails, and says why', async (t) => {
   const says: Record<string, (socket: Socket) => void> = {
     '/hangup': (socket) => socket.end(),
@@ -200,6 +240,17 @@ t.test('where nobody listens the system says so', async (t) => {
   const nobody = new HttpClient({ type: 'unix', path: join(place, 'none.sock') })
   const refusal = { code: 'unavailable', cause: { code: 'ENOENT' } }
   await t.rejects(nobody.send({ method: 'GET', path: '/' }), refusal)
+})
+
+t.test('what keeps a connection from being made is the error that node:net has', async (t) => {
+  const file = join(place, 'file')
+  writeFileSync(file, '')
+  for (const path of [join(place, 'none'), file, join(file, 'below'), `/${'long'.repeat(40)}`]) {
+    const [{ message, code, errno, syscall, address }] = await once(connect(path), 'error')
+    const sent = new HttpClient({ type: 'unix', path }).send({ method: 'GET', path: '/' })
+    const cause = { code, errno, syscall, address }
+    await t.rejects(sent, { code: 'unavailable', cause }, message)
+  }
 })
 
 t.test('a file that cannot be read is not taken for a missing agent', async (t) => {

@@ -1,22 +1,12 @@
 // Every command has examples in its help, and each of them is a command line that the agent takes.
 
 import t from 'tap'
-import type { AnyCommand, CliCommand } from '../../../agent/cli/command.ts'
-import { apiCommands } from '../../../agent/cli/commands.ts'
 import { examplesOf } from '../../../agent/cli/examples.ts'
 import { parseFlags } from '../../../agent/cli/flags/flags.ts'
-import { localCommands } from '../../../agent/local-commands.ts'
 import { splitWords } from '../../../core/base/words.ts'
-import { manualPages } from '../../../scripts/man-pages.ts'
+import { allCommands, manualPages } from '../../../scripts/man-pages.ts'
 
-function flatten(commands: readonly AnyCommand[], path: string): readonly [string, CliCommand][] {
-  return commands.flatMap((one) => {
-    const at = `${path} ${one.name}`
-    return one.type === 'group' ? flatten(one.commands, at) : [[at, one] as [string, CliCommand]]
-  })
-}
-
-const all = flatten([...apiCommands, ...localCommands], 'agent')
+const all = (await allCommands()).map(({ path, command }) => [path, command] as const)
 
 t.test('no command is in the tables twice', async (t) => {
   const paths = all.map(([path]) => path)
@@ -42,6 +32,6 @@ for (const [path, command] of all) {
 }
 
 t.test('a manual page says of a flag what --help says', async (t) => {
-  const page = manualPages('1').get('agent-volume-create')
+  const page = (await manualPages('1')).get('agent-volume-create')
   t.match(page, 'Specify volume driver name (default "local")')
 })

@@ -1,0 +1,62 @@
+// The flags of `agent daemon` and their defaults: what commands must know of them. config.ts reads and checks them.
+
+import { logLevels } from './log.ts'
+
+export const defaultStateFolder = '/var/lib/skep'
+export const defaultSocket = '/run/skep/agent.sock'
+export const defaultEngine = 'unix:///var/run/docker.sock'
+
+interface FlagRow {
+  readonly value: string
+  readonly help: string
+}
+
+/** Flag -> how its value is called, what it does. The index of `agent daemon --help`. */
+export const daemonFlags = {
+  'state-dir': {
+    value: 'path',
+    help: `Folder of the agent's state (default "${defaultStateFolder}")`,
+  },
+  socket: { value: 'path', help: `Socket of the API (default "${defaultSocket}")` },
+  'docker-host': { value: 'url', help: `Socket of the Docker engine (default "${defaultEngine}")` },
+  'listen-addr': {
+    value: 'ip:port',
+    help: 'Address to listen on for other nodes (default "0.0.0.0:2377")',
+  },
+  'advertise-addr': {
+    value: 'ip[:port]|interface',
+    help: 'Address that other nodes use to reach this one',
+  },
+  'ingress-mark': {
+    value: 'bit',
+    help: 'Bit of packet marks for answers to clients of published ports (default 0x2000)',
+  },
+  runtime: {
+    value: 'docker|embedded',
+    help: 'What runs containers (default: docker if its socket answers, else embedded)',
+  },
+  'insecure-registry': {
+    value: 'host[:port]|subnet,...',
+    help: 'Registries (HOST:PORT) or subnets that may be used without TLS, on nodes without Docker',
+  },
+  'registry-mirror': {
+    value: 'url,...',
+    help: 'Mirrors that are asked before Docker Hub, on nodes without Docker',
+  },
+  'engine-label': {
+    value: 'key=value,...',
+    help: 'Labels for constraints on engine.labels, on nodes without Docker',
+  },
+  'node-generic-resource': {
+    value: 'name=value,...',
+    help: 'Resources that services may reserve (ssd=3,gpu=GPU-a), on nodes without Docker',
+  },
+  'metrics-addr': {
+    value: 'ip:port|unix://path',
+    help: 'Address to serve /metrics on, for Prometheus: IP:PORT or unix://PATH',
+  },
+  'log-level': { value: 'level', help: `One of ${logLevels.join(', ')} (default "info")` },
+  'log-format': { value: 'text|json', help: 'Format of log lines (default "text")' },
+} as const satisfies Record<string, FlagRow>
+
+export type DaemonFlag = keyof typeof daemonFlags

@@ -1,0 +1,31 @@
+// What a command writes arrives whole and in order: at first by plain writes, then by Node's stream.
+
+import { spawnSync } from 'node:child_process'
+import { join } from 'node:path'
+import t from 'tap'
+
+/** Runs a line of the shell, in which `write` writes so many numbered lines, each by itself. */
+function shell(line: string, count: number): ReturnType<typeof spawnSync> {
+  const script = `
+    import { processIo } from '${join(import.meta.dirname, '../../../agent/cli/process-io.ts')}'
+    const { stdout } = processIo({})
+    for (let at = 0; at < ${count}; at++) {
+      stdout.write(at % 2 === 0 ? 'ä' + at + '\\n' : Buffer.from('ä' + at + '\\n'))
+      await stdout.drained()
+    }`
+  const write = 'write() { "$0" --no-warnings --input-type=module -e "$1"; }; set -o pipefail'
+  const words = ['-c', `${write}; ${line}`, process.execPath, script]
+  return spawnSync('bash', words, { encoding: 'utf8' })
+}
+
+t.test('a short and a long output are whole', async (t) => {
+  for (const count of [3, 30_000]) {
+    const lines = Array.from({ length: count }, (_, at) => `ä${at}\n`).join('')
+    t.ok(shell('write "$1" | cat', count).stdout === lines, `${count} lines`)
+  }
+})
+
+t.test('a reader that has gone ends it in silence, a full disk with words', async (t) => {
+  t.match(shell('write "$1" | true', 30_000), { status: 141, stderr: /^$/ })
+  t.match(shell('write "$1" >/dev/full', 1), { status: 1, stderr: 'cannot write the output' })
+})
