@@ -9,6 +9,7 @@
 
 import { O_CLOEXEC, O_WRONLY } from '../../../net/linux/constants.ts'
 import { launchFiles, logName } from './launch-status.ts'
+import { headerBytes, readBytes } from './log-record.ts'
 import type { Label, ProgramBuilder, ProgramValue } from './syscall-program.ts'
 import { here } from './syscalls.ts'
 
@@ -32,9 +33,6 @@ const WNOWAIT = 0x100_0000
 const siginfoBytes = 128
 /** Between two looks at whether a reader is done with a file. */
 const readerWaitNs = 5_000_000
-/** What is read at a time: as much as a log entry of Docker has. */
-const readBytes = 16 * 1024
-const recordHeaderBytes = 24
 
 /** The file that is written now. */
 interface LogFile {
@@ -63,8 +61,8 @@ export function writeLog(
   const waiting = program.space(sources.length * 8)
   const left = program.variable(sources.length)
   const buffer = program.space(readBytes)
-  const header = program.space(recordHeaderBytes)
-  const parts = program.words([header, recordHeaderBytes, buffer, 0])
+  const header = program.space(headerBytes)
+  const parts = program.words([header, headerBytes, buffer, 0])
   const record = { header, buffer, parts, length: { address: parts + 24 } }
   sources.forEach((source, index) => {
     // struct pollfd: descriptor, and in the upper half what we wait for.
@@ -122,7 +120,7 @@ function writeRecord(
   program.call('writev', [file, record.parts, 2], { to: written, onError: on.cut })
   const missing = program.variable()
   program.subtract(written, length, { to: missing })
-  program.subtract(missing, recordHeaderBytes, { onZero: on.whole })
+  program.subtract(missing, headerBytes, { onZero: on.whole })
   program.place(on.cut)
   program.call('ftruncate', [file, size], { onError: 'ignore' })
   program.jump(on.next)

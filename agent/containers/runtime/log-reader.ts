@@ -5,6 +5,7 @@
 // A record is what the program wrote at once, so it may hold many lines or a part of one. A line
 // has the time of its beginning. The end of a file may be half a record: the rest comes soon. What a
 // power cut has left in the middle of a file is passed over, to the next record that can be one.
+// Where only the last lines are asked for, log-start.ts says what need not be read.
 
 import { closeSync, type FSWatcher, openSync, readdirSync, statSync, watch } from 'node:fs'
 import { type FileHandle, open } from 'node:fs/promises'
@@ -12,6 +13,16 @@ import { join } from 'node:path'
 import { lockShared } from '../../../net/linux/file.ts'
 import type { LogEntry, LogOptions } from '../executor.ts'
 import { launchFiles, logName } from './launch-status.ts'
+import {
+  atMsOf,
+  headerBytes,
+  type LogRecord,
+  lengthAt,
+  newline,
+  nextHeader,
+  recordAt,
+} from './log-record.ts'
+import { findStart } from './log-start.ts'
 
 export interface LogSource {
   readonly folder: string
@@ -19,15 +30,11 @@ export interface LogSource {
   readonly isRunning: () => boolean
 }
 
-const headerBytes = 24
 const chunkBytes = 256 * 1024
-/** A launcher reads less at once: what says that it is longer is no record. */
-const recordBytesMax = 1024 * 1024
 /** Longer lines come in pieces, as by Docker. */
 const pieceBytes = 16 * 1024
 /** A change that no notification has come of is seen by then. */
 const lookMs = 1_000
-const newline = 10
 
 export interface ReadOptions extends LogOptions {
   /** As it was written, not line by line: a prompt waits for its answer without a line's end. */
@@ -89,9 +96,10 @@ interface TimedEntry {
 
 async function* entries(
   source: LogSource,
-  { follow, isRaw = false, heldUntil }: ReadOptions,
+  options: ReadOptions,
   signal: AbortSignal,
 ): AsyncIterable<TimedEntry | 'caught-up'> {
+  const { follow, isRaw = false, heldUntil, tail, sinceMs } = options
   const lines = isRaw ? pieces : new Lines()
   const changes = follow ? new Changes(source.folder) : undefined
   let file: LogFile | undefined
@@ -105,6 +113,9 @@ async function* entries(
       file = await oldest(source.folder)
     }
     file ??= await oldest(source.folder)
+    if (file !== undefined && !isRaw && (tail !== undefined || sinceMs !== undefined)) {
+      file = await skipOlder(source.folder, file, options)
+    }
     if (heldUntil !== undefined) file?.hold()
     heldUntil?.()
     while (file !== undefined && !signal.aborted) {
@@ -135,7 +146,27 @@ async function* entries(
 
 // Files
 
-/** A file that is read from its beginning on, as it grows. */
+/** The file in which reading may begin, this one or a newer, set to that place. The others are closed. */
+async function skipOlder(folder: string, first: LogFile, options: LogOptions): Promise<LogFile> {
+  const files = [first]
+  let found = first
+  try {
+    // No more than there are now: a container may make them faster than we open them.
+    for (let left = ages(folder).length - 1; left > 0; left--) {
+      const next = await following(folder, files.at(-1) ?? first)
+      if (next === undefined) break
+      files.push(next)
+    }
+    const start = await findStart(files, options)
+    if (start !== undefined) found = start.file
+    found.seek(start?.position ?? 0)
+    return found
+  } finally {
+    await Promise.all(files.filter((file) => file !== found).map((file) => file.close()))
+  }
+}
+
+/** A file that is read as it grows. */
 class LogFile {
   readonly inode: number
   readonly #handle: FileHandle
@@ -151,18 +182,33 @@ class LogFile {
     lockShared(this.#handle.fd)
   }
 
+  async size(): Promise<number> {
+    return (await this.#handle.stat()).size
+  }
+
+  /** Fewer where the file ends. */
+  async bytes({ from, to }: { readonly from: number; readonly to: number }): Promise<Buffer> {
+    const bytes = Buffer.allocUnsafe(to - from)
+    const { bytesRead } = await this.#handle.read(bytes, 0, bytes.length, from)
+    return bytes.subarray(0, bytesRead)
+  }
+
+  /** `records` goes on from there. */
+  seek(position: number): void {
+    this.#position = position
+  }
+
   /** Whole records that have come since. */
   async *records(): AsyncIterable<LogRecord> {
     let rest: Buffer = Buffer.alloc(0)
     for (;;) {
-      const chunk = Buffer.allocUnsafe(chunkBytes)
-      const { bytesRead } = await this.#handle.read(chunk, 0, chunkBytes, this.#position)
-      if (bytesRead === 0) break
-      this.#position += bytesRead
-      rest = Buffer.concat([rest, chunk.subarray(0, bytesRead)])
+      const chunk = await this.bytes({ from: this.#position, to: this.#position + chunkBytes })
+      if (chunk.length === 0) break
+      this.#position += chunk.length
+      rest = Buffer.concat([rest, chunk])
       let at = nextHeader(rest, 0)
       for (let length = lengthAt(rest, at); length !== undefined; length = lengthAt(rest, at)) {
-        yield recordOf(rest.subarray(at, at + headerBytes + length))
+        yield recordAt(rest, at)
         at = nextHeader(rest, at + headerBytes + length)
       }
       rest = rest.subarray(at)
@@ -174,32 +220,6 @@ class LogFile {
   async close(): Promise<void> {
     await this.#handle.close()
   }
-}
-
-/** Where the next record begins, from there on; where too little is left to tell, that place. */
-function nextHeader(bytes: Buffer, from: number): number {
-  let at = from
-  while (bytes.length - at >= headerBytes && !isHeader(bytes, at)) at++
-  return at
-}
-
-/** Seconds below 2^36, nanoseconds below 10^9, a length that can be, stream 1 or 2. */
-function isHeader(bytes: Buffer, at: number): boolean {
-  const stream = bytes.readUInt32LE(at + 20)
-  return (
-    (stream === 1 || stream === 2) &&
-    bytes.readUInt32LE(at + 16) <= recordBytesMax &&
-    bytes.readUInt32LE(at + 12) === 0 &&
-    bytes.readUInt32LE(at + 8) < 1e9 &&
-    bytes.readUInt32LE(at + 4) < 16
-  )
-}
-
-/** Undefined while the record is not whole. */
-function lengthAt(bytes: Buffer, at: number): number | undefined {
-  if (bytes.length - at < headerBytes) return undefined
-  const length = bytes.readUInt32LE(at + 16)
-  return bytes.length - at < headerBytes + length ? undefined : length
 }
 
 /**
@@ -310,22 +330,6 @@ class Changes {
 
 // Lines
 
-interface LogRecord {
-  readonly stream: LogEntry['stream']
-  readonly seconds: number
-  readonly nanoseconds: number
-  readonly data: Buffer
-}
-
-function recordOf(bytes: Buffer): LogRecord {
-  return {
-    seconds: Number(bytes.readBigInt64LE(0)),
-    nanoseconds: Number(bytes.readBigInt64LE(8)),
-    stream: bytes.readUInt32LE(20) === 2 ? 'stderr' : 'stdout',
-    data: bytes.subarray(headerBytes),
-  }
-}
-
 /** A line that has begun. */
 interface Begun {
   readonly record: LogRecord
@@ -377,5 +381,5 @@ function timed({ record, parts }: Begun): TimedEntry {
   const data = only !== undefined && more.length === 0 ? only : Buffer.concat(parts)
   const whole = new Date(seconds * 1_000).toISOString().slice(0, 19)
   const time = `${whole}.${String(nanoseconds).padStart(9, '0')}Z`
-  return { atMs: seconds * 1_000 + nanoseconds / 1_000_000, entry: { stream, time, data } }
+  return { atMs: atMsOf(record), entry: { stream, time, data } }
 }

@@ -8,6 +8,7 @@ import {
   mkdtempSync,
   openSync,
   readdirSync,
+  readFileSync,
   readlinkSync,
   renameSync,
   rmSync,
@@ -20,13 +21,13 @@ import type { LogOptions } from '../../../../agent/containers/executor.ts'
 import { readLog } from '../../../../agent/containers/runtime/log-reader.ts'
 import { waitFor } from '../../../support/wait.ts'
 
-function record(seconds: number, stream: 'out' | 'err', text: string): Buffer {
+function record(seconds: number, stream: 'out' | 'err', text: string | Buffer): Buffer {
   const bytes = Buffer.alloc(24 + Buffer.byteLength(text))
   bytes.writeBigInt64LE(BigInt(seconds), 0)
   bytes.writeBigInt64LE(5n, 8)
   bytes.writeUInt32LE(Buffer.byteLength(text), 16)
   bytes.writeUInt32LE(stream === 'out' ? 1 : 2, 20)
-  bytes.write(text, 24)
+  Buffer.from(text).copy(bytes, 24)
   return bytes
 }
 
@@ -119,6 +120,63 @@ t.test('what a power cut has left in the middle is passed over', async (t) => {
     const lines = await linesOf(folder)
     t.equal(lines[0], '01 out a$', name)
     t.ok(lines.includes('09 err b$'), name)
+  }
+})
+
+/** Lines of both streams, a hundred a second, each in two records. */
+function manyRecords(from: number, count: number): Buffer[] {
+  return Array.from({ length: count }, (_, index) => {
+    const [seconds, stream] = [
+      from + Math.floor(index / 100),
+      index % 7 === 0 ? 'err' : 'out',
+    ] as const
+    const begun = record(seconds, stream, `line ${from}.${index} `)
+    return Buffer.concat([begun, record(seconds, stream, `${'x'.repeat(index % 90)}\n`)])
+  })
+}
+
+t.test('the last lines are those that reading all would end with', async (t) => {
+  const printed = Buffer.concat(manyRecords(9_000, 1_500))
+  const printedRecords = Array.from({ length: Math.ceil(printed.length / 5_000) }, (_, at) =>
+    record(1_030, 'out', printed.subarray(at * 5_000, (at + 1) * 5_000)),
+  )
+  const [early, late] = [manyRecords(1_000, 3_000), manyRecords(1_030, 500)]
+  const logs = {
+    'several files': { 'log.2': early, 'log.1': late, log: manyRecords(1_035, 3) },
+    'an empty file': { 'log.1': early, log: [] },
+    'half a record': { log: [...early, record(1_030, 'out', 'a\n').subarray(0, 25)] },
+    'a hole': { log: [...early, Buffer.alloc(70_000), ...late] },
+    'a clock that was not set': { log: [...early, ...manyRecords(1, 1_500), ...late] },
+    'a program that prints records': { log: [...early, ...printedRecords] },
+  }
+  for (const [name, files] of Object.entries(logs)) {
+    const folder = folderWith(t, files)
+    const all = await linesOf(folder)
+    const errors = all.filter((line) => line.startsWith('err', 3))
+    for (const tail of [1, 10, 700, 1_400]) {
+      t.equal((await linesOf(folder, { tail })).join(), all.slice(-tail).join(), `${name}: ${tail}`)
+    }
+    t.same(await linesOf(folder, { tail: 200, stdout: false }), errors.slice(-200), name)
+    const since = all.slice(2_500).filter((line) => !line.includes(' line 1.'))
+    t.equal((await linesOf(folder, { sinceMs: 1_025_000 })).join(), since.join(), `${name}: since`)
+  }
+  t.match(await linesOf(folderWith(t, { log: early }), { untilMs: 1_009_500, tail: 2 }), [
+    'line 1000.998',
+    'line 1000.999',
+  ])
+})
+
+t.test('for the last lines of a long log only its end is read', async (t) => {
+  const folder = folderWith(t, {
+    'log.1': manyRecords(1_000, 20_000),
+    log: manyRecords(1_200, 20_000),
+  })
+  const readBytes = (): number =>
+    Number(/^rchar: (\d+)/.exec(readFileSync('/proc/self/io', 'utf8'))?.[1])
+  for (const options of [{ tail: 100 }, { sinceMs: 1_399_000 }]) {
+    const before = readBytes()
+    t.equal((await linesOf(folder, options)).length, 100)
+    t.ok(readBytes() - before < 400_000, 'of 4 MB')
   }
 })
 
