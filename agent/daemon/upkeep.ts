@@ -28,12 +28,19 @@ const settleMs = 200
 const lookMsMax = 60_000
 /** Between two looks; twice as long each time that something was missing, should somebody insist. */
 const pauseMsMin = 1_000
+/**
+ * Our own changes are told too, and a look costs more with each container and network: the pause is at least so many
+ * times the last look, up to the bound.
+ */
+const pausePerLook = 50
+const restMsMax = 10_000
 /** Nobody insists who was quiet for so long. */
 const peaceMs = 300_000
 
 /** Returns what stops it. */
 export function startUpkeep({ clock, log, menders, watch }: UpkeepOptions): () => void {
   let [lookedAtMs, mendedAtMs, pauseMs] = [-Infinity, -Infinity, pauseMsMin]
+  let restMs = 0
   let failure = ''
   let isSoon = false
   let isStopped = false
@@ -53,7 +60,8 @@ export function startUpkeep({ clock, log, menders, watch }: UpkeepOptions): () =
     if (isSoon || isStopped) return
     isSoon = true
     cancel()
-    cancel = clock.after(Math.max(settleMs, lookedAtMs + pauseMs - clock.steadyMs()), look)
+    const dueMs = lookedAtMs + Math.max(pauseMs, restMs)
+    cancel = clock.after(Math.max(settleMs, dueMs - clock.steadyMs()), look)
   }
 
   function look(): void {
@@ -71,6 +79,7 @@ export function startUpkeep({ clock, log, menders, watch }: UpkeepOptions): () =
         failures.push(error.message)
       }
     }
+    restMs = Math.min(restMsMax, (clock.steadyMs() - lookedAtMs) * pausePerLook)
     const reason = failures.join('; ')
     if (reason !== '' && reason !== failure) log('warn', 'upkeep.failed', { reason })
     failure = reason

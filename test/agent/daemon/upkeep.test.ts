@@ -35,7 +35,10 @@ function openWorld(...menders: readonly Mend[]) {
     due?.act()
     return nowMs - beganMs
   }
-  return { run, stop, logged, change: () => change() }
+  const spend = (ms: number): void => {
+    nowMs += ms
+  }
+  return { run, spend, stop, logged, change: () => change() }
 }
 
 t.test('it looks soon after a change, and once a minute', async (t) => {
@@ -49,6 +52,21 @@ t.test('it looks soon after a change, and once a minute', async (t) => {
   stop()
   change()
   t.equal(run(), Infinity)
+})
+
+t.test('changes of its own keep a large node looking for a fiftieth of the time', async (t) => {
+  let lookMs = 100
+  const { run, spend, change } = openWorld(() => {
+    spend(lookMs)
+    return []
+  })
+  run()
+  change()
+  t.equal(run(), 5_000)
+  lookMs = 1_000
+  run()
+  change()
+  t.equal(run(), 10_000, 'but not for less than every ten seconds')
 })
 
 t.test('who takes it away again and again is answered less and less often', async (t) => {
