@@ -23,12 +23,14 @@ import {
   connectionState,
   destinationWasChanged,
   inputInterface,
+  inputInterfaceIn,
   inputKind,
   ipVersion,
   outputInterface,
+  outputInterfaceIn,
   verdict,
 } from '../../net/linux/nft-match.ts'
-import { countRules, type NftOperation, runNft } from '../../net/linux/nftables.ts'
+import { countRules, filledSet, type NftOperation, runNft } from '../../net/linux/nftables.ts'
 import { listSysctls, readSysctl, setSysctl } from '../../net/linux/sysctl.ts'
 import { bootId } from './boot-id.ts'
 import { Firewalld } from './firewalld.ts'
@@ -185,8 +187,12 @@ export class Forwarding {
         ...gone,
         { type: 'add-table', ...table },
         { type: 'add-chain', ...table, chain, base },
+        ...filledSet(
+          ownBridges,
+          bridges.map((bridge) => [bridge]),
+        ),
         ...this.#versions.flatMap((version) => [
-          ...ownRules(bridges, version),
+          ...ownRules(version),
           ...(closed.includes(version) ? outsideRules(version, { ofLan, ofEngines }) : []),
         ]),
       ])
@@ -204,6 +210,7 @@ export class Forwarding {
 }
 
 const chain = 'forward'
+const ownBridges = { ...table, set: 'bridges', key: ['interface'] } as const
 const base = { type: 'filter', hook: 'forward', priority: 0 } as const
 /** Added first, so that there is one to be removed. */
 const gone: readonly NftOperation[] = [
@@ -229,13 +236,13 @@ function rulesOf(version: IpVersion, matches: readonly Match[]): readonly NftOpe
 }
 
 /** What may come to our containers, and that they may go anywhere. */
-function ownRules(bridges: readonly string[], version: IpVersion): readonly NftOperation[] {
+function ownRules(version: IpVersion): readonly NftOperation[] {
   return rulesOf(version, [
     [...connectionState('established', 'related'), verdict('accept')],
-    ...bridges.map((bridge) => [...inputInterface(bridge), verdict('accept')]),
+    [...inputInterfaceIn(ownBridges.set), verdict('accept')],
     // A published port, of ours or of another engine.
     [...destinationWasChanged, verdict('accept')],
-    ...bridges.map((bridge) => [...outputInterface(bridge), verdict('drop')]),
+    [...outputInterfaceIn(ownBridges.set), verdict('drop')],
   ])
 }
 

@@ -262,6 +262,7 @@ class Remotes {
   mend(): boolean {
     const countOf = (): number => this.#neighbors.size + this.#macs.size
     const count = countOf()
+    if (count === 0) return false
     this.#read()
     if (countOf() >= count) return false
     this.set(this.#endpoints)

@@ -27,14 +27,13 @@ export function parseIp(text: string): Ip | undefined {
 }
 
 function parseIp4(text: string): Ip | undefined {
-  const parts = text.split('.')
-  if (parts.length !== 4) return undefined
-  let value = 0n
-  for (const part of parts) {
-    if (!/^(0|[1-9]\d{0,2})$/.test(part) || Number(part) > 255) return undefined
-    value = (value << 8n) | BigInt(part)
+  if (!/^(?:(?:0|[1-9]\d{0,2})\.){3}(?:0|[1-9]\d{0,2})$/.test(text)) return undefined
+  let value = 0
+  for (const part of text.split('.').map(Number)) {
+    if (part > 255) return undefined
+    value = value * 256 + part
   }
-  return { version: 4, value }
+  return { version: 4, value: BigInt(value) }
 }
 
 function parseIp6(text: string): Ip | undefined {
@@ -73,7 +72,10 @@ function groups(
 
 /** The usual text: dotted, or RFC 5952 (lower case, the longest run of zeros as "::"). */
 export function formatIp(ip: Ip): string {
-  if (ip.version === 4) return bytesOf(ip, 4).join('.')
+  if (ip.version === 4) {
+    const value = Number(ip.value)
+    return `${value >>> 24}.${(value >>> 16) & 255}.${(value >>> 8) & 255}.${value & 255}`
+  }
   const parts = Array.from({ length: 8 }, (_, index) =>
     Number((ip.value >> BigInt(112 - 16 * index)) & 0xffffn),
   )

@@ -229,8 +229,13 @@ interface LinkSubnet {
 function readLinkSubnets(): readonly LinkSubnet[] {
   const netlink = new Netlink()
   try {
-    const links = new Map(netlink.links().map((link) => [link.index, link]))
-    return netlink.addresses().flatMap(({ index, cidr }) => {
+    const addresses = netlink.addresses()
+    // Not all links: each container has one, mostly without an address.
+    const indexes = new Set(
+      addresses.filter(({ scope }) => scope !== 'link').map(({ index }) => index),
+    )
+    const links = new Map([...indexes].map((index) => [index, netlink.link(index)]))
+    return addresses.flatMap(({ index, cidr }) => {
       const [link, subnet] = [links.get(index), parseCidr(cidr)]
       if (link === undefined || subnet === undefined) return []
       return [{ name: link.name, isLoopback: link.isLoopback, subnet }]

@@ -45,6 +45,7 @@ export const RTM_GETNEIGH = 30
 const neighborHeaderBytes = 12
 const NDA_DST = 1
 const NDA_LLADDR = 2
+const NDA_IFINDEX = 8
 const NDA_MASTER = 9
 const NTF_SELF = 0x2
 const NTF_MASTER = 0x4
@@ -94,15 +95,15 @@ export function encodeFdb(entry: {
 
 /** Header and attributes for a dump: neighbours of one link, or entries of one bridge. */
 export function encodeNeighborDump(options: {
-  readonly version?: 4 | 6
+  readonly index?: number
   readonly bridge?: number
 }): Encoded {
   if (options.bridge !== undefined) {
     const header = neighborHeader({ family: AF_BRIDGE, index: 0, state: 0, flags: 0 })
     return { header, attributes: [u32(NDA_MASTER, options.bridge)] }
   }
-  const family = options.version === undefined ? 0 : options.version === 4 ? 2 : 10
-  return { header: neighborHeader({ family, index: 0, state: 0, flags: 0 }), attributes: [] }
+  const attributes = options.index === undefined ? [] : [u32(NDA_IFINDEX, options.index)]
+  return { header: neighborHeader({ family: 0, index: 0, state: 0, flags: 0 }), attributes }
 }
 
 function neighborHeader(fields: {

@@ -251,7 +251,11 @@ export class Netlink {
 
   /** Neighbours of all links, or of one. */
   neighbors(index?: number): readonly Neighbor[] {
-    const request = requestOf(RTM_GETNEIGH, 0, encodeNeighborDump({}))
+    const request = requestOf(
+      RTM_GETNEIGH,
+      0,
+      encodeNeighborDump(index === undefined ? {} : { index }),
+    )
     return this.#socket
       .dump('list neighbors', request)
       .flatMap((body) => decodeNeighbor(body) ?? [])

@@ -101,6 +101,22 @@ export function inputKind(kind: string): Phrase {
   return [{ type: 'meta', key: 'inputKind' }, nameEquals(kind, '==')]
 }
 
+/** iifname @set. */
+export function inputInterfaceIn(set: string): Phrase {
+  return [
+    { type: 'meta', key: 'inputName' },
+    { type: 'lookup', set },
+  ]
+}
+
+/** oifname @set. */
+export function outputInterfaceIn(set: string): Phrase {
+  return [
+    { type: 'meta', key: 'outputName' },
+    { type: 'lookup', set },
+  ]
+}
+
 /** oifname; "sk-*" means all names that begin so. */
 export function outputInterface(name: string): Phrase {
   return [{ type: 'meta', key: 'outputName' }, nameEquals(name, '==')]

@@ -339,10 +339,20 @@ export function runNft(operations: readonly NftOperation[]): void {
 export function countRules(tables: readonly NftTable[]): number {
   const nftables = new Nftables()
   try {
-    return tables.reduce((sum, table) => sum + nftables.rules(table).length, 0)
+    return tables.reduce((sum, table) => sum + nftables.ruleBytes(table).length, 0)
   } finally {
     nftables.close()
   }
+}
+
+/** Makes a set with these keys in it. */
+export function filledSet(
+  set: NftSet,
+  keys: readonly NftElement['key'][],
+): readonly NftOperation[] {
+  const made = { type: 'add-set', ...set } as const
+  const elements = keys.map((key) => ({ key }))
+  return keys.length === 0 ? [made] : [made, { type: 'add-elements', of: set, elements }]
 }
 
 /** The messages of a batch, begin and end included. Throws invalid-argument for a bad value. */

@@ -1,30 +1,32 @@
 // Rules of the firewall (nftables) for containers of this node: masquerading, published ports, and what keeps
 // networks apart. All are in one table for each family, which is made anew whenever a network comes or goes;
-// published ports are elements of a map in it.
+// published ports are elements of a map in it, and bridges of sets: a packet passes as many rules among a hundred
+// networks as among two, but for the first of a connection.
 
 import type { NftExpression } from '../../../net/linux/nft-expression.ts'
 import {
   destinationIp,
   destinationWasChanged,
-  inputInterface,
+  inputInterfaceIn,
   loadAddress,
   loadPort,
   localDestination,
-  notInputInterface,
   notOutputInterface,
   outputInterface,
+  outputInterfaceIn,
   sourceIp,
   verdict,
 } from '../../../net/linux/nft-match.ts'
 import {
   countRules,
+  filledSet,
   type NftOperation,
   type NftSet,
   type NftTable,
   runNft,
 } from '../../../net/linux/nftables.ts'
 import type { ForwardedPort } from './host-ports.ts'
-import type { RuntimeNetwork } from './network.ts'
+import { type RuntimeNetwork, subnetsOf } from './network.ts'
 
 const where = { family: 'ip', table: 'skep-runtime' } as const
 /** What keeps networks apart, in both versions of IP. */
@@ -77,7 +79,8 @@ export function writeRules(
       rule(hook, ...localDestination, ...toPublishedOnAddress),
       rule(hook, ...localDestination, ...toPublished),
     ]),
-    ...networks.flatMap((network) => networkRules(network, networks, rule)),
+    ...bridgeRules(networks, rule),
+    ...networks.flatMap((network) => subnetRules(network, rule)),
     ...portElements(published),
   ])
   return ruleCount()
@@ -140,33 +143,42 @@ function anew(table: NftTable): readonly NftOperation[] {
   ]
 }
 
-function networkRules(
-  network: RuntimeNetwork,
-  networks: readonly RuntimeNetwork[],
-  rule: AddRule,
-): readonly NftOperation[] {
-  const { bridge, isInternal, subnets } = network
-  const own = subnets.map(({ subnet }) => subnet).filter((subnet) => !subnet.includes(':'))
-  const others = networks.filter((each) => each.bridge !== bridge)
-  const [from, to] = [inputInterface(bridge), outputInterface(bridge)]
+/** What holds for all of them alike. */
+function bridgeRules(networks: readonly RuntimeNetwork[], rule: AddRule): readonly NftOperation[] {
+  const key = ['interface'] as const
+  const bridges = networks.map(({ bridge }) => [bridge])
+  const internal = networks.filter(({ isInternal }) => isInternal).map(({ bridge }) => [bridge])
+  const within = networks.map(({ bridge }) => [bridge, bridge])
+  const [from, to] = [inputInterfaceIn('bridges'), outputInterfaceIn('bridges')]
   return [
+    ...[where, both].flatMap((table) => filledSet({ ...table, set: 'bridges', key }, bridges)),
+    ...filledSet({ ...both, set: 'internal', key }, internal),
+    ...filledSet({ ...both, set: 'within', key: [...key, ...key] }, within),
     // What listens on this host's loopback is not for containers.
-    rule('guard', ...from, ...destinationIp('127.0.0.0/8'), verdict('drop')),
-    ...(isInternal
-      ? [
-          rule('apart', ...from, ...notOutputInterface(bridge), verdict('drop')),
-          rule('apart', ...notInputInterface(bridge), ...to, verdict('drop')),
-        ]
-      : others.map((other) =>
-          rule('apart', ...from, ...outputInterface(other.bridge), verdict('drop')),
-        )),
-    ...(isInternal ? [] : own).flatMap((subnet) => [
-      rule('postrouting', ...sourceIp(subnet), ...notOutputInterface(bridge), masquerade),
-      // From one container to another of the same network by a port of this host, and back that way.
-      rule('postrouting', ...sourceIp(subnet), ...to, ...destinationWasChanged, masquerade),
-    ]),
+    rule('guard', ...destinationIp('127.0.0.0/8'), ...from, verdict('drop')),
+    rule('apart', ...isWithin, verdict('accept')),
+    rule('apart', ...from, ...to, verdict('drop')),
+    rule('apart', ...inputInterfaceIn('internal'), verdict('drop')),
+    rule('apart', ...outputInterfaceIn('internal'), verdict('drop')),
     rule('postrouting', ...sourceIp('127.0.0.0/8'), ...to, masquerade),
   ]
+}
+
+/** It leaves by the bridge that it came from. A name takes four slots. */
+const isWithin: readonly NftExpression[] = [
+  { type: 'meta', key: 'inputName', to: 0 },
+  { type: 'meta', key: 'outputName', to: 4 },
+  { type: 'lookup', set: 'within', from: 0 },
+]
+
+function subnetRules(network: RuntimeNetwork, rule: AddRule): readonly NftOperation[] {
+  const { bridge, isInternal } = network
+  const to = outputInterface(bridge)
+  return (isInternal ? [] : subnetsOf(network)).flatMap((subnet) => [
+    rule('postrouting', ...sourceIp(subnet), ...notOutputInterface(bridge), masquerade),
+    // From one container to another of the same network by a port of this host, and back that way.
+    rule('postrouting', ...sourceIp(subnet), ...to, ...destinationWasChanged, masquerade),
+  ])
 }
 
 const masquerade: NftExpression = { type: 'masquerade' }

@@ -91,7 +91,7 @@ export function mtuOf(network: RuntimeNetwork, netlink: Netlink): number {
   const isAsked = isOverlay(network) || network.local?.options[mtuOption] !== undefined
   if (isAsked) return network.mtu
   const ways = netlink
-    .routes({ table: RT_TABLE_MAIN })
+    .routes({ version: 4, table: RT_TABLE_MAIN })
     .filter(({ destination, index }) => destination === '0.0.0.0/0' && index !== undefined)
     .sort((one, other) => (one.priority ?? 0) - (other.priority ?? 0))
   const link = ways[0]?.index === undefined ? undefined : netlink.link(ways[0].index)

@@ -1,16 +1,20 @@
 // Networks of the embedded runtime, as packets find them: ports of the host, networks that are kept apart,
 // internal ones, and containers that are plugged in and out while they run.
 
+import { execFileSync } from 'node:child_process'
 import { createSocket } from 'node:dgram'
 import { once } from 'node:events'
 import { connect } from 'node:net'
 import t from 'tap'
 import type { RuntimeNetwork } from '../../../agent/containers/runtime/network.ts'
+import { ruleCount } from '../../../agent/containers/runtime/network-rules.ts'
 import { asId, type NetworkId } from '../../../core/base/id.ts'
 import type { PortConfig } from '../../../core/object/service.ts'
 import type { Task } from '../../../core/object/task.ts'
 import { closeNamespace, inNamespace, openNamespace } from '../../../net/linux/namespace.ts'
+import { countRules } from '../../../net/linux/nftables.ts'
 import { openUdpSocket } from '../../../net/linux/socket.ts'
+import { listSysctls, readSysctl } from '../../../net/linux/sysctl.ts'
 import {
   leaveNetwork,
   openTestRuntime,
@@ -127,6 +131,31 @@ t.test('networks are apart, and an internal one has no way out', async (t) => {
   t.match((await runToEnd(executor, script(look, {}, on(blue, 11)))).output, /no\n1\n/)
   t.match((await runToEnd(executor, script(look, {}, on(closed, 11)))).output, /no\n0\n/)
   await executor.remove(server.id, soon())
+})
+
+t.test('a network brings two rules, however many there are, and nft reads them back', async (t) => {
+  const tables = ['ip skep-runtime', 'inet skep-runtime', 'inet skep-forward']
+  const list = (): string =>
+    tables
+      .map((table) => execFileSync('nft', [`list table ${table}`], { encoding: 'utf8' }))
+      .join('')
+  const count = (): number => ruleCount() + countRules([{ family: 'inet', table: 'skep-forward' }])
+  const before = count()
+  const more = [networkOf('green', 4), networkOf('grey', 5)]
+  for (const network of more) await runtime.networks.ensure(network)
+  t.equal(count(), before + 4)
+  t.match(list(), /set within [^}]*"sk-grey" \. "sk-grey"/)
+  t.match(list(), /set internal [^}]*"sk-closed" }/)
+  for (const { id } of more) await runtime.networks.remove(id as NetworkId, [])
+})
+
+t.test("a container adds no address and no route to this host's", async (t) => {
+  const task = script('sleep 60', {}, on(red, 12))
+  await run(task)
+  const links = listSysctls('net/ipv6/conf').filter((name) => name.startsWith('sv'))
+  const values = links.map((name) => readSysctl(`net/ipv6/conf/${name}/disable_ipv6`))
+  t.same(new Set(values), new Set(['1']))
+  await executor.remove(task.id, soon())
 })
 
 t.test('a container is plugged into a network while it runs, and out of it', async (t) => {
