@@ -297,3 +297,13 @@ export function specsInUse(service: Service): readonly ServiceSpec[] {
   if (!isMoving) return [spec]
   return [spec, previousSpec, healthySpec].filter((each) => each !== undefined)
 }
+
+const portProtocols: readonly PortProtocol[] = ['tcp', 'udp', 'sctp']
+
+/** One number for a published port and its protocol, rising with the port. */
+export function portKey({
+  protocol,
+  publishedPort = 0,
+}: Pick<PortConfig, 'protocol' | 'publishedPort'>): number {
+  return publishedPort * portProtocols.length + portProtocols.indexOf(protocol)
+}

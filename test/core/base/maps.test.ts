@@ -1,0 +1,35 @@
+// What finds the few that have changed among many, beside the plain way to do the same.
+
+import fc from 'fast-check'
+import t from 'tap'
+import { changedKeys, SortedRows } from '../../../core/base/maps.ts'
+
+const writes = fc.array(fc.tuple(fc.nat(12), fc.option(fc.nat(2), { nil: undefined, freq: 3 })))
+
+function mapOf(written: readonly (readonly [number, number | undefined])[]): Map<number, number> {
+  const last = [...new Map(written)]
+  return new Map(last.flatMap(([key, value]) => (value === undefined ? [] : [[key, value]])))
+}
+
+t.test('changed keys are those that came, went, or have another value', async (t) => {
+  const holds = fc.property(writes.map(mapOf), writes.map(mapOf), (before, after) => {
+    const all = new Set([...before.keys(), ...after.keys()])
+    const want = [...all].filter((key) => before.get(key) !== after.get(key))
+    return changedKeys(before, after).toSorted().join() === want.sort().join()
+  })
+  t.doesNotThrow(() => fc.assert(holds))
+})
+
+t.test(
+  'sorted rows are the last of each key, and the same list until one says something else',
+  async (t) => {
+    const holds = fc.property(writes, (written) => {
+      const rows = new SortedRows<number, readonly number[]>()
+      for (const [key, value] of written) rows.set(key, value === undefined ? value : [key, value])
+      const [{ list }, want] = [rows, [...mapOf(written)].sort(([a], [b]) => a - b)]
+      for (const row of want) rows.set(row[0], row)
+      return list.join(' ') === want.join(' ') && rows.list === list
+    })
+    t.doesNotThrow(() => fc.assert(holds))
+  },
+)
