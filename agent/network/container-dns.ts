@@ -14,8 +14,9 @@ import { parseIp } from '../../core/base/address.ts'
 import { CodedError } from '../../core/base/error.ts'
 import type { NetworkId } from '../../core/base/id.ts'
 import type { Log } from '../../core/base/log-record.ts'
-import type { NetworkState, OverlayState } from '../../core/dispatch/overlay.ts'
-import { noVips, planVips, type VipPlan } from '../../net/balance/vip.ts'
+import { memoized } from '../../core/base/maps.ts'
+import type { NetworkState, OverlayNetwork, OverlayState } from '../../core/dispatch/overlay.ts'
+import { joinPlans, type VipPlan, vipDifference } from '../../net/balance/vip.ts'
 import { flowsToForget, strayFlows } from '../../net/balance/vip-flows.ts'
 import { removeVips, vipBatch } from '../../net/balance/vip-rules.ts'
 import {
@@ -57,6 +58,8 @@ export interface ServicePlace {
 export interface ContainerDnsOptions {
   readonly place: ServicePlace
   readonly state: OverlayState
+  /** The VIPs of a network, as the newest state has them. */
+  readonly planOf: (id: NetworkId) => VipPlan
   readonly log: Log
   /** Makes the function that answers what is asked here. */
   readonly respond: (view: () => ZoneView) => DnsResponder
@@ -72,12 +75,13 @@ export class ContainerDns {
   readonly place: ServicePlace
   readonly respond: DnsResponder
   readonly #log: Log
+  readonly #planOf: ContainerDnsOptions['planOf']
   readonly #namespace: number
   readonly #nftables: Nftables | undefined
   readonly #server: DnsServer
   #networks: readonly NetworkState[]
-  /** What the namespace's maps hold; undefined: nobody knows, or there are none. */
-  #plan: VipPlan | undefined
+  /** What the namespace's maps hold, for each of its networks; undefined: nobody knows, or there are none. */
+  #plans: readonly VipPlan[] | undefined
   /** Flows to tasks that are gone, not forgotten yet. */
   #stale: readonly FlowFilter[] = []
   /** Gateways whose port 53 is ours in the namespace; undefined: there is no redirect. */
@@ -95,6 +99,7 @@ export class ContainerDns {
     const { place, state, log } = options
     this.place = place
     this.#log = log
+    this.#planOf = options.planOf
     this.#networks = networksOf(place, state)
     const opened = openInside(place.netns)
     this.#namespace = opened.namespace
@@ -120,7 +125,7 @@ export class ContainerDns {
 
   /** The maps stand, and are as the state wants them. */
   get hasVips(): boolean {
-    return this.#plan !== undefined
+    return this.#plans !== undefined
   }
 
   /**
@@ -149,7 +154,8 @@ export class ContainerDns {
     if (this.#isStopped || filters.length === 0) return true
     // Who has come back meanwhile keeps what it has been given since.
     const isGone = ({ originalDestination = '', replySource = '' }: FlowFilter): boolean =>
-      this.#plan?.get(originalDestination)?.backends.includes(replySource) !== true
+      this.#plans?.some((plan) => plan.get(originalDestination)?.backends.includes(replySource)) !==
+      true
     const isDone = this.#try('flows', () => {
       inNamespace(this.#namespace, () => deleteFlows(...filters.filter(isGone)))
     })
@@ -252,14 +258,15 @@ export class ContainerDns {
   }
 
   #setMaps(): void {
-    const before = this.#plan
-    const next = planVips(this.#networks, before ?? noVips)
+    const before = this.#plans
+    const next = this.place.networks.map(this.#planOf)
     const isDone = this.#try('maps', () => {
       this.#run(vipBatch(before, next))
-      if (before !== undefined) this.#stale = [...this.#stale, ...flowsToForget(before, next)]
-      else this.#forgetStrays(next)
+      if (before === undefined) return this.#forgetStrays(joinPlans(next))
+      const { from, to } = vipDifference(before, next)
+      this.#stale = [...this.#stale, ...flowsToForget(from, to)]
     })
-    this.#plan = isDone ? next : undefined
+    this.#plans = isDone ? next : undefined
   }
 
   #forgetStrays(plan: VipPlan): void {
@@ -337,6 +344,9 @@ function networksOf({ networks }: ServicePlace, state: OverlayState): readonly N
 
 /** The IPv4 gateways of networks. */
 export function gatewaysOf(networks: readonly NetworkState[]): readonly string[] {
-  const gateways = networks.flatMap(({ network }) => network.subnets.map(({ gateway }) => gateway))
-  return [...new Set(gateways.filter((gateway) => parseIp(gateway)?.version === 4))]
+  return [...new Set(networks.flatMap(({ network }) => gatewaysOfOne(network)))]
 }
+
+const gatewaysOfOne = memoized(({ subnets }: OverlayNetwork) =>
+  subnets.map(({ gateway }) => gateway).filter((gateway) => parseIp(gateway)?.version === 4),
+)

@@ -12,9 +12,12 @@
 // container hears of a VIP for which it has no map.
 
 import { CodedError, hasCode } from '../../core/base/error.ts'
+import type { NetworkId } from '../../core/base/id.ts'
 import type { Log } from '../../core/base/log-record.ts'
+import { changedKeys, memoized } from '../../core/base/maps.ts'
 import { type Random, seededRandom } from '../../core/base/random.ts'
 import { emptyOverlay, type OverlayState } from '../../core/dispatch/overlay.ts'
+import { type NetworkVips, noVips, planVips } from '../../net/balance/vip.ts'
 import { Forwarder, type Resolver } from '../../net/dns/forward.ts'
 import { dnsPort, engineResolver, usualResolvers } from '../../net/dns/redirect.ts'
 import { normalDomains, type ResolvConf } from '../../net/dns/resolv-conf.ts'
@@ -81,6 +84,7 @@ class NodeServices {
   /** Those that could not be attached yet. */
   readonly #waiting = new Map<string, ServicePlace>()
   readonly #unattached = new Map<string, UnattachedContainer>()
+  readonly #vips = new Map<NetworkId, NetworkVips>()
   readonly #gateways: GatewayDns
   #state: OverlayState = emptyOverlay
   #cancelRetry: (() => void) | undefined
@@ -118,6 +122,7 @@ class NodeServices {
     const container = new ContainerDns({
       place,
       state: this.#state,
+      planOf: (id) => this.#vips.get(id)?.plan ?? noVips,
       log: this.#log,
       respond: (view) => this.#makeResponder({ view, whenVipsStand: () => undefined }, place),
     })
@@ -133,6 +138,11 @@ class NodeServices {
   }
 
   setState(state: OverlayState): void {
+    for (const id of changedKeys(this.#state.networks, state.networks)) {
+      const network = state.networks.get(id)
+      if (network === undefined) this.#vips.delete(id)
+      else this.#vips.set(id, planVips(network, this.#vips.get(id)))
+    }
     this.#state = state
     for (const container of this.#containers.values()) container.update(state)
     this.#gateways.update(state)
@@ -216,7 +226,7 @@ class NodeServices {
    * given, else the host's; never ourselves, which would be a loop.
    */
   #resolversFor({ taskId, resolvers = [], hasEngineNames = false }: Asking): readonly Resolver[] {
-    const gateways = new Set(gatewaysOf([...this.#state.networks.values()]))
+    const gateways = allGateways(this.#state)
     const isOther = (host: string): boolean => !gateways.has(host)
     const ofHost = this.#hostResolvConf().resolvers.filter(isOther)
     const container = this.#containers.get(taskId)
@@ -255,6 +265,10 @@ class NodeServices {
     return this.#networksOf(id).length > 0
   }
 }
+
+const allGateways = memoized(
+  ({ networks }: OverlayState) => new Set(gatewaysOf([...networks.values()])),
+)
 
 /** False for a container that is on internal networks alone: nothing of it goes outside. */
 function hasOutside({ networks }: ZoneView): boolean {

@@ -11,9 +11,11 @@
 
 import type { Socket } from 'node:net'
 import { parseIp, parseMac } from '../../core/base/address.ts'
+import { equal } from '../../core/base/equal.ts'
 import { CodedError, hasCode, reasonOf } from '../../core/base/error.ts'
 import type { NetworkId, NodeId } from '../../core/base/id.ts'
 import type { Log } from '../../core/base/log-record.ts'
+import { changedKeys, memoized } from '../../core/base/maps.ts'
 import {
   emptyOverlay,
   type NetworkState,
@@ -122,6 +124,7 @@ class Keeper {
   readonly #closing = new AbortController()
   #state: OverlayState = emptyOverlay
   #plane: DataPlane | undefined
+  #toldNodes: OverlayState['nodes'] | undefined
   #isDirty = false
   #following: Promise<void> | undefined
   #isSwept = false
@@ -246,8 +249,7 @@ class Keeper {
         this.#isDirty = false
         const { networks, nodes } = this.#state
         if (networks.size > 0 && this.#plane === undefined) await this.#openPlane()
-        const { ownId } = this.#options
-        this.#plane?.setNodes([...nodes.values()].filter((node) => node.id !== ownId))
+        this.#tellNodes(nodes)
         for (const [id, network] of networks) this.#keep(id, network)
       }
     } catch (error) {
@@ -256,6 +258,12 @@ class Keeper {
     } finally {
       this.#following = undefined
     }
+  }
+
+  #tellNodes(nodes: OverlayState['nodes']): void {
+    if (this.#plane === undefined || nodes === this.#toldNodes) return
+    this.#plane.setNodes([...nodes.values()].filter(({ id }) => id !== this.#options.ownId))
+    this.#toldNodes = nodes
   }
 
   async #openPlane(): Promise<void> {
@@ -315,7 +323,11 @@ class Keeper {
   /** Brings changed endpoints to kernel and data plane. */
   #update(local: LocalNetwork, { network, endpoints }: NetworkState, plane: DataPlane): void {
     const before = local.endpoints
-    if (before === endpoints) return
+    const hasStayed = (id: string): boolean => isSamePlace(before?.get(id), endpoints.get(id))
+    if (before !== undefined && changedKeys(before, endpoints).every(hasStayed)) {
+      local.endpoints = endpoints
+      return
+    }
     const all = [...endpoints.values()].filter((endpoint) => {
       const isFit = isFitEndpoint(endpoint)
       if (isFit || before?.get(endpoint.id) === endpoint) return isFit
@@ -431,11 +443,11 @@ class Keeper {
 }
 
 /** True if kernel and data plane can take it: a MAC of one device, and addresses. */
-function isFitEndpoint({ mac, addresses }: OverlayEndpoint): boolean {
+const isFitEndpoint = memoized(({ mac, addresses }: OverlayEndpoint): boolean => {
   const [first] = parseMac(mac) ?? []
   const isOfOne = first !== undefined && (first & 1) === 0
   return isOfOne && addresses.every((address) => parseIp(address) !== undefined)
-}
+})
 
 function isSamePlace(
   one: OverlayEndpoint | undefined,
@@ -446,6 +458,6 @@ function isSamePlace(
     other !== undefined &&
     one.mac === other.mac &&
     one.nodeId === other.nodeId &&
-    one.addresses.join() === other.addresses.join()
+    equal(one.addresses, other.addresses)
   )
 }

@@ -6,10 +6,11 @@
 //   table inet skep
 //     set addresses4 10.0.1.2                       all VIPs, also those without tasks
 
+import { memoized } from '../../core/base/maps.ts'
 import type { NftExpression } from '../linux/nft-expression.ts'
 import { ipVersion, l4Protocol, loadAddress } from '../linux/nft-match.ts'
 import type { NftElement, NftOperation, NftSet, NftTable } from '../linux/nftables.ts'
-import { noVips, type VipPlan, type VipRow } from './vip.ts'
+import { type VipPlan, type VipRow, vipDifference } from './vip.ts'
 
 const vipTable = 'skep'
 
@@ -28,14 +29,21 @@ interface Sets {
 }
 
 /**
- * What brings a namespace from one plan to the next, in one step. Before undefined: nobody knows
+ * What brings a namespace from the plans of its networks to the next ones, in one step. Before undefined: nobody knows
  * what is there, so the tables are made anew. None: they are the same.
  */
-export function vipBatch(before: VipPlan | undefined, next: VipPlan): readonly NftOperation[] {
+export function vipBatch(
+  before: readonly VipPlan[] | undefined,
+  next: readonly VipPlan[],
+): readonly NftOperation[] {
   const made = before === undefined ? makeTables() : []
-  const changes = ([4, 6] as const).flatMap((version) =>
-    change(version, rowsOf(before ?? noVips, version), rowsOf(next, version)),
-  )
+  const { from, to } = vipDifference(before ?? [], next)
+  const changes = ([4, 6] as const).flatMap((version) => {
+    const sizesIn = (plans: readonly VipPlan[]): ReadonlySet<number> =>
+      new Set(plans.flatMap((plan) => [...sizesOf(plan)[version]]))
+    const rows = { from: rowsOf(from, version), to: rowsOf(to, version) }
+    return change(version, rows, { from: sizesIn(before ?? []), to: sizesIn(next) })
+  })
   return [...made, ...changes]
 }
 
@@ -119,10 +127,11 @@ function makeRefusal(): readonly NftOperation[] {
   ]
 }
 
+/** The rows are those that differ; the sizes are of all. */
 function change(
   version: 4 | 6,
-  from: readonly VipRow[],
-  to: readonly VipRow[],
+  { from, to }: Readonly<Record<'from' | 'to', readonly VipRow[]>>,
+  sizes: Readonly<Record<'from' | 'to', ReadonlySet<number>>>,
 ): readonly NftOperation[] {
   const sets = setsOf(version)
   const had = new Map(from.map((row) => [row.vip, row]))
@@ -138,7 +147,6 @@ function change(
       ]
     }),
   ]
-  const sizes = { from: sizesOf(from), to: sizesOf(to) }
   const chains = [...sizes.to].filter((size) => !sizes.from.has(size))
   const unused = [...sizes.from].filter((size) => !sizes.to.has(size))
   const where = { family: families[version], table: vipTable }
@@ -154,9 +162,14 @@ function change(
   ]
 }
 
-function sizesOf(rows: readonly VipRow[]): ReadonlySet<number> {
-  return new Set(rows.map(({ backends }) => backends.length).filter((size) => size > 0))
-}
+/** The numbers of tasks that its VIPs have, by version: each needs a chain. */
+const sizesOf = memoized((plan: VipPlan) => {
+  const sizes = { 4: new Set<number>(), 6: new Set<number>() }
+  plan.forEach(({ version, backends }) => {
+    if (backends.length > 0) sizes[version].add(backends.length)
+  })
+  return sizes
+})
 
 function chainOf(size: number): string {
   return `of-${size}`

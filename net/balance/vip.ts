@@ -12,6 +12,7 @@
 
 import { formatIp, parseIp } from '../../core/base/address.ts'
 import type { ServiceId } from '../../core/base/id.ts'
+import { changedKeys, memoized } from '../../core/base/maps.ts'
 import type { NetworkState, OverlayService } from '../../core/dispatch/overlay.ts'
 
 /** One VIP. */
@@ -30,28 +31,78 @@ export type VipPlan = ReadonlyMap<string, VipRow>
 
 export const noVips: VipPlan = new Map()
 
+/** The VIPs of one network, and the state that they are made of. All containers of a node share them. */
+export interface NetworkVips {
+  readonly state: NetworkState
+  readonly plan: VipPlan
+}
+
 /**
- * The VIPs of a container on these networks. Backends keep the places that they have in `before`.
- * A VIP whose service is gone stays, refusing, while a task of it is there.
+ * The VIPs of a network. Only services that have changed since `before`, or whose tasks have, are looked at; other
+ * rows are the same objects, and backends keep their places. A VIP whose service is gone stays, refusing, while a task
+ * of it is there.
  */
-export function planVips(networks: readonly NetworkState[], before: VipPlan): VipPlan {
-  const plan = new Map<string, VipRow>()
-  for (const network of networks) {
-    const groups = groupsOf(network)
-    for (const service of network.services.values()) {
-      for (const { vip, version } of vipsOf(service)) {
-        const { serving, others } = (groups.get(service.id) ?? noGroup)[version]
-        const old = before.get(vip)
-        const backends = placed(old?.backends ?? [], serving)
-        const row = { vip, version, serviceId: service.id, backends, others }
-        plan.set(vip, old !== undefined && isSameRow(old, row) ? old : row)
-      }
-    }
-    for (const row of leftOf(network, groups, before)) {
-      if (!plan.has(row.vip)) plan.set(row.vip, row)
+export function planVips(state: NetworkState, before?: NetworkVips): NetworkVips {
+  const had = before?.plan ?? noVips
+  const ids =
+    before === undefined ? new Set(state.services.keys()) : changedServices(before.state, state)
+  if (ids.size === 0) return { state, plan: had }
+  const groups = groupsOf(state, ids)
+  const plan = new Map(had)
+  had.forEach((row) => {
+    if (!ids.has(row.serviceId)) return
+    const left = state.services.has(row.serviceId) ? undefined : leftOf(row, groups)
+    if (left === undefined) plan.delete(row.vip)
+    else plan.set(row.vip, left)
+  })
+  for (const service of [...ids].flatMap((id) => state.services.get(id) ?? [])) {
+    for (const { vip, version } of vipsOf(service)) {
+      const { serving, others } = (groups.get(service.id) ?? noGroup)[version]
+      const old = had.get(vip)
+      const backends = placed(old?.backends ?? [], serving)
+      const row = { vip, version, serviceId: service.id, backends, others }
+      plan.set(vip, old !== undefined && isSameRow(old, row) ? old : row)
     }
   }
-  return plan
+  return { state, plan }
+}
+
+function changedServices(before: NetworkState, after: NetworkState): ReadonlySet<ServiceId> {
+  const ofEndpoints = changedKeys(before.endpoints, after.endpoints).flatMap((id) =>
+    [before, after].flatMap(({ endpoints }) => endpoints.get(id)?.serviceId ?? []),
+  )
+  return new Set([...changedKeys(before.services, after.services), ...ofEndpoints])
+}
+
+/** Of two plans, the rows in which they differ. */
+export interface VipDifference {
+  readonly from: VipPlan
+  readonly to: VipPlan
+}
+
+/** By the earlier plan, then the later: one container after the other asks for the same. */
+const differencesFrom = memoized((before: VipPlan) =>
+  memoized((next: VipPlan) => differenceOf(before, next)),
+)
+
+/** From the plans of a container's networks to the next ones, of the same networks in the same order. */
+export function vipDifference(before: readonly VipPlan[], next: readonly VipPlan[]): VipDifference {
+  const parts = next.map((plan, at) => differencesFrom(before[at] ?? noVips)(plan))
+  return {
+    from: joinPlans(parts.map(({ from }) => from)),
+    to: joinPlans(parts.map(({ to }) => to)),
+  }
+}
+
+function differenceOf(before: VipPlan, next: VipPlan): VipDifference {
+  const vips = changedKeys(before, next)
+  const rowsOf = (plan: VipPlan): VipPlan =>
+    new Map(vips.flatMap((vip) => plan.get(vip) ?? []).map((row) => [row.vip, row]))
+  return { from: rowsOf(before), to: rowsOf(next) }
+}
+
+export function joinPlans(plans: readonly VipPlan[]): VipPlan {
+  return new Map(plans.flatMap((plan) => [...plan]))
 }
 
 function isSameRow(a: VipRow, b: VipRow): boolean {
@@ -79,18 +130,14 @@ type Group = Readonly<Record<4 | 6, Addresses>>
 
 const noGroup: Group = { 4: { serving: [], others: [] }, 6: { serving: [], others: [] } }
 
-const groupsByState = new WeakMap<NetworkState, ReadonlyMap<ServiceId, Group>>()
-
-/** Made once for each state of a network: all containers of a node share it. */
-function groupsOf(state: NetworkState): ReadonlyMap<ServiceId, Group> {
-  const known = groupsByState.get(state)
-  if (known !== undefined) return known
+/** Of these services. */
+function groupsOf(state: NetworkState, ids: ReadonlySet<ServiceId>): ReadonlyMap<ServiceId, Group> {
   const groups = new Map<
     ServiceId,
     Record<4 | 6, { readonly serving: string[]; readonly others: string[] }>
   >()
   for (const { serviceId, isServing, addresses } of state.endpoints.values()) {
-    if (serviceId === undefined) continue
+    if (serviceId === undefined || !ids.has(serviceId)) continue
     const group = groups.get(serviceId) ?? {
       4: { serving: [], others: [] },
       6: { serving: [], others: [] },
@@ -101,23 +148,15 @@ function groupsOf(state: NetworkState): ReadonlyMap<ServiceId, Group> {
       if (ip !== undefined) group[ip.version][isServing ? 'serving' : 'others'].push(formatIp(ip))
     }
   }
-  groupsByState.set(state, groups)
   return groups
 }
 
-/** Rows of services that this network no longer has, with tasks that it has. */
-function leftOf(
-  network: NetworkState,
-  groups: ReadonlyMap<ServiceId, Group>,
-  before: VipPlan,
-): readonly VipRow[] {
-  return [...before.values()].flatMap((row) => {
-    if (network.services.has(row.serviceId)) return []
-    const group = (groups.get(row.serviceId) ?? noGroup)[row.version]
-    const there = new Set([...group.serving, ...group.others])
-    const others = [...row.backends, ...row.others].filter((address) => there.has(address))
-    return others.length === 0 ? [] : [{ ...row, backends: [], others }]
-  })
+/** The row of a service that the network no longer has; undefined once its tasks are gone too. */
+function leftOf(row: VipRow, groups: ReadonlyMap<ServiceId, Group>): VipRow | undefined {
+  const group = (groups.get(row.serviceId) ?? noGroup)[row.version]
+  const there = new Set([...group.serving, ...group.others])
+  const others = [...row.backends, ...row.others].filter((address) => there.has(address))
+  return others.length === 0 ? undefined : { ...row, backends: [], others }
 }
 
 /** The wanted ones, each at the place that it had; holes are filled with new ones, then the last. */

@@ -14,7 +14,7 @@
 // networks knows is foreign and goes to other resolvers, but for the reverse names of the networks' own
 // addresses: these nobody else knows, or needs to see.
 //
-// The index of a network is made once for each state of it, when it is first asked.
+// Each index of a network is made when it is first needed, and kept while what it is made of stays the same.
 
 import {
   type Cidr,
@@ -25,8 +25,14 @@ import {
   parseIp,
 } from '../../core/base/address.ts'
 import type { ServiceId } from '../../core/base/id.ts'
+import { memoized } from '../../core/base/maps.ts'
 import { below, type Random } from '../../core/base/random.ts'
-import type { NetworkState, OverlayEndpoint, OverlayService } from '../../core/dispatch/overlay.ts'
+import type {
+  NetworkState,
+  OverlayEndpoint,
+  OverlayNetwork,
+  OverlayService,
+} from '../../core/dispatch/overlay.ts'
 import {
   classInternet,
   encodeAddress,
@@ -118,7 +124,7 @@ function findTargets({ networks, hasVips }: ZoneView, name: string): readonly Ta
   const own = ofServices(found)
   if (own.length > 0) return own
   const suffixed = networks.flatMap((network) => {
-    const suffix = `.${indexOf(network).name}`
+    const suffix = `.${foldName(network.network.name)}`
     return name.endsWith(suffix) ? targetsIn(network, name.slice(0, -suffix.length), hasVips) : []
   })
   const ownSuffixed = ofServices(suffixed)
@@ -134,41 +140,41 @@ const tasksPrefix = 'tasks.'
 const allPrefix = 'all.'
 
 function targetsIn(network: NetworkState, name: string, hasVips: boolean): Target[] {
-  const index = indexOf(network)
+  const services = servicesByName(network.services)
   const allOf = ({ id }: OverlayService): Target => ({
-    ips: index.present.get(id) ?? [],
+    ips: addressesOf(network.endpoints).present.get(id) ?? [],
     isVip: false,
   })
   const tasksOf = (service: OverlayService): Target =>
     service.isNamingAll === true
       ? allOf(service)
-      : { ips: index.serving.get(service.id) ?? [], isVip: false }
+      : { ips: addressesOf(network.endpoints).serving.get(service.id) ?? [], isVip: false }
   const byVip = (service: OverlayService): Target =>
     hasVips && service.vips.length > 0 && service.isNamingAll !== true
       ? { ips: parseIps(service.vips), isVip: true }
       : tasksOf(service)
-  const alone = index.endpoints.get(name) ?? []
+  const alone = endpointsByName(network.endpoints).get(name) ?? []
   return [
-    ...(index.services.get(name) ?? []).map(byVip),
+    ...(services.get(name) ?? []).map(byVip),
     ...alone.map(({ addresses, serviceId }) => ({
       ...{ ips: parseIps(addresses), isVip: false, isStandalone: serviceId === undefined },
     })),
     ...(name.startsWith(allPrefix)
-      ? (index.services.get(name.slice(allPrefix.length)) ?? []).map(allOf)
+      ? (services.get(name.slice(allPrefix.length)) ?? []).map(allOf)
       : []),
     ...(name.startsWith(tasksPrefix)
-      ? (index.services.get(name.slice(tasksPrefix.length)) ?? []).map(tasksOf)
+      ? (services.get(name.slice(tasksPrefix.length)) ?? []).map(tasksOf)
       : []),
   ]
 }
 
 function answerReverse(view: ZoneView, question: Question, address: Ip): ZoneAnswer {
   const isOurs = view.networks.some((network) =>
-    indexOf(network).subnets.some((subnet) => containsIp(subnet, address)),
+    subnetsOf(network.network).some((subnet) => containsIp(subnet, address)),
   )
   if (!isOurs) return { type: 'foreign' }
   const key = formatIp(address)
-  const names = view.networks.flatMap((network) => indexOf(network).reverse.get(key) ?? [])
+  const names = view.networks.flatMap((network) => reverseNames(network).get(key) ?? [])
   if (names.length === 0) return { type: 'unknown' }
   const isAsked = question.type === recordTypes.ptr || question.type === recordTypes.any
   const records = names.map((name) => ({
@@ -181,70 +187,60 @@ function answerReverse(view: ZoneView, question: Question, address: Ip): ZoneAns
   return { type: 'known', records: isAsked ? records : [], isVip: false }
 }
 
-// index
+// indexes; all names are folded
 
-/** One state of a network, by what is asked for. All names are folded. */
-interface NetworkIndex {
-  readonly name: string
-  readonly subnets: readonly Cidr[]
-  /** By name and by alias. */
-  readonly services: ReadonlyMap<string, readonly OverlayService[]>
-  /** By each name of their own. */
-  readonly endpoints: ReadonlyMap<string, readonly OverlayEndpoint[]>
-  /** The addresses of a service's serving tasks, and of all that it has. */
-  readonly serving: ReadonlyMap<ServiceId, readonly Ip[]>
-  readonly present: ReadonlyMap<ServiceId, readonly Ip[]>
-  /** Address as formatIp writes it -> name with the network's behind it. */
-  readonly reverse: ReadonlyMap<string, string>
+/** By name and by alias. */
+const servicesByName = memoized((services: NetworkState['services']) =>
+  byNames(services.values(), namesOfService),
+)
+const namesOfService = memoized(({ name, aliases }: OverlayService) =>
+  foldedNames([name, ...aliases]),
+)
+
+/** By each name of their own. */
+const endpointsByName = memoized((endpoints: NetworkState['endpoints']) =>
+  byNames(endpoints.values(), namesOfEndpoint),
+)
+const namesOfEndpoint = memoized(({ names }: OverlayEndpoint) => foldedNames(names))
+
+function byNames<Item>(
+  items: Iterable<Item>,
+  namesOf: (item: Item) => Iterable<string>,
+): ReadonlyMap<string, readonly Item[]> {
+  const named = new Map<string, Item[]>()
+  for (const item of items) for (const name of namesOf(item)) append(named, name, item)
+  return named
 }
 
-const indexes = new WeakMap<NetworkState, NetworkIndex>()
+/** The addresses of each service's serving tasks, and of all that it has. */
+const addressesOf = memoized((endpoints: NetworkState['endpoints']) => {
+  const [serving, present] = [new Map<ServiceId, Ip[]>(), new Map<ServiceId, Ip[]>()]
+  for (const { serviceId, addresses, isServing } of endpoints.values()) {
+    if (serviceId === undefined) continue
+    for (const ip of parseIps(addresses)) {
+      append(present, serviceId, ip)
+      if (isServing) append(serving, serviceId, ip)
+    }
+  }
+  return { serving, present }
+})
 
-function indexOf(state: NetworkState): NetworkIndex {
-  const known = indexes.get(state)
-  if (known !== undefined) return known
-  const index = makeIndex(state)
-  indexes.set(state, index)
-  return index
-}
+const subnetsOf = memoized(({ subnets }: OverlayNetwork): readonly Cidr[] =>
+  subnets.flatMap(({ subnet }) => parseCidr(subnet) ?? []),
+)
 
-function makeIndex({ network, endpoints, services }: NetworkState): NetworkIndex {
-  const byService = new Map<string, OverlayService[]>()
-  const byEndpoint = new Map<string, OverlayEndpoint[]>()
-  const serving = new Map<ServiceId, Ip[]>()
-  const present = new Map<ServiceId, Ip[]>()
+/** Address as formatIp writes it -> name with the network's behind it. */
+const reverseNames = memoized(({ network, endpoints, services }: NetworkState) => {
   const reverse = new Map<string, string>()
-  const addReverse = (ips: readonly Ip[], name: string | undefined): void => {
+  const add = (addresses: readonly string[], name: string | undefined): void => {
     const full = `${name ?? ''}.${network.name}`
-    if (name !== undefined && isDnsName(full)) for (const ip of ips) reverse.set(formatIp(ip), full)
+    if (name === undefined || !isDnsName(full)) return
+    for (const ip of parseIps(addresses)) reverse.set(formatIp(ip), full)
   }
-  for (const service of services.values()) {
-    for (const name of foldedNames([service.name, ...service.aliases])) {
-      append(byService, name, service)
-    }
-    addReverse(parseIps(service.vips), service.name)
-  }
-  for (const endpoint of endpoints.values()) {
-    const ips = parseIps(endpoint.addresses)
-    for (const name of foldedNames(endpoint.names)) append(byEndpoint, name, endpoint)
-    if (endpoint.serviceId !== undefined) {
-      for (const ip of ips) {
-        append(present, endpoint.serviceId, ip)
-        if (endpoint.isServing) append(serving, endpoint.serviceId, ip)
-      }
-    }
-    addReverse(ips, endpoint.names[0])
-  }
-  return {
-    name: foldName(network.name),
-    subnets: network.subnets.flatMap(({ subnet }) => parseCidr(subnet) ?? []),
-    services: byService,
-    endpoints: byEndpoint,
-    serving,
-    present,
-    reverse,
-  }
-}
+  for (const { vips, name } of services.values()) add(vips, name)
+  for (const { addresses, names } of endpoints.values()) add(addresses, names[0])
+  return reverse
+})
 
 function foldedNames(names: readonly string[]): ReadonlySet<string> {
   return new Set(names.map(foldName))
@@ -256,6 +252,6 @@ function append<Key, Item>(map: Map<Key, Item[]>, key: Key, item: Item): void {
   else items.push(item)
 }
 
-function parseIps(texts: readonly string[]): readonly Ip[] {
-  return texts.flatMap((text) => parseIp(text) ?? [])
-}
+const parseIps = memoized((texts: readonly string[]): readonly Ip[] =>
+  texts.flatMap((text) => parseIp(text) ?? []),
+)

@@ -6,11 +6,18 @@ import fc from 'fast-check'
 import t from 'tap'
 import { asId, type NetworkId, type NodeId, type ServiceId } from '../../../core/base/id.ts'
 import type { NetworkState } from '../../../core/dispatch/overlay.ts'
-import { noVips, planVips, type VipPlan } from '../../../net/balance/vip.ts'
+import {
+  type NetworkVips,
+  noVips,
+  planVips,
+  type VipPlan,
+  vipDifference,
+} from '../../../net/balance/vip.ts'
 import { flowsToForget, strayFlows } from '../../../net/balance/vip-flows.ts'
 import { removeVips, vipBatch } from '../../../net/balance/vip-rules.ts'
 import type { ConntrackFlow } from '../../../net/linux/conntrack.ts'
 import type { NftElement, NftOperation } from '../../../net/linux/nftables.ts'
+import { Visits } from '../../support/visits.ts'
 
 /** Service -> its VIPs, and its tasks: "11" serves at 10.0.0.11 and fd00::11, "-12" does not. */
 type Plan = Readonly<Record<string, { readonly vips: readonly string[]; readonly tasks: string }>>
@@ -53,7 +60,9 @@ function web(tasks: string): Plan {
 
 /** Plans one after the other, as a container lives through them. */
 function live(...states: readonly NetworkState[]): VipPlan {
-  return states.reduce((before, state) => planVips([state], before), noVips)
+  let vips: NetworkVips | undefined
+  for (const state of states) vips = planVips(state, vips)
+  return vips?.plan ?? noVips
 }
 
 function backends(plan: VipPlan): string {
@@ -121,8 +130,9 @@ t.test('flows are forgotten with their task, and endless ones when it stops serv
     ],
   ]
   for (const [what, a, b, want] of rows) {
-    const before = live(stateOf(a))
-    t.same(flowsToForget(before, planVips([stateOf(b)], before)), want, what)
+    const before = planVips(stateOf(a))
+    const { from, to } = vipDifference([before.plan], [planVips(stateOf(b), before).plan])
+    t.same(flowsToForget(from, to), want, what)
   }
 })
 
@@ -236,8 +246,10 @@ t.test(
       steps: readonly (typeof step extends fc.Arbitrary<infer T> ? T : never)[],
     ): void => {
       const model = new Model()
-      let plan = noVips
-      model.run(vipBatch(undefined, plan))
+      // On a second network, whose VIP needs one of the same chains.
+      const other = live(stateOf({ cache: { vips: ['10.0.1.200'], tasks: '31 32' } }))
+      let vips = planVips(stateOf({}))
+      model.run(vipBatch(undefined, [vips.plan, other]))
       for (const { web, db, hasDb, isWebGone } of steps) {
         const state = stateOf(
           {
@@ -246,13 +258,13 @@ t.test(
           },
           isWebGone ? ['web'] : [],
         )
-        const next = planVips([state], plan)
-        model.run(vipBatch(plan, next))
+        const next = planVips(state, vips)
+        model.run(vipBatch([vips.plan, other], [next.plan, other]))
         const fresh = new Model()
-        fresh.run(vipBatch(undefined, next))
+        fresh.run(vipBatch(undefined, [next.plan, other]))
         t.strictSame(contents(model), contents(fresh))
-        plan = next
-        if (vipBatch(plan, planVips([state], plan)).length > 0)
+        vips = next
+        if (vipBatch([vips.plan], [planVips(structuredClone(state), vips).plan]).length > 0)
           t.fail('the same state is no change')
       }
       model.run(removeVips)
@@ -266,10 +278,29 @@ t.test(
 
 t.test('a swap of one task of many is a few elements, not all of them', async (t) => {
   const all = Array.from({ length: 200 }, (_, index) => String(index + 1))
-  const before = live(stateOf(web(all.join(' '))))
-  const next = planVips([stateOf(web([...all.slice(1), '250'].join(' ')))], before)
-  const elements = vipBatch(before, next).map((operation) =>
+  const before = planVips(stateOf(web(all.join(' '))))
+  const next = planVips(stateOf(web([...all.slice(1), '250'].join(' '))), before)
+  const elements = vipBatch([before.plan], [next.plan]).map((operation) =>
     'elements' in operation ? operation.elements.length : 0,
   )
   t.same(elements, [1, 1])
+})
+
+t.test('of many services only that is looked at whose task has changed', async (t) => {
+  const numbers = Array.from({ length: 100 }, (_, index) => index + 1)
+  const whole = stateOf(
+    Object.fromEntries(
+      numbers.map((each) => [`s${each}`, { vips: [`10.0.1.${each}`], tasks: `${each}` }]),
+    ),
+  )
+  const visits = new Visits()
+  const services = new Map([...whole.services].map(([id, each]) => [id, visits.watch(each, id)]))
+  const before = planVips({ ...whole, services })
+  const endpoints = new Map(whole.endpoints)
+  endpoints.delete('s7.7')
+  visits.take()
+  const next = planVips({ ...whole, services, endpoints }, before)
+  t.same(visits.take(), ['s7'])
+  const { from, to } = vipDifference([before.plan], [next.plan])
+  t.same([...from.keys(), ...to.keys()], ['10.0.1.7', '10.0.1.7'])
 })

@@ -11,6 +11,7 @@ import type {
 } from '../../../core/dispatch/overlay.ts'
 import { decodeAddress, decodeName, recordTypes, reverseName } from '../../../net/dns/message.ts'
 import { answerQuestion, type ZoneView } from '../../../net/dns/zone.ts'
+import { Visits } from '../../support/visits.ts'
 
 const node = asId<NodeId>('node1')
 
@@ -205,3 +206,15 @@ t.test(
     )
   },
 )
+
+t.test('a change of tasks makes no index of services anew', async (t) => {
+  const visits = new Visits()
+  const services = new Map([...front.services].map(([id, each]) => [id, visits.watch(each, id)]))
+  const [first, second] = [0, 1].map(() => ({
+    ...{ hasVips: true, networks: [{ ...front, services, endpoints: new Map(front.endpoints) }] },
+  }))
+  ask(first ?? onFront, 'web')
+  visits.take()
+  t.equal(ask(second ?? onFront, 'web'), 'vip 10.0.1.2')
+  t.same(visits.take(), ['web'])
+})
