@@ -5,13 +5,18 @@
 import { equal } from '../../core/base/equal.ts'
 import { reasonOf } from '../../core/base/error.ts'
 import type { TaskId } from '../../core/base/id.ts'
-import { emptyHostTable, type HostTable } from '../../core/dispatch/host-table.ts'
+import {
+  emptyHostTable,
+  type HostTable,
+  type HostUpstream,
+} from '../../core/dispatch/host-table.ts'
 import { isUnused } from './backend.ts'
 import { relayTools } from './fast-path.ts'
 import type { TcpPort } from './proxy.ts'
 import type { PortOptions } from './published-port.ts'
 import { TaskConnector } from './task-connector.ts'
-import type { Publisher, Scheme, WebTable } from './web-messages.ts'
+import type { Publisher, Scheme } from './web-messages.ts'
+import { tableChange } from './web-table.ts'
 import { WebThread } from './web-thread.ts'
 
 export interface HostsOptions extends Omit<PortOptions, 'port'> {
@@ -45,7 +50,7 @@ export class Hosts {
   /** That one, and those that finish their last requests. */
   readonly #threads = new Set<WebThread>()
   /** What it was told last. */
-  #told: WebTable | undefined
+  #told = emptyHostTable
   readonly #ports = new Map<Scheme, HostPort>()
 
   constructor(options: HostsOptions) {
@@ -73,8 +78,9 @@ export class Hosts {
     return new Map(schemes.flatMap((one) => (isWanted[one] ? [[one, hostPorts[one]]] : [])))
   }
 
-  /** To be followed by `setBackends` and `setPorts`. */
-  setTable(table: HostTable): void {
+  /** Tasks that are drained are left out. To be followed by `setPorts`. */
+  setTable(table: HostTable, drained: ReadonlySet<TaskId>): void {
+    const known = new Set(this.#table.upstreams)
     this.#table = table
     const keys = new Set(table.upstreams.map(({ key }) => key))
     for (const [key, connector] of this.#upstreams) {
@@ -87,13 +93,23 @@ export class Hosts {
     for (const key of keys) {
       if (!this.#upstreams.has(key)) this.#upstreams.set(key, new TaskConnector(this.#options))
     }
+    this.#setBackends(
+      table.upstreams.filter((upstream) => !known.has(upstream)),
+      drained,
+    )
     const names = new Set(['', ...table.upstreams.map(({ serviceName }) => serviceName)])
     for (const name of this.answers.keys()) if (!names.has(name)) this.answers.delete(name)
   }
 
-  /** Those of the table, but for tasks that are drained. */
-  setBackends(drained: ReadonlySet<TaskId>): void {
-    for (const { key, policy, backends } of this.#table.upstreams) {
+  /** The task has come among those that are drained. */
+  drain(taskId: TaskId, drained: ReadonlySet<TaskId>): void {
+    const hasIt = ({ backends }: HostUpstream): boolean =>
+      backends.some((each) => each.taskId === taskId)
+    this.#setBackends(this.#table.upstreams.filter(hasIt), drained)
+  }
+
+  #setBackends(upstreams: readonly HostUpstream[], drained: ReadonlySet<TaskId>): void {
+    for (const { key, policy, backends } of upstreams) {
       const connector = this.#upstreams.get(key)
       if (connector === undefined) continue
       connector.policy = policy
@@ -132,7 +148,7 @@ export class Hosts {
     if (thread !== undefined) return
     this.#thread?.send({ type: 'finish' })
     this.#thread = undefined
-    this.#told = undefined
+    this.#told = emptyHostTable
   }
 
   /** Ends what has been silent for too long. */
@@ -151,13 +167,9 @@ export class Hosts {
   }
 
   #tell(thread: WebThread): void {
-    const { upstreams, ...rest } = this.#table
-    const table = {
-      ...rest,
-      upstreams: upstreams.map(({ key, serviceName, policy }) => ({ key, serviceName, policy })),
-    }
-    if (!equal(table, this.#told)) thread.send({ type: 'table', table })
-    this.#told = table
+    const change = tableChange(this.#told, this.#table)
+    if (change !== undefined) thread.send({ type: 'table', change })
+    this.#told = this.#table
   }
 
   #start(): WebThread | undefined {

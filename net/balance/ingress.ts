@@ -1,7 +1,7 @@
 // Ingress: the published ports of this node, and the tasks behind them.
 //
-// The table says which port leads to which tasks; it is replaced whole, and what did not change is
-// not touched. A port that is gone stops listening at once, but its connections go on. A task that
+// The table says which port leads to which tasks; it is replaced whole, and a row that is the same object as before is
+// not looked at. A port that is gone stops listening at once, but its connections go on. A task that
 // is to stop is drained first: it gets no new connections, and the old ones are waited for, so
 // that a rolling update loses no request.
 //
@@ -15,7 +15,7 @@ import type { Log } from '../../core/base/log-record.ts'
 import type { HostTable } from '../../core/dispatch/host-table.ts'
 import type { IngressPolicy } from '../../core/object/ingress-policy.ts'
 import type { PortReport, PortTotals } from '../../core/object/port-report.ts'
-import type { PortProtocol } from '../../core/object/service.ts'
+import { type PortProtocol, portKey } from '../../core/object/service.ts'
 import {
   type BackendAddress,
   BackendPool,
@@ -136,12 +136,15 @@ class NodeIngress {
   readonly #limits: IngressLimits
   readonly #hosts: Hosts
   #rows: readonly IngressRow[] = []
-  readonly #entries = new Map<string, Entry>()
+  /** By `portKey`. */
+  readonly #entries = new Map<number, Entry>()
   /** Ports that left the table, as long as connections are open through them. */
   readonly #leaving = new Set<ProtocolPort>()
   /** Tasks that were drained and may still be named by tables on their way. */
   readonly #drained = new Set<TaskId>()
   readonly #closing = new AbortController()
+  /** Made for the first client of another node after a change. */
+  #carriers: Carriers | undefined
   #sweeping: Promise<void> | undefined
 
   constructor(options: HostsOptions) {
@@ -158,14 +161,14 @@ class NodeIngress {
         this.#apply()
       },
       setHosts: (table) => {
-        this.#hosts.setTable(table)
+        this.#hosts.setTable(table, this.#drained)
         this.#apply()
       },
       drain: (taskId, deadlineMs) => this.#drain(taskId, deadlineMs),
       status: () => this.#status(),
       hostFigures: () => this.#hostFigures(),
       carry: async (to, client, onConnected) => {
-        const { owner, backend } = backendOf(to, this.#connectors())
+        const { owner, backend } = backendOf(to, this.#carriersOf(to).streams)
         const connected = (): void => {
           backend.carriedCount += 1
           onConnected()
@@ -174,7 +177,7 @@ class NodeIngress {
       },
       carryStream: (tunnel, id, to) => {
         const tools = relayTools()
-        const found = findBackend(to, this.#connectors())
+        const found = findBackend(to, this.#carriersOf(to).streams)
         if (found === undefined || tools === undefined) return tunnel.send(frame.refused, id)
         const { owner, backend } = found
         const onConnected = (): void => {
@@ -183,8 +186,7 @@ class NodeIngress {
         owner.carryStream(backend, { tools, tunnel, id, from: to.client, onConnected })
       },
       carryDatagrams: (to, events) => {
-        const ports = this.#ports().filter((port) => port instanceof UdpPort)
-        const { owner, backend } = backendOf(to, ports)
+        const { owner, backend } = backendOf(to, this.#carriersOf(to).datagrams)
         backend.carriedCount += 1
         return owner.carry(backend, { from: to.client, ...events })
       },
@@ -196,22 +198,33 @@ class NodeIngress {
   /** Makes ports and pools what both tables say. */
   #apply(): void {
     if (this.#closing.signal.aborted) return
-    const rows = this.#rows
-    const backends = [...rows, ...this.#hosts.table.upstreams].flatMap((row) => row.backends)
-    const named = new Set(backends.map(({ taskId }) => taskId))
-    for (const taskId of this.#drained) if (!named.has(taskId)) this.#forget(taskId)
-    this.#options.clients.setTargets([...new Set(backends.flatMap(addressesOf))])
-    const published = new Map(rows.map((row) => [keyOf(row), row]))
+    this.#carriers = undefined
+    const all = [...this.#rows, ...this.#hosts.table.upstreams]
+    for (const taskId of this.#drained) {
+      if (!all.some(({ backends }) => backends.some((each) => each.taskId === taskId)))
+        this.#forget(taskId)
+    }
+    const targets = new Set<string>()
+    for (const { backends } of all)
+      for (const place of backends) for (const one of addressesOf(place)) targets.add(one)
+    this.#options.clients.setTargets([...targets])
     const forHosts = [...this.#hosts.wantedPorts().values()].map(unpublishedRow)
-    const wanted = new Map([...forHosts, ...rows].map((row) => [keyOf(row), row]))
-    for (const [key, entry] of this.#entries) {
+    const wanted = new Map<number, IngressRow>()
+    for (const row of [...forHosts, ...this.#rows]) wanted.set(keyOf(row), row)
+    this.#entries.forEach((entry, key) => {
       if (!wanted.has(key)) this.#removeEntry(key, entry)
-    }
-    for (const [key, row] of wanted) {
-      const port = this.#entries.get(key)?.port ?? this.#openPort(row)
-      this.#entries.set(key, { row, port, isPublished: published.has(key) })
-    }
-    this.#setBackends()
+    })
+    wanted.forEach((row, key) => {
+      const before = this.#entries.get(key)
+      if (before?.row === row) return
+      const entry = {
+        row,
+        port: before?.port ?? this.#openPort(row),
+        isPublished: !forHosts.includes(row),
+      }
+      this.#entries.set(key, entry)
+      this.#setBackends(entry)
+    })
     this.#hosts.setPorts(this.#hostPorts())
     this.#sweeping ??= this.#sweep(this.#closing.signal)
   }
@@ -278,27 +291,38 @@ class NodeIngress {
     }
   }
 
-  #removeEntry(key: string, { port }: Entry): void {
+  #removeEntry(key: number, { port }: Entry): void {
     this.#entries.delete(key)
     port.pool.set([])
     port.close()
     this.#leaving.add(port)
   }
 
-  #setBackends(): void {
-    for (const { row, port } of this.#entries.values()) {
-      if (row.policy !== undefined) port.setPolicy?.(row.policy)
-      const backends = row.backends.filter((backend) => !this.#drained.has(backend.taskId))
-      port.pool.set(backends, row.policy)
-      port.wake((backend) => this.#drained.has(backend.place.taskId))
-    }
-    this.#hosts.setBackends(this.#drained)
+  #setBackends({ row, port }: Entry): void {
+    if (row.policy !== undefined) port.setPolicy?.(row.policy)
+    const backends = row.backends.filter((backend) => !this.#drained.has(backend.taskId))
+    port.pool.set(backends, row.policy)
+    port.wake((backend) => this.#drained.has(backend.place.taskId))
   }
 
-  /** Those that clients of other nodes may be carried by. */
-  #connectors(): readonly TaskConnector[] {
-    const ports = this.#ports().filter((port) => port instanceof TcpPort)
-    return [...ports.map(({ connector }) => connector), ...this.#hosts.connectors()]
+  /** Those that clients of other nodes may be carried there by. */
+  #carriersOf(to: MeshTarget): {
+    readonly streams: readonly TaskConnector[]
+    readonly datagrams: readonly UdpPort[]
+  } {
+    if (this.#carriers === undefined) {
+      const ports = this.#ports()
+      const connectors = ports
+        .filter((port) => port instanceof TcpPort)
+        .map(({ connector }) => connector)
+      this.#carriers = {
+        streams: byTarget([...connectors, ...this.#hosts.connectors()]),
+        datagrams: byTarget(ports.filter((port) => port instanceof UdpPort)),
+      }
+    }
+    const { streams, datagrams } = this.#carriers
+    const key = targetKey(to)
+    return { streams: streams.get(key) ?? [], datagrams: datagrams.get(key) ?? [] }
   }
 
   /** A drained task that no table names any more needs no memory, once nothing is open to it. */
@@ -308,7 +332,10 @@ class NodeIngress {
 
   async #drain(taskId: TaskId, deadlineMs: number): Promise<void> {
     this.#drained.add(taskId)
-    this.#setBackends()
+    for (const entry of this.#entries.values()) {
+      if (backendsOf(taskId, [entry.port]).length > 0) this.#setBackends(entry)
+    }
+    this.#hosts.drain(taskId, this.#drained)
     const signal = this.#closing.signal
     for (;;) {
       const isOver = backendsOf(taskId, this.#owners()).every(isUnused)
@@ -375,6 +402,33 @@ interface PoolOwner {
   readonly pool: BackendPool
 }
 
+/** By `targetKey`. */
+interface Carriers {
+  readonly streams: ReadonlyMap<string, readonly TaskConnector[]>
+  readonly datagrams: ReadonlyMap<string, readonly UdpPort[]>
+}
+
+/** Under each port of a task of this node, those that lead to it. */
+function byTarget<Owner extends PoolOwner>(
+  owners: readonly Owner[],
+): ReadonlyMap<string, readonly Owner[]> {
+  const found = new Map<string, Owner[]>()
+  for (const owner of owners) {
+    for (const { place } of owner.pool.all()) {
+      if (!('address' in place)) continue
+      const key = targetKey(place)
+      const all = found.get(key) ?? []
+      all.push(owner)
+      found.set(key, all)
+    }
+  }
+  return found
+}
+
+function targetKey({ taskId, port }: Pick<MeshTarget, 'taskId' | 'port'>): string {
+  return `${taskId} ${port}`
+}
+
 interface FoundBackend<Owner> {
   readonly owner: Owner
   readonly backend: TaskBackend
@@ -411,8 +465,8 @@ function backendsOf(taskId: TaskId, owners: readonly PoolOwner[]): readonly Task
   return owners.flatMap(({ pool }) => pool.all().filter(({ place }) => place.taskId === taskId))
 }
 
-function keyOf({ protocol, port }: IngressRow): string {
-  return `${protocol} ${port}`
+function keyOf({ protocol, port }: IngressRow): number {
+  return portKey({ protocol, publishedPort: port })
 }
 
 function unpublishedRow(port: number): IngressRow {

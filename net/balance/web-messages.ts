@@ -24,10 +24,14 @@ export interface WebSettings {
   readonly hasAes: boolean
 }
 
-/** The host table without the tasks, which are the main thread's. */
-export interface WebTable {
+/** What is new or other in the host table; without the tasks, which are the main thread's. */
+export interface WebTableChange {
   readonly sites: readonly HostSite[]
   readonly upstreams: readonly WebUpstream[]
+  /** By name, and by key. */
+  readonly removedSites?: readonly string[]
+  readonly removedUpstreams?: readonly string[]
+  /** As it is now, changed or not. */
   readonly accountThumbprint?: string
 }
 
@@ -52,7 +56,7 @@ export interface DialedLink {
 }
 
 export type WebCommand =
-  | { readonly type: 'table'; readonly table: WebTable }
+  | { readonly type: 'table'; readonly change: WebTableChange }
   | { readonly type: 'listen'; readonly scheme: Scheme; readonly fd: number }
   | { readonly type: 'unlisten'; readonly scheme: Scheme }
   | {

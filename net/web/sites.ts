@@ -1,8 +1,8 @@
-// Sites: which name and path lead to which upstream. Made anew of each table, and never changed. Pure.
+// Sites: which name and path lead to which upstream. Each change of the table makes another; none is changed. Pure.
 
 import { type Cidr, containsIp, formatIp, parseCidr, parseIp } from '../../core/base/address.ts'
 import type { HostSite, SiteRoute } from '../../core/dispatch/host-table.ts'
-import type { WebTable, WebUpstream } from '../balance/web-messages.ts'
+import type { WebTableChange, WebUpstream } from '../balance/web-messages.ts'
 
 export interface Site extends Omit<HostSite, 'routes'> {
   /** The longest path first. */
@@ -28,29 +28,60 @@ export class Sites {
   readonly accountThumbprint: string | undefined
   /** Balancers that any service lists. */
   readonly proxies: readonly Cidr[]
-  readonly #sites = new Map<string, Site>()
+  readonly #upstreams: Map<string, Upstream>
+  readonly #sites: Map<string, Site>
   readonly #ofAddresses: readonly Site[]
 
-  constructor(table: WebTable) {
-    const upstreams = new Map(
-      table.upstreams.map((one) => [one.key, { ...one, proxies: parseProxies(one.policy) }]),
-    )
-    for (const site of table.sites) {
-      const routes = site.routes
-        .flatMap((route) => {
-          const upstream = upstreams.get(route.upstream)
-          return upstream === undefined ? [] : [{ ...route, upstream }]
-        })
-        .sort((a, b) => textOf(b).length - textOf(a).length)
-      const hasPasswords = routes.some(({ basicAuth }) => basicAuth !== undefined)
-      this.#sites.set(site.name, { ...site, routes, hasPasswords })
-    }
-    const trustedProxies = new Set(table.upstreams.flatMap(({ policy }) => policy.trustedProxies))
-    this.accountThumbprint = table.accountThumbprint
+  /** Those before with the change laid over them. */
+  constructor(change: WebTableChange, before?: Sites) {
+    const { sites, upstreams, removedSites = [], removedUpstreams = [] } = change
+    this.#upstreams = new Map(before === undefined ? [] : before.#upstreams)
+    this.#sites = new Map(before === undefined ? [] : before.#sites)
+    for (const key of removedUpstreams) this.#upstreams.delete(key)
+    for (const name of removedSites) this.#sites.delete(name)
+    const hasOthers =
+      removedUpstreams.length > 0 || upstreams.some(({ key }) => this.#upstreams.has(key))
+    for (const one of upstreams)
+      this.#upstreams.set(one.key, { ...one, proxies: parseProxies(one.policy) })
+    if (hasOthers) for (const site of this.#sites.values()) this.#follow(site)
+    for (const site of sites) this.#place(site)
+    const trustedProxies = new Set<string>()
+    for (const { policy } of this.#upstreams.values())
+      for (const text of policy.trustedProxies) trustedProxies.add(text)
+    this.accountThumbprint = change.accountThumbprint
     this.proxies = parseProxies({ trustedProxies: [...trustedProxies] })
-    this.#ofAddresses = [...this.#sites.values()].filter(
-      ({ name, certificate }) => certificate !== undefined && parseIp(name) !== undefined,
+    const names = new Set(
+      [...(before === undefined ? [] : before.#ofAddresses), ...sites].map(({ name }) => name),
     )
+    this.#ofAddresses = [...names]
+      .flatMap((name) => this.#sites.get(name) ?? [])
+      .filter(({ name, certificate }) => certificate !== undefined && parseIp(name) !== undefined)
+  }
+
+  #place(site: HostSite): void {
+    const routes = site.routes
+      .flatMap((route) => {
+        const upstream = this.#upstreams.get(route.upstream)
+        return upstream === undefined ? [] : [{ ...route, upstream }]
+      })
+      .sort((a, b) => textOf(b).length - textOf(a).length)
+    const hasPasswords = routes.some(({ basicAuth }) => basicAuth !== undefined)
+    this.#sites.set(site.name, { ...site, routes, hasPasswords })
+  }
+
+  /** One of its upstreams may be another by now. */
+  #follow(site: Site): void {
+    if (site.routes.every(({ upstream }) => upstream === this.#upstreams.get(upstream.key))) return
+    const routes = site.routes.map((route) => ({ ...route, upstream: route.upstream.key }))
+    this.#place({ ...site, routes })
+  }
+
+  /** Of all their certificates. */
+  chains(): ReadonlySet<string> {
+    const chains = new Set<string>()
+    for (const { certificate } of this.#sites.values())
+      if (certificate !== undefined) chains.add(certificate.chain)
+    return chains
   }
 
   /** `name` as `nameOf` gives it. A wildcard stands for one label, as in certificates. */

@@ -121,10 +121,8 @@ export class WebServer {
   #obey(command: WebCommand): void {
     switch (command.type) {
       case 'table':
-        this.#sites = new Sites(command.table)
-        return this.#contexts.keep(
-          new Set(command.table.sites.flatMap(({ certificate }) => certificate?.chain ?? [])),
-        )
+        this.#sites = new Sites(command.change, this.#sites)
+        return this.#contexts.keep(this.#sites.chains())
       case 'listen':
         return this.#listeners[command.scheme].listen(command.fd)
       case 'unlisten':

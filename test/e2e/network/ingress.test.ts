@@ -7,12 +7,13 @@ import { once } from 'node:events'
 import { closeSync, openSync, readdirSync, readFileSync } from 'node:fs'
 import { Agent, get } from 'node:http'
 import { type AddressInfo, connect, createServer, type Server, type Socket } from 'node:net'
+import { PassThrough } from 'node:stream'
 import { setTimeout as sleep } from 'node:timers/promises'
 import t, { type Test } from 'tap'
 import { systemClock } from '../../../agent/base/clock.ts'
 import { asId, type TaskId } from '../../../core/base/id.ts'
 import { defaultIngressPolicy, type IngressPolicy } from '../../../core/object/ingress-policy.ts'
-import type { BackendAddress } from '../../../net/balance/backend.ts'
+import { type BackendAddress, BackendPool } from '../../../net/balance/backend.ts'
 import { createIngress, type Ingress, type IngressRow } from '../../../net/balance/ingress.ts'
 import type { MeshDialer } from '../../../net/balance/mesh.ts'
 import { encodeProxyHeader, parseProxyHeader } from '../../../net/balance/proxy-protocol.ts'
@@ -116,6 +117,34 @@ function destroyAll(sockets: readonly Socket[]): void {
 }
 
 const echo = (socket: Socket): void => void socket.pipe(socket)
+
+t.test(
+  'a change of one port, and a client of another node, leave the other ports alone',
+  async (t) => {
+    const ingress = open(t)
+    const target = await serve(t, echo)
+    const rows: IngressRow[] = []
+    for (let at = 0; at < 10; at++) rows.push(row(await freePort(), backend(`t${at}`, target)))
+    ingress.setTable(rows)
+    const sets = t.capture(BackendPool.prototype, 'set', BackendPool.prototype.set)
+    ingress.setTable(rows.map((each, at) => (at === 3 ? row(each.port) : each)))
+    t.equal(sets().length, 1)
+    const looks = t.capture(BackendPool.prototype, 'all', BackendPool.prototype.all)
+    const carry = async (): Promise<void> => {
+      const to = {
+        taskId: asId<TaskId>('t9'),
+        port: target,
+        client: { address: '127.0.0.1', port: 1 },
+      }
+      const client = new PassThrough()
+      await ingress.carry(to, client, () => client.destroy())
+    }
+    await carry()
+    looks()
+    await carry()
+    t.equal(new Set(looks().map(({ receiver }) => receiver)).size, 1)
+  },
+)
 
 both('bytes and a half-close go through, over IPv4 and IPv6', async (t) => {
   const ingress = open(t)

@@ -2,7 +2,8 @@
 
 import t from 'tap'
 import { present } from '../../../core/base/assert.ts'
-import type { SiteRoute } from '../../../core/dispatch/host-table.ts'
+import { emptyHostTable, type SiteRoute } from '../../../core/dispatch/host-table.ts'
+import { tableChange } from '../../../net/balance/web-table.ts'
 import { findRoute, nameOf, Sites } from '../../../net/web/sites.ts'
 import { site, upstream } from '../../support/web.ts'
 
@@ -45,6 +46,25 @@ t.test('a wildcard stands for one label, and behind a name of its own', async (t
     names.flatMap((name) => sites.find(name)?.name ?? []),
     ['www.a.test', '*.a.test'],
   )
+})
+
+t.test('the thread is told what has changed, and keeps all other sites', async (t) => {
+  const [shop, blog] = [upstream('shop', []), upstream('blog', [])]
+  const [a, b] = [site('a.test', { upstream: 'shop' }), site('b.test', { upstream: 'blog' })]
+  const first = { sites: [a, b, site('c.test')], upstreams: [shop, blog] }
+  const before = new Sites(present(tableChange(emptyHostTable, first), 'a change'))
+  t.equal(tableChange(first, structuredClone(first)), undefined)
+  const proxied = { ...blog, policy: { ...blog.policy, trustedProxies: ['10.0.0.0/8'] } }
+  const next = { sites: [a, b, site('d.test')], upstreams: [shop, proxied] }
+  const change = present(tableChange(first, next), 'a change')
+  t.same(
+    [change.sites.map(({ name }) => name), change.upstreams.map(({ key }) => key)],
+    [['d.test'], ['blog']],
+  )
+  const after = new Sites(change, before)
+  t.equal(after.find('a.test'), before.find('a.test'))
+  t.equal(after.find('b.test')?.routes[0]?.upstream.proxies.length, 1)
+  t.same([after.find('c.test'), after.find('d.test')?.name], [undefined, 'd.test'])
 })
 
 t.test('the longest path takes a request, and its task comes to the same place', async (t) => {
