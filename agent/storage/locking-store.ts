@@ -8,10 +8,17 @@
 //   locking    disk: clear tasks, networks, ports, names      tmpfs: the tasks, their secrets and configs
 
 import { reasonOf } from '../../core/base/error.ts'
+import { memoized } from '../../core/base/maps.ts'
 import { clearTask, withKnownParts } from '../../core/dispatch/clear-task.ts'
 import { noMeshChange } from '../../core/dispatch/mesh.ts'
 import { emptyOverlay } from '../../core/dispatch/overlay.ts'
-import { clearSites, type SiteChange } from '../../core/dispatch/sites.ts'
+import {
+  applySites,
+  clearSites,
+  noSites,
+  type SiteState,
+  sitesOf,
+} from '../../core/dispatch/sites.ts'
 import { eraseMemory, isMemory, mountMemory } from '../base/memory-folder.ts'
 import {
   createWorkerStore,
@@ -40,12 +47,7 @@ export function createLockingStore(options: LockingStoreOptions): LockingStore {
   let whole = openWhole()
   let last: StoredWorkerMemory | undefined
   // The disk is written when it is given another object.
-  const cleared = new WeakMap<SiteChange, SiteChange>()
-  const clearOnce = (sites: SiteChange): SiteChange => {
-    const clear = cleared.get(sites) ?? clearSites(sites)
-    cleared.set(sites, clear)
-    return clear
-  }
+  const clearOnce = memoized((sites: SiteState) => applySites(noSites, clearSites(sitesOf(sites))))
 
   const store = (memory: StoredWorkerMemory): void => {
     last = memory

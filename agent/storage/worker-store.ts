@@ -24,7 +24,13 @@ import {
   type OverlayState,
   overlayOf,
 } from '../../core/dispatch/overlay.ts'
-import { applySites, noSites, type SiteChange } from '../../core/dispatch/sites.ts'
+import {
+  applySites,
+  noSites,
+  type SiteChange,
+  type SiteState,
+  sitesOf,
+} from '../../core/dispatch/sites.ts'
 import type { Task } from '../../core/object/task.ts'
 import { deriveKey } from '../../net/secure/crypto.ts'
 import type { Clock } from '../base/clock.ts'
@@ -54,7 +60,7 @@ export interface StoredWorkerMemory {
   /** The same object while nothing of it has changed. */
   readonly mesh: MeshChange
   /** The same; absent: no host name. */
-  readonly sites?: SiteChange
+  readonly sites?: SiteState
 }
 
 interface StoredFile {
@@ -207,14 +213,9 @@ function partsOf(options: WorkerStoreOptions) {
       },
       isSame: (one, other) => one === other,
     }),
-    sites: part<SiteChange>('sites', {
-      encode: (sites) => ({ sites }),
-      decode: (value) => {
-        const { sites } = value as { sites: SiteChange }
-        // It throws for what is none.
-        applySites(noSites, sites)
-        return sites
-      },
+    sites: part<SiteState>('sites', {
+      encode: (sites) => ({ sites: sitesOf(sites) }),
+      decode: (value) => applySites(noSites, (value as { sites: SiteChange }).sites),
       isSame: (one, other) => one === other,
     }),
   }

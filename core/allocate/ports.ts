@@ -4,7 +4,7 @@
 
 import { CodedError } from '../base/error.ts'
 import type { ServiceId } from '../base/id.ts'
-import type { PortConfig, Service } from '../object/service.ts'
+import { type PortConfig, portKey, type Service } from '../object/service.ts'
 import type { View } from '../store/view.ts'
 
 /** Where the cluster chooses published ports from (swarmkit allocator: 30000 to 32767). */
@@ -25,11 +25,11 @@ export function allocatePorts(
 ): readonly PortConfig[] {
   const { serviceId, wanted, had = [] } = options
   if (wanted.length === 0) return []
-  const others = [...view.all('service')].filter((service) => service.id !== serviceId)
-  for (const port of wanted) checkFree(port, others)
-  const taken = new Set(
-    [...others.flatMap((service) => service.endpoint.ports), ...wanted].map(portKey),
-  )
+  const others = view.all('service').filter((service) => service.id !== serviceId)
+  const taken = new Set<number>()
+  for (const { endpoint } of others) for (const port of endpoint.ports) taken.add(portKey(port))
+  for (const port of wanted) if (taken.has(portKey(port))) checkFree(port, others)
+  for (const port of wanted) taken.add(portKey(port))
   return wanted.map((port) => {
     if (isNumbered(port) || port.publishMode === 'host') return port
     const kept = had.find(
@@ -51,10 +51,6 @@ function isNumbered(port: PortConfig): boolean {
   return port.publishedPort !== undefined && port.publishedPort !== 0
 }
 
-function portKey(port: PortConfig): string {
-  return `${port.protocol}/${port.publishedPort ?? 0}`
-}
-
 function checkFree(port: PortConfig, others: readonly Service[]): void {
   if (!isNumbered(port)) return
   for (const service of others) {
@@ -70,7 +66,7 @@ function checkFree(port: PortConfig, others: readonly Service[]): void {
   }
 }
 
-function lowestFree(port: PortConfig, taken: ReadonlySet<string>): number {
+function lowestFree(port: PortConfig, taken: ReadonlySet<number>): number {
   for (let number = dynamicPortMin; number <= dynamicPortMax; number++) {
     if (!taken.has(portKey({ ...port, publishedPort: number }))) return number
   }

@@ -111,6 +111,7 @@ export function certificateWork(view: View, managerId: NodeId, nowMs: number): C
   const own = view
     .all('certificate')
     .filter(({ manager, source }) => manager?.id === managerId && source !== undefined)
+    .filter(mayHaveWork)
   if (cluster === undefined || own.length === 0) return { jobs: [], wakeAtMs: undefined }
   own.sort((a, b) => (a.id < b.id ? -1 : 1))
   const local = own.flatMap((each) => [...signJob(cluster, each), ...inspectJob(view, each)])
@@ -128,6 +129,10 @@ export function certificateWork(view: View, managerId: NodeId, nowMs: number): C
     jobs: [...jobs.values()],
     wakeAtMs: slowerAtMs.length === 0 ? undefined : Math.min(...slowerAtMs),
   }
+}
+
+function mayHaveWork({ source, signing, secret, attempt, trouble }: Certificate): boolean {
+  return source === 'authority' || (signing ?? secret ?? attempt ?? trouble) !== undefined
 }
 
 function signJob({ id, hostRoot }: Cluster, { name, signing }: Certificate): CertificateJob[] {

@@ -26,6 +26,8 @@ export interface CertificateContext {
   readonly managers: readonly NodeId[]
   /** True if that manager has the entry of this index in its log. Absent: all have. */
   readonly hasEntry?: (manager: NodeId, index: number) => boolean
+  /** Only these may need anything, and none is a wildcard. Absent: all may. */
+  readonly names?: ReadonlySet<string> | undefined
 }
 
 interface Pass extends CertificateContext {
@@ -46,7 +48,7 @@ const plausibleMsMin = 1_767_225_600_000
 /** Let's Encrypt forgets an order after a week. */
 const orderLifeMs = 7 * dayMs
 
-/** One pass over all names. Returns when to look again, by the wall clock; Infinity: not by time. */
+/** One pass over the names. Returns when to look at them again, by the wall clock; Infinity: not by time. */
 export function keepCertificates(draft: Draft, context: CertificateContext): number {
   const level = levelOfKind.certificate
   if (levelInUse(draft) < level && !isKnownToAll(draft, level)) return Infinity
@@ -55,13 +57,16 @@ export function keepCertificates(draft: Draft, context: CertificateContext): num
     if (atMs > context.wallMs) wakeAtMs = Math.min(wakeAtMs, atMs)
   }
   const pass: Pass = { ...context, draft, wake }
+  const [hosts, { names }] = [hostsOf(draft), context]
   const needed = new Set<string>()
   // Wildcards come first by their names: those under them depend on what they have.
-  for (const host of hostsOf(draft).values()) if (followHost(pass, host)) needed.add(host.name)
-  retire(
-    pass,
-    draft.all('certificate').filter(({ name }) => !needed.has(name)),
-  )
+  for (const name of names ?? hosts.keys()) {
+    const host = hosts.get(name)
+    if (host !== undefined && followHost(pass, host)) needed.add(name)
+  }
+  const isUnused = ({ name, source }: Certificate): boolean =>
+    names === undefined || names.has(name) ? !needed.has(name) : source === undefined
+  retire(pass, draft.all('certificate').filter(isUnused))
   beginAttempts(pass)
   return wakeAtMs
 }

@@ -9,6 +9,7 @@
 
 import { equal } from '../base/equal.ts'
 import type { NodeId } from '../base/id.ts'
+import { changedKeys } from '../base/maps.ts'
 import { wildcardOver } from '../object/host-name.ts'
 import type { Node } from '../object/node.ts'
 import { offlineLabel, offlineSecretsLabel, versionLabel } from '../object/secret.ts'
@@ -22,6 +23,7 @@ import {
   knowsHosts,
   nodesOfHost,
   type ServiceRoute,
+  touchedNames,
 } from '../store/hosts.ts'
 import type { View } from '../store/view.ts'
 import { packSites, type RouteToService, type Site, type SiteChange } from './sites.ts'
@@ -37,8 +39,8 @@ interface PlacedSite {
 
 type PlacedSites = ReadonlyMap<string, PlacedSite>
 
-/** Besides services, what sites are made of. */
-const sourceKinds: ReadonlySet<string | undefined> = new Set(['certificate', 'cluster', 'secret'])
+/** What any site may be made of. */
+const commonKinds: ReadonlySet<string> = new Set(['cluster', 'secret'])
 const noChanges: ReadonlyMap<NodeId, SiteChange> = new Map()
 
 export class HostFeed {
@@ -93,10 +95,14 @@ export class HostFeed {
 
   #refresh(applied: readonly Applied[]): void {
     const hosts = hostsOf(this.#view)
-    const isTouched = applied.some(({ before, after }) => sourceKinds.has((after ?? before)?.kind))
-    if (hosts === this.#hosts && !isTouched) return
+    const objects = applied.flatMap(({ before, after }) => after ?? before ?? [])
+    const certificates = objects.flatMap(({ kind, id }) => (kind === 'certificate' ? [id] : []))
+    const names = objects.some(({ kind }) => commonKinds.has(kind))
+      ? undefined
+      : touchedNames({ before: this.#hosts, after: hosts }, certificates)
     this.#hosts = hosts
-    this.#sites = placeSites(this.#view, hosts)
+    if (names?.size === 0) return
+    this.#sites = placeSites(this.#view, hosts, names && { names, sites: this.#sites })
     this.#thumbprint = accountThumbprint(this.#view)
   }
 }
@@ -111,8 +117,7 @@ function siteOn(node: Node | undefined, placed: PlacedSite | undefined): Site | 
 }
 
 function changedNames(before: PlacedSites, after: PlacedSites): readonly string[] {
-  const names = new Set([...before.keys(), ...after.keys()])
-  return [...names].filter((name) => !equal(before.get(name), after.get(name)))
+  return changedKeys(before, after).filter((name) => !equal(before.get(name), after.get(name)))
 }
 
 /** The changed nodes as they were before all of these changes; undefined for those that were not. */
@@ -126,7 +131,12 @@ function firstStates(applied: readonly Applied[]): ReadonlyMap<NodeId, Node | un
   return first
 }
 
-function placeSites(view: View, hosts: Hosts): PlacedSites {
+/** `only`: these names are placed anew among those sites. */
+function placeSites(
+  view: View,
+  hosts: Hosts,
+  only?: { readonly names: Iterable<string>; readonly sites: PlacedSites },
+): PlacedSites {
   if (hosts.size === 0) return new Map()
   const mayBeOffline = offlineRule(view)
   const place = (host: Host): PlacedSite => {
@@ -152,7 +162,13 @@ function placeSites(view: View, hosts: Hosts): PlacedSites {
       routeNodes: routes.map(({ route }) => parseConstraints(route.nodes)),
     }
   }
-  return new Map(Array.from(hosts, ([name, host]) => [name, place(host)]))
+  const sites = new Map(only?.sites)
+  for (const name of only?.names ?? hosts.keys()) {
+    const host = hosts.get(name)
+    if (host === undefined) sites.delete(name)
+    else sites.set(name, place(host))
+  }
+  return sites
 }
 
 function routeToService({ route, service }: ServiceRoute): RouteToService {

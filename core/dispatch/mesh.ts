@@ -8,6 +8,7 @@
 
 import { equal } from '../base/equal.ts'
 import type { NodeId, ServiceId, TaskId } from '../base/id.ts'
+import { memoized } from '../base/maps.ts'
 import { mayNameHosts } from '../object/foreign/foreign-routes.ts'
 import { ingressOverrides } from '../object/ingress-labels.ts'
 import { defaultIngressPolicy, type IngressPolicy } from '../object/ingress-policy.ts'
@@ -159,22 +160,28 @@ export function applyMesh(state: MeshState, change: MeshChange, isComplete: bool
     const policy = { ...defaultIngressPolicy, ...each.policy }
     services.set(id, { id, name, ports, policy, tasks, ...(routePorts && { routePorts }) })
   }
-  const nodes = new Map(isComplete ? [] : state.nodes)
-  for (const node of change.nodes) nodes.set(node.id, node)
+  const known = isComplete ? emptyMesh.nodes : state.nodes
+  const news = change.nodes.filter((node) => !equal(node, known.get(node.id)))
+  const nodes =
+    news.length === 0 ? known : new Map([...known, ...news.map((node) => [node.id, node] as const)])
   return { services, nodes }
 }
 
 /** The state as one complete change: what is kept on disk. */
 export function meshOf(state: MeshState): MeshChange {
   return {
-    services: [...state.services.values()].map((service) => ({
-      ...{ ...service, isComplete: true, removedTasks: [] },
-      tasks: [...service.tasks.values()],
-    })),
+    services: [...state.services.values()].map(wholeService),
     removedServices: [],
     nodes: [...state.nodes.values()],
   }
 }
+
+const wholeService = memoized(
+  (service: MeshService): MeshServiceChange => ({
+    ...{ ...service, isComplete: true, removedTasks: [] },
+    tasks: [...service.tasks.values()],
+  }),
+)
 
 /** Where the tasks of these services run. */
 function nodesOf(view: View, services: readonly MeshServiceChange[]): readonly MeshNode[] {

@@ -137,9 +137,7 @@ export function applyOverlay(
     const next = applyNetwork(networks.get(each.id), each)
     if (next !== undefined) networks.set(each.id, next)
   }
-  const nodes = new Map(isComplete ? [] : state.nodes)
-  for (const id of change.removedNodes) nodes.delete(id)
-  for (const node of change.nodes) nodes.set(node.id, node)
+  const nodes = laid(isComplete ? undefined : state.nodes, change.nodes, change.removedNodes)
   return { networks, nodes }
 }
 
@@ -181,26 +179,19 @@ function laid<Id extends string, Item extends { readonly id: Id }>(
 
 /** Whether an endpoint serves, where that is known better than the state says. */
 export interface ServingChange {
-  readonly networkId: NetworkId
   readonly id: string
   readonly isServing: boolean
 }
 
-/** The state with these endpoints serving, or not. */
-export function withServing(state: OverlayState, changes: readonly ServingChange[]): OverlayState {
-  if (changes.length === 0) return state
-  const networks = new Map(state.networks)
-  const copies = new Map<NetworkId, Map<string, OverlayEndpoint>>()
-  for (const { networkId, id, isServing } of changes) {
-    const network = state.networks.get(networkId)
-    const endpoint = network?.endpoints.get(id)
-    if (network === undefined || endpoint === undefined) continue
-    const endpoints = copies.get(networkId) ?? new Map(network.endpoints)
-    endpoints.set(id, { ...endpoint, isServing })
-    copies.set(networkId, endpoints)
-    networks.set(networkId, { ...network, endpoints })
-  }
-  return { ...state, networks }
+/** The network with these endpoints serving, or not. */
+export function withServing(state: NetworkState, changes: readonly ServingChange[]): NetworkState {
+  const endpoints = changes.flatMap(({ id, isServing }) => {
+    const endpoint = state.endpoints.get(id)
+    return endpoint === undefined ? [] : [{ ...endpoint, isServing }]
+  })
+  return endpoints.length === 0
+    ? state
+    : { ...state, endpoints: laid(state.endpoints, endpoints, []) }
 }
 
 /** All of the state as one change: what is stored on disk, and what a new session begins with. */

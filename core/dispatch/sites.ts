@@ -98,13 +98,16 @@ export function applySites(state: SiteState, change: SiteChange): SiteState {
   return { sites, ...(accountThumbprint === undefined ? {} : { accountThumbprint }) }
 }
 
-/** The state as one change, without the keys that no disk may have; undefined where there is no site. */
-export function sitesForDisk({ sites, accountThumbprint }: SiteState): SiteChange | undefined {
-  if (sites.size === 0) return undefined
-  const kept = Array.from(sites.values(), (site) =>
-    site.certificate?.isOffline === true ? site : withKeys<SiteKeys, never>(site, () => undefined),
-  )
-  return packSites({ sites: kept, removedSites: [], accountThumbprint })
+/** The site without a key that no disk may have. */
+export function siteForDisk(site: Site): Site {
+  return site.certificate?.isOffline === true
+    ? site
+    : withKeys<SiteKeys, never>(site, () => undefined)
+}
+
+/** All of the state as one change. */
+export function sitesOf({ sites, accountThumbprint }: SiteState): SiteChange {
+  return packSites({ sites: sites.values(), removedSites: [], accountThumbprint })
 }
 
 /**

@@ -1,6 +1,7 @@
 // Certificate runner: when the controller of certificates looks again. That is after a change that may concern one,
 // when another set of managers answers, when the clock was put back, and at the time that it has named. In a cluster
-// without host names it never does, and asks for no timer.
+// without host names it never does, and asks for no timer. After changes of services and certificates alone it looks
+// only at their names.
 
 import type { NodeId } from '../base/id.ts'
 import { hourMs, minuteMs } from '../base/time.ts'
@@ -9,7 +10,7 @@ import { nodeOfMember } from '../object/node.ts'
 import type { ObjectKind } from '../object/object.ts'
 import type { Change } from '../store/change.ts'
 import type { Draft } from '../store/draft.ts'
-import { hostsOf } from '../store/hosts.ts'
+import { type Hosts, hostsOf, touchedNames } from '../store/hosts.ts'
 import type { ClusterClock } from './cluster-clock.ts'
 import type { ManagerContext } from './manager-context.ts'
 
@@ -17,6 +18,13 @@ export interface CertificateRunnerOptions {
   readonly clock: ClusterClock
   /** Of a member of Raft. */
   readonly isReachable: (memberId: string) => boolean
+}
+
+interface LastPass {
+  readonly members: string
+  readonly hosts: Hosts
+  readonly atMs: number
+  readonly wakeAtMs: number
 }
 
 const concerning: ReadonlySet<ObjectKind> = new Set([
@@ -31,8 +39,10 @@ export class CertificateRunner {
   readonly #context: ManagerContext
   readonly #options: CertificateRunnerOptions
   #isDirty = false
+  /** Certificates that have changed since the last pass; undefined: something has that may concern all. */
+  #changed: Set<string> | undefined
   /** What the last pass has seen and asked for, by the wall clock; absent while there is nothing to look at. */
-  #last: { readonly members: string; readonly atMs: number; readonly wakeAtMs: number } | undefined
+  #last: LastPass | undefined
 
   constructor(context: ManagerContext, options: CertificateRunnerOptions) {
     this.#context = context
@@ -49,6 +59,7 @@ export class CertificateRunner {
   }
 
   begin(): void {
+    this.#changed = undefined
     this.#isDirty = true
   }
 
@@ -58,16 +69,22 @@ export class CertificateRunner {
   }
 
   follow(changes: readonly Change[]): void {
-    this.#isDirty ||= changes.some((change) =>
-      concerning.has(change.type === 'put' ? change.object.kind : change.kind),
-    )
+    for (const change of changes) {
+      const { kind, id } = change.type === 'put' ? change.object : change
+      if (!concerning.has(kind)) continue
+      this.#isDirty = true
+      if (kind === 'certificate') this.#changed?.add(id)
+      else if (kind !== 'service') this.#changed = undefined
+    }
   }
 
   isDue(): boolean {
     const { newest } = this.#context.store
     if (this.#isDirty && hostsOf(newest).size === 0 && newest.count('certificate') === 0) this.end()
-    if (this.#isDirty || this.#last === undefined) return this.#isDirty
-    const { members, atMs, wakeAtMs } = this.#last
+    return this.#isDirty || (this.#last !== undefined && this.#isOutdated(this.#last))
+  }
+
+  #isOutdated({ members, atMs, wakeAtMs }: LastPass): boolean {
     const { hostMs } = this.#options.clock
     return hostMs >= wakeAtMs || hostMs < atMs - minuteMs || this.#reachable().join() !== members
   }
@@ -83,15 +100,24 @@ export class CertificateRunner {
     const hasEntry = (id: NodeId, index: number): boolean =>
       id === leaderId ||
       followers.some((each) => nodeOfMember(each.id) === id && each.match >= index)
-    const wakeAtMs = keepCertificates(draft, { wallMs, leaderId, managers, hasEntry })
+    const [last, hosts] = [this.#last, hostsOf(draft)]
+    const names =
+      last === undefined || this.#changed === undefined || this.#isOutdated(last)
+        ? undefined
+        : touchedNames({ before: last.hosts, after: hosts }, this.#changed)
+    const askedMs = keepCertificates(draft, { wallMs, leaderId, managers, hasEntry, names })
+    // The others' times still hold.
+    const wakeAtMs = Math.min(askedMs, (names && last?.wakeAtMs) ?? Infinity)
     this.#isDirty = false
-    this.#last = { members: reachable.join(), atMs: wallMs, wakeAtMs }
+    this.#changed = new Set()
+    this.#last = { members: reachable.join(), hosts, atMs: wallMs, wakeAtMs }
   }
 
   /** Raft has not taken what the last pass wrote. */
   retryAfter(delayMs: number): void {
     if (this.#last === undefined) return
     this.#isDirty = false
+    this.#changed = undefined
     this.#last = { ...this.#last, wakeAtMs: this.#last.atMs + delayMs }
   }
 

@@ -2,7 +2,8 @@
 // answer. That is known here first, and here alone while the node is cut off.
 
 import { equal } from '../base/equal.ts'
-import type { TaskId } from '../base/id.ts'
+import type { NetworkId, TaskId } from '../base/id.ts'
+import { changedKeys, Groups } from '../base/maps.ts'
 import {
   applyOverlay,
   emptyOverlay,
@@ -12,15 +13,19 @@ import {
   type ServingChange,
   withServing,
 } from '../dispatch/overlay.ts'
-import { isServing, type TaskDriver } from './task-driver.ts'
+import { type DriverChange, isServing } from './task-driver.ts'
 
 export class OverlayView {
   /** As the managers have sent it. */
   #assigned: OverlayState = emptyOverlay
-  /** What `next` has returned last. */
+  /** Whether this node's tasks serve, by their networks. */
+  readonly #own = new Groups<NetworkId, TaskId, ServingChange>()
+  /** What `next` has returned last, and what it had laid over which network. */
   #last: OverlayState = emptyOverlay
-  #lastServing = ''
-  #isStale = false
+  readonly #laid = new Map<NetworkId, readonly ServingChange[]>()
+  /** Networks that the managers, or a task of this node, have said something else of since. */
+  readonly #stale = new Map<NetworkId, 'assigned' | 'own'>()
+  #isAssignedAnew = false
 
   /** What the managers have sent, to be stored; the same object while that has not changed. */
   get memory(): OverlayState {
@@ -28,8 +33,10 @@ export class OverlayView {
   }
 
   restore(state: OverlayState): void {
+    for (const id of changedKeys(this.#assigned.networks, state.networks))
+      this.#stale.set(id, 'assigned')
     this.#assigned = state
-    this.#isStale = true
+    this.#isAssignedAnew = true
   }
 
   assign(change: OverlayChange, isComplete: boolean): void {
@@ -40,28 +47,38 @@ export class OverlayView {
     this.restore(state)
   }
 
-  /** A task of this node is another than before. */
-  touch(): void {
-    this.#isStale = true
+  follow({ id, was, is }: DriverChange): void {
+    const serves = is !== undefined && isServing(is)
+    if (was?.task === is?.task && was !== undefined && isServing(was) === serves) return
+    for (const { networkId } of was?.task.networks ?? []) this.#own.set(networkId, id, undefined)
+    for (const { networkId } of is?.task.networks ?? [])
+      this.#own.set(networkId, id, { id, isServing: serves })
+    for (const { networkId } of [was, is].flatMap((driver) => driver?.task.networks ?? [])) {
+      if (!this.#stale.has(networkId)) this.#stale.set(networkId, 'own')
+    }
   }
 
-  /** All that is known now; undefined while that is what it was. */
-  next(drivers: ReadonlyMap<TaskId, TaskDriver>): OverlayState | undefined {
-    if (!this.#isStale) return undefined
-    this.#isStale = false
-    const changes: ServingChange[] = []
-    for (const driver of drivers.values()) {
-      const { id, networks } = driver.task
-      for (const { networkId } of networks) {
-        const endpoint = this.#assigned.networks.get(networkId)?.endpoints.get(id)
-        if (endpoint === undefined || endpoint.isServing === isServing(driver)) continue
-        changes.push({ networkId, id, isServing: isServing(driver) })
-      }
+  /** All that is known now; undefined while that is what it was. Networks that are as they were are the same objects. */
+  next(): OverlayState | undefined {
+    if (this.#stale.size === 0 && !this.#isAssignedAnew) return undefined
+    const networks = new Map(this.#last.networks)
+    let isChanged = this.#isAssignedAnew
+    for (const [id, reason] of this.#stale) {
+      const network = this.#assigned.networks.get(id)
+      const changes = this.#own
+        .get(id)
+        .filter((own) => network?.endpoints.get(own.id)?.isServing === !own.isServing)
+      if (reason === 'own' && equal(changes, this.#laid.get(id) ?? [])) continue
+      isChanged = true
+      if (changes.length === 0) this.#laid.delete(id)
+      else this.#laid.set(id, changes)
+      if (network === undefined) networks.delete(id)
+      else networks.set(id, withServing(network, changes))
     }
-    const serving = changes.map(({ networkId, id }) => `${networkId}/${id}`).join()
-    if (this.#assigned === this.#last && serving === this.#lastServing) return undefined
-    this.#last = this.#assigned
-    this.#lastServing = serving
-    return withServing(this.#assigned, changes)
+    this.#stale.clear()
+    this.#isAssignedAnew = false
+    if (!isChanged) return undefined
+    this.#last = { networks, nodes: this.#assigned.nodes }
+    return this.#last
   }
 }

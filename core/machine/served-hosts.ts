@@ -1,17 +1,13 @@
 // The cluster's host names as one node serves them: the sites that the managers have sent, and the tasks behind
 // their routes. Which of its own tasks answer it knows itself, as with published ports; of the others what the
-// mesh says.
+// mesh says. Only the sites and services that have changed are looked at anew.
 
+import { defined } from '../base/defined.ts'
 import { equal } from '../base/equal.ts'
 import type { ServiceId, TaskId } from '../base/id.ts'
-import {
-  emptyHostTable,
-  type HostSite,
-  type HostTable,
-  type HostUpstream,
-  type IngressBackend,
-} from '../dispatch/host-table.ts'
-import { listeningPort, type MeshState } from '../dispatch/mesh.ts'
+import { changedKeys, Groups, SortedRows } from '../base/maps.ts'
+import type { HostSite, HostTable, HostUpstream, IngressBackend } from '../dispatch/host-table.ts'
+import { emptyMesh, listeningPort, type MeshState } from '../dispatch/mesh.ts'
 import {
   applySites,
   noSites,
@@ -19,12 +15,12 @@ import {
   type Site,
   type SiteChange,
   type SiteState,
-  sitesForDisk,
+  siteForDisk,
 } from '../dispatch/sites.ts'
 import { ingressPolicyOf } from '../object/ingress-labels.ts'
 import { soleListeningPort } from '../object/task.ts'
 import { ownBackend } from './published-ports.ts'
-import { isRunning, isServing, type TaskDriver } from './task-driver.ts'
+import { type DriverChange, isRunning, isServing, type TaskDriver } from './task-driver.ts'
 import type { WatchedContainer, WorkerEffect } from './worker-events.ts'
 
 type Drivers = ReadonlyMap<TaskId, TaskDriver>
@@ -37,20 +33,26 @@ interface Target {
 }
 
 export class ServedHosts {
-  /** As the managers have sent them; then the same for the disk, for the table, and where they lead. */
+  /** As the managers have sent them; then the same for the disk, and for the table. */
   #state: SiteState = noSites
-  #stored: SiteChange | undefined
-  #sites: readonly HostSite[] = []
-  #targets: ReadonlyMap<string, Target> = new Map()
+  #stored: SiteState = noSites
+  readonly #sites = new SortedRows<string, HostSite>()
+  /** By service: where sites lead to it, by their names; its tasks here; the keys of its upstreams. */
+  readonly #targets = new Groups<ServiceId, string, readonly Target[]>()
+  readonly #own = new Groups<ServiceId, TaskId, TaskDriver>()
+  readonly #keys = new Map<ServiceId, readonly string[]>()
+  readonly #upstreams = new SortedRows<string, HostUpstream>()
+  readonly #watched = new SortedRows<ServiceId, readonly WatchedContainer[]>()
+  /** Services whose upstreams may be others by now. */
+  readonly #stale = new Set<ServiceId>()
   /** What `next` has seen and said last. */
-  #mesh: MeshState | undefined
-  #table: HostTable = emptyHostTable
-  #watched: readonly WatchedContainer[] = []
-  #isStale = false
+  #mesh: MeshState = emptyMesh
+  #table: HostTable = { sites: this.#sites.list, upstreams: this.#upstreams.list }
+  #lastWatched = this.#watched.list
 
   /** What is to be stored; the same object while that has not changed. Undefined: no site. */
-  get memory(): SiteChange | undefined {
-    return this.#stored
+  get memory(): SiteState | undefined {
+    return this.#stored.sites.size === 0 ? undefined : this.#stored
   }
 
   /** Names that this node would answer for by HTTPS if it had their keys. */
@@ -60,67 +62,86 @@ export class ServedHosts {
 
   assign(change: SiteChange | undefined, isComplete: boolean): void {
     const kept = isComplete ? noSites : this.#state
-    const state = change === undefined ? kept : applySites(kept, change)
-    // A session that opens anew brings all that is here already.
-    if (isSameState(state, this.#state)) return
-    this.#state = state
-    this.#stored = sitesForDisk(state)
-    const served = [...state.sites.values()].filter(isServable)
-    this.#sites = served.map(hostSite).sort((a, b) => (a.name < b.name ? -1 : 1))
-    const targets = served.flatMap(({ routes }) => routes.map(targetOf))
-    this.#targets = new Map(targets.map((target) => [upstreamKey(target), target]))
-    this.#isStale = true
+    this.restore(change === undefined ? kept : applySites(kept, change))
   }
 
-  /** A task of this node is another than before. */
-  touch(): void {
-    this.#isStale = true
+  restore(state: SiteState): void {
+    const before = this.#state
+    // A session that opens anew brings all that is here already.
+    const names = changedKeys(before.sites, state.sites).filter(
+      (name) => !equal(before.sites.get(name), state.sites.get(name)),
+    )
+    if (names.length === 0 && state.accountThumbprint === before.accountThumbprint) return
+    const stored = new Map(this.#stored.sites)
+    for (const name of names) {
+      const [was, is] = [before.sites.get(name), state.sites.get(name)]
+      if (is === undefined) stored.delete(name)
+      else stored.set(name, siteForDisk(is))
+      this.#replaceSite(name, { was, is: is !== undefined && isServable(is) ? is : undefined })
+    }
+    this.#state = state
+    this.#stored = { ...state, sites: stored }
+  }
+
+  #replaceSite(name: string, { was, is }: Readonly<Record<'was' | 'is', Site | undefined>>): void {
+    this.#sites.set(name, is && hostSite(is))
+    const targets = Map.groupBy(is?.routes.map(targetOf) ?? [], ({ serviceId }) => serviceId)
+    for (const { serviceId } of [...(was?.routes ?? []), ...(is?.routes ?? [])]) {
+      this.#targets.set(serviceId, name, targets.get(serviceId))
+      this.#stale.add(serviceId)
+    }
+  }
+
+  follow({ id, was, is }: DriverChange): void {
+    const serviceId = (is ?? was)?.task.serviceId
+    if (serviceId === undefined) return
+    this.#own.set(serviceId, id, is)
+    this.#stale.add(serviceId)
   }
 
   /** What is to be served and watched, as far as that is not what it was. */
   next(drivers: Drivers, mesh: MeshState): readonly WorkerEffect[] {
-    if (!this.#isStale && mesh === this.#mesh) return []
-    this.#isStale = false
+    for (const id of changedKeys(this.#mesh.services, mesh.services)) this.#stale.add(id)
+    if (mesh.nodes !== this.#mesh.nodes) for (const id of this.#keys.keys()) this.#stale.add(id)
     this.#mesh = mesh
-    const targets = this.#allTargets(drivers, mesh)
-    if (targets.length === 0 && this.#table.upstreams.length === 0) return []
-    const own = Map.groupBy(drivers.values(), ({ task }) => task.serviceId)
-    const { accountThumbprint } = this.#state
-    const table: HostTable = {
-      sites: this.#sites,
-      upstreams: targets.map((target) => upstreamOf(target, { own, drivers, mesh })),
-      ...(accountThumbprint === undefined ? {} : { accountThumbprint }),
-    }
-    const watched = targets
-      .filter(({ port }) => port === listeningPort)
-      .flatMap(({ serviceId }) => (own.get(serviceId) ?? []).flatMap(watchedContainer))
+    for (const id of this.#stale) this.#renew(id, drivers)
+    this.#stale.clear()
     const effects: WorkerEffect[] = []
+    const [sites, upstreams, watched] = [this.#sites.list, this.#upstreams.list, this.#watched.list]
+    const table = {
+      sites,
+      upstreams,
+      ...defined({ accountThumbprint: this.#state.accountThumbprint }),
+    }
     if (!equal(table, this.#table)) effects.push({ type: 'serveHosts', table })
-    if (!equal(watched, this.#watched))
-      effects.push({ type: 'watchListeners', containers: watched })
+    if (watched !== this.#lastWatched)
+      effects.push({ type: 'watchListeners', containers: watched.flat() })
     this.#table = table
-    this.#watched = watched
+    this.#lastWatched = watched
     return effects
   }
 
-  /** Those of the sites, and those with a task here: other nodes may have names for them that this one has not. */
-  #allTargets(drivers: Drivers, mesh: MeshState): readonly Target[] {
-    const targets = new Map(this.#targets)
-    for (const { task } of drivers.values()) {
-      const { serviceId, serviceName } = task
-      for (const port of mesh.services.get(serviceId)?.routePorts ?? []) {
-        const target = { serviceId, serviceName, port }
-        targets.set(upstreamKey(target), target)
-      }
+  /** Its upstreams are those of the sites, and with a task here all: other nodes may have names that this one has not. */
+  #renew(serviceId: ServiceId, drivers: Drivers): void {
+    const mesh = this.#mesh
+    const routePorts = mesh.services.get(serviceId)?.routePorts ?? []
+    const ofSites = this.#targets.get(serviceId).flat()
+    if (routePorts.length + ofSites.length === 0 && !this.#keys.has(serviceId)) return
+    const own = this.#own.get(serviceId)
+    const serviceName = own.at(-1)?.task.serviceName
+    const ofTasks =
+      serviceName === undefined ? [] : routePorts.map((port) => ({ serviceId, serviceName, port }))
+    const targets = new Map([...ofSites, ...ofTasks].map((target) => [upstreamKey(target), target]))
+    for (const key of new Set([...(this.#keys.get(serviceId) ?? []), ...targets.keys()])) {
+      const target = targets.get(key)
+      this.#upstreams.set(key, target && upstreamOf(target, { own, drivers, mesh }))
     }
-    return [...targets].sort(([a], [b]) => (a < b ? -1 : 1)).map(([, target]) => target)
+    if (targets.size === 0) this.#keys.delete(serviceId)
+    else this.#keys.set(serviceId, [...targets.keys()])
+    const isWatched = [...targets.values()].some(({ port }) => port === listeningPort)
+    const watched = isWatched ? own.flatMap(watchedContainer) : []
+    this.#watched.set(serviceId, watched.length === 0 ? undefined : watched)
   }
-}
-
-function isSameState(a: SiteState, b: SiteState): boolean {
-  if (a === b) return true
-  if (a.sites.size !== b.sites.size || a.accountThumbprint !== b.accountThumbprint) return false
-  return [...a.sites].every(([name, site]) => equal(site, b.sites.get(name)))
 }
 
 function isWithoutKey({ certificate }: Site): boolean {
@@ -156,13 +177,12 @@ function upstreamKey({ serviceId, port }: Target): string {
 function upstreamOf(
   target: Target,
   known: {
-    readonly own: ReadonlyMap<ServiceId, readonly TaskDriver[]>
+    readonly own: readonly TaskDriver[]
     readonly drivers: Drivers
     readonly mesh: MeshState
   },
 ): HostUpstream {
-  const { drivers, mesh } = known
-  const own = known.own.get(target.serviceId) ?? []
+  const { own, drivers, mesh } = known
   // The mesh is stored later than the sites: after a power cut it may lack the service.
   const service = mesh.services.get(target.serviceId)
   const named = target.port === listeningPort ? undefined : target.port

@@ -11,6 +11,7 @@
 
 import { unreachable } from '../base/assert.ts'
 import { equal } from '../base/equal.ts'
+import type { TaskId } from '../base/id.ts'
 import type { PortConfig } from '../object/service.ts'
 import {
   type ContainerStatus,
@@ -80,6 +81,13 @@ export interface TaskDriver {
   readonly restarts?: RestartHistory
   /** It runs on the node's lease, which is over. */
   readonly isFenced?: boolean
+}
+
+/** A task of this node is another than before; undefined: it was not here, or is not any more. */
+export interface DriverChange {
+  readonly id: TaskId
+  readonly was: TaskDriver | undefined
+  readonly is: TaskDriver | undefined
 }
 
 /** A driver for a task that was just assigned. */

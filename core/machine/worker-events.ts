@@ -7,7 +7,7 @@ import type { HostTable, IngressBackend } from '../dispatch/host-table.ts'
 import type { MeshChange, MeshNode } from '../dispatch/mesh.ts'
 import type { OverlayState } from '../dispatch/overlay.ts'
 import type { Assignments, FileContent } from '../dispatch/protocol.ts'
-import type { SiteChange } from '../dispatch/sites.ts'
+import type { SiteState } from '../dispatch/sites.ts'
 import type { IngressPolicy } from '../object/ingress-policy.ts'
 import type { PortProtocol } from '../object/service.ts'
 import type { Listening, Task, TaskReport } from '../object/task.ts'
@@ -136,7 +136,7 @@ export interface WorkerMemory {
   /** The same of published ports. */
   readonly mesh: MeshChange
   /** The same of host names, with those keys that may be kept; absent: none. */
-  readonly sites?: SiteChange
+  readonly sites?: SiteState
 }
 
 /** A task's container that runs, by its first process. */

@@ -10,6 +10,7 @@ import { decideRestart } from '../control/restart.ts'
 import { withKnownParts } from '../dispatch/clear-task.ts'
 import { fileReferences } from '../dispatch/files.ts'
 import type { Assignments, FileContent, FileId } from '../dispatch/protocol.ts'
+import { noSites } from '../dispatch/sites.ts'
 import { isLeased } from '../object/lease.ts'
 import {
   type ContainerStatus,
@@ -64,6 +65,15 @@ const aloneAfterMs = 5_000
 
 export class WorkerMachine {
   readonly #drivers = new Map<TaskId, TaskDriver>()
+  // A step costs what it changes, however many tasks there are.
+  /** Those that this step has changed, as they were before it. */
+  readonly #before = new Map<TaskId, TaskDriver | undefined>()
+  /** Those with an operation to begin or to cancel. */
+  readonly #due = new Set<TaskId>()
+  /** Those that run on the node's lease, and have not ended. */
+  readonly #leased = new Set<TaskId>()
+  /** All, as the disk is to have them. */
+  readonly #storedTasks = new Map<TaskId, Task>()
   /** The secrets and configs that tasks here need. */
   readonly #files = new Map<FileId, FileContent>()
   readonly #overlay = new OverlayView()
@@ -124,7 +134,6 @@ export class WorkerMachine {
 
   step(event: WorkerEvent): readonly WorkerEffect[] {
     const effects: WorkerEffect[] = []
-    const before = new Map(this.#drivers)
     this.#take(event, effects)
     if (this.#isLeaseOver) this.#fence()
     if (this.#isCutOff(event.nowMs)) this.#carryOnAlone(event.nowMs, effects)
@@ -132,8 +141,9 @@ export class WorkerMachine {
     this.#orderUntilMs = undefined
     if (this.#isConnected) this.#advance(event.nowMs, effects)
     this.#updateOverlay(effects)
-    this.#report(before, effects)
-    this.#release(before, effects)
+    this.#report(effects)
+    this.#release(effects)
+    this.#before.clear()
     const ports = this.#ports.next(this.#drivers)
     if (ports !== undefined) effects.push({ type: 'serve', ...ports })
     effects.push(...this.#hosts.next(this.#drivers, this.#ports.mesh))
@@ -258,11 +268,7 @@ export class WorkerMachine {
   #removed(id: TaskId, nowMs: number): void {
     const driver = this.#drivers.get(id)
     if (driver?.isRenewed === true && !driver.isUnassigned) this.#set(renew(driver, nowMs))
-    else {
-      this.#drivers.delete(id)
-      this.#ports.touch()
-      this.#hosts.touch()
-    }
+    else this.#replace(id, undefined)
   }
 
   // Without a manager
@@ -284,14 +290,11 @@ export class WorkerMachine {
     for (const file of files) this.#files.set(file.id, file)
     this.#overlay.restore(overlay)
     this.#ports.assign(mesh, true)
-    this.#hosts.assign(sites, true)
+    this.#hosts.restore(sites ?? noSites)
   }
 
   #stored(): WorkerMemory {
-    const tasks = [...this.#drivers.values()].map(({ task, status, isUnassigned }) => {
-      // One that is still to be removed would else be unknown to the next start, with what it writes to.
-      return { ...task, status, ...(isUnassigned ? { desiredState: 'remove' as const } : {}) }
-    })
+    const tasks = [...this.#storedTasks.values()]
     const files = [...this.#files.values()].filter((file) => file.isOffline)
     const { memory: sites } = this.#hosts
     return {
@@ -311,16 +314,13 @@ export class WorkerMachine {
 
   /** True while there is something here that runs on the node's lease. */
   get isLeasing(): boolean {
-    return [...this.#drivers.values()].some(
-      ({ task, status }) => isLeased(task) && !isEnded(status.state),
-    )
+    return this.#leased.size > 0
   }
 
   /** Stops what runs on a lease, or may run: until the engine has said so, nobody knows. */
   #fence(): void {
-    for (const driver of this.#drivers.values()) {
-      const isFenced = driver.isFenced === true || isEnded(driver.status.state)
-      if (isFenced || !isLeased(driver.task)) continue
+    for (const driver of this.#driversOf(this.#leased)) {
+      if (driver.isFenced === true) continue
       if (this.#isConnected && !isRunning(driver) && driver.operation !== 'start') continue
       this.#set(fence(driver))
     }
@@ -328,9 +328,9 @@ export class WorkerMachine {
 
   /** What is being stopped already will end: to let it go on is too late. */
   #lowerFence(): void {
-    for (const driver of this.#drivers.values()) {
+    for (const driver of this.#driversOf(this.#leased)) {
       if (driver.isFenced !== true || driver.operation === 'stop') continue
-      if (!isEnded(driver.status.state)) this.#set({ ...driver, isFenced: false })
+      this.#set({ ...driver, isFenced: false })
     }
   }
 
@@ -361,7 +361,7 @@ export class WorkerMachine {
   }
 
   #updateOverlay(effects: WorkerEffect[]): void {
-    const state = this.#overlay.next(this.#drivers)
+    const state = this.#overlay.next()
     if (state !== undefined) effects.push({ type: 'overlay', state })
   }
 
@@ -417,7 +417,7 @@ export class WorkerMachine {
   }
 
   #advance(nowMs: number, effects: WorkerEffect[]): void {
-    for (const driver of this.#drivers.values()) {
+    for (const driver of this.#driversOf(this.#due)) {
       const step = nextStep(driver)
       switch (step.type) {
         case 'none':
@@ -440,8 +440,8 @@ export class WorkerMachine {
     }
   }
 
-  #report(before: ReadonlyMap<TaskId, TaskDriver>, effects: WorkerEffect[]): void {
-    const reports = this.#changed(before)
+  #report(effects: WorkerEffect[]): void {
+    const reports = this.#changed()
     // One that has ended will make no volume any more, and perhaps has not.
     const isGivenUp = reports.some(
       ({ id, status }) => isEnded(status.state) && makesVolumes(this.#drivers.get(id)?.task),
@@ -456,17 +456,17 @@ export class WorkerMachine {
   }
 
   /** Reports for tasks whose status is not what it was. */
-  #changed(before: ReadonlyMap<TaskId, TaskDriver>): TaskReport[] {
-    return [...this.#drivers.values()]
-      .filter((driver) => before.get(driver.task.id)?.status !== driver.status)
+  #changed(): TaskReport[] {
+    return this.#driversOf(this.#before.keys())
+      .filter((driver) => this.#before.get(driver.task.id)?.status !== driver.status)
       .filter((driver) => driver.status !== driver.task.status)
       .map((driver) => ({ id: driver.task.id, status: driver.status }))
   }
 
-  #release(before: ReadonlyMap<TaskId, TaskDriver>, effects: WorkerEffect[]): void {
-    for (const { task, status } of this.#drivers.values()) {
+  #release(effects: WorkerEffect[]): void {
+    for (const { task, status } of this.#driversOf(this.#before.keys())) {
       if (!isEnded(status.state) || fileReferences(task.spec).length === 0) continue
-      const was = before.get(task.id)?.status.state
+      const was = this.#before.get(task.id)?.status.state
       if (was === undefined || !isEnded(was)) effects.push({ type: 'release', taskId: task.id })
     }
   }
@@ -477,11 +477,36 @@ export class WorkerMachine {
   }
 
   #set(driver: TaskDriver): void {
-    this.#drivers.set(driver.task.id, driver)
-    this.#ports.touch()
-    this.#hosts.touch()
-    this.#overlay.touch()
+    this.#replace(driver.task.id, driver)
   }
+
+  /** Undefined: the task is forgotten. */
+  #replace(id: TaskId, driver: TaskDriver | undefined): void {
+    const was = this.#drivers.get(id)
+    if (was === driver) return
+    if (!this.#before.has(id)) this.#before.set(id, was)
+    if (driver === undefined) {
+      for (const all of [this.#drivers, this.#storedTasks, this.#due, this.#leased]) all.delete(id)
+    } else {
+      this.#drivers.set(id, driver)
+      this.#storedTasks.set(id, storedTask(driver))
+      if (nextStep(driver).type === 'none') this.#due.delete(id)
+      else this.#due.add(id)
+      if (isLeased(driver.task) && !isEnded(driver.status.state)) this.#leased.add(id)
+      else this.#leased.delete(id)
+    }
+    for (const part of [this.#ports, this.#hosts, this.#overlay])
+      part.follow({ id, was, is: driver })
+  }
+
+  #driversOf(ids: Iterable<TaskId>): readonly TaskDriver[] {
+    return [...ids].flatMap((id) => this.#drivers.get(id) ?? [])
+  }
+}
+
+function storedTask({ task, status, isUnassigned }: TaskDriver): Task {
+  // One that is still to be removed would else be unknown to the next start, with what it writes to.
+  return { ...task, status, ...(isUnassigned ? { desiredState: 'remove' } : {}) }
 }
 
 /** True for a task that should live and whose container ended, or could not be made. */

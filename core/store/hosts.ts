@@ -3,6 +3,7 @@
 // asking costs nothing while the answer is the same, however many other services there are.
 
 import type { ServiceId } from '../base/id.ts'
+import { changedKeys } from '../base/maps.ts'
 import { formatRoute, hostRoutesOf } from '../object/host-labels.ts'
 import type { HostRoute, HttpsMode } from '../object/host-route.ts'
 import type { Node } from '../object/node.ts'
@@ -61,17 +62,45 @@ function collectHosts(view: View): Hosts {
   const services = view
     .servicesWithHosts()
     .toSorted((a, b) => a.createdAtMs - b.createdAtMs || compare(a.id, b.id))
-  const byName = new Map<string, Map<string, ServiceRoute>>()
+  const byName = new Map<string, ServiceRoute[]>()
   for (const service of services) {
     for (const route of routesOfService(view, service)) {
-      const byPath = byName.get(route.name) ?? new Map<string, ServiceRoute>()
-      byName.set(route.name, byPath)
-      if (!byPath.has(route.path)) byPath.set(route.path, { route, service })
+      const all = byName.get(route.name)
+      if (all === undefined) byName.set(route.name, [{ route, service }])
+      else if (all.every((each) => each.route.path !== route.path)) all.push({ route, service })
     }
   }
   if (byName.size === 0) return noHosts
-  const named = [...byName].sort(([a], [b]) => compare(a, b))
-  return new Map(named.map(([name, byPath]) => [name, makeHost(name, [...byPath.values()])]))
+  const hosts = new Map<string, Host>()
+  for (const name of [...byName.keys()].sort())
+    hosts.set(name, hostOf(name, byName.get(name) ?? []))
+  return hosts
+}
+
+/** By its first route: one that is made of the same objects as before is the same object. */
+const madeHosts = new WeakMap<HostRoute, Host>()
+
+function hostOf(name: string, all: readonly ServiceRoute[]): Host {
+  const [first] = all
+  const had = first && madeHosts.get(first.route)
+  const isKnown = ({ route, service }: ServiceRoute): boolean =>
+    had?.routes.some((each) => each.route === route && each.service === service) === true
+  if (had?.routes.length === all.length && all.every(isKnown)) return had
+  const host = makeHost(name, all)
+  if (first !== undefined) madeHosts.set(first.route, host)
+  return host
+}
+
+/**
+ * The names whose certificates and sites may be others, of two answers of `hostsOf` and the certificates that have
+ * changed between them. Undefined: any, for a wildcard is among them.
+ */
+export function touchedNames(
+  hosts: { readonly before: Hosts; readonly after: Hosts },
+  certificates: Iterable<string>,
+): ReadonlySet<string> | undefined {
+  const names = new Set([...changedKeys(hosts.before, hosts.after), ...certificates])
+  return [...names].some((name) => name.startsWith('*.')) ? undefined : names
 }
 
 function makeHost(name: string, all: readonly ServiceRoute[]): Host {

@@ -217,7 +217,7 @@ function inOrder<Item extends { readonly id: string }>(items: Iterable<Item>): r
 
 /** The service of that id, name or start of an id. Throws not-found, bad-request (ambiguous). */
 export function findService(view: View, reference: string): Service {
-  const exact = view.get('service', reference)
+  const exact = view.get('service', reference) ?? view.named('service', reference)
   if (exact !== undefined) return exact
   return find({ kind: 'service', reference }, view.all('service'), (service) => service.spec.name)
 }
@@ -252,21 +252,21 @@ export function findTask(view: View, reference: string): Task {
 
 /** The secret of that id, name or start of an id. Throws as findService. */
 export function findSecret(view: View, reference: string): Secret {
-  const exact = view.get('secret', reference)
+  const exact = view.get('secret', reference) ?? view.named('secret', reference)
   if (exact !== undefined) return exact
   return find({ kind: 'secret', reference }, view.all('secret'), (secret) => secret.spec.name)
 }
 
 /** The config of that id, name or start of an id. Throws as findService. */
 export function findConfig(view: View, reference: string): Config {
-  const exact = view.get('config', reference)
+  const exact = view.get('config', reference) ?? view.named('config', reference)
   if (exact !== undefined) return exact
   return find({ kind: 'config', reference }, view.all('config'), (config) => config.spec.name)
 }
 
 /** The id of the network of that id, name or start of an id. Throws as findService. */
 export function findNetworkId(view: View, reference: string): string {
-  const exact = view.get('network', reference)
+  const exact = view.get('network', reference) ?? view.named('network', reference)
   if (exact !== undefined) return exact.id
   const networks = view.all('network')
   return find({ kind: 'network', reference }, networks, (network) => network.spec.name).id

@@ -10,7 +10,7 @@ import type { Log } from '../../../core/base/log-record.ts'
 import { below, type Random } from '../../../core/base/random.ts'
 import { noMeshChange } from '../../../core/dispatch/mesh.ts'
 import { emptyOverlay } from '../../../core/dispatch/overlay.ts'
-import { packSites } from '../../../core/dispatch/sites.ts'
+import { applySites, noSites, packSites } from '../../../core/dispatch/sites.ts'
 import { makeTask } from '../containers/task.ts'
 import { type Driven, drive } from './power-cuts.ts'
 import { createPowerDisk } from './power-disk.ts'
@@ -119,7 +119,7 @@ t.test('what finds no room is stored once there is some', async (t) => {
   t.equal((await storeOn(disk, log).load()).tasks.length, 1)
 })
 
-const sites = packSites({
+const packed = packSites({
   sites: [
     {
       ...{ name: 'shop.lan', routes: [], isOrdered: false },
@@ -128,6 +128,7 @@ const sites = packSites({
   ],
   ...{ removedSites: [], accountThumbprint: undefined },
 })
+const sites = applySites(noSites, packed)
 const withoutSites = { tasks: [], files: [], overlay: emptyOverlay, mesh: noMeshChange }
 
 t.test('the keys of host names lie sealed, and their file goes with the last name', async (t) => {

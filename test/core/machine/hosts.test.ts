@@ -177,7 +177,9 @@ t.test(
     cluster.submit({ type: 'certificate.inspected', name: 'own.lan', secretId, finding })
     signAll(cluster)
     const stored = (): readonly string[] | undefined =>
-      cluster.worker('n2').memory.sites?.blocks.filter((block) => block.includes('KEY'))
+      [...(cluster.worker('n2').memory.sites?.sites.values() ?? [])].flatMap(
+        ({ certificate }) => certificate?.keys?.key ?? [],
+      )
     t.same(stored(), [keysOf('shop.lan').key])
     const { version = 0, spec: had } = cluster.view.cluster() ?? {}
     if (had === undefined) throw new Error('no cluster')
