@@ -2,7 +2,8 @@
 // handshakes, sessions and worker machines, and no engines. A task "runs" a moment after it was
 // told to. `node worker-crowd.program.ts COUNT FIRST TOKEN`; then, on its channel to the parent:
 //
-//   parent: 'count'   ->  { joined, open, tasks, welcomedAtMs }   how things stand
+//   parent: 'count'   ->  how things stand
+//           'join'    ->  the same, when one more has joined
 //
 // Trust is shared: each worker would keep a table of members of its own, on a machine of its own.
 
@@ -27,12 +28,16 @@ import { createPeers, type Peers } from '../../net/cluster/peers.ts'
 import type { Identity } from '../../net/secure/handshake.ts'
 import { parseJoinToken } from '../../net/secure/join-token.ts'
 
+export type CrowdOrder = 'count' | 'join'
+
 /** How the crowd stands, as the parent is told. */
 export interface CrowdState {
   readonly joined: number
   /** Workers whose session is open. */
   readonly open: number
   readonly tasks: number
+  /** Of this process, since its start. */
+  readonly cpuMs: number
   /** When each worker's last session was opened, in ms since 1970. */
   readonly welcomedAtMs: readonly number[]
   /** Why joins or sessions failed lately. */
@@ -253,7 +258,9 @@ function openWorker(
 }
 
 function state(): CrowdState {
+  const { user, system } = process.cpuUsage()
   return {
+    cpuMs: (user + system) / 1000,
     joined: workers.length,
     open: workers.filter(({ client }) => client.isOpen).length,
     tasks: workers.reduce((sum, { machine }) => sum + machine.reports().length, 0),
@@ -283,6 +290,10 @@ async function joinAll(count: number, first: number): Promise<void> {
 }
 
 const tell = present(process.send, 'a channel to the parent').bind(process)
-process.on('message', () => tell(state()))
+process.on('message', (order: CrowdOrder) => {
+  // Numbered below those that all crowds began with.
+  const joining = joinAll(order === 'join' ? 1 : 0, -workers.length)
+  joining.then(() => tell(state()), fail)
+})
 process.on('disconnect', () => process.exit(0))
 joinAll(Number(countText), Number(firstText)).catch(fail)

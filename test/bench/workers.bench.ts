@@ -1,31 +1,41 @@
-// A thousand workers and three managers of ours: what they cost the leader at rest, how long it
-// takes to place 5,000 tasks, and how long after the leader's kill -9 all are Ready again at the
-// next one, with nobody called Down meanwhile. The managers are the built agent on engines of their
-// own and take no tasks; the workers are a crowd in two processes, real but for their containers.
-// WORKERS and TASKS choose other numbers, ROUNDS (3) how often the leader is killed, REST (20) for
-// how many seconds it is watched at rest.
+// A thousand workers and three managers of ours: how long they take to join and what that costs whom, what one more
+// costs, what they cost the leader at rest, how long it takes to place five tasks on each, and how long after the
+// leader's kill -9 all are Ready again at the next one, with nobody called Down meanwhile. Then the curve: the same
+// with a tenth of them. The managers are the built agent on engines of their own and take no tasks; the workers are a
+// crowd in two processes, real but for their containers, on the same cores.
+//
+//   workers.bench.ts [PART...]    of join (always done), rest, place, kill, curve; all without any
+//
+// WORKERS chooses another number, ROUNDS (3) how often the leader is killed, REST (10) for how many seconds it is
+// watched at rest.
 
 import { type ChildProcess, spawn } from 'node:child_process'
+import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { startAgent } from '../support/agent.ts'
 import { startEngine } from '../support/engine.ts'
-import { type Host, openLab } from '../support/lab.ts'
+import { type Host, type Lab, openLab } from '../support/lab.ts'
 import { waitFor } from '../support/wait.ts'
 import { builtAgent } from './contenders.ts'
 import { type Figure, median, printFigures } from './figures.ts'
 import { cpuMs, memoryOf } from './process-usage.ts'
 import { SwarmClient } from './swarm-client.ts'
-import type { CrowdState } from './worker-crowd.program.ts'
+import type { CrowdOrder, CrowdState } from './worker-crowd.program.ts'
 
-const workers = Number(process.env['WORKERS'] || 1_000)
-const tasks = Number(process.env['TASKS'] || 5_000)
+const parts = process.argv.length > 2 ? process.argv.slice(2) : ['rest', 'place', 'kill', 'curve']
+const workersMost = Number(process.env['WORKERS'] || 1_000)
 const rounds = Number(process.env['ROUNDS'] || 3)
 const managers = 3
 const crowds = 2
+/** Each has as many tasks as there are workers. */
 const services = 5
-const restMs = Number(process.env['REST'] || 20) * 1_000
+const restMs = Number(process.env['REST'] || 10) * 1_000
 const sampleMs = 250
+/** Workers that join the full cluster, each when all have been told of the one before. */
+const lateJoins = 3
+const lateJoinMs = 1_000
+const joinBudgetS = 5
 
 interface NodeJson {
   readonly ID: string
@@ -57,10 +67,10 @@ class Crowd {
     })
   }
 
-  state(): Promise<CrowdState> {
+  ask(order: CrowdOrder): Promise<CrowdState> {
     return new Promise((resolve, reject) => {
       this.#child.once('message', (state) => resolve(state as CrowdState))
-      this.#child.send('count', (error) => error && reject(error))
+      this.#child.send(order, (error) => error && reject(error))
     })
   }
 
@@ -71,13 +81,14 @@ class Crowd {
 
 /** The crowds as one. */
 async function stateOf(all: readonly Crowd[]): Promise<CrowdState> {
-  const states = await Promise.all(all.map((crowd) => crowd.state()))
+  const states = await Promise.all(all.map((crowd) => crowd.ask('count')))
   const sum = (of: (state: CrowdState) => number): number =>
     states.reduce((total, state) => total + of(state), 0)
   return {
     joined: sum(({ joined }) => joined),
     open: sum(({ open }) => open),
     tasks: sum((state) => state.tasks),
+    cpuMs: sum((state) => state.cpuMs),
     welcomedAtMs: states.flatMap(({ welcomedAtMs }) => welcomedAtMs),
     lastError: states.map(({ lastError }) => lastError).join(' | '),
   }
@@ -120,10 +131,14 @@ function watchNodes(asked: Manager): { readonly stop: () => Promise<ReadonlySet<
   }
 }
 
-const figures: Figure[] = []
-const lab = await openLab({ hosts: managers + crowds })
-const crowd: Crowd[] = []
-try {
+interface Cluster {
+  readonly all: readonly Manager[]
+  readonly crowd: readonly Crowd[]
+  readonly workers: number
+}
+
+/** Three managers that take no tasks, the first of which leads, and the token for workers. */
+async function formCluster(lab: Lab): Promise<{ all: readonly Manager[]; token: string }> {
   const all = await Promise.all(lab.hosts.slice(0, managers).map(startManager))
   const [first] = all
   if (first === undefined) throw new Error('no manager')
@@ -141,98 +156,192 @@ try {
   }
   for (const { ID } of await nodesOf(first))
     await first.agent.mustCli('node', 'update', '--availability', 'drain', ID)
-  const token = (await first.agent.mustCli('token', 'worker', '-q')).trim()
+  return { all, token: (await first.agent.mustCli('token', 'worker', '-q')).trim() }
+}
 
-  const joinedFrom = performance.now()
-  const each = Math.ceil(workers / crowds)
-  for (let index = 0; index < crowds; index++) {
-    const count = Math.min(each, workers - index * each)
-    crowd.push(new Crowd(lab.host(managers + index), { count, first: index * each, token }))
+function pidOf({ agent, host }: Manager): number {
+  if (agent.pid === undefined) throw new Error(`the manager on ${host.name} is gone`)
+  return agent.pid
+}
+
+function sentBytes(manager: Manager): number {
+  const counts = /eth0: *(.*)/.exec(readFileSync(`/proc/${pidOf(manager)}/net/dev`, 'utf8'))?.[1]
+  return Number(counts?.split(/ +/)[8])
+}
+
+/** Returns how to ask what the managers have used since. */
+function meter(all: readonly Manager[], leader: Manager) {
+  const read = () => ({
+    leaderMs: cpuMs(pidOf(leader)),
+    othersMs: all.reduce((sum, each) => sum + (each === leader ? 0 : cpuMs(pidOf(each))), 0),
+    bytes: all.reduce((sum, each) => sum + sentBytes(each), 0),
+    wallMs: performance.now(),
+  })
+  const before = read()
+  return (): typeof before => {
+    const now = read()
+    return {
+      leaderMs: now.leaderMs - before.leaderMs,
+      othersMs: now.othersMs - before.othersMs,
+      bytes: now.bytes - before.bytes,
+      wallMs: now.wallMs - before.wallMs,
+    }
   }
+}
+
+/** Waits until so many workers have a session that was opened after that time. */
+async function awaitSessions(
+  crowd: readonly Crowd[],
+  { count, sinceMs = 0 }: { readonly count: number; readonly sinceMs?: number },
+): Promise<CrowdState> {
   let state: CrowdState | undefined
   const describe = (): string => JSON.stringify({ ...state, welcomedAtMs: undefined })
-  await waitFor({ what: 'the crowd', timeoutMs: 900_000, everyMs: 250, describe }, async () => {
+  return waitFor({ what: 'the crowd', timeoutMs: 120_000, everyMs: 100, describe }, async () => {
     state = await stateOf(crowd)
-    return state.open === workers
+    const isThere = state.open === count && state.welcomedAtMs.every((at) => at > sinceMs)
+    return isThere ? state : undefined
   })
-  const joinS = (performance.now() - joinedFrom) / 1000
-  figures.push({ what: `${workers} workers join`, value: joinS, unit: 's' })
-  console.log(`  joined: ${joinS.toFixed(1)} s`)
+}
 
-  let leader = await leaderOf(all)
-  const rest = async (what: string): Promise<void> => {
-    const { pid } = leader.agent
-    if (pid === undefined) throw new Error('the leader is gone')
-    await sleep(5_000)
-    const [before, started] = [cpuMs(pid), performance.now()]
-    await sleep(restMs)
-    const value = (100 * (cpuMs(pid) - before)) / (performance.now() - started)
-    figures.push({ what: `leader at rest, ${what}: CPU`, value, unit: '%' })
-    const memory = memoryOf(pid).anonymousBytes / 1e6
-    figures.push({ what: `leader at rest, ${what}: memory`, value: memory, unit: 'MB' })
-    console.log(`  ${what}: CPU ${value.toFixed(1)} %, memory ${memory.toFixed(1)} MB`)
+/** From the start of the crowd's processes until the last worker has its session. */
+async function measureJoins(cluster: Cluster, startCrowd: () => void): Promise<Figure[]> {
+  const { all, crowd, workers } = cluster
+  const used = meter(all, await leaderOf(all))
+  const startedAtMs = Date.now()
+  startCrowd()
+  const state = await awaitSessions(crowd, { count: workers })
+  const { leaderMs, othersMs, bytes } = used()
+  const value = (Math.max(...state.welcomedAtMs) - startedAtMs) / 1000
+  return [
+    { what: 'all join', value, unit: 's', budget: { of: 'value', max: joinBudgetS } },
+    { what: 'all join: CPU of the leader', value: leaderMs / 1000, unit: 's' },
+    { what: 'all join: CPU of the two other managers', value: othersMs / 1000, unit: 's' },
+    { what: 'all join: CPU of the crowd', value: state.cpuMs / 1000, unit: 's' },
+    { what: 'all join: sent by the managers', value: bytes / 1e6, unit: 'MB' },
+  ]
+}
+
+/** With the heartbeats of that second, and the news of it to all others. */
+async function measureLateJoins({ all, crowd, workers }: Cluster): Promise<Figure[]> {
+  const leader = await leaderOf(all)
+  const [timesMs, cpusMs, sizes]: [number[], number[], number[]] = [[], [], []]
+  await sleep(lateJoinMs)
+  for (let late = 1; late <= lateJoins; late++) {
+    const [used, askedAtMs] = [meter(all, leader), Date.now()]
+    await Promise.all([crowd[0]?.ask('join'), sleep(lateJoinMs)])
+    const { leaderMs, bytes } = used()
+    const { welcomedAtMs } = await awaitSessions(crowd, { count: workers + late })
+    timesMs.push(Math.max(...welcomedAtMs) - askedAtMs)
+    cpusMs.push(leaderMs)
+    sizes.push(bytes / 1e3)
   }
-  await rest('no tasks')
+  return [
+    { what: 'one more joins', value: median(timesMs), unit: 'ms' },
+    { what: 'one more joins: CPU of the leader in that second', value: median(cpusMs), unit: 'ms' },
+    { what: 'one more joins: sent in that second', value: median(sizes), unit: 'kB' },
+  ]
+}
 
-  const placing = performance.now()
-  const perService = Math.ceil(tasks / services)
+async function measureRest({ all }: Cluster, what: string): Promise<Figure[]> {
+  const leader = await leaderOf(all)
+  await sleep(5_000)
+  const used = meter(all, leader)
+  await sleep(restMs)
+  const { leaderMs, wallMs } = used()
+  const memory = memoryOf(pidOf(leader)).anonymousBytes / 1e6
+  return [
+    { what: `leader at rest, ${what}: CPU`, value: (100 * leaderMs) / wallMs, unit: '%' },
+    { what: `leader at rest, ${what}: memory`, value: memory, unit: 'MB' },
+  ]
+}
+
+async function measurePlacing({ all, workers }: Cluster): Promise<Figure[]> {
+  const leader = await leaderOf(all)
+  const used = meter(all, leader)
   for (let index = 0; index < services; index++) {
     const name = `crowd-${index}`
-    await leader.client.createService({ name, image: 'none:1.0', replicas: perService })
+    await leader.client.createService({ name, image: 'none:1.0', replicas: workers })
   }
   let last = ''
   await waitFor(
-    { what: 'tasks running', timeoutMs: 600_000, everyMs: 200, describe: () => last },
+    { what: 'tasks running', timeoutMs: 120_000, everyMs: 200, describe: () => last },
     async () => {
       const list = (await leader.client.json('GET', '/services?status=true')) as ServiceJson[]
       const running = list.reduce((sum, { ServiceStatus }) => sum + ServiceStatus.RunningTasks, 0)
       last = String(running)
-      return running === perService * services
+      return running === workers * services
     },
   )
-  const placeS = (performance.now() - placing) / 1000
-  figures.push({ what: `${tasks} tasks created -> all running`, value: placeS, unit: 's' })
-  console.log(`  placed: ${placeS.toFixed(1)} s`)
-  await rest(`${tasks} tasks`)
+  const { wallMs, leaderMs } = used()
+  const what = `${services} tasks a node created -> all running`
+  return [
+    { what, value: wallMs / 1000, unit: 's' },
+    { what: `${what}: CPU of the leader`, value: leaderMs / 1000, unit: 's' },
+  ]
+}
 
+async function measureKills({ all, crowd, workers }: Cluster, kills: number): Promise<Figure[]> {
   const back: number[] = []
   let down = 0
-  for (let round = 0; round < rounds; round++) {
-    leader = await leaderOf(all)
-    const asked = all.find((manager) => manager !== leader) ?? first
-    const watch = watchNodes(asked)
+  for (let round = 1; round <= kills; round++) {
+    const leader = await leaderOf(all)
+    const watch = watchNodes(all.find((manager) => manager !== leader) ?? leader)
     await sleep(1_000)
-    const killedAtMs = Date.now()
+    const sinceMs = Date.now()
     await leader.agent.kill()
-    await waitFor(
-      { what: 'the crowd again', timeoutMs: 60_000, everyMs: 50, describe },
-      async () => {
-        state = await stateOf(crowd)
-        return state.open === workers && state.welcomedAtMs.every((at) => at > killedAtMs)
-      },
-    )
-    back.push(Math.max(...(state?.welcomedAtMs ?? [])) - killedAtMs)
+    const { welcomedAtMs } = await awaitSessions(crowd, { count: workers + lateJoins, sinceMs })
+    back.push(Math.max(...welcomedAtMs) - sinceMs)
     // A verdict would come three seconds later.
     await sleep(5_000)
-    const fallen = await watch.stop()
-    down += fallen.size
-    console.log(`  leader killed: all back after ${back.at(-1)} ms, ${fallen.size} called down`)
+    down += (await watch.stop()).size
+    if (round === kills) break
     await leader.agent.start()
     await leaderOf(all)
     await sleep(3_000)
   }
-  figures.push(
+  const budget = { of: 'value', max: 0 } as const
+  return [
     { what: 'leader kill -9 -> all Ready again', value: median(back) / 1000, unit: 's' },
-    {
-      what: 'workers called Down meanwhile',
-      value: down,
-      unit: '',
-      budget: { of: 'value', max: 0 },
-    },
-  )
-  printFigures(`${workers} workers, three managers, ${rounds} kills`, figures)
-  for (const { client } of all) client.close()
-} finally {
-  for (const each of crowd) each.close()
-  lab.close()
+    { what: 'workers called Down meanwhile', value: down, unit: '', budget },
+  ]
+}
+
+async function measure(workers: number, kills: number): Promise<readonly Figure[]> {
+  const lab = await openLab({ hosts: managers + crowds })
+  const crowd: Crowd[] = []
+  try {
+    const { all, token } = await formCluster(lab)
+    const cluster = { all, crowd, workers }
+    const figures = await measureJoins(cluster, () => {
+      const each = Math.ceil(workers / crowds)
+      for (let index = 0; index < crowds; index++) {
+        const count = Math.min(each, workers - index * each)
+        crowd.push(new Crowd(lab.host(managers + index), { count, first: index * each, token }))
+      }
+    })
+    figures.push(...(await measureLateJoins(cluster)))
+    if (parts.includes('rest')) figures.push(...(await measureRest(cluster, 'no tasks')))
+    if (parts.includes('place')) {
+      figures.push(...(await measurePlacing(cluster)))
+      if (parts.includes('rest')) figures.push(...(await measureRest(cluster, 'with them')))
+    }
+    if (parts.includes('kill')) figures.push(...(await measureKills(cluster, kills)))
+    for (const { client } of all) client.close()
+    return figures
+  } finally {
+    for (const each of crowd) each.close()
+    lab.close()
+  }
+}
+
+const many = await measure(workersMost, rounds)
+printFigures(`${workersMost} workers, three managers`, many)
+if (parts.includes('curve')) {
+  const workersFew = Math.ceil(workersMost / 10)
+  const few = await measure(workersFew, 1)
+  const curve = many.flatMap(({ what, value, unit }, at): Figure[] => {
+    const beside = { name: String(workersFew), value: few[at]?.value ?? Number.NaN }
+    return unit === '' ? [] : [{ what, value, unit, beside }]
+  })
+  printFigures(`The curve of nodes: ${workersMost} workers beside ${workersFew}`, curve)
 }
