@@ -115,7 +115,6 @@ export class Liveness {
   open(id: NodeId, { incarnation, startCpuMs = 0 }: AgentStart, nowMs: number): void {
     const had = this.#nodes.get(id)
     const watched = had ?? fresh(incarnation, nowMs)
-    if (had === undefined) this.#dueAtMs = undefined
     const wasWrong = had?.state === 'down' && had.incarnation === incarnation
     if (wasWrong) {
       watched.stretch = stretchAt(watched, nowMs) * 2

@@ -42,6 +42,8 @@ export class OverlayTable {
   readonly #view: View
   readonly #networks = new Map<NetworkId, Entry>()
   readonly #nodes = new Map<NodeId, OverlayNode>()
+  /** Those of them that may relay: every node on a network knows them. */
+  readonly #relays = new Set<NodeId>()
   readonly #memberships = new Map<NodeId, Set<NetworkId>>()
   /** Nodes that have a session, and what each was sent of others. */
   readonly #sent = new Map<NodeId, Map<NodeId, OverlayNode>>()
@@ -49,7 +51,7 @@ export class OverlayTable {
   /** Builds the table from the view, which it goes on reading. */
   constructor(view: View) {
     this.#view = view
-    for (const node of view.all('node')) this.#nodes.set(node.id, overlayNodeOf(view, node))
+    for (const node of view.all('node')) this.#setNode(node.id, overlayNodeOf(view, node))
     for (const network of view.all('network'))
       this.#entry(network.id).network = overlayNetworkOf(network)
     const deltas = new Map<NetworkId, Delta>()
@@ -75,7 +77,7 @@ export class OverlayTable {
   /** What these changes, which the view holds already, mean to the nodes that have sessions. */
   take(applied: readonly Applied[]): ReadonlyMap<NodeId, OverlayChange> {
     const deltas = new Map<NetworkId, Delta>()
-    const changedNodes = new Set<NodeId>()
+    const changedNodes = new Map<NodeId, OverlayNode | undefined>()
     for (const { before, after } of applied) {
       const object = after ?? before
       if (object?.kind === 'node') this.#takeNode(object.id, { deltas, changedNodes })
@@ -91,20 +93,21 @@ export class OverlayTable {
     id: NodeId,
     changes: {
       readonly deltas: Map<NetworkId, Delta>
-      readonly changedNodes: Set<NodeId>
+      /** With what each was before. */
+      readonly changedNodes: Map<NodeId, OverlayNode | undefined>
     },
   ): void {
     const node = this.#view.get('node', id)
     const had = this.#nodes.get(id)
     if (node === undefined) {
-      this.#nodes.delete(id)
+      this.#setNode(id, undefined)
       this.#sent.delete(id)
     } else {
       const facts = overlayNodeOf(this.#view, node)
       if (equal(had, facts)) return
-      this.#nodes.set(id, facts)
+      this.#setNode(id, facts)
     }
-    changes.changedNodes.add(id)
+    if (!changes.changedNodes.has(id)) changes.changedNodes.set(id, had)
     // What runs there serves, or does not any more.
     if (node !== undefined && had?.isDown === this.#nodes.get(id)?.isDown) return
     for (const networkId of this.#memberships.get(id) ?? []) {
@@ -113,6 +116,13 @@ export class OverlayTable {
         if (endpoint.nodeId === id) delta.endpoints.add(endpoint.id)
       }
     }
+  }
+
+  #setNode(id: NodeId, facts: OverlayNode | undefined): void {
+    if (facts === undefined) this.#nodes.delete(id)
+    else this.#nodes.set(id, facts)
+    if (facts?.isManager === true) this.#relays.add(id)
+    else this.#relays.delete(id)
   }
 
   /** Marks the places where the object stands in the table. */
@@ -220,7 +230,7 @@ export class OverlayTable {
   #changesByNode(
     deltas: ReadonlyMap<NetworkId, Delta>,
     moved: ReadonlyMap<NodeId, ReadonlySet<NetworkId>>,
-    changedNodes: ReadonlySet<NodeId>,
+    changedNodes: ReadonlyMap<NodeId, OverlayNode | undefined>,
   ): ReadonlyMap<NodeId, OverlayChange> {
     const networks = new Map<NodeId, NetworkChange[]>()
     const listOf = (nodeId: NodeId): NetworkChange[] => {
@@ -237,6 +247,7 @@ export class OverlayTable {
       }
     }
     const changes = new Map<NodeId, OverlayChange>()
+    const concerned = new Set([...moved.keys(), ...changedNodes.keys()])
     for (const nodeId of this.#listeners(deltas, moved, changedNodes)) {
       const left = [...(moved.get(nodeId) ?? [])].filter(
         (id) => this.#memberships.get(nodeId)?.has(id) !== true,
@@ -244,7 +255,7 @@ export class OverlayTable {
       const change = {
         networks: networks.get(nodeId) ?? [],
         removedNetworks: left,
-        ...this.#nodeDifference(nodeId, moved.size > 0 || changedNodes.size > 0),
+        ...this.#nodeDifference(nodeId, moved.has(nodeId) ? undefined : concerned),
       }
       const count = change.networks.length + left.length
       if (count + change.nodes.length + change.removedNodes.length > 0) changes.set(nodeId, change)
@@ -256,12 +267,15 @@ export class OverlayTable {
   #listeners(
     deltas: ReadonlyMap<NetworkId, Delta>,
     moved: ReadonlyMap<NodeId, ReadonlySet<NetworkId>>,
-    changedNodes: ReadonlySet<NodeId>,
+    changedNodes: ReadonlyMap<NodeId, OverlayNode | undefined>,
   ): ReadonlySet<NodeId> {
-    // A node that may relay, or has come or gone: rarely, and any member may know it.
-    if (changedNodes.size > 0) return new Set(this.#sent.keys())
+    const networks = new Set(deltas.keys())
+    for (const [id, was] of changedNodes) {
+      if (was?.isManager === true || this.#relays.has(id)) return new Set(this.#sent.keys())
+      for (const networkId of this.#memberships.get(id) ?? []) networks.add(networkId)
+    }
     const listeners = new Set<NodeId>(moved.keys())
-    for (const id of deltas.keys()) {
+    for (const id of networks) {
       for (const nodeId of this.#networks.get(id)?.members.keys() ?? []) listeners.add(nodeId)
     }
     return new Set([...listeners].filter((id) => this.#sent.has(id)))
@@ -301,18 +315,30 @@ export class OverlayTable {
     ]
   }
 
+  /** What is new to a node of those others; undefined: of any, for it is on other networks now. */
   #nodeDifference(
     nodeId: NodeId,
-    hasChanged: boolean,
+    others: ReadonlySet<NodeId> | undefined,
   ): Pick<OverlayChange, 'nodes' | 'removedNodes'> {
+    const [nodes, removedNodes]: [OverlayNode[], NodeId[]] = [[], []]
     const sent = this.#sent.get(nodeId)
-    if (sent === undefined || !hasChanged) return { nodes: [], removedNodes: [] }
-    const wanted = this.#wantedNodes(nodeId)
-    this.#sent.set(nodeId, wanted)
-    return {
-      nodes: [...wanted.values()].filter((node) => sent.get(node.id) !== node),
-      removedNodes: [...sent.keys()].filter((id) => !wanted.has(id)),
+    if (sent === undefined) return { nodes, removedNodes }
+    for (const id of others ?? new Set([...this.#wantedNodes(nodeId).keys(), ...sent.keys()])) {
+      const node = this.#isWanted(nodeId, id) ? this.#nodes.get(id) : undefined
+      if (node === undefined) {
+        if (sent.delete(id)) removedNodes.push(id)
+      } else if (sent.get(id) !== node) {
+        sent.set(id, node)
+        nodes.push(node)
+      }
     }
+    return { nodes, removedNodes }
+  }
+
+  #isWanted(nodeId: NodeId, other: NodeId): boolean {
+    const [own, others] = [this.#memberships.get(nodeId), this.#memberships.get(other)]
+    if (own === undefined) return false
+    return this.#relays.has(other) || [...(others ?? [])].some((id) => own.has(id))
   }
 
   /** The nodes that a node must know: those on its networks, itself too, and those that may relay. */
@@ -327,7 +353,7 @@ export class OverlayTable {
     for (const id of memberships) {
       for (const member of this.#networks.get(id)?.members.keys() ?? []) add(member)
     }
-    for (const { id, isManager } of this.#nodes.values()) if (isManager) add(id)
+    for (const id of this.#relays) add(id)
     return wanted
   }
 

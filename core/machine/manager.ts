@@ -337,7 +337,7 @@ export class ManagerMachine {
   #publish(applied: readonly Applied[]): void {
     if (applied.length === 0) return
     this.#effects.push({ type: 'applied', applied })
-    this.#members.follow(applied, this.#clock.nowMs)
+    this.#members.follow(applied)
     this.#sessions.follow(applied)
     this.#alerts?.follow(applied, this.#clock.nowMs)
   }

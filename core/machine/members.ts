@@ -4,7 +4,8 @@
 import { unreachable } from '../base/assert.ts'
 import type { NodeId } from '../base/id.ts'
 import { nextMemberStep } from '../dispatch/members.ts'
-import { nextPendingJoins } from '../dispatch/pending-joins.ts'
+import { nextPendingJoins, pendingJoinMsMax } from '../dispatch/pending-joins.ts'
+import type { Node } from '../object/node.ts'
 import type { Membership } from '../raft/types.ts'
 import type { Applied } from '../store/change.ts'
 import type { ManagerContext } from './manager-context.ts'
@@ -23,7 +24,7 @@ export class Members {
   #joinsAtMs = Infinity
   /** What Raft's membership was compared with last, and nothing was to be done. */
   #agreed: { readonly nodesIndex: number; readonly raft: readonly Membership[] } | undefined
-  /** Index of the last entry that changed a node. */
+  /** Index of the last entry that changed a node which has, or had, a place in Raft. */
   #nodesIndex = 0
   /** Raft's membership is left alone until the store has come so far. */
   #fromIndex = 0
@@ -50,12 +51,13 @@ export class Members {
     this.#joinsAtMs = Infinity
   }
 
-  follow(applied: readonly Applied[], nowMs: number): void {
+  follow(applied: readonly Applied[]): void {
     const { store, isReady } = this.#context
-    if (applied.some(({ before, after }) => (after ?? before)?.kind === 'node')) {
-      this.#nodesIndex = store.appliedIndex
+    for (const { before, after } of applied) {
+      if (concernsRaft(before) || concernsRaft(after)) this.#nodesIndex = store.appliedIndex
+      if (!isReady() || !isPendingJoin(after)) continue
+      this.#joinsAtMs = Math.min(this.#joinsAtMs, after.updatedAtMs + pendingJoinMsMax)
     }
-    if (isReady() && applied.some(isPendingJoin)) this.#joinsAtMs = nowMs
   }
 
   /**
@@ -149,6 +151,10 @@ export class Members {
 }
 
 /** A node whose join is in the log, and that has not said what it is. */
-function isPendingJoin({ after }: Applied): boolean {
-  return after?.kind === 'node' && after.description === undefined
+function isPendingJoin(object: Applied['after']): object is Node {
+  return object?.kind === 'node' && object.description === undefined
+}
+
+function concernsRaft(object: Applied['after']): boolean {
+  return object?.kind === 'node' && object.memberId !== undefined
 }
