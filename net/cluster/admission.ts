@@ -99,8 +99,9 @@ export function createAdmission(clock: SteadyClock, limits = admissionLimits): A
       return {
         turn: () =>
           new Promise((resolve, reject) => {
-            const ended = new CodedError('unavailable', 'the connection ended during the handshake')
-            waiting.set(pending, { resolve, reject: () => reject(ended) })
+            const ended = (): void =>
+              reject(new CodedError('unavailable', 'the connection ended during the handshake'))
+            waiting.set(pending, { resolve, reject: ended })
             serve()
           }),
         leave: () => remove(pending),

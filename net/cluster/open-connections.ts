@@ -47,7 +47,8 @@ const newcomerMs = 60_000
 export class OpenConnections {
   readonly #options: OpenConnectionsOptions
   readonly #all = new Set<Connection>()
-  readonly #newcomers = new Set<Connection>()
+  /** Each with how to cancel its time limit. */
+  readonly #newcomers = new Map<Connection, () => void>()
   readonly #keepalive: Keepalive
   readonly #isAesQuick = hasAes()
 
@@ -77,6 +78,7 @@ export class OpenConnections {
       onLeave: () => onLeave(connection),
       onClose: (error) => {
         this.#all.delete(connection)
+        this.#newcomers.get(connection)?.()
         this.#newcomers.delete(connection)
         this.#keepalive.delete(connection)
         onClose(connection, error)
@@ -85,8 +87,9 @@ export class OpenConnections {
     const { mux } = connection
     this.#all.add(connection)
     this.#keepalive.add(connection)
-    const late = new CodedError('timeout', 'the peer has shaken hands and says nothing')
-    const cancel = clock.after(helloTimeoutMs, () => mux.destroy(late))
+    const cancel = clock.after(helloTimeoutMs, () =>
+      mux.destroy(new CodedError('timeout', 'the peer has shaken hands and says nothing')),
+    )
     const opened = mux.opened().then(() => connection)
     // The handshake has asked the table a round trip ago, and no recheck since has seen this connection.
     if (options.isSingleUse !== true) this.#recheck(connection)
@@ -99,8 +102,9 @@ export class OpenConnections {
   openForNewcomer(stream: SecureStream, options: OpenOptions): void {
     if (this.#newcomers.size >= newcomersMax) return stream.destroy()
     const { connection } = this.open(stream, options)
-    this.#newcomers.add(connection)
-    this.#options.clock.after(newcomerMs, () => connection.mux.destroy())
+    if (!this.#all.has(connection)) return
+    const cancel = this.#options.clock.after(newcomerMs, () => connection.mux.destroy())
+    this.#newcomers.set(connection, cancel)
   }
 
   /** After a change of the table of members: ends connections of those who are out, changes roles. */

@@ -133,13 +133,7 @@ export function isEqual(left: Uint8Array, right: Uint8Array): boolean {
   return left.length === right.length && timingSafeEqual(left, right)
 }
 
-// OpenSSL takes keys only in their ASN.1 wrapping (RFC 8410), which is a constant before 32 bytes.
-const wrappings = {
-  ed25519: { private: '302e020100300506032b657004220420', public: '302a300506032b6570032100' },
-  x25519: { private: '302e020100300506032b656e04220420', public: '302a300506032b656e032100' },
-} as const
-type Curve = keyof typeof wrappings
-
+type Curve = 'ed25519' | 'x25519'
 type Part = 'private' | 'public'
 
 /** By their bytes, which nobody changes: a node's own keys and the cluster's are used all the time. */
@@ -150,30 +144,28 @@ function importKey(curve: Curve, part: Part, raw: Uint8Array): KeyObject {
   const kind = `${curve} ${part}`
   const known = imported.get(raw)
   if (known?.kind === kind) return known.key
-  const wrapped = Buffer.concat([Buffer.from(wrappings[curve][part], 'hex'), raw])
   const key =
     part === 'private'
-      ? createPrivateKey({ key: wrapped, format: 'der', type: 'pkcs8' })
-      : createPublicKey({ key: wrapped, format: 'der', type: 'spki' })
+      ? createPrivateKey({ key: raw, format: 'raw-private', asymmetricKeyType: curve })
+      : createPublicKey({ key: raw, format: 'raw-public', asymmetricKeyType: curve })
   imported.set(raw, { kind, key })
   return key
 }
 
 function makeKeys(curve: Curve): KeyPair {
   const pair = curve === 'ed25519' ? generateKeyPairSync('ed25519') : generateKeyPairSync('x25519')
-  return {
-    publicKey: rawOf(pair.publicKey.export({ format: 'der', type: 'spki' })),
-    privateKey: rawOf(pair.privateKey.export({ format: 'der', type: 'pkcs8' })),
-  }
+  const privateKey = new Uint8Array(pair.privateKey.export({ format: 'raw-private' }))
+  // To import it would cost as much as to make it.
+  imported.set(privateKey, { kind: `${curve} private`, key: pair.privateKey })
+  return { publicKey: rawOf(pair.publicKey), privateKey }
 }
 
-function rawOf(wrapped: Uint8Array): Uint8Array {
-  return new Uint8Array(wrapped.subarray(wrapped.length - keyBytes))
+function rawOf(publicKey: KeyObject): Uint8Array {
+  return new Uint8Array(publicKey.export({ format: 'raw-public' }))
 }
 
 function publicKeyOf(curve: Curve, privateKey: Uint8Array): Uint8Array {
-  const wrapped = createPublicKey(importKey(curve, 'private', privateKey))
-  return rawOf(wrapped.export({ format: 'der', type: 'spki' }))
+  return rawOf(createPublicKey(importKey(curve, 'private', privateKey)))
 }
 
 /** A new Ed25519 pair (RFC 8032). */

@@ -312,8 +312,9 @@ function checkMember(
   }
   const role = trust.roleOf(certificate)
   // A cluster key that was replaced certifies no newcomers: whoever has it could take any name.
+  const current = [newest, known[0] ?? newest]
   const isNewByOldKey =
-    role === 'newcomer' && !isSignedBy(introduction.certificate, [newest, known[0] ?? newest])
+    role === 'newcomer' && known.length > 1 && !isSignedBy(introduction.certificate, current)
   if (role === undefined || isNewByOldKey) {
     throw new CodedError(
       options.refusal,

@@ -103,8 +103,9 @@ async function withDeadline<T>(
   run: (units: UnitSocket) => Promise<T>,
 ): Promise<T> {
   const timeoutMs = options.timeoutMs ?? handshakeTimeoutMs
-  const late = new CodedError('timeout', `no handshake within ${timeoutMs / 1_000} s`)
-  const cancel = options.timers.after(timeoutMs, () => units.destroy(late))
+  const cancel = options.timers.after(timeoutMs, () =>
+    units.destroy(new CodedError('timeout', `no handshake within ${timeoutMs / 1_000} s`)),
+  )
   const abort = (): void =>
     units.destroy(new CodedError('unavailable', 'the connection attempt was cancelled'))
   if (options.signal?.aborted === true) abort()
