@@ -38,6 +38,8 @@ export interface Trust extends TrustPolicy {
    * True if it was.
    */
   readonly take: (signed: Uint8Array, options?: { readonly isOwn?: boolean }) => boolean
+  /** Takes the table that this manager has just made of its log and signed, if it is newer. */
+  readonly takeMade: (table: MemberTable, signed: Uint8Array) => void
   /** Makes the newer table of the one it has; false if that cannot be, and the whole is needed. */
   readonly takeChange: (change: TableChange) => boolean
   /** Calls the listener after each change; returns how to stop. */
@@ -77,7 +79,7 @@ export function createTrust(
     roleOf: (certificate) =>
       current === undefined
         ? 'newcomer'
-        : roleInTable(current.table, certificate, rows.get(certificate.nodeId)),
+        : roleInTable(current.table, certificate, (id) => rows.get(id)),
     isSuperseded: (certificate) =>
       current !== undefined && isSuperseded(current.table, certificate),
     table: () => current?.table,
@@ -92,6 +94,9 @@ export function createTrust(
       if (isNewKey || found.chain.length > 0) chain = found.chain
       accept(table, signed)
       return true
+    },
+    takeMade: (table, signed) => {
+      if (current === undefined || isNewerTable(table, current.table)) accept(table, signed)
     },
     takeChange: (change) => {
       // A change leads from one table to the next of the same epoch; into another one leads the whole.

@@ -3,20 +3,16 @@
 // table.
 
 import { parseNodeAddress } from '../../core/base/address.ts'
-import { present } from '../../core/base/assert.ts'
 import { CodedError } from '../../core/base/error.ts'
 import type { NodeId } from '../../core/base/id.ts'
 import type { Log } from '../../core/base/log-record.ts'
 import { noLeader } from '../../core/base/no-leader.ts'
-import { tableOf } from '../../core/dispatch/table.ts'
 import type { Epoch } from '../../core/raft/types.ts'
 import type { Newcomer, PeerHandlers } from '../../net/cluster/connection.ts'
 import type { Peers } from '../../net/cluster/peers.ts'
-import { nodeTag } from '../../net/overlay/data-plane.ts'
 import type { CertificateRole } from '../../net/secure/certificate.ts'
 import { keyBytes } from '../../net/secure/crypto.ts'
 import { isSameSecret } from '../../net/secure/join-token.ts'
-import { encodeTable, successionsOf } from '../../net/secure/signed-table.ts'
 import {
   readBytes,
   readFields,
@@ -31,6 +27,7 @@ import type { Clock } from '../base/clock.ts'
 import { certify } from '../keys/certify.ts'
 import type { LeaderClient } from './leader-client.ts'
 import type { Manager } from './manager.ts'
+import { signTableOf } from './member-table.ts'
 import { clusterOf } from './session-welcome.ts'
 
 /** What a joining node says of itself. It draws its id, so that it may ask again and be the same. */
@@ -100,7 +97,7 @@ const probeMsMax = 1_500
 const answerMsMax = 2_500
 
 async function admit(
-  { machine, leaderClient }: Manager,
+  { machine, leaderClient, tags }: Manager,
   joining: Newcomer,
   parts: JoinServiceParts & { readonly request: JoinRequestMessage },
 ): Promise<JoinGrant> {
@@ -108,8 +105,7 @@ async function admit(
   const { nodeId: id, managerAddress, availability } = request
   const { role, key } = joining
   const isManager = role === 'manager'
-  const known = machine.view.all('node').map((node) => node.id)
-  checkTag(id, known)
+  tags.check(id)
   if (isManager) await checkReachable(managerAddress, parts)
   const submitted = leaderClient.submit({
     ...{ type: 'node.join', id, role, availability },
@@ -120,30 +116,16 @@ async function admit(
   })
   const { warnings } = await inTime(clock, submitted)
   for (const warning of warnings) log('warn', 'join.warning', { node: id, warning })
-  const { view, appliedIndex, raft } = machine
   const cluster = clusterOf(machine)
-  const table = present(tableOf(view, appliedIndex), 'the member table of a cluster')
   const sign = (as: CertificateRole, publicKey: Uint8Array): Uint8Array =>
     certify(cluster, machine, { id, role: as, key: publicKey, nowMs: clock.nowMs() })
   return {
     role,
     certificate: sign('worker', key),
     managerCertificate: isManager ? sign('manager', request.managerKey) : new Uint8Array(0),
-    table: encodeTable(table, cluster.key.privateKey, successionsOf(cluster)),
-    ...{ epoch: raft.epoch, warnings },
+    table: signTableOf(machine).signed,
+    ...{ epoch: machine.raft.epoch, warnings },
   }
-}
-
-/**
- * Overlays know a node by a digest of its id that is short enough to be sought for. A joining node draws
- * its id, so it must not have that of another's. Throws already-exists.
- */
-export function checkTag(id: NodeId, known: readonly NodeId[], tagOf = nodeTag): void {
-  const tag = tagOf(id)
-  const other = known.find((each) => each !== id && tagOf(each) === tag)
-  if (other === undefined) return
-  const text = `node ${id} would be taken for node ${other} on networks: join again, by another id`
-  throw new CodedError('already-exists', text)
 }
 
 /** A manager that the others cannot dial is none. Throws failed-precondition, unavailable in Swarm's words. */

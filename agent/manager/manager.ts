@@ -32,9 +32,11 @@ import type { Handlers } from './handler-table.ts'
 import { type HostCertificates, keepHostCertificates } from './host-certificates.ts'
 import { LeaderClient } from './leader-client.ts'
 import { ManagerHost } from './manager-host.ts'
+import { createNodeTags, type NodeTags } from './node-tags.ts'
 import { RaftTransport } from './raft-transport.ts'
 import { type Leader, type LocalWorker, SessionRouter } from './session-router.ts'
 import { sessionWelcome } from './session-welcome.ts'
+import { createTableUpdates, type TableUpdates } from './table-updates.ts'
 
 export interface ManagerOptions {
   /** The state folder. */
@@ -120,7 +122,9 @@ export class Manager {
   readonly host: ManagerHost
   readonly router: SessionRouter
   readonly leaderClient: LeaderClient
+  readonly tags: NodeTags
   readonly #clock: Clock
+  readonly #tableUpdates: TableUpdates
   readonly #space: DiskSpaceWatcher
   readonly #transport: RaftTransport
   readonly #certificates: HostCertificates
@@ -160,6 +164,9 @@ export class Manager {
       onStopped: options.onStopped,
     })
     this.host.watch(options.onApplied)
+    this.tags = createNodeTags(machine.view)
+    this.host.watch(this.tags.follow)
+    this.#tableUpdates = createTableUpdates(trust)
     const leader = (): Leader => leaderOf(machine)
     this.router = new SessionRouter({
       ...{ ownId: nodeId, peers, leader, clock, log, local: options.worker },
@@ -167,7 +174,7 @@ export class Manager {
       isKnown: (id) => machine.view.get('node', id) !== undefined,
       isQuorate: () => machine.isQuorate,
       dispatch: (event) => this.host.dispatch(event),
-      ...sessionWelcome({ nodeId, trust, machine, clock }),
+      ...sessionWelcome({ nodeId, trust, machine, peers, clock, tables: this.#tableUpdates }),
     })
     // A node counts its lease, and the age of its keys, by what its welcome said.
     this.host.watch((applied) => {
@@ -225,6 +232,7 @@ export class Manager {
   async close(): Promise<void> {
     this.#certificates.close()
     this.#alerts.close()
+    this.#tableUpdates.close()
     this.#space.stop()
     this.#transport.close()
     this.host.close()

@@ -56,7 +56,7 @@ export interface LocalWorker {
 }
 
 export interface SessionRouterOptions extends LeaderSessionsOptions {
-  readonly peers: Pick<Peers, 'send' | 'request'>
+  readonly peers: Pick<Peers, 'send' | 'sendToAll' | 'request'>
   readonly leader: () => Leader
   readonly clock: Clock
   /** Throws if this manager and the node are not of one line of descent. */
@@ -193,9 +193,8 @@ export class SessionRouter {
   /** Sends a message to every node whose gateway is this manager. */
   sendToAll(kind: string, body: unknown): void {
     const { ownId, peers } = this.#options
-    for (const nodeId of this.#attached.keys()) {
-      if (nodeId !== ownId) peers.send(nodeId, kind, body)
-    }
+    const others = [...this.#attached.keys()].filter((nodeId) => nodeId !== ownId)
+    peers.sendToAll(others, kind, body)
   }
 
   /** No connection to the node is left; its session may come back elsewhere. */

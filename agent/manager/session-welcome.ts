@@ -1,25 +1,28 @@
 // Session welcome: what a manager checks, and what it answers, when a node opens a session with it: the
-// member table if the node has another one, the epoch, and certificates that are due.
+// member table as far as the node lacks it, the epoch, and certificates that are due.
 
-import { present } from '../../core/base/assert.ts'
 import { CodedError } from '../../core/base/error.ts'
 import type { NodeId } from '../../core/base/id.ts'
 import { nsPerMs } from '../../core/base/time.ts'
 import type { ManagerMachine } from '../../core/machine/manager.ts'
 import type { Cluster } from '../../core/object/cluster.ts'
 import { levelInUse } from '../../core/store/level.ts'
+import type { Peers } from '../../net/cluster/peers.ts'
 import { isEqual } from '../../net/secure/crypto.ts'
 import type { SessionOpen } from '../../net/wire/session-messages.ts'
 import type { Clock } from '../base/clock.ts'
 import { certify } from '../keys/certify.ts'
 import type { Trust } from '../keys/trust.ts'
 import type { SessionRouterOptions } from './session-router.ts'
+import type { TableUpdates } from './table-updates.ts'
 
 export interface SessionWelcomeOptions {
   /** This manager's. */
   readonly nodeId: NodeId
   readonly trust: Trust
   readonly machine: ManagerMachine
+  readonly tables: Pick<TableUpdates, 'updateFor'>
+  readonly peers: Pick<Peers, 'send'>
   readonly clock: Clock
 }
 
@@ -36,7 +39,7 @@ export function sessionWelcome(
     heartbeatMs: () => clusterOf(machine).spec.dispatcher.heartbeatPeriodNs / nsPerMs,
     checkEpoch: (id, open) => checkEpoch(id, open, machine),
     welcome: (id, open) => ({
-      table: tableFor(trust, open),
+      table: sendTable(id, open, options),
       epoch: machine.raft.epoch,
       keyMsMax: Math.ceil(clusterOf(machine).spec.ca.nodeCertExpiryNs / nsPerMs),
       ...managerCertificate(id, open, options),
@@ -50,7 +53,8 @@ export function sessionWelcome(
           const text = `node ${id} is not in the table of members of manager ${options.nodeId}`
           throw new CodedError('unavailable', text)
         }
-        await clock.sleep(pollMs)
+        const isRead = machine.view.cluster() !== undefined
+        await nextTable(isRead ? deadlineMs - clock.steadyMs() + 1 : pollMs, options)
       }
     },
   }
@@ -106,11 +110,27 @@ function isRoleKnown(id: NodeId, { manager, tableIndex }: SessionOpen, trust: Tr
   return role === 'manager' || (role !== undefined && (manager === undefined || isNewest))
 }
 
-/** Nothing for a node that has the table already. */
-function tableFor(trust: Trust, { tableIndex, epoch }: SessionOpen): Uint8Array {
-  const table = trust.table()
-  const isKnown = tableIndex === table?.index && (epoch?.counter ?? 1) === (table.epoch ?? 1)
-  return isKnown ? new Uint8Array(0) : present(trust.signedTable(), 'a manager has a table')
+/** Resolves when trust has another table, or after that time. */
+function nextTable(ms: number, { trust, clock }: SessionWelcomeOptions): Promise<void> {
+  return new Promise((resolve) => {
+    const done = (): void => {
+      cancel()
+      unwatch()
+      resolve()
+    }
+    const [cancel, unwatch] = [clock.after(ms, done), trust.watch(done)]
+  })
+}
+
+/** A change goes as the message that all changes are; returns what goes with the welcome. */
+function sendTable(
+  id: NodeId,
+  open: SessionOpen,
+  { tables, peers }: SessionWelcomeOptions,
+): Uint8Array {
+  const { table, change } = tables.updateFor(id, open)
+  if (change !== undefined) peers.send(id, 'session.table', change)
+  return table
 }
 
 /**

@@ -27,6 +27,7 @@ export interface MemberTable {
   readonly epoch?: number
   /** Index of the log that it was read at: within an epoch a higher one is newer. */
   readonly index: number
+  /** In order of their ids. */
   readonly rows: readonly MemberRow[]
 }
 
@@ -43,13 +44,29 @@ export interface Claim {
 export function tableOf(view: View, index: number): MemberTable | undefined {
   const cluster = view.cluster()
   if (cluster === undefined) return undefined
-  const rows = view.all('node').map(rowOf)
+  const rows = view.all('node').map(rowOf).sort(byId)
   const { epoch } = cluster
   const common = { clusterId: cluster.id, index, rows }
   return epoch === undefined ? common : { ...common, epoch: epoch.counter }
 }
 
+/** The order of rows. */
+export function byId(a: MemberRow, b: MemberRow): number {
+  return a.id < b.id ? -1 : 1
+}
+
+/** Objects of the store never change: one table has the very rows of the one before, and their bytes. */
+const rowsOfNodes = new WeakMap<Node, MemberRow>()
+
 function rowOf(node: Node): MemberRow {
+  const known = rowsOfNodes.get(node)
+  if (known !== undefined) return known
+  const row = makeRow(node)
+  rowsOfNodes.set(node, row)
+  return row
+}
+
+function makeRow(node: Node): MemberRow {
   const { id, spec, keys, generation, rotation, memberId, managerAddress } = node
   return {
     // One that is to be a worker is a manager until Raft has let it go.
@@ -80,6 +97,28 @@ export function kindOfTableChange(applied: readonly Applied[]): 'none' | 'worker
   return news
 }
 
+/** The rows that are new or other in the newer table, and the members that it has no more. */
+export function tableDifference(
+  older: MemberTable,
+  newer: MemberTable,
+): { readonly put: readonly MemberRow[]; readonly removed: readonly NodeId[] } {
+  const had = new Map(older.rows.map((row) => [row.id, row]))
+  const put = newer.rows.filter((row) => !equal(had.get(row.id), row))
+  for (const { id } of newer.rows) had.delete(id)
+  return { put, removed: [...had.keys()] }
+}
+
+/** The workers that the newer table has more; undefined if it differs in anything else. */
+export function joinedWorkers(
+  older: MemberTable,
+  newer: MemberTable,
+): readonly MemberRow[] | undefined {
+  const { put, removed } = tableDifference(older, newer)
+  const areNew = removed.length === 0 && newer.rows.length === older.rows.length + put.length
+  const areWorkers = put.every(({ role }) => role === 'worker')
+  return older.epoch === newer.epoch && areNew && areWorkers ? put : undefined
+}
+
 /** True if the table tells newer things than the other one. */
 export function isNewerTable(table: MemberTable, other: MemberTable): boolean {
   const [epoch, otherEpoch] = [table.epoch ?? 1, other.epoch ?? 1]
@@ -93,8 +132,9 @@ export function isNewerTable(table: MemberTable, other: MemberTable): boolean {
 export function roleInTable(
   table: MemberTable,
   claim: Claim,
-  row: MemberRow | undefined = table.rows.find((each) => each.id === claim.nodeId),
+  rowOfMember = (id: NodeId): MemberRow | undefined => table.rows.find((each) => each.id === id),
 ): 'manager' | 'worker' | 'newcomer' | undefined {
+  const row = rowOfMember(claim.nodeId)
   if (claim.clusterId !== table.clusterId) return undefined
   if (row !== undefined) {
     const isManager = row.role === 'manager' && equal(row.keys.manager, claim.key)

@@ -11,7 +11,6 @@
 
 import { CodedError } from '../../core/base/error.ts'
 import { recordTargetBytes } from '../wire/frames.ts'
-import { encodeEnvelope } from '../wire/messages.ts'
 import type { Mux } from '../wire/mux.ts'
 import {
   createSendQueue,
@@ -34,8 +33,8 @@ export interface BulkRoutingOptions {
 }
 
 export interface BulkRouting {
-  /** As SendQueue.push, on either connection. Throws invalid-argument or too-large as that does. */
-  readonly push: (kind: string, body: unknown, options?: SendOptions) => void
+  /** As SendQueue.put, on either connection. Throws too-large as that does. */
+  readonly put: (bytes: Uint8Array, options?: SendOptions) => void
   /** Messages that were dropped on their way to the bulk connection. */
   readonly counts: () => SendQueueCounts
 }
@@ -81,8 +80,7 @@ export function createBulkRouting(options: BulkRoutingOptions): BulkRouting {
     }
   }
   return {
-    push: (kind, body, how = {}) => {
-      const bytes = encodeEnvelope(kind, body)
+    put: (bytes, how = {}) => {
       if (how.isUrgent === true || how.replaces !== undefined) return sendQueue.put(bytes, how)
       if (!isBulk) {
         const isSmall = sendQueue.ordinaryBytes() + bytes.length <= bulkRoutingBytesMin

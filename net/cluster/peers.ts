@@ -20,6 +20,7 @@ import type { Log } from '../../core/base/log-record.ts'
 import type { CertificateRole } from '../secure/certificate.ts'
 import type { ConnectionClass, Identity, PeerProof, TrustPolicy } from '../secure/handshake.ts'
 import type { SecureStream } from '../secure/secure-stream.ts'
+import { encodeEnvelope } from '../wire/messages.ts'
 import type { MuxStream } from '../wire/mux-stream.ts'
 import { createSendQueue, type SendOptions, type SendQueue } from '../wire/send-queue.ts'
 import type { AdmissionLimits } from './admission.ts'
@@ -86,6 +87,8 @@ export interface Peers {
    * then the oldest is dropped. With neither a connection nor an address, it is dropped at once.
    */
   readonly send: (nodeId: NodeId, kind: string, body: unknown, options?: SendOptions) => void
+  /** The same to each of them; it is encoded once. */
+  readonly sendToAll: (nodeIds: readonly NodeId[], kind: string, body: unknown) => void
   /**
    * Asks, dialing if needed. Rejects with the handler's CodedError; with unavailable if the node
    * cannot be reached or the connection ends (done or not, nobody knows); with timeout. A body that
@@ -201,16 +204,18 @@ class PeerTable implements Peers {
   }
 
   setAddresses(nodeId: NodeId, addresses: readonly Address[]): void {
+    // Of most members of a large cluster a node knows no address, and keeps nothing.
+    if (addresses.length === 0 && !this.#peers.has(nodeId)) return
     this.#ensurePeer(nodeId).dialer.setAddresses(addresses)
   }
 
   send(nodeId: NodeId, kind: string, body: unknown, options?: SendOptions): void {
-    const peer = this.#peers.get(nodeId)
-    const isReachable =
-      peer !== undefined &&
-      (peer.connections.get('control') !== undefined || peer.dialer.addresses.length > 0)
-    if (isReachable) peer.bulkRouting.push(kind, body, options)
-    else this.#unaddressed++
+    this.#routingTo(nodeId)?.put(encodeEnvelope(kind, body), options)
+  }
+
+  sendToAll(nodeIds: readonly NodeId[], kind: string, body: unknown): void {
+    const bytes = encodeEnvelope(kind, body)
+    for (const nodeId of nodeIds) this.#routingTo(nodeId)?.put(bytes)
   }
 
   async request(
@@ -345,6 +350,17 @@ class PeerTable implements Peers {
     await this.#listener?.close()
   }
 
+  /** For a message; undefined, and counted as dropped, with neither a connection nor an address. */
+  #routingTo(nodeId: NodeId): BulkRouting | undefined {
+    const peer = this.#peers.get(nodeId)
+    const isReachable =
+      peer !== undefined &&
+      (peer.connections.get('control') !== undefined || peer.dialer.addresses.length > 0)
+    if (isReachable) return peer.bulkRouting
+    this.#unaddressed++
+    return undefined
+  }
+
   #ensurePeer(nodeId: NodeId): Peer {
     const known = this.#peers.get(nodeId)
     if (known !== undefined) return known
@@ -467,8 +483,9 @@ function within<T>(
 ): Promise<T> {
   const { timeoutMs, signal, what } = options
   return new Promise((resolve, reject) => {
-    const late = new CodedError('timeout', `${what}: not connected within ${timeoutMs / 1_000} s`)
-    const cancel = clock.after(timeoutMs, () => reject(late))
+    const cancel = clock.after(timeoutMs, () =>
+      reject(new CodedError('timeout', `${what}: not connected within ${timeoutMs / 1_000} s`)),
+    )
     const abort = (): void => reject(new CodedError('unavailable', `${what} was cancelled`))
     if (signal?.aborted === true) abort()
     signal?.addEventListener('abort', abort, { once: true })

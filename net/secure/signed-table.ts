@@ -8,12 +8,16 @@
 //                 has the older one makes the newer from it, byte for byte
 
 import { concatBytes } from '../../core/base/bytes.ts'
-import { equal } from '../../core/base/equal.ts'
 import { CodedError } from '../../core/base/error.ts'
 import type { ClusterId, NodeId } from '../../core/base/id.ts'
 import { limits as coreLimits } from '../../core/base/limits.ts'
 import { encodeText } from '../../core/base/text.ts'
-import type { MemberRow, MemberTable } from '../../core/dispatch/table.ts'
+import {
+  byId,
+  type MemberRow,
+  type MemberTable,
+  tableDifference,
+} from '../../core/dispatch/table.ts'
 import {
   readBytes,
   readCount,
@@ -24,7 +28,8 @@ import {
   readText,
   readWord,
 } from '../wire/check.ts'
-import { decode, encode } from '../wire/codec.ts'
+import { decode, decodeViews, encode } from '../wire/codec.ts'
+import { listOfEncoded, recordOfEncoded } from '../wire/encoded.ts'
 import { followSuccessions, readSuccession, type Succession } from './certificate.ts'
 import { keyBytes, sign, signatureBytes, verify } from './crypto.ts'
 
@@ -84,14 +89,24 @@ export function encodeTable(
 
 /** The same bytes for the same table, whoever makes them. */
 function bodyOf({ clusterId, epoch, index, rows }: MemberTable): Uint8Array {
-  const inOrder = [...rows].sort((a, b) => (a.id < b.id ? -1 : 1))
-  const plain = inOrder.map(({ id, role, keys: { worker, manager }, generation, ...row }) => ({
-    ...{ id, role, keys: { worker, ...(manager === undefined ? {} : { manager }) }, generation },
-    ...(row.rotation === undefined ? {} : { rotation: row.rotation }),
-    ...(row.managerAddress === undefined ? {} : { managerAddress: row.managerAddress }),
-  }))
-  const common = { version: formatVersion, clusterId, index, rows: plain }
-  return encode(epoch === undefined ? common : { ...common, epoch })
+  return recordOfEncoded({
+    ...{ version: encode(formatVersion), clusterId: encode(clusterId), index: encode(index) },
+    rows: listOfEncoded(rows.toSorted(byId).map(encodeRow)),
+    ...(epoch === undefined ? {} : { epoch: encode(epoch) }),
+  })
+}
+
+/** A row is encoded once, however many tables have it. */
+const bytesOfRows = new WeakMap<MemberRow, Uint8Array>()
+
+function encodeRow(row: MemberRow): Uint8Array {
+  const known = bytesOfRows.get(row)
+  if (known !== undefined) return known
+  const { id, role, generation, rotation, managerAddress } = row
+  const keys = { worker: row.keys.worker, manager: row.keys.manager }
+  const bytes = encode({ id, role, keys, generation, rotation, managerAddress })
+  bytesOfRows.set(row, bytes)
+  return bytes
 }
 
 /** What the newer table, as signed, has that the older one has not. */
@@ -99,17 +114,19 @@ export function tableChange(
   older: MemberTable,
   newer: { readonly table: MemberTable; readonly signed: Uint8Array },
 ): TableChange {
-  const had = new Map(older.rows.map((row) => [row.id, row]))
-  const has = new Set(newer.table.rows.map(({ id }) => id))
-  const { epoch } = newer.table
+  const { epoch, index } = newer.table
   return {
     from: older.index,
     ...(epoch === undefined ? {} : { epoch }),
-    index: newer.table.index,
-    put: newer.table.rows.filter((row) => !equal(had.get(row.id), row)),
-    removed: [...had.keys()].filter((id) => !has.has(id)),
-    signature: partsOf(newer.signed).signature,
+    index,
+    ...tableDifference(older, newer.table),
+    signature: signatureOf(newer.signed),
   }
+}
+
+/** Of a signed table; it is not checked. */
+export function signatureOf(signed: Uint8Array): Uint8Array {
+  return partsOf(signed).signature
 }
 
 /**
@@ -127,9 +144,11 @@ export function applyTableChange(
   const rows = new Map(older.rows.map((row) => [row.id, row]))
   for (const id of change.removed) rows.delete(id)
   for (const row of change.put) rows.set(row.id, row)
-  const body = bodyOf({ ...older, index: change.index, rows: [...rows.values()] })
-  const signed = encode([body, change.signature, by.chain])
-  return { table: decodeTable(signed, by.clusterKeys).table, signed }
+  const table = { ...older, index: change.index, rows: [...rows.values()].sort(byId) }
+  const body = bodyOf(table)
+  const { signature } = change
+  checkSignature({ body, signature, chain: by.chain }, by.clusterKeys, { isOld: false })
+  return { table, signed: encode([body, signature, by.chain]) }
 }
 
 /** Reads a change. Throws bad-request. */
@@ -159,16 +178,9 @@ export function decodeTable(
   known: readonly Uint8Array[],
   { isOld = false }: { readonly isOld?: boolean } = {},
 ): SignedTable {
-  const { body: signed, signature: proof, chain } = partsOf(bytes)
-  const [first] = known
-  if (first === undefined) throw new CodedError('internal', 'a node knows a key of its cluster')
-  const clusterKey = followSuccessions(first, chain)
-  const clusterKeys = isOld ? [clusterKey, ...known] : [clusterKey]
-  const message = signedPart(signed)
-  if (!clusterKeys.some((key) => verify(key, { message, signature: proof }))) {
-    throw new CodedError('permission-denied', 'the table of members is signed by another cluster')
-  }
-  const table = readFields(decode(signed, limits), 'table')
+  const parts = partsOf(bytes)
+  const clusterKey = checkSignature(parts, known, { isOld })
+  const table = readFields(decode(parts.body, limits), 'table')
   readCount(table, 'version', { min: formatVersion, max: formatVersion })
   const epoch = readOptional(table, 'epoch', () => readCount(table, 'epoch'))
   return {
@@ -178,22 +190,42 @@ export function decodeTable(
       index: readCount(table, 'index'),
       rows: readList(table, 'rows', { max: membersMax, item: readRow }),
     },
-    ...{ clusterKey, chain },
+    ...{ clusterKey, chain: parts.chain },
   }
 }
 
-function partsOf(bytes: Uint8Array): {
+interface Parts {
   readonly body: Uint8Array
   readonly signature: Uint8Array
   readonly chain: readonly Succession[]
-} {
-  const parts = decode(bytes, limits)
+}
+
+/** Returns the newest key of the cluster. Throws permission-denied. */
+function checkSignature(
+  { body, signature, chain }: Parts,
+  known: readonly Uint8Array[],
+  { isOld }: { readonly isOld: boolean },
+): Uint8Array {
+  const [first] = known
+  if (first === undefined) throw new CodedError('internal', 'a node knows a key of its cluster')
+  const clusterKey = followSuccessions(first, chain)
+  const clusterKeys = isOld ? [clusterKey, ...known] : [clusterKey]
+  const message = signedPart(body)
+  if (clusterKeys.some((key) => verify(key, { message, signature }))) return clusterKey
+  throw new CodedError('permission-denied', 'the table of members is signed by another cluster')
+}
+
+/** Body and signature are views of the bytes; the chain, which is kept, is a copy. */
+function partsOf(bytes: Uint8Array): Parts {
+  const parts = decodeViews(bytes, limits)
   const [body, signature, links = []] = Array.isArray(parts) ? parts : []
   const fields = { body, signature, links }
   return {
     body: readBytes(fields, 'body', { max: bytesMax }),
     signature: readBytes(fields, 'signature', signatureBytes),
-    chain: readList(fields, 'links', { max: coreLimits.formerKeysMax, item: readSuccession }),
+    chain: readList(fields, 'links', { max: coreLimits.formerKeysMax, item: readSuccession }).map(
+      (link) => ({ nextKey: link.nextKey.slice(), signature: link.signature.slice() }),
+    ),
   }
 }
 

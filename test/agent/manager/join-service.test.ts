@@ -2,11 +2,10 @@
 
 import t from 'tap'
 import { systemClock } from '../../../agent/base/clock.ts'
-import { checkTag, joinAdmission } from '../../../agent/manager/join-service.ts'
+import { joinAdmission } from '../../../agent/manager/join-service.ts'
 import { noLeader } from '../../../core/base/no-leader.ts'
 import type { Command } from '../../../core/command/command.ts'
 import { SeveralManagers } from '../../core/machine/several-managers.ts'
-import { nodeIdOf } from '../../support/cluster-keys.ts'
 
 t.test('a token counts as the cluster has it, however far this manager is behind', async (t) => {
   const made = new SeveralManagers(['n1', 'n2', 'n3'])
@@ -42,18 +41,3 @@ t.test('without a leader no token is called wrong', async (t) => {
   await t.rejects(admit('w'), { code: 'no-leader' })
   await t.rejects(joinAdmission(() => undefined, systemClock)('w'), { code: 'unavailable' })
 })
-
-t.test(
-  'a joining node does not go by the short name that another node has on networks',
-  async (t) => {
-    const known = [1, 2, 3].map(nodeIdOf)
-    checkTag(nodeIdOf(4), known)
-    checkTag(nodeIdOf(2), known)
-    const byLastDigit = (id: string): number => Number(id.at(-1))
-    checkTag(nodeIdOf(2), known, byLastDigit)
-    t.throws(() => checkTag(nodeIdOf(12), known, byLastDigit), {
-      code: 'already-exists',
-      message: /node 0+12 would be taken for node 0+2 on networks: join again/,
-    })
-  },
-)

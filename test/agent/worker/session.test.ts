@@ -89,7 +89,8 @@ async function openStage(t: Test): Promise<Stage> {
     const peers = createPeers({ ...common, identity: () => identity, handlers: rows })
     t.teardown(() => peers.close())
     const events: ManagerEvent[] = []
-    const lossy: Pick<Peers, 'send' | 'request'> = {
+    const lossy: Pick<Peers, 'send' | 'sendToAll' | 'request'> = {
+      sendToAll: (...sent) => peers.sendToAll(...sent),
       request: (...asked) => peers.request(...asked),
       send: (to, kind, body, options) => {
         if (stage.isLossy && kind === 'session.assign') return

@@ -3,6 +3,7 @@
 import { setImmediate as turn } from 'node:timers/promises'
 import t from 'tap'
 import { bulkRoutingBytesMin, createBulkRouting } from '../../../net/cluster/bulk-routing.ts'
+import { encodeEnvelope } from '../../../net/wire/messages.ts'
 import { Mux, muxLimits } from '../../../net/wire/mux.ts'
 import { createSendQueue } from '../../../net/wire/send-queue.ts'
 import { manualClock, memoryLinks } from '../../support/memory-net.ts'
@@ -68,9 +69,9 @@ t.test('a large message waits for the connection that is being dialed for it', a
       open = resolve
     })
   })
-  routing.push('first', large)
-  routing.push('second', '')
-  routing.push('beat', '', { isUrgent: true })
+  routing.put(encodeEnvelope('first', large))
+  routing.put(encodeEnvelope('second', ''))
+  routing.put(encodeEnvelope('beat', ''), { isUrgent: true })
   t.same(await arrive(1), ['beat by control'], 'a heartbeat waits for nobody')
   open(dialed)
   t.same(await arrive(3), ['beat by control', 'first by bulk', 'second by bulk'])
@@ -78,13 +79,13 @@ t.test('a large message waits for the connection that is being dialed for it', a
 
 t.test('if none comes, all take the one connection that there is, in their order', async (t) => {
   const { routing, arrive } = makeRouting(async () => undefined)
-  routing.push('first', large)
-  routing.push('second', '')
+  routing.put(encodeEnvelope('first', large))
+  routing.put(encodeEnvelope('second', ''))
   t.same(await arrive(2), ['first by control', 'second by control'])
 })
 
 t.test('where none can be had, nothing waits', async (t) => {
   const { routing, arrive } = makeRouting(() => undefined)
-  routing.push('first', large)
+  routing.put(encodeEnvelope('first', large))
   t.same(await arrive(1), ['first by control'])
 })

@@ -46,6 +46,39 @@ t.test('what was signed comes back', async (t) => {
   )
 })
 
+t.test(
+  'the bytes that are signed are those of the plain table, at each size of list',
+  async (t) => {
+    for (const count of [0, 2, 15, 16, 300]) {
+      const rows = Array.from({ length: count }, (_, at) => ({
+        ...table.rows[at % 2],
+        id: nodeIdOf(at),
+      })) as MemberTable['rows']
+      for (const epoch of [{}, { epoch: 3 }]) {
+        const bytes = encodeTable(
+          { ...table, ...epoch, rows: rows.toReversed() },
+          cluster.privateKey,
+        )
+        const [body] = decode(bytes) as [Uint8Array]
+        t.same(body, encode({ version: 1, ...table, rows, ...epoch }), `${count} rows`)
+      }
+    }
+  },
+)
+
+t.test('a row is encoded once, however many tables have it', async (t) => {
+  let reads = 0
+  const keys = {
+    get worker() {
+      reads++
+      return new Uint8Array(32)
+    },
+  }
+  const rows = [{ id: nodeIdOf(3), role: 'worker', keys, generation: 1 }] as const
+  for (const index of [1, 2, 3]) encodeTable({ ...table, index, rows }, cluster.privateKey)
+  t.equal(reads, 1)
+})
+
 t.test('any other byte is refused', async (t) => {
   for (let at = 0; at < signed.length; at += 7) {
     const changed = signed.slice()

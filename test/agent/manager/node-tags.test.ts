@@ -1,0 +1,50 @@
+// The short names that nodes have on overlay networks, as a join checks them.
+
+import t from 'tap'
+import { createNodeTags } from '../../../agent/manager/node-tags.ts'
+import type { Node } from '../../../core/object/node.ts'
+import { Store } from '../../../core/store/store.ts'
+import { nodeIdOf } from '../../support/cluster-keys.ts'
+
+/** Nodes 1 to 3, whose tag is their last digit. */
+function open() {
+  const store = new Store()
+  const seen = { digests: 0 }
+  const tags = createNodeTags(store.committed, (id) => {
+    seen.digests++
+    return Number(id.at(-1))
+  })
+  const add = (number: number): void => {
+    const object = { kind: 'node', id: nodeIdOf(number) } as Node
+    tags.follow(store.apply(store.appliedIndex + 1, [{ type: 'put', object }]))
+  }
+  const remove = (number: number): void => {
+    const change = { type: 'remove', kind: 'node', id: nodeIdOf(number) } as const
+    tags.follow(store.apply(store.appliedIndex + 1, [change]))
+  }
+  for (const number of [1, 2, 3]) add(number)
+  return { seen, add, remove, check: (number: number) => tags.check(nodeIdOf(number)) }
+}
+
+t.test('a joining node does not go by the tag of another, as long as that is there', async (t) => {
+  const { add, remove, check } = open()
+  check(4)
+  check(2)
+  t.throws(() => check(12), {
+    code: 'already-exists',
+    message: /node 0+12 would be taken for node 0+2 on networks: join again/,
+  })
+  add(4)
+  t.throws(() => check(14), { code: 'already-exists' })
+  remove(4)
+  check(14)
+})
+
+t.test('a join costs the digests of its own id, not those of all members', async (t) => {
+  const { seen, add, check } = open()
+  check(4)
+  seen.digests = 0
+  add(4)
+  check(5)
+  t.equal(seen.digests, 2)
+})
