@@ -1,12 +1,15 @@
-// Three real etcds on loopback, each with a disk folder of its own, and a client that speaks their
+// Three real etcds on hosts of a lab, each with a disk folder of its own, and a client that speaks their
 // own protocol: gRPC is HTTP/2 with five bytes before each message, and a put is two byte strings.
 // So nothing is between them and the figures but Node's HTTP/2, as ours have Node's sockets.
 
-import { type ChildProcess, spawn } from 'node:child_process'
-import { once } from 'node:events'
 import { type ClientHttp2Session, connect } from 'node:http2'
-import { type AddressInfo, createServer } from 'node:net'
+import { connect as connectSocket } from 'node:net'
+import { rootFolder } from '../../scripts/root-folder.ts'
+import { type Daemon, tail } from '../support/daemon.ts'
+import type { Host } from '../support/lab.ts'
+import { request } from '../support/unix-http.ts'
 import { waitFor } from '../support/wait.ts'
+import { rivalsRoot } from './rivals.ts'
 
 export interface EtcdTiming {
   readonly heartbeatMs: number
@@ -15,7 +18,7 @@ export interface EtcdTiming {
 
 export interface EtcdNode {
   readonly name: string
-  readonly clientPort: number
+  readonly socket: string
   readonly pid: number
   /** Resolves when its put is committed. Rejects with what etcd says, or when it is gone. */
   readonly put: (key: string, value: Uint8Array) => Promise<void>
@@ -33,35 +36,41 @@ export interface EtcdCluster {
 
 const timeoutMs = 20_000
 
-/** Starts three and waits until they have a leader. Each has a folder under `root`. */
-export async function startEtcd(root: string, timing: EtcdTiming): Promise<EtcdCluster> {
-  const ports = await freePorts(6)
-  const places = ['a', 'b', 'c'].map((name, at) => ({
-    name,
-    client: `http://127.0.0.1:${ports[at]}`,
-    peer: `http://127.0.0.1:${ports[at + 3]}`,
+/** For `openLab`: the rivals' root folder with etcd. */
+export async function etcdRoot(): Promise<string> {
+  return rootFolder({ release: 'forky', packages: ['etcd-server'], base: await rivalsRoot() })
+}
+
+/** Starts one on each of the hosts, which may be the same, and waits until they have a leader. */
+export async function startEtcd(hosts: readonly Host[], timing: EtcdTiming): Promise<EtcdCluster> {
+  const places = hosts.map((host, at) => ({
+    ...{ host, name: `etcd-${at}` },
+    peer: `http://${host.address}:${2380 + at}`,
   }))
   const initial = places.map(({ name, peer }) => `${name}=${peer}`).join()
-  const start = async ({ name, client, peer }: (typeof places)[number]): Promise<EtcdNode> => {
-    const args = [
-      ...['--name', name, '--data-dir', `${root}/${name}`],
-      ...['--listen-client-urls', client, '--advertise-client-urls', client],
+  const start = async ({ host, name, peer }: (typeof places)[number]): Promise<EtcdNode> => {
+    const socket = `${host.folder}/${name}.sock`
+    const daemon = host.start(name, [
+      ...['etcd', '--name', name, '--data-dir', `${host.folder}/${name}`],
+      // It wants a host and a port to advertise, which nobody reads.
+      ...['--listen-client-urls', `unix://${socket}`, '--advertise-client-urls', peer],
       ...['--listen-peer-urls', peer, '--initial-advertise-peer-urls', peer],
       ...['--initial-cluster', initial, '--log-level', 'error'],
       ...['--heartbeat-interval', `${timing.heartbeatMs}`],
       ...['--election-timeout', `${timing.electionMs}`],
       // As often as ours: 100,000 would leave its snapshots out of the figures.
       ...['--snapshot-count', '10000'],
-    ]
-    const child = spawn('etcd', args, { stdio: ['ignore', 'ignore', 'ignore'] })
-    return makeNode(child, { name, url: client })
+    ])
+    const describe = (): string => tail(daemon.log())
+    const pid = await waitFor({ what: `process of ${name}`, timeoutMs, describe }, () => daemon.pid)
+    return makeNode(daemon, { name, socket, pid })
   }
   const nodes = await Promise.all(places.map(start))
   const cluster: EtcdCluster = {
     nodes: () => nodes,
     leader: () =>
       waitFor({ what: 'leader of etcd', timeoutMs, everyMs: 20 }, async () => {
-        for (const node of nodes) if (await isLeader(node)) return node
+        for (const node of nodes) if (await says(node, 'is_leader')) return node
         return undefined
       }),
     restart: async (gone) => {
@@ -69,7 +78,7 @@ export async function startEtcd(root: string, timing: EtcdTiming): Promise<EtcdC
       const place = places[at]
       if (place === undefined) throw new Error(`no etcd ${gone.name}`)
       nodes[at] = await start(place)
-      await waitFor({ what: `etcd ${gone.name}`, timeoutMs }, () => answers(nodes[at]))
+      await waitFor({ what: `etcd ${gone.name}`, timeoutMs }, () => says(nodes[at], 'has_leader'))
     },
     close: async () => {
       await Promise.all(nodes.map((node) => node.kill()))
@@ -84,28 +93,21 @@ export async function startEtcd(root: string, timing: EtcdTiming): Promise<EtcdC
   }
 }
 
-function makeNode(
-  child: ChildProcess,
-  { name, url }: { readonly name: string; readonly url: string },
-): EtcdNode {
-  const gone = once(child, 'exit')
+function makeNode(daemon: Daemon, node: Omit<EtcdNode, 'put' | 'kill'>): EtcdNode {
   let session: ClientHttp2Session | undefined
   const sessionNow = (): ClientHttp2Session => {
     if (session === undefined || session.closed || session.destroyed) {
-      session = connect(url)
+      session = connect('http://etcd', { createConnection: () => connectSocket(node.socket) })
       session.on('error', () => session?.destroy())
     }
     return session
   }
   return {
-    name,
-    clientPort: Number(new URL(url).port),
-    pid: child.pid ?? 0,
+    ...node,
     put: (key, value) => call(sessionNow(), '/etcdserverpb.KV/Put', formatPut(key, value)),
     kill: async () => {
       session?.destroy()
-      child.kill('SIGKILL')
-      if (child.exitCode === null && child.signalCode === null) await gone
+      await daemon.kill()
     },
   }
 }
@@ -157,31 +159,13 @@ function formatVarint(value: number): number[] {
   return value < 128 ? [value] : [(value % 128) + 128, ...formatVarint(Math.floor(value / 128))]
 }
 
-/** By the JSON that etcd speaks too, which is fine for a question or two. */
-async function statusOf(node: EtcdNode): Promise<Readonly<Record<string, unknown>>> {
-  const url = `http://127.0.0.1:${node.clientPort}/v3/maintenance/status`
-  const signal = AbortSignal.timeout(1_000)
-  const reply = await fetch(url, { method: 'POST', body: '{}', signal })
-  return (await reply.json()) as Readonly<Record<string, unknown>>
-}
-
-async function isLeader(node: EtcdNode): Promise<boolean> {
-  try {
-    const { leader, header } = await statusOf(node)
-    return leader !== undefined && leader === (header as { member_id?: string }).member_id
-  } catch {
-    return false
-  }
-}
-
-async function answers(node: EtcdNode | undefined): Promise<boolean> {
-  return node !== undefined && (await statusOf(node))['leader'] !== undefined
-}
-
-async function freePorts(count: number): Promise<readonly number[]> {
-  const servers = Array.from({ length: count }, () => createServer().listen(0, '127.0.0.1'))
-  await Promise.all(servers.map((server) => once(server, 'listening')))
-  const ports = servers.map((server) => (server.address() as AddressInfo).port)
-  await Promise.all(servers.map((server) => once(server.close(), 'close')))
-  return ports
+/** By its metrics, which need no gRPC. False while it does not answer. */
+async function says(
+  node: EtcdNode | undefined,
+  what: 'is_leader' | 'has_leader',
+): Promise<boolean> {
+  if (node === undefined) return false
+  const ask = { socket: node.socket, path: '/metrics', timeoutMs: 1_000 }
+  const answer = await request(ask).catch(() => undefined)
+  return answer?.body.includes(`\netcd_server_${what} 1\n`) === true
 }

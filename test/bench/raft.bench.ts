@@ -6,16 +6,15 @@
 // What is written: here a config of 256 bytes, through the whole manager (checks, store, watchers),
 // sealed on the disk and on the wire; there a put of a new key with 256 bytes, in clear on both.
 
-import { mkdtempSync, rmSync } from 'node:fs'
-import { tmpdir } from 'node:os'
 import { setTimeout as sleep } from 'node:timers/promises'
-import { installMissing } from '../../scripts/packages.ts'
+import { type Host, openLab } from '../support/lab.ts'
 import { configCommand } from '../support/manager-member.ts'
 import { type MemberProcessOptions, startMembers } from '../support/member-client.ts'
 import { waitFor } from '../support/wait.ts'
-import { type EtcdTiming, startEtcd } from './etcd.ts'
+import { type EtcdTiming, etcdRoot, startEtcd } from './etcd.ts'
 import { type Figure, median, printFigures } from './figures.ts'
 import { cpuMs } from './process-usage.ts'
+import { versionsOf } from './rivals.ts'
 
 interface Contender {
   /** Writes to the leader. */
@@ -84,8 +83,8 @@ async function openOurs(
   }
 }
 
-async function openEtcd(root: string, timing: EtcdTiming): Promise<Contender> {
-  const cluster = await startEtcd(root, timing)
+async function openEtcd(host: Host, timing: EtcdTiming): Promise<Contender> {
+  const cluster = await startEtcd([host, host, host], timing)
   let leader = await cluster.leader()
   let count = 0
   return {
@@ -205,11 +204,12 @@ async function withBoth(
   timing: { readonly tickMs: number; readonly etcd: EtcdTiming },
   run: (ours: Contender, etcd: Contender) => Promise<Figure[]>,
 ): Promise<Figure[]> {
-  const root = mkdtempSync(`${tmpdir()}/skep-raft-bench-`)
+  const lab = await openLab({ hosts: 1, root: await etcdRoot() })
   try {
-    const ours = await openOurs(`${root}/ours`, { tickMs: timing.tickMs })
+    console.log(await versionsOf(lab.host(0), ['etcd-server']))
+    const ours = await openOurs(`${lab.folder}/ours`, { tickMs: timing.tickMs })
     try {
-      const etcd = await openEtcd(`${root}/etcd`, timing.etcd)
+      const etcd = await openEtcd(lab.host(0), timing.etcd)
       try {
         return await run(ours, etcd)
       } finally {
@@ -219,17 +219,13 @@ async function withBoth(
       await ours.close()
     }
   } finally {
-    rmSync(root, { recursive: true, force: true })
+    lab.close()
   }
 }
 
 const byDefault = { tickMs: 100, etcd: { heartbeatMs: 100, electionMs: 1_000 } }
 const fast = { tickMs: 20, etcd: { heartbeatMs: 20, electionMs: 100 } }
 
-await installMissing(console.log, [
-  { program: 'etcd', debianPackage: 'etcd-server' },
-  { program: 'etcdctl', debianPackage: 'etcd-client' },
-])
 printFigures('Three managers beside three etcds', [
   ...(await withBoth(byDefault, writesOf)),
   ...(await withBoth(byDefault, (ours, etcd) => failoversOf('default timing', ours, etcd))),

@@ -1,0 +1,212 @@
+// Objects created a second on three managers, by 32 clients and by one: configs of 100 bytes through the API
+// socket of the leader, each answered before its client sends the next. Beside them three etcds on the same hosts
+// and the same disk, with puts of as many bytes by gRPC. Rounds alternate, and all of them count
+// together: some have a snapshot in them, which a median would leave out.
+//
+//   writes.bench.ts [ROUNDS [EXECUTABLE]]     with an executable, three of that agent stand in etcd's place
+//
+// All share this machine's cores with the clients, so the CPU of a write is told for each apart. The work is not
+// the same: ours is checked, and sealed on the disk and on the wire; etcd's is in clear, and its client costs more.
+
+import { resolve } from 'node:path'
+import { daemonEnvironment } from '../../agent/daemon/service-unit.ts'
+import { type Agent, startAgent } from '../support/agent.ts'
+import { type Host, openLab } from '../support/lab.ts'
+import { waitFor } from '../support/wait.ts'
+import { builtAgent } from './contenders.ts'
+import { etcdRoot, startEtcd } from './etcd.ts'
+import { type Budget, type Figure, printFigures } from './figures.ts'
+import { LeanClient } from './lean-client.ts'
+import { cpuMs } from './process-usage.ts'
+import { versionsOf } from './rivals.ts'
+
+interface Contender {
+  readonly name: string
+  /** Asked before each round: a busy machine may cost a leader its place. */
+  readonly findLeader: () => Promise<Leader>
+}
+
+interface Leader {
+  readonly pid: number
+  readonly followerPids: readonly number[]
+  readonly connect: () => { readonly write: () => Promise<void>; readonly close: () => void }
+}
+
+interface Round {
+  readonly tookMs: number
+  /** Of each write. */
+  readonly timesMs: readonly number[]
+  readonly cpuMs: Readonly<Record<'leader' | 'followers' | 'clients', number>>
+}
+
+const [rounds = '5', otherAgent] = process.argv.slice(2)
+const roundMs = { many: 2_000, one: 1_000 }
+/** Before what is counted: managers that have just been started compile what is hot in this time. */
+const warmMs = 3_000
+const clientsMany = 32
+const value = Buffer.alloc(100)
+let written = 0
+
+async function startManagers(
+  hosts: readonly Host[],
+  { name, executable }: { readonly name: string; readonly executable: string },
+): Promise<Contender> {
+  const options = { command: [executable], env: daemonEnvironment }
+  const [first, ...others] = await Promise.all(hosts.map((host) => startAgent(host, options)))
+  if (first === undefined) throw new Error('a cluster needs a host')
+  await first.mustCli('swarm', 'init')
+  const token = await first.mustCli('swarm', 'join-token', '--quiet', 'manager')
+  for (const agent of others) {
+    await agent.mustCli('swarm', 'join', '--token', token, `${first.host.address}:2377`)
+  }
+  const agents = [first, ...others]
+  const Data = value.toString('base64')
+  return {
+    name,
+    findLeader: async () => {
+      const leader = await waitFor({ what: `leader of ${name}`, timeoutMs: 20_000 }, () =>
+        leaderOf(first, agents),
+      )
+      return {
+        pid: leader.pid ?? 0,
+        followerPids: agents.filter((agent) => agent !== leader).map(({ pid }) => pid ?? 0),
+        connect: () => {
+          const client = new LeanClient(leader.socket)
+          return {
+            write: () => client.post('/configs/create', JSON.stringify({ Name: nextName(), Data })),
+            close: () => client.close(),
+          }
+        },
+      }
+    },
+  }
+}
+
+/** Undefined until all of them are managers that it reaches. */
+async function leaderOf(asked: Agent, agents: readonly Agent[]): Promise<Agent | undefined> {
+  const nodes = (await asked.json({ path: '/nodes' })) as readonly {
+    readonly Description: { readonly Hostname: string }
+    readonly ManagerStatus?: { readonly Leader?: boolean; readonly Reachability: string }
+  }[]
+  const managers = nodes.filter((node) => node.ManagerStatus?.Reachability === 'reachable')
+  if (managers.length < agents.length) return undefined
+  const leader = managers.find((node) => node.ManagerStatus?.Leader)
+  return agents.find(({ host }) => host.name === leader?.Description.Hostname)
+}
+
+async function startEtcds(hosts: readonly Host[]): Promise<Contender> {
+  const cluster = await startEtcd(hosts, { heartbeatMs: 100, electionMs: 1_000 })
+  return {
+    name: 'etcd',
+    findLeader: async () => {
+      const leader = await cluster.leader()
+      return {
+        pid: leader.pid,
+        followerPids: cluster.nodes().flatMap((node) => (node === leader ? [] : node.pid)),
+        // Its clients share one connection, as gRPC's do.
+        connect: () => ({ write: () => leader.put(nextName(), value), close: () => undefined }),
+      }
+    },
+  }
+}
+
+function nextName(): string {
+  return `c-${(written++).toString(36).padStart(10, '0')}`
+}
+
+async function load(
+  contender: Contender,
+  { clients, ms }: { readonly clients: number; readonly ms: number },
+): Promise<Round> {
+  const { pid, followerPids, connect } = await contender.findLeader()
+  const connections = Array.from({ length: clients }, connect)
+  const timesMs: number[] = []
+  const watch = (pids: readonly number[]): (() => number) => {
+    const usedMs = (): number => pids.reduce((sum, each) => sum + cpuMs(each), 0)
+    const beforeMs = usedMs()
+    return () => usedMs() - beforeMs
+  }
+  const [leader, followers, own] = [watch([pid]), watch(followerPids), watch([process.pid])]
+  const startedAtMs = performance.now()
+  await Promise.all(
+    connections.map(async ({ write }) => {
+      for (let atMs = startedAtMs; atMs - startedAtMs < ms; atMs = performance.now()) {
+        await write()
+        timesMs.push(performance.now() - atMs)
+      }
+    }),
+  )
+  const tookMs = performance.now() - startedAtMs
+  const used = { leader: leader(), followers: followers(), clients: own() }
+  for (const { close } of connections) close()
+  return { tookMs, timesMs, cpuMs: used }
+}
+
+function perSecond(all: readonly Round[]): number {
+  return 1_000 / msPerWrite(all, ({ tookMs }) => tookMs)
+}
+
+function msPerWrite(all: readonly Round[], pick: (round: Round) => number): number {
+  const writes = all.reduce((sum, { timesMs }) => sum + timesMs.length, 0)
+  return all.reduce((sum, round) => sum + pick(round), 0) / writes
+}
+
+function percentileUs(all: readonly Round[], part: number): number {
+  const sorted = all.flatMap(({ timesMs }) => timesMs).sort((a, b) => a - b)
+  return 1_000 * (sorted[Math.floor(sorted.length * part)] ?? Number.NaN)
+}
+
+async function compare(
+  [ours, rival]: readonly [Contender, Contender],
+  plan: { readonly clients: number; readonly ms: number; readonly budget: Budget },
+): Promise<readonly Figure[]> {
+  const [mine, theirs]: [Round[], Round[]] = [[], []]
+  for (let round = 0; round < Number(rounds); round++) {
+    mine.push(await load(ours, plan))
+    theirs.push(await load(rival, plan))
+  }
+  const who = plan.clients === 1 ? '1 client' : `${plan.clients} clients`
+  const rates = (all: readonly Round[]): string =>
+    all.map((one) => perSecond([one]).toFixed()).join(' ')
+  console.log(`  ${who}, a second: ours ${rates(mine)}; ${rival.name} ${rates(theirs)}`)
+  const figure = (
+    what: string,
+    unit: Figure['unit'],
+    of: (all: readonly Round[]) => number,
+  ): Figure => ({
+    ...{ what: `${who}: ${what}`, unit, value: of(mine) },
+    beside: { name: rival.name, value: of(theirs) },
+  })
+  return [
+    { ...figure('objects created', '/s', perSecond), budget: plan.budget },
+    figure('a write, median', 'us', (all) => percentileUs(all, 0.5)),
+    figure('a write, one in a hundred', 'us', (all) => percentileUs(all, 0.99)),
+    ...(['leader', 'followers', 'clients'] as const).map((of) =>
+      figure(
+        `CPU of a write, ${of}`,
+        'us',
+        (all) => 1_000 * msPerWrite(all, (one) => one.cpuMs[of]),
+      ),
+    ),
+  ]
+}
+
+const lab = await openLab({ hosts: otherAgent === undefined ? 3 : 6, root: await etcdRoot() })
+try {
+  const hosts = lab.hosts.slice(0, 3)
+  if (otherAgent === undefined) console.log(await versionsOf(lab.host(0), ['etcd-server']))
+  const pair = await Promise.all([
+    startManagers(hosts, { name: 'ours', executable: builtAgent() }),
+    otherAgent === undefined
+      ? startEtcds(hosts)
+      : startManagers(lab.hosts.slice(3), { name: 'other', executable: resolve(otherAgent) }),
+  ])
+  for (const contender of pair) await load(contender, { clients: clientsMany, ms: warmMs })
+  const atLeast = (min: number): Budget => ({ of: 'value', min })
+  printFigures(`Three managers, ${rounds} rounds`, [
+    ...(await compare(pair, { clients: clientsMany, ms: roundMs.many, budget: atLeast(5_000) })),
+    ...(await compare(pair, { clients: 1, ms: roundMs.one, budget: atLeast(600) })),
+  ])
+} finally {
+  lab.close()
+}
