@@ -14,8 +14,9 @@
 
 import { CodedError, hasCode } from '../../core/base/error.ts'
 import type { Restored, Snapshot, SnapshotHead, StorageOperation } from '../../core/raft/types.ts'
-import { decode, encode } from '../../net/wire/codec.ts'
-import { createFrameParser, encodeFrame } from '../../net/wire/length-frames.ts'
+import { decode } from '../../net/wire/codec.ts'
+import { Encoder } from '../../net/wire/encoder.ts'
+import { createFrameParser } from '../../net/wire/length-frames.ts'
 import type { DataKeys } from './data-key.ts'
 import { parentOf } from './files.ts'
 import {
@@ -388,18 +389,13 @@ async function* formatValues(
   values: readonly unknown[],
   format: number,
 ): AsyncGenerator<Uint8Array> {
-  let parts: Uint8Array[] = [encodeFrame(encode({ format }))]
-  let size = 0
+  const encoder = new Encoder()
+  encoder.addFrame({ format })
   for (const value of values) {
-    const frame = encodeFrame(encode(value))
-    parts.push(frame)
-    size += frame.length
-    if (size < chunkBytesWanted) continue
-    yield Buffer.concat(parts)
-    parts = []
-    size = 0
+    encoder.addFrame(value)
+    if (encoder.sizeBytes >= chunkBytesWanted) yield encoder.take()
   }
-  yield Buffer.concat(parts)
+  yield encoder.take()
 }
 
 function unknownLevel(what: string, level: unknown, known: number): CodedError {

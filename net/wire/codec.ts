@@ -1,29 +1,20 @@
-// The codec: values to bytes and back in plain MessagePack. The only file that imports msgpackr, which decodes whatever
-// it is given: so the bytes are validated first (validation.ts). What they mean is left to messages.ts and to storage.
+// The codec: values to bytes (encoder.ts) and back in plain MessagePack. The only file that imports msgpackr, which
+// decodes whatever it is given: so the bytes are validated first (validation.ts). What they mean is left to messages.ts
+// and to storage.
 
 // The subpath is the pure JavaScript build: it never looks for the native msgpackr-extract.
-import { Packr, RESET_BUFFER_MODE, Unpackr } from 'msgpackr/pack'
-import { assert } from '../../core/base/assert.ts'
-import { CodedError } from '../../core/base/error.ts'
+import { Unpackr } from 'msgpackr/unpack'
+import { depthMax, Encoder } from './encoder.ts'
 import { type DecodeLimits, validate } from './validation.ts'
 
 /** For messages between members and records on disk. Pass smaller ones for what anybody may send. */
 export const decodeLimits: DecodeLimits = {
   bytesMax: 16 * 1024 * 1024,
-  depthMax: 32,
+  depthMax,
   itemsMax: 1_000_000,
 }
 
-/** A larger scratch buffer than this is given back after use. */
-const scratchBytesMax = 256 * 1024
-const scratchBytes = 16 * 1024
-
-const packr = new Packr({
-  useRecords: false,
-  variableMapSize: true,
-  // Absence is an absent key: a key with the value undefined is left out, as JSON does.
-  ...{ skipValues: [undefined] },
-})
+const encoder = new Encoder()
 const plainValues = { useRecords: false, mapsAsObjects: true, int64AsType: 'number' } as const
 const unpackr = new Unpackr({ ...plainValues, copyBuffers: true })
 const viewer = new Unpackr({ ...plainValues, copyBuffers: false })
@@ -35,14 +26,9 @@ const viewer = new Unpackr({ ...plainValues, copyBuffers: false })
  * with half a surrogate pair, more than 32 levels; anything that is not plain data is a bug.
  */
 export function encode(value: unknown): Uint8Array {
-  checkPlain(value, 0)
-  const packed = packr.pack(value, RESET_BUFFER_MODE)
-  // A copy of its own: the scratch buffer is used again, and a short message must not pin it.
-  const bytes = new Uint8Array(packed)
-  // A Buffer, not a Uint8Array: msgpackr writes long texts by a method that only the former has.
-  if (packed.buffer.byteLength > scratchBytesMax)
-    packr.useBuffer(Buffer.allocUnsafeSlow(scratchBytes))
-  return bytes
+  encoder.clear()
+  encoder.add(value)
+  return encoder.take()
 }
 
 /**
@@ -62,39 +48,4 @@ export function decode(bytes: Uint8Array, limits: DecodeLimits = decodeLimits): 
 export function decodeViews(bytes: Uint8Array, limits: DecodeLimits): unknown {
   validate(bytes, limits)
   return viewer.unpack(new Uint8Array(bytes.buffer, bytes.byteOffset, bytes.byteLength))
-}
-
-function checkPlain(value: unknown, depth: number): void {
-  switch (typeof value) {
-    case 'string':
-      if (!value.isWellFormed()) throw unfit('a text has half a surrogate pair', value)
-      return
-    case 'number':
-    case 'boolean':
-      return
-    case 'object':
-      break
-    default:
-      assert(false, `${typeof value} is not plain data`)
-  }
-  if (value === null || value instanceof Uint8Array) return
-  if (depth >= decodeLimits.depthMax) {
-    throw unfit(`the data is nested deeper than ${decodeLimits.depthMax} levels`, '')
-  }
-  if (Array.isArray(value)) {
-    for (const item of value) checkPlain(item, depth + 1)
-    return
-  }
-  const prototype: unknown = Object.getPrototypeOf(value)
-  assert(prototype === Object.prototype || prototype === null, 'only plain records are encoded')
-  for (const [key, item] of Object.entries(value)) {
-    if (key === '__proto__') throw unfit('the key is not allowed', key)
-    if (!key.isWellFormed()) throw unfit('a key has half a surrogate pair', key)
-    if (item !== undefined) checkPlain(item, depth + 1)
-  }
-}
-
-function unfit(why: string, text: string): CodedError {
-  const shown = text === '' ? '' : `: ${JSON.stringify(text.slice(0, 64))}`
-  return new CodedError('invalid-argument', `${why}${shown}`)
 }
