@@ -15,6 +15,7 @@ import {
   createDecipheriv,
   createHash,
   createHmac,
+  createMac,
   createPrivateKey,
   createPublicKey,
   diffieHellman,
@@ -41,6 +42,15 @@ const sealNonceBytes = nacl.secretbox.nonceLength
 /** What sealing adds to the length. */
 export const sealOverheadBytes = sealNonceBytes + nacl.secretbox.overheadLength
 
+/** XSalsa20 by itself, which tweetnacl exports without types: to, at, from, at, count, nonce, key. */
+const { lowlevel } = nacl as unknown as {
+  readonly lowlevel: {
+    readonly crypto_stream_xor: (
+      ...words: [Uint8Array, number, Uint8Array, number, number, Uint8Array, Uint8Array]
+    ) => void
+  }
+}
+
 /** A pair of raw keys, Ed25519 for signatures or X25519 for exchanges. */
 export interface KeyPair {
   readonly publicKey: Uint8Array
@@ -64,14 +74,21 @@ function freshNonce(): Uint8Array {
   return nonce
 }
 
-/** Seals at rest: XSalsa20-Poly1305 with a random nonce in front. */
+/**
+ * Seals at rest: XSalsa20-Poly1305 with a random nonce in front. It is nacl's secretbox, but in place and with
+ * OpenSSL's Poly1305, which halves its time: all that a manager stores passes here.
+ */
 export function seal(key: Uint8Array, plain: Uint8Array): Uint8Array {
   assert(key.length === keyBytes, 'a key to seal with has 32 bytes')
   const nonce = freshNonce()
-  const box = nacl.secretbox(plain, nonce, key)
-  const sealed = new Uint8Array(sealNonceBytes + box.length)
+  // The stream's first 32 bytes are the key of the MAC. They lie where nonce and MAC go afterwards.
+  const at = sealOverheadBytes - keyBytes
+  const sealed = new Uint8Array(sealOverheadBytes + plain.length)
+  sealed.set(plain, sealOverheadBytes)
+  lowlevel.crypto_stream_xor(sealed, at, sealed, at, keyBytes + plain.length, nonce, key)
+  const mac = createMac('poly1305', sealed.subarray(at, sealOverheadBytes))
+  sealed.set(mac.update(sealed.subarray(sealOverheadBytes)).final(), sealNonceBytes)
   sealed.set(nonce)
-  sealed.set(box, sealNonceBytes)
   return sealed
 }
 

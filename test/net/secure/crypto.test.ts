@@ -30,7 +30,7 @@ function hex(value: Uint8Array | undefined): string {
 
 t.test('what is sealed opens with its key only, and not with a changed bit', async (t) => {
   const key = makeRandomBytes(32)
-  for (const size of [0, 1, 31, 5_000]) {
+  for (const size of [0, 1, 31, 32, 33, 96, 5_000, 70_000]) {
     const plain = makeRandomBytes(size)
     const sealed = seal(key, plain)
     t.equal(sealed.length, size + sealOverheadBytes)
