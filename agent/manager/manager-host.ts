@@ -11,6 +11,7 @@ import type { ManagerEffect, ManagerEvent, ManagerMachine } from '../../core/mac
 import type { TellEffect } from '../../core/machine/manager-events.ts'
 import type { ClusterObject } from '../../core/object/object.ts'
 import { timingOf } from '../../core/object/traffic-profile.ts'
+import { joinOperations } from '../../core/raft/join-operations.ts'
 import type {
   Outgoing,
   Snapshot,
@@ -64,12 +65,16 @@ interface Request {
 
 /** How long a request may wait for a quorum. */
 const requestMsMax = 10_000
+/** Appends are saved as one up to this size; the log itself puts more than one into a record. */
+const joinedBytesMax = 64 * 1024
 
 export class ManagerHost {
   readonly #options: ManagerHostOptions
   readonly #requests = new Map<number, Request>()
   readonly #watchers = new Set<(applied: readonly Applied[]) => void>()
   readonly #pendingEvents: ManagerEvent[] = []
+  /** What the events that are being handed over want saved. */
+  readonly #unsaved: StorageOperation[] = []
   readonly #indexWaiters = new Set<{ readonly index: number; readonly settle: () => void }>()
   #lastRequestId = 0
   #lastSave: Promise<void> = Promise.resolve()
@@ -123,6 +128,7 @@ export class ManagerHost {
         // A tick brings its own count; with any other event goes what passed since.
         const ticks = next.type === 'ticked' ? 0 : this.#countTicks()
         for (const effect of this.#options.machine.step(next, ticks)) this.#carryOut(effect)
+        if (this.#pendingEvents.length === 0) this.#saveAll()
       }
     } catch (error) {
       this.#options.onFatal(error)
@@ -188,6 +194,7 @@ export class ManagerHost {
   }
 
   close(): void {
+    this.#saveAll()
     this.#isClosed = true
     this.#timer?.cancel()
     this.#cancelDeadline?.()
@@ -231,7 +238,7 @@ export class ManagerHost {
     const { log } = this.#options
     switch (effect.type) {
       case 'save':
-        this.#save(effect.operation)
+        this.#unsaved.push(effect.operation)
         return
       case 'send':
         this.#options.send(effect.outgoing)
@@ -258,9 +265,11 @@ export class ManagerHost {
         for (const watcher of this.#watchers) watcher(effect.applied)
         return
       case 'takeSnapshot':
+        this.#saveAll()
         this.#takeSnapshot(effect.head, effect.objects)
         return
       case 'readSnapshot':
+        this.#saveAll()
         this.#readSnapshot(effect.snapshot)
         return
       case 'role': {
@@ -283,6 +292,12 @@ export class ManagerHost {
     const request = this.#requests.get(requestId)
     this.#requests.delete(requestId)
     return request
+  }
+
+  /** Due after the last event, and before all that counts on the disk having what came before it. */
+  #saveAll(): void {
+    if (this.#unsaved.length === 0) return
+    for (const joined of joinOperations(this.#unsaved.splice(0), joinedBytesMax)) this.#save(joined)
   }
 
   #save(operation: StorageOperation): void {

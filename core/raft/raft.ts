@@ -381,11 +381,11 @@ function persisted(state: RaftState, operation: number): void {
     const oldest = state.pending[0]
     if (oldest === undefined || oldest.id > operation) return
     state.pending.shift()
-    complete(state, oldest)
+    complete(state, oldest, (state.pending[0]?.id ?? Infinity) > operation)
   }
 }
 
-function complete(state: RaftState, operation: PendingOperation): void {
+function complete(state: RaftState, operation: PendingOperation, isLast: boolean): void {
   if (operation.id === state.startOperation) becomeStarted(state)
   state.durableIndex = Math.max(state.durableIndex, operation.lastIndex)
   for (const outgoing of operation.withheld) {
@@ -394,7 +394,8 @@ function complete(state: RaftState, operation: PendingOperation): void {
   }
   if (state.role === 'stopped') return
   if (operation.selfVoteTerm !== undefined) countOwnVote(state, operation.selfVoteTerm)
-  if (state.leader !== undefined) maybeCommit(state)
+  // Once for all that one sync has made durable: each commit is a message to each follower.
+  if (state.leader !== undefined && isLast) maybeCommit(state)
   for (const from of operation.introduced) {
     const messages = state.deferred.get(from) ?? []
     state.deferred.delete(from)

@@ -1,4 +1,4 @@
-// The manager host's timers, on a clock that the test turns: one manager, whose disk answers when
+// The manager host's timers and writes, on a clock that the test turns: one manager, whose disk answers when
 // it is told to.
 
 import t from 'tap'
@@ -9,6 +9,7 @@ import { ManagerMachine } from '../../../core/machine/manager.ts'
 import { bootstrapState } from '../../../core/raft/bootstrap.ts'
 import { raftLimits } from '../../../core/raft/limits.ts'
 import { createRaft } from '../../../core/raft/raft.ts'
+import type { StorageOperation } from '../../../core/raft/types.ts'
 import { initCommand } from '../../support/manager-member.ts'
 
 interface Stage {
@@ -17,6 +18,8 @@ interface Stage {
   readonly pass: (ms: number) => void
   /** Timers that were made so far. */
   readonly timersMade: () => number
+  /** What the disk was given. */
+  readonly saved: StorageOperation[]
   /** From here on the disk answers nobody. */
   isStuck: boolean
 }
@@ -49,6 +52,7 @@ async function openStage(): Promise<Stage> {
   }
   const stage = {
     isStuck: false,
+    saved: [] as StorageOperation[],
     timersMade: () => made,
     pass: (ms: number) => {
       const untilMs = nowMs + ms
@@ -65,7 +69,10 @@ async function openStage(): Promise<Stage> {
   const host = new ManagerHost({
     machine: new ManagerMachine({ raft, random }),
     storage: {
-      save: () => (stage.isStuck ? new Promise(() => {}) : Promise.resolve()),
+      save: (operation) => {
+        stage.saved.push(operation)
+        return stage.isStuck ? new Promise(() => {}) : Promise.resolve()
+      },
       takeSnapshot: () => Promise.reject(new Error('no snapshots here')),
       readSnapshot: () => {
         throw new Error('no snapshots here')
@@ -137,5 +144,21 @@ t.test('an event that changes no time makes no timer', async (t) => {
     host.dispatch({ type: 'unreachable', nowMs: 1_700_000_002_000, member: 'b' })
   }
   t.equal(timersMade(), before)
+  host.close()
+})
+
+t.test('commands that come together are saved as one, and each is answered', async (t) => {
+  const { host, saved } = await openStage()
+  saved.length = 0
+  const names = Array.from({ length: 32 }, (_, at) => `c${at}`)
+  const answers = await Promise.all(names.map((name) => host.submit(makeConfig(name))))
+  t.same(
+    saved.map(({ entries }) => entries?.length),
+    [32],
+  )
+  t.same(
+    answers.map(({ id }) => host.view.get('config', id)?.spec.name),
+    names,
+  )
   host.close()
 })

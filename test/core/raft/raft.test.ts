@@ -43,7 +43,7 @@ t.test('the only voter elects itself at its first tick and commits what is durab
     done.committed.map((entry) => entry.type),
     ['noop', 'normal'],
   )
-  t.same(done.reads, [{ context: 7, index: 2 }])
+  t.same(done.reads, [{ context: 7, index: 3 }])
 })
 
 t.test('a leader that is alone is not woken for heartbeats, until it has a follower', async (t) => {

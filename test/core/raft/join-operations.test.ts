@@ -1,0 +1,50 @@
+// Which storage operations become one.
+
+import t from 'tap'
+import { joinOperations } from '../../../core/raft/join-operations.ts'
+import type { StorageOperation } from '../../../core/raft/types.ts'
+
+/** Entries of 10 bytes each. */
+function append(id: number, ...indexes: readonly number[]): StorageOperation {
+  const entry = { type: 'normal', term: 1, sizeBytes: 10, data: 'x' } as const
+  return { id, commit: id - 1, entries: indexes.map((index) => ({ ...entry, index })) }
+}
+
+const table: readonly {
+  readonly name: string
+  readonly given: readonly StorageOperation[]
+  /** Absent: as given. */
+  readonly want?: readonly StorageOperation[]
+}[] = [
+  {
+    name: 'appends in a row are one, with id and commit index of the last',
+    given: [append(1, 5), append(2, 6, 7), append(3, 8)],
+    want: [append(3, 5, 6, 7, 8)],
+  },
+  {
+    name: 'one that replaces entries begins anew',
+    given: [append(1, 5, 6), append(2, 6), append(3, 7)],
+    want: [append(1, 5, 6), append(3, 6, 7)],
+  },
+  {
+    name: 'none grows beyond the bound',
+    given: [append(1, 1, 2, 3), append(2, 4, 5), append(3, 6), append(4, 7, 8, 9, 10, 11)],
+    want: [append(1, 1, 2, 3), append(3, 4, 5, 6), append(4, 7, 8, 9, 10, 11)],
+  },
+  ...['hardState', 'chunk', 'install', 'compactTo'].map((field) => ({
+    name: `one with ${field} stays by itself, and parts those around it`,
+    given: [append(1, 5), { ...append(2, 6), [field]: 0 }, append(3, 7)],
+  })),
+  {
+    name: 'nothing passes one without entries',
+    given: [append(1, 5), { id: 2, commit: 1, compactTo: 3 }, append(3, 6)],
+  },
+]
+
+for (const { name, given, want } of table) {
+  t.test(name, async (t) => {
+    const before = structuredClone(given)
+    t.strictSame(joinOperations(given, 40), want ?? before)
+    t.strictSame(given, before, 'what was given stays as it is')
+  })
+}
