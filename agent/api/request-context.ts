@@ -114,10 +114,11 @@ export function readBody(
   return new Promise((resolve, reject) => {
     const chunks: Buffer[] = []
     let sizeBytes = 0
-    const timer = setTimeout(
-      () => fail('bad-request', `the request body did not arrive within ${bodyTimeoutMs} ms`),
-      bodyTimeoutMs,
-    )
+    const late = (): void =>
+      fail('bad-request', `the request body did not arrive within ${bodyTimeoutMs} ms`)
+    // Node hands over a short body before it says that the request is complete.
+    const isHere = request.readableLength === Number(request.headers['content-length'])
+    const timer = isHere ? undefined : setTimeout(late, bodyTimeoutMs)
     const stop = (): void => {
       clearTimeout(timer)
       request.off('data', take).off('end', finish).off('error', broken).off('close', broken)

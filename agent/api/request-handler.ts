@@ -8,7 +8,7 @@ import { AssertionError } from '../../core/base/assert.ts'
 import { CodedError, errorCodes } from '../../core/base/error.ts'
 import { apiVersionMin, isOlder } from '../base/api-version.ts'
 import { type RequestContext, sendJson } from './request-context.ts'
-import type { FoundRoute, Router } from './router.ts'
+import type { Router } from './router.ts'
 import { pathOf, splitVersion } from './version.ts'
 
 export interface HttpApi<Shared extends object> {
@@ -55,37 +55,51 @@ export async function answerRequest<Shared extends object>(
     if (found === undefined) return await api.answerUnrouted(request, response)
     if (socket === undefined && request.headers.expect !== undefined) response.writeContinue()
     api.setHeaders(response)
-    await found.route.handle(contextOf(api.shared, { ...exchange, found, version, url: rest }))
+    const call = new Call(exchange, { params: found.params, version, url: rest })
+    await found.route.handle(Object.assign(call, api.shared))
   } catch (error) {
     if (error instanceof AssertionError) throw error
     await sendError(api, { ...exchange, asked }, error)
   }
 }
 
-function contextOf<Shared extends object>(
-  shared: Shared,
-  call: HttpExchange & {
-    readonly found: FoundRoute<Shared>
-    readonly version: string
-    readonly url: string
-  },
-): RequestContext & Shared {
-  const { request, response, socket, found, version, url } = call
-  let signal: AbortSignal | undefined
-  let query: URLSearchParams | undefined
-  return {
-    ...shared,
-    ...{ request, response, version, params: found.params },
-    ...(socket === undefined ? {} : { upgraded: socket }),
-    // Most calls are answered before anybody asks.
-    get query() {
-      query ??= new URLSearchParams(url.slice(pathOf(url).length))
-      return query
-    },
-    get signal() {
-      signal ??= signalOf(call)
-      return signal
-    },
+/**
+ * A class, because V8 keeps the getters of an object literal among its old objects: they would hold each request
+ * with all its buffers until the next full collection.
+ */
+class Call implements RequestContext {
+  readonly request: IncomingMessage
+  readonly response: ServerResponse
+  readonly params: readonly string[]
+  readonly version: string
+  readonly upgraded?: Duplex
+  readonly #exchange: HttpExchange
+  readonly #url: string
+  #query: URLSearchParams | undefined
+  #signal: AbortSignal | undefined
+
+  constructor(
+    exchange: HttpExchange,
+    asked: Pick<RequestContext, 'params' | 'version'> & { readonly url: string },
+  ) {
+    this.request = exchange.request
+    this.response = exchange.response
+    this.params = asked.params
+    this.version = asked.version
+    if (exchange.socket !== undefined) this.upgraded = exchange.socket
+    this.#exchange = exchange
+    this.#url = asked.url
+  }
+
+  // Most calls are answered before anybody asks for these.
+  get query(): URLSearchParams {
+    this.#query ??= new URLSearchParams(this.#url.slice(pathOf(this.#url).length))
+    return this.#query
+  }
+
+  get signal(): AbortSignal {
+    this.#signal ??= signalOf(this.#exchange)
+    return this.#signal
   }
 }
 

@@ -23,12 +23,20 @@ export const commandVersionMax = '1.50'
 
 /** Negative, 0 or positive, as `a` is older than, the same as or newer than `b`: "1.9" is older than "1.41". */
 export function compareVersions(a: string, b: string): number {
-  const [left, right] = [a.split('.').map(Number), b.split('.').map(Number)]
-  for (let at = 0; at < Math.max(left.length, right.length); at++) {
-    const difference = (left[at] ?? 0) - (right[at] ?? 0)
+  // Read in place: each request compares several times.
+  for (let left = 0, right = 0; left < a.length || right < b.length; ) {
+    const [leftEnd, rightEnd] = [endOfPart(a, left), endOfPart(b, right)]
+    const difference = Number(a.slice(left, leftEnd)) - Number(b.slice(right, rightEnd))
     if (difference !== 0) return difference
+    left = leftEnd + 1
+    right = rightEnd + 1
   }
   return 0
+}
+
+function endOfPart(version: string, from: number): number {
+  const dot = version.indexOf('.', from)
+  return dot < 0 ? version.length : dot
 }
 
 /** True if the version is older than the other. */

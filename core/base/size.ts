@@ -17,6 +17,7 @@ export function estimateSize(value: unknown): number {
   if (value instanceof Uint8Array) return value.length + 5
   if (Array.isArray(value)) return value.reduce((sum: number, item) => sum + estimateSize(item), 3)
   let sum = 3
-  for (const [key, item] of Object.entries(value)) sum += key.length + 1 + estimateSize(item)
+  const record = value as Readonly<Record<string, unknown>>
+  for (const key in record) sum += key.length + 1 + estimateSize(record[key])
   return sum
 }

@@ -1,6 +1,6 @@
 // The draft that a store makes: a layer of its own over the layers below, which stay as they are.
 
-import type { ClusterObject } from '../object/object.ts'
+import type { ClusterObject, ObjectKind } from '../object/object.ts'
 import { levelOfKind, objectKinds } from '../object/object.ts'
 import type { Change } from './change.ts'
 import type { Draft, Unstamped } from './draft.ts'
@@ -15,9 +15,8 @@ export function draftOver(
   const { index, nowMs, zoneOffset } = options
   const layer = new Layer()
   const view = viewOf([layer, ...below])
-  const under = viewOf(below)
-  const draft: Draft = {
-    ...view,
+  // Added to the view, which is the draft's own: there is a draft for each command, and a copy costs.
+  const draft: Draft = Object.assign(view, {
     index,
     nowMs,
     zoneOffset,
@@ -29,20 +28,24 @@ export function draftOver(
       layer.put(stamped, index, before)
       return stamped
     },
-    remove: (kind, id) => {
-      const before = under.get(kind, id)
+    remove: (kind: ObjectKind, id: string) => {
+      const before = below.map((each) => each.mark(kind, id)).find(Boolean)?.object
       if (before === undefined) layer.forget(kind, id)
       else layer.remove(kind, id, index, before)
     },
-    changes: () =>
-      objectKinds.flatMap((kind) =>
-        [...layer.marks(kind)].map(
-          ([id, mark]): Change =>
-            mark.object === undefined
-              ? { type: 'remove', kind, id }
-              : { type: 'put', object: mark.object },
-        ),
-      ),
-  }
+    changes: () => changesOf(layer),
+  })
   return draft
+}
+
+function changesOf(layer: Layer): readonly Change[] {
+  const changes: Change[] = []
+  for (const kind of objectKinds) {
+    const marks = layer.marks(kind)
+    if (marks.size === 0) continue
+    for (const [id, { object }] of marks) {
+      changes.push(object === undefined ? { type: 'remove', kind, id } : { type: 'put', object })
+    }
+  }
+  return changes
 }
