@@ -4,15 +4,16 @@
 // with a tenth of them. The managers are the built agent on engines of their own and take no tasks; the workers are a
 // crowd in two processes, real but for their containers, on the same cores.
 //
-//   workers.bench.ts [PART...]    of join (always done), rest, place, kill, curve; all without any
+//   workers.bench.ts [PART...]    of join (always done), rest, place, kill, floor, curve; all without any
 //
-// WORKERS chooses another number, ROUNDS (3) how often the leader is killed, REST (10) for how many seconds it is
+// WORKERS chooses another number, ROUNDS (3) how often the leader is killed, REST (15) for how many seconds it is
 // watched at rest.
 
 import { type ChildProcess, spawn } from 'node:child_process'
 import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
+import { run } from '../../scripts/process.ts'
 import { startAgent } from '../support/agent.ts'
 import { startEngine } from '../support/engine.ts'
 import { type Host, type Lab, openLab } from '../support/lab.ts'
@@ -23,14 +24,15 @@ import { cpuMs, memoryOf } from './process-usage.ts'
 import { SwarmClient } from './swarm-client.ts'
 import type { CrowdOrder, CrowdState } from './worker-crowd.program.ts'
 
-const parts = process.argv.length > 2 ? process.argv.slice(2) : ['rest', 'place', 'kill', 'curve']
+const parts =
+  process.argv.length > 2 ? process.argv.slice(2) : ['rest', 'place', 'kill', 'floor', 'curve']
 const workersMost = Number(process.env['WORKERS'] || 1_000)
 const rounds = Number(process.env['ROUNDS'] || 3)
 const managers = 3
 const crowds = 2
 /** Each has as many tasks as there are workers. */
 const services = 5
-const restMs = Number(process.env['REST'] || 10) * 1_000
+const restMs = Number(process.env['REST'] || 15) * 1_000
 const sampleMs = 250
 /** Workers that join the full cluster, each when all have been told of the one before. */
 const lateJoins = 3
@@ -334,8 +336,29 @@ async function measure(workers: number, kills: number): Promise<readonly Figure[
   }
 }
 
+/** The joins in a bare loop, in as many processes as the crowd has: seconds until the last is done. */
+async function measureFloor(work: readonly string[]): Promise<number> {
+  const program = join(import.meta.dirname, 'join-floor.program.ts')
+  const args = [program, String(Math.ceil(workersMost / crowds)), String(crowds), ...work]
+  const runOne = async (): Promise<number> => {
+    const { code, stdout, stderr } = await run(process.execPath, args, { timeoutMs: 60_000 })
+    if (code !== 0) throw new Error(stderr)
+    return Number(stdout) / 1000
+  }
+  return Math.max(...(await Promise.all(Array.from({ length: crowds }, runOne))))
+}
+
 const many = await measure(workersMost, rounds)
 printFigures(`${workersMost} workers, three managers`, many)
+if (parts.includes('floor')) {
+  const value = many[0]?.value ?? Number.NaN
+  const floors: Figure[] = []
+  for (const work of [['crypto'], ['crypto', 'sockets', 'syncs']]) {
+    const beside = { name: work.join(', '), value: await measureFloor(work) }
+    floors.push({ what: 'all join', value, unit: 's', beside })
+  }
+  printFigures(`${workersMost} joins beside a bare loop`, floors)
+}
 if (parts.includes('curve')) {
   const workersFew = Math.ceil(workersMost / 10)
   const few = await measure(workersFew, 1)
