@@ -9,14 +9,21 @@ import type { TlsInfo } from '../../core/spec/node-json.ts'
 import type { View } from '../../core/store/view.ts'
 import type { ControlApi } from './backend.ts'
 
+/** Its certificate is signed once, not for each node of a list. */
+const tlsOfKeys = new WeakMap<Cluster['key'], TlsInfo>()
+
 /** The cluster's own. */
 export function clusterTls(backend: Pick<ControlApi, 'trustRoot'>, cluster: Cluster): TlsInfo {
+  const known = tlsOfKeys.get(cluster.key)
+  if (known !== undefined) return known
   const { certificate, subject, publicKey } = backend.trustRoot(cluster)
-  return {
+  const tls = {
     trustRoot: certificate,
     issuerSubject: encodeBase64(subject),
     issuerPublicKey: encodeBase64(publicKey),
   }
+  tlsOfKeys.set(cluster.key, tls)
+  return tls
 }
 
 /** A node's: the cluster's, or that of the key before, whose certificate nobody can make any more. */
