@@ -9,16 +9,24 @@ import type { Applied } from '../store/change.ts'
 import type { View } from '../store/view.ts'
 import { fileChanges, fileContents, neededFiles } from './files.ts'
 import { tasksOfLogins, withLogin } from './logins.ts'
-import { completeMesh, meshChanges, noMeshChange } from './mesh.ts'
+import { completeMesh, type MeshChange, meshChanges, noMeshChange } from './mesh.ts'
 import { noOverlayChange, type OverlayChange } from './overlay.ts'
 import type { Assignments } from './protocol.ts'
 import type { SiteChange } from './sites.ts'
 
-/** Everything that a node must have, with its parts of the overlay table and of the host feed. */
+/** Everything that a node must have, with its parts of the overlay table and of the host feed, and the mesh. */
 export function completeAssignments(
   view: View,
   node: NodeId,
-  { overlay, sites }: { readonly overlay: OverlayChange; readonly sites: SiteChange | undefined },
+  {
+    overlay,
+    sites,
+    mesh = completeMesh(view),
+  }: {
+    readonly overlay: OverlayChange
+    readonly sites: SiteChange | undefined
+    readonly mesh?: MeshChange
+  },
 ): Assignments {
   const tasks = view
     .tasksOfNode(node)
@@ -26,7 +34,7 @@ export function completeAssignments(
     .map((task) => withLogin(view, task))
   const files = fileContents(view, neededFiles(tasks))
   const common = { isComplete: true, tasks, removed: [], files, removedFiles: [] }
-  return { ...common, overlay, mesh: completeMesh(view), ...(sites && { sites }) }
+  return { ...common, overlay, mesh, ...(sites && { sites }) }
 }
 
 /**

@@ -66,7 +66,7 @@ export class HostFeed {
   }
 
   /** The differences that these changes, which the view holds already, make to these nodes. */
-  take(applied: readonly Applied[], nodes: Iterable<NodeId>): ReadonlyMap<NodeId, SiteChange> {
+  take(applied: readonly Applied[], nodes: ReadonlySet<NodeId>): ReadonlyMap<NodeId, SiteChange> {
     const [before, thumbprintBefore] = [this.#sites, this.#thumbprint]
     this.#refresh(applied)
     if (before.size + this.#sites.size === 0) return noChanges
@@ -75,7 +75,8 @@ export class HostFeed {
     const nodesBefore = firstStates(applied)
     if (changed.length + nodesBefore.size === 0 && !isNewAccount) return noChanges
     const changes = new Map<NodeId, SiteChange>()
-    for (const id of nodes) {
+    const isOfAll = changed.length > 0 || isNewAccount
+    for (const id of isOfAll ? nodes : [...nodesBefore.keys()].filter((id) => nodes.has(id))) {
       const node = this.#view.get('node', id)
       const nodeBefore = nodesBefore.has(id) ? nodesBefore.get(id) : node
       const names = nodeBefore === node ? changed : new Set([...changed, ...this.#sites.keys()])

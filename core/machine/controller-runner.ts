@@ -8,6 +8,7 @@ import { estimateSize } from '../base/size.ts'
 import { runControllers } from '../control/pipeline.ts'
 import { isEnded } from '../object/task.ts'
 import type { Change } from '../store/change.ts'
+import type { View } from '../store/view.ts'
 import type { CertificateRunner } from './certificate-runner.ts'
 import { dirtyServices } from './dirty.ts'
 import type { ManagerContext } from './manager-context.ts'
@@ -69,8 +70,11 @@ export class ControllerRunner {
     { nowMs, isReport }: { readonly nowMs: number; readonly isReport: boolean },
   ): void {
     this.#options.certificates.follow(changes)
-    const mayWait = isReport && !changes.some(isOfEnded)
-    for (const id of dirtyServices(this.#context.store.newest, changes)) {
+    const { newest } = this.#context.store
+    const mayWait = isReport
+      ? !changes.some(isOfEnded)
+      : changes.every((change) => isOfJoining(newest, change))
+    for (const id of dirtyServices(newest, changes)) {
       this.#wake(id, nowMs + (mayWait ? this.#paceMs(id) : 0))
     }
   }
@@ -128,7 +132,7 @@ export class ControllerRunner {
     this.#wakes.set(service, Math.min(atMs, this.#wakes.get(service) ?? Infinity))
   }
 
-  /** A service of thousands is not looked at for each step that each of its tasks makes. */
+  /** A service of thousands is not looked at for each step that each of its tasks makes, or each node that joins. */
   #paceMs(id: ServiceId): number {
     return Math.min(paceMsMax, Math.floor((this.#sizes.get(id) ?? 0) / paceTasksPerMs))
   }
@@ -153,6 +157,12 @@ function inParts(changes: readonly Change[]): readonly (readonly Change[])[] {
     } else last?.push(change)
   }
   return parts
+}
+
+/** A node's join, or its first session: nothing runs there that could have to move. */
+function isOfJoining(view: View, change: Change): boolean {
+  if (change.type !== 'put' || change.object.kind !== 'node') return false
+  return view.get('node', change.object.id)?.description === undefined
 }
 
 function isOfEnded(change: Change): boolean {

@@ -10,6 +10,7 @@ import { assignmentChanges, completeAssignments } from '../dispatch/assignments.
 import { assignmentsWhenLocked, changesOffline } from '../dispatch/files.ts'
 import { HostFeed } from '../dispatch/hosts.ts'
 import { Liveness } from '../dispatch/liveness.ts'
+import { completeMesh, type MeshChange } from '../dispatch/mesh.ts'
 import { noOverlayChange } from '../dispatch/overlay.ts'
 import { OverlayTable } from '../dispatch/overlay-table.ts'
 import type { Assignments } from '../dispatch/protocol.ts'
@@ -42,6 +43,8 @@ export class Sessions {
   #overlay: OverlayTable | undefined
   /** The same of host names. */
   #hosts: HostFeed | undefined
+  /** All published ports as of an entry: the same for all who open their sessions with a new leader. */
+  #mesh: { readonly index: number; readonly whole: MeshChange } | undefined
   readonly #liveness: Liveness
   readonly #retiredKeys = new RetiredKeys()
   /** What nodes have, until the cluster keeps where volumes are: they do not say it again. */
@@ -85,6 +88,7 @@ export class Sessions {
     this.#heldVolumes.clear()
     this.#overlay = undefined
     this.#hosts = undefined
+    this.#mesh = undefined
     this.#judgeAtMs = Infinity
   }
 
@@ -205,8 +209,10 @@ export class Sessions {
 
   #assignAll(nodeId: NodeId): void {
     const overlay = this.#overlay?.open(nodeId) ?? noOverlayChange
-    const parts = { overlay, sites: this.#hosts?.complete(nodeId) }
-    this.#assign(nodeId, completeAssignments(this.#context.store.committed, nodeId, parts))
+    const { committed, appliedIndex: index } = this.#context.store
+    if (this.#mesh?.index !== index) this.#mesh = { index, whole: completeMesh(committed) }
+    const parts = { overlay, sites: this.#hosts?.complete(nodeId), mesh: this.#mesh.whole }
+    this.#assign(nodeId, completeAssignments(committed, nodeId, parts))
   }
 
   #assign(nodeId: NodeId, changes: Assignments): void {

@@ -9,6 +9,7 @@ import { applyOverlay, emptyOverlay, type OverlayState } from '../../../core/dis
 import { OverlayTable } from '../../../core/dispatch/overlay-table.ts'
 import type { Attachment } from '../../../core/object/attachment.ts'
 import type { Node } from '../../../core/object/node.ts'
+import type { Service } from '../../../core/object/service.ts'
 import type { Change } from '../../../core/store/change.ts'
 import { Store } from '../../../core/store/store.ts'
 import { SmallCluster } from './small-cluster.ts'
@@ -31,6 +32,49 @@ t.test('a join and its session make the leader walk no list of nodes', async (t)
   cluster.advance(100)
   t.equal(cluster.view.get('node', 'second')?.status.state, 'ready')
   t.equal(visits, 0)
+})
+
+t.test(
+  'a service on all of many nodes is looked at once for those that join together',
+  async (t) => {
+    const cluster = new SmallCluster()
+    for (let at = 0; at < 100; at++) cluster.startWorker(`old${at}`)
+    const task = { container: { image: 'good' }, networks: [], forceUpdate: 0 }
+    const spec = { name: 'all', labels: {}, mode: { type: 'global' }, task } as const
+    cluster.submit({ type: 'service.create', spec })
+    cluster.advance(2_000)
+    for (let at = 0; at < 5; at++) {
+      cluster.startWorker(`new${at}`)
+      cluster.advance(1)
+    }
+    cluster.advance(10)
+    const made = cluster.view.all('task').filter(({ nodeId }) => nodeId?.startsWith('new'))
+    t.equal(made.length, 5)
+    t.equal(new Set(made.map(({ createdAtMs }) => createdAtMs)).size, 1)
+  },
+)
+
+t.test('all who come to a new leader are sent one reading of the published ports', async (t) => {
+  const cluster = new SmallCluster()
+  const task = { container: { image: 'good' }, networks: [], forceUpdate: 0 }
+  const spec = { name: 'web', labels: {}, mode: { type: 'replicated', replicas: 0 }, task } as const
+  const { id } = cluster.submit({ type: 'service.create', spec })
+  const service = cluster.view.get('service', id) as Service
+  const { endpoint } = service
+  let reads = 0
+  const get = (): unknown => {
+    reads++
+    return endpoint
+  }
+  Object.defineProperty(service, 'endpoint', { get })
+  const readsWith = (count: number): number => {
+    for (let at = 0; at < count; at++) cluster.startWorker(`w${at}`)
+    cluster.advance(100)
+    reads = 0
+    cluster.changeLeader()
+    return reads
+  }
+  t.equal(readsWith(2), readsWith(20))
 })
 
 t.test('a new session has no other grace computed than its own', async (t) => {
