@@ -63,6 +63,12 @@ interface Session {
   heldVolumes?: NodeVolumes
 }
 
+/** A lease counts the time that the machine sleeps, a round trip does not. */
+interface SentAt {
+  readonly bootMs: number
+  readonly steadyMs: number
+}
+
 const openTimeoutMs = 4_000
 /** It is doubled so often: a manager that a thousand nodes ask at once answers, but late. */
 const openDoublingsMax = 2
@@ -81,11 +87,11 @@ const gapHeartbeats = 10
 
 export class SessionClient implements LocalWorker {
   readonly #options: SessionClientOptions
-  readonly #closing = new AbortController()
+  #isClosed = false
   #session: Session | undefined
   #isOpen = false
   /** Ends the present wait. */
-  #interrupt = new AbortController()
+  #endWait = (): void => {}
   #failures = 0
   /** When the last heartbeat left that was answered (Clock.bootMs). */
   #answeredAtMs: number
@@ -192,7 +198,7 @@ export class SessionClient implements LocalWorker {
     const gateway = this.#session?.gateway ?? this.#chooseGateway()
     // Who has said good-bye does not open again.
     this.#session = undefined
-    this.#closing.abort()
+    this.close()
     if (gateway === undefined) throw new CodedError('unavailable', 'no manager is known')
     const { ownId, peers } = this.#options
     const router = this.#ownRouter(gateway)
@@ -201,11 +207,12 @@ export class SessionClient implements LocalWorker {
   }
 
   close(): void {
-    this.#closing.abort()
+    this.#isClosed = true
+    this.#endWait()
   }
 
   async #run(): Promise<void> {
-    while (!this.#closing.signal.aborted) await this.#runSession()
+    while (!this.#isClosed) await this.#runSession()
   }
 
   /** Chooses a manager, and holds a session with it as long as it is good. */
@@ -224,7 +231,7 @@ export class SessionClient implements LocalWorker {
       this.#opened(session, welcome)
       await this.#hold(session, welcome.heartbeatMs)
     } catch (error) {
-      if (this.#closing.signal.aborted) return
+      if (this.#isClosed) return
       if (!(error instanceof CodedError)) throw error
       // It was given up meanwhile: what became of it says nothing of the next one.
       if (this.#session !== session) return
@@ -258,15 +265,16 @@ export class SessionClient implements LocalWorker {
     const id = Buffer.from(clock.randomBytes(8)).toString('hex')
     const heldReports = new Map<TaskId, TaskReport>()
     this.#session = { id, gateway, seq: 0, heldReports }
-    let sentAtMs = clock.bootMs()
+    let sent: SentAt | undefined
     // Made when the connection stands, not when it is dialed: a task that ended meanwhile and was
     // restarted here would else be taken for one that has ended, and be replaced.
     const welcome = await this.#requestOpen(gateway, () => {
-      sentAtMs = clock.bootMs()
+      sent = this.#now()
       heldReports.clear()
       return { session: id, sentAtMs: clock.nowMs(), ...(openRequest() ?? early) }
     })
-    if (this.#session?.id === id) this.#answered(sentAtMs, welcome, welcome.heartbeatMs)
+    if (this.#session?.id === id && sent !== undefined)
+      this.#answered(sent, welcome, welcome.heartbeatMs)
     return welcome
   }
 
@@ -326,9 +334,9 @@ export class SessionClient implements LocalWorker {
     let failure: unknown
     let complete = { seq: 0, atMs: clock.steadyMs() }
     const sendHeartbeat = async (): Promise<void> => {
-      const sentAtMs = clock.bootMs()
+      const sent = this.#now()
       const pulse = await this.#heartbeat(session, heartbeatMs)
-      this.#answered(sentAtMs, pulse, heartbeatMs)
+      this.#answered(sent, pulse, heartbeatMs)
       if (session.seq >= pulse.seq || session.seq > complete.seq || peers.isReceiving()) {
         complete = { seq: session.seq, atMs: clock.steadyMs() }
       } else if (clock.steadyMs() - complete.atMs > gapHeartbeats * heartbeatMs) {
@@ -354,34 +362,44 @@ export class SessionClient implements LocalWorker {
     const silenceMs = Math.max(silenceMsMin, heartbeatMs, silenceRoundTrips * this.#roundTripMs)
     const router = this.#ownRouter(gateway)
     if (router !== undefined) return router.heartbeat(ownId, id)
-    const done = new AbortController()
-    const { signal } = done
     const timeoutMs = Math.max(heartbeatTimeoutMs, silenceMs)
-    const answer = peers.request(gateway, 'session.beat', { session: id }, { timeoutMs, signal })
+    const { promise, resolve, reject } = Promise.withResolvers<unknown>()
+    peers.request(gateway, 'session.beat', { session: id }, { timeoutMs }).then(resolve, reject)
+    const stop = this.#watchSilence(gateway, silenceMs, reject)
     try {
-      return readHeartbeatReply(
-        await Promise.race([answer, this.#silence(gateway, silenceMs, signal)]),
-      )
+      return readHeartbeatReply(await promise)
     } finally {
-      done.abort()
+      stop()
     }
   }
 
-  /** Rejects when nothing at all has come from the manager for that long. */
-  async #silence(gateway: NodeId, ms: number, signal: AbortSignal): Promise<never> {
+  /** Calls back when nothing at all has come from the manager for that long; returns how to stop. */
+  #watchSilence(gateway: NodeId, ms: number, onSilence: (error: CodedError) => void): () => void {
     const { peers, clock } = this.#options
-    for (let before = -1, now = peers.heard(gateway); now !== before; now = peers.heard(gateway)) {
-      before = now
-      await clock.sleep(ms, signal)
+    let heard = peers.heard(gateway)
+    const look = (): void => {
+      const before = heard
+      heard = peers.heard(gateway)
+      if (heard !== before) cancel = clock.after(ms, look)
+      else {
+        const text = `no message from manager ${gateway} within ${ms / 1_000} s`
+        onSilence(new CodedError('timeout', text))
+      }
     }
-    throw new CodedError('timeout', `no message from manager ${gateway} within ${ms / 1_000} s`)
+    let cancel = clock.after(ms, look)
+    return () => cancel()
   }
 
-  #answered(sentAtMs: number, answer: HeartbeatReply | SessionWelcome, heartbeatMs: number): void {
+  #now(): SentAt {
+    const { clock } = this.#options
+    return { bootMs: clock.bootMs(), steadyMs: clock.steadyMs() }
+  }
+
+  #answered(sent: SentAt, answer: HeartbeatReply | SessionWelcome, heartbeatMs: number): void {
     const { clock, onLease } = this.#options
-    this.#answeredAtMs = Math.max(this.#answeredAtMs, sentAtMs)
-    this.#roundTripMs += (clock.bootMs() - sentAtMs - this.#roundTripMs) / 4
-    if (answer.isQuorate) onLease(sentAtMs, heartbeatMs)
+    this.#answeredAtMs = Math.max(this.#answeredAtMs, sent.bootMs)
+    this.#roundTripMs += (clock.steadyMs() - sent.steadyMs - this.#roundTripMs) / 4
+    if (answer.isQuorate) onLease(sent.bootMs, heartbeatMs)
   }
 
   #sendReports(
@@ -398,19 +416,15 @@ export class SessionClient implements LocalWorker {
   }
 
   /** True if the whole time has passed. */
-  async #wait(ms: number): Promise<boolean> {
-    const signal = AbortSignal.any([this.#closing.signal, this.#interrupt.signal])
-    if (signal.aborted) return false
-    return this.#options.clock.sleep(ms, signal).then(
-      () => true,
-      () => false,
-    )
-  }
-
-  #endWait(): void {
-    const current = this.#interrupt
-    this.#interrupt = new AbortController()
-    current.abort()
+  #wait(ms: number): Promise<boolean> {
+    if (this.#isClosed) return Promise.resolve(false)
+    return new Promise((resolve) => {
+      const cancel = this.#options.clock.after(ms, () => resolve(true))
+      this.#endWait = () => {
+        cancel()
+        resolve(false)
+      }
+    })
   }
 }
 

@@ -11,6 +11,8 @@ import { type Address, dial, formatAddress } from './tcp.ts'
 
 /** Between the tries of several addresses. */
 const staggerMs = 300
+/** Without a reason of its own an abort makes an exception, with its stack. */
+const reasonUnread = 'done'
 
 export interface DialOptions {
   readonly timers: Timers
@@ -84,7 +86,7 @@ export async function dialFirst<T>(
     const answer = errors.find(({ code }) => code !== 'unavailable' && code !== 'timeout')
     throw answer ?? errors[0] ?? dialAborted()
   } finally {
-    done.abort()
+    done.abort(reasonUnread)
   }
 }
 

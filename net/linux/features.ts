@@ -161,9 +161,12 @@ function socketOperations(): readonly NftOperation[] {
   ]
 }
 
+let isAesThere: boolean | undefined
+
 /** Whether the processor itself speaks AES. x86-64 says "flags", arm64 "Features". */
 export function hasAes(): boolean {
-  return /^(flags|Features)\s*:.*\baes\b/m.test(readTextIfAny('/proc/cpuinfo'))
+  isAesThere ??= /^(flags|Features)\s*:.*\baes\b/m.test(readTextIfAny('/proc/cpuinfo'))
+  return isAesThere
 }
 
 function hasIp6(): boolean {
