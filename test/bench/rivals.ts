@@ -17,7 +17,10 @@ export function rivalsRoot(): Promise<string> {
 }
 
 /** "haproxy 3.0.11-1, caddy 2.6.2-12", as that host has them. */
-export async function versionsOf(host: Host, names: readonly string[]): Promise<string> {
+export async function versionsOf(
+  host: Pick<Host, 'run'>,
+  names: readonly string[],
+): Promise<string> {
   const { stdout } = await host.run(['dpkg-query', '--show', ...names])
   return stdout.trim().replaceAll('\t', ' ').replaceAll('\n', ', ')
 }
