@@ -54,6 +54,7 @@ const signatures = {
   accept4: { arguments: ['int32', 'pointer', 'pointer', 'int32'], return: 'int32' },
   dup: { arguments: ['int32'], return: 'int32' },
   fcntl: { arguments: ['int32', 'int32', 'uint64'], return: 'int32' },
+  timerfd_create: { arguments: ['int32', 'int32'], return: 'int32' },
   eventfd: { arguments: ['uint32', 'int32'], return: 'int32' },
   pipe2: { arguments: ['pointer', 'int32'], return: 'int32' },
   lgetxattr: { arguments: ['pointer', 'pointer', 'pointer', 'uint64'], return: 'int64' },
@@ -119,6 +120,7 @@ const fastSignatures = {
     arguments: ['int32', 'pointer', 'int32', 'pointer', 'int32', 'int32'],
     return: 'int32',
   },
+  timerfd_settime: { arguments: ['int32', 'int32', 'pointer', 'pointer'], return: 'int32' },
   epoll_create1: { arguments: ['int32'], return: 'int32' },
   epoll_ctl: { arguments: ['int32', 'int32', 'int32', 'pointer'], return: 'int32' },
   epoll_wait: { arguments: ['int32', 'pointer', 'int32', 'int32'], return: 'int32' },
@@ -248,7 +250,7 @@ export function loadCode(code: Uint8Array): bigint {
  * know of these calls: what they resolve or put off to the next tick waits until Node's next own
  * event, so use setImmediate for that. Throws unavailable.
  */
-export function watchForGood(fd: number, onReadable: () => void): void {
+export function watchForGood(fd: number, onReadable: () => void): Watch {
   const { ffi } = open()
   const { functions, lib } = ffi.dlopen(null, loopSignatures)
   const handle = Buffer.from(new ArrayBuffer(pollHandleBytes))
@@ -259,10 +261,21 @@ export function watchForGood(fd: number, onReadable: () => void): void {
   kept.push(handle, callback, lib)
   const initial = functions.uv_poll_init(ffi.getCurrentEventLoop(), handle, fd)
   if (initial !== 0) throw systemError(`watch of descriptor ${fd}`, -initial)
-  functions.uv_poll_start(handle, UV_READABLE, callback)
+  const watch = {
+    start: () => void functions.uv_poll_start(handle, UV_READABLE, callback),
+    stop: () => void functions.uv_poll_stop(handle),
+  }
+  watch.start()
   functions.uv_unref(handle)
   // Node turns the loop once more at its end, when nothing of ours can be called: that would be a crash.
-  process.once('exit', () => functions.uv_poll_stop(handle))
+  process.once('exit', watch.stop)
+  return watch
+}
+
+/** Stopped, a descriptor wakes nobody. It begins started. */
+export interface Watch {
+  readonly start: () => void
+  readonly stop: () => void
 }
 
 /** Where the bytes lie, for structures that point to them. Keep the bytes for as long. */

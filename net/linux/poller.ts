@@ -4,16 +4,22 @@
 //   libuv's loop --readable--> one epoll --which?--> onReady of each descriptor
 //
 // One turn of the loop serves a bounded number of events, so that timers and Node's own sockets get
-// their turns however much is going on here.
+// their turns however much is going on here. While many are busy a timer wakes us in their place, a moment
+// after the last turn (moderation.ts); Node's own sockets and timers are served meanwhile.
 
+import { hasCode } from '../../core/base/error.ts'
 import { steadyMs } from './clock.ts'
 import { Epoll } from './epoll.ts'
-import { hasErrno, watchForGood } from './ffi.ts'
+import { hasErrno, type Watch, watchForGood } from './ffi.ts'
+import { Moderation } from './moderation.ts'
+import { TimerFd } from './timerfd.ts'
 
 /** Something that waits for its descriptor. Events are hints: it may have been served already. */
 export interface PolledDescriptor {
   readonly onReady: (fd: number, events: number) => void
 }
+
+type Moderator = Pick<Moderation, 'note' | 'pauseAfterTurn'>
 
 /** Looks at the epoll in one turn, and how long the turn may last to begin another one. */
 const looksPerTurn = 4
@@ -31,19 +37,16 @@ export class Poller {
   #isServing = false
   /** Somebody came in this turn, and may have brought something. */
   #hasNewcomer = false
+  readonly #moderation: Moderator
+  readonly #watch: Watch
+  /** Made for the first pause. */
+  #timer: TimerFd | undefined
+  #isPaused = false
 
-  /** Lives as long as the thread. Throws unavailable. */
-  constructor() {
-    watchForGood(this.#epoll.fd, () => {
-      try {
-        this.#turn()
-      } catch (error) {
-        // An error must not run through libuv's own frames.
-        setImmediate(() => {
-          throw error
-        })
-      }
-    })
+  /** Lives as long as the thread. Throws unavailable. Another moderation only in tests. */
+  constructor(moderation: Moderator = new Moderation()) {
+    this.#moderation = moderation
+    this.#watch = watchForGood(this.#epoll.fd, this.#onWake)
   }
 
   /** False, and nothing has changed, where the kernel can watch no more (its memory, or a limit). */
@@ -101,19 +104,56 @@ export class Poller {
     for (const act of acts) act()
   }
 
-  #turn(): void {
+  readonly #onWake = (): void => {
+    try {
+      this.#pause(this.#turn())
+    } catch (error) {
+      // An error must not run through libuv's own frames.
+      setImmediate(() => {
+        throw error
+      })
+    }
+  }
+
+  /** Returns how long to pause after it: not at all where nothing has come, or more is waiting. */
+  #turn(): number {
     const beganMs = steadyMs()
     for (let look = 0; look < looksPerTurn; look++) {
       this.#hasNewcomer = false
       const count = this.#epoll.wait(0)
+      if (count === 0 && look === 0) break
       this.#isServing = true
       for (let index = 0; index < count; index++) {
         const fd = this.#epoll.fdAt(index)
+        this.#moderation.note(fd)
         this.#waiting[fd]?.onReady(fd, this.#epoll.eventsAt(index))
       }
       this.#endServing()
-      if (count < busyCount && !this.#hasNewcomer) return
-      if (steadyMs() - beganMs > turnMsMax) return
+      if (count < busyCount && !this.#hasNewcomer) return this.#moderation.pauseAfterTurn(beganMs)
+      if (steadyMs() - beganMs > turnMsMax) break
+    }
+    return 0
+  }
+
+  /** For so long the timer wakes us in place of the descriptors; 0: these do. */
+  #pause(us: number): void {
+    if (us === 0 && !this.#isPaused) return
+    this.#timer ??= this.#openTimer()
+    if (this.#timer === undefined) return
+    this.#timer.set(us)
+    if (us === 0) this.#watch.start()
+    else if (!this.#isPaused) this.#watch.stop()
+    this.#isPaused = us > 0
+  }
+
+  #openTimer(): TimerFd | undefined {
+    try {
+      const timer = new TimerFd()
+      watchForGood(timer.fd, this.#onWake)
+      return timer
+    } catch (error) {
+      if (hasCode(error, 'unavailable')) return undefined
+      throw error
     }
   }
 }

@@ -169,7 +169,7 @@ export class SocketCalls {
 
   /** Into the buffer. 0: the other side has ended. */
   read(fd: number): Result {
-    return this.#call(this.#callees.read, fd, this.#buffer, bufferBytes)
+    return this.readTo(fd, this.#buffer, bufferBytes)
   }
 
   /** The same, and the bytes stay to be read. */
@@ -179,7 +179,8 @@ export class SocketCalls {
 
   /** The same into other memory, at an address as `Memory.locate` gives it. */
   readTo(fd: number, at: number, length: number): Result {
-    return this.#call(this.#callees.read, fd, at, length)
+    // Not read(2), which goes through the layer of files first.
+    return this.#call(this.#callees.recv, fd, at, length)
   }
 
   /** Sends from other memory, without a copy. */

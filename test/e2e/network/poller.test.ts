@@ -1,0 +1,45 @@
+// The poller with real descriptors, under a moderation that always asks for a pause.
+
+import { writeSync } from 'node:fs'
+import t from 'tap'
+import { EPOLLIN } from '../../../net/linux/epoll.ts'
+import { closeFd } from '../../../net/linux/ffi.ts'
+import { Poller } from '../../../net/linux/poller.ts'
+import { SocketCalls } from '../../../net/linux/socket-calls.ts'
+import { openSocketPair } from '../../../net/linux/spawn.ts'
+
+const pauseMs = 50
+
+t.test('what comes in a pause is served after it, and an empty pause is the last', async (t) => {
+  let turns = 0
+  const pauseAfterTurn = (): number => {
+    turns++
+    return pauseMs * 1_000
+  }
+  const poller = new Poller({ note: () => undefined, pauseAfterTurn })
+  const calls = new SocketCalls()
+  const pair = openSocketPair()
+  // The poller keeps no process alive, and promises wait for an event of Node's.
+  const alive = setInterval(() => undefined, 1)
+  t.teardown(() => {
+    clearInterval(alive)
+    for (const fd of Object.values(pair)) closeFd(fd)
+  })
+  let onServed = (_atMs: number): void => undefined
+  const onReady = (fd: number): void => {
+    calls.read(fd)
+    onServed(performance.now())
+  }
+  poller.add(pair.own, EPOLLIN, { onReady })
+  const serve = (): Promise<number> =>
+    new Promise((resolve) => {
+      onServed = resolve
+      writeSync(pair.other, 'x')
+    })
+  const [firstMs, secondMs] = [await serve(), await serve()]
+  t.ok(secondMs - firstMs >= pauseMs - 1, 'never earlier, however slow the machine is')
+  await new Promise((resolve) => setTimeout(resolve, 3 * pauseMs))
+  t.equal(turns, 2)
+  await serve()
+  t.equal(turns, 3, 'the descriptors wake it again')
+})
