@@ -39,7 +39,7 @@ export interface IngressConnectionsOptions {
   readonly peers: Pick<Peers, 'dialPorts' | 'request' | 'peer'>
   readonly trust: TrustPolicy
   /** It has the tasks of this node. */
-  readonly ingress: () => Pick<Ingress, 'carryStream'>
+  readonly ingress: () => Pick<Ingress, 'carryStream' | 'carryFlow'>
   readonly clock: Pick<Clock, 'after' | 'steadyMs'>
   readonly log: Log
 }
@@ -219,6 +219,7 @@ class TunnelPool {
       ...{ tools, fd: takeDescriptor(socket), rest, sendKey, receiveKey, isDialer },
       hasAes: this.#hasAes,
       onOpen: (from, id, to) => this.#options.ingress().carryStream(from, id, to),
+      onOpenFlow: (from, id, to) => this.#options.ingress().carryFlow(from, id, to),
       onClosed: (_tunnel, error) => onClosed(error),
     })
   }

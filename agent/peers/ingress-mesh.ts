@@ -1,7 +1,7 @@
 // Ingress mesh: the routing mesh of published ports, for clients that came in at one node and go to a task on
 // another. The node with the client opens a stream and names the task; the task's node connects to the
 // container, confirms with one byte, and then the stream is the connection. Datagrams travel in a stream as
-// well, each behind its length.
+// well, each behind its length. Both only where the two nodes have no tunnel (ingress-connections.ts).
 //
 //   stream, TCP   <- 0           the task has answered        then bytes both ways
 //   stream, UDP   length u16 BE | datagram ...                both ways
@@ -121,7 +121,7 @@ function readTarget(stream: MuxStream): MeshTarget {
 
 interface PipeOptions {
   readonly stopped: AbortController
-  readonly onMessage: (data: Buffer) => void
+  readonly onMessage: (data: Uint8Array) => void
   readonly onFailed: () => void
 }
 

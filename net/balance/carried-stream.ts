@@ -40,7 +40,7 @@ export function carryStream(stream: CarriedStream, backend: TaskBackend, port: C
     isWanted = false
   }
   // All that can come before our answer is that the client is gone.
-  tunnel.use(id, { onFrame: unwanted, onRoom: () => undefined, onLost: unwanted })
+  tunnel.use(id, { onFrame: unwanted, onLost: unwanted })
   const refuse = (): void => {
     backend.connecting -= 1
     noteFailure(backend, port.delivery.clock.nowMs())

@@ -5,11 +5,13 @@
 //
 // Each flow has a socket of its own towards the backend, connected, so that answers are told apart
 // by the kernel and it reports a port that nobody listens on. Between a client and a task of this
-// node they go by system calls alone where the system allows it (fast-datagrams.ts).
+// node they go by system calls alone where the system allows it (fast-datagrams.ts); so they do to a
+// task of another node, where a tunnel stands (tunnel-datagrams.ts).
 
 import { assert } from '../../core/base/assert.ts'
 import { CodedError, hasCode } from '../../core/base/error.ts'
 import { DatagramSocket } from '../linux/datagram-socket.ts'
+import { systemError } from '../linux/ffi.ts'
 import { openUdpSocket } from '../linux/socket.ts'
 import {
   BackendPool,
@@ -17,6 +19,7 @@ import {
   type LocalBackend,
   noteFailure,
   noteSuccess,
+  type RemoteBackend,
   type TaskBackend,
 } from './backend.ts'
 import { FastDatagrams } from './fast-datagrams.ts'
@@ -27,11 +30,12 @@ import { noteHidden, openTaskDescriptor } from './local-delivery.ts'
 import type { DatagramEvents, DatagramPipe } from './mesh.ts'
 import type { ClientAddress } from './mesh-target.ts'
 import type { PortOptions, PortState, ProtocolPort } from './published-port.ts'
+import { TunnelDatagrams } from './tunnel-datagrams.ts'
 
 const listenRetryMs = 1_000
 
 interface Client extends ClientAddress {
-  readonly answer: (data: Buffer) => void
+  readonly answer: (data: Uint8Array) => void
 }
 
 interface DatagramFlow extends ClientFlow {
@@ -40,7 +44,7 @@ interface DatagramFlow extends ClientFlow {
   readonly received: () => number
   /** Its datagrams may be sent in a turn of the poller. */
   readonly isFast: boolean
-  readonly send: (data: Buffer) => void
+  readonly send: (data: Uint8Array) => void
 }
 
 export class UdpPort implements ProtocolPort {
@@ -110,7 +114,7 @@ export class UdpPort implements ProtocolPort {
   }
 
   #listenFast(tools: RelayTools): FastDatagrams {
-    const { calls } = tools
+    const { calls, poller } = tools
     const socket = new FastDatagrams({
       tools,
       fd: openForBoth(this.#options.port, openUdpSocket),
@@ -120,8 +124,9 @@ export class UdpPort implements ProtocolPort {
         const flow = this.#flows.get(key)
         if (flow?.isFast === true) return this.#pass(key, flow, data)
         const name = calls.peerName()
-        const answer = (answer: Buffer): void => socket.sendTo(answer, name)
-        setImmediate(() => this.#receive(data, { address: host, port, answer }))
+        const answer = (answer: Uint8Array): void => socket.sendTo(answer, name)
+        const kept = Buffer.from(data)
+        poller.again(() => this.#receive(kept, { address: host, port, answer }))
       },
       // Of one client's datagram; the next is another's.
       onFailed: () => undefined,
@@ -133,7 +138,7 @@ export class UdpPort implements ProtocolPort {
     const socket: DatagramSocket = new DatagramSocket({
       fd: openForBoth(this.#options.port, openUdpSocket),
       onMessage: (data, from) => {
-        const answer = (answer: Buffer): void => socket.send(answer, from)
+        const answer = (answer: Uint8Array): void => socket.send(answer, from)
         this.#receive(data, { address: from.host, port: from.port, answer })
       },
       // A client that cannot be reached is no fault of the port.
@@ -148,7 +153,7 @@ export class UdpPort implements ProtocolPort {
     this.#options.log('error', 'ingress.failed', { port: this.#options.port, reason })
   }
 
-  #receive(data: Buffer, from: Client): void {
+  #receive(data: Uint8Array, from: Client): void {
     if (this.#closing.signal.aborted) return
     const key = `${from.address} ${from.port}`
     const flow = this.#flows.get(key) ?? this.#begin(key, from)
@@ -159,7 +164,7 @@ export class UdpPort implements ProtocolPort {
     this.#pass(key, flow, data)
   }
 
-  #pass(key: string, flow: DatagramFlow, data: Buffer): void {
+  #pass(key: string, flow: DatagramFlow, data: Uint8Array): void {
     this.#flows.delete(key)
     this.#flows.set(key, flow)
     flow.send(data)
@@ -189,7 +194,7 @@ export class UdpPort implements ProtocolPort {
   }
 
   #makeFlow(key: string, from: Client, backend: TaskBackend): DatagramFlow {
-    const { clock, mesh } = this.#options
+    const { clock } = this.#options
     let activeAtMs = clock.nowMs()
     let received = 0
     let isOpen = true
@@ -217,8 +222,8 @@ export class UdpPort implements ProtocolPort {
     const upstream =
       'address' in place
         ? this.#openTask(backend, { place, from: client, ...events })
-        : mesh.datagrams(place, { client, ...events })
-    const send = (data: Buffer): void => {
+        : this.#openRemote(place, client, events)
+    const send = (data: Uint8Array): void => {
       activeAtMs = clock.nowMs()
       received += 1
       backend.bytesIn += data.length
@@ -229,7 +234,7 @@ export class UdpPort implements ProtocolPort {
       activeAtMs: () => activeAtMs,
       isAwaited: () => false, // A datagram need not be answered.
       received: () => received,
-      isFast: upstream instanceof FastDatagrams,
+      isFast: upstream instanceof FastDatagrams || upstream instanceof TunnelDatagrams,
       send,
       end: destroy,
       destroy,
@@ -237,13 +242,24 @@ export class UdpPort implements ProtocolPort {
     return flow
   }
 
+  #openRemote(place: RemoteBackend, client: ClientAddress, events: DatagramEvents): DatagramPipe {
+    const { mesh } = this.#options
+    // What a tunnel brings comes in turns of the poller, and is passed on by system calls.
+    const tunnel = this.#tools === undefined ? undefined : mesh.lineTo?.(place.nodeId)
+    if (tunnel?.takesFlows !== true) return mesh.datagrams(place, { client, ...events })
+    const pipe = new TunnelDatagrams(tunnel, events)
+    pipe.open({ taskId: place.taskId, port: place.port, client })
+    return pipe
+  }
+
   /**
-   * Carries the datagrams of a client that another node has; `close` of the pipe ends it. Throws with
-   * the errno where the task cannot be reached.
+   * Carries the datagrams of a client that another node has; `close` of the pipe ends it. With `tools` all of it
+   * happens in turns of the poller. Throws with the errno where the task cannot be reached.
    */
   carry(
     backend: TaskBackend,
     events: DatagramEvents & { readonly from: ClientAddress },
+    tools?: RelayTools,
   ): DatagramPipe {
     const { clock } = this.#options
     const { place } = backend
@@ -261,7 +277,7 @@ export class UdpPort implements ProtocolPort {
       end()
       events.onFailed()
     }
-    const pipe = this.#openPipe(backend, {
+    const to: TaskPipe = {
       ...{ place, from: events.from },
       onMessage: (data) => {
         activeAtMs = clock.nowMs()
@@ -269,7 +285,8 @@ export class UdpPort implements ProtocolPort {
         events.onMessage(data)
       },
       onFailed: fail,
-    })
+    }
+    const pipe = tools ? this.#openFast(tools, backend, to) : this.#openPipe(backend, to)
     const flow: ClientFlow = {
       activeAtMs: () => activeAtMs,
       isAwaited: () => false,
@@ -291,8 +308,7 @@ export class UdpPort implements ProtocolPort {
   /** Throws with the errno. */
   #openTask(backend: TaskBackend, to: TaskPipe): DatagramPipe {
     try {
-      const fast = this.#tools && this.#openFast(this.#tools, backend, to)
-      if (fast !== undefined) return fast
+      if (this.#tools !== undefined) return this.#openFast(this.#tools, backend, to)
     } catch (error) {
       if (!hasCode(error, 'unavailable', 'internal')) throw error
     }
@@ -300,13 +316,14 @@ export class UdpPort implements ProtocolPort {
     return this.#openPipe(backend, to)
   }
 
-  #openFast(tools: RelayTools, backend: TaskBackend, to: TaskPipe): FastDatagrams | undefined {
+  #openFast(tools: RelayTools, backend: TaskBackend, to: TaskPipe): FastDatagrams {
     const { place, from, onMessage, onFailed } = to
     const opened = openTaskDescriptor(this.#options, { place, client: from.address })
     const { fd, target, hidden } = opened
-    if (tools.calls.connect(fd, { host: target, port: place.port }) < 0) {
+    const result = tools.calls.connect(fd, { host: target, port: place.port })
+    if (result < 0) {
       tools.calls.close(fd)
-      return undefined
+      throw systemError(`UDP to ${target} port ${place.port}`, -result)
     }
     const socket = new FastDatagrams({ tools, fd, onMessage, onFailed })
     noteHidden(backend, hidden)

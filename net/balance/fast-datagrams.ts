@@ -16,8 +16,8 @@ export interface FastDatagramPlan {
   readonly tools: RelayTools
   /** It is the socket's from now on. */
   readonly fd: number
-  /** `tools.calls.peer()` says who sent it, if that is asked first. */
-  readonly onMessage: (data: Buffer) => void
+  /** `tools.calls.peer()` says who sent it, if that is asked first. The bytes stand until the next system call. */
+  readonly onMessage: (data: Uint8Array) => void
   /** Nobody listens there, or it cannot be reached; called once. close() it then. */
   readonly onFailed: () => void
 }
@@ -57,8 +57,7 @@ export class FastDatagrams implements PolledDescriptor {
     for (let count = 0; count < messagesPerTurn && this.#isOpen; count++) {
       const length = tools.calls.receive(fd)
       if (length < 0) return this.#check(length)
-      // A copy: the buffer is needed for the next one, and somebody may keep this one.
-      onMessage(Buffer.from(tools.calls.bytes(length)))
+      onMessage(tools.calls.bytes(length))
     }
   }
 

@@ -28,6 +28,7 @@ import { createClientAddresses, hiddenReasons } from './client-address.ts'
 import { UdpPort } from './datagrams.ts'
 import { Descriptors } from './descriptors.ts'
 import { relayTools } from './fast-path.ts'
+import type { RelayTools } from './fast-relay.ts'
 import { type HostPort, Hosts, type HostsOptions } from './hosts.ts'
 import { orAnotherPort } from './listen.ts'
 import type { DatagramEvents, DatagramPipe, MeshDialer } from './mesh.ts'
@@ -42,6 +43,7 @@ import {
 } from './published-port.ts'
 import type { TaskConnector } from './task-connector.ts'
 import type { IngressTunnel } from './tunnel.ts'
+import { acceptFlow } from './tunnel-datagrams.ts'
 import { frame } from './tunnel-frame.ts'
 import type { Scheme } from './web-messages.ts'
 
@@ -78,6 +80,8 @@ export interface Ingress {
   readonly carryStream: (tunnel: IngressTunnel, id: number, to: MeshTarget) => void
   /** The same for datagrams; throws the same. Its `onFailed` comes when the task ends them. */
   readonly carryDatagrams: (to: MeshTarget, events: DatagramEvents) => DatagramPipe
+  /** The same for a flow of a tunnel to that node, which gets the outcome. */
+  readonly carryFlow: (tunnel: IngressTunnel, id: number, to: MeshTarget) => void
   /** Puts back what other programs have taken from the kernel's rules, and names it. */
   readonly mend: () => readonly string[]
   /** Stops listening and resets whatever is open. */
@@ -185,14 +189,18 @@ class NodeIngress {
         }
         owner.carryStream(backend, { tools, tunnel, id, from: to.client, onConnected })
       },
-      carryDatagrams: (to, events) => {
-        const { owner, backend } = backendOf(to, this.#carriersOf(to).datagrams)
-        backend.carriedCount += 1
-        return owner.carry(backend, { from: to.client, ...events })
-      },
+      carryDatagrams: (to, events) => this.#carryDatagrams(to, events),
+      carryFlow: (tunnel, id, to) =>
+        acceptFlow(tunnel, id, (events) => this.#carryDatagrams(to, events, relayTools())),
       mend: () => (this.#options.clients.mend() ? ['rules for answers to clients'] : []),
       close: () => this.#close(),
     }
+  }
+
+  #carryDatagrams(to: MeshTarget, events: DatagramEvents, tools?: RelayTools): DatagramPipe {
+    const { owner, backend } = backendOf(to, this.#carriersOf(to).datagrams)
+    backend.carriedCount += 1
+    return owner.carry(backend, { from: to.client, ...events }, tools)
   }
 
   /** Makes ports and pools what both tables say. */

@@ -14,14 +14,14 @@ import type { RemoteBackend } from './backend.ts'
 import type { ClientAddress } from './mesh-target.ts'
 import type { IngressTunnel } from './tunnel.ts'
 
-/** Datagrams to one task, for one client. */
+/** Datagrams to one task, for one client. Here and in the events, who keeps bytes beyond the call copies them. */
 export interface DatagramPipe {
-  readonly send: (data: Buffer) => void
+  readonly send: (data: Uint8Array) => void
   readonly close: () => void
 }
 
 export interface DatagramEvents {
-  readonly onMessage: (data: Buffer) => void
+  readonly onMessage: (data: Uint8Array) => void
   /** It failed and is closed. Not called after `close`. */
   readonly onFailed: () => void
 }

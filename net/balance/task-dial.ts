@@ -88,7 +88,6 @@ export function dialRemoteTask(
         tunnel.drop(id)
         end({ type: 'refused' })
       },
-      onRoom: () => undefined,
       onLost: () => end({ type: 'unclear' }),
     },
   )

@@ -30,7 +30,14 @@ export const frame = {
   drain: 11,
   /** Ended in good order, both ways. */
   close: 12,
+  /** As `open`, for a client's datagrams; only to a peer whose hello has the flag. It gets no `opened`. */
+  openFlow: 13,
+  /** One, whole. */
+  datagram: 14,
 } as const
+
+/** Of `hello`: the sender's processor has AES; it knows flows of datagrams. */
+export const helloFlags = { aes: 1, flows: 2 } as const
 
 export const frameHeaderBytes = 8
 

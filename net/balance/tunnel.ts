@@ -7,7 +7,8 @@
 //
 // Either side may open streams; the dialer's ids are odd. A stream may send as many bytes as it has
 // credit for, so that a client that does not read holds up nobody else. What a stream is joined with is
-// left to tunnel-relay.ts, who dials and who may call to the host.
+// left to tunnel-relay.ts, who dials and who may call to the host. A flow is a stream of datagrams
+// (tunnel-datagrams.ts): it has no credit, and flows are counted apart, for a DNS server has thousands.
 
 import { assert } from '../../core/base/assert.ts'
 import { CodedError } from '../../core/base/error.ts'
@@ -25,9 +26,7 @@ import {
 } from '../secure/in-place-records.ts'
 import type { RelayTools } from './fast-relay.ts'
 import type { MeshTarget } from './mesh-target.ts'
-import { frame, frameHeaderBytes, readTarget, writeTarget } from './tunnel-frame.ts'
-
-const aesFlag = 1
+import { frame, frameHeaderBytes, helloFlags, readTarget, writeTarget } from './tunnel-frame.ts'
 
 /** What a record carries at most. */
 export const recordBytesMax = 65_536
@@ -59,6 +58,10 @@ const turnsMax = 16
 const readsPerTurn = 4
 /** Streams of one side. */
 const streamsMax = 4_096
+/** Flows of one side: as many as a port has. */
+export const flowsMax = 4_096
+/** What datagrams may add to a crowded tunnel until the streams have had their turn: neither starves the other. */
+const crowdingBytesMax = 32 * 1024
 /** What a stream may have on its way at first, and what all may have beyond that together. */
 export const windowBytesMin = 64 * 1024
 const widerBytesMax = 8 * 1024 * 1024
@@ -70,7 +73,7 @@ export interface TunnelStreamUser {
   /** A frame of the peer's; its payload is at `at` of `tunnel.input` until this returns. */
   readonly onFrame: (type: number, at: number, length: number) => void
   /** The tunnel takes bytes again, after `waitForRoom`. */
-  readonly onRoom: () => void
+  readonly onRoom?: () => void
   /** The tunnel is gone, and the stream with it. */
   readonly onLost: () => void
 }
@@ -92,6 +95,8 @@ export interface TunnelOptions {
    * checked to be an address.
    */
   readonly onOpen: (tunnel: IngressTunnel, id: number, to: MeshTarget) => void
+  /** The same for a flow, with `useFlow`. */
+  readonly onOpenFlow: (tunnel: IngressTunnel, id: number, to: MeshTarget) => void
   /** Once, last. undefined: closed by `close`. */
   readonly onClosed: (tunnel: IngressTunnel, error: CodedError | undefined) => void
 }
@@ -103,9 +108,13 @@ export class IngressTunnel implements PolledDescriptor {
   readonly #sealer: InPlaceSealer
   readonly #opener: InPlaceOpener
   readonly #users = new Map<number, TunnelStreamUser>()
+  readonly #flows = new Map<number, TunnelStreamUser>()
   #waiting: TunnelStreamUser[] = []
   #nextId: number
   #ownStreams = 0
+  #ownFlows = 0
+  #peerKnowsFlows = false
+  #crowdingBytes = 0
   #widerBytes = 0
   /** Of `input`, what was read and is no whole record yet. */
   #filled = 0
@@ -135,7 +144,7 @@ export class IngressTunnel implements PolledDescriptor {
     const { fd, rest, tools, hasAes } = this.#options
     const isWatched = tools.poller.add(fd, socketEvents, this)
     if (!isWatched) return this.#end(new CodedError('unavailable', 'the kernel can watch no more'))
-    this.write(frame.hello, 0, Uint8Array.of(hasAes ? aesFlag : 0))
+    this.write(frame.hello, 0, Uint8Array.of(helloFlags.flows | (hasAes ? helloFlags.aes : 0)))
     assert(rest.length <= inBytes, 'what was read before is less than a record')
     this.input.bytes.set(rest)
     this.#filled = rest.length
@@ -146,6 +155,16 @@ export class IngressTunnel implements PolledDescriptor {
   get isUsable(): boolean {
     const unsentBytes = this.#at - this.#sentAt
     return this.#isOpen && this.#ownStreams < streamsMax && unsentBytes < unsentBytesMax
+  }
+
+  /** True while it takes new flows: never with an older agent, nor before the peer's hello. */
+  get takesFlows(): boolean {
+    return this.#peerKnowsFlows && this.#ownFlows < flowsMax && this.#takesDatagrams
+  }
+
+  get #takesDatagrams(): boolean {
+    if (!this.#isOpen || this.#at - this.#sentAt >= unsentBytesMax) return false
+    return !this.isCrowded || this.#crowdingBytes < crowdingBytesMax
   }
 
   /** True while pieces of streams must wait. */
@@ -163,8 +182,9 @@ export class IngressTunnel implements PolledDescriptor {
     return this.#receivedCount
   }
 
+  /** With the flows. */
   get streamCount(): number {
-    return this.#users.size
+    return this.#users.size + this.#flows.size
   }
 
   // What streams do
@@ -187,6 +207,31 @@ export class IngressTunnel implements PolledDescriptor {
   /** Its user is done with it; what still comes is passed over. */
   drop(id: number): void {
     if (this.#users.delete(id) && this.#isOwn(id)) this.#ownStreams--
+    if (this.#flows.delete(id) && this.#isOwn(id)) this.#ownFlows--
+  }
+
+  /** Opens one; the peer answers with datagrams, `refused` or `reset`. `user` hears nothing before this returns. */
+  openFlow(to: MeshTarget, user: TunnelStreamUser): number {
+    const id = this.#takeId()
+    const target = writeTarget(to)
+    this.#ownFlows++
+    this.#flows.set(id, user)
+    // It leaves with the first datagram.
+    this.#out.bytes.set(target, this.#begin(frame.openFlow, id, target.length))
+    return id
+  }
+
+  /** Takes the flow that `onOpenFlow` is telling of. */
+  useFlow(id: number, user: TunnelStreamUser): void {
+    this.#flows.set(id, user)
+  }
+
+  /** It is lost where there is no room. */
+  sendDatagram(id: number, bytes: Uint8Array): void {
+    if (!this.#takesDatagrams) return
+    if (this.isCrowded) this.#crowdingBytes += frameHeaderBytes + bytes.length
+    this.write(frame.datagram, id, bytes)
+    if (this.#at - this.#sentAt >= piecesToSend * this.#pieceBytes) this.#flush()
   }
 
   send(type: number, id: number): void {
@@ -194,7 +239,7 @@ export class IngressTunnel implements PolledDescriptor {
     this.#flushSoon()
   }
 
-  /** Bytes of ours, at most half a record. */
+  /** Bytes of ours that fit into a record with their header, as the largest datagram does. */
   write(type: number, id: number, bytes: Uint8Array): void {
     this.#out.bytes.set(bytes, this.#begin(type, id, bytes.length))
     this.#flushSoon()
@@ -337,7 +382,8 @@ export class IngressTunnel implements PolledDescriptor {
    */
   #serveWaiting(): void {
     for (let turns = 0; turns < turnsMax && !this.isCrowded; turns++) {
-      this.#waiting.shift()?.onRoom()
+      this.#crowdingBytes = 0
+      this.#waiting.shift()?.onRoom?.()
     }
     this.#serveLater()
   }
@@ -397,10 +443,11 @@ export class IngressTunnel implements PolledDescriptor {
       if (payloadAt + length > end) {
         return this.#end(broken(`announces a frame of ${length} bytes in a shorter record`))
       }
-      if (type === frame.open) this.#takeOpen(id, payloadAt, length)
+      if (type === frame.open || type === frame.openFlow)
+        this.#takeOpen(type, id, payloadAt, length)
       else if (id === 0) this.#takeControl(type, payloadAt)
       // Of one that we have given up more may be on its way.
-      else this.#users.get(id)?.onFrame(type, payloadAt, length)
+      else (this.#users.get(id) ?? this.#flows.get(id))?.onFrame(type, payloadAt, length)
       at = payloadAt + length
     }
   }
@@ -409,19 +456,28 @@ export class IngressTunnel implements PolledDescriptor {
   #takeControl(type: number, at: number): void {
     if (type === frame.ping) this.send(frame.pong, 0)
     if (type !== frame.hello) return
-    const isTheirs = ((this.input.bytes[at] ?? 0) & aesFlag) !== 0
+    const flags = this.input.bytes[at] ?? 0
+    this.#peerKnowsFlows = (flags & helloFlags.flows) !== 0
     // The record in the making is sealed as the next one is: each says how.
-    this.#sealer.isAes = isTheirs && this.#options.hasAes
+    this.#sealer.isAes = (flags & helloFlags.aes) !== 0 && this.#options.hasAes
   }
 
-  #takeOpen(id: number, at: number, length: number): void {
+  #takeOpen(type: number, id: number, at: number, length: number): void {
     if (id === 0 || this.#isOwn(id)) return this.#end(broken(`opens stream ${id}, not its own`))
-    if (this.#users.has(id)) return this.#end(broken(`opens stream ${id} twice`))
+    if (this.#isUsed(id)) return this.#end(broken(`opens stream ${id} twice`))
     const to = readTarget(this.input.bytes.subarray(at, at + length))
     if (to === undefined) return this.#end(broken('asks for a task in an unknown form'))
-    const count = this.#users.size - this.#ownStreams
-    if (count >= streamsMax) this.send(frame.refused, id)
+    const isFlow = type === frame.openFlow
+    const hasRoom = isFlow
+      ? this.#flows.size - this.#ownFlows < flowsMax
+      : this.#users.size - this.#ownStreams < streamsMax
+    if (!hasRoom) this.send(frame.refused, id)
+    else if (isFlow) this.#options.onOpenFlow(this, id, to)
     else this.#options.onOpen(this, id, to)
+  }
+
+  #isUsed(id: number): boolean {
+    return this.#users.has(id) || this.#flows.has(id)
   }
 
   #isOwn(id: number): boolean {
@@ -432,7 +488,7 @@ export class IngressTunnel implements PolledDescriptor {
     for (;;) {
       const id = this.#nextId
       this.#nextId = id + 2 > 0xffff_ffff ? (this.#options.isDialer ? 1 : 2) : id + 2
-      if (!this.#users.has(id)) return id
+      if (!this.#isUsed(id)) return id
     }
   }
 
@@ -450,8 +506,9 @@ export class IngressTunnel implements PolledDescriptor {
     this.#sealer.free()
     this.#opener.free()
     this.#waiting = []
-    const users = [...this.#users.values()]
+    const users = [...this.#users.values(), ...this.#flows.values()]
     this.#users.clear()
+    this.#flows.clear()
     for (const user of users) user.onLost()
     onClosed(this, error)
   }

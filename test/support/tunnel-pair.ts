@@ -33,11 +33,13 @@ export async function openTunnels(
     new IngressTunnel({
       ...{ ...plan, fd: takeDescriptor(sockets[0]), isDialer: true, sendKey, receiveKey },
       onOpen: (tunnel, id, to) => near.carryStream(tunnel, id, to),
+      onOpenFlow: (tunnel, id, to) => near.carryFlow(tunnel, id, to),
     }),
     new IngressTunnel({
       ...{ ...plan, fd: takeDescriptor(sockets[1]), isDialer: false },
       ...{ sendKey: receiveKey, receiveKey: sendKey },
       onOpen: (tunnel, id, to) => far.carryStream(tunnel, id, to),
+      onOpenFlow: (tunnel, id, to) => far.carryFlow(tunnel, id, to),
     }),
   ] as const
   for (const tunnel of tunnels) tunnel.start()

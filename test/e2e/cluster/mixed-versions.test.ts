@@ -2,7 +2,7 @@
 // who puts the old file back goes on with all that there is, or is told what to do.
 
 import { copyFileSync, readdirSync, readFileSync, writeFileSync } from 'node:fs'
-import { join } from 'node:path'
+import { dirname, join } from 'node:path'
 import t, { type Test } from 'tap'
 import { run } from '../../../scripts/process.ts'
 import { Agent } from '../../support/agent.ts'
@@ -182,6 +182,46 @@ await t.test('newer managers and workers under a released leader', { skip }, asy
   }
   await cluster.must(3, 'join', await cluster.must(1, 'token', 'worker', '-q'))
   await work(t, 'first', 8081)
+})
+
+/** Twenty clients one after the other, so that most find a tunnel; prints the answers. */
+const askProgram = `
+const [address, port] = process.argv.slice(1)
+setTimeout(() => process.exit(1), 2000).unref()
+for (let count = 0; count < 20; count++) {
+  const socket = (await import('node:dgram')).createSocket('udp4')
+  socket.send('who', Number(port), address)
+  console.log(String(await new Promise((resolve) => socket.once('message', resolve))))
+  await new Promise((resolve) => setTimeout(resolve, 20))
+  socket.close()
+}
+`
+
+await t.test('datagrams cross between released and newer nodes', { skip }, async (t) => {
+  const lent = {
+    ...{ '/usr': '/usr', '/lib': '/lib', '/lib64': '/lib64', '/lent': dirname(process.execPath) },
+    '/support': join(import.meta.dirname, '../../support'),
+  }
+  const mounts = Object.entries(lent).map(([to, from]) => `--mount=type=bind,src=${from},dst=${to}`)
+  const tasks = { n2: '5302', n4: '5304' }
+  const serve = async ([node, port]: readonly [string, string]): Promise<void> => {
+    await cluster.must(
+      ...[0, 'service', 'create', '--detach', '--name', `who-${node}`, '-p', `${port}:5353/udp`],
+      ...['--constraint', `node.hostname==${node}`, '--stop-grace-period', '100ms', ...mounts],
+      ...[shell, '/lent/node', '/support/who.program.ts'],
+    )
+    await cluster.awaitRunning(`who-${node}`, 1)
+    for (const { address, name } of [cluster.lab.host(0), cluster.lab.host(2)]) {
+      const ask = [process.execPath, '--input-type=module', '-e', askProgram, address, port]
+      const answers = await waitFor({ what: `${node} by ${name}`, timeoutMs: 60_000 }, async () => {
+        const { code, stdout } = await cluster.lab.runOnSwitch(ask)
+        return code === 0 && stdout
+      })
+      t.equal(answers, '10.99.0.1\n'.repeat(20), `${node} by ${name} sees the client`)
+    }
+    await cluster.must(0, 'service', 'rm', `who-${node}`)
+  }
+  await Promise.all(Object.entries(tasks).map(serve))
 })
 
 await t.test('released managers and workers under a newer leader', { skip }, async (t) => {

@@ -16,8 +16,8 @@ import { relayTools } from '../../../net/balance/fast-path.ts'
 import { createIngress, type Ingress, type IngressStatus } from '../../../net/balance/ingress.ts'
 import type { MeshDialer } from '../../../net/balance/mesh.ts'
 import type { IngressLimits } from '../../../net/balance/published-port.ts'
-import { IngressTunnel, windowBytesMin } from '../../../net/balance/tunnel.ts'
-import { frame } from '../../../net/balance/tunnel-frame.ts'
+import { flowsMax, IngressTunnel, windowBytesMin } from '../../../net/balance/tunnel.ts'
+import { frame, helloFlags } from '../../../net/balance/tunnel-frame.ts'
 import { Memory } from '../../../net/linux/memory.ts'
 import { takeDescriptor } from '../../../net/linux/socket.ts'
 import { InPlaceSealer, inPlaceHeaderBytes } from '../../../net/secure/in-place-records.ts'
@@ -314,6 +314,8 @@ interface Rogue {
   readonly send: (...frames: readonly Uint8Array[]) => void
   readonly sendRaw: (bytes: Uint8Array) => void
   readonly opened: number[]
+  /** Nobody reads it. */
+  readonly socket: Socket
   /** Waits until it is sent away; says why. */
   readonly end: () => Promise<CodedError>
 }
@@ -342,6 +344,11 @@ async function openRogue(t: Test, ingress?: Ingress): Promise<Rogue> {
       else
         from.use(id, { onFrame: () => undefined, onRoom: () => undefined, onLost: () => undefined })
     },
+    onOpenFlow: (from, id, to) => {
+      opened.push(id)
+      if (ingress !== undefined) ingress.carryFlow(from, id, to)
+      else from.useFlow(id, { onFrame: () => undefined, onLost: () => undefined })
+    },
     onClosed: (_line, error) => {
       ended = error
     },
@@ -352,7 +359,7 @@ async function openRogue(t: Test, ingress?: Ingress): Promise<Rogue> {
   t.teardown(() => sealer.free())
   const sendRaw = (bytes: Uint8Array): void => void theirs.write(bytes)
   return {
-    ...{ tunnel, opened, sendRaw },
+    ...{ tunnel, opened, sendRaw, socket: theirs },
     end: () => waitFor({ what: 'end of the tunnel', timeoutMs: 5_000, everyMs: 5 }, () => ended),
     send: (...frames) => {
       const plain = Buffer.concat(frames)
@@ -377,6 +384,11 @@ const violations: readonly {
   {
     name: 'a stream that is open already',
     records: [[frameOf(frame.open, 1, target)], [frameOf(frame.open, 1, target)]],
+    want: 'opens stream 1 twice',
+  },
+  {
+    name: 'a stream with the id of a flow',
+    records: [[frameOf(frame.openFlow, 1, target)], [frameOf(frame.open, 1, target)]],
     want: 'opens stream 1 twice',
   },
   {
@@ -421,8 +433,8 @@ t.test('whatever frames come in whatever order, the node stays whole', async (t)
     for (let record = 0; record < 12 && rogue.tunnel.isUsable; record++) {
       const frames = Array.from({ length: 1 + draw(6) }, () => {
         const type = types[draw(types.length)] ?? 0
-        const payload =
-          type === frame.open ? ask : Buffer.alloc(type === frame.credit ? 4 : draw(99))
+        const isOpening = type === frame.open || type === frame.openFlow
+        const payload = isOpening ? ask : Buffer.alloc(type === frame.credit ? 4 : draw(99))
         return frameOf(type, 1 + 2 * draw(3), payload)
       })
       rogue.send(...frames)
@@ -450,3 +462,52 @@ t.test('a stream that sends more than its credit ends the tunnel', async (t) => 
   })
   t.ok(ends.some((error) => error?.message.includes('bytes of its window')))
 })
+
+t.test('flows of datagrams are opened only to a peer whose hello says it knows them', async (t) => {
+  for (const [flags, want] of [
+    [helloFlags.aes, false],
+    [helloFlags.flows, true],
+  ] as const) {
+    const { tunnel, send } = await openRogue(t)
+    t.notOk(tunnel.takesFlows, 'not before it')
+    send(frameOf(frame.hello, 0, Uint8Array.of(flags)))
+    await until('the hello', () => tunnel.heard > 0)
+    t.equal(tunnel.takesFlows, want)
+  }
+})
+
+t.test('a peer gets no more flows than the limit, and streams all the same', async (t) => {
+  const { send, opened } = await openRogue(t)
+  for (let count = 0; count <= flowsMax; count++) {
+    send(frameOf(frame.openFlow, 3 + 2 * count, target))
+  }
+  send(frameOf(frame.open, 1, target))
+  await until('the stream', () => opened.at(-1) === 1)
+  t.equal(opened.length, flowsMax + 1)
+})
+
+t.test(
+  'a flood of datagrams is lost, and neither ends the tunnel nor starves streams',
+  async (t) => {
+    const { tunnel, socket } = await openRogue(t)
+    const datagram = Buffer.alloc(1_400)
+    const flood = (): void => {
+      for (let count = 0; count < 1_000; count++) tunnel.sendDatagram(2, datagram)
+    }
+    await until('it is full', () => {
+      flood()
+      return tunnel.isCrowded
+    })
+    flood()
+    t.ok(tunnel.isUsable, 'it takes new connections')
+    t.ok(tunnel.roomFor(100, true) > 0, 'and small requests')
+    let hadRoom = false
+    const onRoom = (): void => {
+      hadRoom = true
+    }
+    tunnel.waitForRoom({ onFrame: () => undefined, onRoom, onLost: () => undefined })
+    socket.on('data', flood).resume()
+    await until('a large piece has its turn', () => hadRoom)
+    socket.off('data', flood)
+  },
+)
