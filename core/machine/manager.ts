@@ -93,7 +93,7 @@ export class ManagerMachine {
       wallMs: () => this.#clock.hostMs,
     })
     this.#sessions = new Sessions(context)
-    this.#snapshots = new Snapshots(context, snapshot?.index ?? 0)
+    this.#snapshots = new Snapshots(context, snapshot)
   }
 
   #makeContext(): ManagerContext {
@@ -322,7 +322,7 @@ export class ManagerMachine {
 
   /** The objects of a leader's snapshot take the place of all that was here. */
   #restore(snapshotId: string, objects: readonly ClusterObject[]): void {
-    const read = this.#snapshots.finishRead(snapshotId)
+    const read = this.#snapshots.finishRead(snapshotId, objects.length)
     if (read === undefined) return
     assert(read.index > this.#store.appliedIndex, 'a snapshot never takes the store back')
     const applied = this.#store.restore(read.index, objects)

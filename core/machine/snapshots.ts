@@ -9,21 +9,28 @@ import type { ManagerContext } from './manager-context.ts'
 /** They are in memory, too. */
 const entriesKeptMax = 100_000
 
+interface Stored {
+  readonly index: number
+  readonly objects: readonly ClusterObject[]
+}
+
 export class Snapshots {
   readonly #context: ManagerContext
   /** Index of the newest one. */
   #index: number
-  /** Objects in the last one that was taken here. */
-  #objectsCount = 0
+  /** Objects in the last one that was taken or read here. */
+  #objectsCount: number
   #isBeingTaken = false
   /** After one that failed: not before this index again. */
   #indexMin = 0
   /** A leader's snapshot that is being read, and what was committed behind it meanwhile. */
   #restoring: { readonly snapshot: Snapshot; readonly entries: Entry[] } | undefined
 
-  constructor(context: ManagerContext, index: number) {
+  /** With the one that this manager starts from. */
+  constructor(context: ManagerContext, { index, objects }: Stored = { index: 0, objects: [] }) {
     this.#context = context
     this.#index = index
+    this.#objectsCount = objects.length
   }
 
   /** All that is committed here, with what a snapshot of it is headed by. */
@@ -68,11 +75,13 @@ export class Snapshots {
   /** It was read: its index, and the entries to apply after it. Undefined if a newer one came meanwhile. */
   finishRead(
     snapshotId: string,
+    objectsCount: number,
   ): { readonly index: number; readonly entries: readonly Entry[] } | undefined {
     if (this.#restoring?.snapshot.id !== snapshotId) return undefined
     const { snapshot, entries } = this.#restoring
     this.#restoring = undefined
     this.#index = snapshot.index
+    this.#objectsCount = objectsCount
     return { index: snapshot.index, entries }
   }
 
