@@ -8,6 +8,7 @@ import t, { type Test } from 'tap'
 import { ListenerWatch } from '../../../agent/worker/listener-watch.ts'
 import { asId, type TaskId } from '../../../core/base/id.ts'
 import type { Listening } from '../../../core/object/task.ts'
+import { askListeningSockets, readListeningSockets } from '../../../net/linux/listening-sockets.ts'
 import { manualClock } from '../../support/memory-net.ts'
 
 t.setTimeout(120_000)
@@ -74,6 +75,19 @@ t.test('a second port of a young container is seen; one that has ended says noth
     seen.map(({ ports }) => ports),
     [[9229], [3000, 9229]],
   )
+})
+
+t.test('sock_diag is asked, and a kernel without it says the same in /proc', async (t) => {
+  const { child, listen } = await openWatch(t)
+  await listen('127.0.0.1', 81)
+  await listen('::', 82)
+  const pid = child.pid ?? 0
+  const asked = askListeningSockets(pid)
+  t.same(
+    asked?.map(({ port }) => port),
+    [81, 82],
+  )
+  t.strictSame(readListeningSockets(pid), asked)
 })
 
 t.test('a container that is watched no more is left alone', async (t) => {
