@@ -16,6 +16,7 @@ import { join, relative } from 'node:path'
 import { CodedError, reasonOf } from '../../../core/base/error.ts'
 import type { NetworkId } from '../../../core/base/id.ts'
 import type { Log } from '../../../core/base/log-record.ts'
+import { Groups } from '../../../core/base/maps.ts'
 import { SIGKILL } from '../../../net/linux/constants.ts'
 import { makeFifo } from '../../../net/linux/spawn.ts'
 import type { Clock } from '../../base/clock.ts'
@@ -24,6 +25,7 @@ import type { DurableFiles } from '../../storage/durable-files.ts'
 import type { ContainerEndpoint, ContainerLimits } from '../container-config.ts'
 import { type JsonRecord, record, text } from '../engine-json.ts'
 import type { LogEntry } from '../executor.ts'
+import { taskLabel } from '../labels.ts'
 import type { AppArmor } from './apparmor.ts'
 import type { Cgroups } from './cgroup.ts'
 import type { ContainerState, ResolvedConfig } from './container.ts'
@@ -101,6 +103,8 @@ export class Containers {
   readonly #options: ContainersOptions
   readonly #files: ContainerFiles
   readonly #held = new Map<string, HeldContainer>()
+  /** The same by the task that their label names. */
+  readonly #ofTasks = new Groups<string | undefined, string, HeldContainer>()
   /** Those that are being made, by their names. */
   readonly #making = new Map<string, ResolvedConfig>()
   /** Ids of those whose folder cannot be read; '' stands for any. */
@@ -137,7 +141,7 @@ export class Containers {
     }
     for (const stored of containers) {
       const held = holdContainer(stored)
-      this.#held.set(stored.config.id, held)
+      this.#hold(held)
       this.#supervisor.adopt(held, stored)
     }
     const holders = new Map([
@@ -186,6 +190,17 @@ export class Containers {
 
   list(): readonly Container[] {
     return [...this.#held.values()].map(viewOf)
+  }
+
+  /** Those whose label names this task. */
+  ofTask(id: string): readonly Container[] {
+    return this.#ofTasks.get(id).map(viewOf)
+  }
+
+  #hold(held: HeldContainer): void {
+    const { id, labels } = held.config
+    this.#held.set(id, held)
+    this.#ofTasks.set(labels[taskLabel], id, held)
   }
 
   /** Tells of all changes; returns how to stop that. */
@@ -286,7 +301,7 @@ export class Containers {
       isWanted: undefined,
       missing: [],
     })
-    this.#held.set(id, held)
+    this.#hold(held)
     this.#emit('created', held)
     return viewOf(held)
   }
@@ -383,6 +398,7 @@ export class Containers {
     const { id, image, mounts } = held.config
     await this.#files.remove(id)
     this.#held.delete(id)
+    this.#ofTasks.set(held.config.labels[taskLabel], id, undefined)
     images.release(image.id, id)
     for (const mount of hasVolumes ? mounts : []) {
       if (mount.type !== 'volume' || !mount.name.startsWith(id.slice(0, ownerLength))) continue

@@ -199,9 +199,7 @@ class EmbeddedExecutor {
 
   #find(id: TaskId): Container | undefined {
     const { runtime, nodeId } = this.#options
-    return runtime.containers
-      .list()
-      .find(({ config }) => config.labels[taskLabel] === id && config.labels[nodeLabel] === nodeId)
+    return runtime.containers.ofTask(id).find(({ config }) => config.labels[nodeLabel] === nodeId)
   }
 
   /** The id of the task's container. Throws not-found. */

@@ -379,7 +379,16 @@ function timed({ record, parts }: Begun): TimedEntry {
   const { seconds, nanoseconds, stream } = record
   const [only, ...more] = parts
   const data = only !== undefined && more.length === 0 ? only : Buffer.concat(parts)
-  const whole = new Date(seconds * 1_000).toISOString().slice(0, 19)
-  const time = `${whole}.${String(nanoseconds).padStart(9, '0')}Z`
+  const time = `${formatSecond(seconds)}.${String(nanoseconds).padStart(9, '0')}Z`
   return { atMs: atMsOf(record), entry: { stream, time, data } }
+}
+
+/** Most lines are of the same second as the one before them. */
+let lastSecond = { seconds: -1, text: '' }
+
+function formatSecond(seconds: number): string {
+  if (seconds !== lastSecond.seconds) {
+    lastSecond = { seconds, text: new Date(seconds * 1_000).toISOString().slice(0, 19) }
+  }
+  return lastSecond.text
 }

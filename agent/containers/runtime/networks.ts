@@ -161,9 +161,12 @@ export class Networks {
 
   /** An address on the node's own network, or on that one, for a container that is being made. */
   claim(containers: readonly ResolvedConfig[], id?: NetworkId): string {
-    const taken = containers.flatMap(({ endpoints }) => endpoints.flatMap((each) => each.addresses))
+    const taken = new Set<string>()
+    for (const { endpoints } of containers) {
+      for (const { addresses } of endpoints) for (const address of addresses) taken.add(address)
+    }
     const network = id === undefined ? this.#own() : this.#present(id)
-    const address = nextAddress(network, new Set(taken), this.#lastAddresses.get(id))
+    const address = nextAddress(network, taken, this.#lastAddresses.get(id))
     this.#lastAddresses.set(id, address)
     return address
   }
