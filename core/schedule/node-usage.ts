@@ -11,8 +11,9 @@ export interface NodeUsage {
   readonly node: Node
   /** Tasks that live on the node or are on their way to it. */
   readonly tasks: readonly Task[]
-  /** How many of them a service has. */
+  /** How many of them a service has: as they were counted, and for services that `withTask` has added to since. */
   readonly counts: ReadonlyMap<ServiceId, number>
+  readonly placed: ReadonlyMap<ServiceId, number>
   /** Host-mode ports that they take. */
   readonly takenPorts: readonly PortConfig[]
   readonly nanoCpusFree: number
@@ -25,6 +26,8 @@ export interface NodeUsage {
  * most of the work would be to count again those of nodes on which nothing has changed.
  */
 const known = new WeakMap<Node, { readonly turn: readonly unknown[]; readonly usage: NodeUsage }>()
+
+const noCounts: ReadonlyMap<ServiceId, number> = new Map()
 
 /** Usage of a node as the view has it. */
 export function usageOf(view: View, node: Node): NodeUsage {
@@ -44,7 +47,8 @@ export function withTask(usage: NodeUsage, task: Task): NodeUsage {
   return {
     node: usage.node,
     tasks: [...usage.tasks, task],
-    counts: new Map(usage.counts).set(task.serviceId, tasksOf(usage, task.serviceId) + 1),
+    counts: usage.counts,
+    placed: new Map(usage.placed).set(task.serviceId, tasksOf(usage, task.serviceId) + 1),
     takenPorts: [...usage.takenPorts, ...hostPorts(task)],
     nanoCpusFree: usage.nanoCpusFree - nanoCpus,
     memoryBytesFree: usage.memoryBytesFree - memoryBytes,
@@ -73,7 +77,7 @@ export function without(usage: NodeUsage, isGone: (task: Task) => boolean): Node
 
 /** How many of its tasks are of this service. */
 export function tasksOf(usage: NodeUsage, service: ServiceId): number {
-  return usage.counts.get(service) ?? 0
+  return usage.placed.get(service) ?? usage.counts.get(service) ?? 0
 }
 
 function hostPorts(task: Task): readonly PortConfig[] {
@@ -86,27 +90,26 @@ function isPresent(task: Task): boolean {
 
 function withTasks(node: Node, tasks: readonly Task[]): NodeUsage {
   const has = node.description?.resources
-  const reserved = tasks.map((task) => task.spec.resources?.reservations)
-  const sum = (
-    pick: (each: NonNullable<(typeof reserved)[number]>) => number | undefined,
-  ): number =>
-    reserved.reduce((total, each) => total + (each === undefined ? 0 : (pick(each) ?? 0)), 0)
+  let { nanoCpus: nanoCpusFree = 0, memoryBytes: memoryBytesFree = 0 } = has ?? {}
+  const takenPorts: PortConfig[] = []
+  for (const task of tasks) {
+    const reserved = task.spec.resources?.reservations
+    nanoCpusFree -= reserved?.nanoCpus ?? 0
+    memoryBytesFree -= reserved?.memoryBytes ?? 0
+    if (task.ports.length > 0) takenPorts.push(...hostPorts(task))
+  }
   const generic = has?.generic ?? []
+  const claimed = generic.length === 0 ? [] : tasks.flatMap((task) => task.genericResources ?? [])
   const counts = new Map<ServiceId, number>()
   for (const { serviceId } of tasks) counts.set(serviceId, (counts.get(serviceId) ?? 0) + 1)
   return {
     node,
     tasks,
     counts,
-    takenPorts: tasks.flatMap(hostPorts),
-    nanoCpusFree: (has?.nanoCpus ?? 0) - sum((each) => each.nanoCpus),
-    memoryBytesFree: (has?.memoryBytes ?? 0) - sum((each) => each.memoryBytes),
-    genericFree:
-      generic.length === 0
-        ? generic
-        : leftOf(
-            generic,
-            tasks.flatMap((task) => task.genericResources ?? []),
-          ),
+    placed: noCounts,
+    takenPorts,
+    nanoCpusFree,
+    memoryBytesFree,
+    genericFree: generic.length === 0 ? generic : leftOf(generic, claimed),
   }
 }

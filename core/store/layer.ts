@@ -20,6 +20,7 @@ type IdSets = Map<string, Set<string>>
 /** By what tasks can be found: their service, node, networks, state, and short id of a container. */
 export type TaskIndex = 'service' | 'node' | 'network' | 'state' | 'container'
 
+const noMark: Mark = { index: 0, object: undefined }
 const noMarks: ReadonlyMap<string, Mark> = new Map()
 
 export class Layer {
@@ -144,18 +145,24 @@ export class Layer {
 
 /** A view through layers, the topmost first. The layers may change; the view then shows it. */
 export function viewOf(layers: readonly Layer[]): View {
+  /** Without `ids` all of the kind. */
   const objectsOf = (
     kind: ObjectKind,
-    ids: (layer: Layer) => Iterable<string>,
+    ids?: (layer: Layer) => Iterable<string>,
   ): ClusterObject[] => {
     const found: ClusterObject[] = []
-    layers.forEach((layer, depth) => {
-      for (const id of ids(layer)) {
-        if (layers.some((above, at) => at < depth && above.mark(kind, id) !== undefined)) continue
-        const object = layer.mark(kind, id)?.object
-        if (object !== undefined) found.push(object)
+    const above: ReadonlyMap<string, Mark>[] = []
+    const isHidden = (id: string): boolean => above.some((marks) => marks.has(id))
+    for (const layer of layers) {
+      const marks = layer.marks(kind)
+      if (marks.size === 0) continue
+      const take = ({ object }: Mark, id: string): void => {
+        if (object !== undefined && (above.length === 0 || !isHidden(id))) found.push(object)
       }
-    })
+      if (ids === undefined) marks.forEach(take)
+      else for (const id of ids(layer)) take(marks.get(id) ?? noMark, id)
+      above.push(marks)
+    }
     return found
   }
   const get = (kind: ObjectKind, id: string): ClusterObject | undefined => {
@@ -165,14 +172,12 @@ export function viewOf(layers: readonly Layer[]): View {
     }
     return undefined
   }
-  const all = (kind: ObjectKind): ClusterObject[] =>
-    objectsOf(kind, (layer) => layer.marks(kind).keys())
   const tasks = (of: TaskIndex, id: string): readonly Task[] =>
     objectsOf('task', (layer) => layer.taskIds(of, id) ?? []) as Task[]
   return {
     get: <Kind extends ObjectKind>(kind: Kind, id: string) =>
       get(kind, id) as ObjectOf<Kind> | undefined,
-    all: <Kind extends ObjectKind>(kind: Kind) => all(kind) as ObjectOf<Kind>[],
+    all: <Kind extends ObjectKind>(kind: Kind) => objectsOf(kind) as ObjectOf<Kind>[],
     named: <Kind extends NamedKind>(kind: Kind, name: string) => {
       for (const layer of layers) {
         const id = layer.idNamed(kind, name)
@@ -200,7 +205,7 @@ export function viewOf(layers: readonly Layer[]): View {
       }
       return undefined
     },
-    count: (kind) => all(kind).length,
+    count: (kind) => objectsOf(kind).length,
   }
 }
 
