@@ -23,8 +23,8 @@ export interface Subject {
   readonly listPath: string
 }
 
-const requests = 200
-const questionsMs = 300
+const requests = 100
+const questionsMs = 200
 
 export function serviceOf(part: number): string {
   return `s${part}`
@@ -88,7 +88,7 @@ const hosts: Subject = {
   ...{ name: 'hosts', title: `host names with certificates, ${namesEach} to a service` },
   ...{ sizes: [100, 300, 1_000], perPart: namesEach, listPath: '/skep/hosts' },
   plan: async (_node, part) => {
-    const names = Array.from({ length: namesEach }, (_, index) => `${hostOf(part, index)}:8080`)
+    const names = Array.from({ length: namesEach }, (_, index) => hostOf(part, index))
     return { name: serviceOf(part), labels: { 'skep.host': names.join() } }
   },
   useName: 'a request by HTTPS',
@@ -106,9 +106,7 @@ const names: Subject = {
   title: `names with VIPs on one overlay, known to ${askers} containers on this node`,
   ...{ sizes: [100, 300, 1_000], perPart: 1, listPath: '/services?status=true' },
   prepare: async (node) => {
-    const addresses = { Config: [{ Subnet: '10.20.0.0/20' }] }
-    const network = { Name: 'large', Driver: 'overlay', IPAM: addresses }
-    await node.client.json('POST', '/networks/create', network)
+    await makeLargeNetwork(node)
     await node.create({ name: 'asker', replicas: askers, networks: ['large'] })
     await node.settle(['asker'])
   },
@@ -117,7 +115,26 @@ const names: Subject = {
   use: (node, part) => askNames(node, { from: 'asker', name: serviceOf(part) }),
 }
 
-export const subjects: readonly Subject[] = [services, networks, ports, hosts, names]
+/** Each container has the VIPs in its own namespace, so a change of one service is a change of all containers. */
+const neighbors: Subject = {
+  ...{ name: 'neighbors', title: 'services on one overlay, each with a container on this node' },
+  ...{ sizes: [10, 30, 100], perPart: 1, listPath: '/services?status=true' },
+  prepare: makeLargeNetwork,
+  plan: async (_node, part) => ({ name: serviceOf(part), networks: ['large'] }),
+  useName: 'a question to DNS',
+  use: (node, part) => askNames(node, { from: serviceOf(0), name: serviceOf(part) }),
+}
+
+export const subjects: readonly Subject[] = [services, networks, ports, hosts, names, neighbors]
+
+async function makeLargeNetwork({ client }: ScaleNode): Promise<void> {
+  const addresses = { Config: [{ Subnet: '10.20.0.0/20' }] }
+  await client.json('POST', '/networks/create', {
+    Name: 'large',
+    Driver: 'overlay',
+    IPAM: addresses,
+  })
+}
 
 /** The last word is the site. */
 async function askPages(node: ScaleNode, words: readonly string[]): Promise<number> {

@@ -12,11 +12,10 @@ import { printCurves } from './scale-curves.ts'
 import { type ScaleNode, startScaleNode } from './scale-node.ts'
 import { type Subject, serviceOf, subjects } from './scale-subjects.ts'
 
-const changes = 7
+const changes = 9
 const listings = 10
-/** Until the last change is on the disk and has been looked after; then for so long it is idle. */
-const afterMs = 6_000
-const idleMs = 10_000
+/** What an idle agent does often, it does at least once in this time. */
+const idleMs = 5_000
 
 /** One size of one subject. */
 type Point = Record<'all' | 'change' | 'use' | 'list' | 'idle' | 'memory' | 'restart', number>
@@ -35,28 +34,19 @@ class Growth {
   }
 
   async grow(step: number): Promise<void> {
-    const { subject, node } = this
+    const { subject } = this
     const [from, to] = [this.#parts, (subject.sizes[step] ?? 0) / subject.perPart]
     this.#madeMs += await this.#cpuMs(() => this.#make(from, to))
     this.#parts = to
     this.points.push({ all: this.#madeMs })
-    const changed: number[] = []
-    for (let part = 0; part < changes; part++)
-      changed.push(await this.#cpuMs(() => this.#renew(part)))
-    const list = async (): Promise<void> => {
-      for (let count = 0; count < listings; count++) await node.client.json('GET', subject.listPath)
-    }
-    this.#note({
-      change: median(changed),
-      use: await this.#useUs(),
-      list: (await this.#cpuMs(list)) / listings,
-    })
   }
 
+  /** The middle one of some spans: in one of them the agent gives back the memory that it has worked with. */
   async rest(): Promise<void> {
-    await sleep(afterMs)
-    const idle = (100 * (await this.#cpuMs(() => sleep(idleMs)))) / idleMs
-    this.#note({ idle, memory: memoryOf(this.node.pid).anonymousBytes / 1e6 })
+    const spent: number[] = []
+    for (let span = 0; span < 3; span++) spent.push(await this.#cpuMs(() => sleep(idleMs)))
+    const memory = memoryOf(this.node.pid).anonymousBytes / 1e6
+    this.#note({ idle: (100 * median(spent)) / idleMs, memory })
   }
 
   /** Until it rests again; the containers go on. */
@@ -65,6 +55,19 @@ class Growth {
     await node.agent.restart()
     await node.settle([serviceOf(0)])
     this.#note({ restart: cpuMs(node.pid) })
+  }
+
+  /** After a restart: else the larger size would gain by all that the compiler has done while it was made. */
+  async work(): Promise<void> {
+    const { subject, node } = this
+    const changed: number[] = []
+    for (let part = 0; part < changes; part++)
+      changed.push(await this.#cpuMs(() => this.#renew(part)))
+    const use = await this.#useUs()
+    const listMs = await this.#cpuMs(async () => {
+      for (let count = 0; count < listings; count++) await node.client.json('GET', subject.listPath)
+    })
+    this.#note({ change: median(changed), use, list: listMs / listings })
   }
 
   async #make(from: number, to: number): Promise<void> {
@@ -131,7 +134,10 @@ try {
   for (const step of [0, 1, 2]) {
     for (const growth of growths) await growth.grow(step)
     await Promise.all(growths.map((growth) => growth.rest()))
-    for (const growth of growths) await growth.restart()
+    for (const growth of growths) {
+      await growth.restart()
+      await growth.work()
+    }
   }
   for (const growth of growths) {
     print(growth)
