@@ -10,7 +10,7 @@ import { createLockingStore, type LockingStore } from '../../../agent/storage/lo
 import { createWorkerStore } from '../../../agent/storage/worker-store.ts'
 import { noMeshChange } from '../../../core/dispatch/mesh.ts'
 import { emptyOverlay } from '../../../core/dispatch/overlay.ts'
-import { packSites } from '../../../core/dispatch/sites.ts'
+import { noSites, sitesOf } from '../../../core/dispatch/sites.ts'
 import { makeTask } from '../../agent/containers/task.ts'
 
 t.test('locked, opened and locked again, it still knows the whole tasks', async (t) => {
@@ -66,14 +66,14 @@ t.test(
       rmSync(root, { recursive: true, force: true })
     })
     const sitesIn = async (folder: string) =>
-      (await createWorkerStore({ ...common, folder }).load()).sites
+      sitesOf((await createWorkerStore({ ...common, folder }).load()).sites ?? noSites)
     const certificate = {
       isStandIn: false,
       isOffline: true,
       keys: { chain: 'chain', key: 'honey' },
     }
     const site = { name: 'shop.lan', routes: [], isOrdered: false, certificate }
-    const sites = packSites({ sites: [site], removedSites: [], accountThumbprint: undefined })
+    const sites = { sites: new Map([[site.name, site]]) }
     store.store({ tasks: [], files: [], overlay: emptyOverlay, mesh: noMeshChange, sites })
     await store.flush()
     isLocked = true
@@ -82,6 +82,6 @@ t.test(
     t.notMatch(JSON.stringify([await sitesIn(root), await sitesIn(memoryFolder)]), 'honey')
     isLocked = false
     await store.followLock()
-    t.same(await sitesIn(root), sites)
+    t.same(await sitesIn(root), sitesOf(sites))
   },
 )
