@@ -1,4 +1,4 @@
-// What scale.bench.ts makes many of, and how each is used.
+// What scale.bench.ts and scale-idle.bench.ts make many of, and how each is used.
 
 import { join } from 'node:path'
 import { waitFor } from '../support/wait.ts'
@@ -125,7 +125,25 @@ const neighbors: Subject = {
   use: (node, part) => askNames(node, { from: serviceOf(0), name: serviceOf(part) }),
 }
 
-export const subjects: readonly Subject[] = [services, networks, ports, hosts, names, neighbors]
+const subjects: readonly Subject[] = [services, networks, ports, hosts, names, neighbors]
+
+/** Those of these names; all for none. */
+export function chooseSubjects(asked: readonly string[]): readonly Subject[] {
+  const chosen = subjects.filter(({ name }) => asked.length === 0 || asked.includes(name))
+  if (chosen.length >= asked.length) return chosen
+  throw new Error(`subjects: ${subjects.map(({ name }) => name).join(', ')}`)
+}
+
+/** Makes these parts, and waits until they run. */
+export async function makeParts(
+  node: ScaleNode,
+  subject: Subject,
+  { from, to }: { readonly from: number; readonly to: number },
+): Promise<void> {
+  const parts = Array.from({ length: to - from }, (_, index) => from + index)
+  for (const part of parts) await node.create(await subject.plan(node, part))
+  await node.settle(parts.map(serviceOf))
+}
 
 async function makeLargeNetwork({ client }: ScaleNode): Promise<void> {
   const addresses = { Config: [{ Subnet: '10.20.0.0/20' }] }

@@ -4,21 +4,23 @@
 //
 // Run alone: node test/bench/scale.bench.ts [SUBJECT...]
 
-import { setTimeout as sleep } from 'node:timers/promises'
+import { asId, type ServiceId } from '../../core/base/id.ts'
+import { vipBatch } from '../../net/balance/vip-rules.ts'
+import { inNewNamespace } from '../../net/linux/namespace.ts'
+import { Nftables } from '../../net/linux/nftables.ts'
 import { openLab } from '../support/lab.ts'
-import { median } from './figures.ts'
-import { cpuMs, cpuMsDuring, memoryOf } from './process-usage.ts'
+import { median, printFigures } from './figures.ts'
+import { cpuMs, cpuMsDuring } from './process-usage.ts'
 import { printCurves } from './scale-curves.ts'
 import { type ScaleNode, startScaleNode } from './scale-node.ts'
-import { type Subject, serviceOf, subjects } from './scale-subjects.ts'
+import { chooseSubjects, makeParts, type Subject, serviceOf } from './scale-subjects.ts'
 
 const changes = 9
 const listings = 10
-/** What an idle agent does often, it does at least once in this time. */
-const idleMs = 5_000
+const transactions = 5_000
 
 /** One size of one subject. */
-type Point = Record<'all' | 'change' | 'use' | 'list' | 'idle' | 'memory' | 'restart', number>
+type Point = Record<'all' | 'change' | 'use' | 'list' | 'restart', number>
 
 /** A node with ever more of a subject. */
 class Growth {
@@ -33,20 +35,12 @@ class Growth {
     this.node = node
   }
 
-  async grow(step: number): Promise<void> {
+  async grow(size: number): Promise<void> {
     const { subject } = this
-    const [from, to] = [this.#parts, (subject.sizes[step] ?? 0) / subject.perPart]
-    this.#madeMs += await this.#cpuMs(() => this.#make(from, to))
+    const [from, to] = [this.#parts, size / subject.perPart]
+    this.#madeMs += await this.#cpuMs(() => makeParts(this.node, subject, { from, to }))
     this.#parts = to
     this.points.push({ all: this.#madeMs })
-  }
-
-  /** The middle one of some spans: in one of them the agent gives back the memory that it has worked with. */
-  async rest(): Promise<void> {
-    const spent: number[] = []
-    for (let span = 0; span < 3; span++) spent.push(await this.#cpuMs(() => sleep(idleMs)))
-    const memory = memoryOf(this.node.pid).anonymousBytes / 1e6
-    this.#note({ idle: (100 * median(spent)) / idleMs, memory })
   }
 
   /** Until it rests again; the containers go on. */
@@ -70,17 +64,11 @@ class Growth {
     this.#note({ change: median(changed), use, list: listMs / listings })
   }
 
-  async #make(from: number, to: number): Promise<void> {
-    const parts = Array.from({ length: to - from }, (_, index) => from + index)
-    for (const part of parts) await this.node.create(await this.subject.plan(this.node, part))
-    await this.node.settle(parts.map(serviceOf))
-  }
-
   async #renew(part: number): Promise<void> {
     await this.node.remove(serviceOf(part))
     await this.node.settle()
     await this.subject.clear?.(this.node, part)
-    await this.#make(part, part + 1)
+    await makeParts(this.node, this.subject, { from: part, to: part + 1 })
   }
 
   /** Of the one that was made last: who walks through all comes to it last. */
@@ -113,36 +101,54 @@ function print({ subject, points }: Growth): void {
     { what: `${part} removed and made again`, unit: 'ms', values: of('change'), concerns: 'one' },
     { what: subject.useName, unit: 'us', values: of('use'), concerns: 'one' },
     { what: 'all listed', unit: 'ms', values: of('list'), concerns: 'all' },
-    { what: 'idle', unit: '%', values: of('idle'), concerns: 'all' },
-    { what: 'anonymous memory', unit: 'MB', values: of('memory'), concerns: 'all' },
     { what: 'the agent restarted', unit: 'ms', values: of('restart'), concerns: 'all' },
   ])
 }
 
-const asked = process.argv.slice(2)
-const chosen = subjects.filter(({ name }) => asked.length === 0 || asked.includes(name))
-if (chosen.length < asked.length)
-  throw new Error(`subjects: ${subjects.map(({ name }) => name).join(', ')}`)
+/** What no change of a VIP can cost less than, for each container that has it: one transaction of nftables. */
+function bareTransactionUs(): number {
+  const row = {
+    vip: '10.0.0.2',
+    version: 4,
+    serviceId: asId<ServiceId>('web'),
+    others: [],
+  } as const
+  const [one = [], other = []] = ['10.0.0.3', '10.0.0.4'].map((address) => [
+    new Map([[row.vip, { ...row, backends: [address] }]]),
+  ])
+  const nftables = inNewNamespace(() => new Nftables())
+  nftables.run(vipBatch(undefined, one))
+  const batches = [vipBatch(one, other), vipBatch(other, one)]
+  const before = cpuMs(process.pid)
+  for (let count = 0; count < transactions; count++) nftables.run(batches[count % 2] ?? [])
+  const spentMs = cpuMs(process.pid) - before
+  nftables.close()
+  return (1000 * spentMs) / transactions
+}
+
+const chosen = chooseSubjects(process.argv.slice(2))
 const lab = await openLab({ hosts: chosen.length })
 try {
-  const growths: Growth[] = []
   for (const [at, subject] of chosen.entries()) {
     const node = await startScaleNode(lab.host(at))
     await subject.prepare?.(node)
-    growths.push(new Growth(subject, node))
-  }
-  for (const step of [0, 1, 2]) {
-    for (const growth of growths) await growth.grow(step)
-    await Promise.all(growths.map((growth) => growth.rest()))
-    for (const growth of growths) {
+    const growth = new Growth(subject, node)
+    for (const size of subject.sizes) {
+      await growth.grow(size)
       await growth.restart()
       await growth.work()
     }
-  }
-  for (const growth of growths) {
     print(growth)
-    growth.node.client.close()
+    node.client.close()
+    await node.agent.kill()
   }
+  printFigures('the kernel', [
+    {
+      what: "a change of one container's VIPs, in a bare loop",
+      value: bareTransactionUs(),
+      unit: 'us',
+    },
+  ])
 } finally {
   lab.close()
 }
