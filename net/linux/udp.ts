@@ -65,6 +65,7 @@ export class UdpSocket {
   readonly hasSegments: boolean
   readonly #syscalls = syscallBatch()
   readonly #memory: Memory
+  readonly #addressBytes: number
   readonly #headersAt: number
   readonly #headers: number
   readonly #addressesAt: number
@@ -84,6 +85,7 @@ export class UdpSocket {
     this.port = bound.port
     this.hasSegments = bound.hasSegments
     this.#memory = memory
+    this.#addressBytes = bound.family === 4 ? 16 : socketAddressBytes
     this.#headersAt = memory.take(messagesMax * messageHeaderBytes)
     this.#headers = memory.locate(this.#headersAt)
     this.#addressesAt = memory.take(messagesMax * 32)
@@ -169,7 +171,7 @@ export class UdpSocket {
     const memory = this.#memory
     const at = this.#sendAt
     memory.setPointer(at, options.addressAt)
-    memory.view.setUint32(at + 8, this.family === 4 ? 16 : socketAddressBytes, true)
+    memory.view.setUint32(at + 8, this.#addressBytes, true)
     memory.setPointer(at + 16, options.iovecsAt)
     memory.setSize(at + 24, options.iovecs)
     if (options.pieceBytes === 0) memory.setSize(at + 40, 0)
@@ -181,6 +183,21 @@ export class UdpSocket {
     const { sendmsg } = this.#syscalls.callees
     const sent = this.#syscalls.call(sendmsg, this.fd, this.#sendHeader, MSG_DONTWAIT)
     return sent >= 0 ? 0 : errno()
+  }
+
+  /** The same for one datagram that lies in one place, with less to tell the kernel. */
+  sendOne(datagram: {
+    readonly addressAt: number
+    readonly at: number
+    readonly length: number
+  }): number {
+    const memory = this.#memory
+    const syscalls = this.#syscalls
+    const from = memory.locate(datagram.at)
+    const to = memory.locate(datagram.addressAt)
+    const { sendto } = syscalls.callees
+    syscalls.add(sendto, this.fd, from, datagram.length, MSG_DONTWAIT, to, this.#addressBytes)
+    return syscalls.run() >= 0 ? 0 : errno()
   }
 
   close(): void {

@@ -42,6 +42,14 @@ export interface TableEndpoint {
   readonly ip6: readonly string[]
 }
 
+/** A frame where it lies, and the node that it comes from. */
+export interface OwnedFrame {
+  readonly view: DataView
+  readonly at: number
+  readonly length: number
+  readonly owner: number
+}
+
 /** Why a frame is dropped. */
 export type DropReason =
   | 'truncated'
@@ -145,12 +153,7 @@ export class ForwardingTable {
   }
 
   /** Judges a frame that a peer has sent: 'deliver', or why not. */
-  checkInbound(frame: {
-    readonly view: DataView
-    readonly at: number
-    readonly length: number
-    readonly owner: number
-  }): ForwardingVerdict {
+  checkInbound(frame: OwnedFrame): ForwardingVerdict {
     const { view, at, length } = frame
     const source = this.#source(frame)
     if (typeof source === 'string') return source
@@ -166,12 +169,7 @@ export class ForwardingTable {
   }
 
   /** The endpoint that sent the frame, if it belongs to `owner` and uses its own address. */
-  #source(frame: {
-    readonly view: DataView
-    readonly at: number
-    readonly length: number
-    readonly owner: number
-  }): TableEndpoint | DropReason {
+  #source(frame: OwnedFrame): TableEndpoint | DropReason {
     const { view, at, length } = frame
     if (length < ethernetBytes) return 'truncated'
     const endpoint = this.#byMac.get(readMac(view, at + 6))

@@ -11,6 +11,7 @@
 import type { Memory } from '../linux/memory.ts'
 import { syscallBatch } from '../linux/syscall-batch.ts'
 import { readMac } from './ethernet.ts'
+import type { OwnedFrame } from './forwarding-table.ts'
 import type { AttachedNetwork } from './network.ts'
 import type { OverlayPeer, PeerLink } from './peer.ts'
 import { type GroupSlot, PieceReassembly } from './piece-reassembly.ts'
@@ -207,16 +208,15 @@ export class Inbound {
     const at = opened.at + frameHeadBytes
     const length = opened.length - frameHeadBytes
     if (length > frameBytesMax) return count(peer.tally.dropped, 'oversized')
-    if (!this.#isAllowed(peer, network, { memory, at, length })) return
+    if (!this.#isAllowed(peer, network, { view: memory.view, at, length, owner: peer.index }))
+      return
     const from = memory.locate(opened.at + frameHeadBytes - vnetBytes)
     const { write } = this.#syscalls.callees
     if (this.#syscalls.call(write, network.fd, from, length + vnetBytes) < 0) {
       return count(network.tally.dropped, 'tap-refused')
     }
-    for (const tally of [network.tally, peer.tally]) {
-      tally.receivedPackets++
-      tally.receivedBytes += length
-    }
+    network.tally.addReceived(length)
+    peer.tally.addReceived(length)
   }
 
   #takeSlice(peer: OverlayPeer, opened: OpenedDatagram): void {
@@ -241,7 +241,7 @@ export class Inbound {
       length: opened.length - sliceHeadBytes - copied,
     }
     if (!isSliceSound(slice)) return count(peer.tally.dropped, 'malformed')
-    const frame = { memory, at: opened.at + sliceHeadBytes, length: headerLength }
+    const frame = { view, at: opened.at + sliceHeadBytes, length: headerLength, owner: peer.index }
     // What goes on with a frame does so under the header of its first slice.
     if (!this.#slices.continues(slice) && !this.#isAllowed(peer, network, frame)) return
     if (!this.#slices.add(slice, this.#slot)) return count(peer.tally.dropped, 'malformed')
@@ -259,9 +259,8 @@ export class Inbound {
     this.#slices.flush()
   }
 
-  #isAllowed(peer: OverlayPeer, network: AttachedNetwork, frame: OpenedDatagram): boolean {
-    const { memory, at, length } = frame
-    const verdict = network.table.checkInbound({ view: memory.view, at, length, owner: peer.index })
+  #isAllowed(peer: OverlayPeer, network: AttachedNetwork, frame: OwnedFrame): boolean {
+    const verdict = network.table.checkInbound(frame)
     if (verdict === 'deliver') return true
     count(peer.tally.dropped, verdict)
     count(network.tally.dropped, verdict)

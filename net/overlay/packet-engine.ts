@@ -143,25 +143,28 @@ export class PacketEngine {
 
   /** Works until the command to close. */
   run(): void {
-    while (!this.#isClosed) {
-      const wakeMs = Math.min(this.#paths.wakeAtMs - this.#nowMs, sleepMsMax)
-      const isCongested = this.#outbound.isCongested
-      const timeoutMs = Math.ceil(
-        Math.max(0, isCongested ? Math.min(wakeMs, congestedWakeMs) : wakeMs),
-      )
-      const ready = this.#epoll.wait(timeoutMs)
-      this.#turn++
-      this.#nowMs = steadyMs()
-      this.#outbound.nowMs = this.#nowMs
-      for (let index = 0; index < ready; index++) this.#serve(index)
+    while (!this.#isClosed) this.#takeTurn()
+  }
+
+  /** A function of its own: V8 optimises a loop that never ends only late, and anew after each surprise. */
+  #takeTurn(): void {
+    const paths = this.#paths
+    const outbound = this.#outbound
+    const limitMs = outbound.isCongested ? congestedWakeMs : sleepMsMax
+    const dueMs = paths.wakeAtMs - this.#nowMs
+    const ready = this.#epoll.wait(dueMs > limitMs ? limitMs : Math.max(0, Math.ceil(dueMs)))
+    const nowMs = steadyMs()
+    this.#turn++
+    this.#nowMs = nowMs
+    outbound.nowMs = nowMs
+    for (let index = 0; index < ready; index++) this.#serve(index)
+    this.#batch.flush()
+    paths.links.flush()
+    this.#watchQueues()
+    if (nowMs >= paths.wakeAtMs) {
+      paths.tick(nowMs)
       this.#batch.flush()
-      this.#paths.links.flush()
-      this.#watchQueues()
-      if (this.#nowMs >= this.#paths.wakeAtMs) {
-        this.#paths.tick(this.#nowMs)
-        this.#batch.flush()
-        this.#paths.links.flush()
-      }
+      paths.links.flush()
     }
   }
 

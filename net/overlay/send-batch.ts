@@ -170,6 +170,11 @@ export class SendBatch {
 
   #sendPieces(from: number, to: number, pieceBytes: number): number {
     const { memory, socket } = this.#options
+    const first = this.#pieceHeader[from] ?? 0
+    if (to - from === 1 && first + headerBytes === this.#pieceAt[from]) {
+      const length = headerBytes + (this.#pieceLength[from] ?? 0)
+      return socket.sendOne({ addressAt: this.#addressAt, at: first, length })
+    }
     let count = 0
     let end = -1
     for (let index = from; index < to; index++) {

@@ -4,7 +4,13 @@
 import { type CipherName, Opener, Sealer } from '../linux/aead.ts'
 import type { Memory } from '../linux/memory.ts'
 import { ReplayWindow } from './replay-window.ts'
-import { datagramType, groupTagBytes, writeHeader, writeNonce } from './wire.ts'
+import {
+  type DatagramHeader,
+  datagramType,
+  groupTagBytes,
+  writeHeader,
+  writeNonce,
+} from './wire.ts'
 
 export interface SessionKeys {
   /** The number that we have given to it: the peer puts it on what it sends. */
@@ -39,7 +45,7 @@ export class OverlaySession {
   #linkCounter = linkCounter
   readonly #remoteIndex: number
   readonly #memory: Memory
-  readonly #nonceAt: number
+  readonly #nonceWords: Int32Array
   readonly #nonce: number
   readonly #sealer: Sealer
   readonly #opener: Opener
@@ -56,7 +62,7 @@ export class OverlaySession {
     this.isConfirmed = keys.isInitiator
     this.createdMs = where.nowMs
     this.#memory = where.memory
-    this.#nonceAt = where.nonceAt
+    this.#nonceWords = new Int32Array(where.memory.bytes.buffer, where.nonceAt, 3)
     this.#nonce = where.memory.locate(where.nonceAt)
     this.#sealer = new Sealer(keys.cipher, keys.sendKey)
     this.#opener = new Opener(keys.cipher, keys.receiveKey)
@@ -79,29 +85,31 @@ export class OverlaySession {
 
   /** Writes the header of the next group at `at` and makes ready to seal it. */
   begin(at: number, group: { readonly count: number; readonly stride: number }): void {
-    const { count, stride } = group
-    this.#begin(this.#memory.view, at, { count, stride, counter: this.#counter++ })
-  }
-
-  /** The same for a group that a connection takes, in its memory. */
-  beginIn(memory: Memory, at: number): void {
-    this.#begin(memory.view, at, { count: 1, stride: 0, counter: this.#linkCounter++ })
-  }
-
-  #begin(
-    view: DataView,
-    at: number,
-    group: { readonly count: number; readonly stride: number; readonly counter: number },
-  ): void {
-    writeHeader(view, at, {
+    this.#begin(this.#memory.view, at, {
       type: datagramType.data,
       index: 0,
       count: group.count,
       stride: group.stride,
       receiver: this.#remoteIndex,
-      counter: group.counter,
+      counter: this.#counter++,
     })
-    writeNonce({ from: view, headerAt: at, to: this.#memory.view, at: this.#nonceAt })
+  }
+
+  /** The same for a group that a connection takes, in its memory. */
+  beginIn(memory: Memory, at: number): void {
+    this.#begin(memory.view, at, {
+      type: datagramType.data,
+      index: 0,
+      count: 1,
+      stride: 0,
+      receiver: this.#remoteIndex,
+      counter: this.#linkCounter++,
+    })
+  }
+
+  #begin(view: DataView, at: number, header: DatagramHeader): void {
+    writeHeader(view, at, header)
+    writeNonce(view, at, this.#nonceWords)
     this.#sealer.begin(this.#nonce)
   }
 
@@ -125,8 +133,7 @@ export class OverlaySession {
     memory: Memory,
     where: { readonly headerAt: number; readonly at: number; readonly length: number },
   ): boolean {
-    const from = memory.view
-    writeNonce({ from, headerAt: where.headerAt, to: this.#memory.view, at: this.#nonceAt })
+    writeNonce(memory.view, where.headerAt, this.#nonceWords)
     const plain = where.length - groupTagBytes
     const at = memory.locate(where.at)
     return this.#opener.open(this.#nonce, at, plain, at + plain)

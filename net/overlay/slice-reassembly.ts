@@ -122,10 +122,8 @@ export class SliceReassembly {
     const bytes = this.#next - first.offset
     if (written < 0) count(network.tally.dropped, 'tap-refused')
     else {
-      for (const tally of [network.tally, peer.tally]) {
-        tally.receivedPackets++
-        tally.receivedBytes += bytes
-      }
+      network.tally.addReceived(bytes)
+      peer.tally.addReceived(bytes)
     }
     for (const slot of this.#slots) this.#pieces.release(slot)
     this.#slots.length = 0

@@ -43,10 +43,13 @@ export class SocketAddresses {
   /** True if port and address are the same; flow label and scope do not count. */
   isSame(a: number, b: number): boolean {
     const { view } = this.#memory
-    for (const at of [0, 8, 12, 16, 20]) {
-      if (view.getUint32(a + at) !== view.getUint32(b + at)) return false
-    }
-    return true
+    return (
+      view.getInt32(a) === view.getInt32(b) &&
+      view.getInt32(a + 8) === view.getInt32(b + 8) &&
+      view.getInt32(a + 12) === view.getInt32(b + 12) &&
+      view.getInt32(a + 16) === view.getInt32(b + 16) &&
+      view.getInt32(a + 20) === view.getInt32(b + 20)
+    )
   }
 
   /** Of the packets that go there: a socket for both versions has IPv4 addresses, too. */

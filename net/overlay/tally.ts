@@ -16,6 +16,11 @@ export class Tally {
   receivedPackets = 0
   receivedBytes = 0
   readonly dropped: Drops = {}
+
+  addReceived(bytes: number): void {
+    this.receivedPackets++
+    this.receivedBytes += bytes
+  }
 }
 
 /** A copy to hand out. */

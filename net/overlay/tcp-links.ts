@@ -113,6 +113,7 @@ export class TcpLinks {
 
   /** Sends what waits on all of them. */
   flush(): void {
+    if (this.#byFd.size === 0) return
     for (const link of this.#byFd.values())
       if (link.waiting > 0 && !link.isBlocked) this.#flush(link)
   }

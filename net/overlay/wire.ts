@@ -90,16 +90,10 @@ export function readCounter(view: DataView, at: number): number {
 }
 
 /** Writes the nonce of a group: its header without index and receiver, 12 bytes. */
-export function writeNonce(plan: {
-  readonly from: DataView
-  readonly headerAt: number
-  readonly to: DataView
-  readonly at: number
-}): void {
-  const { from, headerAt, to, at } = plan
-  to.setUint32(at, from.getUint32(headerAt, true) & 0xffff_0fff, true)
-  to.setUint32(at + 4, from.getUint32(headerAt + 8, true), true)
-  to.setUint32(at + 8, from.getUint32(headerAt + 12, true), true)
+export function writeNonce(view: DataView, headerAt: number, nonce: Int32Array): void {
+  nonce[0] = view.getInt32(headerAt, true) & ~0xf000
+  nonce[1] = view.getInt32(headerAt + 8, true)
+  nonce[2] = view.getInt32(headerAt + 12, true)
 }
 
 /** Writes kind and VNI. */

@@ -1,7 +1,7 @@
 // C calls in a row, with arguments of all kinds.
 
 import t from 'tap'
-import { errno } from '../../../net/linux/ffi.ts'
+import { bindFunctions, errno } from '../../../net/linux/ffi.ts'
 import { Memory } from '../../../net/linux/memory.ts'
 import { syscallBatch } from '../../../net/linux/syscall-batch.ts'
 
@@ -23,4 +23,25 @@ t.test('calls are made in their order, and the last one answers', async (t) => {
   const EBADF = 9
   t.same(again, [-1, EBADF])
   t.equal(batch.call(close, -1), -1, 'a negative argument')
+})
+
+t.test('all six arguments arrive, also in the last call of a full batch', async (t) => {
+  const batch = syscallBatch()
+  const { snprintf } = bindFunctions({ snprintf: { arguments: [], return: 'int32' } })
+  const memory = new Memory(256)
+  memory.bytes.set(Buffer.from('%ld %ld %ld'), 128)
+  for (let call = 0; call < 32; call++) {
+    batch.add(
+      Number(snprintf.pointer),
+      memory.locate(0),
+      64,
+      memory.locate(128),
+      call,
+      -2,
+      2 ** 47 + 1,
+    )
+  }
+  t.throws(() => batch.add(batch.callees.close, -1), /at most 32 calls/)
+  const length = batch.run()
+  t.equal(Buffer.from(memory.bytes.subarray(0, length)).toString(), '31 -2 140737488355329')
 })

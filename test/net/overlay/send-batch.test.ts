@@ -39,13 +39,28 @@ class Receiver {
   }
 }
 
-function openSender(t: Test): { memory: Memory; batch: SendBatch; faults: string[] } {
+/** Counts what is sent by a message header and iovecs. */
+class CountingSocket extends UdpSocket {
+  gathered = 0
+
+  override send(options: Parameters<UdpSocket['send']>[0]): number {
+    this.gathered++
+    return super.send(options)
+  }
+}
+
+function openSender(t: Test): {
+  memory: Memory
+  socket: CountingSocket
+  batch: SendBatch
+  faults: string[]
+} {
   const memory = new Memory(1024 * 1024)
-  const socket = new UdpSocket({ memory, host, port: 0, sendBytesMax: 1024 * 1024 })
+  const socket = new CountingSocket({ memory, host, port: 0, sendBytesMax: 1024 * 1024 })
   t.teardown(() => socket.close())
   const faults: string[] = []
   const batch = new SendBatch({ memory, socket, onFault: (fault) => void faults.push(fault) })
-  return { memory, batch, faults }
+  return { memory, socket, batch, faults }
 }
 
 function addressOf(memory: Memory, { socket }: Receiver): number {
@@ -95,6 +110,30 @@ t.test('groups arrive in pieces, in order, each behind a header of its own', asy
     want,
   )
   t.same(sender.faults, [])
+})
+
+t.test('a lone datagram leaves without iovecs, and its fault is told', async (t) => {
+  const sender = openSender(t)
+  const receiver = new Receiver(t)
+  const to = addressOf(sender.memory, receiver)
+  add(sender, to, { fill: 7, length: 100, stride: 1_000 })
+  sender.batch.flush()
+  t.same((await receiver.take(1)).map(describe), [[7, 0, 100]])
+  add(sender, to, { fill: 8, length: 65_500, stride: 65_500 })
+  sender.batch.flush()
+  t.same(sender.faults, ['too-long'])
+  t.equal(sender.socket.gathered, 0)
+})
+
+t.test('a last piece that leaves alone has its header', async (t) => {
+  const sender = openSender(t)
+  const receiver = new Receiver(t)
+  const to = addressOf(sender.memory, receiver)
+  // A batch holds 64 pieces.
+  for (let fill = 0; fill < 63; fill++) add(sender, to, { fill, length: 100, stride: 100 })
+  add(sender, to, { fill: 63, length: 150, stride: 100 })
+  sender.batch.flush()
+  t.same((await receiver.take(65)).map(describe).at(-1), [63, 1, 50])
 })
 
 t.test('each address gets its own, and many more than one batch holds arrive', async (t) => {
