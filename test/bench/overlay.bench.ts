@@ -19,7 +19,7 @@ import { rmSync } from 'node:fs'
 import { join } from 'node:path'
 import { installMissing } from '../../scripts/packages.ts'
 import { Daemon, tail } from '../support/daemon.ts'
-import { openLab } from '../support/lab.ts'
+import { type Host, openLab } from '../support/lab.ts'
 import { introduce, startLoad, TestPlane, waitForPaths } from '../support/planes.ts'
 import { type Budget, type Figure, median, printFigures, type Unit } from './figures.ts'
 import {
@@ -31,7 +31,7 @@ import {
 } from './overlay-rivals.ts'
 import { rivalsRoot, versionsOf } from './rivals.ts'
 
-const seconds = 1
+const seconds = 0.7
 const rounds = Number(process.argv[2] ?? 3)
 const onlyPart = process.argv[3]
 
@@ -47,13 +47,14 @@ const rows = {
   cpu: ['CPU a Gbit', 'ms'],
   paced: ['TCP, 1 flow, paced by bbr', 'Gbit/s'],
   pacedCpu: ['CPU a Gbit, paced by bbr', 'ms'],
-  p50: ['ping back to back', 'us'],
-  p99: ['ping back to back, p99', 'us'],
-  lone: ['ping every 20 ms', 'us'],
-  first: ['ping every 20 ms, before any other traffic', 'us'],
-  four: ['TCP, 4 flows', 'Gbit/s'],
   uncut: ['TCP, 1 flow, nothing cut', 'Gbit/s'],
   uncutCpu: ['CPU a Gbit, nothing cut', 'ms'],
+  p50: ['ping back to back', 'us'],
+  p99: ['ping back to back, p99', 'us'],
+  often: ['ping every 2 ms', 'us'],
+  first: ['ping every 2 ms, the first 200 ever', 'us'],
+  seldom: ['ping every 20 ms', 'us'],
+  four: ['TCP, 4 flows', 'Gbit/s'],
   kpps: ['UDP of 64 bytes received', 'kpps'],
 } as const satisfies Readonly<Record<string, readonly [string, Unit]>>
 type Row = keyof typeof rows
@@ -63,9 +64,11 @@ const budgets: Partial<Record<Row, Budget>> = {
   one: { of: 'ratio', min: 0.5 },
   cpu: { of: 'ratio', max: 2 },
   pacedCpu: { of: 'ratio', max: 2 },
+  uncutCpu: { of: 'ratio', max: 2 },
   p50: { of: 'value', max: 120 },
-  lone: { of: 'value', max: 120 },
+  often: { of: 'value', max: 120 },
   first: { of: 'value', max: 120 },
+  seldom: { of: 'value', max: 120 },
 }
 
 interface Step {
@@ -78,35 +81,48 @@ interface Step {
 const main = [plane, ...rivals, ...loops]
 const steps: readonly Step[] = [
   // First: code that has not run yet is not compiled either.
-  { part: 'ping', names: main, rounds: 1, measure: async (ends) => ({ first: await lone(ends) }) },
-  { part: 'flow', names: [...main, udpAlone, tcpAlone], rounds, measure: oneFlow },
-  { part: 'flow', names: main, rounds, measure: pacedFlow },
+  { part: 'ping', names: main, rounds: 1, measure: async (ends) => ({ first: await often(ends) }) },
+  { part: 'flow', names: main, rounds, measure: flows },
   { part: 'ping', names: main, rounds, measure: pings },
+  { part: 'more', names: [udpAlone, tcpAlone, vxlan], rounds, measure: oneFlow },
   { part: 'more', names: [plane, ...rivals], rounds, measure: moreLoads },
 ]
 
 await installMissing(console.log, [{ program: 'ethtool', debianPackage: 'ethtool' }])
 const root = await rivalsRoot()
 const lab = await openLab({ hosts: 6, root })
+const hosts = [lab.host(0), lab.host(1)] as const
 
 async function oneFlow(ends: Ends): Promise<{ one: number; cpu: number }> {
   const { rate, cpuMs } = await stream(ends)
   return { one: rate, cpu: cpuMs }
 }
 
-async function pacedFlow(ends: Ends): Promise<{ paced: number; pacedCpu: number }> {
-  const { rate, cpuMs } = await stream(ends, { congestion: 'bbr' })
-  return { paced: rate, pacedCpu: cpuMs }
+async function flows(ends: Ends): Promise<Partial<Record<Row, number>>> {
+  const usual = await oneFlow(ends)
+  const paced = await stream(ends, { congestion: 'bbr' })
+  cutPackets(hosts, false)
+  const uncut = await stream(ends)
+  cutPackets(hosts, true)
+  return {
+    ...{ ...usual, paced: paced.rate, pacedCpu: paced.cpuMs },
+    ...{ uncut: uncut.rate, uncutCpu: uncut.cpuMs },
+  }
 }
 
-async function pings(ends: Ends): Promise<{ p50: number; p99: number; lone: number }> {
-  const times = await ping(ends, { count: 1_000, pauseMs: 0 })
-  return { p50: median(times), p99: times[989] ?? Number.NaN, lone: await lone(ends) }
+async function pings(ends: Ends): Promise<Partial<Record<Row, number>>> {
+  const times = await ping(ends, { count: 2_000, pauseMs: 0 })
+  return {
+    p50: median(times),
+    p99: times[times.length * 0.99] ?? Number.NaN,
+    often: await often(ends),
+    seldom: median(await ping(ends, { count: 30, pauseMs: 20 })),
+  }
 }
 
-/** The median of pings between which all processors fall asleep. */
-async function lone(ends: Ends): Promise<number> {
-  return median(await ping(ends, { count: 40, pauseMs: 20 }))
+/** Through so short a pause ping keeps its processor awake; in a longer one all fall asleep. */
+async function often(ends: Ends): Promise<number> {
+  return median(await ping(ends, { count: 200, pauseMs: 2 }))
 }
 
 /** The times that iputils' ping tells, in us, the shortest first. It writes to a file: a pipe's reader would be woken. */
@@ -131,26 +147,23 @@ async function ping(
 
 async function moreLoads(ends: Ends): Promise<Partial<Record<Row, number>>> {
   const [from, to] = ends
-  const four = (await stream(ends, { flows: 4 })).rate
-  cutPackets(false)
-  const uncut = await stream(ends)
-  cutPackets(true)
+  const four = (await stream(ends, { count: 4 })).rate
   const sink = startLoad(to.namespace, 'datagram-sink', 5002, seconds + 4)
   await sink.ready
   await startLoad(from.namespace, 'datagram', to.address, 5002, seconds).result
   const received = await sink.result
   const kpps = Number(received['packets']) / Number(received['seconds']) / 1000
-  return { four, uncut: uncut.rate, uncutCpu: uncut.cpuMs, kpps }
+  return { four, kpps }
 }
 
 /** Gbit/s of so many flows, and the CPU of each Gbit. */
 async function stream(
   [from, to]: Ends,
-  { flows = 1, congestion = 'cubic' } = {},
+  { count = 1, congestion = 'cubic' } = {},
 ): Promise<{ rate: number; cpuMs: number }> {
   const sink = startLoad(to.namespace, 'stream-sink', 5001)
   await sink.ready
-  const words = [to.address, 5001, flows, seconds, congestion]
+  const words = [to.address, 5001, count, seconds, congestion]
   const sent = await startLoad(from.namespace, 'stream', ...words).result
   sink.kill()
   const gigabits = (Number(sent['bytes']) * 8) / 1e9
@@ -158,13 +171,20 @@ async function stream(
 }
 
 /** Whether packets are cut to what a wire takes, on their way from the switch to the hosts. */
-function cutPackets(isCut: boolean): void {
+function cutPackets(firstHosts: readonly Host[], isCut: boolean): void {
   const [offload, gather] = isCut ? ['off', 'on'] : ['on', 'off']
   const segments = ['tso', 'tx-udp-segmentation', 'tx-udp_tnl-segmentation']
   const features = [...segments, 'tx-udp_tnl-csum-segmentation'].flatMap((name) => [name, offload])
-  for (const [index, host] of lab.hosts.entries()) {
+  for (const [index, host] of firstHosts.entries()) {
     must(lab.namespace('sw'), ['ethtool', '-K', `p${index + 1}`, ...features])
     must(host.namespace, ['ethtool', '-K', 'eth0', 'gro', gather])
+  }
+}
+
+/** As a switch has. Without them what a veth's short ring cannot take is lost, and VXLAN's bursts end in time-outs. */
+function addPortQueues(): void {
+  for (const index of lab.hosts.keys()) {
+    must(lab.namespace('sw'), ['tc', 'qdisc', 'add', 'dev', `p${index + 1}`, 'root', 'pfifo_fast'])
   }
 }
 
@@ -192,7 +212,6 @@ async function startPair(index: number, blocked?: 'tcp' | 'udp'): Promise<Ends> 
   ]
 }
 
-const hosts = [lab.host(0), lab.host(1)] as const
 const starts: Readonly<Record<string, () => Promise<Ends>>> = {
   [plane]: () => startPair(0),
   [udpAlone]: () => startPair(2, 'tcp'),
@@ -234,7 +253,8 @@ function report(name: string, others: readonly string[]): void {
 
 try {
   console.log(await versionsOf(hosts[0], [wireguard, nebula]))
-  cutPackets(true)
+  cutPackets(lab.hosts, true)
+  addPortQueues()
   const chosen = steps.filter(({ part }) => part === (onlyPart ?? part))
   const started = new Map<string, Ends>()
   for (const [name, start] of Object.entries(starts)) {
