@@ -13,6 +13,7 @@ import { type ChildProcess, spawn } from 'node:child_process'
 import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
+import { formatJoinToken, joinPort, parseJoinToken } from '../../net/secure/join-token.ts'
 import { run } from '../../scripts/process.ts'
 import { startAgent } from '../support/agent.ts'
 import { startEngine } from '../support/engine.ts'
@@ -158,7 +159,10 @@ async function formCluster(lab: Lab): Promise<{ all: readonly Manager[]; token: 
   }
   for (const { ID } of await nodesOf(first))
     await first.agent.mustCli('node', 'update', '--availability', 'drain', ID)
-  return { all, token: (await first.agent.mustCli('token', 'worker', '-q')).trim() }
+  // All ask the first of its addresses, which is any by chance: here always one that does not lead.
+  const token = parseJoinToken((await first.agent.mustCli('token', 'worker', '-q')).trim())
+  const addresses = all.map(({ host }) => ({ host: host.address, port: joinPort })).toReversed()
+  return { all, token: formatJoinToken({ ...token, addresses }) }
 }
 
 function pidOf({ agent, host }: Manager): number {
