@@ -59,8 +59,8 @@ export interface SocketOptions {
 }
 
 /** Of struct tcp_info: as much as we read, and where it stands. Times are in microseconds. */
-const infoBytes = 152
-const infoAt = { rtt: 68, retransmitted: 100, sent: 136, rttMin: 148 } as const
+const infoBytes = 220
+const infoAt = { rtt: 68, retransmitted: 100, sent: 136, rttMin: 148, duplicates: 216 } as const
 
 /** What the kernel has measured of a connection since it began (struct tcp_info). */
 export interface TcpInfo {
@@ -69,6 +69,8 @@ export interface TcpInfo {
   /** Segments, those among them that were sent again. */
   readonly sent: number
   readonly retransmitted: number
+  /** Those of them that had arrived after all (D-SACK); 0 before Linux 4.19, which does not tell. */
+  readonly duplicates: number
 }
 
 export interface TcpOptions {
@@ -104,6 +106,7 @@ export function tcpInfoOf(fd: number): TcpInfo {
     roundTripMsMin: info.readUInt32LE(infoAt.rttMin) / 1_000,
     sent: info.readUInt32LE(infoAt.sent),
     retransmitted: info.readUInt32LE(infoAt.retransmitted),
+    duplicates: info.readUInt32LE(infoAt.duplicates),
   }
 }
 

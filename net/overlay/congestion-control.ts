@@ -27,20 +27,22 @@ export interface PathSample {
   /** When the last sample was taken. */
   readonly atMs: number
   readonly sent: number
-  readonly retransmitted: number
+  readonly lost: number
   /** Lossy ones in a row, until now. */
   readonly lossy: number
 }
 
-export const noSamples: PathSample = { atMs: -Infinity, sent: 0, retransmitted: 0, lossy: 0 }
+export const noSamples: PathSample = { atMs: -Infinity, sent: 0, lost: 0, lossy: 0 }
 
 /** One more sample; too soon after the last one, or with too little sent since, it is none. */
 export function samplePath(info: TcpInfo, before: PathSample, nowMs: number): PathSample {
   const sent = info.sent - before.sent
   if (nowMs - before.atMs < sampleMsMin || sent < segmentsMin) return before
-  const isLossy = info.retransmitted - before.retransmitted > sent * lossyShare
+  // A segment that was only overtaken, as on a busy host, is sent again too.
+  const lost = info.retransmitted - info.duplicates
+  const isLossy = lost - before.lost > sent * lossyShare
   const lossy = isLossy ? before.lossy + 1 : 0
-  return { atMs: nowMs, sent: info.sent, retransmitted: info.retransmitted, lossy }
+  return { atMs: nowMs, sent: info.sent, lost, lossy }
 }
 
 export function needsBbr(info: TcpInfo, samples: PathSample): boolean {

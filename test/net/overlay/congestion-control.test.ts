@@ -3,7 +3,7 @@
 import t from 'tap'
 import { needsBbr, noSamples, samplePath } from '../../../net/overlay/congestion-control.ts'
 
-/** At each sample: the time, and the segments sent and sent again until then. */
+/** At each sample: the time, and the segments sent, sent again, and arrived twice until then. */
 const paths = [
   { name: 'a short path that loses nothing', rttMs: 0.2, samples: [[0, 50_000, 0]], want: false },
   { name: 'a long path', rttMs: 20, samples: [[0, 100, 0]], want: true },
@@ -45,6 +45,26 @@ const paths = [
     want: true,
   },
   {
+    name: 'segments that overtake each other',
+    rttMs: 0.2,
+    samples: [
+      [0, 900, 9, 9],
+      [250, 1_800, 18, 18],
+      [500, 2_700, 27, 27],
+    ],
+    want: false,
+  },
+  {
+    name: 'loss beside that',
+    rttMs: 0.2,
+    samples: [
+      [0, 900, 9, 4],
+      [250, 1_800, 18, 8],
+      [500, 2_700, 27, 12],
+    ],
+    want: true,
+  },
+  {
     name: 'loss that is hardly any',
     rttMs: 0.2,
     samples: [
@@ -60,8 +80,8 @@ for (const { name, rttMs, samples, want } of paths) {
   t.test(`${name}: ${want ? 'bbr' : 'cubic'}`, async (t) => {
     let seen = noSamples
     let isBbr = false
-    for (const [atMs, sent, retransmitted] of samples) {
-      const info = { roundTripMsMin: rttMs, sent, retransmitted }
+    for (const [atMs, sent, retransmitted, duplicates = 0] of samples) {
+      const info = { roundTripMsMin: rttMs, sent, retransmitted, duplicates }
       seen = samplePath(info, seen, atMs)
       isBbr ||= needsBbr(info, seen)
     }
