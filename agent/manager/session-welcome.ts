@@ -126,10 +126,11 @@ function nextTable(ms: number, { trust, clock }: SessionWelcomeOptions): Promise
 function sendTable(
   id: NodeId,
   open: SessionOpen,
-  { tables, peers }: SessionWelcomeOptions,
+  { nodeId, tables, peers }: SessionWelcomeOptions,
 ): Uint8Array {
   const { table, change } = tables.updateFor(id, open)
-  if (change !== undefined) peers.send(id, 'session.table', change)
+  // This manager's own worker has the same trust.
+  if (change !== undefined && id !== nodeId) peers.send(id, 'session.table', change)
   return table
 }
 
