@@ -1,8 +1,8 @@
 // Figures of a benchmark: each one beside what it is compared with and beside its budget.
 //
-//   what                     ours   beside            ratio   budget
-//   agent version, wall   28.1 ms   hello: 26.3 ms    1.07x   <= 1.5x
-//   idle, anonymous       41.2 MB                             <= 36 MB   OVER BUDGET
+//   ratio   what                     ours   beside           budget
+//   1.07x   agent version, wall   28.1 ms   hello: 26.3 ms   <= 1.5x
+//           idle, anonymous       41.2 MB                    <= 36 MB   OVER BUDGET
 //
 // A machine that does other work as well makes every time longer, so times are judged by their
 // ratio to something else measured in the same run. A budget that is not met is printed, not
@@ -62,16 +62,16 @@ export function printFigures(title: string, figures: readonly Figure[]): void {
   }
 }
 
-const columns: readonly string[] = ['what', 'ours', 'beside', 'ratio', 'budget', '']
-const rightAligned: ReadonlySet<number> = new Set([1, 3])
+const columns: readonly string[] = ['ratio', 'what', 'ours', 'beside', 'budget', '']
+const rightAligned: ReadonlySet<number> = new Set([0, 2])
 
 function cellsOf(figure: Figure): string[] {
   const { what, value, unit, beside, budget } = figure
   return [
+    beside === undefined ? '' : `${ratioOf(figure).toFixed(2)}x`,
     what,
     formatValue(value, unit),
     beside === undefined ? '' : `${beside.name}: ${formatValue(beside.value, unit)}`,
-    beside === undefined ? '' : `${ratioOf(figure).toFixed(2)}x`,
     budget === undefined ? '' : formatBudget(budget, unit),
     budget === undefined || isMet(figure, budget) ? '' : overBudget,
   ]

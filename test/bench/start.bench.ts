@@ -1,5 +1,5 @@
 // What it costs to have the agent and to call it: the size of the file, and the start of a command
-// beside a hello-world executable built in the same way, and beside docker's own command.
+// beside a hello-world executable of the same Node, and beside docker's own command.
 
 import { copyFileSync, mkdtempSync, readFileSync, rmSync, statSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
@@ -18,11 +18,9 @@ interface Runner {
   readonly cpuMs: number[]
 }
 
-const runs = 21
-// The flags of the agent's own build: scripts/build.ts.
-const nodeFlags = ['--disable-warning=ExperimentalWarning', '--expose-gc']
+const runs = 61
 
-/** An executable that prints a line, with everything else as in the agent's build. */
+/** An executable that prints a line, of the same Node, and without any flag. */
 async function buildHello(folder: string): Promise<string> {
   const path = (name: string): string => join(folder, name)
   if (process.arch !== 'x64' && process.arch !== 'arm64') throw new Error(process.arch)
@@ -33,11 +31,10 @@ async function buildHello(folder: string): Promise<string> {
     executable: await strippedNode(process.arch),
     disableExperimentalSEAWarning: true,
     useCodeCache: true,
-    execArgv: nodeFlags,
     execArgvExtension: 'none',
   }
   writeFileSync(path('sea.json'), JSON.stringify(settings))
-  await must(process.execPath, [...nodeFlags, '--build-sea', path('sea.json')])
+  await must(process.execPath, ['--build-sea', path('sea.json')])
   // A fresh file has large pages in the cache, which a copy has not: as the agent's build does.
   await must('cp', [path('hello-built'), path('hello')])
   return path('hello')
@@ -100,9 +97,9 @@ try {
     const all = [hello, version, ourVersion, ourNodes, swarmNodes]
     for (let round = 0; round < runs; round++) for (const runner of all) await time(runner)
     printStarts([
-      { ours: version, beside: hello, max: 1.5 },
+      { ours: version, beside: hello, max: 1.15 },
       { ours: ourVersion, beside: hello, max: 1.5 },
-      { ours: ourNodes, beside: hello, max: 1.5 },
+      { ours: ourNodes, beside: hello, max: 1.15 },
       { ours: ourNodes, beside: swarmNodes, max: 1 },
     ])
   })
