@@ -363,7 +363,7 @@ export class ManagerHost {
   /** Tells of what the events have changed: how far the store is, and who leads. */
   #announce(): void {
     const { isReady, raft, appliedIndex } = this.#options.machine
-    for (const waiter of [...this.#indexWaiters]) {
+    for (const waiter of this.#indexWaiters) {
       if (waiter.index <= appliedIndex) waiter.settle()
     }
     if (isReady === this.#wasReady && raft.leaderId === this.#leaderId) return

@@ -35,7 +35,7 @@ export function createLogSender(options: LogSenderOptions): RequestHandler {
   const { ownId, peers, executor, clock, log } = options
   return {
     from: ['manager'],
-    handle: async (peer, body, signal) => {
+    handle: async (peer, body, { signal }) => {
       const fields = readFields(body, 'logs')
       const request = readLogRequestMessage(fields)
       const header = { ticket: readText(fields, 'ticket', ticketTextMax) }

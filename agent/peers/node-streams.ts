@@ -71,7 +71,7 @@ export function createNodeStreams(
 ): NodeStreams {
   const { peers } = options
   const opener = new StreamOpener(options)
-  const answerReach: RequestHandler['handle'] = async (peer, _body, signal) => {
+  const answerReach: RequestHandler['handle'] = async (peer, _body, { signal }) => {
     const stream = await peers.openStream(peer.nodeId, kinds.dialed, {}, { signal })
     stream.end()
     return {}

@@ -47,7 +47,8 @@ export class ControllerRunner {
 
   /** Infinity: not by time. */
   get wakeAtMs(): number {
-    return Math.min(this.#options.certificates.wakeAtMs, ...this.#wakes.values())
+    const { wakeAtMs } = this.#options.certificates
+    return this.#wakes.size === 0 ? wakeAtMs : Math.min(wakeAtMs, ...this.#wakes.values())
   }
 
   /** This manager leads now: all is looked at once. */
@@ -81,6 +82,7 @@ export class ControllerRunner {
 
   /** The services whose time has come. */
   due(nowMs: number): readonly ServiceId[] {
+    if (this.#wakes.size === 0) return []
     return [...this.#wakes].filter(([, atMs]) => atMs <= nowMs).map(([id]) => id)
   }
 

@@ -159,8 +159,12 @@ export class ManagerMachine {
 
   /** When a part wants to be woken; undefined: not by time. */
   get wakeAtMs(): number | undefined {
-    const parts = [this.#controllers, this.#sessions, this.#members]
-    const atMs = Math.min(...parts.map((part) => part.wakeAtMs), this.#alerts?.wakeAtMs ?? Infinity)
+    const atMs = Math.min(
+      this.#controllers.wakeAtMs,
+      this.#sessions.wakeAtMs,
+      this.#members.wakeAtMs,
+      this.#alerts?.wakeAtMs ?? Infinity,
+    )
     return atMs === Infinity ? undefined : this.#clock.toHostMs(atMs)
   }
 

@@ -12,6 +12,7 @@ import type { SecureStream } from '../secure/secure-stream.ts'
 import { recordTargetBytes } from '../wire/frames.ts'
 import type { Agreement, Hello } from '../wire/messages.ts'
 import { bulkRecordBytes, Mux, type MuxHandlers } from '../wire/mux.ts'
+import type { Served } from '../wire/mux-requests.ts'
 import type { MuxStream } from '../wire/mux-stream.ts'
 
 /** A member, as its handshake has proved it and as the table of members has it now. */
@@ -43,7 +44,7 @@ export interface MessageHandler {
 }
 export interface RequestHandler {
   readonly from: readonly PeerRole[]
-  readonly handle: (peer: MemberPeer, body: unknown, signal: AbortSignal) => Promise<unknown>
+  readonly handle: (peer: MemberPeer, body: unknown, served: Served) => Promise<unknown>
 }
 export interface StreamHandler {
   readonly from: readonly PeerRole[]
@@ -58,7 +59,7 @@ export interface PeerHandlers {
   readonly streams: Readonly<Record<string, StreamHandler>>
   /** Requests of newcomers that have a token. */
   readonly guests: Readonly<
-    Record<string, (newcomer: Newcomer, body: unknown, signal: AbortSignal) => Promise<unknown>>
+    Record<string, (newcomer: Newcomer, body: unknown, served: Served) => Promise<unknown>>
   >
 }
 
@@ -153,15 +154,15 @@ function messageDispatcher(options: ConnectionOptions, peer: FindPeer): MuxHandl
 function requestDispatcher(options: ConnectionOptions, peer: FindPeer): MuxHandlers['onRequest'] {
   const { handlers, host, stream } = options
   const { peer: proof } = stream
-  return async (kind, body, signal) => {
+  return async (kind, body, served) => {
     if (proof.type === 'guest') {
       const handle = own(handlers.guests, kind)
       const { key, role } = proof
-      if (handle !== undefined) return handle({ key, role, host }, body, signal)
+      if (handle !== undefined) return handle({ key, role, host }, body, served)
     }
     const handler = own(handlers.requests, kind)
     const member = permitted(handler, kind, peer())
-    return handler?.handle(member, body, signal)
+    return handler?.handle(member, body, served)
   }
 }
 

@@ -249,12 +249,13 @@ class SymmetricState {
   }
 }
 
-/** The nonce of ChaChaPoly in Noise §12.3: four zero bytes, then the count, little-endian. */
-export function noiseNonce(count: number): Uint8Array {
-  const nonce = new Uint8Array(aeadNonceBytes)
-  const view = new DataView(nonce.buffer)
-  view.setUint32(4, count >>> 0, true)
-  view.setUint32(8, Math.floor(count / 2 ** 32), true)
+/** The nonce of ChaChaPoly in Noise §12.3: four zero bytes, then the count, little-endian. May overwrite an earlier one. */
+export function noiseNonce(count: number, nonce = new Uint8Array(aeadNonceBytes)): Uint8Array {
+  const high = Math.floor(count / 2 ** 32)
+  for (let at = 0; at < 4; at++) {
+    nonce[4 + at] = count >>> (8 * at)
+    nonce[8 + at] = high >>> (8 * at)
+  }
   return nonce
 }
 

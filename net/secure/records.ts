@@ -16,7 +16,7 @@
 import { assert } from '../../core/base/assert.ts'
 import { CodedError } from '../../core/base/error.ts'
 import { type CipherName, MessageCipher } from '../linux/aead.ts'
-import { aeadTagBytes, deriveKey } from './crypto.ts'
+import { aeadNonceBytes, aeadTagBytes, deriveKey } from './crypto.ts'
 import { nextKey, noiseNonce } from './noise.ts'
 
 const lengthBytes = 2
@@ -99,13 +99,14 @@ export function createUnitParser(): UnitParser {
   }
 }
 
-/** Keys and nonces of one direction, in order; both sides draw the same. */
+/** Keys and nonces of one direction, in order; both sides draw the same. Each nonce overwrites the last. */
 function createKeySchedule(firstKey: Uint8Array, perKey: number): () => KeyUse {
   let key = firstKey
   let count = 0
+  const nonce = new Uint8Array(aeadNonceBytes)
   return () => {
     if (count > 0 && count % perKey === 0) key = nextKey(key)
-    return { key, nonce: noiseNonce(count++) }
+    return { key, nonce: noiseNonce(count++, nonce) }
   }
 }
 
@@ -141,7 +142,8 @@ export function createRecordSealer(
     const length = plain.length + unitOverheadBytes
     const unit = room?.subarray(0, length) ?? new Uint8Array(length)
     writeLength(unit, length - lengthBytes)
-    cipherOf(cipher).seal({ ...next(), plain, to: unit.subarray(lengthBytes) })
+    const { key, nonce } = next()
+    cipherOf(cipher).seal({ key, nonce, plain, to: unit.subarray(lengthBytes) })
     return unit
   }
 }
@@ -163,7 +165,8 @@ export function createRecordOpener(
   const next = createKeySchedule(key, perKey)
   let isDead = false
   return (sealed) => {
-    const plain = isDead ? undefined : cipherOf(cipher).open({ ...next(), sealed })
+    const { key, nonce } = next()
+    const plain = isDead ? undefined : cipherOf(cipher).open({ key, nonce, sealed })
     if (plain !== undefined) return plain
     isDead = true
     throw new CodedError(

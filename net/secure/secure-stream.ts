@@ -206,7 +206,9 @@ export class SecureStream {
   send(plain: Uint8Array, onSent: () => void): void {
     if (this.#isClosing || plain.length === 0) return
     if (plain.length < largeBytesMin || !this.#units.isOwn) {
-      this.#units.write(this.#seal(plain), onSent)
+      // A piece of Node's pool: memory of its own would cost a heartbeat more than to seal it.
+      const room = Buffer.allocUnsafe(plain.length + unitOverheadBytes)
+      this.#units.write(this.#seal(plain, room), onSent)
       return
     }
     const buffer = buffers.pop() ?? new Uint8Array(recordBytesMax + unitOverheadBytes)

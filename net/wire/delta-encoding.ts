@@ -34,13 +34,14 @@ export class DeltaMemory {
   /** The message as a delta, and remembers it; undefined if that saves little. */
   shorten(message: Uint8Array): Uint8Array | undefined {
     let best: { readonly slot: number; readonly bytes: Uint8Array } | undefined
-    for (const [slot, earlier] of this.#slots.entries()) {
-      if (earlier.length !== message.length) continue
+    for (let slot = 0; slot < this.#slots.length; slot++) {
+      const earlier = this.#slots[slot]
+      if (earlier?.length !== message.length) continue
       const bytes = encodeDelta(slot, earlier, message)
       if (best === undefined || bytes.length < best.bytes.length) best = { slot, bytes }
     }
     if (best === undefined || best.bytes.length * 2 > message.length) return undefined
-    this.#slots[best.slot] = message.slice()
+    this.#slots[best.slot]?.set(message)
     return best.bytes
   }
 
@@ -50,19 +51,18 @@ export class DeltaMemory {
     const earlier = this.#slots[slot]
     if (earlier === undefined) throw malformed(`names slot ${slot}, which is empty`)
     const message = earlier.slice()
-    const view = new DataView(delta.buffer, delta.byteOffset, delta.length)
     for (let at = 1; at < delta.length; ) {
       if (delta.length - at < runHeaderBytes) throw malformed('ends within a run')
-      const [offset, length] = [view.getUint16(at), view.getUint8(at + 2)]
+      const offset = (delta[at] ?? 0) * 256 + (delta[at + 1] ?? 0)
+      const length = delta[at + 2] ?? 0
       at += runHeaderBytes
       if (delta.length - at < length) throw malformed('ends within a run')
       if (offset + length > message.length) throw malformed('reaches beyond the message')
       message.set(delta.subarray(at, at + length), offset)
       at += length
     }
-    this.#slots[slot] = message
-    // The next delta changes the bytes in the slot: the caller gets its own.
-    return message.slice()
+    earlier.set(message)
+    return message
   }
 }
 
@@ -80,10 +80,10 @@ function encodeDelta(slot: number, earlier: Uint8Array, message: Uint8Array): Ui
         equal = 0
       } else if (++equal > bridgeBytes) break
     }
-    bytes.push(at >> 8, at & 0xff, end - at, ...message.subarray(at, end))
-    at = end
+    bytes.push(at >> 8, at & 0xff, end - at)
+    for (; at < end; at++) bytes.push(message[at] ?? 0)
   }
-  return Uint8Array.from(bytes)
+  return new Uint8Array(bytes)
 }
 
 function malformed(why: string): CodedError {

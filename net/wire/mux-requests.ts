@@ -21,7 +21,7 @@ export interface MuxRequestsOptions {
   /** What the peer takes. */
   readonly peersLimits: () => Pick<Hello, 'requestsMax' | 'messageBytesMax'>
   readonly takeId: () => number
-  readonly onRequest: (kind: string, body: unknown, signal: AbortSignal) => Promise<unknown>
+  readonly onRequest: (kind: string, body: unknown, served: Served) => Promise<unknown>
   readonly onFault: (error: unknown) => void
   /** One fewer is open. */
   readonly onSettled: () => void
@@ -31,6 +31,9 @@ export interface MuxRequestOptions {
   readonly timeoutMs: number
   readonly signal?: AbortSignal | undefined
 }
+
+/** A request of the peer. Its signal, made only for who looks, ends when the answer is wanted no more. */
+export type Served = Pick<AbortController, 'signal'>
 
 /** A request of ours. */
 interface OwnRequest {
@@ -130,8 +133,13 @@ export class MuxRequests {
     this.#served.set(id, controller)
     // The peer cancels when its time is up; this is for one whose cancel is lost with it.
     const ms = timeoutMs === 0 ? timeoutMsMax : Math.min(timeoutMs, timeoutMsMax)
-    const cancelTimer = timers.after(ms, () => controller.abort(givenUp(kind)))
-    void this.#answer({ id, kind, body, signal: controller.signal }).finally(() => {
+    let isLate = false
+    const cancelTimer = timers.after(ms, () => {
+      isLate = true
+      controller.abort(givenUp(kind))
+    })
+    const isWanted = (): boolean => !isLate && this.#served.get(id) === controller
+    void this.#answer({ id, kind, body, served: controller, isWanted }).finally(() => {
       cancelTimer()
       if (this.#served.get(id) === controller) this.#served.delete(id)
       this.#options.onSettled()
@@ -149,13 +157,13 @@ export class MuxRequests {
     readonly id: number
     readonly kind: string
     readonly body: unknown
-    readonly signal: AbortSignal
+    readonly served: Served
+    readonly isWanted: () => boolean
   }): Promise<void> {
-    const { id, kind, body, signal } = request
+    const { id, kind, body, served, isWanted } = request
     const { onFault, onRequest, sender } = this.#options
-    const isWanted = (): boolean => !signal.aborted && this.#served.has(id)
     try {
-      const value = await onRequest(kind, body, signal)
+      const value = await onRequest(kind, body, served)
       if (!isWanted()) return
       const bytes = this.#fit(kind, encode(value ?? null))
       sender.post('reply', id, bytes)

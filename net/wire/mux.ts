@@ -36,7 +36,7 @@ import {
   type Hello,
 } from './messages.ts'
 import { limitReached, protocolError } from './mux-errors.ts'
-import { type MuxRequestOptions, MuxRequests } from './mux-requests.ts'
+import { type MuxRequestOptions, MuxRequests, type Served } from './mux-requests.ts'
 import { MuxSender, type RecordWriter } from './mux-sender.ts'
 import type { MuxStream } from './mux-stream.ts'
 import { MuxStreams } from './mux-streams.ts'
@@ -64,7 +64,7 @@ export interface MuxHandlers {
   /** One larger than a record is coming in, and holds up others here. */
   readonly onLargeMessage?: () => void
   /** Its value is the reply; a CodedError travels to the requester. */
-  readonly onRequest: (kind: string, body: unknown, signal: AbortSignal) => Promise<unknown>
+  readonly onRequest: (kind: string, body: unknown, served: Served) => Promise<unknown>
   readonly onStream: (stream: MuxStream) => void
   /** The peer asks for no new requests here; the connection goes on until it closes. */
   readonly onLeave: () => void

@@ -74,11 +74,7 @@ t.test('a worker asks the managers; one too old to know gives it away as before'
         const answer = answers[nodeId] ?? 'unavailable'
         if (answer !== 'answers') throw new CodedError(answer, 'no')
         const row = desk.managerHandlers.requests[kind]
-        return await row?.handle(
-          { nodeId: holder } as MemberPeer,
-          body,
-          new AbortController().signal,
-        )
+        return await row?.handle({ nodeId: holder } as MemberPeer, body, new AbortController())
       },
     },
   })

@@ -40,11 +40,7 @@ async function indexAfter(given: Given): Promise<number | undefined> {
     peers: {
       list: () => [peer as MemberPeer],
       request: async (_node, kind, body) =>
-        other.handlers.requests[kind]?.handle(
-          peer as MemberPeer,
-          body,
-          new AbortController().signal,
-        ),
+        other.handlers.requests[kind]?.handle(peer as MemberPeer, body, new AbortController()),
     },
     raft: () => ({ epochId: 'one', hasLeader }),
   })

@@ -51,9 +51,9 @@ export async function connectNodes(t: Test, dialer: MemoryNode, other: MemoryNod
       ...{ link: links[at === 0 ? 0 : 1], isDialer: at === 0, timers: manualClock() },
       hello: { versionMin: 1, versionMax: 1, agentVersion: 'test', features: [], ...muxLimits },
       handlers: {
-        onRequest: async (kind, body, signal) => {
+        onRequest: async (kind, body, served) => {
           const row = allowed(node.requests, kind, peer)
-          return await row.handle(memberOf(peer), body, signal)
+          return await row.handle(memberOf(peer), body, served)
         },
         onStream: (stream) => void answer(node, peer, stream),
         ...{ onMessage: () => {}, onOpen: () => {}, onLeave: () => {}, onClose: () => {} },

@@ -27,7 +27,7 @@ function makeWorker(number: number, send: (stream: MuxStream) => Promise<void>):
   const node = makeMemoryNode(number, 'worker')
   node.requests[logKinds.read] = {
     from: ['manager'],
-    handle: async ({ nodeId }, body, signal) => {
+    handle: async ({ nodeId }, body, { signal }) => {
       const { ticket } = readFields(body, 'ask')
       void send(await node.peers.openStream(nodeId, logKinds.stream, { ticket }, { signal }))
       return {}

@@ -6,6 +6,7 @@ import { encode } from '../../../net/wire/codec.ts'
 import { encodeFrame, type FrameType, recordTargetBytes } from '../../../net/wire/frames.ts'
 import { encodeEnvelope, encodeHello, type Hello } from '../../../net/wire/messages.ts'
 import { Mux, type MuxHandlers, muxLimits } from '../../../net/wire/mux.ts'
+import type { Served } from '../../../net/wire/mux-requests.ts'
 import type { MuxStream } from '../../../net/wire/mux-stream.ts'
 import {
   type ManualClock,
@@ -274,7 +275,7 @@ t.test('an error of the handler travels; a bug is reported as one', async (t) =>
 
 t.test('a request that is late or given up is cancelled on the other side', async (t) => {
   const signals: AbortSignal[] = []
-  const never = (_kind: string, _body: unknown, signal: AbortSignal): Promise<unknown> => {
+  const never = (_kind: string, _body: unknown, { signal }: Served): Promise<unknown> => {
     signals.push(signal)
     return new Promise(() => {})
   }
@@ -442,7 +443,7 @@ t.test('a cut fails everything that is open, on both sides', async (t) => {
   const { one, two } = await established(
     {},
     {
-      onRequest: (_kind, _body, signal) => {
+      onRequest: (_kind, _body, { signal }) => {
         signals.push(signal)
         return new Promise(() => {})
       },
