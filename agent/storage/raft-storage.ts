@@ -14,9 +14,8 @@
 
 import { CodedError, hasCode } from '../../core/base/error.ts'
 import type { Restored, Snapshot, SnapshotHead, StorageOperation } from '../../core/raft/types.ts'
-import { decode } from '../../net/wire/codec.ts'
-import { Encoder } from '../../net/wire/encoder.ts'
-import { createFrameParser } from '../../net/wire/length-frames.ts'
+import { decode, encodeView } from '../../net/wire/codec.ts'
+import { createFrameParser, FrameWriter } from '../../net/wire/length-frames.ts'
 import type { DataKeys } from './data-key.ts'
 import { parentOf } from './files.ts'
 import {
@@ -389,13 +388,13 @@ async function* formatValues(
   values: readonly unknown[],
   format: number,
 ): AsyncGenerator<Uint8Array> {
-  const encoder = new Encoder()
-  encoder.addFrame({ format })
+  const frames = new FrameWriter()
+  frames.add(encodeView({ format }))
   for (const value of values) {
-    encoder.addFrame(value)
-    if (encoder.sizeBytes >= chunkBytesWanted) yield encoder.take()
+    frames.add(encodeView(value))
+    if (frames.sizeBytes >= chunkBytesWanted) yield frames.take()
   }
-  yield encoder.take()
+  yield frames.take()
 }
 
 function unknownLevel(what: string, level: unknown, known: number): CodedError {

@@ -17,6 +17,30 @@ export function encodeFrame(payload: Uint8Array): Uint8Array {
   return frame
 }
 
+/** Many frames in one piece of memory. */
+export class FrameWriter {
+  #bytes = Buffer.alloc(0)
+  #sizeBytes = 0
+
+  get sizeBytes(): number {
+    return this.#sizeBytes
+  }
+
+  add(payload: Uint8Array): void {
+    const end = this.#sizeBytes + headerBytes + payload.length
+    if (end > this.#bytes.length) this.#bytes = Buffer.concat([this.#bytes], 2 * end)
+    this.#bytes.set(payload, this.#bytes.writeUInt32BE(payload.length, this.#sizeBytes))
+    this.#sizeBytes = end
+  }
+
+  /** A copy of what was added since the last time. */
+  take(): Uint8Array {
+    const taken = new Uint8Array(this.#bytes.subarray(0, this.#sizeBytes))
+    this.#sizeBytes = 0
+    return taken
+  }
+}
+
 /** Cuts a stream of bytes into the payloads of its frames. */
 export interface FrameParser {
   /**

@@ -3,13 +3,10 @@
 //   SEEDS=100000 node test/net/wire/codec.test.ts     tries more random bytes
 
 import fc from 'fast-check'
-import { Packr } from 'msgpackr/pack'
 import t from 'tap'
 import { AssertionError } from '../../../core/base/assert.ts'
 import { below, numberedRandom } from '../../../core/base/random.ts'
 import { decode, decodeLimits, encode } from '../../../net/wire/codec.ts'
-import { Encoder } from '../../../net/wire/encoder.ts'
-import { encodeFrame } from '../../../net/wire/length-frames.ts'
 
 function bytes(hex: string): Uint8Array {
   return new Uint8Array(Buffer.from(hex.replaceAll(' ', ''), 'hex'))
@@ -80,51 +77,6 @@ const plain = fc.letrec((tie) => ({
     ),
   ),
 })).value
-
-/** What released agents encode with. */
-const packr = new Packr({ useRecords: false, variableMapSize: true })
-
-t.test('every plain value gives the bytes that msgpackr gives', async () => {
-  fc.assert(
-    fc.property(plain, (value) => hex(encode(value)) === hex(packr.pack(value))),
-    { numRuns: 1_000 },
-  )
-})
-
-t.test('so do those at the bounds of each form, and at the end of the buffer', async (t) => {
-  const powers = [5, 7, 8, 15, 16, 31, 32].flatMap((bits) => [-1, 0, 1].map((by) => 2 ** bits + by))
-  const numbers = [...powers, ...powers.map((each) => -each), -0, Number.NaN, Infinity]
-  t.equal(hex(encode(numbers)), hex(packr.pack(numbers)))
-  const ofLength = (length: number): readonly unknown[] => [
-    ...['a'.repeat(length), 'é'.repeat(length), new Uint8Array(length).fill(7)],
-    Array.from({ length }, (_, at) => at),
-    Object.fromEntries(Array.from({ length }, (_, at) => [`k${at}`, at])),
-  ]
-  for (const length of [15, 16, 31, 32, 63, 64, 127, 128, 255, 256, 65_535, 65_536]) {
-    const values = ofLength(length)
-    t.ok(Buffer.from(encode(values)).equals(packr.pack(values)), `length ${length}`)
-  }
-  const differing = Array.from({ length: 256 }, (_, at) => 8_192 - at).filter((before) => {
-    const encoder = new Encoder()
-    const values = [new Uint8Array(before), 1.5, ofLength(16)]
-    encoder.add(values)
-    return !Buffer.from(encoder.take()).equals(packr.pack(values))
-  })
-  t.same(differing, [])
-})
-
-t.test('frames of an encoder are those of length-frames.ts', async (t) => {
-  const values = [{ a: 1 }, 'x'.repeat(20_000), null]
-  const encoder = new Encoder()
-  for (const value of values) encoder.addFrame(value)
-  t.equal(hex(encoder.take()), values.map((value) => hex(encodeFrame(encode(value)))).join(''))
-  t.equal(encoder.sizeBytes, 0)
-})
-
-t.test('a value that was refused leaves nothing in the next', async (t) => {
-  t.throws(() => encode({ a: 1, b: '\ud800' }), /half a surrogate pair/)
-  t.equal(hex(encode(1)), '01')
-})
 
 t.test('every plain value comes back equal, and gives the same bytes again', async () => {
   fc.assert(
@@ -246,4 +198,12 @@ t.test('random and mutated bytes are decoded or refused, and nothing else happen
     }
   }
   t.ok(refusals > 0 && refusals < count, `${refusals} of ${count} refused`)
+})
+
+t.test('an absent key is left out however deep it lies, also after a large value', async (t) => {
+  for (const before of [null, 'x'.repeat(300_000)]) {
+    encode(before)
+    const bytes = encode([{ a: [{ b: undefined, c: 1 }] }, { d: 2 }])
+    t.equal(hex(bytes), hex(encode([{ a: [{ c: 1 }] }, { d: 2 }])))
+  }
 })

@@ -2,7 +2,7 @@
 
 import t from 'tap'
 import { below, numberedRandom } from '../../../core/base/random.ts'
-import { createFrameParser, encodeFrame } from '../../../net/wire/length-frames.ts'
+import { createFrameParser, encodeFrame, FrameWriter } from '../../../net/wire/length-frames.ts'
 
 function hex(value: Uint8Array): string {
   return Buffer.from(value).toString('hex')
@@ -47,3 +47,12 @@ t.test(
     t.ok(grown < 200 * 64 * 1024, `${grown} bytes for 200 announcements of 64 MiB`)
   },
 )
+
+t.test('a writer gives the frames of all payloads since it was last asked', async (t) => {
+  const writer = new FrameWriter()
+  for (const sizes of [[3, 0, 70_000, 1], [], [5]]) {
+    const payloads = sizes.map((size) => new Uint8Array(size).fill(size))
+    for (const payload of payloads) writer.add(payload)
+    t.ok(Buffer.concat(payloads.map(encodeFrame)).equals(writer.take()), sizes.join())
+  }
+})
