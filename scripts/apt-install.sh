@@ -17,7 +17,7 @@ END
 chmod +x "$policy"
 
 # Servers that our packages bring, by the names of their units. One that was here before stays as it was.
-units=(ssh.service ssh.socket nginx.service haproxy.service etcd.service)
+units=(ssh.service ssh.socket nginx.service haproxy.service)
 before=$(ls /usr/lib/systemd/system /lib/systemd/system 2>/dev/null || true)
 
 apt=(apt-get -o DPkg::Lock::Timeout=600 -qq)
