@@ -6,7 +6,7 @@
 //       ^                                      |
 //       +--- after a rest, longer each time ---+ events have become rarer
 //
-// Few clients, or slow ones, never wait. Clients that each wait for the answer to another one look like many; they are
+// Few clients, or slow ones, never wait; nor do those of a thread that is always busy. Clients that each wait for the answer to another one look like many; they are
 // found out by becoming slower. Pure: time is given.
 
 /** What is judged together: so many events, or what has come in so long. */
@@ -16,8 +16,8 @@ const windowMsMax = 25
 const sourcesMin = 12
 const gapUsMax = 100
 /** A pause is to gather so many events, of at most a third of the sources, and is never longer than that. */
-const gatherMax = 8
-export const pauseUsMax = 200
+const gatherMax = 12
+export const pauseUsMax = 300
 /** Pauses end where events have become rarer by this factor, and after so many windows. */
 const slowerMax = 1.3
 const pausingWindowsMax = 48
@@ -30,6 +30,7 @@ export class Moderation {
   readonly #heard = new Uint8Array(slots)
   #sources = 0
   #events = 0
+  #turns = 0
   #beganMs = 0
   /** 0 while watching. */
   #pauseUs = 0
@@ -50,6 +51,7 @@ export class Moderation {
 
   /** How long to pause after a turn, in microseconds. */
   pauseAfterTurn(nowMs: number): number {
+    this.#turns++
     const ms = nowMs - this.#beganMs
     if (this.#events < windowEvents && ms < windowMsMax) return this.#pauseUs
     // After a silence nothing that was measured holds.
@@ -60,6 +62,7 @@ export class Moderation {
     this.#heard.fill(0)
     this.#sources = 0
     this.#events = 0
+    this.#turns = 0
     this.#beganMs = nowMs
     return this.#pauseUs
   }
@@ -67,6 +70,8 @@ export class Moderation {
   #tryPauses(gapUs: number): void {
     if (this.#sources < sourcesMin || gapUs > gapUsMax) return
     const gather = Math.min(gatherMax, this.#sources / 3)
+    // A thread that is never done has its batches by itself, and no time to pause.
+    if (this.#events / this.#turns >= gather) return
     this.#pauseUs = Math.min(pauseUsMax, Math.ceil(gather * gapUs))
     this.#freeGapUs = gapUs
     Object.assign(this.#paused, { events: 0, us: 0, windows: 0 })

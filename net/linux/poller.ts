@@ -26,6 +26,8 @@ const looksPerTurn = 4
 const turnMsMax = 3
 /** With so many events at once more will have come by the time that they are served. */
 const busyCount = 8
+/** The same after a pause, which is meant to gather some. */
+const busyCountPaused = 32
 
 export class Poller {
   readonly #epoll = new Epoll()
@@ -118,6 +120,7 @@ export class Poller {
   /** Returns how long to pause after it: not at all where nothing has come, or more is waiting. */
   #turn(): number {
     const beganMs = steadyMs()
+    const countMax = this.#isPaused ? busyCountPaused : busyCount
     for (let look = 0; look < looksPerTurn; look++) {
       this.#hasNewcomer = false
       const count = this.#epoll.wait(0)
@@ -129,7 +132,7 @@ export class Poller {
         this.#waiting[fd]?.onReady(fd, this.#epoll.eventsAt(index))
       }
       this.#endServing()
-      if (count < busyCount && !this.#hasNewcomer) return this.#moderation.pauseAfterTurn(beganMs)
+      if (count < countMax && !this.#hasNewcomer) return this.#moderation.pauseAfterTurn(beganMs)
       if (steadyMs() - beganMs > turnMsMax) break
     }
     return 0

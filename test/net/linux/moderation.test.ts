@@ -31,9 +31,9 @@ function play({ sources, gapUs, atOnce = Infinity }: Traffic, moderation = new M
 const clock = { us: 1e6 }
 const many: Traffic = { sources: 100, gapUs: 20 }
 
-t.test('many busy clients are served eight at a time', async (t) => {
+t.test('many busy clients are served a dozen at a time', async (t) => {
   const { wakeUps, slower } = play(many)
-  t.ok(wakeUps < 0.15, `${wakeUps} wake-ups for each event`)
+  t.ok(wakeUps < 0.11, `${wakeUps} wake-ups for each event`)
   t.ok(slower < 1.01)
 })
 
@@ -78,4 +78,16 @@ t.test('silence between bursts is not taken for the harm of a pause', async (t) 
     return pauseUs > 0
   })
   t.notOk(isPaused.includes(false))
+})
+
+t.test('a thread that finds many events in each turn does not pause', async (t) => {
+  const moderation = new Moderation()
+  let longestUs = 0
+  for (let event = 1; event <= 10_000; event++) {
+    clock.us += many.gapUs
+    moderation.note(event % many.sources)
+    if (event % 20 !== 0) continue
+    longestUs = Math.max(longestUs, moderation.pauseAfterTurn(clock.us / 1_000))
+  }
+  t.equal(longestUs, 0)
 })
