@@ -6,8 +6,8 @@
 //       ^                                      |
 //       +--- after a rest, longer each time ---+ events have become rarer
 //
-// Few clients, or slow ones, never wait; nor do those of a thread that is always busy. Clients that each wait for the answer to another one look like many; they are
-// found out by becoming slower. Pure: time is given.
+// Few clients, or slow ones, never wait; nor do those of a thread that is always busy. Clients that each wait for the
+// answer to another one look like many; they are found out by becoming slower. Pure: time is given.
 
 /** What is judged together: so many events, or what has come in so long. */
 const windowEvents = 256

@@ -4,7 +4,7 @@
 // that a relay needs. Page server and clients are the same for all, and on the same machine (ingress-lab.ts), so the
 // rates tell little; the CPU that the proxy alone used tells all.
 //
-//   node test/bench/ingress.bench.ts [kept] [one] [new] [large] [udp] [idle]      all without a word; ROUNDS=3
+//   node test/bench/ingress.bench.ts [kept] [one] [paced] [new] [large] [udp] [idle]      all without a word; ROUNDS=3
 
 import { openLab } from '../support/lab.ts'
 import { waitFor } from '../support/wait.ts'
@@ -75,6 +75,14 @@ const loads: Readonly<Record<string, Load>> = {
       { what: 'p50, one client', unit: 'us', of: ({ p50Us }) => p50Us },
     ],
   },
+  paced: {
+    run: askAtPace,
+    rivals: ['nginx'],
+    rows: [
+      { what: 'CPU of a request, 7,500 a second', ...cpuOfOne },
+      { what: 'p50, 7,500 a second', unit: 'us', of: ({ p50Us }) => p50Us },
+    ],
+  },
   new: {
     run: wrk('/small', '-c50', '-H', 'Connection: close'),
     rivals: [...relays, 'direct'],
@@ -128,6 +136,21 @@ function wrk(path: string, ...words: readonly string[]): Load['run'] {
 function percentileUs(text: string, share: number): number {
   const [, value, unit] = new RegExp(`${share}%\\s+([\\d.]+)(us|ms|s)`).exec(text) ?? []
   return Number(value) * (unit === 'us' ? 1 : unit === 'ms' ? 1e3 : 1e6)
+}
+
+/** Clients that leave time between their requests: to them a pause of the poller is a delay, and no gain. */
+async function askAtPace({ host, chroot }: Clients, proxy: Relay): Promise<Outcome> {
+  const count = 7_500
+  const pace = ['-c50', '-r1', '--rate-period=3ms', '--rps=150', `-n${count}`]
+  const url = `http://${proxy.host}:${proxy.port}/small`
+  const { stdout } = await host.run([...chroot, 'h2load', '--h1', ...pace, url], 60_000)
+  // Behind the least and the most.
+  const [, p50, unit] = /^request +: +\S+ +\S+ +([\d.]+)(us|ms)/m.exec(stdout) ?? []
+  if (p50 === undefined || !stdout.includes(`${count} 2xx`)) {
+    throw new Error(`${proxy.name}: ${stdout}`)
+  }
+  const p50Us = Number(p50) * (unit === 'us' ? 1 : 1e3)
+  return { count, bytes: Number.NaN, p50Us, p99Us: Number.NaN }
 }
 
 async function askDatagrams({ host }: Clients, proxy: Relay): Promise<Outcome> {
