@@ -3,7 +3,6 @@
 import { systemClock } from './base/clock.ts'
 import { runCli } from './cli/cli.ts'
 import { processIo } from './cli/process-io.ts'
-import { localCommands } from './local-commands.ts'
 
 /** Runs a command line, without the program's own name in it, and resolves with the exit code. */
 export function runCommand(args: readonly string[]): Promise<number> {
@@ -13,5 +12,5 @@ export function runCommand(args: readonly string[]): Promise<number> {
     localFiles: async () => (await import('./local-files.ts')).localFiles,
     imageArchives: async () => (await import('./image-archives.ts')).imageArchives,
   })
-  return runCli(args, io, localCommands)
+  return runCli(args, io, async () => (await import('./local-commands.ts')).localCommands)
 }

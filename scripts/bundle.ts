@@ -25,6 +25,8 @@ const zstdParams = { [constants.ZSTD_c_compressionLevel]: 19 }
 /** What is typed most often, and answered at once: nothing but the start is waited for. */
 const quickCommands = [
   'agent/run-command.ts',
+  'agent/local-commands.ts',
+  'agent/cli/plain-commands.ts',
   'agent/cli/nodes/node-commands.ts',
   'agent/cli/services/service-commands.ts',
   'agent/cli/nodes/node-list.ts',

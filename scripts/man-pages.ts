@@ -2,7 +2,7 @@
 // agent-service-create(1).
 
 import { type CliCommand, type ResolvedCommand, usageLine } from '../agent/cli/command.ts'
-import { apiCommands } from '../agent/cli/commands.ts'
+import { loadApiCommands } from '../agent/cli/commands.ts'
 import { examplesOf } from '../agent/cli/examples.ts'
 import type { Flag } from '../agent/cli/flags/flags.ts'
 import { shownKind } from '../agent/cli/flags/flags.ts'
@@ -21,7 +21,7 @@ export async function manualPages(version: string): Promise<ReadonlyMap<string, 
 /** Those of groups too, each with the words that lead to it. */
 export async function allCommands(): Promise<readonly { command: CliCommand; path: string }[]> {
   const found = []
-  for (const top of [...apiCommands, ...localCommands]) {
+  for (const top of [...(await loadApiCommands()), ...localCommands]) {
     const path = `${program} ${top.name}`
     if (top.type === 'command') found.push({ command: top, path })
     else {

@@ -17,7 +17,7 @@ import {
   type ResolvedCommand,
   usageLine,
 } from './command.ts'
-import { apiCommands } from './commands.ts'
+import { commandGroups, loadApiCommands } from './commands.ts'
 import { hostDefault } from './daemon-host.ts'
 import { checkFlagVersions } from './flag-versions.ts'
 import { type Flag, flagValues, parseFlags } from './flags/flags.ts'
@@ -57,10 +57,10 @@ const versionFlag: Flag = {
 export function runCli(
   argv: readonly string[],
   io: CliIo,
-  localCommands: LocalCommands = [],
+  loadLocal: () => Promise<LocalCommands> = async () => [],
 ): Promise<number> {
-  const commands = [...apiCommands, ...localCommands]
-  return invoke({ argv, io, commands, connect: (host) => new ApiClient(host) })
+  const loadCommands = async () => [...(await loadApiCommands()), ...(await loadLocal())]
+  return invoke({ argv, io, loadCommands, connect: (host) => new ApiClient(host) })
 }
 
 /** The same for a command of the API, in a process that has its own way to the agent. */
@@ -68,7 +68,7 @@ export function runCliAt(
   connect: () => ApiClient,
   line: Pick<Invocation, 'argv' | 'io'>,
 ): Promise<number> {
-  return invoke({ ...line, commands: apiCommands, connect })
+  return invoke({ ...line, loadCommands: loadApiCommands, connect })
 }
 
 async function invoke(invocation: Invocation): Promise<number> {
@@ -85,14 +85,14 @@ async function invoke(invocation: Invocation): Promise<number> {
 interface Invocation {
   readonly argv: readonly string[]
   readonly io: CliIo
-  readonly commands: readonly AnyCommand[]
+  readonly loadCommands: () => Promise<readonly AnyCommand[]>
   readonly connect: (host: string) => ApiClient
 }
 
 type Values = ReadonlyMap<string, readonly string[]>
 
 async function dispatch(invocation: Invocation): Promise<number> {
-  const { io, commands } = invocation
+  const { io, loadCommands } = invocation
   const flags = [...globalFlags, versionFlag]
   const start = parseOrExplain(invocation.argv, {
     flags,
@@ -106,8 +106,10 @@ async function dispatch(invocation: Invocation): Promise<number> {
   if (word === '__complete') return completeLine(invocation, rest)
   if (start.isHelp) return showHelpTopic(invocation, start.rest)
   if (word === 'help') return showHelpTopic(invocation, rest)
-  const found = findCommand(commands, word)
-  if (found === undefined) throw unknownCommand({ path: programName, commands }, word)
+  const found = findCommand(commandGroups, word) ?? findCommand(await loadCommands(), word)
+  if (found === undefined) {
+    throw unknownCommand({ path: programName, commands: await loadCommands() }, word)
+  }
   const resolved = { command: found, path: `${programName} ${found.name}` }
   if (found.type === 'command') {
     return runCommand(invocation, {
@@ -144,11 +146,11 @@ async function dispatch(invocation: Invocation): Promise<number> {
 
 /** Asked by the shell at each Tab: see completion.ts. */
 async function completeLine(
-  { io, commands }: Invocation,
+  { io, loadCommands }: Invocation,
   words: readonly string[],
 ): Promise<number> {
   const { completeWords } = await import('./completion.ts')
-  await completeWords(io, { words: words.slice(1), commands, globalFlags })
+  await completeWords(io, { words: words.slice(1), commands: await loadCommands(), globalFlags })
   return 0
 }
 
@@ -280,12 +282,12 @@ async function showHelp(io: CliIo, resolved: ResolvedCommand): Promise<number> {
   return 0
 }
 
-async function showRootHelp({ io, commands }: Invocation): Promise<number> {
+async function showRootHelp({ io, loadCommands }: Invocation): Promise<number> {
   const { formatRootHelp } = await import('./help.ts')
   const root = {
     name: programName,
     short: programShort,
-    commands,
+    commands: await loadCommands(),
     flags: [...globalFlags, versionFlag],
   }
   io.stdout.write(formatRootHelp(root, columnsOf(io)))
@@ -295,7 +297,7 @@ async function showRootHelp({ io, commands }: Invocation): Promise<number> {
 async function showHelpTopic(invocation: Invocation, words: readonly string[]): Promise<number> {
   if (words.length === 0) return showRootHelp(invocation)
   const [first = '', second] = words
-  const found = findCommand(invocation.commands, first)
+  const found = findCommand(await invocation.loadCommands(), first)
   const path = `${programName} ${first}`
   if (found !== undefined && second === undefined) {
     return showHelp(invocation.io, { command: found, path })

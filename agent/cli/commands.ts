@@ -1,25 +1,9 @@
 // Every command that is a client of the API. Each group has its table beside its code: the table is loaded when
 // the group is named, the code when a row runs. Commands that act on this machine stand in agent/local-commands.ts.
 
-import { type AnyCommand, type CliCommand, exactly } from './command.ts'
-import { loginCommands } from './logins/login-commands.ts'
-import { clusterCommands, swarmCommands } from './swarm/swarm-commands.ts'
-import { systemCommands } from './system/system-commands.ts'
-import { taskCommands } from './tasks/task-commands.ts'
-import { topCommand } from './top/top-commands.ts'
+import type { AnyCommand, CommandGroup } from './command.ts'
 
-const completionCommand: CliCommand = {
-  type: 'command',
-  name: 'completion',
-  usage: '(bash|zsh|fish)',
-  short: 'Generate the completion script for a shell',
-  arguments: exactly(1),
-  flags: [],
-  run: async (context) => (await import('./completion.ts')).showCompletionScript(context),
-}
-
-/** The table of `runCli`. */
-export const apiCommands: readonly AnyCommand[] = [
+export const commandGroups: readonly CommandGroup[] = [
   {
     type: 'group',
     name: 'config',
@@ -75,17 +59,21 @@ export const apiCommands: readonly AnyCommand[] = [
     short: 'Manage Swarm stacks',
     loadCommands: async () => (await import('./stacks/stack-commands.ts')).stackCommands,
   },
-  { type: 'group', name: 'swarm', short: 'Manage Swarm', loadCommands: async () => swarmCommands },
+  {
+    type: 'group',
+    name: 'swarm',
+    short: 'Manage Swarm',
+    loadCommands: async () => (await import('./swarm/swarm-commands.ts')).swarmCommands,
+  },
   {
     type: 'group',
     name: 'volume',
     short: 'Manage volumes of all nodes',
     loadCommands: async () => (await import('./volumes/volume-commands.ts')).volumeCommands,
   },
-  ...clusterCommands,
-  ...loginCommands,
-  ...taskCommands,
-  ...systemCommands,
-  topCommand,
-  completionCommand,
 ]
+
+/** The groups, and the commands beside them. */
+export async function loadApiCommands(): Promise<readonly AnyCommand[]> {
+  return [...commandGroups, ...(await import('./plain-commands.ts')).plainCommands]
+}

@@ -34,10 +34,10 @@ export interface RunResult {
 export async function run(
   argv: readonly string[],
   options: MemoryOptions = {},
-  local?: LocalCommands,
+  local: LocalCommands = [],
 ): Promise<RunResult> {
   const written = { out: '', err: '' }
-  const exitCode = await runCli(argv, memoryIo(written, options), local)
+  const exitCode = await runCli(argv, memoryIo(written, options), async () => local)
   return { exitCode, ...written }
 }
 

@@ -75,7 +75,7 @@ export async function runningUi(
   const exitCode = runCli(
     ['-H', `unix://${api.socket}`, 'ui', '--port', '0', ...(options.flags ?? [])],
     io,
-    [{ ...row, run: (call) => runUi(call, { files, clock }) }],
+    async () => [{ ...row, run: (call) => runUi(call, { files, clock }) }],
   )
   const stop = (): Promise<number> => {
     signal('SIGINT')

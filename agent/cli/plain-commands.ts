@@ -1,0 +1,27 @@
+// The commands of the API that are in no group. Loaded only when the first word names none of these (commands.ts).
+
+import { type CliCommand, exactly } from './command.ts'
+import { loginCommands } from './logins/login-commands.ts'
+import { clusterCommands } from './swarm/swarm-commands.ts'
+import { systemCommands } from './system/system-commands.ts'
+import { taskCommands } from './tasks/task-commands.ts'
+import { topCommand } from './top/top-commands.ts'
+
+const completionCommand: CliCommand = {
+  type: 'command',
+  name: 'completion',
+  usage: '(bash|zsh|fish)',
+  short: 'Generate the completion script for a shell',
+  arguments: exactly(1),
+  flags: [],
+  run: async (context) => (await import('./completion.ts')).showCompletionScript(context),
+}
+
+export const plainCommands: readonly CliCommand[] = [
+  ...clusterCommands,
+  ...loginCommands,
+  ...taskCommands,
+  ...systemCommands,
+  topCommand,
+  completionCommand,
+]
