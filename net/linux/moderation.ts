@@ -1,6 +1,6 @@
 // Moderation of wake-ups, as network cards moderate their interrupts. To wake a thread for one request costs as much as
-// to relay it, and its sender pays too. So while many clients are busy, the poller pauses after each turn, and then serves
-// what has gathered.
+// to relay it, and its sender pays too. So while many clients are busy and the machine is short of processors, the
+// poller pauses after each turn, and then serves what has gathered. With processors to spare a pause would only delay.
 //
 //   watching --many sources, many events--> pausing --after a while, to measure anew--> watching
 //       ^                                      |
@@ -26,6 +26,7 @@ const restWindowsMax = 128
 const slots = 1_024
 
 export class Moderation {
+  readonly #isShortOfProcessors: (nowMs: number) => boolean
   /** 1 for each source that this window has heard. */
   readonly #heard = new Uint8Array(slots)
   #sources = 0
@@ -41,6 +42,10 @@ export class Moderation {
   #restLeft = 0
   #restNext = 0
 
+  constructor(isShortOfProcessors: (nowMs: number) => boolean) {
+    this.#isShortOfProcessors = isShortOfProcessors
+  }
+
   /** An event of a descriptor. */
   note(source: number): void {
     this.#events++
@@ -55,7 +60,7 @@ export class Moderation {
     const ms = nowMs - this.#beganMs
     if (this.#events < windowEvents && ms < windowMsMax) return this.#pauseUs
     // After a silence nothing that was measured holds.
-    if (ms > 2 * windowMsMax) this.#pauseUs = 0
+    if (ms > 2 * windowMsMax || !this.#isWorthIt(nowMs, ms)) this.#pauseUs = 0
     else if (this.#pauseUs > 0) this.#judgePauses(1_000 * ms)
     else if (this.#restLeft > 0) this.#restLeft--
     else this.#tryPauses((1_000 * ms) / this.#events)
@@ -67,8 +72,13 @@ export class Moderation {
     return this.#pauseUs
   }
 
+  /** The kernel is asked only under such a load. */
+  #isWorthIt(nowMs: number, ms: number): boolean {
+    const isBusy = this.#sources >= sourcesMin && (1_000 * ms) / this.#events <= gapUsMax
+    return (isBusy || this.#pauseUs > 0) && this.#isShortOfProcessors(nowMs)
+  }
+
   #tryPauses(gapUs: number): void {
-    if (this.#sources < sourcesMin || gapUs > gapUsMax) return
     const gather = Math.min(gatherMax, this.#sources / 3)
     // A thread that is never done has its batches by itself, and no time to pause.
     if (this.#events / this.#turns >= gather) return

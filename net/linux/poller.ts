@@ -12,6 +12,7 @@ import { steadyMs } from './clock.ts'
 import { Epoll } from './epoll.ts'
 import { hasErrno, type Watch, watchForGood } from './ffi.ts'
 import { Moderation } from './moderation.ts'
+import { ProcessorLoad } from './processor-load.ts'
 import { TimerFd } from './timerfd.ts'
 
 /** Something that waits for its descriptor. Events are hints: it may have been served already. */
@@ -46,7 +47,7 @@ export class Poller {
   #isPaused = false
 
   /** Lives as long as the thread. Throws unavailable. Another moderation only in tests. */
-  constructor(moderation: Moderator = new Moderation()) {
+  constructor(moderation: Moderator = machinesModeration()) {
     this.#moderation = moderation
     this.#watch = watchForGood(this.#epoll.fd, this.#onWake)
   }
@@ -159,4 +160,9 @@ export class Poller {
       throw error
     }
   }
+}
+
+function machinesModeration(): Moderation {
+  const load = new ProcessorLoad()
+  return new Moderation((nowMs) => load.isShort(nowMs))
 }

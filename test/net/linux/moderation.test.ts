@@ -15,7 +15,10 @@ interface Traffic {
 const events = 200_000
 
 /** Wake-ups for each event, how much longer all took than without pauses, and the longest pause. */
-function play({ sources, gapUs, atOnce = Infinity }: Traffic, moderation = new Moderation()) {
+function play(
+  { sources, gapUs, atOnce = Infinity }: Traffic,
+  moderation = new Moderation(() => true),
+) {
   let [wakeUps, pauseUs, longestUs] = [0, 0, 0]
   const beganUs = clock.us
   for (let served = 0; served < events; wakeUps++) {
@@ -35,6 +38,10 @@ t.test('many busy clients are served a dozen at a time', async (t) => {
   const { wakeUps, slower } = play(many)
   t.ok(wakeUps < 0.11, `${wakeUps} wake-ups for each event`)
   t.ok(slower < 1.01)
+})
+
+t.test('with processors to spare nobody waits', async (t) => {
+  t.equal(play(many, new Moderation(() => false)).longestUs, 0)
 })
 
 t.test('a pause has a limit', async (t) => {
@@ -59,14 +66,14 @@ for (const atOnce of [1, 4]) {
 }
 
 t.test('after a crowd has gone the next client does not wait', async (t) => {
-  const moderation = new Moderation()
+  const moderation = new Moderation(() => true)
   play(many, moderation)
   clock.us += 1e6
   t.equal(play({ sources: 2, gapUs: 50 }, moderation).longestUs, 0)
 })
 
 t.test('silence between bursts is not taken for the harm of a pause', async (t) => {
-  const moderation = new Moderation()
+  const moderation = new Moderation(() => true)
   const isPaused = Array.from({ length: 20 }, () => {
     let pauseUs = 0
     clock.us += 1e6
@@ -81,7 +88,7 @@ t.test('silence between bursts is not taken for the harm of a pause', async (t) 
 })
 
 t.test('a thread that finds many events in each turn does not pause', async (t) => {
-  const moderation = new Moderation()
+  const moderation = new Moderation(() => true)
   let longestUs = 0
   for (let event = 1; event <= 10_000; event++) {
     clock.us += many.gapUs
