@@ -3,7 +3,7 @@
 
 import { spawn, spawnSync } from 'node:child_process'
 import { cpSync, readdirSync, readFileSync, statSync, writeFileSync } from 'node:fs'
-import { join } from 'node:path'
+import { dirname, join } from 'node:path'
 import t from 'tap'
 import { agentCommand } from '../../support/agent.ts'
 import { findWords, plunder } from '../../support/thief.ts'
@@ -43,11 +43,20 @@ t.test('turning it on says the key and how to use it', async (t) => {
 t.test('locked, it answers nothing but unlock, info and ping', async (t) => {
   await node.create('web', '--replicas', '2', web1)
   await node.awaitRunning('web', { count: 2 })
-  // The worker stores its assignments a second after they change.
-  const stored = join(node.agent.stateFolder, 'worker/assignments')
-  await waitFor({ what: 'stored assignments', timeoutMs: 10_000 }, () =>
-    filesUnder(node.agent.stateFolder).includes(stored),
-  )
+  // The worker stores its assignments a second after they change: on the disk, and whole in memory, each by a timer
+  // of its own. Both files are there before, with the few bytes of an empty list.
+  const folders = [node.agent.stateFolder, dirname(node.agent.socket)]
+  await waitFor({ what: 'stored assignments', timeoutMs: 10_000 }, async () => {
+    const found = await node.host.run([
+      'find',
+      ...folders,
+      '-name',
+      'assignments',
+      '-size',
+      '+500c',
+    ])
+    return new Set(found.stdout.trim().split('\n')).size === 2
+  })
   await node.agent.kill()
   await node.agent.start()
   for (const words of [
