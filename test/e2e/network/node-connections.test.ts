@@ -53,7 +53,7 @@ function handlersOf(node: { readonly messages: string[] }): PeerHandlers {
       },
       never: {
         from: anyMember,
-        handle: (_peer, _body, signal) =>
+        handle: (_peer, _body, { signal }) =>
           new Promise((resolve) => signal.addEventListener('abort', () => resolve(0))),
       },
     },
@@ -70,7 +70,7 @@ function handlersOf(node: { readonly messages: string[] }): PeerHandlers {
     },
     guests: {
       join: async (guest, body) => ({ role: guest.role, body }),
-      never: (_guest, _body, signal) =>
+      never: (_guest, _body, { signal }) =>
         new Promise((resolve) => signal.addEventListener('abort', () => resolve(0))),
     },
   }
