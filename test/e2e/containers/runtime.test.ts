@@ -392,10 +392,17 @@ t.test('a health check decides, and its change is told', async (t) => {
 t.test('nothing is left after many rounds', async () => {
   for (const { config } of runtime.containers.list())
     await runtime.containers.remove(config.id, soon())
+  const links = (...words: string[]): string =>
+    execFileSync('ip', ['-o', 'link', 'show', ...words], { encoding: 'utf8' })
+  // The kernel takes a namespace's links away some time after its last process.
+  await waitFor(
+    { what: 'end of the earlier links', timeoutMs: 20_000, describe: () => links() },
+    () => links('type', 'veth') === '',
+  )
   const count = (): object => ({
     mounts: readFileSync('/proc/self/mounts', 'utf8').split('\n').length,
     cgroups: runtime.cgroups.list().length,
-    links: execFileSync('ip', ['-o', 'link'], { encoding: 'utf8' }).trim().split('\n').length,
+    links: links().trim().split('\n').length,
     folders: readdirSync(join(host.folder, 'runtime/containers')).length,
     volumes: runtime.volumes.list().length,
     descriptors: readdirSync('/proc/self/fd').length,
