@@ -33,7 +33,7 @@ async function main(named: readonly string[]): Promise<void> {
   const over: string[] = []
   for (const file of named.length > 0 ? named : benchFiles()) {
     console.log(`\n# ${file}`)
-    const args = ['--disable-warning=ExperimentalWarning', '--expose-gc', file]
+    const args = ['--disable-warning=ExperimentalWarning', file]
     const ended = await run(process.execPath, args, { timeoutMs, cwd: root, env, echo: true })
     if (ended.code !== 0) failed.push(file)
     over.push(...ended.stdout.split('\n').filter((line) => line.endsWith(overBudget)))

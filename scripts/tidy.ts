@@ -368,6 +368,9 @@ function checkLines(path: string, text: SourceText): string[] {
       const why = 'Unicode classes cost each start a millisecond: put the pattern into its function'
       report(/^(export )?const \w+ = \/.*\\[pP]\{/.exec(text.lines[index] ?? ''), why)
     }
+    if (path !== 'net/base/garbage.ts') {
+      report(/\bglobal(This)?\.gc\b/.exec(code), 'no process has it: use collectGarbage')
+    }
     if (pureTests.some((folder) => path.startsWith(folder))) {
       report(
         /(?<![.\w])(setTimeout|setInterval|sleep)\(/.exec(code),

@@ -24,6 +24,11 @@ function house(files: Readonly<Record<string, string>>): ReadonlyMap<string, str
 
 const planted = [
   {
+    name: 'a collection of garbage that would silently do nothing',
+    files: { 'test/x.ts': '// X.\nglobalThis.gc?.()\n' },
+    want: 'test/x.ts:2: globalThis.gc: no process has it: use collectGarbage',
+  },
+  {
     name: 'a pattern of Unicode classes that each start would pay for',
     files: { 'core/base/x.ts': '// X.\nconst word = /\\p{L}+/u\n' },
     want: 'core/base/x.ts:2: const word = /\\p{: Unicode classes cost each start a millisecond: put the pattern into its function',

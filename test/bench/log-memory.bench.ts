@@ -8,6 +8,7 @@ import { bootstrapState } from '../../core/raft/bootstrap.ts'
 import { raftLimits } from '../../core/raft/limits.ts'
 import { createRaft } from '../../core/raft/raft.ts'
 import type { Raft, RaftUpdate } from '../../core/raft/types.ts'
+import { collectGarbage } from '../../net/base/garbage.ts'
 import { type Figure, median, printFigures } from './figures.ts'
 
 const count = 100_000
@@ -19,7 +20,7 @@ const mega = 1_000_000
 const command = (number: number): Uint8Array => new Uint8Array(dataBytes).fill(number % 256)
 
 function heapMb(): number {
-  present(globalThis.gc, 'run with --expose-gc')()
+  collectGarbage()
   const { heapUsed, arrayBuffers } = process.memoryUsage()
   return (heapUsed + arrayBuffers) / mega
 }

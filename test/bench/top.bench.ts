@@ -4,8 +4,6 @@
 import { readFileSync } from 'node:fs'
 import { request } from 'node:http'
 import { setTimeout as sleep } from 'node:timers/promises'
-import { setFlagsFromString } from 'node:v8'
-import { runInNewContext } from 'node:vm'
 import { systemClock } from '../../agent/base/clock.ts'
 import { ownCpuMs } from '../../agent/base/memory.ts'
 import { Kernel } from '../../agent/figures/kernel.ts'
@@ -14,6 +12,7 @@ import { limits } from '../../core/base/limits.ts'
 import type { Figures } from '../../core/figures/figures.ts'
 import { Ring } from '../../core/figures/ring.ts'
 import type { RunningTask } from '../../core/machine/worker.ts'
+import { collectGarbage } from '../../net/base/garbage.ts'
 import { run } from '../../scripts/process.ts'
 import { makeTask } from '../agent/containers/task.ts'
 import { startAgent } from '../support/agent.ts'
@@ -27,13 +26,10 @@ import { cpuMsDuring } from './process-usage.ts'
 const image = 'skep/shell:1'
 const timeoutMs = 300_000
 
-setFlagsFromString('--expose-gc')
-const collect: () => void = runInNewContext('gc')
-
 function historyMemory(): readonly Figure[] {
   const used = (): number => {
-    collect()
-    collect()
+    collectGarbage()
+    collectGarbage()
     const { heapUsed, arrayBuffers } = process.memoryUsage()
     return heapUsed + arrayBuffers
   }

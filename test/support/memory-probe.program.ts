@@ -2,14 +2,15 @@
 // file that MEMORY_PROBE names.
 
 import { renameSync, writeFileSync } from 'node:fs'
+import { collectGarbage } from '../../net/base/garbage.ts'
 
 const path = process.env['MEMORY_PROBE'] ?? ''
 
 process.on('SIGWINCH', () => {
   // Twice: what a first collection has finalized holds others.
-  globalThis.gc?.()
+  collectGarbage()
   setImmediate(() => {
-    globalThis.gc?.()
+    collectGarbage()
     const { heapUsed, arrayBuffers } = process.memoryUsage()
     writeFileSync(`${path}.new`, String(heapUsed + arrayBuffers))
     renameSync(`${path}.new`, path)

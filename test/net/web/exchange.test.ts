@@ -1,8 +1,7 @@
 // An exchange between real connections of HTTP/1.1, on streams in memory; the test hands out the links.
 
-import { setFlagsFromString } from 'node:v8'
-import { runInNewContext } from 'node:vm'
 import t from 'tap'
+import { collectGarbage } from '../../../net/base/garbage.ts'
 import { Exchange } from '../../../net/web/exchange.ts'
 import { HeadBudget } from '../../../net/web/head-budget.ts'
 import { serveHttp1 } from '../../../net/web/http1/client-connection.ts'
@@ -11,8 +10,6 @@ import type { LinkPool } from '../../../net/web/link-pool.ts'
 import type { TaskLink } from '../../../net/web/task-links.ts'
 import { MemoryStream } from '../../support/memory-stream.ts'
 
-setFlagsFromString('--expose-gc')
-const collectGarbage: () => void = runInNewContext('gc')
 const post = 'POST / HTTP/1.1\r\nHost: shop.long-enough.test\r\nTransfer-Encoding: chunked\r\n'
 const large = 'a'.repeat(60_000)
 
