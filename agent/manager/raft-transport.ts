@@ -21,6 +21,7 @@ import { nodeOfMember } from '../../core/object/node.ts'
 import type { MemberId, Membership, Message, Outgoing } from '../../core/raft/types.ts'
 import type { MemberPeer, MessageHandler, RequestHandler } from '../../net/cluster/connection.ts'
 import type { Peers } from '../../net/cluster/peers.ts'
+import { encodeEntries, entryBytesFeature } from '../../net/wire/entry-bytes.ts'
 import { raftSendOptions, readRaftMessage } from '../../net/wire/raft-messages.ts'
 import type { Clock } from '../base/clock.ts'
 import { levelFeature } from '../base/version.ts'
@@ -129,8 +130,11 @@ export class RaftTransport {
 
   #send(to: MemberId, message: Message): void {
     const { memberId, peers } = this.#options
-    const body = [memberId(), to, message]
-    peers().send(nodeOfMember(to), messageKind, body, raftSendOptions(message))
+    const nodeId = nodeOfMember(to)
+    const asBytes =
+      message.type === 'append' && peers().peer(nodeId)?.agreement.features.has(entryBytesFeature)
+    const sent = asBytes ? { ...message, entries: encodeEntries(message.entries) } : message
+    peers().send(nodeId, messageKind, [memberId(), to, sent], raftSendOptions(message))
   }
 
   /** Whether the node's agent knows all that the log holds; undefined while it has not said hello. */

@@ -10,6 +10,8 @@
 import { CodedError, reasonOf } from '../../core/base/error.ts'
 import type { Entry, HardState, Snapshot, StorageOperation } from '../../core/raft/types.ts'
 import { decode, encode } from '../../net/wire/codec.ts'
+import { recordOfEncoded } from '../../net/wire/encoded.ts'
+import { encodeEntries } from '../../net/wire/entry-bytes.ts'
 import type { DecodeLimits } from '../../net/wire/validation.ts'
 
 /** The part of a raft operation that the log keeps; chunks are the snapshot store's. */
@@ -55,7 +57,12 @@ const ownLimits: DecodeLimits = {
 /** The bytes of an operation. */
 export function encodeOperation(operation: LogOperation): Uint8Array {
   const { hardState, entries, install, compactTo, commit } = operation
-  return encode({ hardState, entries, install, compactTo, commit })
+  const fields: Record<string, Uint8Array> = {}
+  for (const [name, value] of Object.entries({ hardState, install, compactTo, commit })) {
+    if (value !== undefined) fields[name] = encode(value)
+  }
+  if (entries !== undefined) fields['entries'] = encodeEntries(entries)
+  return recordOfEncoded(fields)
 }
 
 /** The bytes of a record, to be sealed. */

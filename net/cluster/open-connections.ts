@@ -9,6 +9,7 @@ import { hasAes } from '../linux/features.ts'
 import type { TrustPolicy } from '../secure/handshake.ts'
 import type { SecureStream } from '../secure/secure-stream.ts'
 import { deltaFeature } from '../wire/delta-encoding.ts'
+import { entryBytesFeature } from '../wire/entry-bytes.ts'
 import { aesFeature, type Hello, protocolVersions } from '../wire/messages.ts'
 import { muxLimits, newcomerLimits } from '../wire/mux.ts'
 import { type Connection, closeGraceMs, createConnection, type PeerHandlers } from './connection.ts'
@@ -146,7 +147,12 @@ export class OpenConnections {
       versionMin: protocolVersions.min,
       versionMax: protocolVersions.max,
       agentVersion,
-      features: [deltaFeature, ...(this.#isAesQuick ? [aesFeature] : []), ...features],
+      features: [
+        deltaFeature,
+        entryBytesFeature,
+        ...(this.#isAesQuick ? [aesFeature] : []),
+        ...features,
+      ],
       ...(isNewcomer ? newcomerLimits : muxLimits),
     }
   }

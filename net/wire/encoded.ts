@@ -6,19 +6,27 @@ import { concatBytes } from '../../core/base/bytes.ts'
 import { encode } from './codec.ts'
 
 /** First bytes (MessagePack specification, "array format family", "map format family"). */
-const firstBytes = { fixmap: 0x80, fixarray: 0x90, array16: 0xdc } as const
+const firstBytes = { fixmap: 0x80, fixarray: 0x90, array16: 0xdc, array32: 0xdd } as const
 const fixCountMax = 15
-const itemsMax = 0xffff
 
-/** The list of at most 65,535 encoded values. */
-export function listOfEncoded(items: readonly Uint8Array[]): Uint8Array {
-  const count = items.length
-  assert(count <= itemsMax, 'the length of the list has 16 bits')
-  const head =
-    count <= fixCountMax
-      ? Uint8Array.of(firstBytes.fixarray + count)
-      : Uint8Array.of(firstBytes.array16, count >>> 8, count & 0xff)
-  return concatBytes([head, ...items])
+/** The list of encoded values; `count` of them, if a part holds several. */
+export function listOfEncoded(parts: readonly Uint8Array[], count = parts.length): Uint8Array {
+  return concatBytes([headOfList(count), ...parts])
+}
+
+function headOfList(count: number): Uint8Array {
+  if (count <= fixCountMax) return Uint8Array.of(firstBytes.fixarray + count)
+  if (count <= 0xffff) return Uint8Array.of(firstBytes.array16, count >>> 8, count)
+  return Uint8Array.of(firstBytes.array32, count >>> 24, count >>> 16, count >>> 8, count)
+}
+
+/** The values of an encoded list, one after the other: a view of it. */
+export function itemsOfEncoded(list: Uint8Array): Uint8Array {
+  const [first = 0] = list
+  if (first === firstBytes.array16) return list.subarray(3)
+  if (first === firstBytes.array32) return list.subarray(5)
+  assert((first & ~fixCountMax) === firstBytes.fixarray, 'the bytes are a list')
+  return list.subarray(1)
 }
 
 /** The record of at most 15 encoded values. */

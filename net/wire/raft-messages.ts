@@ -24,6 +24,8 @@ import {
   readText,
   readWord,
 } from './check.ts'
+import { decode } from './codec.ts'
+import { rememberEntries } from './entry-bytes.ts'
 import type { SendOptions } from './send-queue.ts'
 
 type Type = Message['type']
@@ -55,7 +57,7 @@ const table: {
       prevIndex: count(f, 'prevIndex'),
       prevTerm: count(f, 'prevTerm'),
       commit: count(f, 'commit'),
-      entries: readList(f, 'entries', { max: listMax, item: readEntry }),
+      entries: readEntries(f['entries']),
     }),
     send: { includes: 'raft.commit' },
   },
@@ -123,10 +125,12 @@ const table: {
   },
 }
 
+const types = Object.keys(table) as readonly Type[]
+
 /** A message as a peer has sent it. Throws bad-request, naming the field. */
 export function readRaftMessage(value: unknown): Message {
   const fields = readFields(value, 'raft message')
-  const type = readWord(fields, 'type', Object.keys(table) as Type[])
+  const type = readWord(fields, 'type', types)
   const header = {
     term: count(fields, 'term'),
     epoch: text(fields, 'epoch'),
@@ -207,21 +211,37 @@ function readMembership(value: unknown): Membership {
   return { members, removed }
 }
 
+/** A list, or its bytes (entry-bytes.ts). */
+function readEntries(value: unknown): readonly Entry[] {
+  const isBytes = value instanceof Uint8Array
+  const fields = { entries: isBytes ? decode(value) : value }
+  const entries = readList(fields, 'entries', { max: listMax, item: readEntry })
+  if (isBytes) rememberEntries(entries, value)
+  return entries
+}
+
 /** The data of a normal entry is the host's; it is checked where it is understood. */
 function readEntry(value: unknown): Entry {
   const fields = readFields(value, 'entry')
   const request = readOptional(fields, 'request', () => readText(fields, 'request', 256))
-  const base = {
+  const type = readWord(fields, 'type', entryTypes)
+  const entry = {
+    type,
     index: count(fields, 'index'),
     term: count(fields, 'term'),
     sizeBytes: count(fields, 'sizeBytes'),
-    ...(request === undefined ? {} : { request }),
+    data: dataReaders[type](fields['data']),
   }
-  const type = readWord(fields, 'type', ['normal', 'config', 'noop'])
-  if (type === 'config') return { ...base, type, data: readMembership(fields['data']) }
-  if (type === 'noop') return { ...base, type, data: readIncarnations(fields['data']) }
-  return { ...base, type, data: fields['data'] }
+  // The data and its type belong together, which the compiler cannot see through the index.
+  return (request === undefined ? entry : { ...entry, request }) as Entry
 }
+
+const dataReaders = {
+  normal: (data: unknown) => data,
+  config: readMembership,
+  noop: readIncarnations,
+} as const
+const entryTypes = Object.keys(dataReaders) as readonly Entry['type'][]
 
 function readSnapshot(value: unknown): Snapshot {
   const fields = readFields(value, 'snapshot')

@@ -7,6 +7,8 @@ import { nodeOfMember } from '../../../core/object/node.ts'
 import type { Entry, MemberId, Message } from '../../../core/raft/types.ts'
 import type { MemberPeer } from '../../../net/cluster/connection.ts'
 import type { Peers } from '../../../net/cluster/peers.ts'
+import { entryBytesFeature } from '../../../net/wire/entry-bytes.ts'
+import { readRaftMessage } from '../../../net/wire/raft-messages.ts'
 import { nodeIdOf } from '../../support/cluster-keys.ts'
 import { waitFor } from '../../support/wait.ts'
 
@@ -266,5 +268,19 @@ t.test('an agent that does not know what the log holds is sent nothing of it', a
         message: /agent 0\.1\.0 of node .* upgrade it/,
       })
     t.equal(received.length, isReceived ? 1 : 0, name)
+  }
+})
+
+t.test('entries go as bytes only to an agent that reads them so', async (t) => {
+  for (const [features, isBytes] of [
+    [[], false],
+    [[entryBytesFeature], true],
+  ] as const) {
+    const peer = { agreement: { features: new Set(features) } } as unknown as MemberPeer
+    const { transport, messages } = openAlone({ peer })
+    transport.send({ to: nodeIdOf(2), message: append(4, 2, 3) })
+    await Promise.resolve()
+    t.equal((messages[0] as { entries: unknown }).entries instanceof Uint8Array, isBytes)
+    t.same(readRaftMessage(messages[0]), append(4, 2, 3))
   }
 })
