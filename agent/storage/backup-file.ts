@@ -9,8 +9,8 @@
 
 import { CodedError } from '../../core/base/error.ts'
 import { open, seal } from '../../net/secure/crypto.ts'
-import { decode, encode } from '../../net/wire/codec.ts'
-import { createFrameParser, encodeFrame } from '../../net/wire/length-frames.ts'
+import { decode, encodeView } from '../../net/wire/codec.ts'
+import { createFrameParser, FrameWriter } from '../../net/wire/length-frames.ts'
 
 const magic = Buffer.from('SKEPSAVE', 'latin1')
 const pieceBytes = 1024 * 1024
@@ -20,7 +20,9 @@ const valueBytesMax = 16 * 1024 * 1024
 
 /** The bytes of a backup. */
 export function encodeBackup(key: Uint8Array, values: Iterable<unknown>): Uint8Array {
-  const plain = Buffer.concat(Array.from(values, (value) => encodeFrame(encode(value))))
+  const frames = new FrameWriter()
+  for (const value of values) frames.add(encodeView(value))
+  const plain = frames.take()
   const parts: Uint8Array[] = [magic]
   for (let at = 0, number = 0; at === 0 || at < plain.length; at += pieceBytes, number++) {
     const bytes = plain.subarray(at, at + pieceBytes)
