@@ -26,7 +26,8 @@ const noMarks: ReadonlyMap<string, Mark> = new Map()
 export class Layer {
   // Tables are made when they are needed: there is a layer for each command, and most say one thing.
   readonly #marks = new Map<ObjectKind, Map<string, Mark>>()
-  readonly #names = new Map<string, string>()
+  /** Ids by name, for each kind that has names. */
+  readonly #names = new Map<ObjectKind, Map<string, string>>()
   readonly #tasks = new Map<TaskIndex, IdSets>()
   /** Node -> another token each time this layer says something else of its tasks. */
   readonly #turns = new Map<string, object>()
@@ -43,7 +44,7 @@ export class Layer {
   }
 
   idNamed(kind: NamedKind, name: string): string | undefined {
-    return this.#names.get(`${kind}/${name}`)
+    return this.#names.get(kind)?.get(name)
   }
 
   taskIds(of: TaskIndex, id: string): ReadonlySet<string> | undefined {
@@ -72,9 +73,9 @@ export class Layer {
   put(object: ClusterObject, index: number, hidden?: ClusterObject): void {
     this.#turn(hidden)
     this.#unindex(this.mark(object.kind, object.id)?.object)
-    this.#table(object.kind).set(object.id, { index, object })
+    tableIn(this.#marks, object.kind).set(object.id, { index, object })
     const name = nameOf(object)
-    if (name !== undefined) this.#names.set(name, object.id)
+    if (name !== undefined) tableIn(this.#names, object.kind).set(name, object.id)
     this.#turn(object)
     if (mayHaveHosts(object)) {
       this.#servicesWithHosts ??= new Set()
@@ -95,7 +96,7 @@ export class Layer {
   remove(kind: ObjectKind, id: string, index: number, hidden: ClusterObject | undefined): void {
     this.#turn(hidden)
     this.#unindex(this.mark(kind, id)?.object)
-    this.#table(kind).set(id, { index, object: undefined })
+    tableIn(this.#marks, kind).set(id, { index, object: undefined })
   }
 
   /** Takes back whatever this layer says of the id. */
@@ -110,25 +111,14 @@ export class Layer {
   }
 
   #index(of: TaskIndex): IdSets {
-    const had = this.#tasks.get(of)
-    if (had !== undefined) return had
-    const sets: IdSets = new Map()
-    this.#tasks.set(of, sets)
-    return sets
-  }
-
-  #table(kind: ObjectKind): Map<string, Mark> {
-    const had = this.#marks.get(kind)
-    if (had !== undefined) return had
-    const table = new Map<string, Mark>()
-    this.#marks.set(kind, table)
-    return table
+    return tableIn(this.#tasks, of)
   }
 
   #unindex(object: ClusterObject | undefined): void {
     if (object === undefined) return
     const name = nameOf(object)
-    if (name !== undefined && this.#names.get(name) === object.id) this.#names.delete(name)
+    const names = this.#names.get(object.kind)
+    if (name !== undefined && names?.get(name) === object.id) names.delete(name)
     this.#turn(object)
     if (object.kind === 'service') this.#servicesWithHosts?.delete(object.id)
     if (object.kind !== 'task') return
@@ -182,7 +172,7 @@ export function viewOf(layers: readonly Layer[]): View {
       for (const layer of layers) {
         const id = layer.idNamed(kind, name)
         const object = id === undefined ? undefined : get(kind, id)
-        if (object !== undefined && nameOf(object) === `${kind}/${name}`) {
+        if (object !== undefined && nameOf(object) === name) {
           return object as ObjectOf<Kind>
         }
       }
@@ -218,17 +208,25 @@ function shortId({ id }: { readonly id: string }): string {
   return id.slice(0, 12)
 }
 
-/** Key of an object's unique name, if its kind has one. */
+/** An object's unique name, if its kind has one. */
 function nameOf(object: ClusterObject): string | undefined {
   switch (object.kind) {
     case 'service':
     case 'network':
     case 'secret':
     case 'config':
-      return `${object.kind}/${object.spec.name}`
+      return object.spec.name
     default:
       return undefined
   }
+}
+
+function tableIn<Key, Value>(tables: Map<Key, Map<string, Value>>, key: Key): Map<string, Value> {
+  const had = tables.get(key)
+  if (had !== undefined) return had
+  const table = new Map<string, Value>()
+  tables.set(key, table)
+  return table
 }
 
 function addTo(sets: IdSets, key: string, id: string): void {
