@@ -108,7 +108,10 @@ export function readBody(
   bytesMax = bodyBytesMax,
 ): Promise<Buffer> {
   // A short body comes with its head: then all of it is here, and there is nobody to listen for.
-  if (request.complete && request.readableLength <= bytesMax) {
+  // Node hands it over before it says that the request is complete.
+  const isHere =
+    request.complete || request.readableLength === Number(request.headers['content-length'])
+  if (isHere && request.readableLength <= bytesMax) {
     return Promise.resolve(request.read() ?? Buffer.alloc(0))
   }
   return new Promise((resolve, reject) => {
@@ -116,9 +119,7 @@ export function readBody(
     let sizeBytes = 0
     const late = (): void =>
       fail('bad-request', `the request body did not arrive within ${bodyTimeoutMs} ms`)
-    // Node hands over a short body before it says that the request is complete.
-    const isHere = request.readableLength === Number(request.headers['content-length'])
-    const timer = isHere ? undefined : setTimeout(late, bodyTimeoutMs)
+    const timer = setTimeout(late, bodyTimeoutMs)
     const stop = (): void => {
       clearTimeout(timer)
       request.off('data', take).off('end', finish).off('error', broken).off('close', broken)

@@ -122,6 +122,8 @@ async function sendError<Shared extends object>(
   error: unknown,
 ): Promise<void> {
   const { request, response, socket, asked } = failed
+  // Node says that a request is complete only after it has handed over the body.
+  if (!request.complete) await new Promise(setImmediate)
   if ((socket ?? response).destroyed) return
   if (!request.complete && api.unreadBodyMsMax > 0) await readRest(request, api.unreadBodyMsMax)
   const status = statusOf(error)
