@@ -95,9 +95,14 @@ export class Snapshots {
     return asked === usual ? 0 : Math.min(asked ?? 0, entriesKeptMax)
   }
 
-  /** One costs as much as there are objects: so many entries at least are worth the next. */
+  /**
+   * One costs as much as there are objects: so many entries at least are worth the next (thesis 5.1.2). A large store
+   * counts as it is now: an entry that made a new object is no waste in the log, and a snapshot would only write it again.
+   */
   get #interval(): number {
-    const cluster = this.#context.store.committed.cluster()
-    return Math.max(cluster?.spec.raft.snapshotInterval ?? 10_000, this.#objectsCount)
+    const { committed, objectsCount } = this.#context.store
+    const usual = defaultClusterSpec.raft.snapshotInterval
+    const asked = committed.cluster()?.spec.raft.snapshotInterval ?? usual
+    return Math.max(asked, objectsCount > usual ? objectsCount : this.#objectsCount)
   }
 }

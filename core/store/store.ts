@@ -28,6 +28,11 @@ export class Store {
     return this.#appliedIndex
   }
 
+  /** Committed objects of all kinds. */
+  get objectsCount(): number {
+    return objectKinds.reduce((sum, kind) => sum + this.#committed.marks(kind).size, 0)
+  }
+
   /** What is committed. */
   readonly committed: View = viewOf([this.#committed])
 
