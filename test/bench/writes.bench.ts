@@ -1,14 +1,15 @@
 // Objects created a second on three managers, by 32 clients and by one: configs of 100 bytes through the API
 // socket of the leader, each answered before its client sends the next. Beside them three etcds on the same hosts
 // and the same disk, with puts of as many bytes by gRPC. Rounds alternate, and all of them count
-// together: some have a snapshot in them, which a median would leave out.
+// together: some have a snapshot in them, which a median would leave out. The floor is a bare loop of the same
+// system calls (writes-floor.program.ts), in a round of its own after the others.
 //
 //   writes.bench.ts [ROUNDS [EXECUTABLE]]     with an executable, three of that agent stand in etcd's place
 //
 // All share this machine's cores with the clients, so the CPU of a write is told for each apart. The work is not
 // the same: ours is checked, and sealed on the disk and on the wire; etcd's is in clear, and its client costs more.
 
-import { resolve } from 'node:path'
+import { join, resolve } from 'node:path'
 import { daemonEnvironment } from '../../agent/daemon/service-unit.ts'
 import { type Agent, startAgent } from '../support/agent.ts'
 import { type Host, openLab } from '../support/lab.ts'
@@ -60,7 +61,6 @@ async function startManagers(
     await agent.mustCli('swarm', 'join', '--token', token, `${first.host.address}:2377`)
   }
   const agents = [first, ...others]
-  const Data = value.toString('base64')
   return {
     name,
     findLeader: async () => {
@@ -70,15 +70,18 @@ async function startManagers(
       return {
         pid: leader.pid ?? 0,
         followerPids: agents.filter((agent) => agent !== leader).map(({ pid }) => pid ?? 0),
-        connect: () => {
-          const client = new LeanClient(leader.socket)
-          return {
-            write: () => client.post('/configs/create', JSON.stringify({ Name: nextName(), Data })),
-            close: () => client.close(),
-          }
-        },
+        connect: () => connectTo(leader.socket),
       }
     },
+  }
+}
+
+function connectTo(socket: string): ReturnType<Leader['connect']> {
+  const client = new LeanClient(socket)
+  const Data = value.toString('base64')
+  return {
+    write: () => client.post('/configs/create', JSON.stringify({ Name: nextName(), Data })),
+    close: () => client.close(),
   }
 }
 
@@ -108,6 +111,22 @@ async function startEtcds(hosts: readonly Host[]): Promise<Contender> {
       }
     },
   }
+}
+
+async function startFloor([first, ...others]: readonly Host[]): Promise<Contender> {
+  if (first === undefined) throw new Error('a cluster needs a host')
+  const start = async (host: Host, followers: readonly string[]): Promise<number> => {
+    const program = join(import.meta.dirname, 'writes-floor.program.ts')
+    const daemon = host.start('floor', [process.execPath, program, host.folder, ...followers])
+    const wanted = { what: 'the bare loop', timeoutMs: 20_000, describe: () => daemon.log() }
+    await waitFor(wanted, () => daemon.log().includes('ready'))
+    return daemon.pid ?? 0
+  }
+  const followerPids = await Promise.all(others.map((host) => start(host, [])))
+  const addresses = others.map(({ address }) => address)
+  const pid = await start(first, addresses)
+  const connect = (): ReturnType<Leader['connect']> => connectTo(join(first.folder, 'floor.sock'))
+  return { name: 'bare loop', findLeader: async () => ({ pid, followerPids, connect }) }
 }
 
 function nextName(): string {
@@ -157,7 +176,7 @@ function percentileUs(all: readonly Round[], part: number): number {
 }
 
 async function compare(
-  [ours, rival]: readonly [Contender, Contender],
+  { ours, rival, floor }: Readonly<Record<'ours' | 'rival' | 'floor', Contender>>,
   plan: { readonly clients: number; readonly ms: number; readonly budget: Budget },
 ): Promise<readonly Figure[]> {
   const [mine, theirs]: [Round[], Round[]] = [[], []]
@@ -165,6 +184,7 @@ async function compare(
     mine.push(await load(ours, plan))
     theirs.push(await load(rival, plan))
   }
+  const bare = [await load(floor, plan)]
   const who = plan.clients === 1 ? '1 client' : `${plan.clients} clients`
   const rates = (all: readonly Round[]): string =>
     all.map((one) => perSecond([one]).toFixed()).join(' ')
@@ -173,10 +193,13 @@ async function compare(
     what: string,
     unit: Figure['unit'],
     of: (all: readonly Round[]) => number,
+    other = { name: rival.name, rounds: theirs },
   ): Figure => ({
     ...{ what: `${who}: ${what}`, unit, value: of(mine) },
-    beside: { name: rival.name, value: of(theirs) },
+    beside: { name: other.name, value: of(other.rounds) },
   })
+  const besideFloor = { name: floor.name, rounds: bare }
+  const cpuOfAll = ({ cpuMs }: Round): number => 1_000 * (cpuMs.leader + cpuMs.followers)
   return [
     { ...figure('objects created', '/s', perSecond), budget: plan.budget },
     figure('a write, median', 'us', (all) => percentileUs(all, 0.5)),
@@ -188,6 +211,8 @@ async function compare(
         (all) => 1_000 * msPerWrite(all, (one) => one.cpuMs[of]),
       ),
     ),
+    figure('objects created', '/s', perSecond, besideFloor),
+    figure('CPU of a write, all three', 'us', (all) => msPerWrite(all, cpuOfAll), besideFloor),
   ]
 }
 
@@ -195,17 +220,21 @@ const lab = await openLab({ hosts: otherAgent === undefined ? 3 : 6, root: await
 try {
   const hosts = lab.hosts.slice(0, 3)
   if (otherAgent === undefined) console.log(await versionsOf(lab.host(0), ['etcd-server']))
-  const pair = await Promise.all([
+  const [ours, rival, floor] = await Promise.all([
     startManagers(hosts, { name: 'ours', executable: builtAgent() }),
     otherAgent === undefined
       ? startEtcds(hosts)
       : startManagers(lab.hosts.slice(3), { name: 'other', executable: resolve(otherAgent) }),
+    startFloor(hosts),
   ])
-  for (const contender of pair) await load(contender, { clients: clientsMany, ms: warmMs })
+  const all = { ours, rival, floor }
+  for (const contender of [floor, ours, rival]) {
+    await load(contender, { clients: clientsMany, ms: warmMs })
+  }
   const atLeast = (min: number): Budget => ({ of: 'value', min })
   printFigures(`Three managers, ${rounds} rounds`, [
-    ...(await compare(pair, { clients: clientsMany, ms: roundMs.many, budget: atLeast(5_000) })),
-    ...(await compare(pair, { clients: 1, ms: roundMs.one, budget: atLeast(600) })),
+    ...(await compare(all, { clients: clientsMany, ms: roundMs.many, budget: atLeast(5_000) })),
+    ...(await compare(all, { clients: 1, ms: roundMs.one, budget: atLeast(600) })),
   ])
 } finally {
   lab.close()
