@@ -186,3 +186,13 @@ t.test('errors carry the status of the table, whatever their code', async (t) =>
     t.equal((await api.ask('DELETE', '/services/web')).status, status, code)
   }
 })
+
+t.test('a short body that is refused leaves the connection open for the next', async (t) => {
+  const api = await startApi()
+  t.teardown(api.close)
+  const head = 'HTTP/1.1\r\nHost: docker\r\nContent-Type: application/json\r\n'
+  const wrong = `POST /configs/create ${head}Content-Length: 1\r\n\r\n{`
+  const next = `GET /_ping ${head}Connection: close\r\n\r\n`
+  const text = await exchange(t, api.socket, `${wrong}${next}`)
+  t.same(text.match(/^HTTP\/1\.1 \d+/gm), ['HTTP/1.1 400', 'HTTP/1.1 200'])
+})
