@@ -9,8 +9,8 @@
 
 import { CodedError, reasonOf } from '../../core/base/error.ts'
 import type { Entry, HardState, Snapshot, StorageOperation } from '../../core/raft/types.ts'
-import { decode, encode } from '../../net/wire/codec.ts'
-import { recordOfEncoded } from '../../net/wire/encoded.ts'
+import { decode, encode, encodeView } from '../../net/wire/codec.ts'
+import { recordEndingIn } from '../../net/wire/encoded.ts'
 import { encodeEntries } from '../../net/wire/entry-bytes.ts'
 import type { DecodeLimits } from '../../net/wire/validation.ts'
 
@@ -57,17 +57,14 @@ const ownLimits: DecodeLimits = {
 /** The bytes of an operation. */
 export function encodeOperation(operation: LogOperation): Uint8Array {
   const { hardState, entries, install, compactTo, commit } = operation
-  const fields: Record<string, Uint8Array> = {}
-  for (const [name, value] of Object.entries({ hardState, install, compactTo, commit })) {
-    if (value !== undefined) fields[name] = encode(value)
-  }
-  if (entries !== undefined) fields['entries'] = encodeEntries(entries)
-  return recordOfEncoded(fields)
+  const rest = { hardState, install, compactTo, commit }
+  if (entries === undefined) return encode(rest)
+  return recordEndingIn({ ...rest, entries: null }, encodeEntries(entries))
 }
 
-/** The bytes of a record, to be sealed. */
+/** The bytes of a record, to be sealed before anything else is encoded. */
 export function encodeRecord(record: WalRecord): Uint8Array {
-  return encode(record)
+  return encodeView(record)
 }
 
 /** The record of opened bytes. Throws damaged-data if they are none, naming the place. */

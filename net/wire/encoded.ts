@@ -3,10 +3,16 @@
 
 import { assert } from '../../core/base/assert.ts'
 import { concatBytes } from '../../core/base/bytes.ts'
-import { encode } from './codec.ts'
+import { encode, encodeView } from './codec.ts'
 
 /** First bytes (MessagePack specification, "array format family", "map format family"). */
-const firstBytes = { fixmap: 0x80, fixarray: 0x90, array16: 0xdc, array32: 0xdd } as const
+const firstBytes = {
+  nil: 0xc0,
+  fixmap: 0x80,
+  fixarray: 0x90,
+  array16: 0xdc,
+  array32: 0xdd,
+} as const
 const fixCountMax = 15
 
 /** The list of encoded values; `count` of them, if a part holds several. */
@@ -35,4 +41,11 @@ export function recordOfEncoded(fields: Readonly<Record<string, Uint8Array>>): U
   assert(entries.length <= fixCountMax, 'the length of the record has 4 bits')
   const parts = entries.flatMap(([key, value]) => [encode(key), value])
   return concatBytes([Uint8Array.of(firstBytes.fixmap + entries.length), ...parts])
+}
+
+/** The record, with an encoded value in place of its last one, which is null. */
+export function recordEndingIn(record: object, last: Uint8Array): Uint8Array {
+  const bytes = encodeView(record)
+  assert(bytes.at(-1) === firstBytes.nil, 'the last value of the record is null')
+  return concatBytes([bytes.subarray(0, -1), last])
 }
