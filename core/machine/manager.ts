@@ -190,6 +190,7 @@ export class ManagerMachine {
       this.#members.reconcile(nowMs)
       this.#members.forgetOverdueJoins(nowMs)
     }
+    this.#snapshots.takeIfPutOff(this.#clock.nowMs)
     this.#alerts?.run(this.#clock.nowMs)
     const effects = this.#effects
     this.#effects = []
@@ -321,7 +322,7 @@ export class ManagerMachine {
       this.#proposer.answer(entry)
     }
     this.#publish(applied)
-    this.#snapshots.takeIfDue()
+    this.#snapshots.takeIfDue(this.#clock.nowMs)
   }
 
   /** The objects of a leader's snapshot take the place of all that was here. */

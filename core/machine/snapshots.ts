@@ -8,6 +8,10 @@ import type { ManagerContext } from './manager-context.ts'
 
 /** They are in memory, too. */
 const entriesKeptMax = 100_000
+/** A store of more objects is large: its snapshot takes a tenth of a second and more. */
+const smallObjectsMax = 10_000
+/** A store that has not been larger for so long has stopped growing. */
+const growthPauseMs = 5_000
 
 interface Stored {
   readonly index: number
@@ -23,6 +27,8 @@ export class Snapshots {
   #isBeingTaken = false
   /** After one that failed: not before this index again. */
   #indexMin = 0
+  /** While one is put off: the most objects that the store has had, and since when. */
+  #peak: { readonly objectsCount: number; readonly atMs: number } | undefined
   /** A leader's snapshot that is being read, and what was committed behind it meanwhile. */
   #restoring: { readonly snapshot: Snapshot; readonly entries: Entry[] } | undefined
 
@@ -40,14 +46,20 @@ export class Snapshots {
   }
 
   /** Has one taken if enough has been applied since the last. */
-  takeIfDue(): void {
+  takeIfDue(nowMs: number): void {
     const index = this.#context.store.appliedIndex
     if (this.#isBeingTaken || index < this.#indexMin) return
-    if (index - this.#index < this.#interval) return
+    if (index - this.#index < this.#interval || this.#isPutOff(nowMs)) return
+    this.#peak = undefined
     this.#isBeingTaken = true
     const { head, objects } = this.copy()
     this.#objectsCount = objects.length
     this.#context.emit({ type: 'takeSnapshot', head, objects })
+  }
+
+  /** Time has passed. It needs no timer: heartbeats and raft's ticks come often enough. */
+  takeIfPutOff(nowMs: number): void {
+    if (this.#peak !== undefined) this.takeIfDue(nowMs)
   }
 
   saved(snapshot: Snapshot): void {
@@ -62,6 +74,7 @@ export class Snapshots {
 
   /** The state is to be replaced by this one, once it is read. */
   read(snapshot: Snapshot): void {
+    this.#peak = undefined
     this.#restoring = { snapshot, entries: [] }
     this.#context.emit({ type: 'readSnapshot', snapshot })
   }
@@ -96,13 +109,20 @@ export class Snapshots {
   }
 
   /**
-   * One costs as much as there are objects: so many entries at least are worth the next (thesis 5.1.2). A large store
-   * counts as it is now: an entry that made a new object is no waste in the log, and a snapshot would only write it again.
+   * While a large store grows: an entry that made a new object is no waste in the log, and a snapshot would only write
+   * it again, when the managers are busiest. No longer than until there are as many entries as objects.
    */
+  #isPutOff(nowMs: number): boolean {
+    const { objectsCount, appliedIndex } = this.#context.store
+    if (objectsCount <= smallObjectsMax || appliedIndex - this.#index >= objectsCount) return false
+    const isLarger = objectsCount > (this.#peak?.objectsCount ?? this.#objectsCount)
+    if (isLarger) this.#peak = { objectsCount, atMs: nowMs }
+    return this.#peak !== undefined && nowMs - this.#peak.atMs < growthPauseMs
+  }
+
+  /** One costs as much as there are objects: so many entries at least are worth the next. */
   get #interval(): number {
-    const { committed, objectsCount } = this.#context.store
-    const usual = defaultClusterSpec.raft.snapshotInterval
-    const asked = committed.cluster()?.spec.raft.snapshotInterval ?? usual
-    return Math.max(asked, objectsCount > usual ? objectsCount : this.#objectsCount)
+    const cluster = this.#context.store.committed.cluster()
+    return Math.max(cluster?.spec.raft.snapshotInterval ?? 10_000, this.#objectsCount)
   }
 }

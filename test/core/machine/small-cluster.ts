@@ -125,6 +125,8 @@ export class SmallCluster {
   /** Number of the newest timer; older ones are void. */
   #timer = 0
   entryCount = 0
+  /** Asked for by the manager. None is stored. */
+  snapshotCount = 0
   /** Host names of the nodes whose sessions open as those of a locked manager. */
   readonly locked = new Set<string>()
   /** What agents know that open a session from now on. */
@@ -453,6 +455,9 @@ export class SmallCluster {
 
   #carryOut(effect: ManagerEffect): void {
     switch (effect.type) {
+      case 'takeSnapshot':
+        this.snapshotCount++
+        return
       case 'save': {
         const { hardState = this.#hardState, entries = [], id: operation } = effect.operation
         this.entryCount += entries.length

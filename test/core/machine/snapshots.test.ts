@@ -1,12 +1,15 @@
-// When a manager takes its next snapshot: after 10,000 entries, or as many as there are objects.
+// When a manager takes its next snapshot: after 10,000 entries, or as many as the last one had objects; later
+// while a large store grows.
 
 import t from 'tap'
+import type { Command } from '../../../core/command/command.ts'
 import type { ManagerContext } from '../../../core/machine/manager-context.ts'
 import { Snapshots } from '../../../core/machine/snapshots.ts'
 import type { ClusterObject } from '../../../core/object/object.ts'
 import type { Snapshot } from '../../../core/raft/types.ts'
-import type { Change } from '../../../core/store/change.ts'
 import { Store } from '../../../core/store/store.ts'
+import { spec } from './one-service.ts'
+import { SmallCluster } from './small-cluster.ts'
 
 const index = 500
 
@@ -18,7 +21,7 @@ function configs(count: number): readonly ClusterObject[] {
 /** How many entries are applied behind that snapshot until the next is taken. */
 function entriesUntilNext(
   open: (context: ManagerContext) => Snapshots,
-  changesAt: (entry: number) => readonly Change[] = () => [],
+  made: readonly ClusterObject[] = [],
 ): number {
   const store = new Store()
   let isTaken = false
@@ -30,8 +33,9 @@ function entriesUntilNext(
     },
   } as unknown as ManagerContext)
   for (let at = index + 1; !isTaken && at < 100_000; at++) {
-    store.apply(at, changesAt(at - index))
-    snapshots.takeIfDue()
+    const object = made[at - index - 1]
+    store.apply(at, object === undefined ? [] : [{ type: 'put', object }])
+    snapshots.takeIfDue(0)
   }
   return store.appliedIndex - index
 }
@@ -59,15 +63,46 @@ for (const [count, want] of [
   })
 }
 
-t.test('a large store that grows waits for as many other entries as it had objects', async (t) => {
+t.test('a large store that grows waits, but for no more entries than it has objects', async (t) => {
   const objects = configs(42_000)
   const [had, made] = [objects.slice(0, 12_000), objects.slice(12_000)]
-  const entries = entriesUntilNext(
-    (context) => {
-      context.store.restore(index, had)
-      return new Snapshots(context, { index, objects: had })
-    },
-    (entry) => made.slice(entry - 1, entry).map((object) => ({ type: 'put', object })),
-  )
-  t.equal(entries, made.length + had.length)
+  const open = (context: ManagerContext): Snapshots => {
+    context.store.restore(index, had)
+    return new Snapshots(context, { index, objects: had })
+  }
+  t.equal(entriesUntilNext(open, made), objects.length)
+  t.equal(entriesUntilNext(open), had.length, 'one that does not grow waits as long as ever')
+})
+
+t.test('what was put off is not taken while that of a leader is read', async (t) => {
+  const store = new Store()
+  const effects: string[] = []
+  const emit = ({ type }: { readonly type: string }): void => void effects.push(type)
+  const snapshots = new Snapshots({ store, emit } as unknown as ManagerContext)
+  store.restore(10_000, configs(10_001))
+  snapshots.takeIfDue(0)
+  snapshots.read({ id: 's', index: 20_000 } as Snapshot)
+  snapshots.takeIfPutOff(60_000)
+  t.same(effects, ['readSnapshot'])
+})
+
+t.test('it is taken five seconds after the store has stopped growing', async (t) => {
+  const cluster = new SmallCluster()
+  const create = (name: string): Command => ({
+    type: 'config.create',
+    spec: { name, labels: {}, data: Uint8Array.of(1) },
+  })
+  // Tasks that find no node: more objects than entries.
+  const placement = { constraints: ['node.hostname==none'], preferences: [], platforms: [] }
+  const mode = { type: 'replicated', replicas: 100 } as const
+  cluster.submit({ type: 'service.create', spec: spec('good', { placement }, { mode }) })
+  for (let batch = 0; batch < 101; batch++) {
+    cluster.submitAtOnce(Array.from({ length: 100 }, (_, at) => create(`c${batch}-${at}`)))
+  }
+  cluster.advance(4_000)
+  cluster.submit(create('last'))
+  cluster.advance(4_000)
+  t.equal(cluster.snapshotCount, 0)
+  cluster.advance(2_500)
+  t.equal(cluster.snapshotCount, 1)
 })
