@@ -9,6 +9,7 @@ import { defined } from '../../core/base/defined.ts'
 import type { Amounts } from '../../core/figures/measure.ts'
 import type { Capacity } from '../../core/figures/reading.ts'
 import type { ContainerStatus } from '../../core/object/task.ts'
+import { parseProcessorTimes } from '../../net/linux/processor-times.ts'
 import { readTextIfAny } from '../../net/linux/text-file.ts'
 import {
   type BlockUse,
@@ -20,7 +21,7 @@ import {
   readCpuNs,
   readMemory,
 } from '../containers/cgroup-usage.ts'
-import { type InterfaceUse, readTraffic, ticksPerSecond } from '../containers/runtime/processes.ts'
+import { type InterfaceUse, readTraffic } from '../containers/runtime/processes.ts'
 
 /** Where the kernel counts for one container. */
 export interface ContainerSources {
@@ -60,7 +61,7 @@ export class Kernel {
     readonly capacity: Capacity
     readonly amounts: Amounts
   } {
-    const stat = readTextIfAny(`${this.#root}/proc/stat`)
+    const processors = parseProcessorTimes(readTextIfAny(`${this.#root}/proc/stat`))
     const meminfo = readTextIfAny(`${this.#root}/proc/meminfo`)
     const [total, available] = ['MemTotal', 'MemAvailable'].map((name) => {
       const kilobytes = new RegExp(`^${name}: +(\\d+)`, 'm').exec(meminfo)?.[1]
@@ -72,11 +73,11 @@ export class Kernel {
     const cards = readTraffic('self', this.#root).filter(({ name }) => this.#isCard(name))
     return {
       capacity: {
-        ...{ cpus: stat.match(/^cpu\d/gm)?.length ?? 1, memoryBytes: total ?? 0 },
+        ...{ cpus: processors?.count ?? 1, memoryBytes: total ?? 0 },
         ...defined({ diskBytes: disk?.totalBytes }),
       },
       amounts: {
-        ...defined({ Cpu: busySeconds(stat), Disk: disk?.usedBytes }),
+        ...defined({ Cpu: processors?.busySeconds, Disk: disk?.usedBytes }),
         ...(total === undefined || available === undefined
           ? {}
           : { Memory: Math.max(0, total - available) }),
@@ -157,14 +158,6 @@ function containerCgroups(text: string, id: string): ReadonlyMap<string, string>
 function isCounting(block: CgroupFolder, { trees }: CgroupMounts): boolean {
   if (block.version === 2) return existsSync(blockFileOf(block))
   return readBlockUse({ version: 1, path: trees.get('blkio') ?? '' }).length > 0
-}
-
-/** proc_stat(5): user, nice, system, idle, iowait, irq, softirq. What the hypervisor has taken was not used here. */
-function busySeconds(stat: string): number | undefined {
-  const ticks = /^cpu +(.*)/.exec(stat)?.[1]?.split(' ').map(Number)
-  if (ticks === undefined) return undefined
-  const [user = 0, nice = 0, system = 0, , , irq = 0, softirq = 0] = ticks
-  return (user + nice + system + irq + softirq) / ticksPerSecond
 }
 
 /** iostats.rst: major, minor, name; then reads, merged, sectors, time, and the same of writes. */

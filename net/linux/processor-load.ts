@@ -1,6 +1,7 @@
 // Whether this machine is short of processors, by the time that they were idle (proc_stat(5)). It is read only while
 // somebody asks.
 
+import { parseProcessorTimes } from './processor-times.ts'
 import { readTextIfAny } from './text-file.ts'
 
 /** The kernel tells hundredths of a second: a shorter look says little. */
@@ -23,12 +24,11 @@ export class ProcessorLoad {
   isShort(nowMs: number): boolean {
     const ms = nowMs - this.#last.atMs
     if (ms < sampleMsMin) return this.#isShort
-    const [all = '', ...each] = this.#read().match(/^cpu.*/gm) ?? []
-    const [, , , , idle, waiting] = all.split(/ +/)
-    const idleMs = 10 * (Number(idle) + Number(waiting))
+    const { count = 0, idleSeconds = 0 } = parseProcessorTimes(this.#read()) ?? {}
+    const idleMs = 1_000 * idleSeconds
     if (ms <= sampleMsMax) {
       const share = this.#isShort ? idleShares.ends : idleShares.begins
-      this.#isShort = idleMs - this.#last.idleMs < share * ms * each.length
+      this.#isShort = idleMs - this.#last.idleMs < share * ms * count
     }
     this.#last = { atMs: nowMs, idleMs }
     return this.#isShort

@@ -4,6 +4,7 @@
 import { closeSync, constants, openSync, readSync, statSync } from 'node:fs'
 import { uptime } from 'node:os'
 import { CodedError } from '../../../core/base/error.ts'
+import { ticksPerSecond } from '../../../net/linux/processor-times.ts'
 import { readTextIfAny } from '../../../net/linux/text-file.ts'
 import { readUserNames } from './users.ts'
 
@@ -19,8 +20,6 @@ export interface ProcessFacts {
   readonly command: string
 }
 
-/** USER_HZ: in these /proc tells times. */
-export const ticksPerSecond = 100
 const commandBytesMax = 4_096
 
 /**
