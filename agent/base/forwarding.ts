@@ -131,8 +131,8 @@ export class Forwarding {
    */
   close(): readonly IpVersion[] {
     this.#opened = []
-    const links = readLinks().filter(({ name }) => !this.#bridges.includes(name))
-    const kept = this.#ours().filter((version) => isNeeded(version, links))
+    const { ofEngines } = otherBridges(this.#bridges)
+    const kept = this.#ours().filter((version) => isNeeded(version, ofEngines))
     for (const version of this.#ours()) {
       if (!kept.includes(version)) setSysctl(switches[version], '0')
     }
@@ -179,9 +179,9 @@ export class Forwarding {
       removeRules()
       return 0
     }
-    const links = readLinks()
-    const ofLan = links.filter(isBridgeOfLan).map(({ name }) => name)
-    const others = links.filter(({ kind, name }) => kind === 'bridge' && !ofLan.includes(name))
+    // Only who keeps strangers out must know them.
+    const others = closed.length === 0 ? { ofLan: [], ofEngines: [] } : otherBridges(bridges)
+    const ofLan = others.ofLan.map(({ name }) => name)
     const write = (ofEngines: readonly Match[]): void =>
       runNft([
         ...gone,
@@ -203,7 +203,7 @@ export class Forwarding {
       // Docker's networks do without nftables: its own rules are all there is then.
       if (!linuxFeatures().hasNftables) return 0
       // Linux before 5.1 knows no kinds: those that are there now.
-      write(others.map(({ name }) => inputInterface(name)))
+      write(others.ofEngines.map(({ name }) => inputInterface(name)))
     }
     return countRules([table])
   }
@@ -262,36 +262,29 @@ function outsideRules(
   ])
 }
 
-/** A bridge that a network card is a port of: who comes from there comes from outside. */
-function isBridgeOfLan({ kind, index }: Link, _at: number, links: readonly Link[]): boolean {
-  return (
-    kind === 'bridge' &&
-    links.some((port) => port.master === index && !virtualPorts.includes(port.kind))
-  )
-}
-
-/** True where one of the links is a bridge with an address of that version, and none of the LAN. */
-function isNeeded(version: IpVersion, links: readonly Link[]): boolean {
+/** The bridges but these. One of the LAN has a network card as a port: who comes from there comes from outside. */
+function otherBridges(own: readonly string[]): Record<'ofLan' | 'ofEngines', readonly Link[]> {
+  const names = new Set(own)
   const netlink = new Netlink()
   try {
-    const addresses = netlink
-      .addresses()
-      .filter(({ scope, cidr }) => scope === 'global' && cidr.includes(':') === (version === 6))
-    return links.some(
-      (link, at) =>
-        link.kind === 'bridge' &&
-        !isBridgeOfLan(link, at, links) &&
-        addresses.some(({ index }) => index === link.index),
+    const others = netlink.links({ kind: 'bridge' }).filter(({ name }) => !names.has(name))
+    const ofLan = others.filter(({ index }) =>
+      netlink.links({ master: index }).some(({ kind }) => !virtualPorts.includes(kind)),
     )
+    return { ofLan, ofEngines: others.filter((bridge) => !ofLan.includes(bridge)) }
   } finally {
     netlink.close()
   }
 }
 
-function readLinks(): readonly Link[] {
+/** True where one of the bridges has an address of that version. */
+function isNeeded(version: IpVersion, bridges: readonly Link[]): boolean {
   const netlink = new Netlink()
   try {
-    return netlink.links()
+    const addresses = netlink
+      .addresses()
+      .filter(({ scope, cidr }) => scope === 'global' && cidr.includes(':') === (version === 6))
+    return bridges.some((bridge) => addresses.some(({ index }) => index === bridge.index))
   } finally {
     netlink.close()
   }

@@ -80,7 +80,7 @@ export function createOverlayLinks(): OverlayLinks {
   return {
     create: (plan) => create(netlink(), plan),
     removeOthers: (bridges) => {
-      for (const { name } of netlink().links()) {
+      for (const { name } of netlink().links({ kind: 'bridge' })) {
         if (isOverlayLink(name) && !bridges.has(name)) removeLinks(netlink(), name)
       }
     },

@@ -191,6 +191,17 @@ export function encodeNewLink(link: NewLink): readonly Attribute[] {
   return [...encodeLinkChange(link), nested(IFLA_LINKINFO, info)]
 }
 
+/** Which links a dump is to have: those of a kind, or the ports of a link. */
+export type LinkFilter = Partial<Pick<Link, 'kind' | 'master'>>
+
+/** Attributes of such a dump. */
+export function encodeLinkFilter({ kind, master }: LinkFilter): readonly Attribute[] {
+  return [
+    ...(kind === undefined ? [] : [nested(IFLA_LINKINFO, [text(IFLA_INFO_KIND, kind)])]),
+    ...(master === undefined ? [] : [u32(IFLA_MASTER, master)]),
+  ]
+}
+
 function kindData(link: NewLink): readonly Attribute[] {
   if (link.peerLink !== undefined) return [encodePeer(link.peerLink)]
   if (link.bridge !== undefined) return encodeBridge(link.bridge)

@@ -13,10 +13,12 @@ import {
   decodeLink,
   encodeBridgePort,
   encodeLinkChange,
+  encodeLinkFilter,
   encodeLinkName,
   encodeNewLink,
   type Link,
   type LinkChange,
+  type LinkFilter,
   linkHeader,
   type NewLink,
   RTM_DELLINK,
@@ -89,10 +91,14 @@ export class Netlink {
 
   // Links
 
-  /** All links of the namespace. */
-  links(): readonly Link[] {
-    const request = requestOf(RTM_GETLINK, 0, { header: linkHeader({}), attributes: [] })
-    return this.#socket.dump('list links', request).map(decodeLink)
+  /** All links of the namespace, or those that fit. The kernel leaves out the others, unless it lacks the kind. */
+  links(filter: LinkFilter = {}): readonly Link[] {
+    const encoded = { header: linkHeader({}), attributes: encodeLinkFilter(filter) }
+    return this.#socket
+      .dump('list links', requestOf(RTM_GETLINK, 0, encoded))
+      .map(decodeLink)
+      .filter(({ kind }) => filter.kind === undefined || kind === filter.kind)
+      .filter(({ master }) => filter.master === undefined || master === filter.master)
   }
 
   /** The link of a name or index; undefined where there is none. */

@@ -58,6 +58,14 @@ export function destinationIp(text: string): Phrase {
   return ipMatch('destination', text)
 }
 
+/** ip saddr & mask: loads the first address of the IPv4 subnet of that length, to be looked up. */
+export function sourcePrefix(prefix: number): Phrase {
+  return [
+    loadAddress({ version: 4, which: 'source' }),
+    { type: 'bitwise', mask: maskOf(prefix, 4) },
+  ]
+}
+
 function ipMatch(which: 'source' | 'destination', text: string): Phrase {
   const whole = encodeIp(text.split('/')[0] ?? text)
   const version = whole.bytes.length === 4 ? 4 : 6

@@ -1,8 +1,11 @@
 // Rules of the firewall (nftables) for containers of this node: masquerading, published ports, and what keeps
-// networks apart. All are in one table for each family, which is made anew whenever a network comes or goes;
-// published ports are elements of a map in it, and bridges of sets: a packet passes as many rules among a hundred
-// networks as among two, but for the first of a connection.
+// networks apart. All are in one table for each family. Published ports are elements of a map in it, bridges and
+// subnets of sets: a packet passes as many rules among a hundred networks as among two, and one more network is a few
+// elements more. Only a subnet of a new prefix length needs rules; then the tables are made anew.
 
+import { firstIp, formatIp, parseCidr } from '../../../core/base/address.ts'
+import { equal } from '../../../core/base/equal.ts'
+import { memoized } from '../../../core/base/maps.ts'
 import type { NftExpression } from '../../../net/linux/nft-expression.ts'
 import {
   destinationIp,
@@ -11,15 +14,14 @@ import {
   loadAddress,
   loadPort,
   localDestination,
-  notOutputInterface,
-  outputInterface,
   outputInterfaceIn,
   sourceIp,
+  sourcePrefix,
   verdict,
 } from '../../../net/linux/nft-match.ts'
 import {
   countRules,
-  filledSet,
+  type NftElement,
   type NftOperation,
   type NftSet,
   type NftTable,
@@ -43,6 +45,20 @@ const addressPorts: NftSet = {
   set: 'address-ports',
   key: ['ipv4', 'protocol', 'port'],
   data: ['ipv4', 'port'],
+}
+
+const bridges: NftSet = { ...where, set: 'bridges', key: ['interface'] }
+const bridgesOfBoth: NftSet = { ...bridges, ...both }
+const internal: NftSet = { ...both, set: 'internal', key: ['interface'] }
+/** Each bridge with itself. */
+const within: NftSet = { ...both, set: 'within', key: ['interface', 'interface'] }
+
+/** Of the subnets of one prefix length that lead outside: their first addresses; and each with its bridge. */
+function subnetSets(prefix: number): { readonly subnets: NftSet; readonly homes: NftSet } {
+  return {
+    subnets: { ...where, set: `subnets-${prefix}`, key: ['ipv4'] },
+    homes: { ...where, set: `homes-${prefix}`, key: ['ipv4', 'interface'] },
+  }
 }
 
 /**
@@ -79,11 +95,68 @@ export function writeRules(
       rule(hook, ...localDestination, ...toPublishedOnAddress),
       rule(hook, ...localDestination, ...toPublished),
     ]),
-    ...bridgeRules(networks, rule),
-    ...networks.flatMap((network) => subnetRules(network, rule)),
+    ...bridgeRules(rule),
+    ...prefixesOf(networks).flatMap((prefix) => subnetRules(prefix, rule)),
+    ...networkElements('add-elements', networks),
     ...portElements(published),
   ])
   return ruleCount()
+}
+
+/**
+ * From the networks that were written to these, in one step. False, and nothing has changed, where that takes other
+ * rules. Throws the kernel's error where the sets are not as they were written.
+ */
+export function changeNetworks(
+  before: readonly RuntimeNetwork[],
+  after: readonly RuntimeNetwork[],
+): boolean {
+  const [had, has] = [new Set(before), new Set(after)]
+  const gone = before.filter((network) => !has.has(network))
+  const added = after.filter((network) => !had.has(network))
+  const isShared = gone.some((one) => after.some((other) => had.has(other) && share(one, other)))
+  if (isShared || !equal(prefixesOf(before), prefixesOf(after))) return false
+  runNft([...networkElements('delete-elements', gone), ...networkElements('add-elements', added)])
+  return true
+}
+
+/** Whether an element of the one is the other's too. */
+function share(one: RuntimeNetwork, other: RuntimeNetwork): boolean {
+  const isOfOther = (subnet: object): boolean =>
+    masqueradedOf(other).some((each) => equal(each, subnet))
+  return one.bridge === other.bridge || masqueradedOf(one).some(isOfOther)
+}
+
+function networkElements(
+  type: 'add-elements' | 'delete-elements',
+  networks: readonly RuntimeNetwork[],
+): readonly NftOperation[] {
+  return networks.flatMap((network) => {
+    const { bridge, isInternal } = network
+    const one = (of: NftSet, ...key: NftElement['key']): NftOperation => ({
+      ...{ type, of, elements: [{ key }] },
+    })
+    return [
+      ...[one(bridges, bridge), one(bridgesOfBoth, bridge), one(within, bridge, bridge)],
+      ...(isInternal ? [one(internal, bridge)] : []),
+      ...masqueradedOf(network).flatMap(({ first, prefix }) => {
+        const { subnets, homes } = subnetSets(prefix)
+        return [one(subnets, first), one(homes, first, bridge)]
+      }),
+    ]
+  })
+}
+
+/** Its subnets that lead outside. */
+const masqueradedOf = memoized((network: RuntimeNetwork) =>
+  (network.isInternal ? [] : subnetsOf(network))
+    .flatMap((subnet) => parseCidr(subnet) ?? [])
+    .map((cidr) => ({ first: formatIp(firstIp(cidr)), prefix: cidr.prefix })),
+)
+
+function prefixesOf(networks: readonly RuntimeNetwork[]): readonly number[] {
+  const all = networks.flatMap(masqueradedOf).map(({ prefix }) => prefix)
+  return [...new Set(all)].sort((a, b) => a - b)
 }
 
 /** One port more, or less. */
@@ -144,22 +217,16 @@ function anew(table: NftTable): readonly NftOperation[] {
 }
 
 /** What holds for all of them alike. */
-function bridgeRules(networks: readonly RuntimeNetwork[], rule: AddRule): readonly NftOperation[] {
-  const key = ['interface'] as const
-  const bridges = networks.map(({ bridge }) => [bridge])
-  const internal = networks.filter(({ isInternal }) => isInternal).map(({ bridge }) => [bridge])
-  const within = networks.map(({ bridge }) => [bridge, bridge])
-  const [from, to] = [inputInterfaceIn('bridges'), outputInterfaceIn('bridges')]
+function bridgeRules(rule: AddRule): readonly NftOperation[] {
+  const [from, to] = [inputInterfaceIn(bridges.set), outputInterfaceIn(bridges.set)]
   return [
-    ...[where, both].flatMap((table) => filledSet({ ...table, set: 'bridges', key }, bridges)),
-    ...filledSet({ ...both, set: 'internal', key }, internal),
-    ...filledSet({ ...both, set: 'within', key: [...key, ...key] }, within),
+    ...[bridges, bridgesOfBoth, internal, within].map(addSet),
     // What listens on this host's loopback is not for containers.
     rule('guard', ...destinationIp('127.0.0.0/8'), ...from, verdict('drop')),
     rule('apart', ...isWithin, verdict('accept')),
     rule('apart', ...from, ...to, verdict('drop')),
-    rule('apart', ...inputInterfaceIn('internal'), verdict('drop')),
-    rule('apart', ...outputInterfaceIn('internal'), verdict('drop')),
+    rule('apart', ...inputInterfaceIn(internal.set), verdict('drop')),
+    rule('apart', ...outputInterfaceIn(internal.set), verdict('drop')),
     rule('postrouting', ...sourceIp('127.0.0.0/8'), ...to, masquerade),
   ]
 }
@@ -168,17 +235,27 @@ function bridgeRules(networks: readonly RuntimeNetwork[], rule: AddRule): readon
 const isWithin: readonly NftExpression[] = [
   { type: 'meta', key: 'inputName', to: 0 },
   { type: 'meta', key: 'outputName', to: 4 },
-  { type: 'lookup', set: 'within', from: 0 },
+  { type: 'lookup', set: within.set, from: 0 },
 ]
 
-function subnetRules(network: RuntimeNetwork, rule: AddRule): readonly NftOperation[] {
-  const { bridge, isInternal } = network
-  const to = outputInterface(bridge)
-  return (isInternal ? [] : subnetsOf(network)).flatMap((subnet) => [
-    rule('postrouting', ...sourceIp(subnet), ...notOutputInterface(bridge), masquerade),
+function subnetRules(prefix: number, rule: AddRule): readonly NftOperation[] {
+  const { subnets, homes } = subnetSets(prefix)
+  const isOurs = [...sourcePrefix(prefix), { type: 'lookup', set: subnets.set } as const]
+  const leaves: readonly NftExpression[] = [
+    ...sourcePrefix(prefix),
+    { type: 'meta', key: 'outputName', to: 1 },
+    { type: 'lookup', set: homes.set, from: 0, isInverted: true },
+  ]
+  return [
+    ...[subnets, homes].map(addSet),
+    rule('postrouting', ...isOurs, ...leaves, masquerade),
     // From one container to another of the same network by a port of this host, and back that way.
-    rule('postrouting', ...sourceIp(subnet), ...to, ...destinationWasChanged, masquerade),
-  ])
+    rule('postrouting', ...isOurs, ...destinationWasChanged, masquerade),
+  ]
+}
+
+function addSet(set: NftSet): NftOperation {
+  return { type: 'add-set', ...set }
 }
 
 const masquerade: NftExpression = { type: 'masquerade' }

@@ -24,7 +24,7 @@ import {
 } from './network.ts'
 import { NetworkList, type NetworkListOptions } from './network-list.ts'
 import { connectContainer, disconnectContainer, openNetwork } from './network-namespace.ts'
-import { changePorts, ruleCount, writeRules } from './network-rules.ts'
+import { changeNetworks, changePorts, ruleCount, writeRules } from './network-rules.ts'
 
 /** A network that somebody made for this node alone. */
 export interface LocalRuntimeNetwork extends RuntimeNetwork {
@@ -64,6 +64,8 @@ export class Networks {
   readonly #lastAddresses = new Map<NetworkId | undefined, string>()
   /** As they were written. */
   #ruleCount = 0
+  /** Those that the rules have; undefined: not known. */
+  #written: readonly RuntimeNetwork[] | undefined
 
   constructor(options: NetworksOptions) {
     this.#options = options
@@ -121,7 +123,7 @@ export class Networks {
       if (before === undefined) this.#lower(network)
       throw error
     } finally {
-      this.#writeRules()
+      this.#followRules()
     }
   }
 
@@ -156,7 +158,7 @@ export class Networks {
       throw new CodedError('conflict', text)
     }
     this.#lower(network)
-    await this.#list.remove(id).finally(() => this.#writeRules())
+    await this.#list.remove(id).finally(() => this.#followRules())
   }
 
   /** An address on the node's own network, or on that one, for a container that is being made. */
@@ -182,7 +184,7 @@ export class Networks {
     if (this.#raised.has(network.id)) return
     this.#raise(network)
     if (!isSame(this.find(network.id), network)) this.#list.putSoon(network)
-    this.#writeRules()
+    this.#followRules()
   }
 
   /** Throws conflict for a port that is taken, and the kernel's errors; nothing is left then. */
@@ -295,11 +297,32 @@ export class Networks {
     return this.#running.get(id)?.ports ?? []
   }
 
+  /** After a change of the networks. */
+  #followRules(): void {
+    const [before, networks] = [this.#written, this.all()]
+    try {
+      const isWhole = before !== undefined && ruleCount() >= this.#ruleCount
+      if (!isWhole || !changeNetworks(before, networks)) this.#written = undefined
+    } catch (error) {
+      // Another program has been at the sets.
+      if (!(error instanceof CodedError)) throw error
+      this.#written = undefined
+    }
+    if (this.#written === undefined) this.#writeRules()
+    else this.#guard(networks)
+  }
+
   #writeRules(): void {
     if (!linuxFeatures().hasNftables) return
     const ports = [...this.#running.values()].flatMap((each) => each.ports)
     const networks = this.all()
     this.#ruleCount = writeRules(networks, ports)
+    this.#guard(networks)
+  }
+
+  /** The rules have these networks now. */
+  #guard(networks: readonly RuntimeNetwork[]): void {
+    this.#written = networks
     this.#options.forwarding.guard(
       networks.filter(({ isInternal }) => !isInternal).map(({ bridge }) => bridge),
     )

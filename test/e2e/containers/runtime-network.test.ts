@@ -133,7 +133,7 @@ t.test('networks are apart, and an internal one has no way out', async (t) => {
   await executor.remove(server.id, soon())
 })
 
-t.test('a network brings two rules, however many there are, and nft reads them back', async (t) => {
+t.test('a network brings elements and no rule, and nft reads them back', async (t) => {
   const tables = ['ip skep-runtime', 'inet skep-runtime', 'inet skep-forward']
   const list = (): string =>
     tables
@@ -143,10 +143,40 @@ t.test('a network brings two rules, however many there are, and nft reads them b
   const before = count()
   const more = [networkOf('green', 4), networkOf('grey', 5)]
   for (const network of more) await runtime.networks.ensure(network)
-  t.equal(count(), before + 4)
+  t.equal(count(), before)
   t.match(list(), /set within [^}]*"sk-grey" \. "sk-grey"/)
   t.match(list(), /set internal [^}]*"sk-closed" }/)
+  t.match(list(), /set homes-24 [^}]*10\.77\.5\.0 \. "sk-grey"/)
   for (const { id } of more) await runtime.networks.remove(id as NetworkId, [])
+  t.notMatch(list(), /sk-grey|sk-green|10\.77\.[45]\./)
+})
+
+t.test('the tables are made anew only where a change of elements would not do', async (t) => {
+  const nft = (words: string): string => execFileSync('nft', ['-a', words], { encoding: 'utf8' })
+  const list = (): string => nft('list table ip skep-runtime')
+  const isAnew = async (change: () => Promise<void>): Promise<boolean> => {
+    const [before] = list().split('\n')
+    await change()
+    return !list().startsWith(`${before}\n`)
+  }
+  const add = (network: RuntimeNetwork) => isAnew(() => runtime.networks.ensure(network))
+  const remove = ({ id }: RuntimeNetwork) =>
+    isAnew(() => runtime.networks.remove(id as NetworkId, []))
+  const green = networkOf('green', 4)
+  t.same([await add(green), await remove(green)], [false, false])
+  const wide = { ...green, subnets: [{ subnet: '10.78.0.0/21', gateway: '10.78.0.1' }] }
+  t.ok(await add(wide), 'a new prefix length')
+  t.match(list(), /ip saddr & 255\.255\.248\.0 .*@subnets-21/)
+  t.ok(await remove(wide))
+  const twin = { ...networkOf('twin', 4), subnets: green.subnets }
+  for (const network of [green, twin]) await add(network)
+  await remove(twin)
+  t.match(list(), /set subnets-24 [^}]*10\.77\.4\.0/, 'the subnet of two stays for the other')
+  nft('flush set ip skep-runtime bridges')
+  t.ok(await remove(green), 'somebody has emptied a set')
+  nft('flush chain ip skep-runtime postrouting')
+  t.ok(await add(green), 'or a chain')
+  await remove(green)
 })
 
 t.test("a container adds no address and no route to this host's", async (t) => {
