@@ -5,7 +5,7 @@
 //   update:  a batch of changes, then the flows of who is gone  two more
 //   detach:  all of it removed
 //
-// Four descriptors stay open: the namespace, two sockets, and the socket to nftables, whose closing
+// Four descriptors stay open: the namespace, two sockets, and the socket to netfilter, whose closing
 // makes the kernel wait until all processors have seen the last change (some 10 ms). Where nf_tables is missing there is
 // neither redirect nor map: the sockets then have port 53, and services are answered by their tasks.
 
@@ -16,9 +16,10 @@ import type { NetworkId } from '../../core/base/id.ts'
 import type { Log } from '../../core/base/log-record.ts'
 import { memoized } from '../../core/base/maps.ts'
 import type { NetworkState, OverlayNetwork, OverlayState } from '../../core/dispatch/overlay.ts'
-import { joinPlans, type VipPlan, vipDifference } from '../../net/balance/vip.ts'
-import { flowsToForget, strayFlows } from '../../net/balance/vip-flows.ts'
+import { joinPlans, type VipPlan } from '../../net/balance/vip.ts'
+import { strayFlows } from '../../net/balance/vip-flows.ts'
 import { removeVips, vipBatch } from '../../net/balance/vip-rules.ts'
+import { vipStep } from '../../net/balance/vip-step.ts'
 import {
   dnsHost,
   dnsPort,
@@ -30,9 +31,15 @@ import {
 import type { DnsResponder } from '../../net/dns/responder.ts'
 import { type DnsServer, serveDns } from '../../net/dns/server.ts'
 import type { ZoneView } from '../../net/dns/zone.ts'
-import { deleteFlows, type FlowFilter, listFlows } from '../../net/linux/conntrack.ts'
+import {
+  deleteFlows,
+  deleteFlowsBy,
+  type FlowFilter,
+  listFlows,
+} from '../../net/linux/conntrack.ts'
 import { closeFd, hasErrno } from '../../net/linux/ffi.ts'
 import { closeNamespace, inNamespace, openNamespace } from '../../net/linux/namespace.ts'
+import { NETLINK_NETFILTER, NetlinkSocket } from '../../net/linux/netlink-socket.ts'
 import { Nftables, type NftOperation } from '../../net/linux/nftables.ts'
 import { localAddress, openTcpListener, openUdpSocket } from '../../net/linux/socket.ts'
 import type { SocketAddress } from '../../net/linux/socket-address.ts'
@@ -77,7 +84,8 @@ export class ContainerDns {
   readonly #log: Log
   readonly #planOf: ContainerDnsOptions['planOf']
   readonly #namespace: number
-  readonly #nftables: Nftables | undefined
+  /** For nftables and conntrack. */
+  readonly #netfilter: NetlinkSocket | undefined
   readonly #server: DnsServer
   #networks: readonly NetworkState[]
   /** What the namespace's maps hold, for each of its networks; undefined: nobody knows, or there are none. */
@@ -103,7 +111,7 @@ export class ContainerDns {
     this.#networks = networksOf(place, state)
     const opened = openInside(place.netns)
     this.#namespace = opened.namespace
-    this.#nftables = opened.nftables
+    this.#netfilter = opened.netfilter
     const respond = options.respond(() => this.view())
     this.respond = respond
     try {
@@ -144,7 +152,7 @@ export class ContainerDns {
   }
 
   /**
-   * Forgets the flows to tasks that are gone. It takes the kernel some milliseconds, more than all
+   * Forgets the flows to tasks that are gone. Where there are any it takes the kernel some milliseconds, more than all
    * else, so that it is a step of its own: do it soon after each update. False where that was refused,
    * which is logged: do it again later.
    */
@@ -157,7 +165,7 @@ export class ContainerDns {
       this.#plans?.some((plan) => plan.get(originalDestination)?.backends.includes(replySource)) !==
       true
     const isDone = this.#try('flows', () => {
-      inNamespace(this.#namespace, () => deleteFlows(...filters.filter(isGone)))
+      deleteFlowsBy(this.#socket(), filters.filter(isGone))
     })
     if (!isDone) this.#stale = filters
     return isDone
@@ -213,7 +221,7 @@ export class ContainerDns {
   #closeInside(): void {
     if (this.#isClosed) return
     this.#isClosed = true
-    this.#nftables?.close()
+    this.#netfilter?.close()
     closeNamespace(this.#namespace)
   }
 
@@ -261,25 +269,29 @@ export class ContainerDns {
     const before = this.#plans
     const next = this.place.networks.map(this.#planOf)
     const isDone = this.#try('maps', () => {
-      this.#run(vipBatch(before, next))
-      if (before === undefined) return this.#forgetStrays(joinPlans(next))
-      const { from, to } = vipDifference(before, next)
-      this.#stale = [...this.#stale, ...flowsToForget(from, to)]
+      if (before === undefined) return this.#makeMaps(next)
+      const { operations, flows } = vipStep(before, next)
+      this.#run(operations)
+      this.#stale = [...this.#stale, ...flows]
     })
     this.#plans = isDone ? next : undefined
   }
 
-  #forgetStrays(plan: VipPlan): void {
+  /** Anew, whatever was there. */
+  #makeMaps(plans: readonly VipPlan[]): void {
+    this.#run(vipBatch(undefined, plans))
     inNamespace(this.#namespace, () => {
-      deleteFlows(...strayFlows(listFlows(), plan, this.#networks))
+      deleteFlows(...strayFlows(listFlows(), joinPlans(plans), this.#networks))
     })
   }
 
   #run(operations: readonly NftOperation[]): void {
-    if (this.#nftables === undefined) {
-      throw new CodedError('unavailable', 'this kernel has no nf_tables; load or build it in')
-    }
-    this.#nftables.run(operations)
+    new Nftables(this.#socket()).run(operations)
+  }
+
+  #socket(): NetlinkSocket {
+    if (this.#netfilter !== undefined) return this.#netfilter
+    throw new CodedError('unavailable', 'this kernel has no nf_tables; load or build it in')
   }
 
   /** False for what was refused, which is logged once for each reason. */
@@ -299,14 +311,14 @@ export class ContainerDns {
   }
 }
 
-/** The namespace, and a socket to nftables in it. Throws with the errno and leaves nothing open. */
+/** The namespace, and a socket to netfilter in it. Throws with the errno and leaves nothing open. */
 function openInside(path: string): {
   readonly namespace: number
-  readonly nftables: Nftables | undefined
+  readonly netfilter: NetlinkSocket | undefined
 } {
   const namespace = openNamespace(path)
   try {
-    return { namespace, nftables: inNamespace(namespace, openNftables) }
+    return { namespace, netfilter: inNamespace(namespace, openNetfilter) }
   } catch (error) {
     closeNamespace(namespace)
     throw error
@@ -314,9 +326,9 @@ function openInside(path: string): {
 }
 
 /** Undefined where the kernel does not even have such a socket. */
-function openNftables(): Nftables | undefined {
+function openNetfilter(): NetlinkSocket | undefined {
   try {
-    return new Nftables()
+    return new NetlinkSocket(NETLINK_NETFILTER)
   } catch (error) {
     if (hasErrno(error, 'EPROTONOSUPPORT', 'EAFNOSUPPORT')) return undefined
     throw error

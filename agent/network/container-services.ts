@@ -30,6 +30,8 @@ import { hostResolvConf } from './host-resolvers.ts'
 
 /** How often what the kernel refused is tried again, when nothing else changes. */
 const retryMs = 5_000
+/** For so long flows are forgotten in one more namespace, before other work has its turn. */
+const forgettingMsMax = 2
 
 export interface ContainerServices {
   /**
@@ -192,14 +194,17 @@ class NodeServices {
     }
   }
 
-  /** One namespace after the other, with other work between them. */
+  /** One namespace after the other, with other work between those that take long. */
   #forgetSoon(): void {
     this.#cancelForgetting?.()
     this.#cancelForgetting = undefined
-    const container = [...this.#containers.values()].find(({ hasStaleFlows }) => hasStaleFlows)
-    if (container === undefined) return
+    if (![...this.#containers.values()].some(({ hasStaleFlows }) => hasStaleFlows)) return
     this.#cancelForgetting = this.#clock.after(0, () => {
-      if (container.forgetFlows()) this.#forgetSoon()
+      const untilMs = this.#clock.steadyMs() + forgettingMsMax
+      for (const container of this.#containers.values()) {
+        if (!container.forgetFlows()) return
+        if (this.#clock.steadyMs() >= untilMs) return this.#forgetSoon()
+      }
     })
   }
 

@@ -103,10 +103,13 @@ export function listFlows(...filters: readonly FlowFilter[]): readonly Conntrack
  */
 export function deleteFlows(...filters: readonly FlowFilter[]): number {
   if (filters.length === 0) return 0
-  return withSocket((socket) => {
-    const found = findFlows(socket, filters)
-    return found.filter(({ flow, attributes }) => deleteFlow(socket, flow, attributes)).length
-  })
+  return withSocket((socket) => deleteFlowsBy(socket, filters))
+}
+
+/** The same by a socket of netfilter's that is open, in the namespace where it was opened. */
+export function deleteFlowsBy(socket: NetlinkSocket, filters: readonly FlowFilter[]): number {
+  const found = filters.length === 0 ? [] : findFlows(socket, filters)
+  return found.filter(({ flow, attributes }) => deleteFlow(socket, flow, attributes)).length
 }
 
 interface Found {

@@ -11,6 +11,7 @@
 // Source: linux/netfilter/nfnetlink.h (nfgenmsg: u8 family, u8 version, be16 resource),
 // linux/netfilter/nf_tables.h.
 
+import { memoized } from '../../core/base/maps.ts'
 import {
   type Attribute,
   type Attributes,
@@ -200,9 +201,9 @@ const hostOrdered: ReadonlySet<NftType> = new Set(['number', 'mark', 'interface'
 export class Nftables {
   readonly #socket: NetlinkSocket
 
-  /** Opens one in the thread's present network namespace. Throws unavailable. */
-  constructor() {
-    this.#socket = new NetlinkSocket(NETLINK_NETFILTER)
+  /** Opens one in the thread's present network namespace, or takes that of netfilter's. Throws unavailable. */
+  constructor(socket = new NetlinkSocket(NETLINK_NETFILTER)) {
+    this.#socket = socket
   }
 
   /** Safe to call twice. */
@@ -216,14 +217,13 @@ export class Nftables {
    */
   run(operations: readonly NftOperation[]): void {
     if (operations.length === 0) return
-    const messages = operations.map((operation, index) => encodeOperation(operation, index + 1))
-    // Operation of each message, for the words of an error; the batch begins with a mark.
-    const owners = messages.flatMap((list, index) => list.map(() => operations[index]))
+    const { requests, owners } = batchOf(operations)
     const nameOf = (index: number): string => {
+      // The batch begins with a mark.
       const operation = owners[index - 1]
       return operation === undefined ? 'nftables' : `nftables: ${describe(operation)}`
     }
-    this.#socket.batch(nameOf, encloseBatch(messages.flat()))
+    this.#socket.batch(nameOf, requests)
   }
 
   /** Tables of one family, or of all. */
@@ -357,10 +357,15 @@ export function filledSet(
 
 /** The messages of a batch, begin and end included. Throws invalid-argument for a bad value. */
 export function encodeNftBatch(operations: readonly NftOperation[]): readonly NetlinkRequest[] {
-  return encloseBatch(
-    operations.flatMap((operation, index) => encodeOperation(operation, index + 1)),
-  )
+  return batchOf(operations).requests
 }
+
+/** With the operation of each message, for the words of an error. Kept, for the same may go to many namespaces. */
+const batchOf = memoized((operations: readonly NftOperation[]) => {
+  const messages = operations.map((operation, index) => encodeOperation(operation, index + 1))
+  const owners = messages.flatMap((list, index) => list.map(() => operations[index]))
+  return { requests: encloseBatch(messages.flat()), owners }
+})
 
 function encloseBatch(inside: readonly NetlinkRequest[]): readonly NetlinkRequest[] {
   // One acknowledgement for all; errors come without being asked for.

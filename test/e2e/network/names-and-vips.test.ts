@@ -455,12 +455,9 @@ t.test('without free descriptors names go on, and new containers get theirs late
   await tell([n3, n4])
   await node.order({ attach: askersPlace })
   await limit(3)
-  // Flows to who has gone are forgotten in the namespace, to enter which takes a descriptor.
   await tell([n3])
-  await waitFor({ what: 'refusal', timeoutMs: 5_000, describe: node.log }, () =>
-    /names.refused.*"what":"flows".*too many open files/.test(node.log()),
-  )
   t.equal(await lookUp('tasks.web', { type: 'a' }), n3.address, 'what is attached is served')
+  t.notMatch(node.log(), /names.refused/, 'flows to who has gone are forgotten by an open socket')
   await t.rejects(node.order({ attach: askersPlace }), /too many open files/)
   await limit(1_024)
   await waitFor({ what: 'names of the container', timeoutMs: 10_000 }, async () => {

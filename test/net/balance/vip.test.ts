@@ -15,8 +15,9 @@ import {
 } from '../../../net/balance/vip.ts'
 import { flowsToForget, strayFlows } from '../../../net/balance/vip-flows.ts'
 import { removeVips, vipBatch } from '../../../net/balance/vip-rules.ts'
+import { vipStep } from '../../../net/balance/vip-step.ts'
 import type { ConntrackFlow } from '../../../net/linux/conntrack.ts'
-import type { NftElement, NftOperation } from '../../../net/linux/nftables.ts'
+import { encodeNftBatch, type NftElement, type NftOperation } from '../../../net/linux/nftables.ts'
 import { Visits } from '../../support/visits.ts'
 
 /** Service -> its VIPs, and its tasks: "11" serves at 10.0.0.11 and fd00::11, "-12" does not. */
@@ -284,6 +285,18 @@ t.test('a swap of one task of many is a few elements, not all of them', async (t
     'elements' in operation ? operation.elements.length : 0,
   )
   t.same(elements, [1, 1])
+})
+
+t.test('containers on the same networks share one step, and its messages', async (t) => {
+  const before = planVips(stateOf(web('1 2')))
+  const [from, to] = [before.plan, planVips(stateOf(web('1')), before).plan]
+  const other = planVips(stateOf({ db: { vips: ['10.0.1.99'], tasks: '9' } })).plan
+  const step = vipStep([from, other], [to, other])
+  t.same(step.operations, vipBatch([from, other], [to, other]))
+  t.same(step.flows, flowsToForget(from, to))
+  t.equal(vipStep([from, other], [to, other]), step)
+  t.equal(encodeNftBatch(step.operations), encodeNftBatch(step.operations))
+  t.same(vipStep([from], [to]).operations, vipBatch([from], [to]), 'other networks, another step')
 })
 
 t.test('of many services only that is looked at whose task has changed', async (t) => {
