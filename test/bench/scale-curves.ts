@@ -1,6 +1,6 @@
 // Curves as figures: the cost at ten times the usual size, and beside it that at the usual size.
 
-import { printFigures, type Unit } from './figures.ts'
+import { type Figure, printFigures, type Unit } from './figures.ts'
 
 export interface Curve {
   readonly what: string
@@ -9,6 +9,8 @@ export interface Curve {
   readonly values: readonly number[]
   /** Work for all may grow with them; work for one should not. */
   readonly concerns: 'all' | 'one'
+  /** Of a bare loop, for each size: by so much as that grows the work itself does. */
+  readonly floors?: readonly number[]
 }
 
 /** Two runs of the same differ by a fifth; small figures by more. */
@@ -19,13 +21,22 @@ export function printCurves(
   sizes: readonly number[],
   curves: readonly Curve[],
 ): void {
+  const figureOf = (what: string, unit: Unit, values: readonly number[]): Figure => ({
+    what: `${what}: ${values.map((value) => Number(value.toPrecision(3))).join(', ')}`,
+    ...{ unit, value: values.at(-1) ?? Number.NaN },
+    beside: { name: `at ${sizes[0]}`, value: values[0] ?? Number.NaN },
+  })
   printFigures(
     `${title}: ${sizes.join(', ')}`,
-    curves.map(({ what, unit, values, concerns }) => ({
-      what: `${what}: ${values.map((value) => Number(value.toPrecision(3))).join(', ')}`,
-      ...{ unit, value: values.at(-1) ?? Number.NaN },
-      beside: { name: `at ${sizes[0]}`, value: values[0] ?? Number.NaN },
-      budget: { of: 'ratio', max: budgets[concerns] },
-    })),
+    curves.flatMap(({ what, unit, values, concerns, floors = [] }): readonly Figure[] => {
+      const more = ((floors.at(-1) ?? 0) - (floors[0] ?? 0)) / (values[0] ?? 1)
+      const max = Number((budgets[concerns] + (floors.length === 0 ? 0 : more)).toFixed(2))
+      return [
+        { ...figureOf(what, unit, values), budget: { of: 'ratio', max } },
+        ...(floors.length === 0
+          ? []
+          : [figureOf("  the kernel's part, in a bare loop", unit, floors)]),
+      ]
+    }),
   )
 }

@@ -2,6 +2,7 @@
 
 import { join } from 'node:path'
 import { waitFor } from '../support/wait.ts'
+import { bareChangeMs } from './scale-floor.ts'
 import type { ScaleNode, ScalePlan } from './scale-node.ts'
 
 export interface Subject {
@@ -17,6 +18,8 @@ export interface Subject {
   readonly plan: (node: ScaleNode, part: number) => Promise<ScalePlan>
   /** After its service. */
   readonly clear?: (node: ScaleNode, part: number) => Promise<void>
+  /** What the kernel must do for a change at that size, where that grows. */
+  readonly floorMs?: (size: number) => number
   readonly useName: string
   /** Uses the part many times; says how many. */
   readonly use: (node: ScaleNode, part: number) => Promise<number>
@@ -120,6 +123,7 @@ const neighbors: Subject = {
   ...{ name: 'neighbors', title: 'services on one overlay, each with a container on this node' },
   ...{ sizes: [10, 30, 100], perPart: 1, listPath: '/services?status=true' },
   prepare: makeLargeNetwork,
+  floorMs: bareChangeMs,
   plan: async (_node, part) => ({ name: serviceOf(part), networks: ['large'] }),
   useName: 'a question to DNS',
   use: (node, part) => askNames(node, { from: serviceOf(0), name: serviceOf(part) }),
