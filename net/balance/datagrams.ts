@@ -13,6 +13,7 @@ import { CodedError, hasCode } from '../../core/base/error.ts'
 import { DatagramSocket } from '../linux/datagram-socket.ts'
 import { systemError } from '../linux/ffi.ts'
 import { openUdpSocket } from '../linux/socket.ts'
+import { decodeDualStackAddress, socketAddressKey } from '../linux/socket-address.ts'
 import {
   BackendPool,
   type ClientFlow,
@@ -34,7 +35,11 @@ import { TunnelDatagrams } from './tunnel-datagrams.ts'
 
 const listenRetryMs = 1_000
 
+/** Of a client's address and port. */
+type FlowKey = number | string
+
 interface Client extends ClientAddress {
+  readonly key: FlowKey
   readonly answer: (data: Uint8Array) => void
 }
 
@@ -52,7 +57,7 @@ export class UdpPort implements ProtocolPort {
   readonly #options: PortOptions
   readonly #closing = new AbortController()
   /** In the order of their last datagram from the client. */
-  readonly #flows = new Map<string, DatagramFlow>()
+  readonly #flows = new Map<FlowKey, DatagramFlow>()
   readonly #tools: RelayTools | undefined
   #socket: { readonly close: () => void } | undefined
   #state: PortState = { state: 'starting' }
@@ -114,19 +119,19 @@ export class UdpPort implements ProtocolPort {
   }
 
   #listenFast(tools: RelayTools): FastDatagrams {
-    const { calls, poller } = tools
     const socket = new FastDatagrams({
       tools,
       fd: openForBoth(this.#options.port, openUdpSocket),
-      onMessage: (data) => {
-        const { host, port } = calls.peer()
-        const key = `${host} ${port}`
+      onMessage: (data, index) => {
+        const { datagrams, poller } = tools
+        const key = socketAddressKey(datagrams.memory.view, datagrams.addressAt(index))
         const flow = this.#flows.get(key)
         if (flow?.isFast === true) return this.#pass(key, flow, data)
-        const name = calls.peerName()
+        const name = datagrams.addressOf(index)
+        const { host, port } = decodeDualStackAddress(name)
         const answer = (answer: Uint8Array): void => socket.sendTo(answer, name)
         const kept = Buffer.from(data)
-        poller.again(() => this.#receive(kept, { address: host, port, answer }))
+        poller.again(() => this.#receive(kept, { key, address: host, port, answer }))
       },
       // Of one client's datagram; the next is another's.
       onFailed: () => undefined,
@@ -139,7 +144,8 @@ export class UdpPort implements ProtocolPort {
       fd: openForBoth(this.#options.port, openUdpSocket),
       onMessage: (data, from) => {
         const answer = (answer: Uint8Array): void => socket.send(answer, from)
-        this.#receive(data, { address: from.host, port: from.port, answer })
+        const { host, port } = from
+        this.#receive(data, { key: `${host} ${port}`, address: host, port, answer })
       },
       // A client that cannot be reached is no fault of the port.
       onError: () => undefined,
@@ -155,8 +161,8 @@ export class UdpPort implements ProtocolPort {
 
   #receive(data: Uint8Array, from: Client): void {
     if (this.#closing.signal.aborted) return
-    const key = `${from.address} ${from.port}`
-    const flow = this.#flows.get(key) ?? this.#begin(key, from)
+    const { key } = from
+    const flow = this.#flows.get(key) ?? this.#begin(from)
     if (flow === undefined) {
       this.#refused += 1
       return
@@ -164,13 +170,13 @@ export class UdpPort implements ProtocolPort {
     this.#pass(key, flow, data)
   }
 
-  #pass(key: string, flow: DatagramFlow, data: Uint8Array): void {
+  #pass(key: FlowKey, flow: DatagramFlow, data: Uint8Array): void {
     this.#flows.delete(key)
     this.#flows.set(key, flow)
     flow.send(data)
   }
 
-  #begin(key: string, from: Client): DatagramFlow | undefined {
+  #begin(from: Client): DatagramFlow | undefined {
     const { clock, limits } = this.#options
     const tried = new Set<TaskBackend>()
     for (;;) {
@@ -180,10 +186,10 @@ export class UdpPort implements ProtocolPort {
       const [oldest] = this.#flows.values()
       if (this.#flows.size >= limits.udpFlowsPerPortMax) oldest?.destroy()
       try {
-        const flow = this.#makeFlow(key, from, backend)
+        const flow = this.#makeFlow(from, backend)
         noteSuccess(backend)
         backend.flows.add(flow)
-        this.#flows.set(key, flow)
+        this.#flows.set(from.key, flow)
         return flow
       } catch (error) {
         // Its network is gone, or there are no descriptors.
@@ -193,7 +199,7 @@ export class UdpPort implements ProtocolPort {
     }
   }
 
-  #makeFlow(key: string, from: Client, backend: TaskBackend): DatagramFlow {
+  #makeFlow(from: Client, backend: TaskBackend): DatagramFlow {
     const { clock } = this.#options
     let activeAtMs = clock.nowMs()
     let received = 0
@@ -203,7 +209,7 @@ export class UdpPort implements ProtocolPort {
       isOpen = false
       upstream.close()
       backend.flows.delete(flow)
-      this.#flows.delete(key)
+      this.#flows.delete(from.key)
       this.pool.sweep()
     }
     const events: DatagramEvents = {

@@ -9,15 +9,15 @@ import { EPOLLIN } from '../linux/epoll.ts'
 import type { PolledDescriptor } from '../linux/poller.ts'
 import type { RelayTools } from './fast-relay.ts'
 
-/** Datagrams taken from one socket before the others have their turn. */
-const messagesPerTurn = 64
+/** Receive batches taken from one socket before the others have their turn. */
+const batchesPerTurn = 8
 
 export interface FastDatagramPlan {
   readonly tools: RelayTools
   /** It is the socket's from now on. */
   readonly fd: number
-  /** `tools.calls.peer()` says who sent it, if that is asked first. The bytes stand until the next system call. */
-  readonly onMessage: (data: Uint8Array) => void
+  /** It is that message of `tools.datagrams`, which says who sent it. Both stand until this returns. */
+  readonly onMessage: (data: Uint8Array, index: number) => void
   /** Nobody listens there, or it cannot be reached; called once. close() it then. */
   readonly onFailed: () => void
 }
@@ -54,10 +54,14 @@ export class FastDatagrams implements PolledDescriptor {
 
   onReady(): void {
     const { fd, tools, onMessage } = this.#plan
-    for (let count = 0; count < messagesPerTurn && this.#isOpen; count++) {
-      const length = tools.calls.receive(fd)
-      if (length < 0) return this.#check(length)
-      onMessage(tools.calls.bytes(length))
+    const { datagrams } = tools
+    for (let batch = 0; batch < batchesPerTurn && this.#isOpen; batch++) {
+      const count = datagrams.receive(fd)
+      if (count < 0) return this.#check(count)
+      for (let index = 0; index < count && this.#isOpen; index++) {
+        onMessage(datagrams.bytesOf(index), index)
+      }
+      if (datagrams.isDrained) return
     }
   }
 

@@ -12,7 +12,9 @@
 
 import { EAGAIN } from '../linux/constants.ts'
 import { EPOLLERR, EPOLLET, EPOLLHUP, EPOLLIN, EPOLLOUT, EPOLLRDHUP } from '../linux/epoll.ts'
+import { Memory } from '../linux/memory.ts'
 import type { PolledDescriptor, Poller } from '../linux/poller.ts'
+import { ReceiveBatch, receiveBatchBytes } from '../linux/receive-batch.ts'
 import { bufferBytes, pipeBytes, type SocketCalls } from '../linux/socket-calls.ts'
 import { type ClientFlow, noteAnswer, noteBreak, type TaskBackend } from './backend.ts'
 
@@ -31,10 +33,17 @@ export class RelayTools {
   readonly poller: Poller
   readonly calls: SocketCalls
   readonly #pipes: Pipe[] = []
+  #datagrams: ReceiveBatch | undefined
 
   constructor(poller: Poller, calls: SocketCalls) {
     this.poller = poller
     this.calls = calls
+  }
+
+  /** Made for the first that comes. */
+  get datagrams(): ReceiveBatch {
+    this.#datagrams ??= new ReceiveBatch(new Memory(receiveBatchBytes))
+    return this.#datagrams
   }
 
   takePipe(): Pipe | undefined {

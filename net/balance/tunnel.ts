@@ -306,7 +306,16 @@ export class IngressTunnel implements PolledDescriptor {
       this.#flush()
       this.#serveWaiting()
     }
-    if ((events & ~EPOLLOUT) !== 0) this.#receive()
+    if ((events & ~EPOLLOUT) !== 0) this.#options.tools.poller.soon(this.#sendThenReceive)
+  }
+
+  /**
+   * What the others of this turn have brought leaves first, and acknowledges what has come. Read before that, two small
+   * records make the kernel send a segment for the acknowledgement alone, which costs as much as a record.
+   */
+  readonly #sendThenReceive = (): void => {
+    this.#flush()
+    this.#receive()
   }
 
   // Sending
@@ -331,11 +340,13 @@ export class IngressTunnel implements PolledDescriptor {
   #flushSoon(): void {
     if (this.#isFlushDue) return
     this.#isFlushDue = true
-    this.#options.tools.poller.soon(() => {
-      this.#isFlushDue = false
-      this.#flush()
-      this.#serveLater()
-    })
+    this.#options.tools.poller.soon(this.#flushDue)
+  }
+
+  readonly #flushDue = (): void => {
+    this.#isFlushDue = false
+    this.#flush()
+    this.#serveLater()
   }
 
   /** Closes the record in the making. */

@@ -93,10 +93,6 @@ const fastSignatures = {
   send: { arguments: ['int32', 'pointer', 'int32', 'int32'], return: 'int32' },
   sendmsg: { arguments: ['int32', 'pointer', 'int32'], return: 'int32' },
   recvmmsg: { arguments: ['int32', 'pointer', 'int32', 'int32', 'pointer'], return: 'int32' },
-  recvfrom: {
-    arguments: ['int32', 'pointer', 'int32', 'int32', 'pointer', 'pointer'],
-    return: 'int32',
-  },
   sendto: {
     arguments: ['int32', 'pointer', 'int32', 'int32', 'pointer', 'int32'],
     return: 'int32',

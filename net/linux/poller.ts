@@ -35,7 +35,7 @@ export class Poller {
   /** By descriptor. */
   readonly #waiting: (PolledDescriptor | undefined)[] = []
   #again: (() => void)[] = []
-  #soon: (() => void)[] = []
+  readonly #soon: (() => void)[] = []
   /** Descriptors are being served, one after the other. */
   #isServing = false
   /** Somebody came in this turn, and may have brought something. */
@@ -84,7 +84,7 @@ export class Poller {
 
   /**
    * Does something when all that is ready now was served, so that what they have to say leaves
-   * together; at once where nothing is being served.
+   * together; at once where nothing is being served. What it puts off in turn is done after it.
    */
   soon(act: () => void): void {
     if (this.#isServing) this.#soon.push(act)
@@ -100,11 +100,8 @@ export class Poller {
   }
 
   #endServing(): void {
+    for (let act = this.#soon.shift(); act !== undefined; act = this.#soon.shift()) act()
     this.#isServing = false
-    const acts = this.#soon
-    if (acts.length === 0) return
-    this.#soon = []
-    for (const act of acts) act()
   }
 
   readonly #onWake = (): void => {

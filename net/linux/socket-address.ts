@@ -70,6 +70,18 @@ export function encodeDualStackAddress(
   return raw
 }
 
+/** The socket address at that offset as a key of a Map. For IPv4 it is a number, which costs no text. */
+export function socketAddressKey(view: DataView, at: number): number | string {
+  const port = view.getUint16(at + portAt)
+  if (view.getUint16(at, true) === AF_INET) return view.getUint32(at + ip4At) * 0x1_0000 + port
+  const a = view.getUint32(at + ip6At)
+  const b = view.getUint32(at + ip6At + 4)
+  const c = view.getUint32(at + ip6At + 8)
+  const d = view.getUint32(at + ip6At + 12)
+  const isMapped = a === 0 && b === 0 && c === 0xffff
+  return isMapped ? d * 0x1_0000 + port : `${a} ${b} ${c} ${d} ${port}`
+}
+
 /** The address that such a socket gives; a mapped one as the IPv4 address that it is. */
 export function decodeDualStackAddress(raw: Uint8Array): SocketAddress {
   const view = new DataView(raw.buffer, raw.byteOffset, raw.byteLength)

@@ -3,7 +3,7 @@
 // of which only the last one's result matters are made in one syscall batch.
 //
 //   TCP   accept -> peer()      dial -> dialState      read, send, splice -> end, reset
-//   UDP   receive -> peer()     connect                read, send, sendTo -> close
+//   UDP   (receive-batch.ts)    connect                read, send, sendTo -> close
 //
 // Source: socket(7), ip(7), tcp(7), udp(7), splice(2).
 
@@ -104,15 +104,7 @@ export class SocketCalls {
     return this.#call(this.#callees.accept4, listener, this.#name, this.#length, flags)
   }
 
-  /** A datagram into the buffer. */
-  receive(fd: number): Result {
-    this.#memory.view.setUint32(this.#lengthAt, ip6Bytes, true)
-    const { recvfrom } = this.#callees
-    this.#syscalls.add(recvfrom, fd, this.#buffer, bufferBytes, 0, this.#name, this.#length)
-    return resultOf(this.#syscalls.run())
-  }
-
-  /** Who was accepted last, or sent what was received last. Never a mapped IPv4 address. */
+  /** Who was accepted last. Never a mapped IPv4 address. */
   peer(): SocketAddress {
     const { bytes, view } = this.#memory
     const at = this.#nameAt
@@ -121,12 +113,6 @@ export class SocketCalls {
     const isMapped = view.getUint32(at + 16) === 0xffff && view.getBigUint64(at + 8) === 0n
     if (isMapped) return { host: dotted(bytes, at + 20), port }
     return { host: decodeIp(Buffer.from(bytes.subarray(at + 8, at + 24))) ?? '', port }
-  }
-
-  /** The same as a socket address, for `sendTo`. */
-  peerName(): Uint8Array {
-    const length = this.#memory.view.getUint32(this.#lengthAt, true)
-    return this.#memory.bytes.slice(this.#nameAt, this.#nameAt + length)
   }
 
   /** Begins a connection, from somebody else's address if one is given. */

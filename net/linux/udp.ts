@@ -4,9 +4,6 @@
 // GRO: datagrams of one flow that follow each other come up as one buffer and the size of a piece.
 // A batch of 44 pieces so costs little more than one datagram. (Linux 4.18 and 5.0; udp(7).)
 //
-//   struct msghdr (56 bytes, bits/socket.h)     struct mmsghdr (64): msghdr, then u32 length at 56
-//     0 name  8 its length  16 iovec  24 their count  32 control  40 its length  48 flags
-//
 // One socket serves both families where IPv6 exists: IPv4 addresses are mapped (::ffff:1.2.3.4).
 
 import { parseIp } from '../../core/base/address.ts'
@@ -24,6 +21,7 @@ import {
 } from './constants.ts'
 import { checked, closeFd, errno, hasErrno, libc } from './ffi.ts'
 import type { Memory } from './memory.ts'
+import { messageHeaderBytes, ReceiveBatch, SOL_UDP, UDP_GRO } from './receive-batch.ts'
 import { encodeDualStackAddress, socketAddressBytes } from './socket-address.ts'
 import { syscallBatch } from './syscall-batch.ts'
 
@@ -34,15 +32,8 @@ const IPV6_MTU_DISCOVER = 23
 const IPV6_V6ONLY = 26
 /** DF on every packet, and never mind what ICMP says of the path: who sends probes it himself. */
 const PMTUDISC_PROBE = 3
-const SOL_UDP = 17
 const UDP_SEGMENT = 103
-const UDP_GRO = 104
 
-const messageHeaderBytes = 64
-const controlBytes = 64
-/** One buffer holds a whole batch. */
-const bufferBytes = 65_536
-const messagesMax = 8
 /** Room for bursts while the thread is at other work. */
 const receiveBytesMax = 4 * 1024 * 1024
 
@@ -63,18 +54,14 @@ export class UdpSocket {
   readonly port: number
   /** Whether the kernel cuts batches; after a refusal the caller sends pieces one by one. */
   readonly hasSegments: boolean
+  /** What `receive` has taken. */
+  readonly received: ReceiveBatch
   readonly #syscalls = syscallBatch()
   readonly #memory: Memory
   readonly #addressBytes: number
-  readonly #headersAt: number
-  readonly #headers: number
-  readonly #addressesAt: number
-  readonly #controlsAt: number
-  readonly #buffersAt: number
   readonly #sendAt: number
   readonly #sendHeader: number
   readonly #sendControlAt: number
-  #received = messagesMax
 
   /** Throws unavailable if the address is taken or is not ours. */
   constructor(options: UdpSocketOptions) {
@@ -86,75 +73,20 @@ export class UdpSocket {
     this.hasSegments = bound.hasSegments
     this.#memory = memory
     this.#addressBytes = bound.family === 4 ? 16 : socketAddressBytes
-    this.#headersAt = memory.take(messagesMax * messageHeaderBytes)
-    this.#headers = memory.locate(this.#headersAt)
-    this.#addressesAt = memory.take(messagesMax * 32)
-    this.#controlsAt = memory.take(messagesMax * controlBytes)
-    this.#buffersAt = memory.take(messagesMax * bufferBytes)
+    this.received = new ReceiveBatch(memory)
     this.#sendAt = memory.take(messageHeaderBytes)
     this.#sendHeader = memory.locate(this.#sendAt)
     this.#sendControlAt = memory.take(24)
-    const iovecsAt = memory.take(messagesMax * 16)
-    for (let index = 0; index < messagesMax; index++) {
-      const at = this.#headersAt + index * messageHeaderBytes
-      memory.setPointer(iovecsAt + index * 16, this.#buffersAt + index * bufferBytes)
-      memory.setSize(iovecsAt + index * 16 + 8, bufferBytes)
-      memory.setPointer(at, this.addressAt(index))
-      memory.setPointer(at + 16, iovecsAt + index * 16)
-      memory.setSize(at + 24, 1)
-      memory.setPointer(at + 32, this.#controlsAt + index * controlBytes)
-    }
     // The control message of a batch: its length, SOL_UDP, UDP_SEGMENT, and the size of a piece.
     memory.setSize(this.#sendControlAt, 18)
     memory.view.setInt32(this.#sendControlAt + 8, SOL_UDP, true)
     memory.view.setInt32(this.#sendControlAt + 12, UDP_SEGMENT, true)
   }
 
-  /** Takes what has come, up to 8 buffers; returns how many. They stand until the next call. */
+  /** Takes what has come; returns how many buffers. They stand until the next call. */
   receive(): number {
-    const { view } = this.#memory
-    for (let index = 0; index < this.#received; index++) {
-      const at = this.#headersAt + index * messageHeaderBytes
-      view.setUint32(at + 8, socketAddressBytes, true)
-      view.setUint32(at + 40, controlBytes, true)
-    }
-    const { recvmmsg } = this.#syscalls.callees
-    const count = this.#syscalls.call(recvmmsg, this.fd, this.#headers, messagesMax, MSG_DONTWAIT)
     // An error here is one that an earlier datagram has met on its way (ICMP): nothing is lost.
-    this.#received = Math.max(0, count)
-    return this.#received
-  }
-
-  /** True if the last receive() took all there was. */
-  get isDrained(): boolean {
-    return this.#received < messagesMax
-  }
-
-  /** Where the buffer of a message begins. */
-  bufferAt(index: number): number {
-    return this.#buffersAt + index * bufferBytes
-  }
-
-  /** Bytes in it. */
-  lengthOf(index: number): number {
-    return this.#memory.view.getUint32(this.#headersAt + index * messageHeaderBytes + 56, true)
-  }
-
-  /** Where the sender's socket address stands. */
-  addressAt(index: number): number {
-    return this.#addressesAt + index * 32
-  }
-
-  /** Bytes of each datagram in the buffer; the last may be shorter. */
-  pieceBytesOf(index: number): number {
-    const { view } = this.#memory
-    const used = view.getUint32(this.#headersAt + index * messageHeaderBytes + 40, true)
-    const at = this.#controlsAt + index * controlBytes
-    const isBatch =
-      used >= 20 &&
-      view.getInt32(at + 8, true) === SOL_UDP &&
-      view.getInt32(at + 12, true) === UDP_GRO
-    return isBatch ? view.getInt32(at + 16, true) : this.lengthOf(index)
+    return Math.max(0, this.received.receive(this.fd))
   }
 
   /**

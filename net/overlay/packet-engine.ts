@@ -186,16 +186,16 @@ export class PacketEngine {
       const buffers = this.#socket.receive()
       for (let index = 0; index < buffers; index++) this.#takeBuffer(index)
       this.#inbound.flush()
-      if (this.#socket.isDrained) return
+      if (this.#socket.received.isDrained) return
     }
   }
 
   #takeBuffer(index: number): void {
-    const socket = this.#socket
-    const start = socket.bufferAt(index)
-    const end = start + socket.lengthOf(index)
-    const piece = Math.max(1, socket.pieceBytesOf(index))
-    const origin: Origin = { type: 'udp', addressAt: socket.addressAt(index) }
+    const { received } = this.#socket
+    const start = received.bufferAt(index)
+    const end = start + received.lengthOf(index)
+    const piece = Math.max(1, received.pieceBytesOf(index))
+    const origin: Origin = { type: 'udp', addressAt: received.addressAt(index) }
     for (let at = start; at < end; at += piece) {
       this.#inbound.take({ memory: this.#memory, at, length: Math.min(piece, end - at), origin })
     }

@@ -11,7 +11,9 @@
 
 import { EPOLLET, EPOLLIN, EPOLLRDHUP, Epoll } from '../../net/linux/epoll.ts'
 import { Memory } from '../../net/linux/memory.ts'
+import { ReceiveBatch, receiveBatchBytes } from '../../net/linux/receive-batch.ts'
 import { listen, openTcpListener, openUdpSocket } from '../../net/linux/socket.ts'
+import { decodeDualStackAddress, socketAddressKey } from '../../net/linux/socket-address.ts'
 import { SocketCalls } from '../../net/linux/socket-calls.ts'
 
 const [role, portText, host = '', ...ports] = process.argv.slice(2)
@@ -56,15 +58,17 @@ function watchDatagrams(fd: number, read: () => void): void {
   epoll.add(fd, EPOLLIN)
 }
 
-/** `begin` is called with a client's first datagram, and returns what takes all of them out of the buffer. */
-function onDatagrams(begin: (fd: number) => (length: number) => void): void {
+/** `begin` is called with a client's first datagram, and returns what takes all of them. */
+function onDatagrams(begin: (fd: number, name: Uint8Array) => (bytes: Uint8Array) => void): void {
   const fd = openUdpSocket({ host: '0.0.0.0', port })
-  const flows = new Map<number, (length: number) => void>()
+  const batch = new ReceiveBatch(new Memory(receiveBatchBytes))
+  const flows = new Map<number | string, (bytes: Uint8Array) => void>()
   watchDatagrams(fd, () => {
-    for (let length = calls.receive(fd); length >= 0; length = calls.receive(fd)) {
-      const from = calls.peer().port
-      if (!flows.has(from)) flows.set(from, begin(fd))
-      flows.get(from)?.(length)
+    const count = batch.receive(fd)
+    for (let index = 0; index < count; index++) {
+      const from = socketAddressKey(batch.memory.view, batch.addressAt(index))
+      if (!flows.has(from)) flows.set(from, begin(fd, batch.addressOf(index)))
+      flows.get(from)?.(batch.bytesOf(index))
     }
   })
 }
@@ -134,23 +138,22 @@ function serveBoth(): void {
     relay(client, task)
     relay(task, client)
   })
-  onDatagrams((fd) => {
-    const name = calls.peerName()
-    const task = dialDatagrams(calls.peer().host)
+  onDatagrams((fd, name) => {
+    const task = dialDatagrams(decodeDualStackAddress(name).host)
     watchDatagrams(task, () => calls.sendTo(fd, calls.bytes(calls.read(task)), name))
-    return (length) => calls.sendRead(task, length)
+    return (bytes) => calls.send(task, bytes)
   })
 }
 
 function serveClients(): void {
   readTunnel(calls.dial({ host, port: tcpPort }))
   onClients((fd) => joinTunnel(fd, fd))
-  onDatagrams((fd) => {
-    const [id, name] = [udpBit + calls.peer().port, calls.peerName()]
+  onDatagrams((fd, name) => {
+    const id = udpBit + decodeDualStackAddress(name).port
     writers.set(id, (at, length) => calls.sendTo(fd, input.bytes.subarray(at, at + length), name))
-    return (length) => {
-      output.bytes.set(calls.bytes(length), outputBytes + 8)
-      addFrame(id, length)
+    return (bytes) => {
+      output.bytes.set(bytes, outputBytes + 8)
+      addFrame(id, bytes.length)
     }
   })
 }

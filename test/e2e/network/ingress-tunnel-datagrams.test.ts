@@ -3,16 +3,25 @@
 import { randomBytes } from 'node:crypto'
 import { createSocket, type Socket } from 'node:dgram'
 import { once } from 'node:events'
+import { writeSync } from 'node:fs'
 import t, { type Test } from 'tap'
 import { systemClock } from '../../../agent/base/clock.ts'
+import { present } from '../../../core/base/assert.ts'
 import { asId, type NodeId, type TaskId } from '../../../core/base/id.ts'
+import { relayTools } from '../../../net/balance/fast-path.ts'
 import { createIngress, type Ingress } from '../../../net/balance/ingress.ts'
 import type { MeshDialer } from '../../../net/balance/mesh.ts'
 import type { IngressLimits } from '../../../net/balance/published-port.ts'
 import { flowsMax } from '../../../net/balance/tunnel.ts'
+import { frame, frameHeaderBytes } from '../../../net/balance/tunnel-frame.ts'
+import { EPOLLIN } from '../../../net/linux/epoll.ts'
+import { closeFd } from '../../../net/linux/ffi.ts'
+import { openSocketPair } from '../../../net/linux/spawn.ts'
+import { inPlaceOverheadBytes } from '../../../net/secure/in-place-records.ts'
 import { openTunnels } from '../../support/tunnel-pair.ts'
 import { waitFor } from '../../support/wait.ts'
 
+const tools = present(relayTools(), 'a system that allows the fast path')
 const taskId = asId<TaskId>('a')
 const nodeId = asId<NodeId>('far')
 
@@ -105,6 +114,46 @@ t.test('datagrams of all sizes come back whole to their client, and are counted'
   t.match(backendOf(far), { ...counts, carried: 2 })
   t.equal(sources.size, 2, 'the task knows each client by one port')
   t.equal(way.streams, 0, 'all by the tunnel')
+})
+
+t.test('a socket is asked once for a lone datagram, and a burst keeps its order', async (t) => {
+  const { ask, port } = await openPair(t)
+  const client = await bound(t)
+  await ask(client, 'first')
+  const receives = t.capture(tools.datagrams, 'receive', tools.datagrams.receive)
+  await ask(client, 'lone')
+  t.equal(receives().length, 2, 'for the question, and for the answer')
+  const sent = Array.from({ length: 100 }, (_, index) => `${index}`)
+  const answers: string[] = []
+  client.on('message', (bytes) => answers.push(String(bytes)))
+  for (const text of sent) client.send(text, port, '127.0.0.1')
+  await until('all answers', () => answers.length === sent.length)
+  t.same(answers, sent)
+})
+
+t.test('what a turn has brought leaves before the tunnel is read', async (t) => {
+  const { tunnels } = await openPair(t)
+  const { calls, poller } = tools
+  const pair = openSocketPair()
+  t.teardown(() => Object.values(pair).forEach(closeFd))
+  const onReady = (fd: number): void => {
+    poller.remove(fd)
+    tunnels[0].send(frame.pong, 0)
+  }
+  poller.add(pair.own, EPOLLIN, { onReady })
+  // The tunnel is ready first, with two that want an answer.
+  for (let count = 0; count < 2; count++) tunnels[1].ping()
+  writeSync(pair.other, 'x')
+  const [sends, reads] = [
+    t.capture(calls, 'sendFrom', calls.sendFrom),
+    t.capture(calls, 'readTo', calls.readTo),
+  ]
+  await until('the answers', () => reads.calls.length >= 2)
+  t.same(
+    sends().map(({ args }) => (args[2] - inPlaceOverheadBytes) / frameHeaderBytes),
+    [1, 2],
+    'frames of each record: what the other has brought, then both answers',
+  )
 })
 
 t.test('without a tunnel they go by a stream, and so they do after its loss', async (t) => {

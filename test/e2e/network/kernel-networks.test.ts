@@ -15,9 +15,10 @@ import { present } from '../../../core/base/assert.ts'
 import { CodedError } from '../../../core/base/error.ts'
 import { redirectBatch } from '../../../net/dns/redirect.ts'
 import { deleteFlows, listFlows } from '../../../net/linux/conntrack.ts'
-import { MSG_DONTWAIT } from '../../../net/linux/constants.ts'
 import { linuxFeatures } from '../../../net/linux/features.ts'
 import { checked, closeFd, fastLibc, hasErrno, libc } from '../../../net/linux/ffi.ts'
+import type { LinkFilter } from '../../../net/linux/link.ts'
+import { Memory } from '../../../net/linux/memory.ts'
 import {
   closeNamespace,
   inNamespace,
@@ -40,6 +41,7 @@ import {
   transparentSocket,
 } from '../../../net/linux/nft-match.ts'
 import { Nftables, type NftOperation, type NftSet, runNft } from '../../../net/linux/nftables.ts'
+import { ReceiveBatch, receiveBatchBytes } from '../../../net/linux/receive-batch.ts'
 import { localAddress, openTcpListener, openUdpSocket } from '../../../net/linux/socket.ts'
 import {
   decodeSocketAddress,
@@ -144,6 +146,10 @@ t.test('a whole container network, as ip and bridge see it', async (t) => {
     }),
     'both list the same',
   )
+  const namesOf = (filter: LinkFilter): string[] => netlink.links(filter).map(({ name }) => name)
+  t.same(namesOf({ kind: 'bridge' }), ['sk-1'])
+  t.same(namesOf({ master: netlink.link('sk-1')?.index ?? 0 }).sort(), ['st-1', 'v0'])
+  t.same(namesOf({ kind: 'no-such-kind' }), [], 'the kernel answers with all')
   t.match(netlink.link('st-1')?.bridgePort, { hasFlood: false, hasNeighborSuppress: true })
 
   const addresses = json('ip', '-j', 'addr', 'show', 'dev', 'sk-1')[0]?.['addr_info']
@@ -617,15 +623,13 @@ t.test('an answer of the gateway arrives, though questions are redirected since'
     const [bytes, address] = [Buffer.from(text), encodeSocketAddress(to)]
     fastLibc().sendto(fd, bytes, bytes.length, 0, address, address.length)
   }
+  const batch = new ReceiveBatch(new Memory(receiveBatchBytes))
   /** What comes, and the port that it comes from: a resolver heeds no other than the one it asked. */
   const heard = (fd: number): Promise<string> =>
     waitFor({ what: `datagram on ${fd}`, timeoutMs: 3_000, everyMs: 10 }, () => {
-      const [bytes, from, length] = [100, 28, 4].map((size) => Buffer.alloc(size))
-      if (!bytes || !from || !length) return undefined
-      length.writeInt32LE(from.length)
-      const size = fastLibc().recvfrom(fd, bytes, bytes.length, MSG_DONTWAIT, from, length)
-      if (size <= 0) return undefined
-      return `${bytes.toString('utf8', 0, size)} from ${decodeSocketAddress(from).port}`
+      if (batch.receive(fd) <= 0) return undefined
+      const from = decodeSocketAddress(Buffer.from(batch.addressOf(0)))
+      return `${Buffer.from(batch.bytesOf(0))} from ${from.port}`
     })
   // As resolvers do: A and AAAA from one port, and the container is attached between the two.
   send(client, 'A', { host: '10.0.9.1', port: 53 })

@@ -1,7 +1,11 @@
 // struct sockaddr: both families, there and back.
 
 import t from 'tap'
-import { decodeSocketAddress, encodeSocketAddress } from '../../../net/linux/socket-address.ts'
+import {
+  decodeSocketAddress,
+  encodeSocketAddress,
+  socketAddressKey,
+} from '../../../net/linux/socket-address.ts'
 
 const table = [
   { host: '127.0.0.53', port: 53, want: `0200 0035 7f000035 ${'00'.repeat(8)}` },
@@ -19,6 +23,18 @@ for (const { host, port, want } of table) {
     t.same(decodeSocketAddress(bytes), { host, port })
   })
 }
+
+t.test('senders that differ have different keys; IPv4 ones numbers, mapped or not', async (t) => {
+  const keyOf = (host: string, port: number): number | string => {
+    const bytes = Uint8Array.from([0, 0, 0, ...encodeSocketAddress({ host, port })])
+    return socketAddressKey(new DataView(bytes.buffer), 3)
+  }
+  const hosts = ['0.0.0.0', '0.0.0.1', '255.255.255.255', '::1', '::1:0:1', '1::ffff:0:1', '1::1']
+  const keys = hosts.flatMap((host) => [0, 1, 65_535].map((port) => keyOf(host, port)))
+  t.equal(new Set(keys).size, keys.length)
+  t.equal(keyOf('10.0.0.1', 53), 0x0a00_0001_0035)
+  t.equal(keyOf('::ffff:10.0.0.1', 53), 0x0a00_0001_0035)
+})
 
 t.test('a name is no address, and another family has none', async (t) => {
   t.throws(() => encodeSocketAddress({ host: 'localhost', port: 1 }), { code: 'invalid-argument' })

@@ -132,10 +132,10 @@ function takeAll(
 ): void {
   for (let count = socket.receive(); count > 0; count = socket.receive()) {
     for (let index = 0; index < count; index++) {
-      const end = socket.bufferAt(index) + socket.lengthOf(index)
-      const bytes = socket.pieceBytesOf(index)
-      for (let at = socket.bufferAt(index); at < end; at += bytes) {
-        onDatagram(at, Math.min(bytes, end - at), socket.addressAt(index))
+      const end = socket.received.bufferAt(index) + socket.received.lengthOf(index)
+      const bytes = socket.received.pieceBytesOf(index)
+      for (let at = socket.received.bufferAt(index); at < end; at += bytes) {
+        onDatagram(at, Math.min(bytes, end - at), socket.received.addressAt(index))
       }
     }
   }

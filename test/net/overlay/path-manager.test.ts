@@ -99,10 +99,10 @@ async function openSide(t: Test, isFirst: boolean): Promise<Side> {
     serve: () => {
       for (let count = socket.receive(); count > 0; count = socket.receive()) {
         for (let index = 0; index < count && !side.isDeaf; index++) {
-          const origin: Origin = { type: 'udp', addressAt: socket.addressAt(index) }
-          const start = socket.bufferAt(index)
-          const end = start + socket.lengthOf(index)
-          const bytes = socket.pieceBytesOf(index)
+          const origin: Origin = { type: 'udp', addressAt: socket.received.addressAt(index) }
+          const start = socket.received.bufferAt(index)
+          const end = start + socket.received.lengthOf(index)
+          const bytes = socket.received.pieceBytesOf(index)
           for (let at = start; at < end; at += bytes) {
             inbound.take({ memory, at, length: Math.min(bytes, end - at), origin })
           }

@@ -24,11 +24,11 @@ class Receiver {
   async take(count: number): Promise<readonly Buffer[]> {
     await waitFor({ what: `${count} datagrams`, timeoutMs: 5_000, everyMs: 1 }, () => {
       for (let index = 0, ready = this.socket.receive(); index < ready; index++) {
-        const start = this.socket.bufferAt(index)
+        const start = this.socket.received.bufferAt(index)
         const buffer = Buffer.from(
-          this.#memory.bytes.slice(start, start + this.socket.lengthOf(index)),
+          this.#memory.bytes.slice(start, start + this.socket.received.lengthOf(index)),
         )
-        const bytes = this.socket.pieceBytesOf(index)
+        const bytes = this.socket.received.pieceBytesOf(index)
         for (let at = 0; at < buffer.length; at += bytes) {
           this.#datagrams.push(buffer.subarray(at, at + bytes))
         }
