@@ -162,6 +162,14 @@ export function viewOf(layers: readonly Layer[]): View {
     }
     return undefined
   }
+  /** The bottom layer, which has nearly all, marks nothing as gone: only the others are walked. */
+  const count = (kind: ObjectKind): number => {
+    const bottom = layers.at(-1)?.marks(kind) ?? noMarks
+    const changed = new Set(layers.slice(0, -1).flatMap((layer) => [...layer.marks(kind).keys()]))
+    let sum = bottom.size
+    for (const id of changed) sum += Number(get(kind, id) !== undefined) - Number(bottom.has(id))
+    return sum
+  }
   const tasks = (of: TaskIndex, id: string): readonly Task[] =>
     objectsOf('task', (layer) => layer.taskIds(of, id) ?? []) as Task[]
   return {
@@ -195,7 +203,7 @@ export function viewOf(layers: readonly Layer[]): View {
       }
       return undefined
     },
-    count: (kind) => objectsOf(kind).length,
+    count,
   }
 }
 

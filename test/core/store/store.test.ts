@@ -133,6 +133,7 @@ t.test('committed and newest views are what was committed and what was proposed'
         ] as const) {
           const tasks = [...model.values()].filter((object) => object.kind === 'task')
           t.same(sameIds(view.all('task')), sameIds(tasks))
+          t.equal(view.count('task'), tasks.length)
           for (const id of ids) {
             const wanted = tasks.filter((object) => object.serviceId === id)
             t.same(sameIds(view.tasksOfService(asId<ServiceId>(id))), sameIds(wanted))
