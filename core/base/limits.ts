@@ -43,6 +43,8 @@ export const limits = {
   serviceSpecBytesMax: 1024 * 1024,
   /** Tasks of one service: each is an object of some kB in every manager's memory. */
   replicasMax: 10_000,
+  /** Nodes of a cluster: each has the table of all, and reads no longer one. */
+  nodesMax: 20_000,
   /** Labels of one object. */
   labelsMax: 1_000,
   /** A label's key; DNS-like names end at 253, and some people put paths there. */

@@ -4,6 +4,7 @@ import { parseNodeAddress } from '../base/address.ts'
 import { equal } from '../base/equal.ts'
 import { CodedError } from '../base/error.ts'
 import type { NodeId } from '../base/id.ts'
+import { limits } from '../base/limits.ts'
 import { leaveVolumes } from '../control/volumes.ts'
 import { memberIdOf, type Node, type NodeDescription, troubleKeyOf } from '../object/node.ts'
 import { validateNode } from '../spec/validate.ts'
@@ -33,6 +34,10 @@ export function joinNode(
       return { id, warnings: [] }
     }
     throw new CodedError('already-exists', `node ${id} is a member already, with another key`)
+  }
+  if (draft.count('node') >= limits.nodesMax) {
+    const text = `node ${id} cannot join: a cluster has at most ${limits.nodesMax} nodes; remove those that are gone with "agent node rm"`
+    throw new CodedError('resource-exhausted', text)
   }
   if (role === 'manager') {
     checkLevel(draft, { name: 'this agent', stateLevel: command.stateLevel })

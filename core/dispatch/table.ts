@@ -5,6 +5,7 @@
 
 import { equal } from '../base/equal.ts'
 import type { ClusterId, NodeId } from '../base/id.ts'
+import { memoized } from '../base/maps.ts'
 import { isOnlyTold } from '../object/cluster.ts'
 import type { Node, NodePublicKeys, NodeRole } from '../object/node.ts'
 import type { Applied } from '../store/change.ts'
@@ -56,15 +57,7 @@ export function byId(a: MemberRow, b: MemberRow): number {
 }
 
 /** Objects of the store never change: one table has the very rows of the one before, and their bytes. */
-const rowsOfNodes = new WeakMap<Node, MemberRow>()
-
-function rowOf(node: Node): MemberRow {
-  const known = rowsOfNodes.get(node)
-  if (known !== undefined) return known
-  const row = makeRow(node)
-  rowsOfNodes.set(node, row)
-  return row
-}
+const rowOf = memoized(makeRow)
 
 function makeRow(node: Node): MemberRow {
   const { id, spec, keys, generation, rotation, memberId, managerAddress } = node

@@ -11,6 +11,7 @@ import { concatBytes } from '../../core/base/bytes.ts'
 import { CodedError } from '../../core/base/error.ts'
 import type { ClusterId, NodeId } from '../../core/base/id.ts'
 import { limits as coreLimits } from '../../core/base/limits.ts'
+import { memoized } from '../../core/base/maps.ts'
 import { encodeText } from '../../core/base/text.ts'
 import {
   byId,
@@ -36,8 +37,8 @@ import { keyBytes, sign, signatureBytes, verify } from './crypto.ts'
 const purpose = encodeText('skep members\n')
 const formatVersion = 1
 const bytesMax = 8 * 1024 * 1024
-/** A table has at most so many members; each is some 150 bytes. */
-export const membersMax = 20_000
+/** Each is some 150 bytes. */
+const membersMax = coreLimits.nodesMax
 const limits = { bytesMax, depthMax: 6, itemsMax: membersMax * 16 }
 
 /** How the cluster came to its key from those before it, the oldest first. */
@@ -97,17 +98,11 @@ function bodyOf({ clusterId, epoch, index, rows }: MemberTable): Uint8Array {
 }
 
 /** A row is encoded once, however many tables have it. */
-const bytesOfRows = new WeakMap<MemberRow, Uint8Array>()
-
-function encodeRow(row: MemberRow): Uint8Array {
-  const known = bytesOfRows.get(row)
-  if (known !== undefined) return known
+const encodeRow = memoized((row: MemberRow): Uint8Array => {
   const { id, role, generation, rotation, managerAddress } = row
   const keys = { worker: row.keys.worker, manager: row.keys.manager }
-  const bytes = encode({ id, role, keys, generation, rotation, managerAddress })
-  bytesOfRows.set(row, bytes)
-  return bytes
-}
+  return encode({ id, role, keys, generation, rotation, managerAddress })
+})
 
 /** What the newer table, as signed, has that the older one has not. */
 export function tableChange(

@@ -108,6 +108,20 @@ class Desk {
   }
 }
 
+t.test('a cluster takes no more nodes than a table of members holds', async (t) => {
+  const desk = new Desk()
+  desk.join(2, 'worker')
+  const worker = desk.node(2)
+  desk.write((draft) => {
+    for (let number = 3; number < limits.nodesMax; number++)
+      draft.put<Node>({ ...worker, id: nodeIdOf(1_000 + number) })
+  })
+  desk.join(3, 'worker')
+  const refusal = { code: 'resource-exhausted', message: /at most 20000 nodes; .*agent node rm/ }
+  t.throws(() => desk.join(4, 'worker'), refusal)
+  t.equal(desk.join(3, 'worker').id, nodeIdOf(3), 'one whose answer was lost may ask again')
+})
+
 t.test('an even number of managers is remarked on, and one above seven', async (t) => {
   const desk = new Desk()
   const even = (count: number, survives: number): string =>
