@@ -7,12 +7,12 @@ import { CodedError } from '../../core/base/error.ts'
 import type { NodeId } from '../../core/base/id.ts'
 import type { Log } from '../../core/base/log-record.ts'
 import { noLeader } from '../../core/base/no-leader.ts'
+import type { Command } from '../../core/command/command.ts'
 import type { Epoch } from '../../core/raft/types.ts'
 import type { Newcomer, PeerHandlers } from '../../net/cluster/connection.ts'
 import type { Peers } from '../../net/cluster/peers.ts'
 import type { CertificateRole } from '../../net/secure/certificate.ts'
 import { keyBytes } from '../../net/secure/crypto.ts'
-import { isSameSecret } from '../../net/secure/join-token.ts'
 import {
   readBytes,
   readFields,
@@ -29,6 +29,7 @@ import type { LeaderClient } from './leader-client.ts'
 import type { Manager } from './manager.ts'
 import { signTableOf } from './member-table.ts'
 import { clusterOf } from './session-welcome.ts'
+import { createTokenCheck, type TokenCheck } from './token-check.ts'
 
 /** What a joining node says of itself. It draws its id, so that it may ask again and be the same. */
 export interface JoinRequestMessage {
@@ -54,39 +55,17 @@ export interface JoinGrant {
   readonly warnings: readonly string[]
 }
 
-/**
- * The role that a token's secret gives. Tokens may have been rotated a moment ago, so this manager
- * asks how far the log is before it says yes or no. Throws no-leader, else in Swarm's words.
- */
-export function joinAdmission(
-  leaderClient: () => Pick<LeaderClient, 'read'> | undefined,
-  clock: Clock,
-): (secret: string) => Promise<CertificateRole> {
-  return async (secret) => {
-    const reading = leaderClient()?.read({ isPatient: true })
-    const view = reading === undefined ? undefined : await inTime(clock, reading)
-    const { joinSecrets } = view?.cluster() ?? {}
-    if (joinSecrets === undefined) {
-      throw new CodedError('unavailable', 'this node is no manager that could let anybody join')
-    }
-    if (isSameSecret(secret, joinSecrets.worker)) return 'worker'
-    if (isSameSecret(secret, joinSecrets.manager)) return 'manager'
-    const text = 'A valid join token is necessary to join this cluster'
-    throw new CodedError('invalid-argument', text)
-  }
+export interface JoinService {
+  /** The role that a token's secret gives. Throws no-leader, else in Swarm's words. */
+  readonly admitGuest: (secret: string) => Promise<CertificateRole>
+  /** What joining nodes may ask of a manager. */
+  readonly handlers: PeerHandlers['guests']
 }
 
-/** What joining nodes may ask of a manager. */
-export function joinHandlers(
-  manager: () => Manager,
-  parts: JoinServiceParts,
-): PeerHandlers['guests'] {
-  return {
-    join: (node, body) => admit(manager(), node, { ...parts, request: readJoinRequest(body) }),
-  }
-}
-
-interface JoinServiceParts {
+export interface JoinServiceParts {
+  /** Throws on a node that is none now. */
+  readonly manager: () => Manager
+  readonly leaderClient: () => LeaderClient | undefined
   readonly clock: Clock
   readonly peers: Pick<Peers, 'probe'>
   readonly log: Log
@@ -96,24 +75,35 @@ interface JoinServiceParts {
 const probeMsMax = 1_500
 const answerMsMax = 2_500
 
+export function createJoinService(parts: JoinServiceParts): JoinService {
+  const tokens = createTokenCheck(parts.leaderClient, parts.clock)
+  return {
+    admitGuest: (secret) => inTime(parts.clock, tokens.atHandshake(secret)),
+    handlers: {
+      join: (node, body) => admit(node, { ...parts, tokens, request: readJoinRequest(body) }),
+    },
+  }
+}
+
 async function admit(
-  { machine, leaderClient, tags }: Manager,
   joining: Newcomer,
-  parts: JoinServiceParts & { readonly request: JoinRequestMessage },
+  parts: JoinServiceParts & { readonly tokens: TokenCheck; readonly request: JoinRequestMessage },
 ): Promise<JoinGrant> {
-  const { request, clock, log } = parts
+  const { request, tokens, clock, log } = parts
+  const { machine, leaderClient, tags } = parts.manager()
   const { nodeId: id, managerAddress, availability } = request
-  const { role, key } = joining
+  const { role, key, secret } = joining
   const isManager = role === 'manager'
   tags.check(id)
   if (isManager) await checkReachable(managerAddress, parts)
-  const submitted = leaderClient.submit({
+  const command: Command = {
     ...{ type: 'node.join', id, role, availability },
     keys: { worker: key, ...(isManager ? { manager: request.managerKey } : {}) },
     ...(isManager ? { managerAddress } : {}),
     address: request.address === '' ? joining.host : request.address,
     ...(request.stateLevel === undefined ? {} : { stateLevel: request.stateLevel }),
-  })
+  }
+  const submitted = tokens.atRequest(secret).then(() => leaderClient.submit(command))
   const { warnings } = await inTime(clock, submitted)
   for (const warning of warnings) log('warn', 'join.warning', { node: id, warning })
   const cluster = clusterOf(machine)

@@ -31,7 +31,7 @@ import { NodeCertificates } from '../keys/node-certificates.ts'
 import { createTrust, type Trust } from '../keys/trust.ts'
 import { certificateHandlers, createCertificateService } from '../manager/certificate-service.ts'
 import { addHandlers, type HandlerTable } from '../manager/handler-table.ts'
-import { joinAdmission, joinHandlers } from '../manager/join-service.ts'
+import { createJoinService } from '../manager/join-service.ts'
 import type { LeaderTime } from '../manager/leader-client.ts'
 import type { Manager } from '../manager/manager.ts'
 import { ManagerLifecycle, type ManagerStart } from '../manager/manager-lifecycle.ts'
@@ -401,21 +401,21 @@ export class ClusterNode {
 
   #createPeers(): Peers {
     const { clock, log, onFatal } = this.#options
+    const joins = createJoinService({
+      manager: () => this.#openedManager(),
+      leaderClient: () => this.#manager?.leaderClient,
+      peers: { probe: (address, timeoutMs) => this.#peers.probe(address, timeoutMs) },
+      ...{ clock, log },
+    })
     return createPeers({
       identity: () => this.#channelIdentity(),
       trust: this.trust,
-      admitGuest: joinAdmission(() => this.#manager?.leaderClient, clock),
+      admitGuest: joins.admitGuest,
       others: {
         isTheirs: isForDataPlane,
         take: (socket, head) => this.#worker.networks.adoptTcp(socket, head),
       },
-      handlers: {
-        ...this.#handlers,
-        guests: joinHandlers(() => this.#openedManager(), {
-          ...{ clock, log },
-          peers: { probe: (address, timeoutMs) => this.#peers.probe(address, timeoutMs) },
-        }),
-      },
+      handlers: { ...this.#handlers, guests: joins.handlers },
       onPortsConnection: (connection) => this.#services.connections.adopt(connection),
       agentVersion: version,
       features: levelFeatures,

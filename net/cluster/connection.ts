@@ -8,6 +8,7 @@ import type { Log } from '../../core/base/log-record.ts'
 import type { SteadyClock } from '../base/clock.ts'
 import type { Certificate, CertificateRole } from '../secure/certificate.ts'
 import type { ConnectionClass, PeerProof, PeerRole } from '../secure/handshake.ts'
+import { recordBytesMax } from '../secure/records.ts'
 import type { SecureStream } from '../secure/secure-stream.ts'
 import { recordTargetBytes } from '../wire/frames.ts'
 import type { Agreement, Hello } from '../wire/messages.ts'
@@ -34,6 +35,8 @@ export interface Newcomer {
   readonly key: Uint8Array
   /** What its token is for. */
   readonly role: CertificateRole
+  /** Of that token, which may be rotated while the connection stands. */
+  readonly secret: string
   readonly host: string
 }
 
@@ -111,7 +114,7 @@ export function createConnection(options: ConnectionOptions): Connection {
   }
   const mux = new Mux({
     ...{ link: stream, isDialer, hello: options.hello, timers: clock },
-    recordBytes: connectionClass === 'bulk' ? bulkRecordBytes : recordTargetBytes,
+    recordBytes: recordBytesOf(proof),
     handlers: {
       onMessage: messageDispatcher(options, peer),
       onRequest: requestDispatcher(options, peer),
@@ -128,6 +131,12 @@ export function createConnection(options: ConnectionOptions): Connection {
   }
   const openedAtMs = clock.steadyMs()
   return { mux, proof, socket, connectionClass, isDialer, openedAtMs, peer, setRole }
+}
+
+/** Records are small where something urgent may wait behind them; a newcomer only waits for the table of members. */
+function recordBytesOf(proof: PeerProof): number {
+  if (proof.type === 'guest') return recordBytesMax
+  return proof.lane === 'bulk' ? bulkRecordBytes : recordTargetBytes
 }
 
 type FindPeer = () => MemberPeer | undefined
@@ -157,8 +166,8 @@ function requestDispatcher(options: ConnectionOptions, peer: FindPeer): MuxHandl
   return async (kind, body, served) => {
     if (proof.type === 'guest') {
       const handle = own(handlers.guests, kind)
-      const { key, role } = proof
-      if (handle !== undefined) return handle({ key, role, host }, body, served)
+      const { key, role, secret } = proof
+      if (handle !== undefined) return handle({ key, role, secret, host }, body, served)
     }
     const handler = own(handlers.requests, kind)
     const member = permitted(handler, kind, peer())

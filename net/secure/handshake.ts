@@ -87,6 +87,7 @@ export type PeerProof =
       readonly key: Uint8Array
       /** Which of the two tokens it had. */
       readonly role: CertificateRole
+      readonly secret: string
     }
 
 /** Whom a member trusts. */
@@ -278,7 +279,8 @@ async function checkInitiator(
   const fields = readFields(decode(payload, limits), 'introduction')
   const key = noise.peersKey() ?? nothing
   if (readWord(fields, 'type', ['member', 'guest']) === 'guest') {
-    return { type: 'guest', key, role: await options.admitGuest(readText(fields, 'secret', 64)) }
+    const secret = readText(fields, 'secret', 64)
+    return { type: 'guest', key, role: await options.admitGuest(secret), secret }
   }
   const lane = readWord(fields, 'lane', connectionClasses)
   const introduction = introductionFrom(fields)

@@ -135,7 +135,12 @@ for (const features of [[aesFeature], []]) {
 t.test('a newcomer comes in with its token, and its key is known', async (t) => {
   const { dialed, accepted } = meet(guest, host)
   t.match((await dialed).peer, { type: 'member', role: 'manager' })
-  t.same((await accepted).peer, { type: 'guest', key: guest.keys.publicKey, role: 'worker' })
+  t.same((await accepted).peer, {
+    type: 'guest',
+    key: guest.keys.publicKey,
+    role: 'worker',
+    secret,
+  })
 })
 
 const worker = cluster.identity(3, { role: 'worker' })
