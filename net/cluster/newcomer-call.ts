@@ -7,7 +7,6 @@ import type { SteadyClock } from '../base/clock.ts'
 import type { Certificate, Succession } from '../secure/certificate.ts'
 import type { KeyPair } from '../secure/crypto.ts'
 import type { JoinToken } from '../secure/join-token.ts'
-import { closeGraceMs } from './connection.ts'
 import { type DialedStream, dialFirst, dialStream } from './dialer.ts'
 import type { OpenConnections } from './open-connections.ts'
 import { type Address, formatAddress } from './tcp.ts'
@@ -89,7 +88,8 @@ async function request(
       if (!isLost) throw error
       throw new CodedError(error.code, error.message, { detail: { isLost }, cause: error })
     })
-    .finally(() => void mux.close(closeGraceMs))
+    // Nothing else is under way, so the good-bye needs no leave before it.
+    .finally(() => stream.close())
   const { certificate, clusterKey, successions } = proof
   return { value, certificate, clusterKey, successions, localHost }
 }

@@ -92,6 +92,7 @@ export async function acceptSecure(
       throw outcome.refusal
     }
     const stream = new SecureStream(units, { ...outcome, timers: options.timers })
+    units.gather(options.timers)
     stream.send(encodeVerdict(undefined), () => {})
     return stream
   })
@@ -299,11 +300,19 @@ class UnitSocket {
 
   /** What was read and belongs to no unit yet; the socket is somebody else's now. */
   release(): Uint8Array {
+    this.#socket.uncork()
     // Each piece comes by the listener for data.
     while (this.#socket.read() !== null);
     this.#isEnded = true
     this.#isEndReported = true
     return this.#parser.rest()
+  }
+
+  /** What is written in this turn, or is put off to its end by then, leaves as one packet. */
+  gather({ soon }: Timers): void {
+    if (soon === undefined) return
+    this.#socket.cork()
+    soon(() => soon(() => this.#socket.uncork()))
   }
 
   write(bytes: Uint8Array, onSent: () => void = () => {}): void {
@@ -331,6 +340,7 @@ class UnitSocket {
 
   destroy(error: CodedError | undefined): void {
     this.#error ??= error
+    this.#socket.uncork()
     this.#socket.destroy()
     this.#ended(undefined)
   }

@@ -276,7 +276,8 @@ export class MuxSender {
       this.#isLeaveDue = false
       add(makeFrame('leave', 0, nothing))
     }
-    return frames.length === 0 ? undefined : encodeRecord(frames)
+    // The change of the cipher is worth no record of its own.
+    return frames.every(({ type }) => type === 'aes') ? undefined : encodeRecord(frames)
   }
 
   #controlBytes(): number {
