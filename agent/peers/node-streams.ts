@@ -74,6 +74,8 @@ export function createNodeStreams(
   const answerReach: RequestHandler['handle'] = async (peer, _body, { signal }) => {
     const stream = await peers.openStream(peer.nodeId, kinds.dialed, {}, { signal })
     stream.end()
+    // Only with the manager's end is the connection open there too: our answer, on another one, might overtake it.
+    await stream.read()
     return {}
   }
   return {

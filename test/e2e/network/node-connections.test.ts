@@ -2,9 +2,10 @@
 // restarts, and a crowd of strangers that says nothing.
 
 import { once } from 'node:events'
-import { type AddressInfo, connect, createServer, type Socket } from 'node:net'
+import { type AddressInfo, connect, createServer, Socket } from 'node:net'
 import t, { type Test } from 'tap'
 import { systemClock } from '../../../agent/base/clock.ts'
+import { createNodeStreams } from '../../../agent/peers/node-streams.ts'
 import { CodedError } from '../../../core/base/error.ts'
 import type { NodeId } from '../../../core/base/id.ts'
 import type { PeerHandlers } from '../../../net/cluster/connection.ts'
@@ -146,6 +147,45 @@ t.test('two nodes ask, answer, note and stream', async (t) => {
   t.same([one.ups, one.downs], [['2.1'], ['2']])
 })
 
+t.test('a node that is asked to dial back is reached, however late its hello comes', async (t) => {
+  const cluster = makeClusterKeys()
+  const start = async (number: number) => {
+    const handlers = handlersOf({ messages: [] })
+    const node = await startNode(t, cluster, { number, handlers, isDeaf: number === 2 })
+    const own = { ownId: node.id, peers: node.peers, clock: systemClock }
+    const streams = createNodeStreams(
+      { ...own, managers: () => [], isManager: () => number === 1 },
+      new Map(),
+    )
+    Object.assign(handlers.requests, streams.nodeHandlers.requests)
+    Object.assign(handlers.streams, streams.managerHandlers.streams)
+    return { ...node, streams }
+  }
+  const [manager, worker] = [await start(1), await start(2)]
+  // What the second connection sends after its handshake is overtaken by the first.
+  let connections = 0
+  const relay = createServer((near) => {
+    const far = connect(manager.address).on('error', () => near.destroy())
+    const isLate = ++connections === 2
+    let chunks = 0
+    near.on('error', () => far.destroy()).on('close', () => far.destroy())
+    near.on('data', (bytes) => {
+      if (isLate && ++chunks > 2) setTimeout(() => far.write(bytes), 100)
+      else far.write(bytes)
+    })
+    far.pipe(near)
+  }).listen(0, '127.0.0.1')
+  t.teardown(() => void relay.close())
+  await once(relay, 'listening')
+  const { port } = relay.address() as AddressInfo
+  worker.peers.setAddresses(manager.id, [{ host: '127.0.0.1', port }])
+  await worker.peers.request(manager.id, 'echo', 0, { timeoutMs })
+  const signal = AbortSignal.timeout(timeoutMs)
+  const stream = await manager.streams.open(worker.id, { kind: 'count', header: {}, signal })
+  stream.end()
+  t.equal(new TextDecoder().decode(await stream.read()), 'count 0')
+})
+
 /** A token for the cluster with that secret. */
 function tokenOf(cluster: ClusterKeys, text: string): JoinToken {
   return { digest: clusterDigest(cluster.key.publicKey), secret: text, addresses: [] }
@@ -199,6 +239,24 @@ t.test('a newcomer joins with its token, at whichever of the addresses answers',
     newcomer.peers.call({ ...call, kind: 'echo', token, addresses: [host.address] }),
     { code: 'unimplemented' },
   )
+})
+
+t.test("a newcomer's call takes four writes of each side", async (t) => {
+  const cluster = makeClusterKeys()
+  const host = await startNode(t, cluster, { number: 1 })
+  const newcomer = await startNode(t, makeClusterKeys('none'), { number: 5, isDeaf: true })
+  const { prototype } = Socket
+  const writes = (['_write', '_writev'] as const).map((name) =>
+    t.capture(prototype, name, prototype[name]),
+  )
+  await newcomer.peers.call({
+    ...{ keys: makeExchangeKeys(), kind: 'join', body: new Uint8Array(12_000), timeoutMs },
+    ...{ token: tokenOf(cluster, secret), addresses: [host.address] },
+  })
+  await waitFor({ what: 'good-bye', timeoutMs }, () => host.peers.counts()['guests'] === 0)
+  // Two of the handshake, hello with the request, good-bye; one, verdict with hello, the reply, good-bye.
+  const calls = writes.flatMap((callsOf) => callsOf())
+  t.equal(calls.filter(({ args: [data] }) => typeof data !== 'string').length, 8)
 })
 
 t.test('a newcomer learns that its request has left, when the answer is lost', async (t) => {
