@@ -109,8 +109,7 @@ async function askAny(
   question: VolumeQuestion,
 ): Promise<EngineAnswer> {
   const engine = member.engine()
-  const facts = await engine.facts()
-  if (facts === undefined) throw engine.unreachable(new Error('it does not answer'))
+  const facts = await engine.requireFacts()
   return await askEngine(call, { engine, facts }, question)
 }
 

@@ -65,6 +65,8 @@ export class EngineProxy {
   readonly #target: string | RemoteEngine | undefined
   #known: EngineFacts | undefined
   #asking: Promise<EngineFacts | undefined> | undefined
+  /** Why the last question for them had no answer. */
+  #failure: unknown
 
   /** The engine at that socket, or on another node; with undefined, an engine that is never there. */
   constructor(target: string | RemoteEngine | undefined) {
@@ -96,6 +98,13 @@ export class EngineProxy {
     if (this.#known !== undefined || this.#target === undefined) return this.#known
     this.#asking ??= this.#ask()
     return this.#asking
+  }
+
+  /** The same; throws unavailable, with the reason. */
+  async requireFacts(): Promise<EngineFacts> {
+    const facts = await this.facts()
+    if (facts !== undefined) return facts
+    throw this.unreachable(this.#failure ?? new Error('it names no version of its API'))
   }
 
   /** Forgets the facts if the engine has just named another API version than theirs. */
@@ -158,12 +167,14 @@ export class EngineProxy {
   }
 
   async #ask(): Promise<EngineFacts | undefined> {
+    this.#failure = undefined
     try {
       const answer = await this.get({ path: '/version', timeoutMs: engineTimeoutMs })
       this.#known = answer.status === 200 ? parseFacts(answer.body) : undefined
     } catch (error) {
       if (!(error instanceof CodedError)) throw error
       this.#known = undefined
+      this.#failure = error.cause ?? error
     } finally {
       this.#asking = undefined
     }

@@ -1,6 +1,8 @@
 // Volumes of the cluster over a real engine without containers, and a store that knows of volumes elsewhere.
 
 import t, { type Test } from 'tap'
+import { EngineProxy } from '../../../agent/api/engine.ts'
+import { CodedError } from '../../../core/base/error.ts'
 import { asId, type NodeId } from '../../../core/base/id.ts'
 import { learnLevel, startCluster, type TestApi } from './api.ts'
 import { startEngine, type TestEngine } from './containers/engine.ts'
@@ -40,6 +42,13 @@ t.test('a volume that managers know and the engine has not is missing', async (t
   const refused = await api.ask('DELETE', '/skep/volumes/db-data')
   t.match(refused, { status: 409, body: /n1 had it and has it no more/ })
   t.same(api.backend.givenUp, [])
+})
+
+t.test('a node that is not reached is named with the reason', async (t) => {
+  const connect = () => Promise.reject(new CodedError('unavailable', 'no manager knows it'))
+  await t.rejects(new EngineProxy({ name: 'node n2', connect }).requireFacts(), {
+    message: 'Cannot reach the agent of node n2: no manager knows it',
+  })
 })
 
 t.test('prune leaves what a service comes back to', async (t) => {
