@@ -3,6 +3,7 @@
 // told to. `node worker-crowd.program.ts COUNT FIRST TOKEN`; then, on its channel to the parent:
 //
 //   parent: 'count'   ->  how things stand
+//           'begin'   ->  the same; all begin to join
 //           'join'    ->  the same, when one more has joined
 //
 // Trust is shared: each worker would keep a table of members of its own, on a machine of its own.
@@ -28,7 +29,7 @@ import { createPeers, type Peers } from '../../net/cluster/peers.ts'
 import type { Identity } from '../../net/secure/handshake.ts'
 import { parseJoinToken } from '../../net/secure/join-token.ts'
 
-export type CrowdOrder = 'count' | 'join'
+export type CrowdOrder = 'count' | 'begin' | 'join'
 
 /** How the crowd stands, as the parent is told. */
 export interface CrowdState {
@@ -291,9 +292,9 @@ async function joinAll(count: number, first: number): Promise<void> {
 
 const tell = present(process.send, 'a channel to the parent').bind(process)
 process.on('message', (order: CrowdOrder) => {
+  if (order === 'begin') joinAll(Number(countText), Number(firstText)).catch(fail)
   // Numbered below those that all crowds began with.
   const joining = joinAll(order === 'join' ? 1 : 0, -workers.length)
   joining.then(() => tell(state()), fail)
 })
 process.on('disconnect', () => process.exit(0))
-joinAll(Number(countText), Number(firstText)).catch(fail)

@@ -10,11 +10,11 @@
 // watched at rest.
 
 import { type ChildProcess, spawn } from 'node:child_process'
+import { once } from 'node:events'
 import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { formatJoinToken, joinPort, parseJoinToken } from '../../net/secure/join-token.ts'
-import { run } from '../../scripts/process.ts'
 import { startAgent } from '../support/agent.ts'
 import { startEngine } from '../support/engine.ts'
 import { type Host, type Lab, openLab } from '../support/lab.ts'
@@ -57,17 +57,20 @@ async function startManager(host: Host) {
 }
 type Manager = Awaited<ReturnType<typeof startManager>>
 
+/** With a channel to this process. */
+function startProgram(host: Host, name: string, args: readonly string[]): ChildProcess {
+  const program = join(import.meta.dirname, `${name}.program.ts`)
+  const [enter = '', ...rest] = host.enter
+  const words = [process.execPath, '--disable-warning=ExperimentalWarning', program, ...args]
+  return spawn(enter, [...rest, ...words], { stdio: ['ignore', 'inherit', 'inherit', 'ipc'] })
+}
+
 class Crowd {
   readonly #child: ChildProcess
 
   constructor(host: Host, plan: { count: number; first: number; token: string }) {
-    const program = join(import.meta.dirname, 'worker-crowd.program.ts')
-    const [enter = '', ...rest] = host.enter
-    const words = ['--disable-warning=ExperimentalWarning', program]
     const args = [String(plan.count), String(plan.first), plan.token]
-    this.#child = spawn(enter, [...rest, process.execPath, ...words, ...args], {
-      stdio: ['ignore', 'inherit', 'inherit', 'ipc'],
-    })
+    this.#child = startProgram(host, 'worker-crowd', args)
   }
 
   ask(order: CrowdOrder): Promise<CrowdState> {
@@ -209,12 +212,13 @@ async function awaitSessions(
   })
 }
 
-/** From the start of the crowd's processes until the last worker has its session. */
-async function measureJoins(cluster: Cluster, startCrowd: () => void): Promise<Figure[]> {
+/** From the first join until the last worker has its session. The crowd runs before that, as agents do. */
+async function measureJoins(cluster: Cluster): Promise<Figure[]> {
   const { all, crowd, workers } = cluster
+  const before = await stateOf(crowd)
   const used = meter(all, await leaderOf(all))
   const startedAtMs = Date.now()
-  startCrowd()
+  await Promise.all(crowd.map((each) => each.ask('begin')))
   const state = await awaitSessions(crowd, { count: workers })
   const { leaderMs, othersMs, bytes } = used()
   const value = (Math.max(...state.welcomedAtMs) - startedAtMs) / 1000
@@ -222,7 +226,7 @@ async function measureJoins(cluster: Cluster, startCrowd: () => void): Promise<F
     { what: 'all join', value, unit: 's', budget: { of: 'value', max: joinBudgetS } },
     { what: 'all join: CPU of the leader', value: leaderMs / 1000, unit: 's' },
     { what: 'all join: CPU of the two other managers', value: othersMs / 1000, unit: 's' },
-    { what: 'all join: CPU of the crowd', value: state.cpuMs / 1000, unit: 's' },
+    { what: 'all join: CPU of the crowd', value: (state.cpuMs - before.cpuMs) / 1000, unit: 's' },
     { what: 'all join: sent by the managers', value: bytes / 1e6, unit: 'MB' },
   ]
 }
@@ -318,13 +322,12 @@ async function measure(workers: number, kills: number): Promise<readonly Figure[
   try {
     const { all, token } = await formCluster(lab)
     const cluster = { all, crowd, workers }
-    const figures = await measureJoins(cluster, () => {
-      const each = Math.ceil(workers / crowds)
-      for (let index = 0; index < crowds; index++) {
-        const count = Math.min(each, workers - index * each)
-        crowd.push(new Crowd(lab.host(managers + index), { count, first: index * each, token }))
-      }
-    })
+    const each = Math.ceil(workers / crowds)
+    for (let index = 0; index < crowds; index++) {
+      const count = Math.min(each, workers - index * each)
+      crowd.push(new Crowd(lab.host(managers + index), { count, first: index * each, token }))
+    }
+    const figures = await measureJoins(cluster)
     figures.push(...(await measureLateJoins(cluster)))
     if (parts.includes('rest')) figures.push(...(await measureRest(cluster, 'no tasks')))
     if (parts.includes('place')) {
@@ -340,28 +343,49 @@ async function measure(workers: number, kills: number): Promise<readonly Figure[
   }
 }
 
-/** The joins in a bare loop, in as many processes as the crowd has: seconds until the last is done. */
-async function measureFloor(work: readonly string[]): Promise<number> {
-  const program = join(import.meta.dirname, 'join-floor.program.ts')
-  const args = [program, String(Math.ceil(workersMost / crowds)), String(crowds), ...work]
-  const runOne = async (): Promise<number> => {
-    const { code, stdout, stderr } = await run(process.execPath, args, { timeoutMs: 60_000 })
-    if (code !== 0) throw new Error(stderr)
-    return Number(stdout) / 1000
+/** The joins in a bare loop, in as many processes on as many hosts: as the first figures of `measureJoins`. */
+async function measureFloor(work: string): Promise<readonly number[]> {
+  const lab = await openLab({ hosts: managers + crowds })
+  const all: ChildProcess[] = []
+  const readyMs: number[] = []
+  const cpuMsOf = async (child: ChildProcess): Promise<number> =>
+    Number(await once(child, 'message', { signal: AbortSignal.timeout(60_000) }).then(([ms]) => ms))
+  try {
+    const addresses = lab.hosts.slice(0, managers).map(({ address }) => address)
+    for (const [at, host] of lab.hosts.entries()) {
+      const args =
+        at < managers
+          ? ['manager', host.folder, ...addresses.slice(0, Math.min(at, 1))]
+          : ['crowd', String(Math.ceil(workersMost / crowds)), ...addresses.toReversed()]
+      const child = startProgram(host, 'join-floor', [work, ...args])
+      all.push(child)
+      readyMs.push(await cpuMsOf(child))
+    }
+    const ask = (children: readonly ChildProcess[]): Promise<number[]> => {
+      for (const child of children) child.send('begin')
+      return Promise.all(children.map(cpuMsOf))
+    }
+    const startedAtMs = performance.now()
+    const crowdMs = await ask(all.slice(managers))
+    const wallMs = performance.now() - startedAtMs
+    const usedMs = [...(await ask(all.slice(0, managers))), ...crowdMs]
+    const sum = (from: number, to?: number): number =>
+      usedMs.slice(from, to).reduce((all, ms, at) => all + ms - (readyMs[from + at] ?? 0), 0)
+    return [wallMs, sum(0, 1), sum(1, managers), sum(managers)].map((ms) => ms / 1000)
+  } finally {
+    for (const child of all) if (child.connected) child.disconnect()
+    lab.close()
   }
-  return Math.max(...(await Promise.all(Array.from({ length: crowds }, runOne))))
 }
 
 const many = await measure(workersMost, rounds)
 printFigures(`${workersMost} workers, three managers`, many)
-if (parts.includes('floor')) {
-  const value = many[0]?.value ?? Number.NaN
-  const floors: Figure[] = []
-  for (const work of [['crypto'], ['crypto', 'sockets', 'syncs']]) {
-    const beside = { name: work.join(', '), value: await measureFloor(work) }
-    floors.push({ what: 'all join', value, unit: 's', beside })
-  }
-  printFigures(`${workersMost} joins beside a bare loop`, floors)
+for (const work of parts.includes('floor') ? ['bare', 'encoded'] : []) {
+  const floors = (await measureFloor(work)).map((floor, at): Figure => {
+    const { what = '', value = Number.NaN } = many[at] ?? {}
+    return { what, value, unit: 's', beside: { name: `${work} loop`, value: floor } }
+  })
+  printFigures(`${workersMost} joins beside the ${work} loop`, floors)
 }
 if (parts.includes('curve')) {
   const workersFew = Math.ceil(workersMost / 10)
