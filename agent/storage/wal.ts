@@ -24,6 +24,7 @@ import { assert, present } from '../../core/base/assert.ts'
 import { CodedError, hasCode, reasonOf, shortReasonOf } from '../../core/base/error.ts'
 import type { Log } from '../../core/base/log-record.ts'
 import { seal } from '../../net/secure/crypto.ts'
+import { forgetEntries } from '../../net/wire/entry-bytes.ts'
 import { type DataKeys, findDataKey } from './data-key.ts'
 import { type Disk, type DiskFile, isNoSpace } from './disk.ts'
 import { parentOf } from './files.ts'
@@ -249,6 +250,7 @@ class LogWriter implements Wal {
     await this.#running
     await this.#preparing
     for (const item of this.#queue.splice(0)) item.reject(this.#noSpace('closed while it waited'))
+    forgetEntries()
     await this.#current?.file.close()
     this.#current = undefined
   }

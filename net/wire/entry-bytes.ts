@@ -42,6 +42,12 @@ export function rememberEntries(entries: readonly Entry[], list: Uint8Array): vo
   remember({ entries, bytes: itemsOfEncoded(list) })
 }
 
+/** A node that is a manager no more keeps none of the log, which holds secrets. */
+export function forgetEntries(): void {
+  runs.clear()
+  runsBytes = 0
+}
+
 function knownRun(entries: readonly Entry[], from: number): Run | undefined {
   const run = runs.get(entries[from] as Entry)
   return run?.entries.every((entry, at) => entry === entries[from + at]) ? run : undefined

@@ -1,11 +1,14 @@
 // Entries as bytes: the same as the codec's, and made once.
 
 import t from 'tap'
+import { realDisk } from '../../../agent/storage/disk.ts'
+import { openWal } from '../../../agent/storage/wal.ts'
 import { encodeOperation } from '../../../agent/storage/wal-record.ts'
 import type { Entry } from '../../../core/raft/types.ts'
 import { decode, encode } from '../../../net/wire/codec.ts'
 import { encodeEntries } from '../../../net/wire/entry-bytes.ts'
 import { readRaftMessage } from '../../../net/wire/raft-messages.ts'
+import { scratchFolder } from '../../support/scratch.ts'
 
 /** Indexes of the entries whose data was looked at. */
 const looked = new Set<number>()
@@ -67,6 +70,18 @@ t.test('few runs are remembered, and few bytes', async (t) => {
   t.same(encodedOf(large), [])
   encodeEntries(entriesOf(1, new Uint8Array(100 * 1024)))
   t.same(encodedOf(large), [0])
+})
+
+t.test('none is remembered when the log is closed', async (t) => {
+  const log = await openWal({
+    ...{ disk: realDisk, folder: scratchFolder(t), keys: [{ id: 'k', key: new Uint8Array(32) }] },
+    ...{ log: () => {}, onFatal: t.threw, onSpace: () => {} },
+  })
+  const entries = entriesOf(2)
+  await log.save({ entries })
+  t.same(encodedOf(entries), [])
+  await log.close()
+  t.same(encodedOf(entries), [0, 1])
 })
 
 t.test('a follower stores the bytes that it was sent', async (t) => {
