@@ -1,8 +1,8 @@
 // Objects created a second on three managers, by 32 clients and by one: configs of 100 bytes through the API
 // socket of the leader, each answered before its client sends the next. Beside them three etcds on the same hosts
-// and the same disk, with puts of as many bytes by gRPC. Rounds alternate, and all of them count
-// together: some have a snapshot in them, which a median would leave out. The floor is a bare loop of the same
-// system calls (writes-floor.program.ts), in a round of its own after the others.
+// and the same disk, with puts of as many bytes by gRPC. Rounds alternate, and all of them count together. Managers put
+// off the snapshots of a large store while it only grows (core/machine/snapshots.ts), so few rounds have one, or none.
+// The floor is a bare loop of the same system calls (writes-floor.program.ts), in a round of its own after the others.
 //
 //   writes.bench.ts [ROUNDS [EXECUTABLE]]     with an executable, three of that agent stand in etcd's place
 //

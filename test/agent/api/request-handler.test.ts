@@ -32,7 +32,7 @@ async function answerOne(): Promise<number> {
   return response.statusCode
 }
 
-// By the bytes of its body: to the young collector a WeakRef is as strong as any reference.
+// By the bytes of its body: a WeakRef to the request outlives the young collections either way.
 t.test('a request that was answered is young garbage', async (t) => {
   t.equal(await answerOne(), 200)
   // The buffers that one collection finds are counted as free by the next.
