@@ -1,10 +1,13 @@
 // What it costs to have the agent and to call it: the size of the file, and the start of a command
 // beside a hello-world executable of the same Node, and beside docker's own command.
+//
+//   start.bench.ts [ROUNDS]    with a number: so many starts of each, and no sizes
 
 import { copyFileSync, mkdtempSync, readFileSync, rmSync, statSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { constants, zstdCompressSync } from 'node:zlib'
+import { numberedRandom } from '../../core/base/random.ts'
 import { must, strippedNode } from '../../scripts/node-binary.ts'
 import { run } from '../../scripts/process.ts'
 import { builtAgent, withContenders } from './contenders.ts'
@@ -18,7 +21,8 @@ interface Runner {
   readonly cpuMs: number[]
 }
 
-const runs = 61
+const roundsAsked = process.argv[2]
+const rounds = Number(roundsAsked ?? 200)
 
 /** An executable that prints a line, of the same Node, and without any flag. */
 async function buildHello(folder: string): Promise<string> {
@@ -40,14 +44,15 @@ async function buildHello(folder: string): Promise<string> {
   return path('hello')
 }
 
-/** Runs the command once; the shell's own clock tells its CPU. */
+/** Runs the command once, by the shell's clocks: the date has microseconds, its CPU milliseconds. */
 async function time(runner: Runner): Promise<void> {
-  const script = 'TIMEFORMAT="%3R %3U %3S"; time "$@" >/dev/null'
+  const script =
+    'LC_ALL=C; TIMEFORMAT="%3U %3S"; from=$EPOCHREALTIME; time "$@" >/dev/null || exit; echo $from $EPOCHREALTIME >&2'
   const ended = await run('bash', ['-c', script, 'bash', ...runner.command], { timeoutMs: 30_000 })
-  const match = /(\S+) (\S+) (\S+)\s*$/.exec(ended.stderr)
+  const match = /(\S+) (\S+)\n(\S+) (\S+)\s*$/.exec(ended.stderr)
   if (ended.code !== 0 || match === null) throw new Error(`${runner.name}: ${ended.stderr}`)
-  const [wall = 0, user = 0, system = 0] = match.slice(1).map((text) => Number(text) * 1000)
-  runner.wallMs.push(wall)
+  const [user = 0, system = 0, from = 0, to = 0] = match.slice(1).map((text) => Number(text) * 1000)
+  runner.wallMs.push(to - from)
   runner.cpuMs.push(user + system)
 }
 
@@ -80,7 +85,7 @@ function printStarts(rows: readonly { ours: Runner; beside: Runner; max: number 
       ...(kind === 'wallMs' ? { budget: { of: 'ratio' as const, max } } : {}),
     })),
   )
-  printFigures(`start of a command, median of ${runs}`, figures)
+  printFigures(`start of a command, median of ${rounds}`, figures)
 }
 
 const folder = mkdtempSync(join(tmpdir(), 'skep-bench-'))
@@ -95,7 +100,12 @@ try {
     const swarmNodes = runnerOf('docker node ls', ...docker)
     const ourVersion = runnerOf('agent version', agent, '-H', `unix://${ours.socket}`, 'version')
     const all = [hello, version, ourVersion, ourNodes, swarmNodes]
-    for (let round = 0; round < runs; round++) for (const runner of all) await time(runner)
+    // Each round in another order: a command finds the caches as the one before has left them.
+    const random = numberedRandom(1)
+    for (let round = 0; round < rounds; round++) {
+      const order = all.map((runner) => ({ runner, lot: random.uint32() }))
+      for (const { runner } of order.sort((a, b) => a.lot - b.lot)) await time(runner)
+    }
     printStarts([
       { ours: version, beside: hello, max: 1.15 },
       { ours: ourVersion, beside: hello, max: 1.5 },
@@ -103,7 +113,7 @@ try {
       { ours: ourNodes, beside: swarmNodes, max: 1 },
     ])
   })
-  printSizes(agent)
+  if (roundsAsked === undefined) printSizes(agent)
 } finally {
   rmSync(folder, { recursive: true, force: true })
 }
