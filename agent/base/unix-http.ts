@@ -293,7 +293,7 @@ function formatHead(request: HttpRequest, host: string): string {
   for (const [name, value] of Object.entries(request.headers ?? {})) lines.push(`${name}: ${value}`)
   // biome-ignore lint/suspicious/noControlCharactersInRegex: these are what must not be in a line.
   const bad = lines.find((line) => /[\x00-\x08\x0a-\x1f\x7f]/.test(line))
-  if (bad !== undefined || / /.test(path)) {
+  if (bad !== undefined || path.includes(' ')) {
     throw new CodedError('invalid-argument', `not a request line: ${JSON.stringify(bad ?? path)}`)
   }
   return `${lines.join('\r\n')}\r\n\r\n`

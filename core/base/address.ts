@@ -160,21 +160,26 @@ export function offsetIp(ip: Ip, count: number | bigint): Ip | undefined {
   return value < 0n || value >> BigInt(ipBits(ip.version)) !== 0n ? undefined : { ...ip, value }
 }
 
-const nobodys = cidrs('0.0.0.0/8', '224.0.0.0/4', '255.255.255.255/32', '::/128', 'ff00::/8')
-const loopback = cidrs('127.0.0.0/8', '::1/128')
+const isNobodys = within('0.0.0.0/8', '224.0.0.0/4', '255.255.255.255/32', '::/128', 'ff00::/8')
+const isOfLoopback = within('127.0.0.0/8', '::1/128')
 
-function cidrs(...texts: readonly string[]): readonly Cidr[] {
-  return texts.flatMap((text) => parseCidr(text) ?? [])
+/** They are parsed when first asked: every command loads this file, and would pay half a millisecond. */
+function within(...texts: readonly string[]): (ip: Ip) => boolean {
+  let subnets: readonly Cidr[] | undefined
+  return (ip) => {
+    subnets ??= texts.flatMap((text) => parseCidr(text) ?? [])
+    return subnets.some((subnet) => containsIp(subnet, ip))
+  }
 }
 
 /** True for an address that one machine can have: no group's, not "any". */
 export function isUnicast(ip: Ip): boolean {
-  return !nobodys.some((subnet) => containsIp(subnet, ip))
+  return !isNobodys(ip)
 }
 
 /** True for one of this machine alone. */
 export function isLoopback(ip: Ip): boolean {
-  return loopback.some((subnet) => containsIp(subnet, ip))
+  return isOfLoopback(ip)
 }
 
 /** True for one that another machine can be called at. */

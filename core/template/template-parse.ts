@@ -90,17 +90,19 @@ interface Token {
   readonly isAfterSpace: boolean
 }
 
-type TokenPatterns = readonly (readonly [Token['type'], RegExp])[]
+/** `first`: the characters that such a token may begin with; absent: many. */
+type TokenPatterns = readonly (readonly [type: Token['type'], pattern: RegExp, first?: string])[]
 
-/** Patterns of tokens inside {{ }}, tried in this order, for a text in ASCII. */
+/** Patterns of tokens inside {{ }}, tried in this order, for a text in ASCII. Each is compiled when it is first tried. */
 const asciiPatterns: TokenPatterns = [
-  ['literal', /"(?:[^"\\\n]|\\.)*"|`[^`]*`|'(?:[^'\\\n]|\\.)'/y],
+  ['literal', /"(?:[^"\\\n]|\\.)*"|`[^`]*`|'(?:[^'\\\n]|\\.)'/y, `"\`'`],
+  ['field', /\.[A-Za-z_]\w*/y, '.'],
   [
     'literal',
     /[-+]?(?:0[xX][\da-fA-F_]+|0[bB][01_]+|0[oO]?[0-7_]+|\d[\d_]*\.?\d*(?:[eE][-+]?\d+)?|\.\d+)/y,
+    '-+.0123456789',
   ],
-  ['field', /\.[A-Za-z_]\w*/y],
-  ['variable', /\$\w*/y],
+  ['variable', /\$\w*/y, '$'],
   ['word', /[A-Za-z_]\w*/y],
   ['sign', /:=|[=|(),.]/y],
 ]
@@ -123,7 +125,7 @@ function lex(text: string, name: string): readonly Token[] {
   const patterns = patternsFor(text)
   while (at < text.length) {
     const open = text.indexOf('{{', at)
-    const isOpenTrimming = open >= 0 && /^-[ \t\r\n]/.test(text.slice(open + 2, open + 4))
+    const isOpenTrimming = open >= 0 && text[open + 2] === '-' && isSpace(text[open + 3])
     let plain = text.slice(at, open < 0 ? text.length : open)
     if (isTrimming) plain = plain.replace(/^[ \t\r\n]+/, '')
     if (isOpenTrimming) plain = trimEnd(plain)
@@ -141,8 +143,12 @@ function lex(text: string, name: string): readonly Token[] {
 /** Without Go's white space at the end; a pattern would look again from each blank. */
 function trimEnd(text: string): string {
   let end = text.length
-  while (end > 0 && ' \t\r\n'.includes(text.charAt(end - 1))) end--
+  while (isSpace(text[end - 1])) end--
   return text.slice(0, end)
+}
+
+function isSpace(character: string | undefined): boolean {
+  return character !== undefined && ' \t\r\n'.includes(character)
 }
 
 interface LexedAction {
@@ -163,24 +169,20 @@ function lexAction(where: {
     templateError({ name: where.name, text, at, what })
   const comment = /[ \t\r\n]*\/\*[\s\S]*?\*\/([ \t\r\n]+-)?[ \t\r\n]*\}\}/y
   comment.lastIndex = where.start
-  const skipped = comment.exec(text)
+  const skipped = text.startsWith('/*', skipSpace(text, where.start)) ? comment.exec(text) : null
   if (skipped !== null) {
     return { tokens: [], end: comment.lastIndex, isTrimming: skipped[1] !== undefined }
   }
   const tokens: Token[] = [{ type: 'open', text: '{{', at: where.open, isAfterSpace: false }]
   let at = where.start
   for (;;) {
-    const spaces = /[ \t\r\n]*/y
-    spaces.lastIndex = at
-    const isAfterSpace = (spaces.exec(text)?.[0] ?? '') !== ''
-    at = spaces.lastIndex
+    const isAfterSpace = isSpace(text[at])
+    at = skipSpace(text, at)
     if (at >= text.length) throw fail(where.open, 'unclosed action')
-    const close = /(-)?\}\}/y
-    close.lastIndex = at
-    const closing = close.exec(text)
-    if (closing !== null && (closing[1] === undefined || isAfterSpace)) {
+    const isTrimming = isAfterSpace && text.startsWith('-}}', at)
+    if (isTrimming || text.startsWith('}}', at)) {
       tokens.push({ type: 'close', text: '}}', at, isAfterSpace })
-      return { tokens, end: close.lastIndex, isTrimming: closing[1] !== undefined }
+      return { tokens, end: at + (isTrimming ? 3 : 2), isTrimming }
     }
     const token = lexToken(text, at, where.patterns)
     if (token === undefined) throw fail(at, badCharacter(text, at))
@@ -189,12 +191,19 @@ function lexAction(where: {
   }
 }
 
+function skipSpace(text: string, from: number): number {
+  let at = from
+  while (isSpace(text[at])) at++
+  return at
+}
+
 function lexToken(
   text: string,
   at: number,
   patterns: TokenPatterns,
 ): Omit<Token, 'isAfterSpace'> | undefined {
-  for (const [type, pattern] of patterns) {
+  for (const [type, pattern, first] of patterns) {
+    if (first?.includes(text.charAt(at)) === false) continue
     pattern.lastIndex = at
     const match = pattern.exec(text)
     if (match !== null) return { type, text: match[0], at }
