@@ -1,7 +1,8 @@
 // Entry of the executable made by scripts/build.ts: loads the programs inside of it.
 //
 //   main     <- main.ts          chooses the next or the last, and stays in memory with it
-//   agent    <- run-command.ts   the tables of commands, and those that list: 150 kB
+//   agent    <- run-command.ts   what all commands need, and `node ls`: under 110 kB
+//   services, version, plain     `service ls`; `version`; the table of the commands that are in no group
 //   commands                     the other commands, 1 MB, of which a run touches what it needs
 //   daemon   <- run-daemon.ts    the rest: 2 MB, compressed to a quarter
 //
@@ -19,19 +20,19 @@ type Wrapped = (
   module: { readonly exports: unknown },
 ) => void
 
-/** One of the two programs that the commands are split into: scripts/split-program.ts. */
-interface Half {
+/** One of the programs that the commands are split into: scripts/split-program.ts. */
+interface Part {
   readonly files: Readonly<Record<string, () => unknown>>
 }
 
-const halves: { agent?: Half; commands?: Half } = {}
+const parts: Record<string, Part> = {}
 const files: Record<string, unknown> = {}
 
 function load(program: string, code: Uint8Array): unknown {
   const source = Buffer.from(code.buffer, code.byteOffset, code.byteLength).toString('latin1')
   const cache = Buffer.from(getRawAsset(`${program}.cache`))
   const filename = `${program}.cjs`
-  // Only the commands have one, and nothing has that was built for another architecture without its emulator.
+  // The daemon has none, nor has anything that was built for another architecture without its emulator.
   const script = new Script(source, cache.length === 0 ? filename : { filename, cachedData: cache })
   if (script.cachedDataRejected === true) process.emitWarning(`code cache of ${filename} rejected`)
   const module = { exports: {} }
@@ -44,16 +45,16 @@ function requireModule(name: string): unknown {
   if (name.endsWith('/run-daemon.ts')) return load('daemon', unpackedDaemon())
   if (name.endsWith('/run-command.ts')) return fileOf('agent', 'agent/run-command.ts')
   const [program = '', path = ''] = name.split(':')
-  if (program === 'agent' || program === 'commands') return fileOf(program, path)
+  if (path.endsWith('.ts')) return fileOf(program, path)
   const found = process.getBuiltinModule(name)
   if (found === undefined) throw new Error(`the executable holds no module ${name}`)
   return found
 }
 
 /** The exports of a source file, which runs when it is first asked for. */
-function fileOf(program: 'agent' | 'commands', path: string): unknown {
-  halves[program] ??= load(program, assetOf(`${program}.cjs`)) as Half
-  files[path] ??= halves[program].files[path]?.()
+function fileOf(program: string, path: string): unknown {
+  parts[program] ??= load(program, assetOf(`${program}.cjs`)) as Part
+  files[path] ??= parts[program].files[path]?.()
   return files[path]
 }
 

@@ -80,12 +80,13 @@ async function makeExecutable(plan: {
   const [command = node, ...prefix] = emulator === undefined ? [] : [...emulator, node]
   const runNode = (...args: readonly string[]) => must(command, [...prefix, ...nodeFlags, ...args])
   const caches: Record<string, string> = {}
-  for (const { name, path, hasCache } of plan.built.programs) {
+  for (const { name } of plan.built.programs) {
     const cache = join(plan.work, `${name}.cache`)
     caches[`${name}.cache`] = cache
     writeFileSync(cache, '')
-    if (canCache && hasCache) await runNode(codeCache, path, cache)
   }
+  const cached = plan.built.programs.filter(({ hasCache }) => hasCache)
+  if (canCache) await runNode(codeCache, ...cached.map(({ path }) => path))
   const settings = {
     main: plan.built.main,
     output: partial,

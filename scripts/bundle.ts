@@ -1,8 +1,8 @@
-// Bundles the agent's code: five files of JavaScript, one for each worker thread, and pages.
+// Bundles the agent's code: files of JavaScript for its programs, one for each worker thread, and pages.
 //
 //   agent/executable.ts        -> executable.cjs   finds and starts the others
 //   agent/main.ts              -> main.cjs         chooses one of these two
-//   agent/run-command.ts       -> agent.cjs        the tables of commands, and those that list (split-program.ts)
+//   agent/run-command.ts       -> agent.cjs, ...   the quick commands, in parts (split-program.ts)
 //                              -> commands.cjs     the other commands
 //   agent/daemon/run-daemon.ts -> daemon.cjs.zst   the rest, compressed
 //   agent/ui/page.{html,css,ts} -> the same, .gz   for browsers: minified, and sent as they are stored
@@ -22,17 +22,17 @@ import { splitProgram } from './split-program.ts'
 const root = join(import.meta.dirname, '..')
 const zstdParams = { [constants.ZSTD_c_compressionLevel]: 19 }
 
-/** What is typed most often, and answered at once: nothing but the start is waited for. */
-const quickCommands = [
-  'agent/run-command.ts',
-  'agent/local-commands.ts',
-  'agent/cli/plain-commands.ts',
-  'agent/cli/nodes/node-commands.ts',
-  'agent/cli/services/service-commands.ts',
-  'agent/cli/nodes/node-list.ts',
-  'agent/cli/services/service-list.ts',
-  'agent/cli/system/version.ts',
-] as const
+/** What is typed most often, and answered at once: nothing but the start is waited for. All run the first part. */
+const quickCommands = {
+  agent: [
+    'agent/run-command.ts',
+    'agent/cli/nodes/node-commands.ts',
+    'agent/cli/nodes/node-list.ts',
+  ],
+  services: ['agent/cli/services/service-commands.ts', 'agent/cli/services/service-list.ts'],
+  version: ['agent/cli/system/version.ts'],
+  plain: ['agent/local-commands.ts', 'agent/cli/plain-commands.ts'],
+} as const
 
 export interface Bundle {
   readonly main: string
@@ -77,11 +77,11 @@ export async function bundle(work: string): Promise<Bundle> {
   const addProgram = async (name: string, own: BuildOptions): Promise<void> => {
     const path = await bundleTo(`${name}.cjs`, { ...own, ...programWrap })
     assets[`${name}.cjs`] = path
-    programs.push({ name, path, hasCache: name !== 'main' })
+    programs.push({ name, path, hasCache: true })
   }
   const external = ['*/run-daemon.ts', '*/run-command.ts']
   await addProgram('main', { entryPoints: ['agent/main.ts'], external })
-  const split = { root, roots: quickCommands, names: ['agent', 'commands'] } as const
+  const split = { root, entry: 'agent/run-command.ts', parts: quickCommands, restName: 'commands' }
   for (const [name, own] of await splitProgram(split, options)) {
     // Short names load sooner. The daemon keeps its own, for the stack in a log of a machine that is far away.
     await addProgram(name, { ...own, minifyIdentifiers: true })

@@ -1,6 +1,6 @@
-// Makes the code cache of a program for agent/executable.ts, run by the very Node that will use it:
+// Makes the code caches of the programs of agent/executable.ts, run by the very Node that will use them:
 //
-//   node FLAGS scripts/code-cache.ts PROGRAM.cjs PROGRAM.cache
+//   node FLAGS scripts/code-cache.ts PROGRAM.cjs...       writes PROGRAM.cache beside each
 //
 // V8 compiles a function when it is first called, so the cache of a program that did not run holds
 // little. So the commands that people wait for are run, against a small server that answers as a
@@ -12,15 +12,13 @@ import { tmpdir } from 'node:os'
 import { basename, join } from 'node:path'
 import { Script } from 'node:vm'
 
-type Wrapped = (
-  exports: unknown,
-  require: (name: string) => unknown,
-  module: { readonly exports: unknown },
-) => void
+type Require = (name: string) => unknown
+type Wrapped = (exports: unknown, require: Require, module: { readonly exports: unknown }) => void
+type Entry = typeof import('../agent/run-command.ts')
 
-/** The half of the commands that has their entry: split-program.ts. */
-interface Program {
-  files?: { readonly [entry]?: () => typeof import('../agent/run-command.ts') }
+/** A part of the commands: split-program.ts. */
+interface Part {
+  readonly files: Readonly<Record<string, () => unknown>>
 }
 
 const entry = 'agent/run-command.ts'
@@ -64,15 +62,15 @@ const answers: Readonly<Record<string, unknown>> = {
   ],
 }
 
-/** Commands that most people wait for most often; each says a word of `expected`. */
-const commands: readonly { readonly words: readonly string[]; readonly expected: string }[] = [
-  { words: ['--version'], expected: 'Skep agent version' },
-  { words: ['version'], expected: 'Server:' },
-  { words: ['node', 'ls'], expected: 'Leader' },
-  { words: ['service', 'ls'], expected: 'web:1.0' },
-]
+/** Commands that most people wait for most often; each says a word of `expected`, and loads no other `parts`. */
+const commands = [
+  { words: ['--version'], expected: 'Skep agent version', parts: ['version'] },
+  { words: ['version'], expected: 'Server:', parts: ['version', 'plain'] },
+  { words: ['node', 'ls'], expected: 'Leader', parts: [] },
+  { words: ['service', 'ls'], expected: 'web:1.0', parts: ['services'] },
+] as const
 
-async function warm(wrapped: Wrapped): Promise<void> {
+async function warm(): Promise<void> {
   const folder = mkdtempSync(join(tmpdir(), 'skep-cache-'))
   const socket = join(folder, 'agent.sock')
   const server = createServer((request, response) => {
@@ -85,8 +83,8 @@ async function warm(wrapped: Wrapped): Promise<void> {
   })
   await new Promise<void>((resolve) => server.listen(socket, resolve))
   try {
-    for (const { words, expected } of commands) {
-      const printed = await runCommand(wrapped, ['-H', `unix://${socket}`, ...words])
+    for (const { words, expected, parts } of commands) {
+      const printed = await runCommand(['-H', `unix://${socket}`, ...words], parts)
       if (!printed.includes(expected)) {
         throw new Error(`code-cache: "${words.join(' ')}" printed no "${expected}": ${printed}`)
       }
@@ -97,38 +95,66 @@ async function warm(wrapped: Wrapped): Promise<void> {
   }
 }
 
-/** Runs the program as one process would, and returns what it prints. */
-async function runCommand(wrapped: Wrapped, words: readonly string[]): Promise<string> {
+/** Runs the programs as one process would, and returns what it prints. */
+async function runCommand(words: readonly string[], allowed: readonly string[]): Promise<string> {
   const files: { writeSync: unknown } = process.getBuiltinModule('node:fs')
   const { writeSync } = files
+  const { promise, resolve } = Promise.withResolvers<number>()
+  const require = createRequire(allowed)
+  const { runCommand } = require(`agent:${entry}`) as Entry
+  const watched: Entry = {
+    runCommand: (args) => {
+      resolve(runCommand(args))
+      return promise
+    },
+  }
   let printed = ''
   try {
     files.writeSync = (_fd: number, bytes: Buffer) => {
       printed += bytes
       return bytes.length
     }
-    const code = await entryOf(wrapped)?.().runCommand(words)
-    if (code !== 0) throw new Error(`code-cache: ${words.join(' ')} failed: ${printed}`)
+    process.argv.splice(2, Infinity, ...words)
+    run('main', () => watched)
+    if ((await promise) !== 0) throw new Error(`code-cache: ${words.join(' ')} failed: ${printed}`)
     return printed
   } finally {
     files.writeSync = writeSync
   }
 }
 
-function entryOf(wrapped: Wrapped): NonNullable<Program['files']>[typeof entry] {
-  const module: { readonly exports: Program } = { exports: {} }
-  wrapped(module.exports, requireModule, module)
-  return module.exports.files?.[entry]
+/** A quick command does with its own parts, and with what Node has loaded anyway. */
+function createRequire(allowed: readonly string[]): Require {
+  const parts: Record<string, Part> = {}
+  const require: Require = (name) => {
+    if (['node:fs', 'node:path', 'node:util'].includes(name)) return process.getBuiltinModule(name)
+    const [part = '', path = ''] = name.split(':')
+    if (part !== 'agent' && !allowed.includes(part)) {
+      throw new Error(`code-cache: a quick command loads ${name}; import it where it is needed`)
+    }
+    parts[part] ??= run(part, require) as Part
+    return parts[part].files[path]?.()
+  }
+  return require
 }
 
-/** These commands do with what Node has loaded anyway: neither another of its modules, nor the other half. */
-function requireModule(name: string): unknown {
-  if (['node:fs', 'node:path', 'node:util'].includes(name)) return process.getBuiltinModule(name)
-  throw new Error(`code-cache: a quick command loads ${name}; import it where it is needed`)
+/** Returns what the program exports. */
+function run(name: string, require: Require): unknown {
+  const module = { exports: {} }
+  const wrapped = scripts.get(name)?.script.runInThisContext() as Wrapped
+  wrapped(module.exports, require, module)
+  return module.exports
 }
 
-const [program = '', output = ''] = process.argv.slice(2)
-const script = new Script(readFileSync(program, 'latin1'), { filename: basename(program) })
-const wrapped = script.runInThisContext() as Wrapped
-if (entryOf(wrapped) !== undefined) await warm(wrapped)
-writeFileSync(output, script.createCachedData())
+const scripts = new Map(
+  process.argv.slice(2).map((path) => {
+    const script = new Script(readFileSync(path, 'latin1'), { filename: basename(path) })
+    return [basename(path, '.cjs'), { path, script }]
+  }),
+)
+// The part that no quick command needs makes its functions, at least.
+run('commands', createRequire([]))
+await warm()
+for (const { path, script } of scripts.values()) {
+  writeFileSync(path.replace(/\.cjs$/, '.cache'), script.createCachedData())
+}

@@ -38,7 +38,7 @@ t.test('dist/agent is one file of at most 125 MB that tells its version', async 
   t.equal(ended.stderr, '', 'no warning: of experiments, or of a rejected code cache')
   t.equal(ended.status, 0)
   const help = spawnSync(path, ['stack', 'deploy', '--help'], { encoding: 'utf8', cwd: '/' })
-  t.match(help, { status: 0, stdout: '--compose-file' }, 'a command of the second half')
+  t.match(help, { status: 0, stdout: '--compose-file' }, 'a command of the last part')
   t.equal(help.stderr, '')
   const common = ['dl', 'm', 'stdc++', 'gcc_s', 'pthread', 'c']
   const wanted = new Image(readFileSync(path)).needed.map(
@@ -61,13 +61,20 @@ t.test('it tells the licences of all that it was bundled from', async (t) => {
   for (const part of ['Apache License', 'OpenSSL', 'ICU']) t.match(ended.stdout, part)
 })
 
-t.test('a daemon has little more in memory than its own program', async (t) => {
-  const work = mkdtempSync(`${tmpdir()}/skep-bundle-`)
-  t.teardown(() => rmSync(work, { recursive: true, force: true }))
-  const { programs } = await bundle(work)
-  const sizes = new Map(programs.map(({ name, path }) => [name, statSync(path).size]))
-  t.ok((sizes.get('main') ?? Infinity) < 5_000, `what starts it has ${sizes.get('main')} bytes`)
-})
+t.test(
+  'a daemon has little more in memory than its own program, nor has a quick command',
+  async (t) => {
+    const work = mkdtempSync(`${tmpdir()}/skep-bundle-`)
+    t.teardown(() => rmSync(work, { recursive: true, force: true }))
+    const { programs } = await bundle(work)
+    const sizes = new Map(programs.map(({ name, path }) => [name, statSync(path).size]))
+    t.ok((sizes.get('main') ?? Infinity) < 5_000, `what starts it has ${sizes.get('main')} bytes`)
+    t.ok(
+      (sizes.get('agent') ?? Infinity) < 110_000,
+      `all commands load ${sizes.get('agent')} bytes`,
+    )
+  },
+)
 
 const isRoot = process.getuid?.() === 0
 
