@@ -14,7 +14,8 @@ export interface Clock {
   readonly after: (ms: number, callback: () => void) => () => void
   /**
    * Calls back when all that this turn of the event loop has brought was handled: what many sockets
-   * have asked for is then done at once. In order, and before the loop waits for anything.
+   * have asked for is then done at once. In order, and before the loop waits for anything. What a
+   * callback of `after` is the first to put off follows right upon it.
    */
   readonly soon: (callback: () => void) => void
   /** The same a turn later, which does not wait for anything either: it handles what is there. */
@@ -30,6 +31,7 @@ const timerMsMax = 2 ** 31 - 1
 let putOff: (() => void)[] = []
 /** What this turn has put off for the next. */
 let putOffAgain: (() => void)[] = []
+let isInTimer = false
 
 /** Also what is put off by what was put off: it belongs to the same turn. */
 function runPutOff(): void {
@@ -40,13 +42,42 @@ function runPutOff(): void {
 }
 
 function putOffSoon(callback: () => void): void {
-  if (putOff.push(callback) === 1) setImmediate(runPutOff)
+  if (putOff.push(callback) === 1 && !isInTimer) setImmediate(runPutOff)
+}
+
+/** An agent at rest is woken by a timer, to send a heartbeat: it need not go round the loop for that. */
+function runTimer(callback: () => void): void {
+  if (putOff.length > 0) return callback()
+  isInTimer = true
+  try {
+    callback()
+  } finally {
+    isInTimer = false
+    if (putOff.length > 0) runPutOff()
+  }
+}
+
+/** How far the two other clocks were ahead of the steady one when the uptime was read last. */
+const aheadMs = { date: Number.NaN, boot: -Infinity }
+/** The date has whole milliseconds, and is read a moment later. */
+const sameDateMs = 5
+
+/** The uptime is a file. Sleep moves the date as well, so it is read only when that has jumped. */
+function bootMs(): number {
+  const steadyMs = performance.now()
+  const dateAheadMs = Date.now() - steadyMs
+  if (!(Math.abs(dateAheadMs - aheadMs.date) < sameDateMs)) {
+    const upMs = process.getBuiltinModule('node:os').uptime() * 1000
+    aheadMs.date = dateAheadMs
+    aheadMs.boot = Math.max(aheadMs.boot, upMs - performance.now())
+  }
+  return steadyMs + aheadMs.boot
 }
 
 export const systemClock: Clock = {
   nowMs: () => Date.now(),
   steadyMs: () => performance.now(),
-  bootMs: () => process.getBuiltinModule('node:os').uptime() * 1000,
+  bootMs,
   sleep: (ms, signal) =>
     new Promise((resolve, reject) => {
       const aborted = (): void => {
@@ -64,9 +95,10 @@ export const systemClock: Clock = {
       else signal?.addEventListener('abort', aborted, { once: true })
     }),
   after: (ms, callback) => {
-    const timer = setTimeout(callback, Math.min(Math.max(0, ms), timerMsMax))
+    const timer = setTimeout(runTimer, Math.min(Math.max(0, ms), timerMsMax), callback)
     timer.unref()
-    return () => clearTimeout(timer)
+    // Else Node keeps its list of the timers of that length, and wakes up for the empty list.
+    return () => clearTimeout(timer.ref())
   },
   soon: putOffSoon,
   nextTurn: (callback) => {
