@@ -201,5 +201,6 @@ export function memberIdOf(node: Pick<Node, 'id' | 'generation'>): string {
 
 /** The node that a member of Raft is. */
 export function nodeOfMember(memberId: string): NodeId {
-  return memberId.split('.', 1)[0] as NodeId
+  const at = memberId.indexOf('.')
+  return (at < 0 ? memberId : memberId.slice(0, at)) as NodeId
 }

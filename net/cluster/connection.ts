@@ -47,7 +47,8 @@ export interface MessageHandler {
 }
 export interface RequestHandler {
   readonly from: readonly PeerRole[]
-  readonly handle: (peer: MemberPeer, body: unknown, served: Served) => Promise<unknown>
+  /** Returns a promise of the reply, or the reply: that costs no timer, and is worth it for heartbeats. */
+  readonly handle: (peer: MemberPeer, body: unknown, served: Served) => unknown
 }
 export interface StreamHandler {
   readonly from: readonly PeerRole[]
@@ -163,7 +164,7 @@ function messageDispatcher(options: ConnectionOptions, peer: FindPeer): MuxHandl
 function requestDispatcher(options: ConnectionOptions, peer: FindPeer): MuxHandlers['onRequest'] {
   const { handlers, host, stream } = options
   const { peer: proof } = stream
-  return async (kind, body, served) => {
+  return (kind, body, served) => {
     if (proof.type === 'guest') {
       const handle = own(handlers.guests, kind)
       const { key, role, secret } = proof

@@ -3,7 +3,7 @@
 import type { Socket } from 'node:net'
 import { CodedError, shortReasonOf } from '../../core/base/error.ts'
 import type { Timers } from '../base/clock.ts'
-import { roundTripMsOf, setTcpOptions } from '../linux/socket.ts'
+import { descriptorOf, roundTripMsOf, setTcpOptions } from '../linux/socket.ts'
 import { dialTcp } from '../linux/tcp-socket.ts'
 
 /** Where a node listens. */
@@ -87,13 +87,6 @@ export function roundTripMs(socket: Socket): number {
     if (!(error instanceof CodedError)) throw error
     return 0
   }
-}
-
-/** Node has no public field for it. */
-function descriptorOf(socket: Socket): number | undefined {
-  const { _handle: handle } = socket as { _handle?: { readonly fd?: unknown } | null }
-  const fd = handle?.fd
-  return typeof fd === 'number' && fd >= 0 ? fd : undefined
 }
 
 function refused(address: Address, why: string): CodedError {

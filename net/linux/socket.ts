@@ -223,9 +223,8 @@ function addressBy(
  * descriptor to be had: then the connection has ended too. What Node has read stays with the caller.
  */
 export function takeDescriptor(socket: Socket): number {
-  const { _handle: handle } = socket as { _handle?: { readonly fd?: unknown } | null }
-  const fd = handle?.fd
-  if (typeof fd !== 'number' || fd < 0) {
+  const fd = descriptorOf(socket)
+  if (fd === undefined) {
     throw new CodedError('unavailable', 'the connection ended before it was taken over')
   }
   try {
@@ -234,6 +233,13 @@ export function takeDescriptor(socket: Socket): number {
     // Node closes its own descriptor; the connection ends with the last one.
     socket.destroy()
   }
+}
+
+/** Undefined for a socket that is closed. Node has no public field for it. */
+export function descriptorOf(socket: Socket): number | undefined {
+  const { _handle: handle } = socket as { _handle?: { readonly fd?: unknown } | null }
+  const fd = handle?.fd
+  return typeof fd === 'number' && fd >= 0 ? fd : undefined
 }
 
 /** Another descriptor of the same socket, the caller's to close. Throws unavailable. */

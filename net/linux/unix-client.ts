@@ -169,6 +169,13 @@ export class UnixClient implements ByteConnection {
   }
 }
 
+/** The bytes that a handle's `onread` is called for; the memory may hold more. Undefined for an end or an error. */
+export function bytesRead(memory: ArrayBuffer | undefined): Uint8Array | undefined {
+  const size = stateOf(streams.kReadBytesOrError)
+  if (memory === undefined || size <= 0) return undefined
+  return new Uint8Array(memory, stateOf(streams.kArrayBufferOffset), size)
+}
+
 function stateOf(index: number): number {
   return streams.streamBaseState[index] ?? 0
 }

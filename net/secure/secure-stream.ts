@@ -9,6 +9,7 @@ import type { Duplex } from 'node:stream'
 import { CodedError, reasonOf } from '../../core/base/error.ts'
 import type { Timers } from '../base/clock.ts'
 import { noteBuffer } from '../linux/gc-pressure.ts'
+import { readAtOnce, writeAtOnce } from '../linux/stream-handle.ts'
 import { isTcp } from '../linux/tcp-socket.ts'
 import {
   checkVerdict,
@@ -203,13 +204,13 @@ export class SecureStream {
     })
   }
 
-  /** Seals and sends one record. `onSent` is called when the kernel has it, or never. */
+  /** Seals and sends one record. `onSent` is called when the kernel has it: at once, later or never. */
   send(plain: Uint8Array, onSent: () => void): void {
     if (this.#isClosing || plain.length === 0) return
     if (plain.length < largeBytesMin || !this.#units.isOwn) {
       // A piece of Node's pool: memory of its own would cost a heartbeat more than to seal it.
       const room = Buffer.allocUnsafe(plain.length + unitOverheadBytes)
-      this.#units.write(this.#seal(plain, room), onSent)
+      this.#units.writeSmall(this.#seal(plain, room), onSent)
       return
     }
     const buffer = buffers.pop() ?? new Uint8Array(recordBytesMax + unitOverheadBytes)
@@ -265,7 +266,6 @@ class UnitSocket {
     this.#socket = socket
     this.isOwn = isTcp(socket)
     socket.on('data', (bytes: Buffer) => {
-      noteBuffer(bytes.length)
       // Plain bytes, whose slices are copies; a Buffer's are not.
       const { buffer, byteOffset, length } = bytes
       this.#received(
@@ -295,7 +295,9 @@ class UnitSocket {
   stream(listener: UnitListener): void {
     this.#listener = listener
     this.#deliver()
-    if (!this.#isEnded) this.#socket.resume()
+    if (this.#isEnded) return
+    if (isTcp(this.#socket)) readAtOnce(this.#socket, (bytes) => this.#received(bytes))
+    this.#socket.resume()
   }
 
   /** What was read and belongs to no unit yet; the socket is somebody else's now. */
@@ -322,6 +324,14 @@ class UnitSocket {
     })
   }
 
+  /** The same, past Node's stream if that is empty. */
+  writeSmall(bytes: Uint8Array, onSent: () => void): void {
+    const socket = this.#socket
+    const sentBytes = !this.#isEnded && isTcp(socket) ? writeAtOnce(socket, bytes) : 0
+    if (sentBytes === bytes.length) onSent()
+    else this.write(bytes.subarray(sentBytes), onSent)
+  }
+
   /** Sends the last bytes and ends our half. */
   end(bytes: Uint8Array): Promise<void> {
     if (this.#isEnded || this.#socket.writableEnded) return Promise.resolve()
@@ -346,6 +356,7 @@ class UnitSocket {
   }
 
   #received(bytes: Uint8Array): void {
+    noteBuffer(bytes.length)
     if (this.#isEnded) return
     this.#parser.push(bytes)
     this.#deliver()

@@ -21,7 +21,7 @@ export interface MuxRequestsOptions {
   /** What the peer takes. */
   readonly peersLimits: () => Pick<Hello, 'requestsMax' | 'messageBytesMax'>
   readonly takeId: () => number
-  readonly onRequest: (kind: string, body: unknown, served: Served) => Promise<unknown>
+  readonly onRequest: (kind: string, body: unknown, served: Served) => unknown
   readonly onFault: (error: unknown) => void
   /** One fewer is open. */
   readonly onSettled: () => void
@@ -131,6 +131,13 @@ export class MuxRequests {
     }
     const controller = new AbortController()
     this.#served.set(id, controller)
+    const answer = this.#ask(kind, body, controller)
+    if (!(answer instanceof Promise)) {
+      if (this.#served.get(id) === controller) this.#reply(id, kind, answer)
+      this.#served.delete(id)
+      this.#options.onSettled()
+      return
+    }
     // The peer cancels when its time is up; this is for one whose cancel is lost with it.
     const ms = timeoutMs === 0 ? timeoutMsMax : Math.min(timeoutMs, timeoutMsMax)
     let isLate = false
@@ -139,11 +146,22 @@ export class MuxRequests {
       controller.abort(givenUp(kind))
     })
     const isWanted = (): boolean => !isLate && this.#served.get(id) === controller
-    void this.#answer({ id, kind, body, served: controller, isWanted }).finally(() => {
+    const end = (): void => {
       cancelTimer()
       if (this.#served.get(id) === controller) this.#served.delete(id)
       this.#options.onSettled()
-    })
+    }
+    answer.then(
+      (value) => {
+        if (isWanted()) this.#reply(id, kind, value)
+        end()
+      },
+      (error: unknown) => {
+        const failure = this.#failureOf(kind, error)
+        if (isWanted()) sender.post('failure', id, failure)
+        end()
+      },
+    )
   }
 
   /** The connection has ended. */
@@ -153,27 +171,27 @@ export class MuxRequests {
     this.#served.clear()
   }
 
-  async #answer(request: {
-    readonly id: number
-    readonly kind: string
-    readonly body: unknown
-    readonly served: Served
-    readonly isWanted: () => boolean
-  }): Promise<void> {
-    const { id, kind, body, served, isWanted } = request
-    const { onFault, onRequest, sender } = this.#options
+  #ask(kind: string, body: unknown, served: Served): unknown {
     try {
-      const value = await onRequest(kind, body, served)
-      if (!isWanted()) return
-      const bytes = this.#fit(kind, encode(value ?? null))
-      sender.post('reply', id, bytes)
+      return this.#options.onRequest(kind, body, served)
     } catch (error) {
-      const isCoded = error instanceof CodedError
-      if (!isCoded) onFault(error)
-      if (!isWanted()) return
-      const sent = isCoded ? error : new CodedError('internal', `${kind} failed there: a bug`)
-      sender.post('failure', id, encodeError(sent))
+      return Promise.reject(error)
     }
+  }
+
+  #reply(id: number, kind: string, value: unknown): void {
+    const { sender } = this.#options
+    try {
+      sender.post('reply', id, this.#fit(kind, encode(value ?? null)))
+    } catch (error) {
+      sender.post('failure', id, this.#failureOf(kind, error))
+    }
+  }
+
+  #failureOf(kind: string, error: unknown): Uint8Array {
+    if (error instanceof CodedError) return encodeError(error)
+    this.#options.onFault(error)
+    return encodeError(new CodedError('internal', `${kind} failed there: a bug`))
   }
 
   #giveUp(id: number, error: CodedError): void {

@@ -26,8 +26,8 @@ import { createSendQueue, type SendQueue } from './send-queue.ts'
 /** Where records go. */
 export interface RecordWriter {
   /**
-   * `onSent` is called later, when the record has left, or never. The bytes are the writer's only
-   * until this returns.
+   * `onSent` is called when the record has left, which may be at once, or never. The bytes are the
+   * writer's only until this returns.
    */
   readonly send: (record: Uint8Array, onSent: () => void) => void
   /** From the next record on, they are encrypted by AES-256-GCM. */
@@ -76,6 +76,7 @@ export class MuxSender {
   /** The peer's hello has come. */
   #isOpen = false
   #isSending = false
+  #isPumping = false
   #isPumpDue = false
   /** Something waits for a record to leave with. */
   #wait: { readonly ms: number; readonly cancel: () => void } | undefined
@@ -229,19 +230,24 @@ export class MuxSender {
   }
 
   #pumpNow(): void {
-    if (this.#isSending || this.#isClosed) return
-    const record = this.#nextRecord()
-    if (record === undefined) return this.#options.onIdle()
-    this.#wait?.cancel()
-    this.#wait = undefined
-    this.#isSending = true
     const { link } = this.#options
-    link.send(record, () => {
-      this.#isSending = false
-      this.#pumpNow()
-    })
-    if (this.#isAesDue) link.useAes('send')
-    this.#isAesDue = false
+    while (!this.#isSending && !this.#isClosed) {
+      const record = this.#nextRecord()
+      if (record === undefined) return this.#options.onIdle()
+      this.#wait?.cancel()
+      this.#wait = undefined
+      this.#isSending = true
+      this.#isPumping = true
+      link.send(record, this.#onSent)
+      this.#isPumping = false
+      if (this.#isAesDue) link.useAes('send')
+      this.#isAesDue = false
+    }
+  }
+
+  readonly #onSent = (): void => {
+    this.#isSending = false
+    if (!this.#isPumping) this.#pumpNow()
   }
 
   #nextRecord(): Uint8Array | undefined {

@@ -63,8 +63,8 @@ export interface MuxHandlers {
   readonly onMessage: (kind: string, body: unknown) => void
   /** One larger than a record is coming in, and holds up others here. */
   readonly onLargeMessage?: () => void
-  /** Its value is the reply; a CodedError travels to the requester. */
-  readonly onRequest: (kind: string, body: unknown, served: Served) => Promise<unknown>
+  /** Returns the reply, or a promise of it; a CodedError travels to the requester. */
+  readonly onRequest: (kind: string, body: unknown, served: Served) => unknown
   readonly onStream: (stream: MuxStream) => void
   /** The peer asks for no new requests here; the connection goes on until it closes. */
   readonly onLeave: () => void

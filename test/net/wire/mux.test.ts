@@ -648,3 +648,26 @@ t.test('what may wait leaves with the next, or when its time is over', async (t)
   await settle(one, two)
   t.equal(two.messages.at(-1), 'alone')
 })
+
+t.test('a handler that answers at once costs no timer; what it throws is the answer', async (t) => {
+  const onRequest = (kind: string, body: unknown): unknown => {
+    if (kind === 'wrong') throw new CodedError('conflict', 'not so')
+    return body
+  }
+  const clock = manualClock()
+  let timers = 0
+  const after: ManualClock['after'] = (ms, callback) => {
+    timers++
+    return clock.after(ms, callback)
+  }
+  const links = memoryLinks()
+  const one = makeSide(links[0], { isDialer: true, clock })
+  const two = makeSide(links[1], { isDialer: false, clock: { ...clock, after }, onRequest })
+  const answer = one.mux.request('echo', 7, { timeoutMs: 1_000 })
+  await settle(one, two)
+  t.same({ answer: await answer, timers }, { answer: 7, timers: 0 })
+  const refusal = t.rejects(one.mux.request('wrong', 7, { timeoutMs: 1_000 }), { code: 'conflict' })
+  await settle(one, two)
+  await refusal
+  t.equal(two.mux.openCount(), 0)
+})
