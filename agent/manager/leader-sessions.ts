@@ -3,6 +3,7 @@
 
 import { CodedError } from '../../core/base/error.ts'
 import type { NodeId } from '../../core/base/id.ts'
+import { sinceSlotMs, slotSessionsMax } from '../../core/dispatch/heartbeat-slot.ts'
 import type { Assignments } from '../../core/dispatch/protocol.ts'
 import type { ManagerEvent } from '../../core/machine/manager.ts'
 import type {
@@ -26,7 +27,9 @@ export interface LeaderSessionsOptions {
   readonly isQuorate: () => boolean
   /** How often nodes are to send a heartbeat. */
   readonly heartbeatMs: () => number
-  readonly clock: Pick<Clock, 'nowMs'>
+  /** A time at which Raft's heartbeat wakes this leader (Clock.steadyMs); undefined: it sends none. */
+  readonly slotAtMs: () => number | undefined
+  readonly clock: Pick<Clock, 'nowMs' | 'steadyMs'>
 }
 
 /** What the leader answers when a session is opened. */
@@ -88,13 +91,13 @@ export class LeaderSessions {
     if (seq === undefined) {
       throw new CodedError('conflict', `node ${nodeId} has no such session with this manager`)
     }
-    return { seq, isQuorate: this.#options.isQuorate() }
+    return { seq, isQuorate: this.#options.isQuorate(), lateMs: this.#lateMs() }
   }
 
   /** Those that a gateway has relayed together; -1 for a session that is over. */
   heartbeats(beats: RelayedHeartbeats['beats']): RelayedHeartbeatReplies {
     const seqs = beats.map(({ nodeId, session }) => this.#heartbeat(nodeId, session) ?? -1)
-    return { seqs, isQuorate: this.#options.isQuorate() }
+    return { seqs, isQuorate: this.#options.isQuorate(), lateMs: this.#lateMs() }
   }
 
   /** A report of a session that is over is dropped: the next one opens with all of them. */
@@ -131,6 +134,13 @@ export class LeaderSessions {
 
   clear(): void {
     this.#sessions.clear()
+  }
+
+  #lateMs(): number | undefined {
+    const { slotAtMs, heartbeatMs, clock } = this.#options
+    const atMs = this.#sessions.size > slotSessionsMax ? undefined : slotAtMs()
+    if (atMs === undefined) return undefined
+    return Math.floor(sinceSlotMs(clock.steadyMs(), atMs, heartbeatMs()))
   }
 
   #heartbeat(nodeId: NodeId, id: string): number | undefined {

@@ -67,6 +67,11 @@ interface Request {
 const requestMsMax = 10_000
 /** Appends are saved as one up to this size; the log itself puts more than one into a record. */
 const joinedBytesMax = 64 * 1024
+/**
+ * The loop counts whole milliseconds, from when its turn began: without one more the timer is early every
+ * other time, and wakes us for nothing.
+ */
+const timerSlackMs = 1
 
 export class ManagerHost {
   readonly #options: ManagerHostOptions
@@ -87,6 +92,8 @@ export class ManagerHost {
   #wasReady = false
   #leaderId: string | undefined
   #tickedAtMs: number
+  /** Until the store changes. */
+  #knownTickMs: number | undefined
   /** To the earliest time that anybody in the machine has named, by the steady clock. */
   #timer: { readonly dueMs: number; readonly cancel: () => void } | undefined
   /** To the deadline of the oldest request, or to that of one that was answered meanwhile. */
@@ -110,7 +117,18 @@ export class ManagerHost {
   }
 
   get #tickMs(): number {
-    return this.#options.tickMs ?? timingOf(this.view.cluster()).tickMs
+    this.#knownTickMs ??= this.#options.tickMs ?? timingOf(this.view.cluster()).tickMs
+    return this.#knownTickMs
+  }
+
+  /**
+   * On a leader: the first time, by the steady clock, of those at which raft wakes it, if it does so each `ticks`.
+   * The same at each call while it keeps its pace.
+   */
+  phaseMs(ticks: number): number {
+    const tickMs = this.#tickMs
+    const dueMs = this.#tickedAtMs + (this.#options.machine.wakeTicks ?? 0) * tickMs
+    return (dueMs % (ticks * tickMs)) + timerSlackMs
   }
 
   start(): void {
@@ -262,6 +280,7 @@ export class ManagerHost {
         this.#options.tell?.(effect)
         return
       case 'applied':
+        this.#knownTickMs = undefined
         for (const watcher of this.#watchers) watcher(effect.applied)
         return
       case 'takeSnapshot':
@@ -384,9 +403,7 @@ export class ManagerHost {
     this.#timer = undefined
     if (dueMs === Infinity) return
     const { clock } = this.#options
-    // The loop counts whole milliseconds, from when its turn began: without one more the timer is
-    // early every other time, and wakes us for nothing.
-    const waitMs = Math.max(0, Math.ceil(dueMs - clock.steadyMs())) + 1
+    const waitMs = Math.max(0, Math.ceil(dueMs - clock.steadyMs())) + timerSlackMs
     const cancel = clock.after(waitMs, () => {
       this.#timer = undefined
       if (this.#dueMs() > clock.steadyMs()) this.#setTimer()

@@ -173,6 +173,8 @@ export class Manager {
       isManager: (id) => trust.member(id)?.keys.manager !== undefined,
       isKnown: (id) => machine.view.get('node', id) !== undefined,
       isQuorate: () => machine.isQuorate,
+      slotAtMs: () =>
+        machine.raft.membership.members.length > 1 ? this.host.phaseMs(heartbeatTicks) : undefined,
       dispatch: (event) => this.host.dispatch(event),
       ...sessionWelcome({ nodeId, trust, machine, peers, clock, tables: this.#tableUpdates }),
     })

@@ -141,7 +141,7 @@ export class SessionRouter {
   }
 
   /** Throws conflict for a session that is over, no-leader, unavailable. */
-  heartbeat(nodeId: NodeId, session: string): Promise<HeartbeatReply> {
+  heartbeat(nodeId: NodeId, session: string): HeartbeatReply | Promise<HeartbeatReply> {
     return this.#atLeader(
       () => this.#leaderSessions.heartbeat(nodeId, session),
       (leaderId) => this.#relayHeartbeat(leaderId, { nodeId, session }),
@@ -157,7 +157,7 @@ export class SessionRouter {
   }
 
   /** The node leaves the cluster, or is away for as long as its machine is off. */
-  leave(nodeId: NodeId, isShutDown: boolean): Promise<void> {
+  async leave(nodeId: NodeId, isShutDown: boolean): Promise<void> {
     const body = { nodeId, isShutDown }
     return this.#atLeader(
       () => this.#leaderSessions.leave(nodeId, isShutDown),
@@ -207,7 +207,7 @@ export class SessionRouter {
   }
 
   /** Sends it to the leader, or does it here if that is us. */
-  async #atLeader<T>(here: () => T, there: (leaderId: NodeId) => Promise<T>): Promise<T> {
+  #atLeader<T>(here: () => T, there: (leaderId: NodeId) => Promise<T>): T | Promise<T> {
     const leader = this.#options.leader()
     if (leader.type === 'self') return here()
     if (leader.type === 'other') return there(leader.nodeId)
@@ -240,7 +240,7 @@ export class SessionRouter {
       },
       'session.beat': {
         from: members,
-        handle: async (peer, body) => {
+        handle: (peer, body) => {
           const session = readText(readFields(body, 'beat'), 'session', 64)
           return this.heartbeat(peer.nodeId, session)
         },
@@ -272,7 +272,7 @@ export class SessionRouter {
       },
       'relay.beats': {
         from: managers,
-        handle: async (_peer, body) => {
+        handle: (_peer, body) => {
           this.#checkLeads()
           return this.#leaderSessions.heartbeats(readRelayedHeartbeats(body))
         },

@@ -8,6 +8,7 @@
 import { CodedError, reasonOf } from '../../core/base/error.ts'
 import type { NodeId, TaskId } from '../../core/base/id.ts'
 import type { Log } from '../../core/base/log-record.ts'
+import { heartbeatPauseMs } from '../../core/dispatch/heartbeat-slot.ts'
 import type { Assignments } from '../../core/dispatch/protocol.ts'
 import type { TaskReport } from '../../core/object/task.ts'
 import type { NodeVolumes } from '../../core/object/volume.ts'
@@ -333,10 +334,13 @@ export class SessionClient implements LocalWorker {
     const { peers, clock, log } = this.#options
     let failure: unknown
     let complete = { seq: 0, atMs: clock.steadyMs() }
+    // When one would have had to leave, to come in the leader's slot.
+    let slotAtMs: number | undefined
     const sendHeartbeat = async (): Promise<void> => {
       const sent = this.#now()
       const pulse = await this.#heartbeat(session, heartbeatMs)
       this.#answered(sent, pulse, heartbeatMs)
+      slotAtMs = pulse.lateMs === undefined ? undefined : sent.steadyMs - pulse.lateMs
       if (session.seq >= pulse.seq || session.seq > complete.seq || peers.isReceiving()) {
         complete = { seq: session.seq, atMs: clock.steadyMs() }
       } else if (clock.steadyMs() - complete.atMs > gapHeartbeats * heartbeatMs) {
@@ -344,9 +348,11 @@ export class SessionClient implements LocalWorker {
       }
     }
     while (this.#session === session && failure === undefined) {
-      const dueAtMs = clock.steadyMs() + heartbeatMs
-      if (!(await this.#wait(heartbeatMs)) || this.#session !== session) break
-      const lateMs = Math.round(clock.steadyMs() - dueAtMs)
+      const nowMs = clock.steadyMs()
+      const pauseMs =
+        slotAtMs === undefined ? heartbeatMs : heartbeatPauseMs(nowMs, slotAtMs, heartbeatMs)
+      if (!(await this.#wait(pauseMs)) || this.#session !== session) break
+      const lateMs = Math.round(clock.steadyMs() - nowMs - pauseMs)
       if (lateMs >= lateMsMin) log('info', 'heartbeat.late', { lateMs })
       sendHeartbeat().catch((error: unknown) => {
         failure ??= error

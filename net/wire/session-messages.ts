@@ -123,6 +123,8 @@ export interface HeartbeatReply {
   readonly seq: number
   /** As in the welcome. */
   readonly isQuorate: boolean
+  /** How long after its slot it came (core/dispatch/heartbeat-slot.ts); older managers have none. */
+  readonly lateMs?: number | undefined
 }
 
 /** Numbered from 1 in each session, so that a lost one is noticed. */
@@ -248,7 +250,17 @@ export function readWelcome(value: unknown): SessionWelcome {
 /** Reads the answer to a heartbeat. */
 export function readHeartbeatReply(value: unknown): HeartbeatReply {
   const fields = readFields(value, 'pulse')
-  return { seq: readCount(fields, 'seq'), isQuorate: readFlag(fields, 'isQuorate') }
+  return {
+    seq: readCount(fields, 'seq'),
+    isQuorate: readFlag(fields, 'isQuorate'),
+    lateMs: readLateMs(fields),
+  }
+}
+
+/** Less than 0 for one that has waited at its gateway. */
+function readLateMs(fields: Fields): number | undefined {
+  if (fields['lateMs'] === undefined) return undefined
+  return readCount(fields, 'lateMs', { min: -(2 ** 53 - 1), max: 2 ** 53 - 1 })
 }
 
 /** A gateway's heartbeats of several nodes, with each one's session. */
@@ -267,9 +279,8 @@ export function readRelayedHeartbeats(value: unknown): RelayedHeartbeats['beats'
 }
 
 /** The leader's answer: a seq for each of them, in order; -1 for a session that it does not know. */
-export interface RelayedHeartbeatReplies {
+export interface RelayedHeartbeatReplies extends Omit<HeartbeatReply, 'seq'> {
   readonly seqs: readonly number[]
-  readonly isQuorate: boolean
 }
 
 export function readRelayedHeartbeatReplies(value: unknown): RelayedHeartbeatReplies {
@@ -278,6 +289,7 @@ export function readRelayedHeartbeatReplies(value: unknown): RelayedHeartbeatRep
   return {
     seqs: readList(fields, 'seqs', { max: heartbeatsMax, item }),
     isQuorate: readFlag(fields, 'isQuorate'),
+    lateMs: readLateMs(fields),
   }
 }
 

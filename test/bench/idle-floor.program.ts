@@ -1,7 +1,7 @@
 // The least that a leader of five nodes can cost at rest: its messages and nothing else, over loopback.
 //
 //   leader KIND          prints its port; sends both followers a heartbeat each 200 ms, and answers what they relay
-//   followers KIND PORT  each answers every other heartbeat, and relays two nodes' heartbeats a second
+//   followers KIND PORT  each answers every other heartbeat, and relays heartbeats with every fifth
 //
 // KIND is `bare`: the system calls alone; or `sealed`: each message is MessagePack in an encrypted record, too.
 
@@ -56,11 +56,12 @@ if (role === 'leader') {
     for (const send of followers) send('heartbeat')
   }, 200)
 } else {
-  for (const phaseMs of [50, 350]) {
+  for (let follower = 0; follower < 2; follower++) {
     let heard = 0
     const send = speak(connect(Number(port), '127.0.0.1'), (kind) => {
-      if (kind === 'heartbeat' && heard++ % 2 === 0) send('reply')
+      if (kind !== 'heartbeat') return
+      if (++heard % 2 === 0) send('reply')
+      if (heard % 5 === 0) send('relay')
     })
-    setTimeout(() => setInterval(() => send('relay'), 500), phaseMs)
   }
 }

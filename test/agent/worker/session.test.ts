@@ -107,6 +107,7 @@ async function openStage(t: Test): Promise<Stage> {
       clock: systemClock,
       isQuorate: () => manager.isQuorate,
       heartbeatMs: () => 50,
+      slotAtMs: () => 0,
       welcome: () => ({ table: new Uint8Array(1), epoch }),
       awaitMember: async () => undefined,
       checkEpoch: () => undefined,
