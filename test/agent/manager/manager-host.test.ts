@@ -4,12 +4,15 @@
 import t from 'tap'
 import type { Clock } from '../../../agent/base/clock.ts'
 import { ManagerHost } from '../../../agent/manager/manager-host.ts'
+import { present } from '../../../core/base/assert.ts'
 import { numberedRandom } from '../../../core/base/random.ts'
 import { ManagerMachine } from '../../../core/machine/manager.ts'
+import { trafficProfileLabel } from '../../../core/object/traffic-profile.ts'
 import { bootstrapState } from '../../../core/raft/bootstrap.ts'
 import { raftLimits } from '../../../core/raft/limits.ts'
 import { createRaft } from '../../../core/raft/raft.ts'
 import type { StorageOperation } from '../../../core/raft/types.ts'
+import { nodeIdOf } from '../../support/cluster-keys.ts'
 import { initCommand } from '../../support/manager-member.ts'
 
 interface Stage {
@@ -18,6 +21,8 @@ interface Stage {
   readonly pass: (ms: number) => void
   /** Timers that were made so far. */
   readonly timersMade: () => number
+  /** When they have fired. */
+  readonly wokenAtMs: number[]
   /** What the disk was given. */
   readonly saved: StorageOperation[]
   /** From here on the disk answers nobody. */
@@ -25,11 +30,12 @@ interface Stage {
 }
 
 async function openStage(): Promise<Stage> {
+  const id = nodeIdOf(1)
   const epoch = { counter: 1, id: 'e', parent: undefined }
-  const membership = { members: [{ id: 'a', address: '127.0.0.1:1', isVoter: true }], removed: [] }
+  const membership = { members: [{ id, address: '127.0.0.1:1', isVoter: true }], removed: [] }
   const random = numberedRandom(1)
   const raft = createRaft(
-    { id: 'a', heartbeatTicks: 1, electionTicks: 5, limits: raftLimits, random },
+    { id, heartbeatTicks: 1, electionTicks: 5, limits: raftLimits, random },
     bootstrapState({ membership, epoch }),
   )
   let nowMs = 0
@@ -54,6 +60,7 @@ async function openStage(): Promise<Stage> {
     isStuck: false,
     saved: [] as StorageOperation[],
     timersMade: () => made,
+    wokenAtMs: [] as number[],
     pass: (ms: number) => {
       const untilMs = nowMs + ms
       for (;;) {
@@ -61,6 +68,7 @@ async function openStage(): Promise<Stage> {
         if (next === undefined || next.atMs > untilMs) break
         timers.delete(next)
         nowMs = next.atMs
+        stage.wokenAtMs.push(nowMs)
         next.call()
       }
       nowMs = untilMs
@@ -161,4 +169,20 @@ t.test('commands that come together are saved as one, and each is answered', asy
     names,
   )
   host.close()
+})
+
+t.test('the phase is that of its wake-ups, also when the link has changed the tick', async (t) => {
+  const stage = await openStage()
+  const { host } = stage
+  const check = (periodMs: number): void => {
+    stage.pass(30_123)
+    const [before = 0, last = 0] = stage.wokenAtMs.slice(-2)
+    // A leader that is alone wakes every fifth tick.
+    t.same([last - before, last % periodMs], [periodMs, host.phaseMs(5)])
+  }
+  check(500)
+  const { spec, version } = present(host.view.cluster(), 'the cluster')
+  const labels = { [trafficProfileLabel]: 'metered' }
+  await host.submit({ type: 'cluster.update', version, rotate: {}, spec: { ...spec, labels } })
+  check(5_000)
 })
