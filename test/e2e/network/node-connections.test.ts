@@ -11,6 +11,7 @@ import type { NodeId } from '../../../core/base/id.ts'
 import type { PeerHandlers } from '../../../net/cluster/connection.ts'
 import { createPeers, type Peers, type PeersOptions } from '../../../net/cluster/peers.ts'
 import type { Address } from '../../../net/cluster/tcp.ts'
+import { fastLibc } from '../../../net/linux/ffi.ts'
 import { type Certificate, signSuccession } from '../../../net/secure/certificate.ts'
 import { isEqual, makeExchangeKeys } from '../../../net/secure/crypto.ts'
 import type { Identity, PeerRole } from '../../../net/secure/handshake.ts'
@@ -246,9 +247,12 @@ t.test("a newcomer's call takes four writes of each side", async (t) => {
   const host = await startNode(t, cluster, { number: 1 })
   const newcomer = await startNode(t, makeClusterKeys('none'), { number: 5, isDeaf: true })
   const { prototype } = Socket
-  const writes = (['_write', '_writev'] as const).map((name) =>
-    t.capture(prototype, name, prototype[name]),
-  )
+  const writes = [
+    t.capture(prototype, '_write', prototype._write),
+    t.capture(prototype, '_writev', prototype._writev),
+    // Small records go past the stream.
+    t.capture(fastLibc(), 'write', fastLibc().write),
+  ]
   await newcomer.peers.call({
     ...{ keys: makeExchangeKeys(), kind: 'join', body: new Uint8Array(12_000), timeoutMs },
     ...{ token: tokenOf(cluster, secret), addresses: [host.address] },
