@@ -9,7 +9,7 @@ import { readNodeId } from '../../net/wire/session-messages.ts'
 
 export interface GatewaySearch {
   readonly peers: Pick<Peers, 'request'>
-  /** Who is asked. */
+  /** Who is asked, and dialed for that: followers have no connection with each other as a rule. */
   readonly managers: readonly NodeId[]
   /** The request that `answerGatewaySearch` answers there. */
   readonly kind: string

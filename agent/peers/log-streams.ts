@@ -81,9 +81,9 @@ export class LogStreams {
 
   async #findGateway(nodeId: NodeId, signal: AbortSignal): Promise<NodeId> {
     const { ownId, peers, managers } = this.#options
-    const connected = managers().filter((id) => id !== ownId && peers.peer(id) !== undefined)
+    const others = managers().filter((id) => id !== ownId)
     const search = { kind: logKinds.where, timeoutMs: gatewayMsMax, signal }
-    const gateway = await findGateway(nodeId, { peers, managers: connected, ...search })
+    const gateway = await findGateway(nodeId, { peers, managers: others, ...search })
     if (gateway !== undefined) return gateway
     throw new CodedError('unavailable', `node ${nodeId} is connected with no manager`)
   }

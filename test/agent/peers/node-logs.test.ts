@@ -89,7 +89,8 @@ t.test(
       const node = makeMemoryNode(at + 1, role)
       const logs = createNodeLogs({
         ownId: node.id,
-        peers: node.peers,
+        // Followers have no connection with each other until one of them asks something.
+        peers: at === 0 ? { ...node.peers, peer: () => undefined } : node.peers,
         executor: {
           logs: async function* () {
             const { stream, time, data } = line(taskOf(node.id), `of ${role}`)
