@@ -9,7 +9,7 @@
 //               and stored; heartbeats relayed every 50 ms; the new rows to all every 2 s
 //   WORK        bare: messages are zeros; encoded: they are MessagePack, and the log is sealed
 //
-// Each tells its parent the ms of CPU that it has used: when it is ready, and when it is asked. A crowd is asked to
+// Each tells its parent what it has used: when it is ready, and when it is asked. A crowd is asked to
 // 'begin', and answers when its last session is open.
 
 import { once } from 'node:events'
@@ -36,6 +36,13 @@ import {
   unitBytesMax,
 } from '../../net/secure/records.ts'
 import { decode, encode, encodeView } from '../../net/wire/codec.ts'
+import { cpuMs, v8Threads } from './process-usage.ts'
+
+/** Since the start of the process; the second is the part of V8's threads. */
+export interface FloorUsage {
+  readonly cpuMs: number
+  readonly v8Ms: number
+}
 
 const [work, role, word = '', ...addresses] = process.argv.slice(2)
 const isEncoded = work === 'encoded'
@@ -78,8 +85,8 @@ function messageOf(kind: Kind, count: number): Uint8Array {
 }
 
 function tell(): void {
-  const { user, system } = process.cpuUsage()
-  present(process.send, 'a channel to the parent').call(process, (user + system) / 1000)
+  const used: FloorUsage = { cpuMs: cpuMs('self'), v8Ms: cpuMs('self', v8Threads) }
+  present(process.send, 'a channel to the parent').call(process, used)
 }
 
 class Link {

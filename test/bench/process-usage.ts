@@ -13,12 +13,17 @@ export interface Memory {
   readonly rssBytes: number
 }
 
-/** CPU time of all threads of the process since its start, in ms. */
-export function cpuMs(pid: number): number {
+/** The name of the threads in which V8 compiles and collects garbage. */
+export const v8Threads = 'node-V8Worker'
+
+/** CPU time of the process since its start, in ms: of all its threads, or of those that have that name. */
+export function cpuMs(pid: number | 'self', name?: string): number {
   const folder = `/proc/${pid}/task`
-  const nanoseconds = readdirSync(folder).map((thread) =>
-    Number(readFileSync(`${folder}/${thread}/schedstat`, 'utf8').split(' ')[0]),
-  )
+  const isCounted = (thread: string): boolean =>
+    name === undefined || readFileSync(`${folder}/${thread}/comm`, 'utf8').trim() === name
+  const nanoseconds = readdirSync(folder)
+    .filter(isCounted)
+    .map((thread) => Number(readFileSync(`${folder}/${thread}/schedstat`, 'utf8').split(' ')[0]))
   return nanoseconds.reduce((sum, each) => sum + each, 0) / 1e6
 }
 

@@ -11,6 +11,7 @@
 import { setTimeout as sleep } from 'node:timers/promises'
 import { parseHostPort } from '../../agent/base/addresses.ts'
 import { systemClock as clock } from '../../agent/base/clock.ts'
+import { ownCpuMs } from '../../agent/base/memory.ts'
 import { version } from '../../agent/base/version.ts'
 import type { Executor, ExecutorEvent } from '../../agent/containers/executor.ts'
 import { createTrust, type Trust } from '../../agent/keys/trust.ts'
@@ -28,6 +29,7 @@ import type { NodeDescription } from '../../core/object/node.ts'
 import { createPeers, type Peers } from '../../net/cluster/peers.ts'
 import type { Identity } from '../../net/secure/handshake.ts'
 import { parseJoinToken } from '../../net/secure/join-token.ts'
+import { cpuMs, v8Threads } from './process-usage.ts'
 
 export type CrowdOrder = 'count' | 'begin' | 'join'
 
@@ -39,6 +41,8 @@ export interface CrowdState {
   readonly tasks: number
   /** Of this process, since its start. */
   readonly cpuMs: number
+  /** The part of it in V8's threads. */
+  readonly v8Ms: number
   /** When each worker's last session was opened, in ms since 1970. */
   readonly welcomedAtMs: readonly number[]
   /** Why joins or sessions failed lately. */
@@ -259,9 +263,9 @@ function openWorker(
 }
 
 function state(): CrowdState {
-  const { user, system } = process.cpuUsage()
   return {
-    cpuMs: (user + system) / 1000,
+    cpuMs: ownCpuMs(),
+    v8Ms: cpuMs('self', v8Threads),
     joined: workers.length,
     open: workers.filter(({ client }) => client.isOpen).length,
     tasks: workers.reduce((sum, { machine }) => sum + machine.reports().length, 0),

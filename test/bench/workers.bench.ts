@@ -21,7 +21,8 @@ import { type Host, type Lab, openLab } from '../support/lab.ts'
 import { waitFor } from '../support/wait.ts'
 import { builtAgent } from './contenders.ts'
 import { type Figure, median, printFigures } from './figures.ts'
-import { cpuMs, memoryOf } from './process-usage.ts'
+import type { FloorUsage } from './join-floor.program.ts'
+import { cpuMs, memoryOf, v8Threads } from './process-usage.ts'
 import { SwarmClient } from './swarm-client.ts'
 import type { CrowdOrder, CrowdState } from './worker-crowd.program.ts'
 
@@ -95,6 +96,7 @@ async function stateOf(all: readonly Crowd[]): Promise<CrowdState> {
     open: sum(({ open }) => open),
     tasks: sum((state) => state.tasks),
     cpuMs: sum((state) => state.cpuMs),
+    v8Ms: sum((state) => state.v8Ms),
     welcomedAtMs: states.flatMap(({ welcomedAtMs }) => welcomedAtMs),
     lastError: states.map(({ lastError }) => lastError).join(' | '),
   }
@@ -183,6 +185,7 @@ function meter(all: readonly Manager[], leader: Manager) {
   const read = () => ({
     leaderMs: cpuMs(pidOf(leader)),
     othersMs: all.reduce((sum, each) => sum + (each === leader ? 0 : cpuMs(pidOf(each))), 0),
+    v8Ms: all.reduce((sum, each) => sum + cpuMs(pidOf(each), v8Threads), 0),
     bytes: all.reduce((sum, each) => sum + sentBytes(each), 0),
     wallMs: performance.now(),
   })
@@ -192,6 +195,7 @@ function meter(all: readonly Manager[], leader: Manager) {
     return {
       leaderMs: now.leaderMs - before.leaderMs,
       othersMs: now.othersMs - before.othersMs,
+      v8Ms: now.v8Ms - before.v8Ms,
       bytes: now.bytes - before.bytes,
       wallMs: now.wallMs - before.wallMs,
     }
@@ -220,13 +224,15 @@ async function measureJoins(cluster: Cluster): Promise<Figure[]> {
   const startedAtMs = Date.now()
   await Promise.all(crowd.map((each) => each.ask('begin')))
   const state = await awaitSessions(crowd, { count: workers })
-  const { leaderMs, othersMs, bytes } = used()
+  const { leaderMs, othersMs, v8Ms, bytes } = used()
+  const allV8Ms = v8Ms + state.v8Ms - before.v8Ms
   const value = (Math.max(...state.welcomedAtMs) - startedAtMs) / 1000
   return [
     { what: 'all join', value, unit: 's', budget: { of: 'value', max: joinBudgetS } },
     { what: 'all join: CPU of the leader', value: leaderMs / 1000, unit: 's' },
     { what: 'all join: CPU of the two other managers', value: othersMs / 1000, unit: 's' },
     { what: 'all join: CPU of the crowd', value: (state.cpuMs - before.cpuMs) / 1000, unit: 's' },
+    { what: "all join: of all that in V8's threads", value: allV8Ms / 1000, unit: 's' },
     { what: 'all join: sent by the managers', value: bytes / 1e6, unit: 'MB' },
   ]
 }
@@ -347,9 +353,9 @@ async function measure(workers: number, kills: number): Promise<readonly Figure[
 async function measureFloor(work: string): Promise<readonly number[]> {
   const lab = await openLab({ hosts: managers + crowds })
   const all: ChildProcess[] = []
-  const readyMs: number[] = []
-  const cpuMsOf = async (child: ChildProcess): Promise<number> =>
-    Number(await once(child, 'message', { signal: AbortSignal.timeout(60_000) }).then(([ms]) => ms))
+  const ready: FloorUsage[] = []
+  const usageOf = async (child: ChildProcess): Promise<FloorUsage> =>
+    (await once(child, 'message', { signal: AbortSignal.timeout(60_000) }))[0]
   try {
     const addresses = lab.hosts.slice(0, managers).map(({ address }) => address)
     for (const [at, host] of lab.hosts.entries()) {
@@ -359,19 +365,23 @@ async function measureFloor(work: string): Promise<readonly number[]> {
           : ['crowd', String(Math.ceil(workersMost / crowds)), ...addresses.toReversed()]
       const child = startProgram(host, 'join-floor', [work, ...args])
       all.push(child)
-      readyMs.push(await cpuMsOf(child))
+      ready.push(await usageOf(child))
     }
-    const ask = (children: readonly ChildProcess[]): Promise<number[]> => {
+    const ask = (children: readonly ChildProcess[]): Promise<FloorUsage[]> => {
       for (const child of children) child.send('begin')
-      return Promise.all(children.map(cpuMsOf))
+      return Promise.all(children.map(usageOf))
     }
     const startedAtMs = performance.now()
-    const crowdMs = await ask(all.slice(managers))
+    const ofCrowd = await ask(all.slice(managers))
     const wallMs = performance.now() - startedAtMs
-    const usedMs = [...(await ask(all.slice(0, managers))), ...crowdMs]
-    const sum = (from: number, to?: number): number =>
-      usedMs.slice(from, to).reduce((all, ms, at) => all + ms - (readyMs[from + at] ?? 0), 0)
-    return [wallMs, sum(0, 1), sum(1, managers), sum(managers)].map((ms) => ms / 1000)
+    const now = [...(await ask(all.slice(0, managers))), ...ofCrowd]
+    const used = (key: keyof FloorUsage, from = 0, to?: number): number => {
+      const sum = (list: readonly FloorUsage[]): number =>
+        list.slice(from, to).reduce((total, each) => total + each[key], 0)
+      return sum(now) - sum(ready)
+    }
+    const cpusMs = [used('cpuMs', 0, 1), used('cpuMs', 1, managers), used('cpuMs', managers)]
+    return [wallMs, ...cpusMs, used('v8Ms')].map((ms) => ms / 1000)
   } finally {
     for (const child of all) if (child.connected) child.disconnect()
     lab.close()
