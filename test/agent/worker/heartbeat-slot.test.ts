@@ -11,16 +11,9 @@ import type { MemberPeer } from '../../../net/cluster/connection.ts'
 import { decode, encode } from '../../../net/wire/codec.ts'
 import { nodeIdOf } from '../../support/cluster-keys.ts'
 import { manualClock } from '../../support/memory-net.ts'
+import { description } from './description.ts'
 
 const slotAtMs = 120
-const description = {
-  hostname: 'w',
-  platform: { architecture: 'x86_64', os: 'linux' },
-  resources: { nanoCpus: 1e9, memoryBytes: 1e9, generic: [] },
-  engine: { version: '20.10', labels: {}, plugins: [] },
-  runtime: 'docker',
-  agentVersion: 'test',
-} as const
 
 interface Seen {
   /** When in the last second the leader was asked. */

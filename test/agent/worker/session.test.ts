@@ -17,18 +17,11 @@ import { createPeers, type Peers } from '../../../net/cluster/peers.ts'
 import type { Address } from '../../../net/cluster/tcp.ts'
 import { makeClusterKeys, nodeIdOf } from '../../support/cluster-keys.ts'
 import { waitFor } from '../../support/wait.ts'
+import { description } from './description.ts'
 
 t.setTimeout(60_000)
 const timeoutMs = 10_000
 const epoch = { counter: 1, id: 'e', parent: undefined }
-const description = {
-  hostname: 'w',
-  platform: { architecture: 'x86_64', os: 'linux' },
-  resources: { nanoCpus: 1e9, memoryBytes: 1e9, generic: [] },
-  engine: { version: '20.10', labels: {}, plugins: [] },
-  runtime: 'docker',
-  agentVersion: 'test',
-} as const
 
 interface Manager {
   readonly peers: Peers

@@ -1,0 +1,10 @@
+// What a worker says of itself when it opens a session, where that does not matter.
+
+export const description = {
+  hostname: 'w',
+  platform: { architecture: 'x86_64', os: 'linux' },
+  resources: { nanoCpus: 1e9, memoryBytes: 1e9, generic: [] },
+  engine: { version: '20.10', labels: {}, plugins: [] },
+  runtime: 'docker',
+  agentVersion: 'test',
+} as const
