@@ -1,7 +1,8 @@
 // Token check: the role that the secret of a join token gives. Tokens may have been rotated a moment ago, so no node
 // joins, and none is refused, before this manager has asked the leader how far the log is.
 //
-//   handshake   asks, but for a good secret while many join: a manager without a leader sends the node to the next
+//   handshake   asks, so that a manager without a leader sends the node on to the next; not for a secret that is good
+//               here, if the leader has just answered
 //   request     always asks, once for all that came in 20 ms; these go on together, and share one commit
 
 import { CodedError } from '../../core/base/error.ts'
