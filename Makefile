@@ -21,45 +21,45 @@ setup: ## packages of the lock file (installs npm first on a bare Debian, as roo
 	@bash scripts/setup.sh
 
 check: setup ## types, lint, format, and the shape of the house (test/tidy)
-	@$(NODE) scripts/test.ts check
+	@$(NODE) scripts/test/test.ts check
 
 unit: setup ## tests of core, net and agent that need no root, in about a minute
-	@$(NODE) scripts/test.ts unit
+	@$(NODE) scripts/test/test.ts unit
 
 test: setup ## check, unit, a short simulation, the built binary, and e2e on real engines (FILES=... for some files)
-	@$(NODE) scripts/test.ts $(if $(FILES),$(FILES),check unit sim build e2e)
+	@$(NODE) scripts/test/test.ts $(if $(FILES),$(FILES),check unit sim build e2e)
 
 e2e: setup ## only the tests on real engines in network namespaces (root)
-	@$(NODE) scripts/test.ts e2e
+	@$(NODE) scripts/test/test.ts e2e
 
 sim: setup ## simulate clusters with faults (SEED=n repeats a run, MINUTES=n)
-	@$(NODE) scripts/sim.ts $(if $(SEED),--seed $(SEED)) --minutes $(MINUTES)
+	@$(NODE) scripts/test/sim.ts $(if $(SEED),--seed $(SEED)) --minutes $(MINUTES)
 
 machines: setup ## the main story, a reboot, a power cut and an upgrade on real machines (root; KINDS=... for some)
-	@MACHINES="$(KINDS)" $(NODE) scripts/test.ts machines
+	@MACHINES="$(KINDS)" $(NODE) scripts/test/test.ts machines
 
 soak: setup ## long tests on clusters and real machines, then seeds and fuzzers for SECONDS=n
-	@MACHINES=all $(NODE) scripts/test.ts long machines
-	@SURFACES_SEED=$$(date +%s) SURFACES_SECONDS=60 $(NODE) scripts/test.ts test/e2e/api/wrong-input.test.ts
-	@$(NODE) scripts/soak.ts --seconds $(SECONDS)
+	@MACHINES=all $(NODE) scripts/test/test.ts long machines
+	@SURFACES_SEED=$$(date +%s) SURFACES_SECONDS=60 $(NODE) scripts/test/test.ts test/e2e/api/wrong-input.test.ts
+	@$(NODE) scripts/test/soak.ts --seconds $(SECONDS)
 
 mutants: setup ## plant classic bugs of Raft one by one; the simulator must find each
-	@$(NODE) scripts/mutants.ts
+	@$(NODE) scripts/test/mutants.ts
 
 bench: setup ## figures beside the budgets (root; FILES=... for some files)
-	@$(NODE) scripts/bench.ts $(FILES)
+	@$(NODE) scripts/test/bench.ts $(FILES)
 
 build: setup ## dist/agent, one executable, and agent.tar.zst with its libraries (ARCH=arm64: agent-arm64)
-	@$(NODE) scripts/build.ts --arch $(ARCH) --archive
+	@$(NODE) scripts/build/build.ts --arch $(ARCH) --archive
 
 package: build ## dist/skep_*.deb, for apt (ARCH=arm64: for that one)
-	@$(NODE) scripts/deb.ts --arch $(ARCH)
+	@$(NODE) scripts/build/deb.ts --arch $(ARCH)
 
 demo: setup ## the main story on this machine, from nothing to a rolling update (root; CLUSTER=1: on five)
 	@CLUSTER=$(CLUSTER) $(NODE) scripts/demo.ts
 
 node: setup ## pin another Node, and with it OpenSSL and nghttp2 (VERSION=26.11.0); then make test
-	@$(NODE) scripts/pin-node.ts $(VERSION)
+	@$(NODE) scripts/build/pin-node.ts $(VERSION)
 
 clean: ## remove what was built, and the machines and root folders of Debian releases (root)
 	rm -rf dist .tap node_modules/.cache/skep

@@ -1,4 +1,4 @@
-// Entry of the executable made by scripts/build.ts: loads the programs inside of it.
+// Entry of the executable made by scripts/build/build.ts: loads the programs inside of it.
 //
 //   main     <- main.ts          chooses the next or the last, and stays in memory with it
 //   agent    <- run-command.ts   what all commands need, and `node ls`: under 110 kB
@@ -20,7 +20,7 @@ type Wrapped = (
   module: { readonly exports: unknown },
 ) => void
 
-/** One of the programs that the commands are split into: scripts/split-program.ts. */
+/** One of the programs that the commands are split into: scripts/build/split-program.ts. */
 interface Part {
   readonly files: Readonly<Record<string, () => unknown>>
 }

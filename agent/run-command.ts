@@ -9,8 +9,8 @@ export function runCommand(args: readonly string[]): Promise<number> {
   const io = processIo({
     now: systemClock.nowMs,
     sleep: (ms, signal) => systemClock.sleep(ms, signal).catch(() => undefined),
-    localFiles: async () => (await import('./local-files.ts')).localFiles,
-    imageArchives: async () => (await import('./image-archives.ts')).imageArchives,
+    localFiles: async () => (await import('./local/local-files.ts')).localFiles,
+    imageArchives: async () => (await import('./local/image-archives.ts')).imageArchives,
   })
-  return runCli(args, io, async () => (await import('./local-commands.ts')).localCommands)
+  return runCli(args, io, async () => (await import('./local/local-commands.ts')).localCommands)
 }

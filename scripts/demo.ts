@@ -9,12 +9,12 @@
 // the agents run the containers themselves.
 
 import { styleText } from 'node:util'
+import { freshAgent } from './build/fresh-agent.ts'
 import { clusterStory } from './demo/cluster-story.ts'
 import { hasEngine, openStage, type Stage } from './demo/stage.ts'
 import type { Line, Step } from './demo/step.ts'
 import { story as mainStory } from './demo/story.ts'
-import { freshAgent } from './fresh-agent.ts'
-import { engineNeeds, installMissing } from './packages.ts'
+import { engineNeeds, installMissing } from './lab/packages.ts'
 
 const started = performance.now()
 

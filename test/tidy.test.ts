@@ -3,7 +3,7 @@
 
 import { join } from 'node:path'
 import t from 'tap'
-import { readSources, tidy } from '../scripts/tidy.ts'
+import { readSources, tidy } from '../scripts/test/tidy.ts'
 
 const root = join(import.meta.dirname, '..')
 
@@ -80,12 +80,12 @@ const planted = [
   {
     name: 'ffi outside its door, loaded lazily',
     files: { 'net/linux/tap.ts': "// Tap.\nconst ffi = await import('node:ffi')\n" },
-    want: 'net/linux/tap.ts:2: node:ffi belongs to net/linux/ffi.ts',
+    want: 'net/linux/tap.ts:2: node:ffi belongs to net/native/ffi.ts',
   },
   {
     name: 'ffi outside its door, asked of the process',
     files: { 'net/linux/tap.ts': "// Tap.\nconst ffi = process.getBuiltinModule('node:ffi')\n" },
-    want: 'net/linux/tap.ts:2: node:ffi belongs to net/linux/ffi.ts',
+    want: 'net/linux/tap.ts:2: node:ffi belongs to net/native/ffi.ts',
   },
   {
     name: 'a socket of Node outside its door',
@@ -93,17 +93,17 @@ const planted = [
       'agent/node/x.ts':
         "// X.\nimport type { Socket } from 'node:net'\nimport { isIP } from 'node:net'\nimport {\n  connect,\n  isIP,\n} from 'node:net'\n",
     },
-    want: 'agent/node/x.ts:4: node:net belongs to net/linux/tcp-socket.ts',
+    want: 'agent/node/x.ts:4: node:net belongs to net/linux/sockets/tcp-socket.ts',
   },
   {
     name: 'all of node:net, loaded lazily',
     files: { 'net/dns/x.ts': "// X.\nconst net = await import('node:net')\n" },
-    want: 'net/dns/x.ts:2: node:net belongs to net/linux/tcp-socket.ts',
+    want: 'net/dns/x.ts:2: node:net belongs to net/linux/sockets/tcp-socket.ts',
   },
   {
     name: 'datagrams of Node outside their door',
     files: { 'agent/node/x.ts': "// X.\nimport { createSocket } from 'node:dgram'\n" },
-    want: 'agent/node/x.ts:2: node:dgram belongs to net/linux/datagram-socket.ts',
+    want: 'agent/node/x.ts:2: node:dgram belongs to net/linux/sockets/datagram-socket.ts',
   },
   {
     name: 'the clock outside its door',
@@ -137,7 +137,7 @@ const planted = [
   {
     name: 'a file that the power may take',
     files: { 'agent/containers/runtime/x.ts': "// X.\nwriteFileSync(path, 'a')\n" },
-    want: 'agent/containers/runtime/x.ts:2: writeFileSync: writing files belongs to agent/storage/, agent/daemon/run-daemon.ts, net/linux/sysctl.ts, net/linux/selinux.ts, agent/containers/runtime/cgroup.ts, agent/containers/runtime/network.ts, agent/base/volatile-file.ts, agent/containers/runtime/launcher.ts, agent/containers/runtime/plan.ts, agent/containers/runtime/hosts-entries.ts, agent/worker/task-files.ts, agent/containers/images/layer-record.ts, agent/containers/images/layer-writer.ts, agent/containers/images/spool.ts, agent/containers/images/unpack.worker.ts, agent/containers/runtime/volume-fill.ts, agent/base/log-file.ts, agent/cli/process-io.ts, agent/daemon/service-unit.ts, agent/daemon/selinux.ts, agent/daemon/init-script.ts',
+    want: 'agent/containers/runtime/x.ts:2: writeFileSync: writing files belongs to agent/storage/, agent/daemon/run-daemon.ts, net/linux/sysctl.ts, net/linux/selinux.ts, agent/containers/runtime/cgroup.ts, agent/containers/runtime/network/network.ts, agent/base/volatile-file.ts, agent/containers/runtime/launcher/launcher.ts, agent/containers/runtime/plan.ts, agent/containers/runtime/network/hosts-entries.ts, agent/worker/task-files.ts, agent/containers/images/layer-record.ts, agent/containers/images/layer-writer.ts, agent/containers/images/spool.ts, agent/containers/images/unpack.worker.ts, agent/containers/runtime/volume-fill.ts, agent/daemon/log-file.ts, agent/cli/process-io.ts, agent/daemon/service-unit.ts, agent/local/selinux.ts, agent/daemon/init-script.ts',
   },
   {
     name: 'a launcher that follows a path by itself',
@@ -146,15 +146,15 @@ const planted = [
     },
     want:
       'agent/containers/runtime/x-rows.ts:2: .callPath: a path that a launcher follows belongs to ' +
-      'agent/containers/runtime/inside-program.ts, agent/containers/runtime/own-program.ts, agent/containers/runtime/host-program.ts, ' +
-      'agent/containers/runtime/launch.ts, agent/containers/runtime/log-program.ts',
+      'agent/containers/runtime/launcher/inside-program.ts, agent/containers/runtime/launcher/own-program.ts, agent/containers/runtime/launcher/host-program.ts, ' +
+      'agent/containers/runtime/launcher/launch.ts, agent/containers/runtime/launcher/log-program.ts',
   },
   {
     name: 'a path below the root of a container',
     files: {
-      'agent/api/containers/x.ts': `// X.\nreadFileSync(\`/proc/\${pid}/root/etc/passwd\`)\n`,
+      'agent/api/embedded/x.ts': `// X.\nreadFileSync(\`/proc/\${pid}/root/etc/passwd\`)\n`,
     },
-    want: `agent/api/containers/x.ts:2: /proc/\${pid}/root: a container's root belongs to agent/containers/runtime/stopped-files.ts, agent/containers/runtime/launcher.ts`,
+    want: `agent/api/embedded/x.ts:2: /proc/\${pid}/root: a container's root belongs to agent/containers/runtime/stopped-files.ts, agent/containers/runtime/launcher/launcher.ts`,
   },
   {
     name: 'a promise in core',

@@ -2,10 +2,10 @@
 
 import type { Log } from '../../core/base/log-record.ts'
 import type { ControlApi } from './backend.ts'
-import type { EngineProxy } from './engine.ts'
 import type { EventLog } from './event-log.ts'
-import type { RemoteContainers } from './remote-containers.ts'
-import type { RequestContext } from './request-context.ts'
+import type { RequestContext } from './http/request-context.ts'
+import type { EngineProxy } from './proxy/engine.ts'
+import type { RemoteContainers } from './proxy/remote-containers.ts'
 
 export interface ApiContext {
   readonly backend: ControlApi

@@ -11,8 +11,8 @@ import { CodedError } from '../../core/base/error.ts'
 import { parseFilters, type QueryFilters } from '../../core/store/query.ts'
 import type { ClusterRequestContext } from './cluster-context.ts'
 import { type ClusterEvent, type EventKinds, formatEvent, isWanted } from './event-log.ts'
-import { readFlag } from './request-context.ts'
-import { pathForEngine } from './version.ts'
+import { readFlag } from './http/request-context.ts'
+import { pathForEngine } from './http/version.ts'
 
 /** Longest line of the engine; its events are some 500 bytes, labels and all. */
 const lineBytesMax = 1024 * 1024

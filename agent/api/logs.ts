@@ -18,8 +18,8 @@ import type { LogOptions } from '../containers/executor.ts'
 import type { MissedLog, TaskLogEntry } from './backend.ts'
 import type { ClusterRequestContext } from './cluster-context.ts'
 import { readTime } from './events.ts'
+import { isOn, param } from './http/request-context.ts'
 import { readView } from './read-view.ts'
-import { isOn, param } from './request-context.ts'
 
 /**
  * GET /services/{id}/logs: of all its tasks, those of the past too; with `follow` also of those to

@@ -16,11 +16,11 @@ import { record, text } from '../containers/engine-json.ts'
 import { swarmTexts } from '../node/swarm-texts.ts'
 import type { ClusterRequestContext } from './cluster-context.ts'
 import { type ClusterNetwork, clusterNetworks, fromView, noViewCodes } from './cluster-networks.ts'
-import { parseObject } from './engine.ts'
-import { type EngineNetwork, engineNetworks, pruneEngine } from './engine-networks.ts'
+import { param, readBodyJson, readFlag, sendJson, sendNothing } from './http/request-context.ts'
 import { checkNetworkFilters, matchesNetwork, matchesPrune } from './network-filters.ts'
-import { passThrough } from './pass-through.ts'
-import { param, readBodyJson, readFlag, sendJson, sendNothing } from './request-context.ts'
+import { parseObject } from './proxy/engine.ts'
+import { type EngineNetwork, engineNetworks, pruneEngine } from './proxy/engine-networks.ts'
+import { passThrough } from './proxy/pass-through.ts'
 
 /** GET /networks: ours first, as Docker lists those of a swarm. */
 export async function listNetworks(call: ClusterRequestContext): Promise<void> {

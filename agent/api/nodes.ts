@@ -7,7 +7,6 @@ import { formatNode, parseNodeSpec } from '../../core/spec/node-json.ts'
 import { findNode, nodesOf, parseFilters } from '../../core/store/query.ts'
 import type { View } from '../../core/store/view.ts'
 import type { ClusterRequestContext } from './cluster-context.ts'
-import { readView } from './read-view.ts'
 import {
   isOn,
   param,
@@ -16,7 +15,8 @@ import {
   sendJson,
   sendNothing,
   sendWarnings,
-} from './request-context.ts'
+} from './http/request-context.ts'
+import { readView } from './read-view.ts'
 import { nodeTls } from './tls.ts'
 
 /** So often it is looked whether a new manager has the log: for 15 s. */

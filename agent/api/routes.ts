@@ -2,18 +2,9 @@
 // the words that are the cluster's alone: the engine's own swarm must never answer for ours.
 
 import type { ApiContext } from './cluster-context.ts'
-import {
-  createClusterVolume,
-  inspectClusterVolume,
-  listClusterVolumes,
-  pruneClusterVolumes,
-  removeClusterVolume,
-} from './cluster-volumes.ts'
-import { createContainer, createExec, listContainers } from './containers.ts'
 import { streamEvents } from './events.ts'
-import { createLogin, listLogins, removeLogin } from './logins.ts'
+import { createRouter, type Route, type Router } from './http/router.ts'
 import { serviceLogs, taskLogs } from './logs.ts'
-import { showMetrics } from './metrics.ts'
 import {
   connectNetwork,
   createNetwork,
@@ -23,10 +14,9 @@ import {
   pruneNetworks,
   removeNetwork,
 } from './networks.ts'
-import { nodeLog } from './node-log.ts'
 import { inspectNode, listNodes, removeNode, updateNode } from './nodes.ts'
-import { profileAgent } from './profile.ts'
-import { createRouter, type Route, type Router } from './router.ts'
+import { createContainer, createExec, listContainers } from './proxy/containers.ts'
+import { pruneVolumes, removeVolume } from './proxy/volumes.ts'
 import { configs, secrets } from './secrets-configs.ts'
 import {
   createService,
@@ -36,6 +26,17 @@ import {
   removeService,
   updateService,
 } from './services.ts'
+import {
+  createClusterVolume,
+  inspectClusterVolume,
+  listClusterVolumes,
+  pruneClusterVolumes,
+  removeClusterVolume,
+} from './skep/cluster-volumes.ts'
+import { createLogin, listLogins, removeLogin } from './skep/logins.ts'
+import { showMetrics } from './skep/metrics.ts'
+import { nodeLog } from './skep/node-log.ts'
+import { profileAgent } from './skep/profile.ts'
 import {
   backupSwarm,
   initSwarm,
@@ -50,16 +51,15 @@ import {
 } from './swarm.ts'
 import { info, ping, version } from './system.ts'
 import { inspectTask, listTasks } from './tasks.ts'
-import { pruneVolumes, removeVolume } from './volumes.ts'
 
 type Shared = { readonly api: ApiContext }
 
 /** A cluster without host names never loads them. */
-const hosts = () => import('./hosts.ts')
-const acme = () => import('./acme.ts')
-const hostLabels = () => import('./host-labels.ts')
+const hosts = () => import('./skep/hosts.ts')
+const acme = () => import('./skep/acme.ts')
+const hostLabels = () => import('./skep/host-labels.ts')
 /** Nor does an agent whose figures nobody asks for. */
-const figures = () => import('./figures.ts')
+const figures = () => import('./skep/figures.ts')
 
 /** In the order in which they are tried. */
 export const routes: readonly Route<Shared>[] = [
@@ -91,7 +91,7 @@ export const routes: readonly Route<Shared>[] = [
   {
     method: 'GET',
     path: '/skep/overview',
-    handle: async (call) => (await import('./overview.ts')).showOverview(call),
+    handle: async (call) => (await import('./skep/overview.ts')).showOverview(call),
   },
   { method: 'GET', path: '/skep/profile', handle: profileAgent },
   { method: 'GET', path: '/skep/logins', handle: listLogins },
@@ -105,7 +105,7 @@ export const routes: readonly Route<Shared>[] = [
   {
     method: 'POST',
     path: '/skep/alerts/{secret}/tell',
-    handle: async (call) => (await import('./alerts.ts')).tellTarget(call),
+    handle: async (call) => (await import('./skep/alerts.ts')).tellTarget(call),
   },
   { method: 'GET', path: '/skep/hosts', handle: async (call) => (await hosts()).listHosts(call) },
   {

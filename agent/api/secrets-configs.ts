@@ -19,8 +19,14 @@ import {
 } from '../../core/store/query.ts'
 import type { View } from '../../core/store/view.ts'
 import type { ClusterRequestContext } from './cluster-context.ts'
+import {
+  param,
+  readJson,
+  readObjectVersion,
+  sendJson,
+  sendNothing,
+} from './http/request-context.ts'
 import { readView } from './read-view.ts'
-import { param, readJson, readObjectVersion, sendJson, sendNothing } from './request-context.ts'
 
 interface Kind<Found extends Secret | Config> {
   readonly name: Found['kind']

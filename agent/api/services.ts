@@ -4,10 +4,10 @@ import { CodedError, hasCode } from '../../core/base/error.ts'
 import { asId, type NetworkId } from '../../core/base/id.ts'
 import type { Command, CommandAnswer } from '../../core/command/command.ts'
 import { defaultRestart, defaultStopGraceNs, fullUpdate } from '../../core/object/defaults.ts'
-import { mayNameHosts } from '../../core/object/foreign/foreign-routes.ts'
 import { hasHostLabel } from '../../core/object/host-labels.ts'
 import { isNodeNetwork } from '../../core/object/network.ts'
 import type { Service, ServiceSpec } from '../../core/object/service.ts'
+import { mayNameHosts } from '../../core/proxy-labels/foreign-routes.ts'
 import { parseImage } from '../../core/spec/image.ts'
 import {
   formatService,
@@ -27,11 +27,6 @@ import type { View } from '../../core/store/view.ts'
 import { isOlder } from '../base/api-version.ts'
 import type { ClusterRequestContext } from './cluster-context.ts'
 import { ingressNetwork } from './cluster-networks.ts'
-import { findImageId, pinImage } from './digest.ts'
-import { engineNetworks } from './engine-networks.ts'
-import { authFor } from './logins.ts'
-import { portFigures } from './port-figures.ts'
-import { readView } from './read-view.ts'
 import {
   param,
   readFlag,
@@ -40,7 +35,12 @@ import {
   sendJson,
   sendJsonText,
   sendNothing,
-} from './request-context.ts'
+} from './http/request-context.ts'
+import { findImageId, pinImage } from './proxy/digest.ts'
+import { engineNetworks } from './proxy/engine-networks.ts'
+import { readView } from './read-view.ts'
+import { authFor } from './skep/logins.ts'
+import { portFigures } from './skep/port-figures.ts'
 
 /** GET /services, with counts of tasks if `status=true` (API 1.41). */
 export async function listServices(call: ClusterRequestContext): Promise<void> {
@@ -172,7 +172,7 @@ async function submitSpec(
   const isAnyRead = backend.stale().view.cluster()?.hostLabels !== undefined
   if (!(isAnyRead ? mayNameHosts : hasHostLabel)(command.spec.labels))
     return backend.submit(command)
-  return (await import('./acme.ts')).submitWithTerms(backend, command)
+  return (await import('./skep/acme.ts')).submitWithTerms(backend, command)
 }
 
 /** POST /skep/services/{id}/rebalance: evens its tasks out over the nodes, one after the other. */

@@ -16,7 +16,6 @@ import type { View } from '../../core/store/view.ts'
 import { record } from '../containers/engine-json.ts'
 import { swarmTexts } from '../node/swarm-texts.ts'
 import type { ClusterRequestContext } from './cluster-context.ts'
-import { readView } from './read-view.ts'
 import {
   isOn,
   readBody,
@@ -26,7 +25,8 @@ import {
   sendJson,
   sendNothing,
   sendWarnings,
-} from './request-context.ts'
+} from './http/request-context.ts'
+import { readView } from './read-view.ts'
 import { engineInfo } from './system.ts'
 import { clusterTls, isRotating } from './tls.ts'
 

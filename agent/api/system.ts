@@ -12,10 +12,10 @@ import { apiVersionMin } from '../base/api-version.ts'
 import { commit, libraryVersions } from '../base/version.ts'
 import type { ControlApi, LocalState } from './backend.ts'
 import type { ClusterRequestContext } from './cluster-context.ts'
-import { engineTimeoutMs, parseObject } from './engine.ts'
-import { sendJson } from './request-context.ts'
+import { sendJson } from './http/request-context.ts'
+import { offeredVersion, pathForEngine } from './http/version.ts'
+import { engineTimeoutMs, parseObject } from './proxy/engine.ts'
 import { clusterTls, isRotating } from './tls.ts'
-import { offeredVersion, pathForEngine } from './version.ts'
 
 type Document = Readonly<Record<string, unknown>>
 

@@ -7,8 +7,8 @@ import { shownError } from '../../core/status/task-words.ts'
 import { findTask, parseFilters, tasksOf } from '../../core/store/query.ts'
 import type { View } from '../../core/store/view.ts'
 import type { ClusterRequestContext } from './cluster-context.ts'
+import { param, sendJson } from './http/request-context.ts'
 import { readView } from './read-view.ts'
-import { param, sendJson } from './request-context.ts'
 
 /** GET /tasks. */
 export async function listTasks(call: ClusterRequestContext): Promise<void> {

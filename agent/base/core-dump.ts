@@ -7,7 +7,7 @@
 // Containers leave core dumps as the host's core_pattern has it.
 
 import { PR_SET_DUMPABLE } from '../../net/linux/constants.ts'
-import { checked, libc } from '../../net/linux/ffi.ts'
+import { checked, libc } from '../../net/native/ffi.ts'
 
 const RLIMIT_CORE = 4
 const unlimited = 2n ** 64n - 1n

@@ -5,7 +5,7 @@
 //   skep_ingress_connections_total{service="web",port="8080"} 12
 //
 // A metric is plain data. Whoever has figures makes a list of them; agent/daemon/metrics.ts has those of a node,
-// agent/api/cluster-metrics.ts those of the cluster.
+// agent/api/skep/cluster-metrics.ts those of the cluster.
 
 export interface Metric {
   /** `skep_...`; a counter ends in `_total`, and units are whole: seconds, bytes. */

@@ -1,7 +1,7 @@
 // Sockets: streams of the agent to daemons and pipes of this machine, as net opens them.
 
 import type { NetConnectOpts, Socket } from 'node:net'
-import { openSocket } from '../../net/linux/tcp-socket.ts'
+import { openSocket } from '../../net/linux/sockets/tcp-socket.ts'
 
 /** Begins to connect. `allowHalfOpen`: it goes on when the other side has ended. */
 export function dial(options: NetConnectOpts): Socket {

@@ -7,8 +7,8 @@
 
 import { CodedError, type ErrorCode, hasCode } from '../../core/base/error.ts'
 import { apiVersionMin, commandVersionMax, compareVersions } from '../base/api-version.ts'
-import type { Conversation } from '../base/http-upgrade.ts'
-import { HttpClient, type HttpResponse, type HttpTarget, readText } from '../base/unix-http.ts'
+import type { Conversation } from './client/http-upgrade.ts'
+import { HttpClient, type HttpResponse, type HttpTarget, readText } from './client/unix-http.ts'
 import { connectFailure, parseHost } from './daemon-host.ts'
 
 /** Names and values behind a `?`; a value left out is not sent. */
@@ -88,7 +88,7 @@ export class ApiClient {
   async upgrade(path: string, body?: unknown): Promise<Conversation> {
     const target = parseHost(this.host)
     const request = { path: `/v${await this.version()}${path}`, body }
-    const { openConversation } = await import('../base/http-upgrade.ts')
+    const { openConversation } = await import('./client/http-upgrade.ts')
     const answer = await openConversation(target, request)
     if ('socket' in answer) return answer
     throw await refusal(answer.status, answer.text.trim())

@@ -4,7 +4,7 @@
 //                                                    exit 1: anything else went wrong
 //
 // The API's commands stand in commands.ts; the program adds those that act on this machine (init, daemon,
-// service-unit...) by the same kind of row: see agent/local-commands.ts.
+// service-unit...) by the same kind of row: see agent/local/local-commands.ts.
 
 import { CodedError } from '../../core/base/error.ts'
 import { similarNames } from '../../core/base/similar.ts'

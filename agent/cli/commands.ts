@@ -1,5 +1,5 @@
 // Every command that is a client of the API. Each group has its table beside its code: the table is loaded when
-// the group is named, the code when a row runs. Commands that act on this machine stand in agent/local-commands.ts.
+// the group is named, the code when a row runs. Commands that act on this machine stand in agent/local/local-commands.ts.
 
 import type { AnyCommand, CommandGroup } from './command.ts'
 

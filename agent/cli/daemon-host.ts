@@ -2,7 +2,7 @@
 
 import { CodedError } from '../../core/base/error.ts'
 import { defaultSocket } from '../base/daemon-flags.ts'
-import type { HttpTarget } from '../base/unix-http.ts'
+import type { HttpTarget } from './client/unix-http.ts'
 import { invalid } from './flags/invalid.ts'
 import { parseUint } from './flags/number.ts'
 

@@ -230,7 +230,7 @@ function processInput(): CliInput {
       }
     },
     setRaw: async () => {
-      const { passOutput } = await import('../base/raw-terminal.ts')
+      const { passOutput } = await import('./client/raw-terminal.ts')
       process.stdin.setRawMode(true)
       passOutput(process.stdin.fd)
       return () => process.stdin.setRawMode(false)

@@ -1,5 +1,5 @@
 // Container config -> the JSON of POST /containers/create in Docker's API: what its engine is asked for, and
-// what `docker inspect` shows of a task where there is none. agent/api/containers/container-create.ts reads it.
+// what `docker inspect` shows of a task where there is none. agent/api/embedded/container-create.ts reads it.
 //
 // One table of fields would hide what belongs together, so there is a function for each part of the request.
 

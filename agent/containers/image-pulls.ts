@@ -12,11 +12,11 @@ import type { Task } from '../../core/object/task.ts'
 import { type ImageReference, parseImage } from '../../core/spec/image.ts'
 import { explainPull } from '../../core/spec/pull-faults.ts'
 import { parseRegistryAuth, type RegistryLogin } from '../../core/spec/registry-login.ts'
+import { untilAborted } from '../../net/base/semaphore.ts'
 import type { Clock } from '../base/clock.ts'
 import type { Neighbors } from './neighbor-images.ts'
 import type { FoundImage, PullResult, PullSource } from './pull-source.ts'
 import { RegistryPulls } from './registry-pulls.ts'
-import { untilAborted } from './semaphore.ts'
 import { imageOf } from './task-container.ts'
 
 export interface ImagePulls {

@@ -4,9 +4,9 @@
 
 import { CodedError } from '../../core/base/error.ts'
 import type { Log } from '../../core/base/log-record.ts'
+import { createSemaphore, untilAborted } from '../../net/base/semaphore.ts'
 import type { Clock } from '../base/clock.ts'
 import type { PullResult, PullSource, WantedImage } from './pull-source.ts'
-import { createSemaphore, untilAborted } from './semaphore.ts'
 
 /** How long an unreachable registry is not asked for an image that is here. */
 const unreachableMs = 60_000

@@ -24,11 +24,11 @@ import type { Mount } from '../../core/object/service.ts'
 import type { Task } from '../../core/object/task.ts'
 import type { TaskVolume } from '../../core/object/volume.ts'
 import { createAsyncQueue } from '../../net/base/async-queue.ts'
+import { createSemaphore } from '../../net/base/semaphore.ts'
 import type { Clock } from '../base/clock.ts'
 import type { DurableFiles } from '../storage/durable-files.ts'
 import { list, number, record, text } from './engine-json.ts'
 import type { ListedVolumes, NamedVolumes } from './executor.ts'
-import { createSemaphore } from './semaphore.ts'
 import { birthOf, isRemoved, isThere, type KnownVolume, lookAt, recall } from './volume-folder.ts'
 
 /** Volumes as one runtime has them. */

@@ -4,19 +4,18 @@ import { mkdirSync } from 'node:fs'
 import { dirname, join } from 'node:path'
 import { CodedError } from '../../core/base/error.ts'
 import type { Log } from '../../core/base/log-record.ts'
-import { watchKernelChanges } from '../../net/linux/kernel-changes.ts'
-import { scrapeCluster } from '../api/metrics.ts'
-import type { MetricsServer } from '../api/metrics-server.ts'
+import { watchKernelChanges } from '../../net/linux/netlink/kernel-changes.ts'
 import { createApiServer } from '../api/server.ts'
+import { scrapeCluster } from '../api/skep/metrics.ts'
+import type { MetricsServer } from '../api/skep/metrics-server.ts'
 import type { Clock } from '../base/clock.ts'
 import type { DaemonConfig } from '../base/config.ts'
-import { Forwarding, forwardingFile } from '../base/forwarding.ts'
-import { ownCpuMs, startTrimming } from '../base/memory.ts'
 import type { RecentLog } from '../base/recent-log.ts'
 import { version } from '../base/version.ts'
 import { createDockerExecutor } from '../containers/docker/docker-executor.ts'
 import { dockerImageExchange } from '../containers/docker/lazy-image-exchange.ts'
 import { createMachineWatch } from '../doctor/machine-watch.ts'
+import { Forwarding, forwardingFile } from '../firewall/forwarding.ts'
 import { eraseUnfinished, loadIdentity } from '../keys/identity.ts'
 import type { NodeOptions } from '../node/node-options.ts'
 import { type Damages, isUnreadable } from '../storage/damage.ts'
@@ -28,6 +27,7 @@ import { LocalControlApi } from './control-api.ts'
 import type { Embedded } from './embedded.ts'
 import { loadKernelModules } from './kernel-modules.ts'
 import { LocalNode } from './local-node.ts'
+import { ownCpuMs, startTrimming } from './memory.ts'
 import { chooseRuntime } from './runtime-choice.ts'
 import { startUpkeep } from './upkeep.ts'
 
@@ -60,7 +60,7 @@ export async function startDaemon(options: DaemonOptions): Promise<Daemon> {
   const metrics =
     config.metricsAddress === undefined
       ? undefined
-      : await (await import('../api/metrics-server.ts')).openMetricsServer(
+      : await (await import('../api/skep/metrics-server.ts')).openMetricsServer(
           config.metricsAddress,
           log,
         )

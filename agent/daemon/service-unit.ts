@@ -18,7 +18,7 @@ import { makeFolder } from '../base/folders.ts'
 export const unitName = 'skep.service'
 const unitPath = `/etc/systemd/system/${unitName}`
 const newPath = `${unitPath}.new`
-/** The Debian package's (scripts/deb.ts), for a daemon without flags; one in /etc goes before it. */
+/** The Debian package's (scripts/build/deb.ts), for a daemon without flags; one in /etc goes before it. */
 const packagedPath = `/usr/lib/systemd/system/${unitName}`
 /** A slow machine that ends all its services at once needs over 5 s to say so; the watchdog gives us 30. */
 const stateMsMax = 15_000

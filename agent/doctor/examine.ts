@@ -31,7 +31,7 @@ export interface MachineFacts {
   }
   /** Who listens on the port between nodes, if it is no agent. */
   readonly portHolder?: { readonly port: number; readonly name: string; readonly pid: number }
-  /** Sentences about other firewalls (agent/base/other-firewalls.ts). */
+  /** Sentences about other firewalls (agent/firewall/other-firewalls.ts). */
   readonly closedPorts: readonly string[]
   readonly docker: 'absent' | 'answers' | 'silent'
   readonly agent: 'absent' | 'answers' | 'silent'

@@ -8,8 +8,8 @@ import { CodedError } from '../../core/base/error.ts'
 import { isClockSynchronized } from '../../net/linux/clock-sync.ts'
 import { findPortHolder } from '../../net/linux/port-holder.ts'
 import { readTextIfAny } from '../../net/linux/text-file.ts'
-import { closedPorts } from '../base/other-firewalls.ts'
 import { isListening } from '../base/sockets.ts'
+import { closedPorts } from '../firewall/other-firewalls.ts'
 import type { MachineFacts } from './examine.ts'
 
 const modules = ['overlay', 'bridge', 'veth', 'tun', 'nf_tables'] as const

@@ -8,7 +8,7 @@
 import { matchesNode, parseConstraints } from '../../core/spec/constraint.ts'
 import { hostsOf } from '../../core/store/hosts.ts'
 import type { View } from '../../core/store/view.ts'
-import { dialTcp } from '../../net/linux/tcp-socket.ts'
+import { dialTcp } from '../../net/linux/sockets/tcp-socket.ts'
 import type { Clock } from '../base/clock.ts'
 
 export interface ChallengeCheck {

@@ -16,10 +16,6 @@ import type { NetworkId } from '../../core/base/id.ts'
 import type { Log } from '../../core/base/log-record.ts'
 import { memoized } from '../../core/base/maps.ts'
 import type { NetworkState, OverlayNetwork, OverlayState } from '../../core/dispatch/overlay.ts'
-import { joinPlans, type VipPlan } from '../../net/balance/vip.ts'
-import { strayFlows } from '../../net/balance/vip-flows.ts'
-import { removeVips, vipBatch } from '../../net/balance/vip-rules.ts'
-import { vipStep } from '../../net/balance/vip-step.ts'
 import {
   dnsHost,
   dnsPort,
@@ -31,18 +27,22 @@ import {
 import type { DnsResponder } from '../../net/dns/responder.ts'
 import { type DnsServer, serveDns } from '../../net/dns/server.ts'
 import type { ZoneView } from '../../net/dns/zone.ts'
+import { closeNamespace, inNamespace, openNamespace } from '../../net/linux/namespace.ts'
 import {
   deleteFlows,
   deleteFlowsBy,
   type FlowFilter,
   listFlows,
-} from '../../net/linux/conntrack.ts'
-import { closeFd, hasErrno } from '../../net/linux/ffi.ts'
-import { closeNamespace, inNamespace, openNamespace } from '../../net/linux/namespace.ts'
-import { NETLINK_NETFILTER, NetlinkSocket } from '../../net/linux/netlink-socket.ts'
-import { Nftables, type NftOperation } from '../../net/linux/nftables.ts'
-import { localAddress, openTcpListener, openUdpSocket } from '../../net/linux/socket.ts'
-import type { SocketAddress } from '../../net/linux/socket-address.ts'
+} from '../../net/linux/netlink/conntrack.ts'
+import { NETLINK_NETFILTER, NetlinkSocket } from '../../net/linux/netlink/netlink-socket.ts'
+import { Nftables, type NftOperation } from '../../net/linux/netlink/nftables.ts'
+import { localAddress, openTcpListener, openUdpSocket } from '../../net/linux/sockets/socket.ts'
+import type { SocketAddress } from '../../net/linux/sockets/socket-address.ts'
+import { closeFd, hasErrno } from '../../net/native/ffi.ts'
+import { joinPlans, type VipPlan } from '../../net/vip/vip.ts'
+import { strayFlows } from '../../net/vip/vip-flows.ts'
+import { removeVips, vipBatch } from '../../net/vip/vip-rules.ts'
+import { vipStep } from '../../net/vip/vip-step.ts'
 
 /** Where a container is, and what it is on. */
 export interface ServicePlace {

@@ -4,8 +4,8 @@
 // node is on; what the agent has made itself is none of them.
 
 import type { NetworkDescription, NodeRoute } from '../../core/object/node.ts'
-import { Netlink } from '../../net/linux/netlink.ts'
-import { type Route, RT_TABLE_MAIN } from '../../net/linux/route.ts'
+import { Netlink } from '../../net/linux/netlink/netlink.ts'
+import { type Route, RT_TABLE_MAIN } from '../../net/linux/netlink/route.ts'
 import { isOverlayLink } from './overlay-links.ts'
 
 /** More would not make a node easier to find. */

@@ -23,8 +23,8 @@ import {
   type OverlayState,
 } from '../../core/dispatch/overlay.ts'
 import type { Task } from '../../core/object/task.ts'
-import { hasErrno } from '../../net/linux/ffi.ts'
-import { takeDescriptor } from '../../net/linux/socket.ts'
+import { takeDescriptor } from '../../net/linux/sockets/socket.ts'
+import { hasErrno } from '../../net/native/ffi.ts'
 import type { DataPlane } from '../../net/overlay/plane.ts'
 import type { Clock } from '../base/clock.ts'
 import type { Executor } from '../containers/executor.ts'

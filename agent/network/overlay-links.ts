@@ -12,13 +12,13 @@
 import type { NetworkId } from '../../core/base/id.ts'
 import type { OverlayEndpoint } from '../../core/dispatch/overlay.ts'
 import { linuxFeatures } from '../../net/linux/features.ts'
-import { closeFd } from '../../net/linux/ffi.ts'
-import type { Link } from '../../net/linux/link.ts'
-import { Netlink } from '../../net/linux/netlink.ts'
-import { notOutputInterface, sourceIp } from '../../net/linux/nft-match.ts'
-import { countRules, runNft } from '../../net/linux/nftables.ts'
+import type { Link } from '../../net/linux/netlink/link.ts'
+import { Netlink } from '../../net/linux/netlink/netlink.ts'
+import { notOutputInterface, sourceIp } from '../../net/linux/netlink/nft-match.ts'
+import { countRules, runNft } from '../../net/linux/netlink/nftables.ts'
 import { setSysctl } from '../../net/linux/sysctl.ts'
 import { openTap, type Tap } from '../../net/linux/tap.ts'
+import { closeFd } from '../../net/native/ffi.ts'
 
 export interface OverlayLinks {
   /**

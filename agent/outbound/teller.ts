@@ -8,9 +8,9 @@ import { shownText } from '../../core/base/text.ts'
 import { type AlertMessage, alertLabel, type TargetFault } from '../../core/object/alert.ts'
 import type { SecretSpec } from '../../core/object/secret.ts'
 import { urlOfTarget } from '../../core/spec/alert-target.ts'
-import { registryOptions } from '../containers/images/docker-settings.ts'
-import { placeOf } from '../containers/images/proxy-rules.ts'
+import { registryOptions } from './docker-settings.ts'
 import { OutboundHttp, type OutboundHttpOptions } from './outbound-http.ts'
+import { placeOf } from './proxy-rules.ts'
 
 export interface TellerOptions extends Omit<OutboundHttpOptions, 'proxies'> {
   readonly log: Log

@@ -1,5 +1,5 @@
 // Ingress connections: for each node whose tasks our published ports lead to, one connection that carries
-// their clients by system calls alone (net/balance/tunnel.ts). Nobody waits for one: until it stands, and
+// their clients by system calls alone (net/balance/mesh/tunnel.ts). Nobody waits for one: until it stands, and
 // where there can be none, clients go by the multiplexer's streams (ingress-mesh.ts).
 //
 //   none --a client comes--> dialing --> stands --no client for a minute, silence--> none
@@ -16,11 +16,11 @@ import type { Log } from '../../core/base/log-record.ts'
 import { relayTools } from '../../net/balance/fast-path.ts'
 import type { RelayTools } from '../../net/balance/fast-relay.ts'
 import type { Ingress } from '../../net/balance/ingress.ts'
-import { IngressTunnel } from '../../net/balance/tunnel.ts'
+import { IngressTunnel } from '../../net/balance/mesh/tunnel.ts'
 import type { RequestHandler } from '../../net/cluster/connection.ts'
 import type { Peers, PortsConnection } from '../../net/cluster/peers.ts'
 import { hasAes } from '../../net/linux/features.ts'
-import { takeDescriptor } from '../../net/linux/socket.ts'
+import { takeDescriptor } from '../../net/linux/sockets/socket.ts'
 import type { TrustPolicy } from '../../net/secure/handshake.ts'
 import type { Clock } from '../base/clock.ts'
 

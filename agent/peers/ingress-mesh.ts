@@ -13,8 +13,12 @@ import { asId, type TaskId } from '../../core/base/id.ts'
 import type { Log } from '../../core/base/log-record.ts'
 import type { RemoteBackend } from '../../net/balance/backend.ts'
 import type { Ingress } from '../../net/balance/ingress.ts'
-import type { DatagramPipe, MeshDialer } from '../../net/balance/mesh.ts'
-import { type ClientAddress, type MeshTarget, readClient } from '../../net/balance/mesh-target.ts'
+import type { DatagramPipe, MeshDialer } from '../../net/balance/mesh/mesh.ts'
+import {
+  type ClientAddress,
+  type MeshTarget,
+  readClient,
+} from '../../net/balance/mesh/mesh-target.ts'
 import type { StreamHandler } from '../../net/cluster/connection.ts'
 import { type Fields, readCount, readFields, readText } from '../../net/wire/check.ts'
 import type { MuxStream } from '../../net/wire/mux-stream.ts'

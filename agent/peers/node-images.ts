@@ -18,12 +18,12 @@ import { CodedError, reasonOf } from '../../core/base/error.ts'
 import type { NodeId } from '../../core/base/id.ts'
 import type { Log } from '../../core/base/log-record.ts'
 import { formatImage, type ImageReference, parseImage } from '../../core/spec/image.ts'
+import { createSemaphore, type Semaphore } from '../../net/base/semaphore.ts'
 import type { MemberPeer, PeerHandlers, StreamHandler } from '../../net/cluster/connection.ts'
 import { readFields, readText } from '../../net/wire/check.ts'
 import type { MuxStream } from '../../net/wire/mux-stream.ts'
 import type { Clock } from '../base/clock.ts'
 import type { LocalImages, Neighbors } from '../containers/neighbor-images.ts'
-import { createSemaphore, type Semaphore } from '../containers/semaphore.ts'
 import type { NodeStreams, RelayRow } from './node-streams.ts'
 
 export interface ImagePermits {

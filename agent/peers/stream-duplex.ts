@@ -4,7 +4,7 @@ import { Duplex } from 'node:stream'
 import type { MuxStream } from '../../net/wire/mux-stream.ts'
 
 /**
- * `head` is what was read of the stream already. As with sockets (net/linux/tcp-socket.ts), an error is its
+ * `head` is what was read of the stream already. As with sockets (net/linux/sockets/tcp-socket.ts), an error is its
  * end and no more, also where nobody listens for it.
  */
 export function asDuplex(stream: MuxStream, head: Uint8Array): Duplex {

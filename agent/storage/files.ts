@@ -8,7 +8,7 @@
 //           +----------+------------+-----------+------------------------------------+
 //           the CRC covers all behind it; kind 0: plain, 1: sealed (nacl.secretbox)
 //
-// Nobody else writes files that must outlive the power (scripts/tidy.ts). What another program or the
+// Nobody else writes files that must outlive the power (scripts/test/tidy.ts). What another program or the
 // next start makes anew may be written by `writeVolatile` of agent/base.
 
 import { CodedError, reasonOf } from '../../core/base/error.ts'

@@ -9,7 +9,7 @@ import { limits } from '../../core/base/limits.ts'
 import type { WatchedContainer } from '../../core/machine/worker-events.ts'
 import { type Listening, listeningSettleMs } from '../../core/object/task.ts'
 import { usualResolvers } from '../../net/dns/redirect.ts'
-import { listeningSockets } from '../../net/linux/listening-sockets.ts'
+import { listeningSockets } from '../../net/linux/netlink/listening-sockets.ts'
 import type { Clock } from '../base/clock.ts'
 
 export interface ListenerWatchOptions {

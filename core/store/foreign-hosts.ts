@@ -1,10 +1,10 @@
-// Foreign hosts: what the labels of Traefik or Caddy come to in this cluster (core/object/foreign reads them).
+// Foreign hosts: what the labels of Traefik or Caddy come to in this cluster (core/proxy-labels reads them).
 
 import type { ServiceId } from '../base/id.ts'
 import type { HostLabels } from '../object/cluster.ts'
-import { type ForeignReading, readForeignRoutes } from '../object/foreign/foreign-routes.ts'
 import { isHostPort } from '../object/host-route.ts'
 import type { PortConfig, Service } from '../object/service.ts'
+import { type ForeignReading, readForeignRoutes } from '../proxy-labels/foreign-routes.ts'
 import type { View } from './view.ts'
 
 export type ForeignReadings = ReadonlyMap<ServiceId, ForeignReading>

@@ -3,10 +3,10 @@
 // in a higher layer hides the one under it (copy on write).
 
 import type { ServiceId } from '../base/id.ts'
-import { mayNameHosts } from '../object/foreign/foreign-routes.ts'
 import type { ClusterObject, ObjectKind, ObjectOf } from '../object/object.ts'
 import type { Service } from '../object/service.ts'
 import type { Task } from '../object/task.ts'
+import { mayNameHosts } from '../proxy-labels/foreign-routes.ts'
 import type { NamedKind, View } from './view.ts'
 
 /** What a layer says of one id: an object, or that it is gone; `index` is the log entry. */

@@ -4,16 +4,16 @@
 import type { Duplex } from 'node:stream'
 import { assert } from '../../core/base/assert.ts'
 import { CodedError } from '../../core/base/error.ts'
-import { takeDescriptor } from '../linux/socket.ts'
-import { isTcp } from '../linux/tcp-socket.ts'
+import { takeDescriptor } from '../linux/sockets/socket.ts'
+import { isTcp } from '../linux/sockets/tcp-socket.ts'
 import { type BackendPool, noteFailure, noteSuccess, type TaskBackend } from './backend.ts'
 import type { RelayTools } from './fast-relay.ts'
 import { type LocalDelivery, noteHidden } from './local-delivery.ts'
-import type { ClientAddress } from './mesh-target.ts'
+import type { ClientAddress } from './mesh/mesh-target.ts'
+import type { IngressTunnel } from './mesh/tunnel.ts'
+import { frame } from './mesh/tunnel-frame.ts'
+import { TunnelRelay } from './mesh/tunnel-relay.ts'
 import { dialTask } from './task-dial.ts'
-import type { IngressTunnel } from './tunnel.ts'
-import { frame } from './tunnel-frame.ts'
-import { TunnelRelay } from './tunnel-relay.ts'
 
 /** The stream, and whose client it carries. */
 export interface CarriedStream {

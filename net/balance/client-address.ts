@@ -25,10 +25,10 @@ import {
 } from '../../core/base/address.ts'
 import { reasonOf } from '../../core/base/error.ts'
 import type { Log } from '../../core/base/log-record.ts'
-import { hasErrno } from '../linux/ffi.ts'
-import { Netlink } from '../linux/netlink.ts'
-import { inputInterface, setPacketMark, transparentSocket } from '../linux/nft-match.ts'
-import { countRules, type NftOperation, runNft } from '../linux/nftables.ts'
+import { Netlink } from '../linux/netlink/netlink.ts'
+import { inputInterface, setPacketMark, transparentSocket } from '../linux/netlink/nft-match.ts'
+import { countRules, type NftOperation, runNft } from '../linux/netlink/nftables.ts'
+import { hasErrno } from '../native/ffi.ts'
 
 /** Why a task sees the node's address instead of its client's. */
 export const hiddenReasons = {

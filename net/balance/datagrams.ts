@@ -10,10 +10,10 @@
 
 import { assert } from '../../core/base/assert.ts'
 import { CodedError, hasCode } from '../../core/base/error.ts'
-import { DatagramSocket } from '../linux/datagram-socket.ts'
-import { systemError } from '../linux/ffi.ts'
-import { openUdpSocket } from '../linux/socket.ts'
-import { decodeDualStackAddress, socketAddressKey } from '../linux/socket-address.ts'
+import { DatagramSocket } from '../linux/sockets/datagram-socket.ts'
+import { openUdpSocket } from '../linux/sockets/socket.ts'
+import { decodeDualStackAddress, socketAddressKey } from '../linux/sockets/socket-address.ts'
+import { systemError } from '../native/ffi.ts'
 import {
   BackendPool,
   type ClientFlow,
@@ -28,10 +28,10 @@ import { relayTools } from './fast-path.ts'
 import type { RelayTools } from './fast-relay.ts'
 import { explainListen, openForBoth } from './listen.ts'
 import { noteHidden, openTaskDescriptor } from './local-delivery.ts'
-import type { DatagramEvents, DatagramPipe } from './mesh.ts'
-import type { ClientAddress } from './mesh-target.ts'
+import type { DatagramEvents, DatagramPipe } from './mesh/mesh.ts'
+import type { ClientAddress } from './mesh/mesh-target.ts'
+import { TunnelDatagrams } from './mesh/tunnel-datagrams.ts'
 import type { PortOptions, PortState, ProtocolPort } from './published-port.ts'
-import { TunnelDatagrams } from './tunnel-datagrams.ts'
 
 const listenRetryMs = 1_000
 

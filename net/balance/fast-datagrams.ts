@@ -5,8 +5,8 @@
 
 import { CodedError } from '../../core/base/error.ts'
 import { EAGAIN } from '../linux/constants.ts'
-import { EPOLLIN } from '../linux/epoll.ts'
-import type { PolledDescriptor } from '../linux/poller.ts'
+import { EPOLLIN } from '../linux/sockets/epoll.ts'
+import type { PolledDescriptor } from '../linux/sockets/poller.ts'
 import type { RelayTools } from './fast-relay.ts'
 
 /** Receive batches taken from one socket before the others have their turn. */

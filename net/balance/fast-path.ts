@@ -11,12 +11,12 @@
 
 import { CodedError, hasCode } from '../../core/base/error.ts'
 import { EAGAIN } from '../linux/constants.ts'
-import { EPOLLIN } from '../linux/epoll.ts'
-import { closeFd } from '../linux/ffi.ts'
-import { Poller } from '../linux/poller.ts'
-import { copyDescriptor, listen, openTcpListener } from '../linux/socket.ts'
-import type { SocketAddress } from '../linux/socket-address.ts'
-import { exhaustedResults, SocketCalls } from '../linux/socket-calls.ts'
+import { EPOLLIN } from '../linux/sockets/epoll.ts'
+import { Poller } from '../linux/sockets/poller.ts'
+import { copyDescriptor, listen, openTcpListener } from '../linux/sockets/socket.ts'
+import type { SocketAddress } from '../linux/sockets/socket-address.ts'
+import { exhaustedResults, SocketCalls } from '../linux/sockets/socket-calls.ts'
+import { closeFd } from '../native/ffi.ts'
 import {
   type LocalBackend,
   noteFailure,
@@ -27,10 +27,10 @@ import {
 import { FastRelay, RelayTools } from './fast-relay.ts'
 import { openForBoth } from './listen.ts'
 import { type LocalDelivery, noteHidden } from './local-delivery.ts'
-import type { MeshDialer } from './mesh.ts'
+import type { MeshDialer } from './mesh/mesh.ts'
+import type { IngressTunnel } from './mesh/tunnel.ts'
+import { TunnelRelay } from './mesh/tunnel-relay.ts'
 import { dialRemoteTask, dialTask } from './task-dial.ts'
-import type { IngressTunnel } from './tunnel.ts'
-import { TunnelRelay } from './tunnel-relay.ts'
 
 /** Clients taken from one port before the others have their turn. */
 const acceptsPerTurn = 64

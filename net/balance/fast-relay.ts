@@ -11,11 +11,18 @@
 //   written     --the other has ended--> all is written, then the end is passed on
 
 import { EAGAIN } from '../linux/constants.ts'
-import { EPOLLERR, EPOLLET, EPOLLHUP, EPOLLIN, EPOLLOUT, EPOLLRDHUP } from '../linux/epoll.ts'
-import { Memory } from '../linux/memory.ts'
-import type { PolledDescriptor, Poller } from '../linux/poller.ts'
-import { ReceiveBatch, receiveBatchBytes } from '../linux/receive-batch.ts'
-import { bufferBytes, pipeBytes, type SocketCalls } from '../linux/socket-calls.ts'
+import {
+  EPOLLERR,
+  EPOLLET,
+  EPOLLHUP,
+  EPOLLIN,
+  EPOLLOUT,
+  EPOLLRDHUP,
+} from '../linux/sockets/epoll.ts'
+import type { PolledDescriptor, Poller } from '../linux/sockets/poller.ts'
+import { ReceiveBatch, receiveBatchBytes } from '../linux/sockets/receive-batch.ts'
+import { bufferBytes, pipeBytes, type SocketCalls } from '../linux/sockets/socket-calls.ts'
+import { Memory } from '../native/memory.ts'
 import { type ClientFlow, noteAnswer, noteBreak, type TaskBackend } from './backend.ts'
 
 const allEvents = EPOLLIN | EPOLLOUT | EPOLLRDHUP | EPOLLET

@@ -29,10 +29,12 @@ import { UdpPort } from './datagrams.ts'
 import { Descriptors } from './descriptors.ts'
 import { relayTools } from './fast-path.ts'
 import type { RelayTools } from './fast-relay.ts'
-import { type HostPort, Hosts, type HostsOptions } from './hosts.ts'
 import { orAnotherPort } from './listen.ts'
-import type { DatagramEvents, DatagramPipe, MeshDialer } from './mesh.ts'
-import type { MeshTarget } from './mesh-target.ts'
+import type { DatagramEvents, DatagramPipe, MeshDialer } from './mesh/mesh.ts'
+import type { MeshTarget } from './mesh/mesh-target.ts'
+import type { IngressTunnel } from './mesh/tunnel.ts'
+import { acceptFlow } from './mesh/tunnel-datagrams.ts'
+import { frame } from './mesh/tunnel-frame.ts'
 import { TcpPort } from './proxy.ts'
 import {
   type BalanceClock,
@@ -42,10 +44,8 @@ import {
   type ProtocolPort,
 } from './published-port.ts'
 import type { TaskConnector } from './task-connector.ts'
-import type { IngressTunnel } from './tunnel.ts'
-import { acceptFlow } from './tunnel-datagrams.ts'
-import { frame } from './tunnel-frame.ts'
-import type { Scheme } from './web-messages.ts'
+import { type HostPort, Hosts, type HostsOptions } from './web/hosts.ts'
+import type { Scheme } from './web/web-messages.ts'
 
 export interface IngressRow {
   readonly port: number

@@ -4,8 +4,8 @@ import type { Server } from 'node:net'
 import { formatIp, parseIp } from '../../core/base/address.ts'
 import { CodedError, reasonOf } from '../../core/base/error.ts'
 import { codeOf } from '../../core/base/system-faults.ts'
-import { localAddress, type openTcpListener } from '../linux/socket.ts'
-import type { ClientAddress } from './mesh-target.ts'
+import { localAddress, type openTcpListener } from '../linux/sockets/socket.ts'
+import type { ClientAddress } from './mesh/mesh-target.ts'
 
 /** Opens a socket for IPv6 and IPv4, or for IPv4 where there is no IPv6. Throws with the errno. */
 export function openForBoth(port: number, open: typeof openTcpListener): number {

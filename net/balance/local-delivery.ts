@@ -7,9 +7,9 @@
 
 import type { Socket, SocketConstructorOpts } from 'node:net'
 import { hasCode } from '../../core/base/error.ts'
-import { closeFd } from '../linux/ffi.ts'
-import { openTcpSocket, openUdpSocket } from '../linux/socket.ts'
-import { openSocket } from '../linux/tcp-socket.ts'
+import { openTcpSocket, openUdpSocket } from '../linux/sockets/socket.ts'
+import { openSocket } from '../linux/sockets/tcp-socket.ts'
+import { closeFd } from '../native/ffi.ts'
 import type { LocalBackend, TaskBackend } from './backend.ts'
 import type { ClientAddresses, HiddenReason, SourceChoice } from './client-address.ts'
 import type { BalanceClock } from './published-port.ts'

@@ -9,8 +9,8 @@
 
 import { formatIp, parseIp } from '../../core/base/address.ts'
 import { CodedError } from '../../core/base/error.ts'
-import { decodeIp, encodeIp } from '../linux/ip-bytes.ts'
-import type { ClientAddress } from './mesh-target.ts'
+import { decodeIp, encodeIp } from '../linux/sockets/ip-bytes.ts'
+import type { ClientAddress } from './mesh/mesh-target.ts'
 
 /** Who opened the connection, and what he had asked for. */
 export interface ProxiedPair {

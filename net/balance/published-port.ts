@@ -5,7 +5,7 @@ import type { IngressPolicy } from '../../core/object/ingress-policy.ts'
 import type { BackendPool, TaskBackend } from './backend.ts'
 import type { ClientAddresses } from './client-address.ts'
 import type { Descriptors } from './descriptors.ts'
-import type { MeshDialer } from './mesh.ts'
+import type { MeshDialer } from './mesh/mesh.ts'
 
 /** Time as ingress needs it; the host gives the real one. */
 export interface BalanceClock {

@@ -5,10 +5,10 @@
 // written to.
 
 import type { Duplex } from 'node:stream'
-import { noteBuffer } from '../linux/gc-pressure.ts'
-import { isTcp } from '../linux/tcp-socket.ts'
+import { isTcp } from '../linux/sockets/tcp-socket.ts'
+import { noteBuffer } from '../native/gc-pressure.ts'
 import { type ClientFlow, noteAnswer, noteBreak, type TaskBackend } from './backend.ts'
-import { reset } from './mesh.ts'
+import { reset } from './mesh/mesh.ts'
 import type { BalanceClock } from './published-port.ts'
 
 const keepAliveMs = 60_000

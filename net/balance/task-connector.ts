@@ -19,7 +19,7 @@ import {
 } from './backend.ts'
 import { type CarriedStream, carryStream } from './carried-stream.ts'
 import { connectTask, noteHidden } from './local-delivery.ts'
-import type { ClientAddress } from './mesh-target.ts'
+import type { ClientAddress } from './mesh/mesh-target.ts'
 import type { PortOptions } from './published-port.ts'
 import { type JoinedClient, relayStreams } from './stream-relay.ts'
 

@@ -7,14 +7,14 @@
 //                                         tries the node's own address too, and says what it is
 
 import { EAGAIN } from '../linux/constants.ts'
-import { EPOLLERR, EPOLLET, EPOLLOUT } from '../linux/epoll.ts'
+import { EPOLLERR, EPOLLET, EPOLLOUT } from '../linux/sockets/epoll.ts'
 import type { LocalBackend, RemoteBackend } from './backend.ts'
 import type { HiddenReason } from './client-address.ts'
 import type { RelayTools } from './fast-relay.ts'
 import { answerMs, deliveryRouteOf, type LocalDelivery } from './local-delivery.ts'
-import type { ClientAddress } from './mesh-target.ts'
-import type { IngressTunnel } from './tunnel.ts'
-import { frame } from './tunnel-frame.ts'
+import type { ClientAddress } from './mesh/mesh-target.ts'
+import type { IngressTunnel } from './mesh/tunnel.ts'
+import { frame } from './mesh/tunnel-frame.ts'
 
 export type Dialed =
   | { readonly type: 'connected'; readonly fd: number; readonly hidden: HiddenReason | undefined }

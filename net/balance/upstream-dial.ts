@@ -7,10 +7,10 @@
 import type { Duplex } from 'node:stream'
 import { hasCode } from '../../core/base/error.ts'
 import { SOCK_NONBLOCK } from '../linux/constants.ts'
-import { closeFd } from '../linux/ffi.ts'
-import { copyDescriptor, takeDescriptor } from '../linux/socket.ts'
+import { copyDescriptor, takeDescriptor } from '../linux/sockets/socket.ts'
+import { isTcp } from '../linux/sockets/tcp-socket.ts'
 import { openSocketPair } from '../linux/spawn.ts'
-import { isTcp } from '../linux/tcp-socket.ts'
+import { closeFd } from '../native/ffi.ts'
 import {
   type ClientFlow,
   noteFailure,
@@ -21,13 +21,13 @@ import {
 import type { Descriptors } from './descriptors.ts'
 import type { RelayTools } from './fast-relay.ts'
 import { adoptSocket, noteHidden } from './local-delivery.ts'
-import { reset } from './mesh.ts'
+import { reset } from './mesh/mesh.ts'
+import { frame } from './mesh/tunnel-frame.ts'
+import { TunnelRelay } from './mesh/tunnel-relay.ts'
 import { relayStreams } from './stream-relay.ts'
 import type { ConnectorOptions, TaskConnector } from './task-connector.ts'
 import { dialRemoteTask, dialTask } from './task-dial.ts'
-import { frame } from './tunnel-frame.ts'
-import { TunnelRelay } from './tunnel-relay.ts'
-import type { DialReport } from './web-messages.ts'
+import type { DialReport } from './web/web-messages.ts'
 
 export interface UpstreamDial extends Pick<DialReport, 'client' | 'avoided'> {
   readonly connector: TaskConnector

@@ -1,5 +1,5 @@
 // Files that travel inside the executable: pages (*.html, with their style and script) and the programs of worker threads
-// (*.worker.ts). scripts/build.ts puts all of them in, under their paths from the repository's root;
+// (*.worker.ts). scripts/build/build.ts puts all of them in, under their paths from the repository's root;
 // run from source they are read from there. Only this file uses node:sea.
 
 import { readFileSync } from 'node:fs'

@@ -6,7 +6,7 @@ import { CodedError, hasCode, reasonOf, shortReasonOf } from '../../core/base/er
 import type { Log } from '../../core/base/log-record.ts'
 import type { SteadyClock } from '../base/clock.ts'
 import { findPortHolder } from '../linux/port-holder.ts'
-import { makeTcpServer } from '../linux/tcp-socket.ts'
+import { makeTcpServer } from '../linux/sockets/tcp-socket.ts'
 import type { CertificateRole } from '../secure/certificate.ts'
 import type { Identity, TrustPolicy } from '../secure/handshake.ts'
 import { acceptSecure, type SecureStream } from '../secure/secure-stream.ts'

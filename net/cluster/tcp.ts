@@ -3,8 +3,8 @@
 import type { Socket } from 'node:net'
 import { CodedError, shortReasonOf } from '../../core/base/error.ts'
 import type { Timers } from '../base/clock.ts'
-import { descriptorOf, roundTripMsOf, setTcpOptions } from '../linux/socket.ts'
-import { dialTcp } from '../linux/tcp-socket.ts'
+import { descriptorOf, roundTripMsOf, setTcpOptions } from '../linux/sockets/socket.ts'
+import { dialTcp } from '../linux/sockets/tcp-socket.ts'
 
 /** Where a node listens. */
 export interface Address {

@@ -14,9 +14,9 @@
 import { CodedError, reasonOf } from '../../core/base/error.ts'
 import { FairShare } from '../../core/base/fair-share.ts'
 import type { SteadyClock } from '../base/clock.ts'
-import { DatagramSocket } from '../linux/datagram-socket.ts'
-import { openUdpSocket } from '../linux/socket.ts'
-import { dialTcp } from '../linux/tcp-socket.ts'
+import { DatagramSocket } from '../linux/sockets/datagram-socket.ts'
+import { openUdpSocket } from '../linux/sockets/socket.ts'
+import { dialTcp } from '../linux/sockets/tcp-socket.ts'
 import { isSameQuestion, parseHeader, parseQuestions, type Question, rcodes } from './message.ts'
 import { type DnsTransport, FrameReader, withLength } from './transport.ts'
 

@@ -13,7 +13,7 @@
 // to the first would then get another port from conntrack, for the second has taken its place, and the container
 // would wait until it asks again, 2.5 to 5 s. So conntrack does not see what comes from a gateway.
 
-import type { NftExpression } from '../linux/nft-expression.ts'
+import type { NftExpression } from '../linux/netlink/nft-expression.ts'
 import {
   destinationPort,
   dnatTo,
@@ -21,9 +21,9 @@ import {
   loadAddress,
   loadPort,
   notInputInterface,
-} from '../linux/nft-match.ts'
-import { encodeNftValue } from '../linux/nft-value.ts'
-import type { NftOperation, NftSet } from '../linux/nftables.ts'
+} from '../linux/netlink/nft-match.ts'
+import { encodeNftValue } from '../linux/netlink/nft-value.ts'
+import type { NftOperation, NftSet } from '../linux/netlink/nftables.ts'
 
 const where = { family: 'ip', table: 'skep-dns' } as const
 const resolvers: NftSet = { ...where, set: 'resolvers', key: ['ipv4'] }

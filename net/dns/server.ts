@@ -12,9 +12,9 @@ import type { Socket as Connection, Server } from 'node:net'
 import { pipeline } from 'node:stream/promises'
 import { FairShare } from '../../core/base/fair-share.ts'
 import type { Log } from '../../core/base/log-record.ts'
-import { DatagramSocket } from '../linux/datagram-socket.ts'
-import { closeFd } from '../linux/ffi.ts'
-import { makeTcpServer } from '../linux/tcp-socket.ts'
+import { DatagramSocket } from '../linux/sockets/datagram-socket.ts'
+import { makeTcpServer } from '../linux/sockets/tcp-socket.ts'
+import { closeFd } from '../native/ffi.ts'
 import { type DnsTransport, FrameReader, withLength } from './transport.ts'
 
 /** Connections of one server; a resolver needs one at a time. */

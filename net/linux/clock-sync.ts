@@ -1,6 +1,6 @@
 // Whether something keeps this machine's clock right: adjtimex(2), which needs no rights when it only asks.
 
-import { libc } from './ffi.ts'
+import { libc } from '../native/ffi.ts'
 
 /** TIME_ERROR: nobody has set the clock for so long that the kernel no longer vouches for it. */
 const unsynchronized = 5

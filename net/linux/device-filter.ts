@@ -5,7 +5,7 @@
 //
 // Source: linux/bpf.h (union bpf_attr, BPF_*, struct bpf_cgroup_dev_ctx).
 
-import { addressOf, checked, closeFd, cString, libc } from './ffi.ts'
+import { addressOf, checked, closeFd, cString, libc } from '../native/ffi.ts'
 
 /** Devices that may be used; what no rule names may not. */
 export interface DeviceRule {

@@ -5,12 +5,12 @@
 // sentence that says what to do.
 
 import { CodedError, hasCode } from '../../core/base/error.ts'
-import { listFlows } from './conntrack.ts'
-import { hasErrno } from './ffi.ts'
+import { hasErrno } from '../native/ffi.ts'
 import { inNewNamespace } from './namespace.ts'
-import { Netlink } from './netlink.ts'
-import { dnatToOneOf, transparentSocket } from './nft-match.ts'
-import { type NftOperation, runNft } from './nftables.ts'
+import { listFlows } from './netlink/conntrack.ts'
+import { Netlink } from './netlink/netlink.ts'
+import { dnatToOneOf, transparentSocket } from './netlink/nft-match.ts'
+import { type NftOperation, runNft } from './netlink/nftables.ts'
 import { closeTap, openTap } from './tap.ts'
 import { readTextIfAny } from './text-file.ts'
 

@@ -1,7 +1,7 @@
 // Files: what the kernel can do with them and node:fs cannot.
 
+import { addressOf, checked, checkedSize, cString, errno, libc } from '../native/ffi.ts'
 import { EINVAL, S_IFCHR } from './constants.ts'
-import { addressOf, checked, checkedSize, cString, errno, libc } from './ffi.ts'
 
 const AT_FDCWD = -100n
 /** For labels of security modules. */

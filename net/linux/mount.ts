@@ -1,8 +1,8 @@
 // Mounts: a file system in memory, made and taken away by mount(2) itself, without a program; and cgroups.
 
 import { existsSync } from 'node:fs'
+import { addressOf, checked, closeFd, cString, hasErrno, libc } from '../native/ffi.ts'
 import { MNT_DETACH, MS_NOSUID } from './constants.ts'
-import { addressOf, checked, closeFd, cString, hasErrno, libc } from './ffi.ts'
 
 const MS_NODEV = 4
 const MS_NOEXEC = 8

@@ -9,8 +9,8 @@
 
 import { assert } from '../../core/base/assert.ts'
 import { CodedError } from '../../core/base/error.ts'
+import { checked, closeFd, cString, libc } from '../native/ffi.ts'
 import { CLONE_NEWNET, O_CLOEXEC } from './constants.ts'
-import { checked, closeFd, cString, libc } from './ffi.ts'
 
 /**
  * Opens a network namespace by its file ("/run/netns/x", "/proc/PID/ns/net"); the namespace lives

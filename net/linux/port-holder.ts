@@ -2,7 +2,7 @@
 // (proc(5), /proc/net/tcp), and each process its own. For the text of an error: it looks at every process.
 
 import { readdirSync, readFileSync, readlinkSync } from 'node:fs'
-import { listeningSockets } from './listening-sockets.ts'
+import { listeningSockets } from './netlink/listening-sockets.ts'
 
 export interface PortHolder {
   readonly pid: number

@@ -1,9 +1,9 @@
 // The end of a process that is not our child, told by the kernel: its pidfd becomes readable (pidfd_open(2)).
 // While the process lives nothing wakes anybody.
 
-import { EPOLLIN } from './epoll.ts'
-import { closeFd } from './ffi.ts'
-import { Poller } from './poller.ts'
+import { closeFd } from '../native/ffi.ts'
+import { EPOLLIN } from './sockets/epoll.ts'
+import { Poller } from './sockets/poller.ts'
 import { openPidFd } from './spawn.ts'
 
 let poller: Poller | undefined

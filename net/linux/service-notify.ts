@@ -3,8 +3,8 @@
 //
 // Source: man sd_notify, "The datagram is a list of variable assignments"; unix(7), struct sockaddr_un.
 
+import { checked, checkedSize, closeFd, libc } from '../native/ffi.ts'
 import { AF_UNIX, MSG_NOSIGNAL, SOCK_CLOEXEC, SOCK_DGRAM } from './constants.ts'
-import { checked, checkedSize, closeFd, libc } from './ffi.ts'
 
 /** `path`: that of a file, or with "@" in front an abstract name. Throws the kernel's error. */
 export function notifyService(path: string, lines: readonly string[]): void {

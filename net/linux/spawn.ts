@@ -2,8 +2,8 @@
 // 3 ms at 70 MB and 30 ms at 500 MB, and without a watcher. For small programs of our own that know
 // what to do with the descriptors they get.
 
+import { addressOf, checked, closeFd, cString, errno, libc, systemError } from '../native/ffi.ts'
 import { AF_UNIX, EACCES, EINVAL, O_CLOEXEC, SOCK_CLOEXEC, SOCK_STREAM } from './constants.ts'
-import { addressOf, checked, closeFd, cString, errno, libc, systemError } from './ffi.ts'
 import { openTmpfs } from './mount.ts'
 
 const MFD_CLOEXEC = 1

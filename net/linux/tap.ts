@@ -10,10 +10,10 @@
 // Source: linux/if_tun.h (TUNSETIFF, TUNSETOFFLOAD, IFF_*, TUN_F_*), linux/if.h (ifreq).
 
 import { CodedError } from '../../core/base/error.ts'
+import { checked, closeFd, cString, hasErrno, libc } from '../native/ffi.ts'
 import { O_CLOEXEC, O_NONBLOCK, O_RDWR } from './constants.ts'
-import { checked, closeFd, cString, hasErrno, libc } from './ffi.ts'
-import { checkedLinkName } from './link.ts'
-import { Netlink } from './netlink.ts'
+import { checkedLinkName } from './netlink/link.ts'
+import { Netlink } from './netlink/netlink.ts'
 import { isInUserNamespace } from './user-namespace.ts'
 
 /** An open TAP. */

@@ -3,7 +3,7 @@
 //
 // Source: sched(7), "Resetting scheduling policy for child processes"; on Linux a nice value is a thread's own.
 
-import { libc } from './ffi.ts'
+import { libc } from '../native/ffi.ts'
 
 const PRIO_PROCESS = 0
 const SCHED_OTHER = 0

@@ -7,7 +7,7 @@
 // A connection begins with cubic and takes bbr when its path turns out to be long or to lose, until it
 // ends: taking turns, each undoing what the other has measured, would be the worst.
 
-import type { TcpInfo } from '../linux/socket.ts'
+import type { TcpInfo } from '../linux/sockets/socket.ts'
 
 /** Longer than a building or a town: cubic would need seconds to recover from a loss. */
 const longMs = 3

@@ -2,9 +2,9 @@
 // over TCP connections, or passed on by a relay.
 
 import { steadyMs } from '../linux/clock.ts'
-import type { Memory } from '../linux/memory.ts'
-import { decodeDualStackAddress } from '../linux/socket-address.ts'
-import type { UdpSocket } from '../linux/udp.ts'
+import { decodeDualStackAddress } from '../linux/sockets/socket-address.ts'
+import type { UdpSocket } from '../linux/sockets/udp.ts'
+import type { Memory } from '../native/memory.ts'
 import { readMac, writeMac } from './ethernet.ts'
 import { HelloBudget } from './hello-budget.ts'
 import type { Origin } from './inbound.ts'

@@ -8,8 +8,8 @@
 //
 // Nothing is believed before the group is authentic, and afterwards only what that peer may say.
 
-import type { Memory } from '../linux/memory.ts'
-import { syscallBatch } from '../linux/syscall-batch.ts'
+import type { Memory } from '../native/memory.ts'
+import { syscallBatch } from '../native/syscall-batch.ts'
 import { readMac } from './ethernet.ts'
 import type { OwnedFrame } from './forwarding-table.ts'
 import type { AttachedNetwork } from './network.ts'

@@ -3,7 +3,7 @@
 //   whole     | room | kind, vni | vnet | frame |   sealed in one go, head and all
 //   slices    the head is written before the frame for the first, beside it for the others
 
-import type { Memory } from '../linux/memory.ts'
+import type { Memory } from '../native/memory.ts'
 import { BulkFlows } from './bulk-flows.ts'
 import { writeMac } from './ethernet.ts'
 import { type GsoShape, readGsoShape, sliceLength } from './gso-frame.ts'

@@ -6,9 +6,9 @@
 //   handshake-transport  handshake messages, which take all paths until one answers
 
 import type { Level, LogFields } from '../../core/base/log-record.ts'
-import type { Epoll } from '../linux/epoll.ts'
-import type { Memory } from '../linux/memory.ts'
-import type { UdpSocket } from '../linux/udp.ts'
+import type { Epoll } from '../linux/sockets/epoll.ts'
+import type { UdpSocket } from '../linux/sockets/udp.ts'
+import type { Memory } from '../native/memory.ts'
 import { HandshakeTransport } from './handshake-transport.ts'
 import type { Inbound, OpenedDatagram, Origin } from './inbound.ts'
 import type { Outbound } from './outbound.ts'

@@ -5,7 +5,7 @@
 //
 // What follows for the choice of paths is left to path-manager.ts.
 
-import type { Memory } from '../linux/memory.ts'
+import type { Memory } from '../native/memory.ts'
 import type { OpenedDatagram, Origin } from './inbound.ts'
 import type { Outbound } from './outbound.ts'
 import { groupPiecesAt, nextLoss, pathMtus, shorterMtu } from './path-choice.ts'

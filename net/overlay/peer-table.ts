@@ -3,7 +3,7 @@
 
 import { equal } from '../../core/base/equal.ts'
 import { CodedError } from '../../core/base/error.ts'
-import type { Memory } from '../linux/memory.ts'
+import type { Memory } from '../native/memory.ts'
 import type { Inbound } from './inbound.ts'
 import type { AttachedNetwork } from './network.ts'
 import type { PathManager } from './path-manager.ts'

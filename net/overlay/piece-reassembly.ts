@@ -4,7 +4,7 @@
 // few slots: groups come one after the other, so a slot that is long open has lost a piece; the
 // oldest is given to whoever needs one.
 
-import type { Memory } from '../linux/memory.ts'
+import type { Memory } from '../native/memory.ts'
 import type { OverlaySession } from './session.ts'
 import { groupBytesMax, piecesMax } from './wire.ts'
 

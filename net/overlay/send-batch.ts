@@ -8,8 +8,8 @@
 // and the kernel gathers them.
 
 import { EAGAIN, EINVAL } from '../linux/constants.ts'
-import type { Memory } from '../linux/memory.ts'
-import type { UdpSocket } from '../linux/udp.ts'
+import type { UdpSocket } from '../linux/sockets/udp.ts'
+import type { Memory } from '../native/memory.ts'
 import { groupBytesMax, headerBytes } from './wire.ts'
 
 /** The kernel cuts a buffer into no more than this (UDP_MAX_SEGMENTS). */

@@ -1,8 +1,8 @@
 // A session: the keys of one handshake with one peer, for both directions. It seals with a counter
 // that never comes twice and opens what is fresh.
 
-import { type CipherName, Opener, Sealer } from '../linux/aead.ts'
-import type { Memory } from '../linux/memory.ts'
+import { type CipherName, Opener, Sealer } from '../native/aead.ts'
+import type { Memory } from '../native/memory.ts'
 import { ReplayWindow } from './replay-window.ts'
 import {
   type DatagramHeader,

@@ -1,8 +1,8 @@
 // Reassembly of GSO frames from slices. Those that have come are kept where they lie until the frame is
 // whole or no more of it is at hand, then written to the TAP in one call.
 
-import type { Memory } from '../linux/memory.ts'
-import { syscallBatch } from '../linux/syscall-batch.ts'
+import type { Memory } from '../native/memory.ts'
+import { syscallBatch } from '../native/syscall-batch.ts'
 import { type GsoShape, patchHeaders, readGsoShape } from './gso-frame.ts'
 import type { AttachedNetwork } from './network.ts'
 import type { OverlayPeer } from './peer.ts'

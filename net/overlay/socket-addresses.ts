@@ -1,11 +1,11 @@
 // UDP socket addresses (struct sockaddr) where they lie in the memory that system calls read.
 
-import type { Memory } from '../linux/memory.ts'
 import {
   decodeDualStackAddress,
   encodeDualStackAddress,
   socketAddressBytes,
-} from '../linux/socket-address.ts'
+} from '../linux/sockets/socket-address.ts'
+import type { Memory } from '../native/memory.ts'
 
 const slots = 64
 const slotBytes = 32

@@ -8,11 +8,11 @@
 // more frames for a while, so that what waits is the sender's own queue and not one more.
 
 import { EAGAIN, MSG_DONTWAIT, MSG_NOSIGNAL } from '../linux/constants.ts'
-import { closeFd, errno } from '../linux/ffi.ts'
-import { Memory } from '../linux/memory.ts'
-import { tcpInfoOf } from '../linux/socket.ts'
-import { setCongestion } from '../linux/stream-socket.ts'
-import { syscallBatch } from '../linux/syscall-batch.ts'
+import { tcpInfoOf } from '../linux/sockets/socket.ts'
+import { setCongestion } from '../linux/sockets/stream-socket.ts'
+import { closeFd, errno } from '../native/ffi.ts'
+import { Memory } from '../native/memory.ts'
+import { syscallBatch } from '../native/syscall-batch.ts'
 import { needsBbr, noSamples, type PathSample, samplePath } from './congestion-control.ts'
 import { headerBytes, tcpGreeting, unitBytesMax } from './wire.ts'
 

@@ -1,10 +1,10 @@
 // The TCP connections of the data plane: dialing, accepting, their queues, their end. Which peer uses one,
 // and for what, is left to path-manager.ts.
 
-import { EPOLLIN, EPOLLOUT, type Epoll } from '../linux/epoll.ts'
-import { closeFd, hasErrno } from '../linux/ffi.ts'
-import { remoteAddress } from '../linux/socket.ts'
-import { connectError, dialStream, tuneStream } from '../linux/stream-socket.ts'
+import { EPOLLIN, EPOLLOUT, type Epoll } from '../linux/sockets/epoll.ts'
+import { remoteAddress } from '../linux/sockets/socket.ts'
+import { connectError, dialStream, tuneStream } from '../linux/sockets/stream-socket.ts'
+import { closeFd, hasErrno } from '../native/ffi.ts'
 import type { Inbound } from './inbound.ts'
 import type { OverlayPeer, PeerLink } from './peer.ts'
 import { TcpLink } from './tcp-link.ts'

@@ -8,8 +8,8 @@
 // As in records.ts both sides count, and go on to the next key after so many records. The header names the cipher.
 // Each of the two has a key of its own, so that a bit changed on the way only makes a record that does not open.
 
-import { Opener, Sealer, tagBytes } from '../linux/aead.ts'
-import { Memory } from '../linux/memory.ts'
+import { Opener, Sealer, tagBytes } from '../native/aead.ts'
+import { Memory } from '../native/memory.ts'
 import { deriveKey } from './crypto.ts'
 import { nextKey } from './noise.ts'
 import { aesKey, recordsPerKey } from './records.ts'

@@ -15,7 +15,7 @@
 
 import { assert } from '../../core/base/assert.ts'
 import { CodedError } from '../../core/base/error.ts'
-import { type CipherName, MessageCipher } from '../linux/aead.ts'
+import { type CipherName, MessageCipher } from '../native/aead.ts'
 import { aeadNonceBytes, aeadTagBytes, deriveKey } from './crypto.ts'
 import { nextKey, noiseNonce } from './noise.ts'
 

@@ -8,9 +8,9 @@
 import type { Duplex } from 'node:stream'
 import { CodedError, reasonOf } from '../../core/base/error.ts'
 import type { Timers } from '../base/clock.ts'
-import { noteBuffer } from '../linux/gc-pressure.ts'
-import { readAtOnce, writeAtOnce } from '../linux/stream-handle.ts'
-import { isTcp } from '../linux/tcp-socket.ts'
+import { readAtOnce, writeAtOnce } from '../linux/sockets/stream-handle.ts'
+import { isTcp } from '../linux/sockets/tcp-socket.ts'
+import { noteBuffer } from '../native/gc-pressure.ts'
 import {
   checkVerdict,
   createInitiator,

@@ -6,7 +6,7 @@ import { encodeBase64Url } from '../../core/base/base64.ts'
 import { CodedError } from '../../core/base/error.ts'
 import { decodeText } from '../../core/base/text.ts'
 import { parseTime } from '../../core/base/time.ts'
-import { decodeIp } from '../linux/ip-bytes.ts'
+import { decodeIp } from '../linux/sockets/ip-bytes.ts'
 import { isCertificate, readPrivateKey } from './crypto.ts'
 import { type DerElement, formatPem, objectIds, parsePem, readDer, tags } from './der.ts'
 

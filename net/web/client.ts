@@ -6,7 +6,7 @@
 import { parseIp } from '../../core/base/address.ts'
 import type { Descriptors } from '../balance/descriptors.ts'
 import type { ProxiedPair } from '../balance/proxy-protocol.ts'
-import type { Scheme } from '../balance/web-messages.ts'
+import type { Scheme } from '../balance/web/web-messages.ts'
 import { busy, type OwnAnswer } from './answers.ts'
 import type { PasswordChecker } from './basic-auth.ts'
 import type { ClientConnection } from './connection.ts'

@@ -3,7 +3,7 @@
 
 import { hasCode } from '../../core/base/error.ts'
 import { type ProxyHeader, parseProxyHeader } from '../balance/proxy-protocol.ts'
-import type { Scheme } from '../balance/web-messages.ts'
+import type { Scheme } from '../balance/web/web-messages.ts'
 import { readClientHello } from './client-hello.ts'
 import { nameOf } from './sites.ts'
 

@@ -1,7 +1,7 @@
 // What a task is told of its client: X-Forwarded-For, -Proto, -Host, -Port, -Prefix and X-Real-IP. Whatever a client says
 // under such names is dropped, unless it is a balancer that the service lists. Pure.
 
-import type { Scheme } from '../balance/web-messages.ts'
+import type { Scheme } from '../balance/web/web-messages.ts'
 import { type Fields, fieldOf, type RequestHead, withoutFields } from './message.ts'
 
 export interface Origin {

@@ -1,7 +1,7 @@
 // OpenSSL's TLS as the executable exports it: the functions that we call, and the numbers of openssl/ssl.h and bio.h for
 // what are macros there.
 
-import { bindFunctions } from '../linux/ffi.ts'
+import { bindFunctions } from '../native/ffi.ts'
 
 const signatures = {
   TLS_server_method: { arguments: [], return: 'pointer' },

@@ -2,7 +2,7 @@
 
 import { type Cidr, containsIp, formatIp, parseCidr, parseIp } from '../../core/base/address.ts'
 import type { HostSite, SiteRoute } from '../../core/dispatch/host-table.ts'
-import type { WebTableChange, WebUpstream } from '../balance/web-messages.ts'
+import type { WebTableChange, WebUpstream } from '../balance/web/web-messages.ts'
 
 export interface Site extends Omit<HostSite, 'routes'> {
   /** The longest path first. */

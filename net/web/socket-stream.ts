@@ -7,7 +7,14 @@
 // rest was not read would be lost. The descriptor reports changes only (edge-triggered), so what it has said is kept.
 
 import { EAGAIN } from '../linux/constants.ts'
-import { EPOLLERR, EPOLLET, EPOLLHUP, EPOLLIN, EPOLLOUT, EPOLLRDHUP } from '../linux/epoll.ts'
+import {
+  EPOLLERR,
+  EPOLLET,
+  EPOLLHUP,
+  EPOLLIN,
+  EPOLLOUT,
+  EPOLLRDHUP,
+} from '../linux/sockets/epoll.ts'
 import type { ByteStream, ByteStreamUser } from './connection.ts'
 import { type Area, readBytesMax, type StreamTools, stagedBytesMax } from './stream-tools.ts'
 import { recordBytesMax, type TlsSession } from './tls-session.ts'

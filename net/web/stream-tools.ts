@@ -2,7 +2,7 @@
 //
 //   socket --> received --TLS--> plain --> user        user --> staged --TLS--> sealed --> socket
 
-import { Memory } from '../linux/memory.ts'
+import { Memory } from '../native/memory.ts'
 import { recordBytesMax, TlsEngine } from './tls-session.ts'
 import type { WebLoop } from './web-loop.ts'
 

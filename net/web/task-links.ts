@@ -1,11 +1,11 @@
 // Links to tasks: the connections that the main thread has dialed for this thread, from the asking to the report of
-// their end (net/balance/web-messages.ts). A link serves one client connection and no other.
+// their end (net/balance/web/web-messages.ts). A link serves one client connection and no other.
 
 import type { TaskId } from '../../core/base/id.ts'
 import type { TaskProtocol } from '../../core/object/host-route.ts'
 import type { IngressPolicy } from '../../core/object/ingress-policy.ts'
 import { encodeProxyHeader, type ProxiedPair } from '../balance/proxy-protocol.ts'
-import type { DialedLink, DialReport, UseReport, WebReport } from '../balance/web-messages.ts'
+import type { DialedLink, DialReport, UseReport, WebReport } from '../balance/web/web-messages.ts'
 import type { TaskConnection } from './connection.ts'
 import { openHttp1Task } from './http1/task-connection.ts'
 import { openHttp2Task } from './http2/task-connection.ts'

@@ -5,7 +5,7 @@
 
 import { CodedError } from '../../core/base/error.ts'
 import type { SiteCertificate } from '../../core/dispatch/host-table.ts'
-import { cString, registerCallback } from '../linux/ffi.ts'
+import { cString, registerCallback } from '../native/ffi.ts'
 import {
   OPENSSL_NPN_NEGOTIATED,
   openSsl,

@@ -5,8 +5,8 @@
 //   seal:  plain bytes --SSL_write--> outbox --> takeOutput
 
 import { CodedError } from '../../core/base/error.ts'
-import { cString, nativeMemory } from '../linux/ffi.ts'
-import { syscallBatch } from '../linux/syscall-batch.ts'
+import { cString, nativeMemory } from '../native/ffi.ts'
+import { syscallBatch } from '../native/syscall-batch.ts'
 import {
   openSsl,
   SSL_CTRL_SET_TLSEXT_HOSTNAME,

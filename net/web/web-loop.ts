@@ -4,10 +4,10 @@
 //   wait --> onReady of each descriptor --> what was put off by `soon` --> wait
 
 import { steadyMs } from '../linux/clock.ts'
-import { Epoll } from '../linux/epoll.ts'
-import { hasErrno } from '../linux/ffi.ts'
-import type { PolledDescriptor } from '../linux/poller.ts'
-import { SocketCalls } from '../linux/socket-calls.ts'
+import { Epoll } from '../linux/sockets/epoll.ts'
+import type { PolledDescriptor } from '../linux/sockets/poller.ts'
+import { SocketCalls } from '../linux/sockets/socket-calls.ts'
+import { hasErrno } from '../native/ffi.ts'
 
 export interface Served extends PolledDescriptor {
   /** `onReady` has thrown: that is a bug, and ends this one alone. */

@@ -2,7 +2,7 @@
 
 import { parentPort, receiveMessageOnPort, workerData } from 'node:worker_threads'
 import { present } from '../../core/base/assert.ts'
-import type { WebCommand, WebSettings } from '../balance/web-messages.ts'
+import type { WebCommand, WebSettings } from '../balance/web/web-messages.ts'
 import { deferThisThread } from '../linux/thread-priority.ts'
 import { WebServer } from './web-server.ts'
 
@@ -12,7 +12,7 @@ const port = present(parentPort, 'the port to the main thread')
 deferThisThread()
 
 new WebServer({
-  // Ours: net/balance/web-thread.ts has started us.
+  // Ours: net/balance/web/web-thread.ts has started us.
   settings: workerData as WebSettings,
   receive: () => receiveMessageOnPort(port)?.message as WebCommand | undefined,
   post: (reports) => port.postMessage(reports),

@@ -1,6 +1,6 @@
 // The story that the demo tells: one machine, from nothing to a rolling update.
 
-import { isInPath } from '../packages.ts'
+import { isInPath } from '../lab/packages.ts'
 import { nameStep, visitStep } from './host-steps.ts'
 import { hasEngine } from './stage.ts'
 import { count, expect, expectAnswers, expectCount, type Step, type Story } from './step.ts'

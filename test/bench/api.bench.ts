@@ -1,10 +1,10 @@
 // How fast the API is: objects created, each on the disk before its answer, and lists read. The
 // objects are services without replicas, so that no container is in the way.
 
-import { type Contender, pageImage, withContenders } from './contenders.ts'
-import { type Figure, median, printFigures } from './figures.ts'
-import { LeanClient } from './lean-client.ts'
-import { specOf } from './swarm-client.ts'
+import { type Contender, pageImage, withContenders } from './support/contenders.ts'
+import { type Figure, median, printFigures } from './support/figures.ts'
+import { LeanClient } from './support/lean-client.ts'
+import { specOf } from './support/swarm-client.ts'
 
 const listPaths = ['/services', '/tasks', '/nodes'] as const
 type ListPath = (typeof listPaths)[number]

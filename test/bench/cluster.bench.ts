@@ -5,14 +5,14 @@
 import { setTimeout as sleep } from 'node:timers/promises'
 import { type Agent, startAgent } from '../support/agent.ts'
 import { type Engine, startEngine } from '../support/engine.ts'
-import { importImage, webImage } from '../support/images.ts'
+import { importImage, webImage } from '../support/images/images.ts'
 import { type Host, openLab } from '../support/lab.ts'
 import { waitFor } from '../support/wait.ts'
-import { builtAgent, pageImage } from './contenders.ts'
-import { type Budget, type Figure, median, printFigures } from './figures.ts'
-import { LeanClient } from './lean-client.ts'
-import { fsyncsDuring, memoryOf } from './process-usage.ts'
-import { SwarmClient } from './swarm-client.ts'
+import { builtAgent, pageImage } from './support/contenders.ts'
+import { type Budget, type Figure, median, printFigures } from './support/figures.ts'
+import { LeanClient } from './support/lean-client.ts'
+import { fsyncsDuring, memoryOf } from './support/process-usage.ts'
+import { SwarmClient } from './support/swarm-client.ts'
 
 const rounds = Number(process.env['ROUNDS'] || 7)
 const slowRounds = Math.max(1, Math.floor(rounds / 3))
@@ -20,7 +20,7 @@ const managers = 3
 const nodes = 5
 const name = 'web-fe'
 const idleMs = 15_000
-/** An agent gives memory back in the first quiet ten seconds after work (agent/base/memory.ts): once. */
+/** An agent gives memory back in the first quiet ten seconds after work (agent/daemon/memory.ts): once. */
 const settleMs = 25_000
 const createMs = 2_000
 /**

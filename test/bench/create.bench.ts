@@ -1,8 +1,8 @@
 // How long it takes until containers run: created, scaled, replaced after a death, updated. Ours
 // beside a Swarm of one node, in turns, so that both meet the same machine.
 
-import { type Contender, pageImage, pageImageNew, withContenders } from './contenders.ts'
-import { type Figure, median, printFigures } from './figures.ts'
+import { type Contender, pageImage, pageImageNew, withContenders } from './support/contenders.ts'
+import { type Figure, median, printFigures } from './support/figures.ts'
 
 /** A thing to do with a contender, timed by itself. */
 interface Exercise {

@@ -9,10 +9,10 @@ import { join } from 'node:path'
 import { createInterface } from 'node:readline'
 import { mustDocker } from '../support/docker-cli.ts'
 import { startEngine } from '../support/engine.ts'
-import { importImage, shellImage } from '../support/images.ts'
+import { importImage, shellImage } from '../support/images/images.ts'
 import { type Host, openLab } from '../support/lab.ts'
-import { type Figure, median, printFigures } from './figures.ts'
-import { cpuMsDuring } from './process-usage.ts'
+import { type Figure, median, printFigures } from './support/figures.ts'
+import { cpuMsDuring } from './support/process-usage.ts'
 
 const rounds = 5
 const windows = [1, 32] as const
@@ -68,7 +68,7 @@ function networks(): readonly object[] {
 }
 
 async function load(host: Host, plan: { pid: number; window: number; of: number }): Promise<Load> {
-  const program = join(import.meta.dirname, 'dns-load.program.ts')
+  const program = join(import.meta.dirname, 'support/dns-load.program.ts')
   const enter = ['nsenter', '--net', '--target', String(plan.pid), '--']
   const words = ['127.0.0.11', 'shop', String(plan.window), String(loadMs)]
   let answered = { perSecond: 0, answered: 0, failed: 0 }

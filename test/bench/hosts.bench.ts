@@ -12,14 +12,14 @@ import { daemonEnvironment } from '../../agent/daemon/service-unit.ts'
 import { present } from '../../core/base/assert.ts'
 import { makeRoot, makeSite } from '../../net/secure/x509.ts'
 import { startAgent } from '../support/agent.ts'
-import { savedImage } from '../support/image-store.ts'
-import { imageArchive, shellImage } from '../support/images.ts'
+import { savedImage } from '../support/images/image-store.ts'
+import { imageArchive, shellImage } from '../support/images/images.ts'
 import { type Host, openLab } from '../support/lab.ts'
 import { waitFor } from '../support/wait.ts'
-import { builtAgent } from './contenders.ts'
-import { type Figure, median, printFigures } from './figures.ts'
-import { cpuMsDuring, memoryOf } from './process-usage.ts'
-import { rivalsRoot, versionsOf } from './rivals.ts'
+import { builtAgent } from './support/contenders.ts'
+import { type Figure, median, printFigures } from './support/figures.ts'
+import { cpuMsDuring, memoryOf } from './support/process-usage.ts'
+import { rivalsRoot, versionsOf } from './support/rivals.ts'
 
 interface Proxy {
   readonly name: string
@@ -44,7 +44,7 @@ const name = 'shop.lan'
 const rounds = Number(process.env['ROUNDS'] ?? 3)
 const pagePort = 8_090
 const idleCount = 1_000
-const program = join(import.meta.dirname, 'ingress-load.program.ts')
+const program = join(import.meta.dirname, 'support/ingress-load.program.ts')
 const node = [process.execPath, '--disable-warning=ExperimentalWarning'] as const
 
 const lab = await openLab({ hosts: 2, root: await rivalsRoot() })

@@ -11,18 +11,18 @@ import { mustDocker } from '../support/docker-cli.ts'
 import { startEngine } from '../support/engine.ts'
 import { type Host, openLab } from '../support/lab.ts'
 import { waitFor } from '../support/wait.ts'
-import { builtAgent } from './contenders.ts'
-import { type Figure, printFigures } from './figures.ts'
-import { cpuMs } from './process-usage.ts'
+import { builtAgent } from './support/contenders.ts'
+import { type Figure, printFigures } from './support/figures.ts'
+import { cpuMs } from './support/process-usage.ts'
 
 const roles = ['manager', 'manager', 'worker', 'worker'] as const
-/** An agent gives memory back in the first quiet ten seconds after work (agent/base/memory.ts): once. */
+/** An agent gives memory back in the first quiet ten seconds after work (agent/daemon/memory.ts): once. */
 const settleMs = 25_000
 const laterMs = 60_000 * Number(process.env['MINUTES'] || 5)
 const idleMs = 40_000
 const floor = [
   ...[process.execPath, '--disable-warning=ExperimentalWarning'],
-  join(import.meta.dirname, 'idle-floor.program.ts'),
+  join(import.meta.dirname, 'support/idle-floor.program.ts'),
 ]
 
 interface Daemon {

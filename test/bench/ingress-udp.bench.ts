@@ -6,9 +6,9 @@ import { join } from 'node:path'
 import { mustDocker } from '../support/docker-cli.ts'
 import { openLab } from '../support/lab.ts'
 import { waitFor } from '../support/wait.ts'
-import { pageImage, startOurs } from './contenders.ts'
-import { type Figure, median, printFigures } from './figures.ts'
-import { cpuMsDuring } from './process-usage.ts'
+import { pageImage, startOurs } from './support/contenders.ts'
+import { type Figure, median, printFigures } from './support/figures.ts'
+import { cpuMsDuring } from './support/process-usage.ts'
 
 const rounds = 3
 const loadMs = 1_000
@@ -19,7 +19,7 @@ const loads = [
 ] as const
 const command = [
   ...[process.execPath, '--disable-warning=ExperimentalWarning'],
-  join(import.meta.dirname, 'ingress-load.program.ts'),
+  join(import.meta.dirname, 'support/ingress-load.program.ts'),
 ]
 
 interface Load {

@@ -8,7 +8,7 @@
 
 import { openLab } from '../support/lab.ts'
 import { waitFor } from '../support/wait.ts'
-import { type Figure, median, printFigures } from './figures.ts'
+import { type Figure, median, printFigures } from './support/figures.ts'
 import {
   type Clients,
   type IngressLab,
@@ -17,8 +17,8 @@ import {
   type Relay,
   type RelayName,
   startIngressLab,
-} from './ingress-lab.ts'
-import { cpuMsDuring, memoryOf } from './process-usage.ts'
+} from './support/ingress-lab.ts'
+import { cpuMsDuring, memoryOf } from './support/process-usage.ts'
 
 /** What a load has brought about in its second. */
 interface Outcome {

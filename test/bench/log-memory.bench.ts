@@ -8,8 +8,8 @@ import { bootstrapState } from '../../core/raft/bootstrap.ts'
 import { raftLimits } from '../../core/raft/limits.ts'
 import { createRaft } from '../../core/raft/raft.ts'
 import type { Raft, RaftUpdate } from '../../core/raft/types.ts'
-import { collectGarbage } from '../../net/base/garbage.ts'
-import { type Figure, median, printFigures } from './figures.ts'
+import { collectGarbage } from '../../net/native/garbage.ts'
+import { type Figure, median, printFigures } from './support/figures.ts'
 
 const count = 100_000
 const dataBytes = 100

@@ -5,11 +5,11 @@ import { request } from 'node:http'
 import { startAgent } from '../support/agent.ts'
 import { mustDocker } from '../support/docker-cli.ts'
 import { startEngine } from '../support/engine.ts'
-import { importImage, shellImage } from '../support/images.ts'
+import { importImage, shellImage } from '../support/images/images.ts'
 import { openLab } from '../support/lab.ts'
 import { waitFor } from '../support/wait.ts'
-import { type Figure, printFigures } from './figures.ts'
-import { cpuMsDuring, memoryOf } from './process-usage.ts'
+import { type Figure, printFigures } from './support/figures.ts'
+import { cpuMsDuring, memoryOf } from './support/process-usage.ts'
 
 const lineBytes = 100
 const lines = Number(process.env['LOG_LINES'] ?? 1_000_000)

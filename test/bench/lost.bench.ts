@@ -7,11 +7,11 @@ import { startTraffic, type Traffic } from '../e2e/support/traffic.ts'
 import { startAgent } from '../support/agent.ts'
 import { mustDocker } from '../support/docker-cli.ts'
 import { startEngine } from '../support/engine.ts'
-import { importTestImages } from '../support/images.ts'
+import { importTestImages } from '../support/images/images.ts'
 import { type Host, openLab } from '../support/lab.ts'
 import { waitFor } from '../support/wait.ts'
-import { pageImage, pageImageNew } from './contenders.ts'
-import { type Figure, printFigures } from './figures.ts'
+import { pageImage, pageImageNew } from './support/contenders.ts'
+import { type Figure, printFigures } from './support/figures.ts'
 
 const nodes = 3
 const ratePerSecond = 200

@@ -9,12 +9,12 @@
 import { copyFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
-import { installMissing } from '../../scripts/packages.ts'
+import { installMissing } from '../../scripts/lab/packages.ts'
 import { openLab } from '../support/lab.ts'
 import { waitFor } from '../support/wait.ts'
-import { builtAgent, pageImage, type Ring, startOurs } from './contenders.ts'
-import { type Figure, printFigures } from './figures.ts'
-import { cpuMsDuring, fsyncsDuring, type Memory, memoryOf } from './process-usage.ts'
+import { builtAgent, pageImage, type Ring, startOurs } from './support/contenders.ts'
+import { type Figure, printFigures } from './support/figures.ts'
+import { cpuMsDuring, fsyncsDuring, type Memory, memoryOf } from './support/process-usage.ts'
 
 const megabyte = 1e6
 const idleMs = 30_000

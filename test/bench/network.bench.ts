@@ -13,13 +13,13 @@ import { ForwardingTable } from '../../net/overlay/forwarding-table.ts'
 import { encode } from '../../net/wire/codec.ts'
 import { startAgent } from '../support/agent.ts'
 import { startEngine } from '../support/engine.ts'
-import { importImage, webImage } from '../support/images.ts'
+import { importImage, webImage } from '../support/images/images.ts'
 import { type Host, openLab } from '../support/lab.ts'
 import { waitFor } from '../support/wait.ts'
-import { builtAgent, pageImage } from './contenders.ts'
-import { type Figure, median, printFigures } from './figures.ts'
-import { cpuMsDuring, memoryOf } from './process-usage.ts'
-import { SwarmClient } from './swarm-client.ts'
+import { builtAgent, pageImage } from './support/contenders.ts'
+import { type Figure, median, printFigures } from './support/figures.ts'
+import { cpuMsDuring, memoryOf } from './support/process-usage.ts'
+import { SwarmClient } from './support/swarm-client.ts'
 
 const rounds = Number(process.argv[2] ?? 5)
 const networksMany = 100

@@ -17,19 +17,19 @@
 import { spawnSync } from 'node:child_process'
 import { rmSync } from 'node:fs'
 import { join } from 'node:path'
-import { installMissing } from '../../scripts/packages.ts'
+import { installMissing } from '../../scripts/lab/packages.ts'
 import { Daemon, tail } from '../support/daemon.ts'
 import { type Host, openLab } from '../support/lab.ts'
 import { introduce, startLoad, TestPlane, waitForPaths } from '../support/planes.ts'
-import { type Budget, type Figure, median, printFigures, type Unit } from './figures.ts'
+import { type Budget, type Figure, median, printFigures, type Unit } from './support/figures.ts'
 import {
   type Ends,
   startBareLoop,
   startNebula,
   startVxlan,
   startWireguard,
-} from './overlay-rivals.ts'
-import { rivalsRoot, versionsOf } from './rivals.ts'
+} from './support/overlay-rivals.ts'
+import { rivalsRoot, versionsOf } from './support/rivals.ts'
 
 const seconds = 0.7
 const rounds = Number(process.argv[2] ?? 3)

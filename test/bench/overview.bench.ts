@@ -11,9 +11,9 @@ import { conditionsOf } from '../../core/status/conditions.ts'
 import { applyChange } from '../../core/status/overview.ts'
 import { OverviewTracker } from '../../core/status/overview-tracker.ts'
 import { Store } from '../../core/store/store.ts'
-import { create, open, spec } from '../core/machine/one-service.ts'
+import { create, open, spec } from '../core/machine/support/one-service.ts'
 import { objectsOf } from '../core/status/small-store.ts'
-import { type Figure, median, printFigures } from './figures.ts'
+import { type Figure, median, printFigures } from './support/figures.ts'
 
 const kB = (value: unknown): number => JSON.stringify(value).length / 1000
 

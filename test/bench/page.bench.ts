@@ -3,11 +3,11 @@
 
 import { join } from 'node:path'
 import { gzipSync } from 'node:zlib'
-import { bundlePage } from '../../scripts/bundle.ts'
+import { bundlePage } from '../../scripts/build/bundle.ts'
 import { builtAgent, openDesk } from '../e2e/support/page.ts'
 import { playAgent, playedNowMs } from '../e2e/support/played-agent.ts'
 import type { Tab } from '../e2e/support/tab.ts'
-import { type Figure, printFigures } from './figures.ts'
+import { type Figure, printFigures } from './support/figures.ts'
 
 const changes = 20
 

@@ -6,11 +6,11 @@ import { run } from '../../scripts/process.ts'
 import { agentCommand, startAgent } from '../support/agent.ts'
 import { mustDocker } from '../support/docker-cli.ts'
 import { startEngine } from '../support/engine.ts'
-import { savedImage } from '../support/image-store.ts'
+import { savedImage } from '../support/images/image-store.ts'
+import { startRegistry } from '../support/images/registry.ts'
+import { tarOf } from '../support/images/tar.ts'
 import { openLab } from '../support/lab.ts'
-import { startRegistry } from '../support/registry.ts'
-import { tarOf } from '../support/tar.ts'
-import { median, printFigures } from './figures.ts'
+import { median, printFigures } from './support/figures.ts'
 
 const rounds = 5
 const layerOf = (megabytes: number): Uint8Array =>

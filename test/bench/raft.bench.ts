@@ -11,10 +11,10 @@ import { type Host, openLab } from '../support/lab.ts'
 import { configCommand } from '../support/manager-member.ts'
 import { type MemberProcessOptions, startMembers } from '../support/member-client.ts'
 import { waitFor } from '../support/wait.ts'
-import { type EtcdTiming, etcdRoot, startEtcd } from './etcd.ts'
-import { type Figure, median, printFigures } from './figures.ts'
-import { cpuMs } from './process-usage.ts'
-import { versionsOf } from './rivals.ts'
+import { type EtcdTiming, etcdRoot, startEtcd } from './support/etcd.ts'
+import { type Figure, median, printFigures } from './support/figures.ts'
+import { cpuMs } from './support/process-usage.ts'
+import { versionsOf } from './support/rivals.ts'
 
 interface Contender {
   /** Writes to the leader. */

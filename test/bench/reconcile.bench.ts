@@ -4,8 +4,8 @@
 import { asId, type ServiceId } from '../../core/base/id.ts'
 import { ManagerMachine } from '../../core/machine/manager.ts'
 import type { ServiceSpec } from '../../core/object/service.ts'
-import { SmallCluster } from '../core/machine/small-cluster.ts'
-import { type Figure, median, printFigures } from './figures.ts'
+import { SmallCluster } from '../core/machine/support/small-cluster.ts'
+import { type Figure, median, printFigures } from './support/figures.ts'
 
 const sizes = [10, 10_000] as const
 const nodes = 50

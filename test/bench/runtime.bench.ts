@@ -20,13 +20,13 @@ import { join } from 'node:path'
 import { systemClock } from '../../agent/base/clock.ts'
 import { createDockerExecutor } from '../../agent/containers/docker/docker-executor.ts'
 import type { Executor } from '../../agent/containers/executor.ts'
-import { readStatus } from '../../agent/containers/runtime/launch-status.ts'
-import { createSemaphore } from '../../agent/containers/semaphore.ts'
+import { readStatus } from '../../agent/containers/runtime/launcher/launch-status.ts'
 import { nsPerSecond } from '../../core/base/time.ts'
 import type { Task } from '../../core/object/task.ts'
+import { createSemaphore } from '../../net/base/semaphore.ts'
 import { testNode } from '../agent/containers/task.ts'
 import { type Engine, startEngine } from '../support/engine.ts'
-import { importImage, shellImage } from '../support/images.ts'
+import { importImage, shellImage } from '../support/images/images.ts'
 import { openLab } from '../support/lab.ts'
 import {
   leaveNetwork,
@@ -35,7 +35,7 @@ import {
   soon,
   type TestRuntime,
 } from '../support/runtime.ts'
-import { type Figure, median, printFigures } from './figures.ts'
+import { type Figure, median, printFigures } from './support/figures.ts'
 
 const singles = 7
 const crowd = 20

@@ -3,11 +3,11 @@
 // the other is stopped. Timed inside the machine, until the socket answers, and until it lists the nodes. containerd,
 // which dockerd needs, runs all the time and is not counted.
 
-import { machineParts } from '../../scripts/machines.ts'
+import { machineParts } from '../../scripts/lab/machines.ts'
 import { openLab } from '../support/lab.ts'
-import { type Machine, startMachine } from '../support/machine.ts'
-import { builtAgent } from './contenders.ts'
-import { type Figure, median, printFigures } from './figures.ts'
+import { type Machine, startMachine } from '../support/machines/machine.ts'
+import { builtAgent } from './support/contenders.ts'
+import { type Figure, median, printFigures } from './support/figures.ts'
 
 const rounds = Number(process.env['ROUNDS'] || 3)
 const daemons = {

@@ -5,8 +5,8 @@ import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { mustDocker } from '../support/docker-cli.ts'
 import { waitFor } from '../support/wait.ts'
-import { type Contender, pageImage, withContenders } from './contenders.ts'
-import { median, printFigures } from './figures.ts'
+import { type Contender, pageImage, withContenders } from './support/contenders.ts'
+import { median, printFigures } from './support/figures.ts'
 
 const services = 20
 const rounds = Number(process.env['ROUNDS'] || 3)

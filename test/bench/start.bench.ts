@@ -8,10 +8,10 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { constants, zstdCompressSync } from 'node:zlib'
 import { numberedRandom } from '../../core/base/random.ts'
-import { must, strippedNode } from '../../scripts/node-binary.ts'
+import { must, strippedNode } from '../../scripts/build/node-binary.ts'
 import { run } from '../../scripts/process.ts'
-import { builtAgent, withContenders } from './contenders.ts'
-import { median, printFigures } from './figures.ts'
+import { builtAgent, withContenders } from './support/contenders.ts'
+import { median, printFigures } from './support/figures.ts'
 
 /** A command, and what its runs took. */
 interface Runner {

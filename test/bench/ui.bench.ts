@@ -5,8 +5,8 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import { paths } from '../../agent/ui/protocol.ts'
 import { serviceBody, startCluster } from '../agent/api/api.ts'
 import { askPage, openAnswer, openPage, startUi } from '../support/ui.ts'
-import { type Figure, printFigures } from './figures.ts'
-import { memoryOf } from './process-usage.ts'
+import { type Figure, printFigures } from './support/figures.ts'
+import { memoryOf } from './support/process-usage.ts'
 
 const seconds = 15
 const api = await startCluster()

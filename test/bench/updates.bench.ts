@@ -6,16 +6,16 @@
 // Nothing is timed here that a faster agent would change, so the sources are run as they are. REQUESTS=2000
 // is a shorter look.
 
-import { engineRoot } from '../../scripts/engines.ts'
+import { engineRoot } from '../../scripts/lab/engines.ts'
 import { startTraffic, type Traffic } from '../e2e/support/traffic.ts'
 import { startAgent } from '../support/agent.ts'
 import { mustDocker } from '../support/docker-cli.ts'
 import { startEngine } from '../support/engine.ts'
-import { importTestImages } from '../support/images.ts'
+import { importTestImages } from '../support/images/images.ts'
 import { type Host, openLab } from '../support/lab.ts'
 import { waitFor } from '../support/wait.ts'
-import { pageImage, pageImageNew } from './contenders.ts'
-import { type Figure, printFigures } from './figures.ts'
+import { pageImage, pageImageNew } from './support/contenders.ts'
+import { type Figure, printFigures } from './support/figures.ts'
 
 const nodes = 4
 const ratePerSecond = 200

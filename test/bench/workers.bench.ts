@@ -19,12 +19,12 @@ import { startAgent } from '../support/agent.ts'
 import { startEngine } from '../support/engine.ts'
 import { type Host, type Lab, openLab } from '../support/lab.ts'
 import { waitFor } from '../support/wait.ts'
-import { builtAgent } from './contenders.ts'
-import { type Figure, median, printFigures } from './figures.ts'
-import type { FloorUsage } from './join-floor.program.ts'
-import { cpuMs, memoryOf, v8Threads } from './process-usage.ts'
-import { SwarmClient } from './swarm-client.ts'
-import type { CrowdOrder, CrowdState } from './worker-crowd.program.ts'
+import { builtAgent } from './support/contenders.ts'
+import { type Figure, median, printFigures } from './support/figures.ts'
+import type { FloorUsage } from './support/join-floor.program.ts'
+import { cpuMs, memoryOf, v8Threads } from './support/process-usage.ts'
+import { SwarmClient } from './support/swarm-client.ts'
+import type { CrowdOrder, CrowdState } from './support/worker-crowd.program.ts'
 
 const parts =
   process.argv.length > 2 ? process.argv.slice(2) : ['rest', 'place', 'kill', 'floor', 'curve']
@@ -60,7 +60,7 @@ type Manager = Awaited<ReturnType<typeof startManager>>
 
 /** With a channel to this process. */
 function startProgram(host: Host, name: string, args: readonly string[]): ChildProcess {
-  const program = join(import.meta.dirname, `${name}.program.ts`)
+  const program = join(import.meta.dirname, `support/${name}.program.ts`)
   const [enter = '', ...rest] = host.enter
   const words = [process.execPath, '--disable-warning=ExperimentalWarning', program, ...args]
   return spawn(enter, [...rest, ...words], { stdio: ['ignore', 'inherit', 'inherit', 'ipc'] })

@@ -14,12 +14,12 @@ import { daemonEnvironment } from '../../agent/daemon/service-unit.ts'
 import { type Agent, startAgent } from '../support/agent.ts'
 import { type Host, openLab } from '../support/lab.ts'
 import { waitFor } from '../support/wait.ts'
-import { builtAgent } from './contenders.ts'
-import { etcdRoot, startEtcd } from './etcd.ts'
-import { type Budget, type Figure, printFigures } from './figures.ts'
-import { LeanClient } from './lean-client.ts'
-import { cpuMs } from './process-usage.ts'
-import { versionsOf } from './rivals.ts'
+import { builtAgent } from './support/contenders.ts'
+import { etcdRoot, startEtcd } from './support/etcd.ts'
+import { type Budget, type Figure, printFigures } from './support/figures.ts'
+import { LeanClient } from './support/lean-client.ts'
+import { cpuMs } from './support/process-usage.ts'
+import { versionsOf } from './support/rivals.ts'
 
 interface Contender {
   readonly name: string
@@ -116,7 +116,7 @@ async function startEtcds(hosts: readonly Host[]): Promise<Contender> {
 async function startFloor([first, ...others]: readonly Host[]): Promise<Contender> {
   if (first === undefined) throw new Error('a cluster needs a host')
   const start = async (host: Host, followers: readonly string[]): Promise<number> => {
-    const program = join(import.meta.dirname, 'writes-floor.program.ts')
+    const program = join(import.meta.dirname, 'support/writes-floor.program.ts')
     const daemon = host.start('floor', [process.execPath, program, host.folder, ...followers])
     const wanted = { what: 'the bare loop', timeoutMs: 20_000, describe: () => daemon.log() }
     await waitFor(wanted, () => daemon.log().includes('ready'))

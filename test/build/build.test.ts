@@ -5,9 +5,9 @@ import { mkdtempSync, readFileSync, rmSync, statSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import t from 'tap'
-import { bundle } from '../../scripts/bundle.ts'
-import { checkArm64 } from '../../scripts/check-arm64.ts'
-import { hiddenWrites, Image } from '../../scripts/elf.ts'
+import { bundle } from '../../scripts/build/bundle.ts'
+import { checkArm64 } from '../../scripts/build/check-arm64.ts'
+import { hiddenWrites, Image } from '../../scripts/build/elf.ts'
 
 const root = join(import.meta.dirname, '../..')
 const bytesMax = 125_000_000
@@ -18,7 +18,7 @@ t.setTimeout(600_000)
 function build(arch: string): { status: number | null; output: string } {
   const args = [
     '--disable-warning=ExperimentalWarning',
-    'scripts/build.ts',
+    'scripts/build/build.ts',
     '--arch',
     arch,
     '--archive',

@@ -4,8 +4,8 @@
 import { mkdirSync, readdirSync, readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import t from 'tap'
-import { engineRoot } from '../../scripts/engines.ts'
-import { freshAgent } from '../../scripts/fresh-agent.ts'
+import { freshAgent } from '../../scripts/build/fresh-agent.ts'
+import { engineRoot } from '../../scripts/lab/engines.ts'
 import { run } from '../../scripts/process.ts'
 import { type Host, type Lab, openLab } from '../support/lab.ts'
 import { waitFor } from '../support/wait.ts'
@@ -71,7 +71,7 @@ async function serve(host: Host, agent: string): Promise<void> {
 t.test('apt installs the package, and removes it', { skip }, async (t) => {
   const host = lab.host(0)
   await freshAgent()
-  await must([process.execPath, join(root, 'scripts/deb.ts')])
+  await must([process.execPath, join(root, 'scripts/build/deb.ts')])
   const name = readdirSync(join(root, 'dist')).find((each) => each.endsWith('_amd64.deb')) ?? ''
   const deb = join(host.folder, name)
   await must(['cp', join(root, 'dist', name), deb])

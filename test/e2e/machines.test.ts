@@ -1,11 +1,11 @@
 // The product on real machines, as somebody uses it who has read the README: systemd, firewalls, reboots and
-// power cuts are real. `make test` has one kind of machine, `make machines` all of scripts/machines.ts.
+// power cuts are real. `make test` has one kind of machine, `make machines` all of scripts/lab/machines.ts.
 
 import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import t, { type Test } from 'tap'
 import { unitText } from '../../agent/daemon/service-unit.ts'
-import { freshAgent } from '../../scripts/fresh-agent.ts'
+import { freshAgent } from '../../scripts/build/fresh-agent.ts'
 import {
   isUsualMachine,
   type MachineName,
@@ -13,12 +13,12 @@ import {
   machineLack,
   machineParts,
   type UsualMachine,
-} from '../../scripts/machines.ts'
+} from '../../scripts/lab/machines.ts'
 import type { Ended } from '../../scripts/process.ts'
-import { savedImage } from '../support/image-store.ts'
-import { imageArchive, webImage } from '../support/images.ts'
+import { savedImage } from '../support/images/image-store.ts'
+import { imageArchive, webImage } from '../support/images/images.ts'
 import { type Lab, openLab } from '../support/lab.ts'
-import { type Machine, startMachine } from '../support/machine.ts'
+import { type Machine, startMachine } from '../support/machines/machine.ts'
 import {
   awaitKeeper,
   awaitNamedPage,
@@ -28,7 +28,7 @@ import {
   nameThePage,
   patience,
   startNotes,
-} from '../support/machine-story.ts'
+} from '../support/machines/machine-story.ts'
 import { releasedExecutable, releasedLack } from '../support/released.ts'
 import { waitFor } from '../support/wait.ts'
 

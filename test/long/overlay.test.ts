@@ -3,7 +3,7 @@
 
 import { readdirSync } from 'node:fs'
 import t from 'tap'
-import { memoryOf } from '../bench/process-usage.ts'
+import { memoryOf } from '../bench/support/process-usage.ts'
 import { openCluster } from '../e2e/support/cluster.ts'
 import { web1 } from '../e2e/support/one-node.ts'
 import { inside, runFlow, type Spot, spotsOf, startFlow } from '../e2e/support/overlay-lab.ts'

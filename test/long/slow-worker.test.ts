@@ -4,10 +4,10 @@
 import { existsSync, mkdirSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import t from 'tap'
-import { freshAgent } from '../../scripts/fresh-agent.ts'
+import { freshAgent } from '../../scripts/build/fresh-agent.ts'
 import { startAgent } from '../support/agent.ts'
 import { type Lab, openLab } from '../support/lab.ts'
-import { lateHeartbeats, openSlowScene } from '../support/slow-worker.ts'
+import { lateHeartbeats, openSlowScene } from '../support/machines/slow-worker.ts'
 
 t.setTimeout(600_000)
 /** Heartbeats leave each second; `heartbeat.late` says how much later than that one did. */

@@ -4,18 +4,18 @@
 import { writeFileSync } from 'node:fs'
 import { dirname, join } from 'node:path'
 import t, { type Test } from 'tap'
-import { freshAgent } from '../../scripts/fresh-agent.ts'
+import { freshAgent } from '../../scripts/build/fresh-agent.ts'
 import {
   type MachineParts,
   machineKinds,
   machineLack,
   machineParts,
   otherInits,
-} from '../../scripts/machines.ts'
-import { savedImage } from '../support/image-store.ts'
-import { imageArchive, webImage } from '../support/images.ts'
+} from '../../scripts/lab/machines.ts'
+import { savedImage } from '../support/images/image-store.ts'
+import { imageArchive, webImage } from '../support/images/images.ts'
 import { type Lab, openLab } from '../support/lab.ts'
-import { type Machine, startMachine } from '../support/machine.ts'
+import { type Machine, startMachine } from '../support/machines/machine.ts'
 import {
   awaitKeeper,
   awaitNamedPage,
@@ -24,7 +24,7 @@ import {
   nameThePage,
   startNotes,
   waitMs,
-} from '../support/machine-story.ts'
+} from '../support/machines/machine-story.ts'
 import { narrowOutput, narrowProgram } from '../support/narrow-program.ts'
 import { waitFor } from '../support/wait.ts'
 import { checkSelinux } from './selinux.ts'

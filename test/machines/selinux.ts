@@ -1,8 +1,8 @@
 // What is checked on the machine that enforces SELinux, once it is a cluster and has the image of README's page.
 
 import type { Test } from 'tap'
-import type { Machine } from '../support/machine.ts'
-import { checkNarrowSockets, waitMs } from '../support/machine-story.ts'
+import type { Machine } from '../support/machines/machine.ts'
+import { checkNarrowSockets, waitMs } from '../support/machines/machine-story.ts'
 import { waitFor } from '../support/wait.ts'
 
 const web = 'nigelpoulton/ddd-web:1.0'

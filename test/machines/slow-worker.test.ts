@@ -2,11 +2,11 @@
 // its first network and 20 containers, and nobody takes it for dead.
 
 import t from 'tap'
-import { freshAgent } from '../../scripts/fresh-agent.ts'
-import { machineLack, machineParts } from '../../scripts/machines.ts'
+import { freshAgent } from '../../scripts/build/fresh-agent.ts'
+import { machineLack, machineParts } from '../../scripts/lab/machines.ts'
 import { openLab } from '../support/lab.ts'
-import { startMachine } from '../support/machine.ts'
-import { lateHeartbeats, openSlowScene } from '../support/slow-worker.ts'
+import { startMachine } from '../support/machines/machine.ts'
+import { lateHeartbeats, openSlowScene } from '../support/machines/slow-worker.ts'
 
 const isAsked = /\b(all|debian)\b/.test(process.env['MACHINES'] ?? '')
 const skip = machineLack() ?? (isAsked ? false : 'part of "make machines"')

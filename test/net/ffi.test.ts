@@ -3,7 +3,7 @@
 import t from 'tap'
 import { hasCode } from '../../core/base/error.ts'
 import { EINVAL } from '../../net/linux/constants.ts'
-import { checked, errno, libc, MADV_DONTNEED } from '../../net/linux/ffi.ts'
+import { checked, errno, libc, MADV_DONTNEED } from '../../net/native/ffi.ts'
 
 t.test('malloc_trim returns 0 or 1', async (t) => {
   t.ok([0, 1].includes(libc().malloc_trim(0n)))

@@ -3,7 +3,7 @@
 
 import { CodedError } from '../../core/base/error.ts'
 import { numberedRandom } from '../../core/base/random.ts'
-import { type Manager, SeveralManagers } from '../core/machine/several-managers.ts'
+import { type Manager, SeveralManagers } from '../core/machine/support/several-managers.ts'
 import { commandOf, ObjectClient, refusalOf, seenOf } from './object-client.ts'
 import { type Act, findObjectAnomaly, type ObjectOperation, type Outcome } from './objects.ts'
 import { makeDice } from './plan.ts'

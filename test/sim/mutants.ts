@@ -1,5 +1,5 @@
 // Planted bugs, by class of public report. Each is an edit of the source text, made on a copy of
-// the tree by scripts/mutants.ts, so that the product carries no switch for them. The text to be
+// the tree by scripts/test/mutants.ts, so that the product carries no switch for them. The text to be
 // replaced must stand in its file exactly once: a mutant that no longer fits the code fails loudly.
 //
 // Classes 9, 19, 33, 34 and 38 live in the host (disk and state machine); they are planted in the
@@ -13,7 +13,7 @@ export interface Edit {
 
 export interface Mutant {
   readonly name: string
-  /** Number of the class of bugs; see the table that scripts/mutants.ts prints. */
+  /** Number of the class of bugs; see the table that scripts/test/mutants.ts prints. */
   readonly kind: number
   readonly edits: readonly Edit[]
   /** Why it does no harm in this code, so that neither seed nor scenario can see it. */

@@ -1,5 +1,5 @@
 // A short run of the simulator on fresh seeds. SIM_SEED=N repeats one run, SIM_SECONDS=S is its
-// length; `node scripts/sim.ts --seed N` repeats a single seed.
+// length; `node scripts/test/sim.ts --seed N` repeats a single seed.
 
 import t from 'tap'
 import { addResult, makeTable, printTable } from './coverage.ts'
@@ -18,7 +18,9 @@ t.test('clusters under faults are safe, converge and serve', async (t) => {
     const result = runSeed(seed)
     addResult(table, result)
     if (result.failure === undefined) continue
-    t.fail(`seed ${seed}: ${result.failure}; repeat: node scripts/sim.ts --seed ${seed} --trace`)
+    t.fail(
+      `seed ${seed}: ${result.failure}; repeat: node scripts/test/sim.ts --seed ${seed} --trace`,
+    )
     break
   }
   t.ok(table.seeds > 0)
@@ -32,7 +34,7 @@ t.test('answers of whole managers are true under faults, refusals too', async (t
     const { failure, counts } = runManagers(seed)
     refused += counts.get('managers.already-exists') ?? 0
     if (failure === undefined) continue
-    t.fail(`seed ${seed}: ${failure}; repeat: node scripts/sim.ts --seed ${seed} --trace`)
+    t.fail(`seed ${seed}: ${failure}; repeat: node scripts/test/sim.ts --seed ${seed} --trace`)
     return
   }
   t.ok(refused > 1_000, `${refused} names were taken`)

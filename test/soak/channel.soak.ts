@@ -3,7 +3,7 @@
 //
 //   node test/soak/channel.soak.ts FUZZER SEED
 
-import { fuzzers } from '../support/channel-fuzz.ts'
+import { fuzzers } from '../support/fuzz/channel-fuzz.ts'
 
 const [onlyName, onlySeed] = process.argv.slice(2)
 const seconds = Number(process.env['SOAK_SECONDS'] ?? 10)

@@ -3,7 +3,7 @@
 //
 //   node test/soak/plane.soak.ts SEED
 
-import { fuzzPlane } from '../support/plane-fuzz.ts'
+import { fuzzPlane } from '../support/fuzz/plane-fuzz.ts'
 
 const rounds = 2_000
 const [onlySeed] = process.argv.slice(2)

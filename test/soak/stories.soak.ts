@@ -1,10 +1,10 @@
-// Tells stories of services (test/core/machine/stories.ts, order-story.ts) for SOAK_SECONDS, each with a new seed.
+// Tells stories of services (test/core/machine/support/stories.ts, order-story.ts) for SOAK_SECONDS, each with a new seed.
 // What it finds is repeated by
 //
 //   node test/soak/stories.soak.ts SEED
 
-import { tellOrderStory } from '../core/machine/order-story.ts'
-import { tellStory } from '../core/machine/stories.ts'
+import { tellOrderStory } from '../core/machine/support/order-story.ts'
+import { tellStory } from '../core/machine/support/stories.ts'
 
 const [onlySeed] = process.argv.slice(2)
 const first = onlySeed === undefined ? Date.now() % 2 ** 31 : Number(onlySeed)

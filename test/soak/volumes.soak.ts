@@ -2,7 +2,7 @@
 //
 //   node test/soak/volumes.soak.ts SEED
 
-import { volumeFault } from '../core/machine/volume-story.ts'
+import { volumeFault } from '../core/machine/support/volume-story.ts'
 
 const [only] = process.argv.slice(2)
 const seconds = Number(process.env['SOAK_SECONDS'] ?? 10)

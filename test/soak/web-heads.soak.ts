@@ -2,7 +2,7 @@
 //
 //   node test/soak/web-heads.soak.ts SEED
 
-import { fuzzHeads } from '../support/web-fuzz.ts'
+import { fuzzHeads } from '../support/web/web-fuzz.ts'
 
 const [onlySeed] = process.argv.slice(2)
 const seconds = onlySeed === undefined ? Number(process.env['SOAK_SECONDS'] ?? 10) : 0

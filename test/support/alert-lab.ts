@@ -3,8 +3,8 @@
 import { join } from 'node:path'
 import { type Agent, startAgent } from './agent.ts'
 import type { Lab } from './lab.ts'
-import { switchAddress } from './pebble.ts'
 import { waitFor } from './wait.ts'
+import { switchAddress } from './web/pebble.ts'
 
 export interface Received {
   readonly atMs: number
@@ -28,7 +28,7 @@ const timeoutMs = 300_000
 
 /** On the first two hosts of the lab. */
 export async function startAlertLab(lab: Lab): Promise<AlertLab> {
-  const program = join(import.meta.dirname, 'alert-target.program.ts')
+  const program = join(import.meta.dirname, 'programs/alert-target.program.ts')
   const server = lab.startOnSwitch('target', [process.execPath, program, switchAddress, '8099'])
   const env = { NO_PROXY: switchAddress }
   const [manager, worker] = await Promise.all([

@@ -3,7 +3,7 @@
 import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
-import { isRecentClient } from '../../scripts/engines.ts'
+import { isRecentClient } from '../../scripts/lab/engines.ts'
 import { type Ended, run } from '../../scripts/process.ts'
 
 export interface DockerCall {

@@ -17,7 +17,7 @@ import { type SpawnSyncReturns, spawnSync } from 'node:child_process'
 import { existsSync, mkdirSync, readFileSync, realpathSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
-import { useOwnPrograms } from '../../scripts/packages.ts'
+import { useOwnPrograms } from '../../scripts/lab/packages.ts'
 import { type Ended, run } from '../../scripts/process.ts'
 import { Daemon, tail } from './daemon.ts'
 import { folderOf, labelOfLab, removeAll, removeStale } from './lab-cleanup.ts'
@@ -34,7 +34,7 @@ export interface LabOptions {
   /** How their kernels slow down when packets are lost (default: as this machine's does). */
   readonly congestion?: 'reno'
   /**
-   * Root folder of a Debian release (scripts/root-folder.ts) that machines have in place of this
+   * Root folder of a Debian release (scripts/lab/root-folder.ts) that machines have in place of this
    * machine's. They write to a layer of their own; this checkout and TMPDIR are there, too.
    */
   readonly root?: string | undefined
@@ -52,7 +52,7 @@ const far: Underlay = { bridge: 'br1', subnet: '10.98.0', subnet6: 'fd98::' }
 const gateway = `${near.subnet}.1`
 /** A hidden host's router, as the host sees it. */
 const inside = '10.97.0.1'
-const wireProgram = join(import.meta.dirname, 'delay-wire.program.ts')
+const wireProgram = join(import.meta.dirname, 'programs/delay-wire.program.ts')
 const registryNames = 'registry-1.docker.io auth.docker.io index.docker.io'
 
 let labsOpened = 0

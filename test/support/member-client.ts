@@ -64,7 +64,7 @@ export interface MemberClient {
   readonly close: () => Promise<void>
 }
 
-const program = join(import.meta.dirname, 'manager-member.program.ts')
+const program = join(import.meta.dirname, 'programs/manager-member.program.ts')
 const timeoutMs = 20_000
 
 /** Starts three members and lets them form a cluster. Each has a folder under `root`. */

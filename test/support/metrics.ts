@@ -3,7 +3,7 @@
 import { spawnSync } from 'node:child_process'
 import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
-import { isInPath, useOwnPrograms } from '../../scripts/packages.ts'
+import { isInPath, useOwnPrograms } from '../../scripts/lab/packages.ts'
 
 useOwnPrograms()
 export const hasPromtool: boolean = isInPath('promtool')

@@ -2,11 +2,11 @@
 // link of this host, with an address of its own, to ask and to be asked. One of them can play the router.
 
 import { spawn } from 'node:child_process'
-import { checked, closeFd, fastLibc } from '../../net/linux/ffi.ts'
-import { encodeIp } from '../../net/linux/ip-bytes.ts'
 import { inNamespace, inNewNamespace, openOwnNamespace } from '../../net/linux/namespace.ts'
-import { Netlink } from '../../net/linux/netlink.ts'
+import { Netlink } from '../../net/linux/netlink/netlink.ts'
+import { encodeIp } from '../../net/linux/sockets/ip-bytes.ts'
 import { setSysctl } from '../../net/linux/sysctl.ts'
+import { checked, closeFd, fastLibc } from '../../net/native/ffi.ts'
 
 export interface Neighbor {
   /** What a TCP server says to it; '' if it cannot be reached. */

@@ -10,10 +10,10 @@ import type { OverlayNode } from '../../core/dispatch/overlay.ts'
 import type { PlaneEndpoint, PlaneStats } from '../../net/overlay/plane.ts'
 import { makeExchangeKeys } from '../../net/secure/crypto.ts'
 import type { Host, Lab } from './lab.ts'
-import type { PlaneOrder } from './plane.program.ts'
+import type { PlaneOrder } from './programs/plane.program.ts'
 import { waitFor } from './wait.ts'
 
-const program = join(import.meta.dirname, 'plane.program.ts')
+const program = join(import.meta.dirname, 'programs/plane.program.ts')
 export const planePort = 4789
 export const planeVni = 4096
 
@@ -163,7 +163,7 @@ export class TestPlane {
   }
 }
 
-const load = join(import.meta.dirname, 'net-load.program.ts')
+const load = join(import.meta.dirname, 'programs/net-load.program.ts')
 
 /** A run of net-load.program.ts in a namespace. */
 export interface Load {

@@ -3,7 +3,7 @@
 
 import { existsSync, mkdirSync, renameSync, rmSync, symlinkSync } from 'node:fs'
 import { join } from 'node:path'
-import { cacheFolder } from '../../scripts/packages.ts'
+import { cacheFolder } from '../../scripts/lab/packages.ts'
 import { run } from '../../scripts/process.ts'
 
 /** The commit that was released. */

@@ -26,8 +26,8 @@ import {
 } from '../../agent/containers/runtime/runtime.ts'
 import { CodedError } from '../../core/base/error.ts'
 import type { Task } from '../../core/object/task.ts'
-import { checked, libc } from '../../net/linux/ffi.ts'
-import { Netlink } from '../../net/linux/netlink.ts'
+import { Netlink } from '../../net/linux/netlink/netlink.ts'
+import { checked, libc } from '../../net/native/ffi.ts'
 import { makeTask, testNode } from '../agent/containers/task.ts'
 
 const CLONE_NEWNET = 0x4000_0000

@@ -10,7 +10,7 @@ import type { NodeDescription } from '../../core/object/node.ts'
 import type { TaskReport } from '../../core/object/task.ts'
 import type { SessionOpen } from '../../net/wire/session-messages.ts'
 import type { Host } from './lab.ts'
-import type { Assigned, Order } from './test-worker.program.ts'
+import type { Assigned, Order } from './programs/test-worker.program.ts'
 
 interface Answer {
   readonly number: number
@@ -35,7 +35,7 @@ export class TestWorker {
   constructor(host: Host) {
     this.#host = host
     const [enter = '', ...rest] = host.enter
-    const program = join(import.meta.dirname, 'test-worker.program.ts')
+    const program = join(import.meta.dirname, 'programs/test-worker.program.ts')
     const command = [process.execPath, '--disable-warning=ExperimentalWarning', program]
     this.#child = spawn(enter, [...rest, ...command], {
       stdio: ['ignore', 'inherit', 'inherit', 'ipc'],

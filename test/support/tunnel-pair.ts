@@ -8,8 +8,8 @@ import { present } from '../../core/base/assert.ts'
 import type { CodedError } from '../../core/base/error.ts'
 import { relayTools } from '../../net/balance/fast-path.ts'
 import type { Ingress } from '../../net/balance/ingress.ts'
-import { IngressTunnel } from '../../net/balance/tunnel.ts'
-import { takeDescriptor } from '../../net/linux/socket.ts'
+import { IngressTunnel } from '../../net/balance/mesh/tunnel.ts'
+import { takeDescriptor } from '../../net/linux/sockets/socket.ts'
 
 /** The end of `near`, which has dialed, and that of `far`. Their keys change after a few records. */
 export async function openTunnels(

@@ -31,7 +31,7 @@ export interface Wire {
   readonly cut: () => void
 }
 
-const program = join(import.meta.dirname, 'wire.program.ts')
+const program = join(import.meta.dirname, 'programs/wire.program.ts')
 
 /** Makes the two TAPs and starts the wire between them; they are down. cut() ends it. */
 export async function startWire(options: WireOptions): Promise<Wire> {

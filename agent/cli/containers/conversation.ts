@@ -4,9 +4,9 @@
 //   sizes -> POST .../resize
 
 import { CodedError } from '../../../core/base/error.ts'
-import type { Conversation } from '../../base/http-upgrade.ts'
 import { FrameDecoder } from '../../base/log-frames.ts'
 import type { CliIo, CliOutput } from '../cli-io.ts'
+import type { Conversation } from '../client/http-upgrade.ts'
 import { type CommandContext, exitError } from '../command.ts'
 import { parseDetachKeys, withDetachKeys } from '../flags/detach-keys.ts'
 

@@ -1,5 +1,5 @@
 // The rows of `agent swarm`, and of the commands about the cluster that have no group. `init` and `join`
-// without "swarm" start the agent, too, and stand in agent/local-commands.ts.
+// without "swarm" start the agent, too, and stand in agent/local/local-commands.ts.
 
 import { type CliCommand, exactly, none } from '../command.ts'
 import { quietProgressFlag } from '../flags/common-flags.ts'

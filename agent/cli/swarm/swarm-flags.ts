@@ -77,7 +77,7 @@ const addressFlags: readonly Flag[] = [
   { name: 'availability', kind: 'string', help: availabilityHelp, default: 'active' },
 ]
 
-/** Flags of `swarm init`, and of `init` in agent/local-commands.ts. */
+/** Flags of `swarm init`, and of `init` in agent/local/local-commands.ts. */
 export const initFlags: readonly Flag[] = [
   ...addressFlags,
   {
@@ -118,7 +118,7 @@ export const dryRunFlag: Flag = {
   kind: 'bool',
   help: 'Show what would be done, without doing it',
 }
-/** Flags of `swarm join`, and of `join` in agent/local-commands.ts, whose token may be an argument. */
+/** Flags of `swarm join`, and of `join` in agent/local/local-commands.ts, whose token may be an argument. */
 export const joinFlags: readonly Flag[] = [
   ...addressFlags,
   { name: 'token', kind: 'string', help: 'Token for entry into the swarm' },

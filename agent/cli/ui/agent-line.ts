@@ -7,8 +7,8 @@ import { join } from 'node:path'
 import type { CodedError } from '../../../core/base/error.ts'
 import { limits } from '../../../core/base/limits.ts'
 import { runProgram } from '../../base/child.ts'
-import { readText } from '../../base/unix-http.ts'
 import { ApiClient, daemonPrefix } from '../api.ts'
+import { readText } from '../client/unix-http.ts'
 import { parseHost } from '../daemon-host.ts'
 
 export interface AgentLine {

@@ -10,9 +10,9 @@
 
 import { CodedError, hasCode } from '../../../core/base/error.ts'
 import { asId, type NetworkId, type NodeId } from '../../../core/base/id.ts'
-import { Netlink } from '../../../net/linux/netlink.ts'
+import { Netlink } from '../../../net/linux/netlink/netlink.ts'
 import { compareVersions } from '../../base/api-version.ts'
-import type { Forwarding } from '../../base/forwarding.ts'
+import type { Forwarding } from '../../firewall/forwarding.ts'
 import { type JsonRecord, list, record, text, texts } from '../engine-json.ts'
 import type { NetworkPlan } from '../executor.ts'
 import { networkLabel, nodeLabel } from '../labels.ts'

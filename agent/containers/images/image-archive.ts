@@ -20,7 +20,7 @@ import {
   isIndex,
   platformOf,
 } from './platform.ts'
-import { type TarEntry, TarReader } from './tar-reader.ts'
+import { type TarEntry, TarReader } from './tar/tar-reader.ts'
 import type { FileRange } from './unpack.ts'
 import { readRange } from './unpacked.ts'
 

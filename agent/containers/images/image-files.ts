@@ -7,8 +7,8 @@
 
 import { lstatSync, readdirSync, readlinkSync, type Stats } from 'node:fs'
 import { CodedError } from '../../../core/base/error.ts'
-import { cString, libc } from '../../../net/linux/ffi.ts'
 import { overlayAttribute } from '../../../net/linux/user-namespace.ts'
+import { cString, libc } from '../../../net/native/ffi.ts'
 import { readTextAt } from './layer-folder.ts'
 
 /** Something in an image. */

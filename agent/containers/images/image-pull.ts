@@ -15,9 +15,9 @@ import {
   isIndex,
   platformOf,
 } from './platform.ts'
-import type { Descriptor } from './registry-answers.ts'
-import type { Manifest, RegistryClient } from './registry-client.ts'
-import type { Access } from './registry-tokens.ts'
+import type { Descriptor } from './registry/registry-answers.ts'
+import type { Manifest, RegistryClient } from './registry/registry-client.ts'
+import type { Access } from './registry/registry-tokens.ts'
 import { checkRoom } from './spool.ts'
 
 export interface PullPlan extends ProgressOptions {

@@ -9,8 +9,8 @@ import { constants, existsSync } from 'node:fs'
 import { open } from 'node:fs/promises'
 import { CodedError } from '../../../core/base/error.ts'
 import { layerParts, readLayerRecord } from './layer-record.ts'
-import { paddingOf } from './tar-reader.ts'
-import { tarEnd, tarFile, tarHeader } from './tar-writer.ts'
+import { paddingOf } from './tar/tar-reader.ts'
+import { tarEnd, tarFile, tarHeader } from './tar/tar-writer.ts'
 import { unpacked } from './unpacked.ts'
 
 export interface SavedImage {

@@ -5,9 +5,9 @@
 
 import { CodedError, hasCode, reasonOf } from '../../../core/base/error.ts'
 import type { Log } from '../../../core/base/log-record.ts'
+import { createSemaphore, untilAborted } from '../../../net/base/semaphore.ts'
 import type { Clock } from '../../base/clock.ts'
 import { type Disk, isNoSpace } from '../../storage/disk.ts'
-import { createSemaphore, untilAborted } from '../semaphore.ts'
 import type { ImageIndex, ImageRow, LayerRow } from './image-index.ts'
 import { layersToCollect } from './image-removal.ts'
 import { hasImplied } from './implied-folders.ts'

@@ -28,14 +28,14 @@ import {
 } from 'node:fs'
 import { CodedError } from '../../../core/base/error.ts'
 import { codeOf } from '../../../core/base/system-faults.ts'
-import { hasErrno } from '../../../net/linux/ffi.ts'
 import { makeFifo, makeWhiteout, setAttribute } from '../../../net/linux/file.ts'
 import { overlayAttribute } from '../../../net/linux/user-namespace.ts'
+import { hasErrno } from '../../../net/native/ffi.ts'
 import { LayerFolder, partsOf, removeTree } from './layer-folder.ts'
 import type { LayerRecorder } from './layer-record.ts'
 import { noRoom } from './spool.ts'
-import type { TarEntry, TarHandler } from './tar-reader.ts'
-import { SparseCursor } from './tar-sparse.ts'
+import type { TarEntry, TarHandler } from './tar/tar-reader.ts'
+import { SparseCursor } from './tar/tar-sparse.ts'
 
 /** What one layer may take. */
 export interface LayerLimits {

@@ -7,7 +7,7 @@ import { dirname } from 'node:path'
 import { Readable } from 'node:stream'
 import { pipeline } from 'node:stream/promises'
 import { CodedError } from '../../../core/base/error.ts'
-import { TarReader } from './tar-reader.ts'
+import { TarReader } from './tar/tar-reader.ts'
 import type { FileRange } from './unpack.ts'
 import { headBytes, unpackerFor, unpackFailure } from './unpacked.ts'
 

@@ -5,9 +5,9 @@
 import type { Worker } from 'node:worker_threads'
 import { CodedError, type ErrorCode } from '../../../core/base/error.ts'
 import { startWorker } from '../../../net/base/assets.ts'
+import { createSemaphore } from '../../../net/base/semaphore.ts'
 import type { Clock } from '../../base/clock.ts'
-import { createSemaphore } from '../semaphore.ts'
-import type { SparseMap } from './tar-sparse.ts'
+import type { SparseMap } from './tar/tar-sparse.ts'
 
 /** A piece of a file: archives are read where they lie, also inside of other archives. */
 export interface FileRange {

@@ -21,7 +21,7 @@ import { settleImplied } from './implied-folders.ts'
 import { LayerRecorder, layerParts } from './layer-record.ts'
 import { LayerWriter } from './layer-writer.ts'
 import { makeRoom } from './spool.ts'
-import { TarReader } from './tar-reader.ts'
+import { TarReader } from './tar/tar-reader.ts'
 import type { UnpackAnswer, UnpackJob, UnpackResult } from './unpack.ts'
 import { readRange, unpacked } from './unpacked.ts'
 

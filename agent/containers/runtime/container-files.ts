@@ -14,7 +14,7 @@ import { parentOf } from '../../storage/files.ts'
 import type { JsonRecord } from '../engine-json.ts'
 import type { ContainerState, ResolvedConfig } from './container.ts'
 import type { HiddenParts, OpenConfig } from './hidden-parts.ts'
-import { launchFiles } from './launch-status.ts'
+import { launchFiles } from './launcher/launch-status.ts'
 import { parseContainer, parseRequest, parseState } from './stored-shape.ts'
 
 /** A container as an earlier agent has left it. */

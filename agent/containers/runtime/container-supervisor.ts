@@ -30,9 +30,7 @@ import {
   nextChange,
 } from './held-container.ts'
 import type { HiddenParts } from './hidden-parts.ts'
-import type { ForwardedPort } from './host-ports.ts'
-import { hostsEntries } from './hosts-entries.ts'
-import { launchProgram } from './launch.ts'
+import { launchProgram } from './launcher/launch.ts'
 import {
   exitCodeOf,
   type LaunchStatus,
@@ -41,11 +39,18 @@ import {
   readStatus,
   runningState,
   timeMs,
-} from './launch-status.ts'
-import { findNotifyFifo, openNotifyFifo, spawnFromMemory, spawnLauncher } from './launcher.ts'
-import type { Networks } from './networks.ts'
+} from './launcher/launch-status.ts'
+import {
+  findNotifyFifo,
+  openNotifyFifo,
+  spawnFromMemory,
+  spawnLauncher,
+} from './launcher/launcher.ts'
+import type { Program } from './launcher/syscall-program.ts'
+import type { ForwardedPort } from './network/host-ports.ts'
+import { hostsEntries } from './network/hosts-entries.ts'
+import type { Networks } from './network/networks.ts'
 import { deviceRulesOf, type PlanSources, planOf } from './plan.ts'
-import type { Program } from './syscall-program.ts'
 
 export interface SupervisorOptions {
   readonly files: ContainerFiles

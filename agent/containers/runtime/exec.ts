@@ -13,10 +13,10 @@ import { getSystemErrorName } from 'node:util'
 import { present } from '../../../core/base/assert.ts'
 import { CodedError, reasonOf } from '../../../core/base/error.ts'
 import { PR_SET_DUMPABLE, SIGCHLD } from '../../../net/linux/constants.ts'
+import { openSocket } from '../../../net/linux/sockets/tcp-socket.ts'
 import { openPipe, openSocketPair, takeDescriptorOf, waitForEnd } from '../../../net/linux/spawn.ts'
-import { openSocket } from '../../../net/linux/tcp-socket.ts'
-import { openHost, writeHost } from './host-program.ts'
-import { holdRoot } from './inside-program.ts'
+import { openHost, writeHost } from './launcher/host-program.ts'
+import { holdRoot } from './launcher/inside-program.ts'
 import {
   joinCgroup,
   leaveAgent,
@@ -25,16 +25,16 @@ import {
   setProfile,
   takeContext,
   useTerminal,
-} from './launch.ts'
-import { exitCodeOf } from './launch-status.ts'
+} from './launcher/launch.ts'
+import { exitCodeOf } from './launcher/launch-status.ts'
 import {
   becomeUser,
   closeFrom,
   controlDescriptor,
   type ProcessPlan,
   runProgram,
-} from './process-program.ts'
-import { failureAddress, type Program, ProgramBuilder } from './syscall-program.ts'
+} from './launcher/process-program.ts'
+import { failureAddress, type Program, ProgramBuilder } from './launcher/syscall-program.ts'
 import { type ContainerTerminal, openTerminal } from './terminal.ts'
 
 export interface ExecRequest {

@@ -4,7 +4,7 @@ import { CodedError } from '../../../core/base/error.ts'
 import type { JsonRecord } from '../engine-json.ts'
 import type { ContainerState, ResolvedConfig } from './container.ts'
 import type { StoredContainer } from './container-files.ts'
-import type { NotifyFifo } from './launcher.ts'
+import type { NotifyFifo } from './launcher/launcher.ts'
 
 export interface HeldContainer {
   config: ResolvedConfig

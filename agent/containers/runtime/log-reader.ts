@@ -12,7 +12,7 @@ import { type FileHandle, open } from 'node:fs/promises'
 import { join } from 'node:path'
 import { lockShared } from '../../../net/linux/file.ts'
 import type { LogEntry, LogOptions } from '../executor.ts'
-import { launchFiles, logName } from './launch-status.ts'
+import { launchFiles, logName } from './launcher/launch-status.ts'
 import {
   atMsOf,
   headerBytes,

@@ -6,7 +6,7 @@ import { uptime } from 'node:os'
 import { CodedError } from '../../../core/base/error.ts'
 import { ticksPerSecond } from '../../../net/linux/processor-times.ts'
 import { readTextIfAny } from '../../../net/linux/text-file.ts'
-import { readUserNames } from './users.ts'
+import { readUserNames } from './security/users.ts'
 
 export interface ProcessFacts {
   readonly pid: number

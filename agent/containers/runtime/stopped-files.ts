@@ -10,9 +10,9 @@ import { readPipe } from '../../base/sockets.ts'
 import { LayerFolder, readTextBelow } from '../images/layer-folder.ts'
 import { LayerWriter, type LayerWriterOptions } from '../images/layer-writer.ts'
 import { describeFault, type SpawnInMemory } from './exec.ts'
-import { type ImageMountPlan, leaveMounts, mountImage } from './host-program.ts'
+import { type ImageMountPlan, leaveMounts, mountImage } from './launcher/host-program.ts'
+import { failureAddress, type Program, ProgramBuilder } from './launcher/syscall-program.ts'
 import { openProcess } from './processes.ts'
-import { failureAddress, type Program, ProgramBuilder } from './syscall-program.ts'
 
 /** What is there is the container's to decide, also while we look: so there is no path to it, only functions. */
 export interface StoppedFiles {

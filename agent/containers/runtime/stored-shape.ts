@@ -3,7 +3,7 @@
 
 import { unreachable } from '../../../core/base/assert.ts'
 import type { ContainerMount, ContainerState, ResolvedConfig } from './container.ts'
-import type { LocalNetwork, RuntimeNetwork } from './network.ts'
+import type { LocalNetwork, RuntimeNetwork } from './network/network.ts'
 
 type Kind = 'text' | 'number' | 'flag' | 'texts' | 'records' | 'record'
 

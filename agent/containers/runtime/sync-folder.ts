@@ -4,12 +4,12 @@
 import { closeSync, constants, openSync, rmSync } from 'node:fs'
 import { join } from 'node:path'
 import { EINTR } from '../../../net/linux/constants.ts'
-import { systemError } from '../../../net/linux/ffi.ts'
 import { openPipe, waitForEnd } from '../../../net/linux/spawn.ts'
+import { systemError } from '../../../net/native/ffi.ts'
 import { readPipe } from '../../base/sockets.ts'
-import { launchFiles } from './launch-status.ts'
-import { spawnLauncher } from './launcher.ts'
-import { ProgramBuilder } from './syscall-program.ts'
+import { launchFiles } from './launcher/launch-status.ts'
+import { spawnLauncher } from './launcher/launcher.ts'
+import { ProgramBuilder } from './launcher/syscall-program.ts'
 
 /** The program begins as a file in the folder. Throws with the errno of syncfs(2). */
 export async function syncFileSystem(path: string): Promise<void> {

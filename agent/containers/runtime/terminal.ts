@@ -2,7 +2,7 @@
 
 import type { Socket } from 'node:net'
 import { ReadStream } from 'node:tty'
-import { checked, libc } from '../../../net/linux/ffi.ts'
+import { checked, libc } from '../../../net/native/ffi.ts'
 
 export interface ContainerTerminal {
   /** Both ways. Nothing is read before somebody listens. */

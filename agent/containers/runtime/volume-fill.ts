@@ -23,8 +23,8 @@ import {
 } from 'node:fs/promises'
 import { join } from 'node:path'
 import { CodedError, hasCode } from '../../../core/base/error.ts'
-import { hasErrno } from '../../../net/linux/ffi.ts'
 import { renameNew } from '../../../net/linux/file.ts'
+import { hasErrno } from '../../../net/native/ffi.ts'
 import { entryIn, findInImage, type ImageEntry, namesIn } from '../images/image-files.ts'
 import { syncFileSystem } from './sync-folder.ts'
 

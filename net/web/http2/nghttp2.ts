@@ -5,9 +5,9 @@
 // use the batch too. Structures are the same on x86-64 and arm64 (LP64, little-endian).
 
 import { assert, present } from '../../../core/base/assert.ts'
-import { addressOf, bindFunctions, nativeMemory, registerCallback } from '../../linux/ffi.ts'
-import { Memory } from '../../linux/memory.ts'
-import { syscallBatch } from '../../linux/syscall-batch.ts'
+import { addressOf, bindFunctions, nativeMemory, registerCallback } from '../../native/ffi.ts'
+import { Memory } from '../../native/memory.ts'
+import { syscallBatch } from '../../native/syscall-batch.ts'
 import { type Fields, fieldsMax, headBytesMax } from '../message.ts'
 
 /** RFC 9113, 6. */

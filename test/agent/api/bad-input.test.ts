@@ -3,7 +3,7 @@
 
 import { connect } from 'node:net'
 import t from 'tap'
-import { bodyBytesMax } from '../../../agent/api/request-context.ts'
+import { bodyBytesMax } from '../../../agent/api/http/request-context.ts'
 import { type Json, serviceBody, startCluster } from './api.ts'
 
 const api = await startCluster()

@@ -27,7 +27,7 @@ function node(script: string): readonly string[] {
 
 t.test('a process with keys leaves no core dump, whatever the limit', async (t) => {
   // PR_GET_DUMPABLE: on some machines core_pattern or the hard limit keeps everybody from it.
-  const ask = `const { libc } = await import("${join(import.meta.dirname, '../../../net/linux/ffi.ts')}")
+  const ask = `const { libc } = await import("${join(import.meta.dirname, '../../../net/native/ffi.ts')}")
     console.log("dumpable", libc().prctl(3, 0n, 0n, 0n, 0n))`
   t.match(runLimited(t, 'unlimited', node(ask)), 'dumpable 1', 'another one does')
   t.match(runLimited(t, 'unlimited', node(`${forbid}; ${ask}`)), 'dumpable 0')

@@ -4,7 +4,7 @@ import t from 'tap'
 import { examplesOf } from '../../../agent/cli/examples.ts'
 import { parseFlags } from '../../../agent/cli/flags/flags.ts'
 import { splitWords } from '../../../core/base/words.ts'
-import { allCommands, manualPages } from '../../../scripts/man-pages.ts'
+import { allCommands, manualPages } from '../../../scripts/build/man-pages.ts'
 
 const all = (await allCommands()).map(({ path, command }) => [path, command] as const)
 

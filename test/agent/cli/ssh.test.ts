@@ -3,7 +3,7 @@
 import { spawnSync } from 'node:child_process'
 import t from 'tap'
 import { parseHost } from '../../../agent/cli/daemon-host.ts'
-import { isRecentClient } from '../../../scripts/engines.ts'
+import { isRecentClient } from '../../../scripts/lab/engines.ts'
 import { mustDocker } from '../../support/docker-cli.ts'
 import { hasSsh, prepareSsh } from '../../support/ssh.ts'
 import { startApiServer } from './support/api-server.ts'

@@ -1,7 +1,7 @@
 // Container config -> Docker's create request -> container config: both translations know the same fields.
 
 import t from 'tap'
-import { parseCreateRequest } from '../../../agent/api/containers/container-create.ts'
+import { parseCreateRequest } from '../../../agent/api/embedded/container-create.ts'
 import type { ContainerConfig } from '../../../agent/containers/container-config.ts'
 import { formatCreateRequest } from '../../../agent/containers/create-json.ts'
 

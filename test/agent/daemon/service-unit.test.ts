@@ -4,8 +4,8 @@ import { mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'nod
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import t from 'tap'
-import { startableProgram } from '../../../agent/daemon/selinux.ts'
 import { renewedUnit, unitText } from '../../../agent/daemon/service-unit.ts'
+import { startableProgram } from '../../../agent/local/selinux.ts'
 
 /** As the first release has written it. */
 const released = `[Unit]

@@ -7,7 +7,7 @@ import t from 'tap'
 import { unitText } from '../../../agent/daemon/service-unit.ts'
 import { startWatchdog } from '../../../agent/daemon/watchdog.ts'
 import { AF_UNIX, MSG_DONTWAIT, SOCK_DGRAM } from '../../../net/linux/constants.ts'
-import { checked, closeFd, libc } from '../../../net/linux/ffi.ts'
+import { checked, closeFd, libc } from '../../../net/native/ffi.ts'
 
 t.test('an agent that runs says so, often enough', async (t) => {
   const folder = mkdtempSync(join(tmpdir(), 'skep-notify-'))

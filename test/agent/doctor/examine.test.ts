@@ -1,9 +1,9 @@
 // The doctor's rules over machines that lack one thing each, and over this one.
 
 import t from 'tap'
-import { formatFindings } from '../../../agent/doctor/doctor.ts'
 import { examine, type MachineFacts } from '../../../agent/doctor/examine.ts'
 import { readMachineFacts } from '../../../agent/doctor/machine-facts.ts'
+import { formatFindings } from '../../../agent/local/doctor.ts'
 
 const GB = 1024 ** 3
 const disk = { path: '/var/lib', freeBytes: 9 * GB, isInMemory: false, isReadOnly: false }

@@ -1,5 +1,5 @@
 // The kernel's files in the forms that its documents give (cgroup-v2.rst, blkio-controller.rst, iostats.rst, proc(5)),
-// on a tree of ordinary folders: for what one machine does not have all of. test/e2e/containers/figures.test.ts reads
+// on a tree of ordinary folders: for what one machine does not have all of. test/e2e/monitoring/container-metrics.test.ts reads
 // the real ones.
 
 import { mkdirSync, mkdtempSync, rmSync, symlinkSync, writeFileSync } from 'node:fs'

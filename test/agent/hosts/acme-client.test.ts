@@ -9,13 +9,13 @@ import { AcmeClient } from '../../../agent/hosts/acme-client.ts'
 import { thumbprintOf } from '../../../agent/hosts/jws.ts'
 import { makeP256Key } from '../../../net/secure/crypto.ts'
 import { makeRoot, makeSite } from '../../../net/secure/x509.ts'
-import { becomeCustomer, never, openClient } from '../../support/acme-client.ts'
+import { becomeCustomer, never, openClient } from '../../support/web/acme-client.ts'
 import {
   problem,
   type Reply,
   type Step,
   startSmallAuthority,
-} from '../../support/small-authority.ts'
+} from '../../support/web/small-authority.ts'
 
 const hourMs = 3_600_000
 const key = makeP256Key()

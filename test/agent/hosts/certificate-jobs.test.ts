@@ -14,11 +14,15 @@ import { accountThumbprint, certificateFor } from '../../../core/store/certifica
 import type { Applied } from '../../../core/store/change.ts'
 import { makeSite } from '../../../net/secure/x509.ts'
 import { fitsKey } from '../../../net/secure/x509-chain.ts'
-import { create, spec } from '../../core/machine/one-service.ts'
-import { SmallCluster } from '../../core/machine/small-cluster.ts'
-import { trustFolder } from '../../support/acme-client.ts'
-import { problem, type SmallAuthority, startSmallAuthority } from '../../support/small-authority.ts'
+import { create, spec } from '../../core/machine/support/one-service.ts'
+import { SmallCluster } from '../../core/machine/support/small-cluster.ts'
 import { waitFor } from '../../support/wait.ts'
+import { trustFolder } from '../../support/web/acme-client.ts'
+import {
+  problem,
+  type SmallAuthority,
+  startSmallAuthority,
+} from '../../support/web/small-authority.ts'
 
 t.setTimeout(300_000)
 

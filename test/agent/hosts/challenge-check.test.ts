@@ -9,7 +9,7 @@ import {
   awaitNodes,
   type ChallengeCheck,
 } from '../../../agent/hosts/challenge-check.ts'
-import { create, open, spec } from '../../core/machine/one-service.ts'
+import { create, open, spec } from '../../core/machine/support/one-service.ts'
 
 async function startNode(t: Test, answer: RequestListener) {
   const server = createServer(answer)

@@ -25,7 +25,7 @@ import {
 import type { NodePublicKeys } from '../../../core/object/node.ts'
 import { decodeCertificate, encodeCertificate } from '../../../net/secure/certificate.ts'
 import { isEqual, makeSigningKeys } from '../../../net/secure/crypto.ts'
-import { SmallCluster } from '../../core/machine/small-cluster.ts'
+import { SmallCluster } from '../../core/machine/support/small-cluster.ts'
 import { manualClock } from '../../support/memory-net.ts'
 import { createPowerDisk, type PowerDisk } from '../storage/power-disk.ts'
 

@@ -6,7 +6,7 @@ import { systemClock } from '../../../agent/base/clock.ts'
 import { asId, type NodeId } from '../../../core/base/id.ts'
 import { certificateFor } from '../../../core/store/certificates.ts'
 import type { Applied } from '../../../core/store/change.ts'
-import { create, open, spec } from '../../core/machine/one-service.ts'
+import { create, open, spec } from '../../core/machine/support/one-service.ts'
 import { waitFor } from '../../support/wait.ts'
 
 const loaded = new Set<string>()

@@ -4,7 +4,7 @@ import t from 'tap'
 import { createTokenCheck } from '../../../agent/manager/token-check.ts'
 import { present } from '../../../core/base/assert.ts'
 import { noLeader } from '../../../core/base/no-leader.ts'
-import { SeveralManagers } from '../../core/machine/several-managers.ts'
+import { SeveralManagers } from '../../core/machine/support/several-managers.ts'
 import { manualClock } from '../../support/memory-net.ts'
 
 /** The check of n3, which hears of the leader only when it reads. */

@@ -13,7 +13,7 @@ import {
   type OverlayNetwork,
   type OverlayState,
 } from '../../../core/dispatch/overlay.ts'
-import { systemError } from '../../../net/linux/ffi.ts'
+import { systemError } from '../../../net/native/ffi.ts'
 import type { DataPlane } from '../../../net/overlay/plane.ts'
 
 const own = asId<NodeId>('own')

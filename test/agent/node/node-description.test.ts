@@ -8,7 +8,7 @@ import type {
   NetworkDescription,
   NodeDescription,
 } from '../../../core/object/node.ts'
-import { systemError } from '../../../net/linux/ffi.ts'
+import { systemError } from '../../../net/native/ffi.ts'
 import { manualClock } from '../../support/memory-net.ts'
 
 t.test('without descriptors the network is said to be as it was', async (t) => {

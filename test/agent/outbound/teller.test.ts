@@ -10,9 +10,9 @@ import t, { type Test } from 'tap'
 import { Teller, type TellerOptions } from '../../../agent/outbound/teller.ts'
 import { encodeText } from '../../../core/base/text.ts'
 import type { AlertMessage } from '../../../core/object/alert.ts'
-import { testAuthority, testServer } from '../../support/certificates.ts'
 import { manualClock } from '../../support/memory-net.ts'
 import { scratchFolder } from '../../support/scratch.ts'
+import { testAuthority, testServer } from '../../support/web/certificates.ts'
 
 t.setTimeout(120_000)
 

@@ -7,7 +7,7 @@ import { createMeshDialer, meshHandlers, meshKinds } from '../../../agent/peers/
 import { asDuplex } from '../../../agent/peers/stream-duplex.ts'
 import { CodedError } from '../../../core/base/error.ts'
 import { asId, type NodeId, type TaskId } from '../../../core/base/id.ts'
-import { readClient } from '../../../net/balance/mesh-target.ts'
+import { readClient } from '../../../net/balance/mesh/mesh-target.ts'
 import type { MemberPeer } from '../../../net/cluster/connection.ts'
 import { Mux, muxLimits } from '../../../net/wire/mux.ts'
 import type { MuxStream } from '../../../net/wire/mux-stream.ts'

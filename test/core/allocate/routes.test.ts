@@ -2,7 +2,7 @@
 
 import t from 'tap'
 import { condensedRoutes } from '../../../core/allocate/routes.ts'
-import { plainNetwork } from '../machine/small-cluster.ts'
+import { plainNetwork } from '../machine/support/small-cluster.ts'
 
 function condensed(...routes: readonly string[]): readonly string[] {
   const network = {

@@ -4,9 +4,17 @@ import t from 'tap'
 import type { SecretId, ServiceId } from '../../../core/base/id.ts'
 import type { Labels } from '../../../core/object/meta.ts'
 import { hostSecret, hostsOf } from '../../../core/store/hosts.ts'
-import { makeSecret, named } from '../machine/host-story.ts'
-import { create, open, places, running, service, spec, update } from '../machine/one-service.ts'
-import type { SmallCluster } from '../machine/small-cluster.ts'
+import { makeSecret, named } from '../machine/support/host-story.ts'
+import {
+  create,
+  open,
+  places,
+  running,
+  service,
+  spec,
+  update,
+} from '../machine/support/one-service.ts'
+import type { SmallCluster } from '../machine/support/small-cluster.ts'
 
 function owners(cluster: SmallCluster): readonly string[] {
   return [...hostsOf(cluster.view).values()].flatMap(({ name, routes }) =>

@@ -6,8 +6,8 @@ import { asId, type NodeId } from '../../../core/base/id.ts'
 import { dayMs, hourMs, minuteMs, parseTime } from '../../../core/base/time.ts'
 import { troubleAfter } from '../../../core/control/certificate-trouble.ts'
 import type { Certificate, OrderFault, Trouble } from '../../../core/object/certificate.ts'
-import { problemOf } from '../machine/model-authority.ts'
-import { plainNetwork, SmallCluster } from '../machine/small-cluster.ts'
+import { problemOf } from '../machine/support/model-authority.ts'
+import { plainNetwork, SmallCluster } from '../machine/support/small-cluster.ts'
 
 const cluster = new SmallCluster()
 cluster.startWorker('n2', { network: { ...plainNetwork, addresses: ['203.0.113.8'] } })

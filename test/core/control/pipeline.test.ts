@@ -5,7 +5,7 @@ import { numberedRandom } from '../../../core/base/random.ts'
 import { runControllers } from '../../../core/control/pipeline.ts'
 import type { Service, ServiceMode } from '../../../core/object/service.ts'
 import { Store } from '../../../core/store/store.ts'
-import { open } from '../machine/one-service.ts'
+import { open } from '../machine/support/one-service.ts'
 
 /** For two new services of this mode, one of which waits for the other. */
 function countReads(modeOf: (count: number) => ServiceMode, count: number): number {

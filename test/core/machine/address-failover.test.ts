@@ -12,8 +12,8 @@ import type { Command, CommandAnswer } from '../../../core/command/command.ts'
 import type { NetworkSpec } from '../../../core/object/network.ts'
 import type { Task, TaskReport, TaskState } from '../../../core/object/task.ts'
 import type { View } from '../../../core/store/view.ts'
-import { SeveralManagers } from './several-managers.ts'
-import { plainNetwork } from './small-cluster.ts'
+import { SeveralManagers } from './support/several-managers.ts'
+import { plainNetwork } from './support/small-cluster.ts'
 
 const managers = ['m1', 'm2', 'm3']
 const workers = ['w1', 'w2', 'w3', 'w4']

@@ -9,9 +9,9 @@ import { kindOfTableChange } from '../../../core/dispatch/table.ts'
 import type { Cluster } from '../../../core/object/cluster.ts'
 import type { ServiceSpec } from '../../../core/object/service.ts'
 import { conditionsOf } from '../../../core/status/conditions.ts'
-import { Inbox, targetOf } from './inbox.ts'
-import { SeveralManagers } from './several-managers.ts'
-import { SmallCluster } from './small-cluster.ts'
+import { Inbox, targetOf } from './support/inbox.ts'
+import { SeveralManagers } from './support/several-managers.ts'
+import { SmallCluster } from './support/small-cluster.ts'
 
 const noRoute = { reason: 'no route leads there', isRefusal: false }
 

@@ -7,8 +7,8 @@
 import t from 'tap'
 import { below, numberedRandom } from '../../../core/base/random.ts'
 import { dayMs, hourMs, minuteMs } from '../../../core/base/time.ts'
-import { CertificateWorld } from './certificate-world.ts'
-import { nodeAddress } from './model-authority.ts'
+import { CertificateWorld } from './support/certificate-world.ts'
+import { nodeAddress } from './support/model-authority.ts'
 
 const firstSeed = Number(process.env['SEED'] || 1)
 const runCount = Number(process.env['RUNS'] || (process.env['SEED'] ? 1 : 12))

@@ -8,7 +8,7 @@ import { emptyOverlay, noOverlayChange } from '../../../core/dispatch/overlay.ts
 import type { Assignments } from '../../../core/dispatch/protocol.ts'
 import { WorkerMachine } from '../../../core/machine/worker.ts'
 import type { ServiceSpec } from '../../../core/object/service.ts'
-import { SmallCluster } from './small-cluster.ts'
+import { SmallCluster } from './support/small-cluster.ts'
 
 const data = new TextEncoder().encode('bytes')
 

@@ -22,7 +22,7 @@ import {
   spec,
   type TaskChange,
   update,
-} from './one-service.ts'
+} from './support/one-service.ts'
 
 const startFirst = { parallelism: 1, order: 'start-first' } as const
 

@@ -7,9 +7,17 @@ import { CodedError } from '../../../core/base/error.ts'
 import { emptyHostTable, type HostTable } from '../../../core/dispatch/host-table.ts'
 import { type RoutePorts, routePorts } from '../../../core/store/host-ports.ts'
 import { hostsOf } from '../../../core/store/hosts.ts'
-import { backendsOn, keysOf, labelNode, makeSecret, named, signAll, siteOn } from './host-story.ts'
-import { create, open, places, spec, update } from './one-service.ts'
-import type { SmallCluster } from './small-cluster.ts'
+import {
+  backendsOn,
+  keysOf,
+  labelNode,
+  makeSecret,
+  named,
+  signAll,
+  siteOn,
+} from './support/host-story.ts'
+import { create, open, places, spec, update } from './support/one-service.ts'
+import type { SmallCluster } from './support/small-cluster.ts'
 
 const berlin = { nodes: 'node.labels.site==berlin' }
 

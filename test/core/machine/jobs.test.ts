@@ -6,7 +6,7 @@ import { asId, type ServiceId } from '../../../core/base/id.ts'
 import { parseTime } from '../../../core/base/time.ts'
 import type { Service, ServiceMode, ServiceSpec } from '../../../core/object/service.ts'
 import { countTasks } from '../../../core/store/query.ts'
-import { SmallCluster } from './small-cluster.ts'
+import { SmallCluster } from './support/small-cluster.ts'
 
 type SpecChange = Partial<Omit<ServiceSpec, 'task'>> & { task?: Partial<ServiceSpec['task']> }
 

@@ -8,7 +8,7 @@ import { clearTask, isCut } from '../../../core/dispatch/clear-task.ts'
 import { noOverlayChange } from '../../../core/dispatch/overlay.ts'
 import type { Login } from '../../../core/object/login.ts'
 import { formatRegistryAuth } from '../../../core/spec/registry-login.ts'
-import { SmallCluster } from './small-cluster.ts'
+import { SmallCluster } from './support/small-cluster.ts'
 
 const n1 = asId<NodeId>('n1')
 const authOf = (user: string): string =>

@@ -8,8 +8,8 @@ import { pendingJoinMsMax } from '../../../core/dispatch/pending-joins.ts'
 import type { NodeDescription, NodeRole } from '../../../core/object/node.ts'
 import type { ServiceSpec } from '../../../core/object/service.ts'
 import { recoverState } from '../../../core/raft/bootstrap.ts'
-import { joinOf, SeveralManagers } from './several-managers.ts'
-import { SmallCluster } from './small-cluster.ts'
+import { joinOf, SeveralManagers } from './support/several-managers.ts'
+import { SmallCluster } from './support/small-cluster.ts'
 
 const yearMs = 365 * 24 * 3_600_000
 

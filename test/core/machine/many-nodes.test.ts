@@ -12,7 +12,7 @@ import type { Node } from '../../../core/object/node.ts'
 import type { Service } from '../../../core/object/service.ts'
 import type { Change } from '../../../core/store/change.ts'
 import { Store } from '../../../core/store/store.ts'
-import { SmallCluster } from './small-cluster.ts'
+import { SmallCluster } from './support/small-cluster.ts'
 
 t.test('a join and its session make the leader walk no list of nodes', async (t) => {
   const cluster = new SmallCluster()

@@ -5,7 +5,7 @@ import type { ServiceId } from '../../../core/base/id.ts'
 import type { IngressBackend } from '../../../core/dispatch/host-table.ts'
 import { defaultIngressPolicy } from '../../../core/object/ingress-policy.ts'
 import type { ServiceSpec } from '../../../core/object/service.ts'
-import { SmallCluster } from './small-cluster.ts'
+import { SmallCluster } from './support/small-cluster.ts'
 
 const port = {
   protocol: 'tcp',

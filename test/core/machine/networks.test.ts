@@ -10,7 +10,7 @@ import type { NetworkSpec } from '../../../core/object/network.ts'
 import type { Service, ServiceSpec } from '../../../core/object/service.ts'
 import { isEnded, type Task } from '../../../core/object/task.ts'
 import { Store } from '../../../core/store/store.ts'
-import { plainNetwork, SmallCluster } from './small-cluster.ts'
+import { plainNetwork, SmallCluster } from './support/small-cluster.ts'
 
 function networkSpec(name: string, more: Partial<NetworkSpec> = {}): NetworkSpec {
   return {

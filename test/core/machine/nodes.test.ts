@@ -5,7 +5,7 @@ import { asId, type NodeId, type ServiceId } from '../../../core/base/id.ts'
 import type { ServiceMode, ServiceSpec } from '../../../core/object/service.ts'
 import type { Task } from '../../../core/object/task.ts'
 import { trafficProfileLabel } from '../../../core/object/traffic-profile.ts'
-import { SmallCluster } from './small-cluster.ts'
+import { SmallCluster } from './support/small-cluster.ts'
 
 function cluster(...workers: readonly string[]): SmallCluster {
   const made = new SmallCluster()

@@ -14,8 +14,16 @@ import type { ServiceMode, ServiceSpec } from '../../../core/object/service.ts'
 import { isWanted } from '../../../core/object/task.ts'
 import { Store } from '../../../core/store/store.ts'
 import type { View } from '../../../core/store/view.ts'
-import { create, open, running, service, setNode, type TaskChange, update } from './one-service.ts'
-import type { SmallCluster } from './small-cluster.ts'
+import {
+  create,
+  open,
+  running,
+  service,
+  setNode,
+  type TaskChange,
+  update,
+} from './support/one-service.ts'
+import type { SmallCluster } from './support/small-cluster.ts'
 
 const once: ServiceMode = { type: 'replicated-job', maxConcurrent: 1, totalCompletions: 1 }
 

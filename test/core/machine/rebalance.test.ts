@@ -3,7 +3,7 @@
 import t from 'tap'
 import { asId, type ServiceId } from '../../../core/base/id.ts'
 import type { ServiceSpec } from '../../../core/object/service.ts'
-import { SmallCluster } from './small-cluster.ts'
+import { SmallCluster } from './support/small-cluster.ts'
 
 function create(cluster: SmallCluster, labels: ServiceSpec['labels']): ServiceId {
   const task = { container: { image: 'good' }, networks: [], forceUpdate: 0 }

@@ -12,8 +12,8 @@ import type { Task } from '../../../core/object/task.ts'
 import { Layer } from '../../../core/store/layer.ts'
 import { findService } from '../../../core/store/query.ts'
 import { Visits } from '../../support/visits.ts'
-import { named, signAll, siteOn } from './host-story.ts'
-import { SmallCluster } from './small-cluster.ts'
+import { named, signAll, siteOn } from './support/host-story.ts'
+import { SmallCluster } from './support/small-cluster.ts'
 
 const count = 20
 

@@ -4,7 +4,7 @@ import t from 'tap'
 import { asId, type ServiceId } from '../../../core/base/id.ts'
 import type { Service, ServiceSpec } from '../../../core/object/service.ts'
 import { slotName } from '../../../core/object/task.ts'
-import { SmallCluster } from './small-cluster.ts'
+import { SmallCluster } from './support/small-cluster.ts'
 
 type SpecChange = Partial<Omit<ServiceSpec, 'task'>> & { task?: Partial<ServiceSpec['task']> }
 

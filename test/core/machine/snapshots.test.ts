@@ -8,8 +8,8 @@ import { Snapshots } from '../../../core/machine/snapshots.ts'
 import type { ClusterObject } from '../../../core/object/object.ts'
 import type { Snapshot } from '../../../core/raft/types.ts'
 import { Store } from '../../../core/store/store.ts'
-import { spec } from './one-service.ts'
-import { SmallCluster } from './small-cluster.ts'
+import { spec } from './support/one-service.ts'
+import { SmallCluster } from './support/small-cluster.ts'
 
 const index = 500
 

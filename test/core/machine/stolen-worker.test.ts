@@ -13,7 +13,7 @@ import type { Command } from '../../../core/command/command.ts'
 import { type Task, taskStates } from '../../../core/object/task.ts'
 import { decode, encode } from '../../../net/wire/codec.ts'
 import { readSessionOpen, readSessionReport } from '../../../net/wire/session-messages.ts'
-import { SmallCluster } from './small-cluster.ts'
+import { SmallCluster } from './support/small-cluster.ts'
 
 const seed = Number(process.env['SEED'] || 11)
 const messages = 600

@@ -3,8 +3,8 @@
 // test/soak/stories.soak.ts goes on for longer, with fresh ones.
 
 import t from 'tap'
-import { tellOrderStory } from './order-story.ts'
-import { tellStory } from './stories.ts'
+import { tellOrderStory } from './support/order-story.ts'
+import { tellStory } from './support/stories.ts'
 
 const only = process.env['SEED']
 const first = Number(only ?? 90_100)

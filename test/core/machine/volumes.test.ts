@@ -6,9 +6,9 @@ import { present } from '../../../core/base/assert.ts'
 import { asId, type ServiceId } from '../../../core/base/id.ts'
 import type { Mount, ServiceSpec } from '../../../core/object/service.ts'
 import type { Task } from '../../../core/object/task.ts'
-import { update } from './one-service.ts'
-import { SmallCluster } from './small-cluster.ts'
-import { volumeFault } from './volume-story.ts'
+import { update } from './support/one-service.ts'
+import { SmallCluster } from './support/small-cluster.ts'
+import { volumeFault } from './support/volume-story.ts'
 
 interface Given {
   readonly name?: string

@@ -10,7 +10,7 @@ import type { Assignments } from '../../../core/dispatch/protocol.ts'
 import { adopt, type ContainerFacts, exited, newDriver } from '../../../core/machine/task-driver.ts'
 import { type WorkerEvent, WorkerMachine, type WorkerMemory } from '../../../core/machine/worker.ts'
 import type { Task } from '../../../core/object/task.ts'
-import { SmallCluster } from './small-cluster.ts'
+import { SmallCluster } from './support/small-cluster.ts'
 
 /** A task that runs on the node n1, and what that node has stored. */
 function runningTask(): { readonly task: Task; readonly memory: WorkerMemory } {

@@ -1,5 +1,5 @@
 // Prints the names of scenarios that print something else than what stands in their files, one a
-// line. scripts/mutants.ts runs this in a tree with a planted bug; it needs nothing installed.
+// line. scripts/test/mutants.ts runs this in a tree with a planted bug; it needs nothing installed.
 
 import { readdirSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'

@@ -6,7 +6,7 @@ import { numberedRandom } from '../../../core/base/random.ts'
 import { parseServiceSpec } from '../../../core/spec/service-json.ts'
 import { makeServiceName } from '../../../core/spec/service-name.ts'
 import { checkAnnotations } from '../../../core/spec/validate.ts'
-import { SmallCluster } from '../machine/small-cluster.ts'
+import { SmallCluster } from '../machine/support/small-cluster.ts'
 
 t.test('a made name keeps the rules of names', async (t) => {
   const random = numberedRandom(1)

@@ -8,11 +8,11 @@ import type { NodeDescription } from '../../../core/object/node.ts'
 import type { ClusterObject } from '../../../core/object/object.ts'
 import type { Circumstances } from '../../../core/status/condition.ts'
 import { conditionsOf } from '../../../core/status/conditions.ts'
-import { beginMs, CertificateWorld } from '../machine/certificate-world.ts'
-import { labelNode, named } from '../machine/host-story.ts'
-import { pemOf } from '../machine/model-authority.ts'
-import { create, open, spec, update } from '../machine/one-service.ts'
-import type { SmallCluster } from '../machine/small-cluster.ts'
+import { beginMs, CertificateWorld } from '../machine/support/certificate-world.ts'
+import { labelNode, named } from '../machine/support/host-story.ts'
+import { pemOf } from '../machine/support/model-authority.ts'
+import { create, open, spec, update } from '../machine/support/one-service.ts'
+import type { SmallCluster } from '../machine/support/small-cluster.ts'
 import {
   berlin,
   cluster,

@@ -8,9 +8,9 @@ import { applyChange, type Overview, type OverviewChange } from '../../../core/s
 import { OverviewTracker, type Sight } from '../../../core/status/overview-tracker.ts'
 import { ownView } from '../../../core/status/own-view.ts'
 import { Store } from '../../../core/store/store.ts'
-import { labelNode } from '../machine/host-story.ts'
-import { create, open, setNode, spec, update } from '../machine/one-service.ts'
-import type { SmallCluster } from '../machine/small-cluster.ts'
+import { labelNode } from '../machine/support/host-story.ts'
+import { create, open, setNode, spec, update } from '../machine/support/one-service.ts'
+import type { SmallCluster } from '../machine/support/small-cluster.ts'
 import { berlin, minutesAgo, nowMs, service, task, viewOf, worker } from './objects.ts'
 import { objectsOf } from './small-store.ts'
 

@@ -3,8 +3,8 @@
 import t from 'tap'
 import { describeHappening, TaskHistory } from '../../../core/status/task-event.ts'
 import { Store } from '../../../core/store/store.ts'
-import { create, open, running, spec } from '../machine/one-service.ts'
-import type { SmallCluster } from '../machine/small-cluster.ts'
+import { create, open, running, spec } from '../machine/support/one-service.ts'
+import type { SmallCluster } from '../machine/support/small-cluster.ts'
 import { objectsOf } from './small-store.ts'
 
 function record(small: SmallCluster, countMax = 256) {

@@ -9,7 +9,7 @@ import type { Draft } from '../../../core/store/draft.ts'
 import { hostsOf } from '../../../core/store/hosts.ts'
 import { Store } from '../../../core/store/store.ts'
 import type { View } from '../../../core/store/view.ts'
-import { named } from '../machine/host-story.ts'
+import { named } from '../machine/support/host-story.ts'
 
 function put(draft: Draft, name: string, host: string, https = 'auto'): void {
   draft.put<Service>({

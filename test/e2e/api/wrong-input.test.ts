@@ -14,11 +14,11 @@ import { numberedRandom } from '../../../core/base/random.ts'
 import { type Agent, sourceCommand, startAgent } from '../../support/agent.ts'
 import type { Daemon } from '../../support/daemon.ts'
 import { startEngine } from '../../support/engine.ts'
-import { importImage, shellImage } from '../../support/images.ts'
+import { sendWrong } from '../../support/fuzz/wrong-http.ts'
+import { drawWrong, withWrongKernel } from '../../support/fuzz/wrong-kernel.ts'
+import { importImage, shellImage } from '../../support/images/images.ts'
 import { type Host, openLab } from '../../support/lab.ts'
 import { waitFor } from '../../support/wait.ts'
-import { sendWrong } from '../../support/wrong-http.ts'
-import { drawWrong, withWrongKernel } from '../../support/wrong-kernel.ts'
 
 const seed = Number(process.env['SURFACES_SEED'] ?? 1)
 const seconds = Number(process.env['SURFACES_SECONDS'] ?? 20)
@@ -31,7 +31,7 @@ t.setTimeout((seconds * 4 + 240) * 1_000)
 const lab = await openLab({ hosts: 3 })
 t.teardown(() => lab.close())
 
-const support = (name: string): string => join(import.meta.dirname, '../../support', name)
+const support = (name: string): string => join(import.meta.dirname, '../../support/programs', name)
 const [node = '', ...flags] = sourceCommand.slice(0, -2)
 const entry = sourceCommand.slice(-2)
 

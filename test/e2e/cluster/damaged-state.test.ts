@@ -6,7 +6,7 @@ import { join } from 'node:path'
 import t, { type Test } from 'tap'
 import { startAgent } from '../../support/agent.ts'
 import { docker, mustDocker } from '../../support/docker-cli.ts'
-import { imageArchive, shellImage } from '../../support/images.ts'
+import { imageArchive, shellImage } from '../../support/images/images.ts'
 import { openLab } from '../../support/lab.ts'
 import { waitFor } from '../../support/wait.ts'
 

@@ -155,7 +155,7 @@ t.test('nobody joins while there is no quorum, and hears why', async (t) => {
 async function startOther(index: number, versions: string): Promise<Agent> {
   await cluster.agent(index).stop()
   const engine = cluster.engines[index]
-  const preload = join(import.meta.dirname, '../../support/other-protocol.program.ts')
+  const preload = join(import.meta.dirname, '../../support/programs/other-protocol.program.ts')
   const [node = '', ...args] = sourceCommand
   const other = new Agent(cluster.lab.host(index), {
     ...(engine === undefined ? {} : { engine }),

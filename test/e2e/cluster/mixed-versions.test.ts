@@ -208,7 +208,7 @@ await t.test('datagrams cross between released and newer nodes', { skip }, async
     await cluster.must(
       ...[0, 'service', 'create', '--detach', '--name', `who-${node}`, '-p', `${port}:5353/udp`],
       ...['--constraint', `node.hostname==${node}`, '--stop-grace-period', '100ms', ...mounts],
-      ...[shell, '/lent/node', '/support/who.program.ts'],
+      ...[shell, '/lent/node', '/support/programs/who.program.ts'],
     )
     await cluster.awaitRunning(`who-${node}`, 1)
     for (const { address, name } of [cluster.lab.host(0), cluster.lab.host(2)]) {

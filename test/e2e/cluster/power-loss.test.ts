@@ -3,7 +3,7 @@
 
 import { existsSync } from 'node:fs'
 import t from 'tap'
-import { freshAgent } from '../../../scripts/fresh-agent.ts'
+import { freshAgent } from '../../../scripts/build/fresh-agent.ts'
 import type { Daemon } from '../../support/daemon.ts'
 import { waitFor } from '../../support/wait.ts'
 import { openOneNode, shell, type TaskJson, web1 } from '../support/one-node.ts'

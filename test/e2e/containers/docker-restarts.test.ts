@@ -7,7 +7,7 @@ import type { Executor, ExecutorEvent } from '../../../agent/containers/executor
 import type { Task } from '../../../core/object/task.ts'
 import { makeTask, testNode } from '../../agent/containers/task.ts'
 import { type Engine, startEngine } from '../../support/engine.ts'
-import { importImage, shellImage } from '../../support/images.ts'
+import { importImage, shellImage } from '../../support/images/images.ts'
 import { type Host, openLab } from '../../support/lab.ts'
 import { waitFor } from '../../support/wait.ts'
 

@@ -1,4 +1,4 @@
-// The same on every engine that people have (scripts/engines.ts), in what engines differ: the networks that
+// The same on every engine that people have (scripts/lab/engines.ts), in what engines differ: the networks that
 // overlays stand on, the two image stores, firewall rules, and what an older API leaves out or ignores.
 //
 //   n1   manager, images as the engine stores them since ever; users of containers are others outside
@@ -7,11 +7,11 @@
 import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import t, { type Test } from 'tap'
-import { type EngineRelease, engineRoot, engines } from '../../../scripts/engines.ts'
+import { type EngineRelease, engineRoot, engines } from '../../../scripts/lab/engines.ts'
 import { type Agent, startAgent } from '../../support/agent.ts'
 import { mustDocker } from '../../support/docker-cli.ts'
 import { type Engine, startEngine } from '../../support/engine.ts'
-import { imageArchive, importImage, shellImage, webImage } from '../../support/images.ts'
+import { imageArchive, importImage, shellImage, webImage } from '../../support/images/images.ts'
 import { openLab } from '../../support/lab.ts'
 import { checkVolumePrune } from '../../support/volume-prune.ts'
 import { waitFor } from '../../support/wait.ts'
@@ -188,7 +188,7 @@ async function checkPinnedImage(t: Test, { manager, worker }: Stage): Promise<vo
   const { host } = manager.agent
   const layer = join(host.folder, 'layer.tar')
   writeFileSync(layer, imageArchive(shellImage()))
-  const program = join(import.meta.dirname, '../../support/registry.program.ts')
+  const program = join(import.meta.dirname, '../../support/programs/registry.program.ts')
   const node = [process.execPath, '--disable-warning=ExperimentalWarning']
   const registry = host.start('registry', [...node, program, layer])
   const address = await waitFor({ what: 'registry', timeoutMs: 30_000 }, () => {

@@ -25,8 +25,14 @@ import { setTimeout } from 'node:timers/promises'
 import { gzipSync, zstdCompressSync } from 'node:zlib'
 import t from 'tap'
 import type { ImageStore, StoredImage } from '../../../agent/containers/images/image-store.ts'
-import { configOf, digestOf, inPieces, makeStore, savedImage } from '../../support/image-store.ts'
-import { type TarMember, tarOf } from '../../support/tar.ts'
+import {
+  configOf,
+  digestOf,
+  inPieces,
+  makeStore,
+  savedImage,
+} from '../../support/images/image-store.ts'
+import { type TarMember, tarOf } from '../../support/images/tar.ts'
 
 t.setTimeout(120_000)
 
@@ -331,7 +337,7 @@ await t.test('what is older than 1970 is of 1970', async (t) => {
   }
 })
 
-/** Recorded by scripts/archive-fixtures.ts, which says what is in them. */
+/** Recorded by scripts/lab/archive-fixtures.ts, which says what is in them. */
 const recorded = join(import.meta.dirname, '../fixtures/image-archives.tar.gz')
 
 await t.test('archives of all tools are read', async (t) => {
@@ -542,7 +548,7 @@ await t.test('an image goes with its last name, unless a container has it', asyn
 
 await t.test('an agent that is killed at any moment leaves a store that is sound', async (t) => {
   const { folder, reopen } = await makeStore(t)
-  const program = join(import.meta.dirname, '../../support/image-import.program.ts')
+  const program = join(import.meta.dirname, '../../support/programs/image-import.program.ts')
   const options = ['--disable-warning=ExperimentalWarning', program, folder]
   let found = 0
   for (let round = 0; round < 5; round++) {

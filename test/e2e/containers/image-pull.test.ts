@@ -9,9 +9,9 @@ import { Readable } from 'node:stream'
 import { gzipSync } from 'node:zlib'
 import t from 'tap'
 import { systemClock } from '../../../agent/base/clock.ts'
-import { digestOf, makeStore, savedImage } from '../../support/image-store.ts'
-import { type PushedLayer, pushImage, startRegistry } from '../../support/local-registry.ts'
-import { tarOf } from '../../support/tar.ts'
+import { digestOf, makeStore, savedImage } from '../../support/images/image-store.ts'
+import { type PushedLayer, pushImage, startRegistry } from '../../support/images/local-registry.ts'
+import { tarOf } from '../../support/images/tar.ts'
 import { waitFor } from '../../support/wait.ts'
 
 t.setTimeout(120_000)

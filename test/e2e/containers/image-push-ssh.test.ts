@@ -7,10 +7,10 @@ import t from 'tap'
 import { run } from '../../../scripts/process.ts'
 import { agentCommand, startAgent } from '../../support/agent.ts'
 import { startEngine } from '../../support/engine.ts'
-import { configOf, digestOf, savedImage } from '../../support/image-store.ts'
+import { configOf, digestOf, savedImage } from '../../support/images/image-store.ts'
+import { tarOf } from '../../support/images/tar.ts'
 import { openLab } from '../../support/lab.ts'
 import { prepareSsh } from '../../support/ssh.ts'
-import { tarOf } from '../../support/tar.ts'
 
 t.setTimeout(300_000)
 

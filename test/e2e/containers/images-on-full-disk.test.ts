@@ -6,10 +6,10 @@ import { join } from 'node:path'
 import { gzipSync } from 'node:zlib'
 import t from 'tap'
 import { startAgent } from '../../support/agent.ts'
-import { savedImage } from '../../support/image-store.ts'
-import { importImage, shellImage } from '../../support/images.ts'
+import { savedImage } from '../../support/images/image-store.ts'
+import { importImage, shellImage } from '../../support/images/images.ts'
+import { tarOf } from '../../support/images/tar.ts'
 import { openLab } from '../../support/lab.ts'
-import { tarOf } from '../../support/tar.ts'
 import { waitFor } from '../../support/wait.ts'
 
 t.setTimeout(240_000)

@@ -9,7 +9,7 @@ import t from 'tap'
 import { openCgroups } from '../../../agent/containers/runtime/cgroup.ts'
 import { startAgent } from '../../support/agent.ts'
 import { docker, mustDocker } from '../../support/docker-cli.ts'
-import { imageArchive, shellImage } from '../../support/images.ts'
+import { imageArchive, shellImage } from '../../support/images/images.ts'
 import { openLab } from '../../support/lab.ts'
 import { waitFor } from '../../support/wait.ts'
 

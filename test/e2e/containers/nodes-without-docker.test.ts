@@ -16,7 +16,7 @@ import {
   importImage,
   shellImage,
   webImage,
-} from '../../support/images.ts'
+} from '../../support/images/images.ts'
 import { type Host, openLab } from '../../support/lab.ts'
 import { waitFor } from '../../support/wait.ts'
 

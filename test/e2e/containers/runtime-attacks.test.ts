@@ -17,14 +17,17 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import t from 'tap'
 import { cgroupsIn, openCgroups } from '../../../agent/containers/runtime/cgroup.ts'
-import { launchFiles } from '../../../agent/containers/runtime/launch-status.ts'
-import { profileFilter } from '../../../agent/containers/runtime/seccomp.ts'
-import { ownProcessor, syscallNumbers } from '../../../agent/containers/runtime/syscalls.ts'
+import { launchFiles } from '../../../agent/containers/runtime/launcher/launch-status.ts'
+import {
+  ownProcessor,
+  syscallNumbers,
+} from '../../../agent/containers/runtime/launcher/syscalls.ts'
+import { profileFilter } from '../../../agent/containers/runtime/security/seccomp.ts'
 import { present } from '../../../core/base/assert.ts'
 import { reasonOf } from '../../../core/base/error.ts'
 import type { Mount } from '../../../core/object/service.ts'
 import type { Task } from '../../../core/object/task.ts'
-import { addressOf, checkedSize, libc } from '../../../net/linux/ffi.ts'
+import { addressOf, checkedSize, libc } from '../../../net/native/ffi.ts'
 import {
   execToEnd,
   leaveNetwork,

@@ -6,9 +6,9 @@ import { existsSync, mkdirSync, readdirSync, readFileSync, statSync, writeFileSy
 import { join } from 'node:path'
 import t from 'tap'
 import { openCgroups } from '../../../agent/containers/runtime/cgroup.ts'
-import { readStatus } from '../../../agent/containers/runtime/launch-status.ts'
+import { readStatus } from '../../../agent/containers/runtime/launcher/launch-status.ts'
 import { nsPerSecond } from '../../../core/base/time.ts'
-import { addressOf, checkedSize, cString, libc } from '../../../net/linux/ffi.ts'
+import { addressOf, checkedSize, cString, libc } from '../../../net/native/ffi.ts'
 import { makeTask } from '../../agent/containers/task.ts'
 import { narrowOutput, narrowProgram, socketProgram } from '../../support/narrow-program.ts'
 import {

@@ -8,7 +8,7 @@ import { json } from 'node:stream/consumers'
 import t from 'tap'
 import { startAgent } from '../../support/agent.ts'
 import { startEngine } from '../../support/engine.ts'
-import { importImage, shellImage } from '../../support/images.ts'
+import { importImage, shellImage } from '../../support/images/images.ts'
 import { openLab } from '../../support/lab.ts'
 import { waitFor } from '../../support/wait.ts'
 

@@ -5,8 +5,8 @@ import { readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import t from 'tap'
 import { agentCommandForAll } from '../../support/agent.ts'
-import { savedImage } from '../../support/image-store.ts'
-import { imageArchive, webImage } from '../../support/images.ts'
+import { savedImage } from '../../support/images/image-store.ts'
+import { imageArchive, webImage } from '../../support/images/images.ts'
 import { openLab } from '../../support/lab.ts'
 
 const timeoutMs = 120_000

@@ -13,11 +13,11 @@ import type { AuthorityHttp } from '../../../agent/hosts/authority-http.ts'
 import { thumbprintOf } from '../../../agent/hosts/jws.ts'
 import { makeP256Key } from '../../../net/secure/crypto.ts'
 import { parsePem } from '../../../net/secure/der.ts'
-import { useOwnPrograms } from '../../../scripts/packages.ts'
+import { useOwnPrograms } from '../../../scripts/lab/packages.ts'
 import { run } from '../../../scripts/process.ts'
-import { becomeCustomer, never, openClient } from '../../support/acme-client.ts'
 import { Daemon } from '../../support/daemon.ts'
-import { type Pebble, type PebbleOptions, startPebble } from '../../support/pebble.ts'
+import { becomeCustomer, never, openClient } from '../../support/web/acme-client.ts'
+import { type Pebble, type PebbleOptions, startPebble } from '../../support/web/pebble.ts'
 
 t.setTimeout(300_000)
 useOwnPrograms()

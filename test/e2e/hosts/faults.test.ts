@@ -12,9 +12,9 @@ import t, { type Test } from 'tap'
 import { asId, type NodeId } from '../../../core/base/id.ts'
 import type { IngressBackend } from '../../../core/dispatch/host-table.ts'
 import type { IngressPolicy } from '../../../core/object/ingress-policy.ts'
-import type { MeshDialer } from '../../../net/balance/mesh.ts'
+import type { MeshDialer } from '../../../net/balance/mesh/mesh.ts'
+import type { IngressTunnel } from '../../../net/balance/mesh/tunnel.ts'
 import type { IngressLimits } from '../../../net/balance/published-port.ts'
-import type { IngressTunnel } from '../../../net/balance/tunnel.ts'
 import { openTunnels } from '../../support/tunnel-pair.ts'
 import {
   asTask,
@@ -30,7 +30,7 @@ import {
   site,
   until,
   type Web,
-} from '../../support/web.ts'
+} from '../../support/web/web.ts'
 
 t.setTimeout(600_000)
 

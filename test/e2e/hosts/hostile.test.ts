@@ -25,8 +25,8 @@ import {
   until,
   upstream,
   type Web,
-} from '../../support/web.ts'
-import { lenientServer, outcomeOf, smugglingCases } from '../../support/web-smuggling.ts'
+} from '../../support/web/web.ts'
+import { lenientServer, outcomeOf, smugglingCases } from '../../support/web/web-smuggling.ts'
 
 t.setTimeout(600_000)
 

@@ -23,7 +23,7 @@ import {
   until,
   upstream,
   type Web,
-} from '../../support/web.ts'
+} from '../../support/web/web.ts'
 
 t.setTimeout(600_000)
 

@@ -8,7 +8,10 @@ import t, { type Test } from 'tap'
 import { ListenerWatch } from '../../../agent/worker/listener-watch.ts'
 import { asId, type TaskId } from '../../../core/base/id.ts'
 import type { Listening } from '../../../core/object/task.ts'
-import { askListeningSockets, readListeningSockets } from '../../../net/linux/listening-sockets.ts'
+import {
+  askListeningSockets,
+  readListeningSockets,
+} from '../../../net/linux/netlink/listening-sockets.ts'
 import { manualClock } from '../../support/memory-net.ts'
 
 t.setTimeout(120_000)

@@ -4,7 +4,7 @@
 import t from 'tap'
 import { present } from '../../../core/base/assert.ts'
 import { mustDocker } from '../../support/docker-cli.ts'
-import { importImage, visitImage } from '../../support/images.ts'
+import { importImage, visitImage } from '../../support/images/images.ts'
 import { waitFor } from '../../support/wait.ts'
 import { openCluster } from '../support/cluster.ts'
 import { startTraffic, type Traffic } from '../support/traffic.ts'

@@ -26,7 +26,7 @@ import {
   testRoot,
   until,
   upstream,
-} from '../../support/web.ts'
+} from '../../support/web/web.ts'
 
 t.setTimeout(600_000)
 

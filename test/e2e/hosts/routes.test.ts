@@ -4,7 +4,7 @@
 import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import t, { type Test } from 'tap'
-import { importTestImages } from '../../support/images.ts'
+import { importTestImages } from '../../support/images/images.ts'
 import { releasedLack } from '../../support/released.ts'
 import { waitFor } from '../../support/wait.ts'
 import { openMixedCluster } from '../support/mixed-cluster.ts'

@@ -3,7 +3,7 @@
 
 import { join } from 'node:path'
 import t from 'tap'
-import { importImage, visitImage } from '../../support/images.ts'
+import { importImage, visitImage } from '../../support/images/images.ts'
 import { waitFor } from '../../support/wait.ts'
 import type { Visit } from '../support/browser.program.ts'
 import { openCluster } from '../support/cluster.ts'

@@ -5,7 +5,7 @@ import { dirname, join } from 'node:path'
 import t from 'tap'
 import { createClientAddresses } from '../../../net/balance/client-address.ts'
 import { closeNamespace, inNamespace, openNamespace } from '../../../net/linux/namespace.ts'
-import { Netlink } from '../../../net/linux/netlink.ts'
+import { Netlink } from '../../../net/linux/netlink/netlink.ts'
 import { type Ended, run } from '../../../scripts/process.ts'
 import { sendAdvertisement } from '../../support/neighbors.ts'
 import { waitFor } from '../../support/wait.ts'
@@ -36,7 +36,7 @@ async function createWho(name: string, place: number, ...words: readonly string[
     ...['--constraint', `node.hostname==${lab.host(place).name}`, ...words],
     ...[...lend(join(import.meta.dirname, '../../support'), '/support'), ...lend('/usr')],
     ...[...lend('/lib'), ...lend('/lib64'), ...lend(dirname(process.execPath), '/lent')],
-    ...[shell, '/lent/node', '/support/who.program.ts'],
+    ...[shell, '/lent/node', '/support/programs/who.program.ts'],
   )
   await cluster.awaitRunning(name, 1)
 }

@@ -17,9 +17,9 @@ import {
 } from '../../../net/dns/message.ts'
 import { type DnsClient, type Respond, serveDns } from '../../../net/dns/server.ts'
 import { FrameReader, withLength } from '../../../net/dns/transport.ts'
-import { checked, closeFd, libc } from '../../../net/linux/ffi.ts'
-import { localAddress, openTcpListener, openUdpSocket } from '../../../net/linux/socket.ts'
-import { encodeSocketAddress } from '../../../net/linux/socket-address.ts'
+import { localAddress, openTcpListener, openUdpSocket } from '../../../net/linux/sockets/socket.ts'
+import { encodeSocketAddress } from '../../../net/linux/sockets/socket-address.ts'
+import { checked, closeFd, libc } from '../../../net/native/ffi.ts'
 
 const limits = { attemptMs: 150, totalMs: 1_200 }
 const byUdp = { transport: 'udp', asker: 'one' } as const

@@ -7,14 +7,14 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import t, { type Test } from 'tap'
 import { systemClock } from '../../../agent/base/clock.ts'
-import { Firewalld } from '../../../agent/base/firewalld.ts'
-import { Forwarding, forwardingFile } from '../../../agent/base/forwarding.ts'
-import { closedPorts } from '../../../agent/base/other-firewalls.ts'
-import type { RuntimeNetwork } from '../../../agent/containers/runtime/network.ts'
+import type { RuntimeNetwork } from '../../../agent/containers/runtime/network/network.ts'
 import { startUpkeep } from '../../../agent/daemon/upkeep.ts'
+import { Firewalld } from '../../../agent/firewall/firewalld.ts'
+import { Forwarding, forwardingFile } from '../../../agent/firewall/forwarding.ts'
+import { closedPorts } from '../../../agent/firewall/other-firewalls.ts'
 import { asId, type NetworkId } from '../../../core/base/id.ts'
-import { watchKernelChanges } from '../../../net/linux/kernel-changes.ts'
-import { Netlink } from '../../../net/linux/netlink.ts'
+import { watchKernelChanges } from '../../../net/linux/netlink/kernel-changes.ts'
+import { Netlink } from '../../../net/linux/netlink/netlink.ts'
 import { readSysctl, setSysctl } from '../../../net/linux/sysctl.ts'
 import { openNeighbor } from '../../support/neighbors.ts'
 import { leaveNetwork, openTestRuntime, runToEnd, script, soon } from '../../support/runtime.ts'
@@ -247,7 +247,7 @@ t.test('virtual machines on a bridge of the LAN reach each other, and no other l
 })
 
 t.test('firewalld is asked to trust the bridges of containers', async (t) => {
-  // What it answers to, with the rules that it writes: the whole one is a kind in scripts/machines.ts.
+  // What it answers to, with the rules that it writes: the whole one is a kind in scripts/lab/machines.ts.
   const folder = mkdtempSync(join(tmpdir(), 'skep-firewalld-'))
   const path = process.env['PATH']
   t.teardown(() => {

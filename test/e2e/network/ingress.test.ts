@@ -15,7 +15,7 @@ import { asId, type TaskId } from '../../../core/base/id.ts'
 import { defaultIngressPolicy, type IngressPolicy } from '../../../core/object/ingress-policy.ts'
 import { type BackendAddress, BackendPool } from '../../../net/balance/backend.ts'
 import { createIngress, type Ingress, type IngressRow } from '../../../net/balance/ingress.ts'
-import type { MeshDialer } from '../../../net/balance/mesh.ts'
+import type { MeshDialer } from '../../../net/balance/mesh/mesh.ts'
 import { encodeProxyHeader, parseProxyHeader } from '../../../net/balance/proxy-protocol.ts'
 import type { BalanceClock, IngressLimits } from '../../../net/balance/published-port.ts'
 import { waitFor } from '../../support/wait.ts'
@@ -373,7 +373,7 @@ interface WebServer {
 }
 
 async function webServer(t: Test, name: string, delayMs: number): Promise<WebServer> {
-  const file = new URL('../../support/http-backend.program.ts', import.meta.url).pathname
+  const file = new URL('../../support/programs/http-backend.program.ts', import.meta.url).pathname
   const child = spawn(process.execPath, [file, name, String(delayMs)], {
     stdio: ['ignore', 'pipe', 'inherit'],
   })

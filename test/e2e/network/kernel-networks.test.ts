@@ -14,18 +14,16 @@ import t from 'tap'
 import { present } from '../../../core/base/assert.ts'
 import { CodedError } from '../../../core/base/error.ts'
 import { redirectBatch } from '../../../net/dns/redirect.ts'
-import { deleteFlows, listFlows } from '../../../net/linux/conntrack.ts'
 import { linuxFeatures } from '../../../net/linux/features.ts'
-import { checked, closeFd, fastLibc, hasErrno, libc } from '../../../net/linux/ffi.ts'
-import type { LinkFilter } from '../../../net/linux/link.ts'
-import { Memory } from '../../../net/linux/memory.ts'
 import {
   closeNamespace,
   inNamespace,
   inNewNamespace,
   openOwnNamespace,
 } from '../../../net/linux/namespace.ts'
-import { Netlink } from '../../../net/linux/netlink.ts'
+import { deleteFlows, listFlows } from '../../../net/linux/netlink/conntrack.ts'
+import type { LinkFilter } from '../../../net/linux/netlink/link.ts'
+import { Netlink } from '../../../net/linux/netlink/netlink.ts'
 import {
   destinationIp,
   destinationPort,
@@ -39,17 +37,24 @@ import {
   setPacketMark,
   sourceIp,
   transparentSocket,
-} from '../../../net/linux/nft-match.ts'
-import { Nftables, type NftOperation, type NftSet, runNft } from '../../../net/linux/nftables.ts'
-import { ReceiveBatch, receiveBatchBytes } from '../../../net/linux/receive-batch.ts'
-import { localAddress, openTcpListener, openUdpSocket } from '../../../net/linux/socket.ts'
+} from '../../../net/linux/netlink/nft-match.ts'
+import {
+  Nftables,
+  type NftOperation,
+  type NftSet,
+  runNft,
+} from '../../../net/linux/netlink/nftables.ts'
+import { ReceiveBatch, receiveBatchBytes } from '../../../net/linux/sockets/receive-batch.ts'
+import { localAddress, openTcpListener, openUdpSocket } from '../../../net/linux/sockets/socket.ts'
 import {
   decodeSocketAddress,
   encodeSocketAddress,
   type SocketAddress,
-} from '../../../net/linux/socket-address.ts'
+} from '../../../net/linux/sockets/socket-address.ts'
 import { closeTap, forgetTap, openTap, virtioHeaderBytes } from '../../../net/linux/tap.ts'
-import { isInPath } from '../../../scripts/packages.ts'
+import { checked, closeFd, fastLibc, hasErrno, libc } from '../../../net/native/ffi.ts'
+import { Memory } from '../../../net/native/memory.ts'
+import { isInPath } from '../../../scripts/lab/packages.ts'
 import { waitFor } from '../../support/wait.ts'
 
 const CLONE_NEWNET = 0x4000_0000

@@ -3,7 +3,7 @@
 
 import { execFileSync } from 'node:child_process'
 import t from 'tap'
-import { acceptForwarded, closedPorts } from '../../../agent/base/other-firewalls.ts'
+import { acceptForwarded, closedPorts } from '../../../agent/firewall/other-firewalls.ts'
 import { inNewNamespace } from '../../../net/linux/namespace.ts'
 
 t.setTimeout(120_000)

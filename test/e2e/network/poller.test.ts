@@ -2,11 +2,11 @@
 
 import { writeSync } from 'node:fs'
 import t from 'tap'
-import { EPOLLIN } from '../../../net/linux/epoll.ts'
-import { closeFd } from '../../../net/linux/ffi.ts'
-import { Poller } from '../../../net/linux/poller.ts'
-import { SocketCalls } from '../../../net/linux/socket-calls.ts'
+import { EPOLLIN } from '../../../net/linux/sockets/epoll.ts'
+import { Poller } from '../../../net/linux/sockets/poller.ts'
+import { SocketCalls } from '../../../net/linux/sockets/socket-calls.ts'
 import { openSocketPair } from '../../../net/linux/spawn.ts'
+import { closeFd } from '../../../net/native/ffi.ts'
 
 const pauseMs = 50
 

@@ -5,7 +5,7 @@ import { join } from 'node:path'
 import type { Test } from 'tap'
 import { Agent, agentCommand, sourceCommand } from '../../support/agent.ts'
 import { type Engine, startEngine } from '../../support/engine.ts'
-import { importTestImages } from '../../support/images.ts'
+import { importTestImages } from '../../support/images/images.ts'
 import { type Lab, openLab } from '../../support/lab.ts'
 import { releasedCommand } from '../../support/released.ts'
 import { waitFor } from '../../support/wait.ts'
@@ -31,7 +31,7 @@ export async function openMixedCluster(): Promise<MixedCluster> {
   const lab = await openLab({ hosts: 4 })
   try {
     const [node = '', ...rest] = sourceCommand
-    const program = join(import.meta.dirname, '../../support/later-agent.program.ts')
+    const program = join(import.meta.dirname, '../../support/programs/later-agent.program.ts')
     const commands = {
       released: await releasedCommand(join(lab.folder, 'released')),
       present: agentCommand(),

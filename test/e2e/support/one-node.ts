@@ -6,7 +6,7 @@ import type { Ended } from '../../../scripts/process.ts'
 import { type Agent, startAgent } from '../../support/agent.ts'
 import { docker, mustDocker } from '../../support/docker-cli.ts'
 import { type Engine, startEngine } from '../../support/engine.ts'
-import { importTestImages } from '../../support/images.ts'
+import { importTestImages } from '../../support/images/images.ts'
 import { type Host, type Lab, openLab } from '../../support/lab.ts'
 import { waitFor } from '../../support/wait.ts'
 

@@ -19,8 +19,8 @@ export interface Spot {
 }
 
 const node = [process.execPath, '--disable-warning=ExperimentalWarning'] as const
-const flow = `${import.meta.dirname}/../../support/flow.program.ts`
-const capture = `${import.meta.dirname}/../../support/capture.program.ts`
+const flow = `${import.meta.dirname}/../../support/programs/flow.program.ts`
+const capture = `${import.meta.dirname}/../../support/programs/capture.program.ts`
 let started = 0
 
 /** The running containers of a service with all that is known of them, in order of place and slot. */

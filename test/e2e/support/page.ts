@@ -3,7 +3,7 @@
 import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
-import { freshAgent } from '../../../scripts/fresh-agent.ts'
+import { freshAgent } from '../../../scripts/build/fresh-agent.ts'
 import { Daemon } from '../../support/daemon.ts'
 import { waitFor } from '../../support/wait.ts'
 import { type Browser, openBrowser } from './devtools.ts'

@@ -17,7 +17,7 @@
 import { readFileSync, writeFileSync } from 'node:fs'
 import { mustDocker } from '../../support/docker-cli.ts'
 import { startEngine } from '../../support/engine.ts'
-import { importTestImages } from '../../support/images.ts'
+import { importTestImages } from '../../support/images/images.ts'
 import { type Lab, openLab } from '../../support/lab.ts'
 import { waitFor } from '../../support/wait.ts'
 import { formCluster } from './cluster.ts'

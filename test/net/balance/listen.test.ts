@@ -4,7 +4,7 @@ import { once } from 'node:events'
 import { type AddressInfo, createServer } from 'node:net'
 import t from 'tap'
 import { explainListen } from '../../../net/balance/listen.ts'
-import { openTcpListener } from '../../../net/linux/socket.ts'
+import { openTcpListener } from '../../../net/linux/sockets/socket.ts'
 
 t.test('a port that another program has, by system calls and by Node', async (t) => {
   const host = '127.0.0.1'

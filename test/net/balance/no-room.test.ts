@@ -6,10 +6,10 @@ import { asId, type TaskId } from '../../../core/base/id.ts'
 import { BackendPool } from '../../../net/balance/backend.ts'
 import { FastDatagrams } from '../../../net/balance/fast-datagrams.ts'
 import { FastRelay, RelayTools } from '../../../net/balance/fast-relay.ts'
-import { libc } from '../../../net/linux/ffi.ts'
-import { Poller } from '../../../net/linux/poller.ts'
-import { SocketCalls } from '../../../net/linux/socket-calls.ts'
+import { Poller } from '../../../net/linux/sockets/poller.ts'
+import { SocketCalls } from '../../../net/linux/sockets/socket-calls.ts'
 import { openSocketPair } from '../../../net/linux/spawn.ts'
+import { libc } from '../../../net/native/ffi.ts'
 
 /** Has room for one more. */
 class FullPoller extends Poller {

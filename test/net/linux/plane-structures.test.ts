@@ -1,13 +1,13 @@
 // Structures that the data plane hands to the kernel, and sealing against published vectors.
 
 import t from 'tap'
-import { Opener, Sealer } from '../../../net/linux/aead.ts'
-import { epollLayout } from '../../../net/linux/epoll.ts'
-import { Memory } from '../../../net/linux/memory.ts'
+import { epollLayout } from '../../../net/linux/sockets/epoll.ts'
 import {
   decodeDualStackAddress,
   encodeDualStackAddress,
-} from '../../../net/linux/socket-address.ts'
+} from '../../../net/linux/sockets/socket-address.ts'
+import { Opener, Sealer } from '../../../net/native/aead.ts'
+import { Memory } from '../../../net/native/memory.ts'
 
 t.test('an epoll event is packed on x86-64 alone', async (t) => {
   t.same(epollLayout('x64'), { size: 12, data: 4 })

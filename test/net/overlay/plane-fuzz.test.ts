@@ -1,7 +1,7 @@
 // Nonsense for five seconds at most; test/soak goes on for as long as it is told.
 
 import t from 'tap'
-import { fuzzPlane } from '../../support/plane-fuzz.ts'
+import { fuzzPlane } from '../../support/fuzz/plane-fuzz.ts'
 
 t.test('nothing that was not sealed is delivered, whatever comes', async (t) => {
   let delivered = 0

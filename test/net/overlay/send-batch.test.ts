@@ -2,9 +2,9 @@
 
 import t, { type Test } from 'tap'
 import { present } from '../../../core/base/assert.ts'
-import { Memory } from '../../../net/linux/memory.ts'
-import { encodeDualStackAddress } from '../../../net/linux/socket-address.ts'
-import { UdpSocket } from '../../../net/linux/udp.ts'
+import { encodeDualStackAddress } from '../../../net/linux/sockets/socket-address.ts'
+import { UdpSocket } from '../../../net/linux/sockets/udp.ts'
+import { Memory } from '../../../net/native/memory.ts'
 import { SendBatch } from '../../../net/overlay/send-batch.ts'
 import { datagramType, headerBytes, writeHeader } from '../../../net/overlay/wire.ts'
 import { waitFor } from '../../support/wait.ts'

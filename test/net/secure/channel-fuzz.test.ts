@@ -1,7 +1,7 @@
 // A few rounds of each fuzzer of the channel, always the same ones; test/soak goes on with others.
 
 import t from 'tap'
-import { fuzzers } from '../../support/channel-fuzz.ts'
+import { fuzzers } from '../../support/fuzz/channel-fuzz.ts'
 
 const rounds = 25
 

@@ -1,7 +1,7 @@
 // Records that are sealed and opened where they lie: in order, whole, and under keys that change.
 
 import t from 'tap'
-import { Memory } from '../../../net/linux/memory.ts'
+import { Memory } from '../../../net/native/memory.ts'
 import {
   InPlaceOpener,
   InPlaceSealer,

@@ -1,14 +1,14 @@
 // An exchange between real connections of HTTP/1.1, on streams in memory; the test hands out the links.
 
 import t from 'tap'
-import { collectGarbage } from '../../../net/base/garbage.ts'
+import { collectGarbage } from '../../../net/native/garbage.ts'
 import { Exchange } from '../../../net/web/exchange.ts'
 import { HeadBudget } from '../../../net/web/head-budget.ts'
 import { serveHttp1 } from '../../../net/web/http1/client-connection.ts'
 import { openHttp1Task } from '../../../net/web/http1/task-connection.ts'
 import type { LinkPool } from '../../../net/web/link-pool.ts'
 import type { TaskLink } from '../../../net/web/task-links.ts'
-import { MemoryStream } from '../../support/memory-stream.ts'
+import { MemoryStream } from '../../support/web/memory-stream.ts'
 
 const post = 'POST / HTTP/1.1\r\nHost: shop.long-enough.test\r\nTransfer-Encoding: chunked\r\n'
 const large = 'a'.repeat(60_000)

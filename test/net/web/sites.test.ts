@@ -3,9 +3,9 @@
 import t from 'tap'
 import { present } from '../../../core/base/assert.ts'
 import { emptyHostTable, type SiteRoute } from '../../../core/dispatch/host-table.ts'
-import { tableChange } from '../../../net/balance/web-table.ts'
+import { tableChange } from '../../../net/balance/web/web-table.ts'
 import { findRoute, nameOf, Sites } from '../../../net/web/sites.ts'
-import { site, upstream } from '../../support/web.ts'
+import { site, upstream } from '../../support/web/web.ts'
 
 const upstreams = [upstream('shop', [])]
 const basicAuth = { realm: '', users: ['ann:x'], isRemoved: false }

@@ -2,7 +2,7 @@
 
 import t from 'tap'
 import { SOCK_NONBLOCK } from '../../../net/linux/constants.ts'
-import { EPOLLIN } from '../../../net/linux/epoll.ts'
+import { EPOLLIN } from '../../../net/linux/sockets/epoll.ts'
 import { openSocketPair } from '../../../net/linux/spawn.ts'
 import { makeRoot, makeSite } from '../../../net/secure/x509.ts'
 import { SocketStream, streamEvents } from '../../../net/web/socket-stream.ts'

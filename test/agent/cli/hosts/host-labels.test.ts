@@ -1,9 +1,9 @@
 // `swarm update --host-labels`, and what commands say of others' labels: against the real API on a cluster in memory.
 
 import t, { type Test } from 'tap'
-import { labelsOf } from '../../../core/object/foreign/reading.ts'
+import { labelsOf } from '../../../core/proxy-labels/reading.ts'
 import { serviceBody } from '../../api/api.ts'
-import { HostCluster } from '../../api/host-support.ts'
+import { HostCluster } from '../../api/skep/host-support.ts'
 import { type MemoryOptions, run } from '../support/memory-io.ts'
 
 const services = {

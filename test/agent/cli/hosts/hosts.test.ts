@@ -4,7 +4,7 @@
 import t, { type Test } from 'tap'
 import { present } from '../../../../core/base/assert.ts'
 import { learnLevel, startApi } from '../../api/api.ts'
-import { chainOf, HostCluster, issuedEnd } from '../../api/host-support.ts'
+import { chainOf, HostCluster, issuedEnd } from '../../api/skep/host-support.ts'
 import { startApiServer } from '../support/api-server.ts'
 import { type MemoryOptions, type RunResult, run } from '../support/memory-io.ts'
 

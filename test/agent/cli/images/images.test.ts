@@ -16,8 +16,8 @@ import {
   withDigest,
   withRegistry,
 } from '../../../../agent/cli/images/image-names.ts'
-import { configOf, digestOf, savedImage } from '../../../support/image-store.ts'
-import { type TarMember, tarOf } from '../../../support/tar.ts'
+import { configOf, digestOf, savedImage } from '../../../support/images/image-store.ts'
+import { type TarMember, tarOf } from '../../../support/images/tar.ts'
 import { type Routes, startApiServer } from '../support/api-server.ts'
 import { run } from '../support/memory-io.ts'
 

@@ -1,7 +1,7 @@
 // agent status: what it prints of the agent's sentences, and how it ends.
 
 import t, { type Test } from 'tap'
-import { localCommands } from '../../../../agent/local-commands.ts'
+import { localCommands } from '../../../../agent/local/local-commands.ts'
 import type { ClusterObject } from '../../../../core/object/object.ts'
 import { Store } from '../../../../core/store/store.ts'
 import { berlin, cluster, manager, nowMs, worker } from '../../../core/status/objects.ts'

@@ -105,8 +105,9 @@ export function memoryIo(written: { out: string; err: string }, options: MemoryO
       yield bytesOf(path === '-' ? input : (options.files?.[path] ?? ''))
     },
     runProgram,
-    localFiles: async () => (await import('../../../../agent/local-files.ts')).localFiles,
-    imageArchives: async () => (await import('../../../../agent/image-archives.ts')).imageArchives,
+    localFiles: async () => (await import('../../../../agent/local/local-files.ts')).localFiles,
+    imageArchives: async () =>
+      (await import('../../../../agent/local/image-archives.ts')).imageArchives,
     saveFile: async (_path, bytes) => {
       for await (const _ of bytes);
     },

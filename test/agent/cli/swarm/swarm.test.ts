@@ -107,7 +107,7 @@ t.test('a token without addresses is printed with the address', async (t) => {
   t.strictSame(update?.body, spec)
 })
 
-/** `agent join` without the start of the agent, which stands in front of it in agent/local-commands.ts. */
+/** `agent join` without the start of the agent, which stands in front of it in agent/local/local-commands.ts. */
 const joinCommand: CliCommand = {
   type: 'command',
   name: 'join',

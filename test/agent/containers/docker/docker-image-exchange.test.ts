@@ -12,7 +12,7 @@ import { createDockerImageExchange } from '../../../../agent/containers/docker/d
 import { realDisk } from '../../../../agent/storage/disk.ts'
 import { present } from '../../../../core/base/assert.ts'
 import { parseImage } from '../../../../core/spec/image.ts'
-import { savedImage } from '../../../support/image-store.ts'
+import { savedImage } from '../../../support/images/image-store.ts'
 
 const failures = [
   { error: 'no room' },

@@ -13,9 +13,9 @@ import { tmpdir } from 'node:os'
 import t from 'tap'
 import { readArchive } from '../../../../agent/containers/images/image-archive.ts'
 import { architectureName } from '../../../../agent/containers/images/platform.ts'
-import { tarEnd, tarHeader } from '../../../../agent/containers/images/tar-writer.ts'
-import { configOf, digestOf } from '../../../support/image-store.ts'
-import { type TarMember, tarOf } from '../../../support/tar.ts'
+import { tarEnd, tarHeader } from '../../../../agent/containers/images/tar/tar-writer.ts'
+import { configOf, digestOf } from '../../../support/images/image-store.ts'
+import { type TarMember, tarOf } from '../../../support/images/tar.ts'
 
 const folder = mkdtempSync(`${tmpdir()}/skep-archive-`)
 t.teardown(() => rmSync(folder, { recursive: true, force: true }))

@@ -20,7 +20,7 @@ import {
   launchFiles,
   phases,
   statusWords,
-} from '../../../../agent/containers/runtime/launch-status.ts'
+} from '../../../../agent/containers/runtime/launcher/launch-status.ts'
 import { Damages } from '../../../../agent/storage/damage.ts'
 import { type Disk, realDisk } from '../../../../agent/storage/disk.ts'
 import { DurableFiles } from '../../../../agent/storage/durable-files.ts'

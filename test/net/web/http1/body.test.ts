@@ -7,7 +7,7 @@ import {
   writeChunk,
   writeLastChunk,
 } from '../../../../net/web/http1/body.ts'
-import { MemoryStream } from '../../../support/memory-stream.ts'
+import { MemoryStream } from '../../../support/web/memory-stream.ts'
 
 /** Its state, its data and trailers, and what is left behind it. */
 function read(framing: Framing, text: string, size: number): string {

@@ -3,7 +3,7 @@
 import t from 'tap'
 import { serveHttp1 } from '../../../../net/web/http1/client-connection.ts'
 import type { ResponseSink } from '../../../../net/web/message.ts'
-import { MemoryStream } from '../../../support/memory-stream.ts'
+import { MemoryStream } from '../../../support/web/memory-stream.ts'
 
 const get = 'GET / HTTP/1.1\r\nHost: a\r\n\r\n'
 const post = 'POST / HTTP/1.1\r\nHost: a\r\nContent-Length: 4\r\n\r\n'

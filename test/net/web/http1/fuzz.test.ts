@@ -1,7 +1,7 @@
 // The first seeds of test/soak/web-heads.soak.ts.
 
 import t from 'tap'
-import { fuzzHeads } from '../../../support/web-fuzz.ts'
+import { fuzzHeads } from '../../../support/web/web-fuzz.ts'
 
 t.setTimeout(300_000)
 

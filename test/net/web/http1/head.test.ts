@@ -1,4 +1,4 @@
-// What is refused stands in test/support/web-smuggling.ts and is judged by fuzz.test.ts; here is what heads mean.
+// What is refused stands in test/support/web/web-smuggling.ts and is judged by fuzz.test.ts; here is what heads mean.
 
 import t from 'tap'
 import {

@@ -17,7 +17,7 @@ import t, { type Test } from 'tap'
 import type { ClientConnection, TaskResponseSink } from '../../../../net/web/connection.ts'
 import { serveHttp2 } from '../../../../net/web/http2/client-connection.ts'
 import { openHttp2Task } from '../../../../net/web/http2/task-connection.ts'
-import { isInPath } from '../../../../scripts/packages.ts'
+import { isInPath } from '../../../../scripts/lab/packages.ts'
 import { run } from '../../../../scripts/process.ts'
 import { listen, socketBytes, until } from './parties.ts'
 

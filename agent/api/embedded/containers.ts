@@ -1,0 +1,336 @@
+// Routes of containers, as Docker's engine answers them.
+
+import { CodedError } from '../../../core/base/error.ts'
+import { parseFilters } from '../../../core/store/query.ts'
+import { SIGKILL } from '../../../net/linux/constants.ts'
+import { encodeFrame } from '../../base/log-frames.ts'
+import { record, text } from '../../containers/engine-json.ts'
+import {
+  architectureName,
+  checkPlatform,
+  formatPlatform,
+  type ImagePlatform,
+  isOwnPlatform,
+  parsePlatform,
+  platformOf,
+} from '../../containers/images/platform.ts'
+import type { Container, ContainerEvent } from '../../containers/runtime/containers.ts'
+import { loadCreateRequest } from '../../containers/runtime/create-request.ts'
+import { resolveConfig } from '../../containers/runtime/resolve-config.ts'
+import { parseSignal } from '../../containers/runtime/signals.ts'
+import { discardedSettings } from '../../containers/standalone-endpoint.ts'
+import { isOn, param, readJson, sendJson, sendNothing } from '../http/request-context.ts'
+import { matchesPrune } from '../network-filters.ts'
+import { parseCreateRequest, readLimits } from './container-create.ts'
+import { presentContainer } from './container-find.ts'
+import { formatContainer, stateOf } from './container-json.ts'
+import { sizesOf } from './disk-use.ts'
+import { readSize } from './exec.ts'
+import { placeOn } from './networks.ts'
+import { nextEvent } from './next-event.ts'
+import { takeOver } from './raw-stream.ts'
+import type { EngineRequestContext } from './request-context.ts'
+
+/** For the kernel to let go of all processes. */
+const killMsMax = 10_000
+
+/** POST /containers/create */
+export async function createContainer(call: EngineRequestContext): Promise<void> {
+  const body = record(await readJson(call))
+  const { images, runtime, clock } = call.parts
+  const reference = text(body['Image'])
+  const image = images.find(reference)
+  if (image === undefined) {
+    throw new CodedError('not-found', `No such image: ${reference}`)
+  }
+  const platform = call.query.get('platform') || undefined
+  const built = platformOf({ platform: image.document.json })
+  if (platform !== undefined) checkPlatform(reference, built, parsePlatform(platform))
+  const id = Buffer.from(clock.randomBytes(32)).toString('hex')
+  const name = call.query.get('name')?.replace(/^\//, '') || `container-${id.slice(0, 8)}`
+  checkName(name)
+  const others = (): readonly Container['config'][] =>
+    runtime.containers.list().map((container) => container.config)
+  const asked = parseCreateRequest(body, {
+    ...{ name, exposedPorts: image.config.exposedPorts },
+    placeOn: (term, settings) => {
+      const network = runtime.networks.findLocal(term)
+      return network === undefined ? undefined : placeOn(runtime, network, settings)
+    },
+  })
+  const config = resolveConfig(asked, {
+    ...{ id, image, nowMs: clock.nowMs() },
+    ownAddress: () => runtime.networks.claim(others()),
+  })
+  await runtime.makeVolumes(config, asked.mounts ?? [])
+  await runtime.containers.create(config, body)
+  const foreign = platform === undefined ? foreignWarning(built) : []
+  sendJson(call, 201, {
+    Id: id,
+    Warnings: [
+      ...foreign,
+      ...runtime.cgroups.discarded(config.limits),
+      ...endpointWarnings(body['NetworkingConfig']),
+    ],
+  })
+}
+
+/** No refusal: the first release took these settings, and what ran with it is to run on. */
+function endpointWarnings(networking: unknown): readonly string[] {
+  const endpoints = Object.values(record(record(networking)['EndpointsConfig']))
+  return [...new Set(endpoints.flatMap(discardedSettings))].map(
+    (name) =>
+      `An endpoint's ${name} is discarded, as the agent's own runtime does not offer it: use a node with Docker`,
+  )
+}
+
+/** In Docker's words. It may run all the same, by an emulator that the kernel knows. */
+function foreignWarning(image: ImagePlatform): readonly string[] {
+  if (isOwnPlatform(image)) return []
+  const [theirs, ours] = [formatPlatform(image), `linux/${architectureName()}`]
+  return [
+    `The requested image's platform (${theirs}) does not match the detected host platform (${ours}) and no specific platform was requested`,
+  ]
+}
+
+function checkName(name: string): void {
+  if (/^[a-zA-Z0-9][a-zA-Z0-9_.-]+$/.test(name)) return
+  throw new CodedError(
+    'bad-request',
+    `Invalid container name (${name}), only [a-zA-Z0-9][a-zA-Z0-9_.-] are allowed`,
+  )
+}
+
+/** GET /containers/{id}/json */
+export async function inspectContainer(call: EngineRequestContext): Promise<void> {
+  sendJson(call, 200, formatContainer(call.parts, presentContainer(call, param(call))))
+}
+
+/** POST /containers/{id}/start */
+export async function startContainer(call: EngineRequestContext): Promise<void> {
+  const { runtime, attachments, restarts } = call.parts
+  const { config, state } = presentContainer(call, param(call))
+  if (state.status === 'running') return notModified(call)
+  const input = attachments.take(config.id)
+  try {
+    const wanted = restarts.want(config.id, true)
+    // Also when that cannot be stored, the input is open for as long as the start needs it.
+    const started = runtime.containers.start(config.id, input === undefined ? {} : { input })
+    await Promise.allSettled([wanted, started])
+    await Promise.all([wanted, started])
+  } finally {
+    if (input !== undefined) attachments.close(input)
+  }
+  sendNothing(call, 204)
+}
+
+/** POST /containers/{id}/stop */
+export async function stopContainer(call: EngineRequestContext): Promise<void> {
+  const { restarts } = call.parts
+  const { config, state } = presentContainer(call, param(call))
+  const isIdle = state.status !== 'running' && !restarts.isWaiting(config.id)
+  await restarts.want(config.id, false)
+  // Also an idle one may just be starting again.
+  await stop(call, config.id)
+  if (isIdle) return notModified(call)
+  sendNothing(call, 204)
+}
+
+/** POST /containers/{id}/restart */
+export async function restartContainer(call: EngineRequestContext): Promise<void> {
+  const { runtime, restarts } = call.parts
+  const { config } = presentContainer(call, param(call))
+  await restarts.want(config.id, false)
+  await stop(call, config.id)
+  await restarts.want(config.id, true)
+  await runtime.containers.start(config.id)
+  sendNothing(call, 204)
+}
+
+async function stop(call: EngineRequestContext, id: string): Promise<void> {
+  const { config } = presentContainer(call, id)
+  const seconds = call.query.get('t') ?? ''
+  const stopSignal = parseSignal(call.query.get('signal') ?? '')
+  await call.parts.runtime.containers.stop(id, {
+    // -1: for as long as it takes.
+    graceMs: graceMsOf(seconds, config.stopGraceMs),
+    signal: call.signal,
+    ...(stopSignal === undefined ? {} : { stopSignal }),
+  })
+}
+
+function graceMsOf(seconds: string, usual: number): number {
+  if (!/^-?\d+$/.test(seconds)) return usual
+  return Number(seconds) < 0 ? 2 ** 31 - 1 : Number(seconds) * 1000
+}
+
+/** POST /containers/{id}/kill */
+export async function killContainer(call: EngineRequestContext): Promise<void> {
+  const { config } = presentContainer(call, param(call))
+  const signal = parseSignal(call.query.get('signal') ?? '') ?? SIGKILL
+  if (signal === SIGKILL || signal === config.stopSignal)
+    await call.parts.restarts.want(config.id, false)
+  const { containers } = call.parts.runtime
+  containers.kill(config.id, signal)
+  // As Docker: who removes it next must not find it running.
+  if (signal === SIGKILL) {
+    const late = AbortSignal.timeout(killMsMax)
+    await containers.wait(config.id, AbortSignal.any([late, call.signal])).catch(() => undefined)
+  }
+  sendNothing(call, 204)
+}
+
+/** DELETE /containers/{id} */
+export async function removeContainer(call: EngineRequestContext): Promise<void> {
+  const container = presentContainer(call, param(call))
+  const { config } = container
+  const state = stateOf(call.parts, container)
+  if ((state === 'running' || state === 'restarting') && !isOn(call, 'force')) {
+    throw new CodedError(
+      'conflict',
+      `cannot remove container "/${config.name}": container is ${state}: stop the container before removing or force remove`,
+    )
+  }
+  const options = { hasVolumes: isOn(call, 'v'), isForced: isOn(call, 'force') }
+  await call.parts.runtime.containers.remove(config.id, call.signal, options)
+  sendNothing(call, 204)
+}
+
+/** POST /containers/prune */
+export async function pruneContainers(call: EngineRequestContext): Promise<void> {
+  const filters = parseFilters(call.query.get('filters') ?? undefined)
+  const { parts, signal } = call
+  const isMeant = matchesPrune(filters, parts.clock.nowMs())
+  // One that waits for its next start is not done yet.
+  const isIdle = (container: Container): boolean =>
+    ['created', 'exited'].includes(stateOf(parts, container))
+  const ids: string[] = []
+  let SpaceReclaimed = 0
+  for (const { config } of parts.runtime.containers.list()) {
+    const { SizeRw } = isMeant(config) ? await sizesOf(parts, config) : { SizeRw: 0 }
+    // Others may have been started since.
+    const found = parts.runtime.containers.find(config.id)
+    if (found === undefined || !isMeant(config) || !isIdle(found)) continue
+    await parts.runtime.containers.remove(config.id, signal, { isForced: false })
+    ids.push(config.id)
+    SpaceReclaimed += SizeRw
+  }
+  sendJson(call, 200, { ContainersDeleted: ids.length === 0 ? null : ids, SpaceReclaimed })
+}
+
+/** POST /containers/{id}/rename */
+export async function renameContainer(call: EngineRequestContext): Promise<void> {
+  const { config } = presentContainer(call, param(call))
+  const name = call.query.get('name')?.replace(/^\//, '') ?? ''
+  checkName(name)
+  await call.parts.runtime.containers.rename(config.id, name)
+  sendNothing(call, 204)
+}
+
+/** POST /containers/{id}/update: limits, and when it is started again. */
+export async function updateContainer(call: EngineRequestContext): Promise<void> {
+  const { parts } = call
+  const { config } = presentContainer(call, param(call))
+  const kept = loadCreateRequest(parts, config.id)
+  // All fields come, those that shall stay as they are without a value.
+  const { RestartPolicy: policy, ...resources } = record(await readJson(call))
+  const changes = Object.entries(resources).filter(([, value]) => Boolean(value))
+  const HostConfig = {
+    ...record(kept['HostConfig']),
+    ...Object.fromEntries(changes),
+    ...(text(record(policy)['Name']) === '' ? {} : { RestartPolicy: policy }),
+  }
+  const limits = readLimits(HostConfig)
+  if (changes.length > 0) await parts.runtime.containers.limit(config.id, limits)
+  await parts.runtime.containers.changeRequest(config.id, { ...kept, HostConfig })
+  const warnings = parts.runtime.cgroups.discarded(limits)
+  sendJson(call, 200, { Warnings: warnings.length === 0 ? null : warnings })
+}
+
+/** POST /containers/{id}/pause and /unpause */
+export function freezeContainer(isFrozen: boolean): (call: EngineRequestContext) => Promise<void> {
+  return async (call) => {
+    const { config } = presentContainer(call, param(call))
+    call.parts.runtime.containers.freeze(config.id, isFrozen)
+    sendNothing(call, 204)
+  }
+}
+
+/** POST /containers/{id}/resize */
+export async function resizeContainer(call: EngineRequestContext): Promise<void> {
+  const { config } = presentContainer(call, param(call))
+  const terminal = call.parts.runtime.containers.terminal(config.id)
+  terminal.resize(readSize(call))
+  terminal.stream.destroy()
+  sendNothing(call)
+}
+
+/** POST /containers/{id}/wait: the head goes out at once, the code when it is known. */
+export async function waitContainer(call: EngineRequestContext): Promise<void> {
+  const { config, state } = presentContainer(call, param(call))
+  const condition = call.query.get('condition') ?? ''
+  call.response.writeHead(200, { 'Content-Type': 'application/json' })
+  call.response.flushHeaders()
+  const isNext = condition === 'next-exit' || condition === 'removed'
+  const hasEnded = state.status === 'ended' && !isNext
+  const { containers } = call.parts.runtime
+  // How it ends next; how it ended, if it is removed before.
+  const next = hasEnded
+    ? { state }
+    : await nextEvent(
+        containers,
+        ({ type, container }) =>
+          container.config.id === config.id && (type === 'ended' || type === 'removed'),
+        call.signal,
+      )
+  if (condition === 'removed' && containers.find(config.id) !== undefined) {
+    const isRemoved = ({ type, container }: ContainerEvent): boolean =>
+      type === 'removed' && container.config.id === config.id
+    await nextEvent(containers, isRemoved, call.signal)
+  }
+  if (next === undefined || call.signal.aborted) return
+  const end = next.state
+  // Why one never ran is the start's to tell: the CLI would say it twice.
+  const hasRun = end.startedAtMs !== undefined
+  const error = end.error === undefined || !hasRun ? null : { Message: end.error }
+  call.response.end(`${JSON.stringify({ StatusCode: end.exitCode, Error: error })}\n`)
+}
+
+/** GET /containers/{id}/logs */
+export async function containerLogs(call: EngineRequestContext): Promise<void> {
+  const { config } = presentContainer(call, param(call))
+  const [stdout, stderr] = [isOn(call, 'stdout'), isOn(call, 'stderr')]
+  if (!stdout && !stderr) {
+    throw new CodedError('bad-request', 'Bad parameters: you must choose at least one stream')
+  }
+  const log = record(record(loadCreateRequest(call.parts, config.id)['HostConfig'])['LogConfig'])
+  if (text(log['Type']) === 'none') {
+    throw new CodedError('not-supported', 'configured logging driver does not support reading')
+  }
+  const [sinceMs, untilMs] = ['since', 'until'].map((name) => {
+    const seconds = Number(call.query.get(name) ?? 0)
+    return Number.isFinite(seconds) && seconds > 0 ? seconds * 1000 : undefined
+  })
+  const tail = Number(call.query.get('tail') ?? Number.NaN)
+  const hasTimes = isOn(call, 'timestamps')
+  const stream = takeOver(call, { isFramed: !config.isTty })
+  const entries = call.parts.runtime.containers.logs(
+    config.id,
+    {
+      ...{ stdout, stderr, follow: isOn(call, 'follow') },
+      ...(sinceMs === undefined ? {} : { sinceMs }),
+      ...(untilMs === undefined ? {} : { untilMs }),
+      ...(Number.isInteger(tail) && tail >= 0 ? { tail } : {}),
+    },
+    stream.signal,
+  )
+  for await (const { stream: of, time, data } of entries) {
+    const line = hasTimes ? Buffer.concat([Buffer.from(`${time} `), data]) : data
+    await stream.write(config.isTty ? line : encodeFrame(of, line))
+  }
+  stream.end()
+}
+
+function notModified(call: EngineRequestContext): void {
+  call.response.writeHead(304).end()
+}

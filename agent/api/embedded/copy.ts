@@ -1,0 +1,210 @@
+// `docker cp` and `docker export`: files of a container, as archives both ways.
+//
+// A container's links are its own: one that says /etc must not lead to the host's. So its root is walked
+// part by part, as a layer's is when it is unpacked (runtime/layer-folder.ts).
+
+import { fstatSync, lstatSync, readlinkSync, type Stats } from 'node:fs'
+import { posix } from 'node:path'
+import { CodedError, hasCode } from '../../../core/base/error.ts'
+import { codeOf } from '../../../core/base/system-faults.ts'
+import { formatTime } from '../../../core/base/time.ts'
+import { mountPoints } from '../../../net/linux/mount-points.ts'
+import { drained } from '../../base/drained.ts'
+import { type LayerFolder, partsOf } from '../../containers/images/layer-folder.ts'
+import type { LayerWriterOptions } from '../../containers/images/layer-writer.ts'
+import { TarReader } from '../../containers/images/tar/tar-reader.ts'
+import { isMadeUp, packTree } from '../../containers/images/tar/tar-tree.ts'
+import { tarEnd } from '../../containers/images/tar/tar-writer.ts'
+import type { StoppedFiles } from '../../containers/runtime/stopped-files.ts'
+import { isOn, param, sendNothing } from '../http/request-context.ts'
+import { presentContainer } from './container-find.ts'
+import type { EngineRequestContext } from './request-context.ts'
+
+const limits = { bytesMax: Number.POSITIVE_INFINITY, entriesMax: Number.POSITIVE_INFINITY }
+/** Left free on the host's disk. */
+const freeBytesMin = 256 * 1024 * 1024
+
+interface Place {
+  readonly folder: LayerFolder
+  /** '' for the root itself. */
+  readonly name: string
+  readonly stat: Stats
+}
+
+/** HEAD /containers/{id}/archive */
+export async function statPath(call: EngineRequestContext): Promise<void> {
+  const view = await viewOf(call)
+  let place: Place | undefined
+  try {
+    place = open(call, view)
+    call.response.setHeader('X-Docker-Container-Path-Stat', describe(place))
+    sendNothing(call)
+  } finally {
+    place?.folder.close()
+    view.close()
+  }
+}
+
+/** GET /containers/{id}/archive */
+export async function copyOut(call: EngineRequestContext): Promise<void> {
+  const view = await viewOf(call)
+  let place: Place | undefined
+  try {
+    place = open(call, view)
+    call.response.setHeader('X-Docker-Container-Path-Stat', describe(place))
+    await sendTree(call, place, archiveName(call.query.get('path') ?? ''))
+  } finally {
+    place?.folder.close()
+    view.close()
+  }
+}
+
+/** GET /containers/{id}/export: all its files, but for those of mounts. */
+export async function exportFiles(call: EngineRequestContext): Promise<void> {
+  const view = await viewOf(call, { hasMounts: false })
+  try {
+    const folder = view.enter()
+    try {
+      await sendTree(call, { folder, name: '' }, '.')
+    } finally {
+      folder.close()
+    }
+  } finally {
+    view.close()
+  }
+}
+
+/**
+ * What the archive calls it, latin1: the last name that was asked for, wherever a link there leads. Clients put their own in
+ * its place. "x/." is what is in x, and not x; the root has none.
+ */
+function archiveName(path: string): string {
+  if (/(^|\/)\.$/.test(path)) return '.'
+  return Buffer.from(posix.basename(posix.normalize(`/${path}`))).toString('latin1')
+}
+
+async function sendTree(
+  { response }: EngineRequestContext,
+  { folder, name }: Pick<Place, 'folder' | 'name'>,
+  path: string,
+): Promise<void> {
+  response.writeHead(200, { 'Content-Type': 'application/x-tar' })
+  for (const bytes of packTree(folder, { name, path })) {
+    if (response.destroyed) return
+    if (!response.write(bytes)) await drained(response)
+  }
+  response.end(tarEnd)
+}
+
+/** PUT /containers/{id}/archive: the body's files go into the folder. */
+export async function copyIn(call: EngineRequestContext): Promise<void> {
+  const view = await viewOf(call)
+  try {
+    await writeInto(call, view)
+  } catch (error) {
+    if (codeOf(error) !== 'EROFS') throw error
+    throw new CodedError('conflict', `${call.query.get('path')} is read-only in the container`)
+  } finally {
+    view.close()
+  }
+  sendNothing(call)
+}
+
+async function writeInto(call: EngineRequestContext, view: StoppedFiles): Promise<void> {
+  const path = call.query.get('path') ?? ''
+  const place = open(call, view)
+  const { stat } = place
+  place.folder.close()
+  // A link to a folder is as good as one.
+  if (stat.isSymbolicLink()) open(call, view, `${path}/`).folder.close()
+  else if (!stat.isDirectory()) {
+    throw new CodedError('bad-request', 'extraction point is not a directory')
+  }
+  const recorder = { rest: () => undefined, content: () => undefined, lose: () => undefined }
+  const writer = view.write({
+    recorder,
+    limits: { ...limits, freeBytesMin },
+    mayReplace: replacementRule(call),
+  })
+  const reader = new TarReader({
+    entry: (entry) => {
+      const target = entry.type === 'hard-link' ? `${path}/${entry.target}` : entry.target
+      writer.entry({ ...entry, path: `${path}/${entry.path}`, target })
+    },
+    content: (bytes) => writer.content(bytes),
+  })
+  try {
+    // A refusal in the middle must not take the connection along, which carries it.
+    const body = call.request.iterator({ destroyOnReturn: false })
+    for await (const bytes of body) reader.push(bytes as Buffer)
+    reader.finish()
+    writer.finish()
+  } finally {
+    writer.close()
+  }
+}
+
+/**
+ * What a mount shows is not to be replaced: seen from here the kernel would take the mount off, and the
+ * container would have another file from then on.
+ */
+function replacementRule(
+  call: EngineRequestContext,
+): NonNullable<LayerWriterOptions['mayReplace']> {
+  const { state } = presentContainer(call, param(call))
+  const mounts = new Set(state.status === 'running' ? mountPoints(state.pid, 'latin1') : [])
+  return (path, there, by) => {
+    const shown = `/${partsOf(path).join('/')}`
+    if (mounts.has(shown)) {
+      throw new CodedError('conflict', `${shown} is a mount of the container: write to its source`)
+    }
+    const isFolder = there.isDirectory()
+    if (isFolder === (by === 'folder') || !isOn(call, 'noOverwriteDirNonDir')) return
+    const [old, other] = isFolder ? ['directory', 'non-directory'] : ['non-directory', 'directory']
+    throw new CodedError('bad-request', `cannot overwrite ${old} "${shown}" with ${other}`)
+  }
+}
+
+function viewOf(
+  call: EngineRequestContext,
+  { hasMounts } = { hasMounts: true },
+): Promise<StoppedFiles> {
+  const { config } = presentContainer(call, param(call))
+  return call.parts.runtime.containers.files(config.id, { hasMounts })
+}
+
+function open(
+  call: EngineRequestContext,
+  view: StoppedFiles,
+  path = call.query.get('path') ?? '',
+): Place {
+  const missing = (): never => {
+    throw new CodedError('not-found', `Could not find the file ${path} in container ${param(call)}`)
+  }
+  const folder = view.enter()
+  try {
+    const parts = partsOf(Buffer.from(path).toString('latin1'))
+    // A slash at the end means what a link leads to.
+    const name = path.endsWith('/') || parts.at(-1) === '..' ? '' : (parts.pop() ?? '')
+    folder.go(parts, missing)
+    if (name !== '' && isMadeUp(folder)) missing()
+    const stat =
+      name === ''
+        ? fstatSync(folder.here.fd)
+        : lstatSync(folder.place(name), { throwIfNoEntry: false })
+    return { folder, name, stat: stat ?? missing() }
+  } catch (error) {
+    folder.close()
+    throw hasCode(error, 'invalid-argument') ? missing() : error
+  }
+}
+
+function describe({ folder, name, stat }: Place): string {
+  const linkTarget = stat.isSymbolicLink() ? readlinkSync(folder.place(name)) : ''
+  // Go's bits of a mode: the kinds stand above the permissions.
+  const kind = stat.isDirectory() ? 2 ** 31 : stat.isSymbolicLink() ? 2 ** 27 : 0
+  const mode = kind + (stat.mode & 0o777)
+  const mtime = formatTime(stat.mtimeMs)
+  const text = { name: name || '/', size: stat.size, mode, mtime, linkTarget }
+  return Buffer.from(JSON.stringify(text)).toString('base64')
+}

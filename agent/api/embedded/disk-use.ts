@@ -1,0 +1,55 @@
+// What images, containers and volumes take on the disk: `system df`, `ps --size`.
+
+import { join } from 'node:path'
+import { sendJson } from '../http/request-context.ts'
+import { formatContainerRow } from './container-json.ts'
+import { bytesUnder } from './file-sizes.ts'
+import { formatImageRow } from './image-json.ts'
+import type { EngineParts, EngineRequestContext } from './request-context.ts'
+import { formatVolume, usersOf } from './volumes.ts'
+
+/** GET /system/df */
+export async function diskUse(call: EngineRequestContext): Promise<void> {
+  const { images, runtime } = call.parts
+  const containers = runtime.containers.list()
+  const sizes = images.list().map((image) => ({ image, layers: images.layerBytes(image.id) }))
+  // A folder of a layer belongs to all images that have it.
+  const layers = new Map(
+    sizes.flatMap(({ image, layers }) =>
+      image.layers.toReversed().map((folder, at) => [folder, layers[at] ?? 0] as const),
+    ),
+  )
+  sendJson(call, 200, {
+    LayersSize: [...layers.values()].reduce((sum, bytes) => sum + bytes, 0),
+    Images: sizes.map(({ image }) => ({
+      ...formatImageRow(image),
+      Containers: containers.filter(({ config }) => config.image.id === image.id).length,
+      SharedSize: 0,
+    })),
+    Containers: await Promise.all(
+      containers.map(async (container) => ({
+        ...formatContainerRow(call.parts, container),
+        ...(await sizesOf(call.parts, container.config)),
+      })),
+    ),
+    Volumes: await Promise.all(
+      runtime.volumes.list().map(async (volume) => ({
+        ...formatVolume(call, volume),
+        UsageData: {
+          Size: await bytesUnder(runtime.volumes.folderOf(volume.name)),
+          RefCount: usersOf(call, volume.name).length,
+        },
+      })),
+    ),
+    BuildCache: [],
+  })
+}
+
+/** Of a container: its own files, and all that it sees. */
+export async function sizesOf(
+  { images, runtime }: EngineParts,
+  { id, image }: { readonly id: string; readonly image: { readonly id: string } },
+): Promise<{ readonly SizeRw: number; readonly SizeRootFs: number }> {
+  const SizeRw = await bytesUnder(join(runtime.containers.folderOf(id), 'upper'))
+  return { SizeRw, SizeRootFs: SizeRw + (images.find(image.id)?.sizeBytes ?? 0) }
+}

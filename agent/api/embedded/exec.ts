@@ -1,0 +1,189 @@
+// Exec: one more program in a container. A client creates it, then starts it and is connected with its
+// input and output, and can ask for it afterwards for a while (executions.ts).
+
+import { CodedError, hasCode, reasonOf } from '../../../core/base/error.ts'
+import { encodeFrame } from '../../base/log-frames.ts'
+import { list, number, record, text } from '../../containers/engine-json.ts'
+import type { Execution } from '../../containers/runtime/exec.ts'
+import { param, readJson, sendJson, sendNothing } from '../http/request-context.ts'
+import { pipeTerminalInput } from './attach.ts'
+import { presentContainer } from './container-find.ts'
+import { type RawStream, takeOver } from './raw-stream.ts'
+import type { EngineRequestContext } from './request-context.ts'
+
+/** As Docker's, for a program that could not be run. */
+const notRunnableCode = 126
+
+/** POST /containers/{id}/exec */
+export async function createExec(call: EngineRequestContext): Promise<void> {
+  const body = record(await readJson(call))
+  const container = presentContainer(call, param(call))
+  if (container.state.status !== 'running') {
+    throw new CodedError('conflict', `Container ${container.config.id} is not running`)
+  }
+  if (call.parts.runtime.containers.isFrozen(container.config.id)) {
+    const message = `Container ${param(call)} is paused, unpause the container before exec`
+    throw new CodedError('conflict', message)
+  }
+  const args = list(body['Cmd']).map(text)
+  if (args.length === 0) throw new CodedError('bad-request', 'No exec command specified')
+  const [folder, user] = [text(body['WorkingDir']), text(body['User'])]
+  const exec = call.parts.executions.make({
+    container,
+    wantsOutput: body['AttachStdout'] === true || body['AttachStderr'] === true,
+    program: {
+      args,
+      env: list(body['Env']).map(text),
+      ...(folder === '' ? {} : { folder }),
+      ...(user === '' ? {} : { user }),
+      isPrivileged: body['Privileged'] === true,
+      isTty: body['Tty'] === true,
+      hasInput: body['AttachStdin'] === true,
+    },
+  })
+  sendJson(call, 201, { Id: exec.id })
+}
+
+/** POST /exec/{id}/start */
+export async function startExec(call: EngineRequestContext): Promise<void> {
+  const body = record(await readJson(call))
+  const exec = call.parts.executions.find(param(call))
+  const { container, program } = exec
+  if (exec.isStarted === true) {
+    throw new CodedError('conflict', `exec ${exec.id} has been started already`)
+  }
+  exec.isStarted = true
+  const isFramed = program.isTty !== true
+  const isDetached = body['Detach'] === true
+  let execution: Execution
+  try {
+    execution = await call.parts.runtime.containers.exec(container.config.id, program)
+  } catch (error) {
+    if (isDetached || !hasCode(error, 'invalid-argument')) throw error
+    // A client that waits for output shows no other answer.
+    exec.exitCode = notRunnableCode
+    const stream = takeOver(call, { isFramed })
+    await writeError(stream, { isFramed, message: reasonOf(error) })
+    return stream.end()
+  }
+  exec.execution = execution
+  const ended = execution.ended.then(({ exitCode, error }) => {
+    exec.exitCode = exitCode
+    return error
+  })
+  const [rows = 0, columns = 0] = list(body['ConsoleSize']).map(number)
+  if (rows > 0 && columns > 0 && isSize({ rows, columns })) execution.resize({ rows, columns })
+  if (isDetached) {
+    execution.output.resume()
+    execution.errors?.resume()
+    execution.input?.end()
+    return sendNothing(call)
+  }
+  const stream = takeOver(call, { isFramed })
+  await connect(stream, execution, { isFramed })
+  const error = await ended
+  if (error !== undefined) {
+    await writeError(stream, { isFramed, message: `OCI runtime exec failed: ${error}` })
+  }
+  stream.end()
+}
+
+/** What could not be run says so where its output would have been. */
+async function writeError(
+  stream: RawStream,
+  { isFramed, message }: { readonly isFramed: boolean; readonly message: string },
+): Promise<void> {
+  const line = Buffer.from(`${message}\r\n`)
+  await stream.write(isFramed ? encodeFrame('stdout', line) : line)
+}
+
+/** Joins a client to a program's input and output; resolves at the end of the output. */
+async function connect(
+  stream: RawStream,
+  execution: Execution,
+  { isFramed }: { readonly isFramed: boolean },
+): Promise<void> {
+  if (isFramed) pipeInput(stream, execution.input)
+  else pipeTerminalInput(stream, execution.output)
+  await Promise.all([
+    copyOutput(execution.output, stream, isFramed ? 'stdout' : undefined),
+    ...(execution.errors === undefined ? [] : [copyOutput(execution.errors, stream, 'stderr')]),
+  ])
+}
+
+function pipeInput({ input }: RawStream, pipe: Execution['input']): void {
+  if (pipe !== undefined && input !== undefined) input.pipe(pipe)
+  else {
+    input?.resume()
+    pipe?.end()
+  }
+}
+
+async function copyOutput(
+  from: Execution['output'],
+  to: RawStream,
+  framed: 'stdout' | 'stderr' | undefined,
+): Promise<void> {
+  try {
+    for await (const bytes of from) {
+      await to.write(framed === undefined ? bytes : encodeFrame(framed, bytes))
+    }
+  } catch (error) {
+    // A terminal that has lost its last program ends with an error.
+    if (!(error instanceof Error && 'code' in error)) throw error
+  }
+}
+
+/** GET /exec/{id}/json */
+export async function inspectExec(call: EngineRequestContext): Promise<void> {
+  const { id, container, program, execution, exitCode } = call.parts.executions.find(param(call))
+  const isRunning = execution !== undefined && exitCode === undefined
+  const [entrypoint = '', ...args] = program.args
+  sendJson(call, 200, {
+    ID: id,
+    Running: isRunning,
+    ExitCode: exitCode ?? null,
+    ProcessConfig: {
+      tty: program.isTty === true,
+      entrypoint,
+      arguments: args,
+      privileged: program.isPrivileged === true,
+      ...(program.user === undefined ? {} : { user: program.user }),
+    },
+    OpenStdin: program.hasInput === true,
+    OpenStderr: true,
+    OpenStdout: true,
+    CanRemove: false,
+    ContainerID: container.config.id,
+    DetachKeys: '',
+    Pid: execution?.pid() ?? 0,
+  })
+}
+
+/** POST /exec/{id}/resize */
+export async function resizeExec(call: EngineRequestContext): Promise<void> {
+  const { execution } = call.parts.executions.find(param(call))
+  execution?.resize(readSize(call))
+  sendNothing(call)
+}
+
+/** A terminal's size has two bytes for each. */
+const cellsMax = 65_535
+
+/** `?h=ROWS&w=COLUMNS`. Throws bad-request. */
+export function readSize({ query }: EngineRequestContext): {
+  readonly rows: number
+  readonly columns: number
+} {
+  const [rows, columns] = ['h', 'w'].map((name) => Number(query.get(name) ?? Number.NaN))
+  const size = { rows: rows ?? -1, columns: columns ?? -1 }
+  if (isSize(size)) return size
+  const text = `h and w must be numbers of rows and columns, each of 0 to ${cellsMax}`
+  throw new CodedError('bad-request', text)
+}
+
+function isSize(size: { readonly rows: number; readonly columns: number }): boolean {
+  return Object.values(size).every((each) => {
+    return Number.isInteger(each) && each >= 0 && each <= cellsMax
+  })
+}

@@ -1,0 +1,120 @@
+// The JSON of a new network of this node -> what the runtime is asked for. What would have no effect is refused
+// by its name.
+
+import {
+  firstIp,
+  formatCidr,
+  formatIp,
+  offsetIp,
+  parseCidr,
+  subnetOf,
+} from '../../../core/base/address.ts'
+import { CodedError } from '../../../core/base/error.ts'
+import type { NetworkId } from '../../../core/base/id.ts'
+import { type JsonRecord, list, record, text, texts } from '../../containers/engine-json.ts'
+import {
+  chooseSubnet,
+  mtuOption,
+  overlap,
+  type RuntimeNetwork,
+  subnetsOf,
+} from '../../containers/runtime/network/network.ts'
+import type { LocalRuntimeNetwork } from '../../containers/runtime/network/networks.ts'
+
+const nameOption = 'com.docker.network.bridge.name'
+/** IFNAMSIZ without the end mark. */
+const bridgeNameLengthMax = 15
+/** Four addresses: the subnet's own, its gateway, one container, broadcast. */
+const prefixMax = 30
+
+/** Throws bad-request, forbidden, not-supported. */
+export function readNetwork(
+  body: JsonRecord,
+  given: {
+    readonly id: NetworkId
+    readonly name: string
+    readonly others: readonly RuntimeNetwork[]
+    readonly nowMs: number
+  },
+): LocalRuntimeNetwork {
+  checkOffered(body)
+  const { id, name, others, nowMs } = given
+  const options = texts(body['Options'])
+  return {
+    ...{ id, name, ...readSubnet(body, others) },
+    bridge: options[nameOption] ?? `br-${id.slice(0, 12)}`,
+    mtu: Number(options[mtuOption] ?? 1500),
+    isInternal: body['Internal'] === true,
+    local: { createdAtMs: nowMs, labels: texts(body['Labels']), options, ...readRange(body) },
+  }
+}
+
+function checkOffered(body: JsonRecord): void {
+  const driver = text(body['Driver'])
+  if (!['', 'bridge'].includes(driver)) {
+    throw notOffered(`network driver ${driver}`, 'use bridge, or overlay on a cluster')
+  }
+  if (body['EnableIPv6'] === true) {
+    throw notOffered('IPv6 on a network of one node', 'make one of the cluster: --driver overlay')
+  }
+  const options = texts(body['Options'])
+  const unknown = Object.keys(options).find((name) => name !== mtuOption && name !== nameOption)
+  if (unknown !== undefined) throw notOffered(`network option ${unknown}`, 'leave it out')
+  const mtu = options[mtuOption]
+  if (mtu !== undefined && !(Number(mtu) >= 68 && Number(mtu) <= 65_535)) {
+    throw new CodedError('bad-request', `${mtuOption} ${mtu}: give 68 to 65535`)
+  }
+  const bridge = options[nameOption]
+  if (bridge !== undefined && !new RegExp(`^[\\w.-]{1,${bridgeNameLengthMax}}$`).test(bridge)) {
+    const message = `${nameOption} ${bridge}: give up to ${bridgeNameLengthMax} letters, digits, . _ -`
+    throw new CodedError('bad-request', message)
+  }
+}
+
+function notOffered(what: string, remedy: string): CodedError {
+  const message = `${what} is not offered by the agent's own runtime: ${remedy}`
+  return new CodedError('not-supported', message)
+}
+
+function ipamOf(body: JsonRecord): JsonRecord {
+  const configs = list(record(body['IPAM'])['Config']).map(record)
+  if (configs.length > 1) throw notOffered('more than one subnet of a network', 'give one')
+  return configs[0] ?? {}
+}
+
+function readRange(body: JsonRecord): { readonly range?: string } {
+  const range = text(ipamOf(body)['IPRange'])
+  return range === '' ? {} : { range }
+}
+
+function readSubnet(
+  body: JsonRecord,
+  others: readonly RuntimeNetwork[],
+): Pick<RuntimeNetwork, 'subnets'> {
+  const config = ipamOf(body)
+  const [asked = '', gateway = '', range = ''] = ['Subnet', 'Gateway', 'IPRange'].map((key) =>
+    text(config[key]),
+  )
+  if (asked === '') {
+    if (gateway + range === '') return { subnets: [chooseSubnet(others)] }
+    throw new CodedError('bad-request', 'a gateway or a range of addresses needs a subnet')
+  }
+  const subnet = parseCidr(asked)
+  if (subnet?.ip.version !== 4 || subnet.prefix > prefixMax) {
+    const message = `invalid subnet ${asked}: give one of IPv4, as 10.5.0.0/24, up to /${prefixMax}`
+    throw new CodedError('bad-request', message)
+  }
+  const whole = formatCidr(subnetOf(subnet))
+  if (others.flatMap(subnetsOf).some((other) => overlap(other, whole))) {
+    throw new CodedError('forbidden', 'Pool overlaps with other one on this address space')
+  }
+  for (const [what, value] of [
+    ['gateway', gateway === '' ? '' : `${gateway}/32`],
+    ['ip-range', range],
+  ] as const) {
+    if (value === '' || overlap(value, whole)) continue
+    throw new CodedError('bad-request', `no matching subnet for ${what} ${value}`)
+  }
+  const first = offsetIp(firstIp(subnet), 1)
+  return { subnets: [{ subnet: whole, gateway: gateway || (first ? formatIp(first) : '') }] }
+}

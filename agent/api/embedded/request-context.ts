@@ -1,0 +1,48 @@
+// A request to the agent's own engine: what a handler gets.
+
+import type { Log } from '../../../core/base/log-record.ts'
+import type { Clock } from '../../base/clock.ts'
+import type { ImageStore } from '../../containers/images/image-store.ts'
+import type { Runtime } from '../../containers/runtime/runtime.ts'
+import type { RequestContext } from '../http/request-context.ts'
+import type { AttachPipes } from './attach-pipes.ts'
+import type { Executions } from './executions.ts'
+import type { ContainerRestarts } from './restarts.ts'
+
+/** What all handlers share. */
+export interface EngineParts {
+  readonly images: ImageStore
+  readonly runtime: Runtime
+  readonly attachments: AttachPipes
+  readonly executions: Executions
+  readonly restarts: ContainerRestarts
+  readonly clock: Clock
+  readonly log: Log
+  /** Of the engine, as its flags say. */
+  readonly labels: Readonly<Record<string, string>>
+}
+
+export interface EngineRequestContext extends RequestContext {
+  readonly parts: EngineParts
+}
+
+/**
+ * A stream of progress in JSON. What fails before its first line is an ordinary error; later it is the last
+ * line of the stream, as Docker's clients expect it.
+ */
+export async function streamJson(
+  { response }: Pick<EngineRequestContext, 'response'>,
+  work: (write: (value: object) => void) => Promise<void>,
+): Promise<void> {
+  const write = (value: object): void => {
+    if (!response.headersSent) response.writeHead(200, { 'Content-Type': 'application/json' })
+    response.write(`${JSON.stringify(value)}\r\n`)
+  }
+  try {
+    await work(write)
+  } catch (error) {
+    if (!response.headersSent || !(error instanceof Error)) throw error
+    write({ errorDetail: { message: error.message }, error: error.message })
+  }
+  response.end()
+}

@@ -1,0 +1,107 @@
+// The agent's own engine: where no Docker is, this server stands in its place behind the API of the
+// agent, on a socket of its own. To the rest of the agent it is an engine like any other: requests are
+// passed on to it, lists and events are merged with those of the cluster.
+//
+//   docker CLI --> agent.sock (agent/api) --pass-through--> engine.sock (here) --> runtime, images
+
+import { rmSync } from 'node:fs'
+import { type IncomingMessage, ServerResponse } from 'node:http'
+import type { Socket } from 'node:net'
+import type { Duplex } from 'node:stream'
+import { CodedError, reasonOf } from '../../../core/base/error.ts'
+import { codeOf } from '../../../core/base/system-faults.ts'
+import { ownEngineVersion } from '../../base/api-version.ts'
+import { createHttpListener } from '../http/http-listener.ts'
+import { answerRequest, type HttpApi } from '../http/request-handler.ts'
+import { pathOf, splitVersion } from '../http/version.ts'
+import { createAttachPipes } from './attach-pipes.ts'
+import { removeTemporary } from './container-life.ts'
+import { createExecutions } from './executions.ts'
+import type { EngineParts } from './request-context.ts'
+import { ContainerRestarts } from './restarts.ts'
+import { findEngineRoute } from './routes.ts'
+
+/** For archives that a client goes on sending though they are refused. */
+const unreadBodyMsMax = 5_000
+
+export interface EngineServer {
+  readonly close: () => Promise<void>
+}
+
+/** Listens on the socket, for root alone: whoever may speak to it is root on this machine. */
+export async function startEngineServer(
+  runtime: Pick<EngineParts, 'images' | 'runtime' | 'clock' | 'log' | 'labels'>,
+  socketPath: string,
+): Promise<EngineServer> {
+  const parts: EngineParts = {
+    ...runtime,
+    attachments: createAttachPipes(runtime.runtime.containers),
+    executions: createExecutions(runtime),
+    restarts: new ContainerRestarts(runtime),
+  }
+  parts.restarts.start()
+  const stopRemoving = removeTemporary(parts)
+  const http = httpApi(parts)
+  const listener = createHttpListener({
+    settings: { requestTimeout: 0, shouldUpgradeCallback: canUpgrade },
+    answer: (request, response) => answerRequest(http, { request, response }),
+    upgrade: async (request, { socket, head }) => {
+      const response = answerOn(socket, request)
+      if (response === undefined) return
+      if (head.length > 0) socket.unshift(head)
+      await answerRequest(http, { request, response, socket })
+    },
+    log: parts.log,
+  })
+  rmSync(socketPath, { force: true })
+  await listener.listen(socketPath)
+  return {
+    close: () => {
+      stopRemoving()
+      parts.restarts.close()
+      return listener.close(0)
+    },
+  }
+}
+
+function canUpgrade({ method = 'GET', url = '/' }: IncomingMessage): boolean {
+  return findEngineRoute(method, pathOf(splitVersion(url).rest))?.route.canUpgrade === true
+}
+
+/**
+ * An ordinary answer for a client that has asked for an upgrade, unless takeOver (raw-stream.ts)
+ * grants it. Undefined for one that has an earlier answer to come: its connection ends.
+ */
+function answerOn(socket: Duplex, request: IncomingMessage): ServerResponse | undefined {
+  const response = new ServerResponse(request)
+  response.shouldKeepAlive = false
+  response.on('error', () => socket.destroy()).on('finish', () => socket.end())
+  try {
+    response.assignSocket(socket as Socket)
+    return response
+  } catch (error) {
+    if (codeOf(error) !== 'ERR_HTTP_SOCKET_ASSIGNED') throw error
+    socket.destroy()
+    return undefined
+  }
+}
+
+function httpApi(parts: EngineParts): HttpApi<{ readonly parts: EngineParts }> {
+  return {
+    findRoute: findEngineRoute,
+    shared: { parts },
+    negotiate: async (asked) => asked ?? ownEngineVersion,
+    answerUnrouted: async ({ method, url = '/' }) => {
+      const what = `${method} ${pathOf(splitVersion(url).rest)}`
+      throw new CodedError('not-supported', `${what} is not offered by the agent's own runtime`)
+    },
+    setHeaders: (response) => response.setHeader('Api-Version', ownEngineVersion),
+    formatError: reasonOf,
+    logFailure: ({ url }, { status, message, error }) => {
+      if (status !== 500) return
+      const stack = error instanceof Error ? error.stack : undefined
+      parts.log('error', 'engine.failed', { path: url, message, stack })
+    },
+    unreadBodyMsMax,
+  }
+}

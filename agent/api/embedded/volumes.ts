@@ -1,0 +1,130 @@
+// Routes of volumes, as Docker's engine answers them.
+
+import { CodedError } from '../../../core/base/error.ts'
+import { formatTime } from '../../../core/base/time.ts'
+import type { Labels } from '../../../core/object/meta.ts'
+import {
+  checkFilters,
+  matchesExactly,
+  matchesLabels,
+  parseFilters,
+  readSwitch,
+} from '../../../core/store/query.ts'
+import { record, text, texts } from '../../containers/engine-json.ts'
+import type { Volume } from '../../containers/runtime/volumes.ts'
+import { isOn, param, readJson, sendJson, sendNothing } from '../http/request-context.ts'
+import { readVolumePrune } from '../proxy/volumes.ts'
+import { bytesUnder } from './file-sizes.ts'
+import type { EngineRequestContext } from './request-context.ts'
+
+/** GET /volumes */
+export async function listVolumes(call: EngineRequestContext): Promise<void> {
+  const filters = parseFilters(call.query.get('filters') ?? undefined)
+  checkFilters(filters, ['dangling', 'driver', 'label', 'name'])
+  const names = [...(filters.get('name') ?? [])]
+  const isDangling = readSwitch(filters, 'dangling')
+  const mayBeUsed = (volume: Volume): boolean =>
+    isUsed(call, volume.name) || call.parts.runtime.containers.isOfDamaged(volume)
+  const found = call.parts.runtime.volumes
+    .list()
+    .filter(({ name }) => names.length === 0 || names.some((part) => name.includes(part)))
+    .filter(() => matchesExactly(filters, 'driver', 'local'))
+    .filter((volume) => matchesLabels(filters, 'label', labelsOf(volume)))
+    .filter((volume) => isDangling === undefined || isDangling !== mayBeUsed(volume))
+  sendJson(call, 200, {
+    Volumes: found.map((volume) => formatVolume(call, volume)),
+    Warnings: null,
+  })
+}
+
+/** POST /volumes/create */
+export async function createVolume(call: EngineRequestContext): Promise<void> {
+  const body = record(await readJson(call))
+  const driver = text(body['Driver'])
+  const options = texts(body['DriverOpts'])
+  if (!['', 'local'].includes(driver) || Object.keys(options).length > 0) {
+    throw new CodedError(
+      'not-supported',
+      "volumes with a driver or options are not offered by the agent's own runtime: mount the device on the host, and bind it",
+    )
+  }
+  const { clock, runtime } = call.parts
+  const given = text(body['Name'])
+  const name = given || Buffer.from(clock.randomBytes(32)).toString('hex')
+  const volume = await runtime.volumes.ensure({
+    ...{ name, options, labels: texts(body['Labels']), createdAtMs: clock.nowMs() },
+    isAnonymous: given === '',
+  })
+  sendJson(call, 201, formatVolume(call, volume))
+}
+
+/** GET /volumes/{name} */
+export async function inspectVolume(call: EngineRequestContext): Promise<void> {
+  sendJson(call, 200, formatVolume(call, present(call)))
+}
+
+/** DELETE /volumes/{name} */
+export async function removeVolume(call: EngineRequestContext): Promise<void> {
+  const isGone = call.parts.runtime.volumes.find(param(call)) === undefined
+  if (isGone && isOn(call, 'force')) return sendNothing(call, 204)
+  const { name } = present(call)
+  const users = usersOf(call, name)
+  if (users.length > 0) {
+    throw new CodedError('conflict', `remove ${name}: volume is in use - [${users.join(', ')}]`)
+  }
+  await call.parts.runtime.volumes.remove(name)
+  sendNothing(call, 204)
+}
+
+/** POST /volumes/prune: anonymous ones; with all=true, and until API 1.41, those with names too. */
+export async function pruneVolumes(call: EngineRequestContext): Promise<void> {
+  const filters = parseFilters(call.query.get('filters') ?? undefined)
+  const { isAll, isMeant } = readVolumePrune(filters, call.version)
+  const { containers, volumes } = call.parts.runtime
+  const VolumesDeleted: string[] = []
+  let SpaceReclaimed = 0
+  for (const volume of volumes.list()) {
+    const { name, isAnonymous } = volume
+    if (!(isAll || isAnonymous) || !isMeant(labelsOf(volume)) || isUsed(call, name)) continue
+    if (containers.isOfDamaged(volume)) continue
+    const bytes = await bytesUnder(volumes.folderOf(name))
+    // A container may have come to use it meanwhile.
+    if (isUsed(call, name)) continue
+    await volumes.remove(name)
+    VolumesDeleted.push(name)
+    SpaceReclaimed += bytes
+  }
+  sendJson(call, 200, { VolumesDeleted, SpaceReclaimed })
+}
+
+/** With the mark that Docker gives to those without a name. */
+function labelsOf({ labels, isAnonymous }: Volume): Labels {
+  return isAnonymous ? { ...labels, 'com.docker.volume.anonymous': '' } : labels
+}
+
+function present(call: EngineRequestContext): Volume {
+  const found = call.parts.runtime.volumes.find(param(call))
+  if (found !== undefined) return found
+  throw new CodedError('not-found', `get ${param(call)}: no such volume`)
+}
+
+/** Ids of the containers that have it. */
+export function usersOf({ parts }: EngineRequestContext, name: string): readonly string[] {
+  return parts.runtime.containers.usersOf(name)
+}
+
+function isUsed(call: EngineRequestContext, name: string): boolean {
+  return usersOf(call, name).length > 0
+}
+
+export function formatVolume({ parts }: EngineRequestContext, volume: Volume): object {
+  return {
+    CreatedAt: formatTime(volume.createdAtMs),
+    Driver: 'local',
+    Labels: labelsOf(volume),
+    Mountpoint: parts.runtime.volumes.folderOf(volume.name),
+    Name: volume.name,
+    Options: null,
+    Scope: 'local',
+  }
+}

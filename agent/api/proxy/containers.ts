@@ -1,0 +1,247 @@
+// Containers: the engine's, but for those that are made on a network of the cluster. The engine
+// knows nothing of these, so the network's name is replaced by its helper on this node, with the
+// address that the cluster has given; all else of the request goes on as it came.
+//
+//   {"NetworkMode": "uber-net"}  ->  {"NetworkMode": ID, "EndpointsConfig": {ID: {address}}}
+
+import { CodedError, errorCodes, formatError, hasCode } from '../../../core/base/error.ts'
+import { parseFilters } from '../../../core/store/query.ts'
+import { isOlder } from '../../base/api-version.ts'
+import { endpointMacVersion, endpointSettings } from '../../containers/docker/docker-network.ts'
+import { requireFields } from '../../containers/docker/field-versions.ts'
+import { list, record, text } from '../../containers/engine-json.ts'
+import { taskLabel } from '../../containers/labels.ts'
+import { type ConnectedEndpoint, readEndpointConfig } from '../../containers/standalone-endpoint.ts'
+import type { ClusterRequestContext } from '../cluster-context.ts'
+import { readBody, sendJson, sendJsonText } from '../http/request-context.ts'
+import { pathForEngine } from '../http/version.ts'
+import { parseObject } from './engine.ts'
+import { refusalOf } from './engine-networks.ts'
+import { type Passed, passBody, passThrough } from './pass-through.ts'
+
+type Json = Readonly<Record<string, unknown>>
+
+/** Sizes are counted file by file, where they are asked for. */
+const listTimeoutMs = 600_000
+
+const connectTimeoutMs = 60_000
+
+/** One network of the cluster that a request names, and what it has been given there. */
+interface Given {
+  readonly name: string
+  readonly place: ConnectedEndpoint
+}
+
+/** Modes that name no network of anybody. */
+const modesOfEngine = new Set(['', 'default', 'bridge', 'host', 'none'])
+
+/**
+ * GET /containers/json: the engine's list. But which of them are tasks it cannot tell, for it was no swarm of its
+ * own that made them: `is-task` is answered here.
+ */
+export async function listContainers(call: ClusterRequestContext): Promise<void> {
+  const { engine } = call.api
+  const given = call.query.get('filters') ?? ''
+  const filters = given.includes('is-task') ? parseFilters(given) : undefined
+  const asked = filters?.get('is-task')
+  const facts = asked === undefined ? undefined : await engine.facts()
+  if (asked === undefined || filters === undefined || facts === undefined) {
+    return passThrough(engine, call.request, call.response)
+  }
+  const wantsTasks = readIsTask([...asked])
+  const others = [...filters].filter(([name]) => name !== 'is-task')
+  const query = new URLSearchParams(call.query)
+  query.set(
+    'filters',
+    JSON.stringify(Object.fromEntries(others.map(([name, all]) => [name, [...all]]))),
+  )
+  // So many of those that are shown, not of those that are looked at; it means stopped ones, too.
+  const limit = Number(query.get('limit') ?? 0)
+  if (limit > 0) query.set('all', '1')
+  query.delete('limit')
+  const limits = { min: facts.minApiVersion, max: facts.apiVersion }
+  const path = pathForEngine(`/v${call.version}/containers/json?${query}`, limits)
+  const answer = await engine.get({ path, timeoutMs: listTimeoutMs, signal: call.signal })
+  if (answer.status !== 200) return sendJsonText(call, answer.status, answer.body.trimEnd())
+  const rows = list(JSON.parse(answer.body)).filter((row) => {
+    return taskLabel in record(record(row)['Labels']) === wantsTasks
+  })
+  sendJson(call, 200, limit > 0 ? rows.slice(0, limit) : rows)
+}
+
+/** Throws bad-request, as Docker does, for what is neither true nor false. */
+function readIsTask(values: readonly string[]): boolean {
+  const [value = ''] = values
+  if (values.length === 1 && /^(true|1)$/i.test(value)) return true
+  if (values.length === 1 && /^(false|0)$/i.test(value)) return false
+  throw new CodedError('bad-request', `invalid filter 'is-task=[${values.join(' ')}]'`)
+}
+
+/** POST /containers/create: the engine's, unless it names a network of the cluster. */
+export async function createContainer(call: ClusterRequestContext): Promise<void> {
+  const body = await readBody(call)
+  const spec = parseObject(body.toString('utf8')) ?? {}
+  const given: Given[] = []
+  try {
+    for (const name of networkNames(spec)) {
+      const place = await attach(call, name, endpointsOf(spec)[name])
+      if (place !== undefined) given.push({ name, place })
+    }
+    const facts = await call.api.engine.facts()
+    const isOld = facts !== undefined && isOlder(facts.apiVersion, endpointMacVersion)
+    if (facts !== undefined) {
+      requireFields(spec, { engine: facts.apiVersion, asked: call.version })
+    }
+    const asked = isOld ? withPlainMac(spec) : spec
+    const changed = given.length === 0 ? asked : withPlaces(asked, given, isOld)
+    const { first, others } = isOld ? onFirstNetwork(changed) : { first: changed, others: [] }
+    const next = first === spec ? body : Buffer.from(JSON.stringify(first))
+    const answer = await passBody(call.api.engine, call, next, async (made) => {
+      if (made.status === 201) await connectOthers(call, made, others)
+    })
+    const id = answer.status === 201 ? text(parseObject(answer.body)?.['Id']) : ''
+    await settle(given, id === '' ? undefined : { id })
+  } catch (error) {
+    await settle(given, undefined)
+    if (!(error instanceof Refusal)) throw error
+    sendJson(call, error.status, { message: error.message })
+  }
+}
+
+/** POST /containers/{id}/exec: as the engine answers it; whose the new id is, is remembered. */
+export async function createExec(call: ClusterRequestContext): Promise<void> {
+  const { remote, engine } = call.api
+  const owner = await remote.engineFor(`/containers/${call.params[0]}/exec`)
+  if (owner === engine) return passThrough(engine, call.request, call.response)
+  const { status, body } = await passBody(owner, call, await readBody(call))
+  const id = parseObject(body)?.['Id']
+  if (status === 201 && typeof id === 'string') remote.noteExec(id, owner)
+}
+
+async function attach(
+  call: ClusterRequestContext,
+  network: string,
+  config: unknown,
+): Promise<ConnectedEndpoint | undefined> {
+  const name = call.query.get('name') ?? ''
+  try {
+    return await call.api.backend.attach({ network, name, ...readEndpointConfig(record(config)) })
+  } catch (error) {
+    if (!(error instanceof CodedError) || hasCode(error, 'not-in-swarm')) throw error
+    throw new Refusal(network, error)
+  }
+}
+
+/** Swarm's words, with the status of what went wrong. */
+class Refusal extends Error {
+  readonly status: number
+  constructor(network: string, cause: CodedError) {
+    super(`Could not attach to network ${network}: ${formatError(cause)}`, { cause })
+    this.status = errorCodes[cause.code].status
+  }
+}
+
+async function settle(
+  given: readonly Given[],
+  container: { readonly id: string } | undefined,
+): Promise<void> {
+  for (const { place } of given) await place.settle(container)
+}
+
+/** The networks that are named and may be the cluster's. */
+function networkNames(spec: Json): readonly string[] {
+  const mode = text(record(spec['HostConfig'])['NetworkMode'])
+  const names = [mode, ...Object.keys(endpointsOf(spec))]
+  // container:ID is another container's.
+  return [...new Set(names)].filter((name) => !modesOfEngine.has(name) && !name.includes(':'))
+}
+
+function endpointsOf(spec: Json): Json {
+  return record(record(spec['NetworkingConfig'])['EndpointsConfig'])
+}
+
+/**
+ * A client that was offered 1.44 writes the MAC with the network; an older engine behind us reads it of
+ * the container alone, for its first network.
+ */
+function withPlainMac(spec: Json): Json {
+  const mode = text(record(spec['HostConfig'])['NetworkMode'])
+  const mac = text(record(endpointsOf(spec)[mode])['MacAddress'])
+  return mac === '' || text(spec['MacAddress']) !== '' ? spec : { ...spec, MacAddress: mac }
+}
+
+interface OtherNetwork {
+  readonly network: string
+  readonly settings: unknown
+}
+
+/**
+ * A client that was offered 1.44 names all networks at once; an older engine behind us takes one, and is asked to
+ * connect the container with the others.
+ */
+function onFirstNetwork(spec: Json): {
+  readonly first: Json
+  readonly others: readonly OtherNetwork[]
+} {
+  const endpoints = endpointsOf(spec)
+  const names = Object.keys(endpoints)
+  if (names.length < 2) return { first: spec, others: [] }
+  const mode = text(record(spec['HostConfig'])['NetworkMode'])
+  const chosen = names.includes(mode) ? mode : (names[0] ?? '')
+  const EndpointsConfig = { [chosen]: endpoints[chosen] }
+  return {
+    first: { ...spec, NetworkingConfig: { ...record(spec['NetworkingConfig']), EndpointsConfig } },
+    others: names
+      .filter((name) => name !== chosen)
+      .map((network) => ({ network, settings: endpoints[network] })),
+  }
+}
+
+/** Throws the engine's refusal; the container is gone then. */
+async function connectOthers(
+  call: ClusterRequestContext,
+  made: Passed,
+  others: readonly OtherNetwork[],
+): Promise<void> {
+  if (others.length === 0) return
+  const { engine } = call.api
+  const id = text(parseObject(made.body)?.['Id'])
+  const facts = await engine.facts()
+  const limits = facts && { min: facts.minApiVersion, max: facts.apiVersion }
+  const pathOf = (rest: string): string => pathForEngine(`/v${call.version}${rest}`, limits)
+  try {
+    for (const { network, settings } of others) {
+      const { status, body } = await engine.get({
+        ...{ method: 'POST', path: pathOf(`/networks/${encodeURIComponent(network)}/connect`) },
+        body: { Container: id, EndpointConfig: settings ?? {} },
+        ...{ timeoutMs: connectTimeoutMs, signal: call.signal },
+      })
+      if (status !== 200) throw refusalOf(status, body)
+    }
+  } catch (error) {
+    const path = pathOf(`/containers/${id}?force=1&v=1`)
+    await engine.get({ method: 'DELETE', path, timeoutMs: connectTimeoutMs }).catch(() => undefined)
+    throw error
+  }
+}
+
+function withPlaces(spec: Json, given: readonly Given[], isOld: boolean): Json {
+  const host = record(spec['HostConfig'])
+  const endpoints = { ...endpointsOf(spec) }
+  let mode = host['NetworkMode']
+  for (const { name, place } of given) {
+    const settings = record(endpoints[name])
+    delete endpoints[name]
+    const key = isOld ? (place.name ?? place.engineId) : place.engineId
+    endpoints[key] = endpointSettings({ ...place, settings }, endpointMacVersion)
+    if (mode === name) mode = key
+  }
+  const isOpen = !Array.isArray(host['Dns']) || host['Dns'].length === 0
+  const [gateway] = given.flatMap(({ place }) => place.gateway ?? [])
+  const hasOurs = isOpen && gateway !== undefined
+  return {
+    ...spec,
+    HostConfig: { ...host, NetworkMode: mode, ...(hasOurs ? { Dns: [gateway] } : {}) },
+    NetworkingConfig: { ...record(spec['NetworkingConfig']), EndpointsConfig: endpoints },
+  }
+}

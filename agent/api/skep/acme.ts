@@ -1,0 +1,68 @@
+// The authority that certificates of public names come from: GET and POST /skep/acme, and the warning that its terms
+// are accepted. The key of an external account binding comes in, and never goes out.
+
+import { CodedError } from '../../../core/base/error.ts'
+import type { Command, CommandAnswer } from '../../../core/command/command.ts'
+import { sourceOf } from '../../../core/control/certificate-source.ts'
+import { authorityName } from '../../../core/control/certificate-trouble.ts'
+import { type AcmeSettings, acmeOf } from '../../../core/object/cluster.ts'
+import { hostsOf } from '../../../core/store/hosts.ts'
+import type { View } from '../../../core/store/view.ts'
+import { record } from '../../containers/engine-json.ts'
+import type { ControlApi } from '../backend.ts'
+import type { ClusterRequestContext } from '../cluster-context.ts'
+import { readJson, sendJson, sendWarnings } from '../http/request-context.ts'
+import { readView } from '../read-view.ts'
+
+/** GET /skep/acme. */
+export async function inspectAcme(call: ClusterRequestContext): Promise<void> {
+  const cluster = (await readView(call)).cluster()
+  const { directoryUrl = 'off', binding } = acmeOf(cluster)
+  const Account = cluster?.acmeAccount?.url ?? ''
+  sendJson(call, 200, { Directory: directoryUrl, EABKeyID: binding?.keyId ?? '', Account })
+}
+
+/** POST /skep/acme. Throws bad-request, invalid-argument; failed-precondition while a manager is too old. */
+export async function updateAcme(call: ClusterRequestContext): Promise<void> {
+  const settings = parseAcme(await readJson(call))
+  const answer = await submitWithTerms(call.api.backend, { type: 'acme.set', settings })
+  sendWarnings(call, answer.warnings)
+}
+
+function parseAcme(body: unknown): AcmeSettings {
+  const { Directory: directory, EABKeyID: keyId = '', EABKey: key = '' } = record(body)
+  if (typeof directory !== 'string' || typeof keyId !== 'string' || typeof key !== 'string') {
+    const text = 'the authority is {"Directory": URL or "off"}, perhaps with EABKeyID and EABKey'
+    throw new CodedError('bad-request', text)
+  }
+  return {
+    ...(directory === 'off' ? {} : { directoryUrl: directory }),
+    ...(keyId === '' && key === '' ? {} : { binding: { keyId, key } }),
+  }
+}
+
+/** Submits a command. If the cluster asks an authority for the first time because of it, a warning says so. */
+export async function submitWithTerms(
+  backend: Pick<ControlApi, 'read' | 'stale' | 'submit'>,
+  command: Command,
+): Promise<CommandAnswer> {
+  const before = authorityInUse(await backend.read())
+  const answer = await backend.submit(command)
+  // The change is made: it must not be answered with an error.
+  const view = await backend.read().catch(() => backend.stale().view)
+  const after = authorityInUse(view)
+  if (after === undefined || after === before) return answer
+  const authority = authorityName(view)
+  const place = authority === 'letsencrypt.org' ? ' (https://letsencrypt.org/repository/)' : ''
+  const warning = `certificates come from ${authority}, and asking for the first accepts its terms of service${place}; "agent swarm update --acme URL|off" chooses another authority, or none`
+  return { ...answer, warnings: [...answer.warnings, warning] }
+}
+
+/** The directory of the authority, if the cluster has an account there or is about to make one. */
+function authorityInUse(view: View): string | undefined {
+  const cluster = view.cluster()
+  const isInUse =
+    cluster?.acmeAccount !== undefined ||
+    [...hostsOf(view).values()].some((host) => sourceOf(view, host).type === 'authority')
+  return isInUse ? acmeOf(cluster).directoryUrl : undefined
+}

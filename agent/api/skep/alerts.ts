@@ -1,0 +1,41 @@
+// POST /skep/alerts/{secret}/tell: this manager sends what is wrong now to one target of alerts, once, so that people
+// can try it. Nothing of that is written down.
+
+import { statusMessage } from '../../../core/alert/message.ts'
+import { CodedError } from '../../../core/base/error.ts'
+import { alertLabel, isAlertTarget } from '../../../core/object/alert.ts'
+import { clusterName } from '../../../core/status/cluster-name.ts'
+import { conditionsOf } from '../../../core/status/conditions.ts'
+import { findSecret } from '../../../core/store/query.ts'
+import { systemClock } from '../../base/clock.ts'
+import { Teller } from '../../outbound/teller.ts'
+import type { ClusterRequestContext } from '../cluster-context.ts'
+import { param, sendJson } from '../http/request-context.ts'
+import { readView } from '../read-view.ts'
+import { createSights } from './overview-sight.ts'
+
+/** Throws not-found, failed-precondition (it is no target), unavailable (it has not taken the message). */
+export async function tellTarget(call: ClusterRequestContext): Promise<void> {
+  const { backend, log } = call.api
+  const view = await readView(call)
+  const { spec } = findSecret(view, param(call))
+  if (!isAlertTarget(spec)) {
+    const text = `secret ${spec.name} is no target of alerts: make one with "agent secret create --label ${alertLabel}=ntfy NAME -"`
+    throw new CodedError('failed-precondition', text)
+  }
+  const sight = createSights(backend).examined()
+  const { nowMs, utcOffsetMs = 0 } = sight
+  const sender = {
+    nowMs,
+    utcOffsetMs,
+    id: backend.state().nodeId ?? '',
+    cluster: clusterName(view),
+  }
+  const teller = new Teller({ clock: systemClock, log })
+  const fault = await teller.tell(spec, statusMessage(conditionsOf(sight.view, sight), sender))
+  teller.close()
+  if (fault !== undefined) {
+    throw new CodedError('unavailable', `${spec.name} was not told: ${fault.reason}`)
+  }
+  sendJson(call, 200, { Name: spec.name })
+}

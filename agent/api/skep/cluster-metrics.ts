@@ -1,0 +1,232 @@
+// The metrics of the whole cluster. Only the leader tells them, so a scrape of all managers has each of them once.
+//
+// Their label `instance` is the cluster's id: with `honor_labels` a series is the same whichever manager leads. No label
+// is a task's id, which would make a new series of each restart. docs/metrics.md lists them all.
+
+import { CodedError } from '../../../core/base/error.ts'
+import { certificateStatus } from '../../../core/control/certificate-status.ts'
+import type { ClusterCounters, NodeCounters, Totals } from '../../../core/figures/counters.ts'
+import { type Node, nodeName } from '../../../core/object/node.ts'
+import type { Service } from '../../../core/object/service.ts'
+import { shownSlot, slotKey, type Task } from '../../../core/object/task.ts'
+import type { Conditions } from '../../../core/status/condition.ts'
+import { conditionsOf } from '../../../core/status/conditions.ts'
+import { shortId } from '../../../core/status/overview.ts'
+import { hostsOf } from '../../../core/store/hosts.ts'
+import { countTasks, type ServiceCounts } from '../../../core/store/query.ts'
+import type { View } from '../../../core/store/view.ts'
+import { type Column, type Metric, single, tabulate } from '../../base/metrics.ts'
+import type { ControlApi } from '../backend.ts'
+import { createSights } from './overview-sight.ts'
+
+/** Nodes have 5 s to answer, and Prometheus waits for 10. */
+const countersMsMax = 8_000
+
+/** Nothing on all but the leader, and on one that a majority does not confirm: another may lead by now. */
+export async function leaderMetrics(backend: ControlApi): Promise<readonly Metric[]> {
+  const { nodeId } = backend.state()
+  const isLeader = (): boolean =>
+    nodeId !== undefined && backend.managerStatus(nodeId)?.isLeader === true
+  if (!isLeader()) return []
+  try {
+    const counters = await (await backend.figures()).counters(AbortSignal.timeout(countersMsMax))
+    await backend.read()
+    if (!isLeader()) return []
+    const sight = createSights(backend).now()
+    const conditions = conditionsOf(sight.view, sight)
+    return clusterMetrics(sight.view, { counters, conditions, nowMs: backend.nowMs() })
+  } catch (error) {
+    if (!(error instanceof CodedError)) throw error
+    return []
+  }
+}
+
+export interface ClusterFacts {
+  readonly conditions: Conditions
+  readonly counters: ClusterCounters
+  readonly nowMs: number
+}
+
+export function clusterMetrics(view: View, facts: ClusterFacts): readonly Metric[] {
+  const instance = view.cluster()?.id ?? ''
+  const labelOf = nodeLabels(view)
+  return [
+    ...conditionMetrics(facts.conditions),
+    ...nodeMetrics(view, { counters: facts.counters, labelOf }),
+    ...serviceMetrics(view, labelOf),
+    ...slotMetrics(facts.counters, labelOf),
+    ...certificateMetrics(view, facts.nowMs),
+  ].map((metric) => ({
+    ...metric,
+    samples: metric.samples.map(({ labels, value }) => ({
+      labels: { instance, ...labels },
+      value,
+    })),
+  }))
+}
+
+type NodeLabel = (id: string) => string
+
+/** A node's host name; where two have the same, with their ids: a series that is there twice spoils the scrape. */
+function nodeLabels(view: View): NodeLabel {
+  const labels = new Map<string, string>()
+  for (const [name, nodes] of Map.groupBy(view.all('node'), nodeName)) {
+    for (const { id } of nodes) labels.set(id, nodes.length > 1 ? `${name} ${shortId(id)}` : name)
+  }
+  return (id) => labels.get(id) ?? id
+}
+
+function conditionMetrics({ conditions, moreCount }: Conditions): readonly Metric[] {
+  const all = conditions.flatMap((condition) => [condition, ...condition.follows])
+  const distinct = new Map(
+    all.map(({ kind, subject }) => [`${kind} ${subject}`, { kind, subject }]),
+  )
+  return [
+    single(
+      {
+        ...{ name: 'skep_conditions', type: 'gauge' },
+        help: 'Things that are wrong, as agent status counts them.',
+      },
+      conditions.length + moreCount,
+    ),
+    {
+      ...{ name: 'skep_condition', type: 'gauge' },
+      help: '1 while this is wrong: what agent status lists, with what follows from it.',
+      samples: [...distinct.values()].map((labels) => ({ labels, value: 1 })),
+    },
+  ]
+}
+
+/** What a node or a slot has used. */
+function usageColumns(of: 'node' | 'slot', who: string): readonly Column<Totals>[] {
+  const counter = (name: string, help: string) =>
+    ({ name: `skep_${of}_${name}_total`, type: 'counter', help }) as const
+  const network = counter('network_bytes', `Bytes that ${who} has received and sent.`)
+  const disk = counter('disk_io_bytes', `Bytes that ${who} has read from disks and written.`)
+  return [
+    {
+      ...counter('cpu_seconds', `CPU time that ${who} has used.`),
+      value: (row) => row.cpuSeconds,
+    },
+    {
+      ...{ name: `skep_${of}_memory_bytes`, type: 'gauge' },
+      help: `Memory that ${who} uses, without what the kernel would give back.`,
+      value: (row) => row.memoryBytes,
+    },
+    { ...network, labels: { direction: 'in' }, value: (row) => row.receivedBytes },
+    { ...network, labels: { direction: 'out' }, value: (row) => row.sentBytes },
+    { ...disk, labels: { direction: 'read' }, value: (row) => row.readBytes },
+    { ...disk, labels: { direction: 'write' }, value: (row) => row.writtenBytes },
+  ]
+}
+
+function gauge<Row>(name: string, help: string, value: Column<Row>['value']): Column<Row> {
+  return { name, help, type: 'gauge', value }
+}
+
+const machineColumns: readonly Column<NodeCounters>[] = [
+  ...usageColumns('node', 'the machine'),
+  gauge('skep_node_cpus', 'Processors of the machine.', (row) => row.cpus),
+  gauge('skep_node_memory_size_bytes', 'Memory of the machine.', (row) => row.memoryTotalBytes),
+  gauge(
+    'skep_node_disk_used_bytes',
+    'What is in use on the disk of its containers.',
+    (row) => row.diskUsedBytes,
+  ),
+  gauge(
+    'skep_node_disk_size_bytes',
+    'What is in use there, and what is free.',
+    (row) => row.diskTotalBytes,
+  ),
+]
+
+function nodeMetrics(
+  view: View,
+  { counters, labelOf }: { readonly counters: ClusterCounters; readonly labelOf: NodeLabel },
+): readonly Metric[] {
+  const nodes = view.all('node').map((row) => ({ labels: { node: labelOf(row.id) }, row }))
+  const machines = counters.nodes.map((row) => ({ labels: { node: labelOf(row.nodeId) }, row }))
+  const answered = new Set(counters.nodes.map(({ nodeId }) => nodeId))
+  const columns: readonly Column<Node>[] = [
+    gauge('skep_node_up', '1 while the node is ready.', (row) => +(row.status.state === 'ready')),
+    gauge(
+      'skep_node_figures_up',
+      '1 if the node has told this scrape what it and its slots use.',
+      ({ id }) => +answered.has(id),
+    ),
+  ]
+  return [
+    {
+      ...{ name: 'skep_node_info', type: 'gauge' },
+      help: 'Role and availability of the node, as labels.',
+      samples: nodes.map(({ labels, row: { spec } }) => ({
+        labels: { ...labels, role: spec.role, availability: spec.availability },
+        value: 1,
+      })),
+    },
+    ...tabulate(columns, nodes),
+    ...tabulate(machineColumns, machines),
+  ]
+}
+
+const serviceColumns: readonly Column<ServiceCounts>[] = [
+  gauge('skep_service_replicas_desired', 'Tasks that should run.', (row) => row.desired),
+  gauge('skep_service_replicas_running', 'Tasks that run.', (row) => row.running),
+]
+
+const restartColumn: Column<Task> = {
+  ...{ name: 'skep_slot_restarts_total', type: 'counter' },
+  help: 'Times that a task of the slot has ended by itself and was replaced, since its spec last changed.',
+  value: ({ restarts }) => restarts?.count ?? 0,
+}
+
+function serviceMetrics(view: View, labelOf: NodeLabel): readonly Metric[] {
+  const services = view.all('service')
+  const counts = services.map((service) => ({
+    labels: { service: service.spec.name },
+    row: countTasks(view, service),
+  }))
+  // Without the node, where the slot is not the node's: its next task may run on another.
+  const slots = services.flatMap((service) =>
+    newestTasks(view, service).map((row) => ({
+      labels: {
+        ...{ service: service.spec.name, slot: String(shownSlot(row)) },
+        ...(row.slot === 0 ? { node: labelOf(row.nodeId ?? '') } : {}),
+      },
+      row,
+    })),
+  )
+  return [...tabulate(serviceColumns, counts), ...tabulate([restartColumn], slots)]
+}
+
+/** One of each slot that there is. */
+function newestTasks(view: View, { id, job }: Service): readonly Task[] {
+  const newest = new Map<string, Task>()
+  for (const task of view.tasksOfService(id)) {
+    if (task.desiredState === 'remove' || task.jobIteration !== job?.iteration) continue
+    const known = newest.get(slotKey(task))
+    if (known === undefined || known.createdAtMs < task.createdAtMs) newest.set(slotKey(task), task)
+  }
+  return [...newest.values()]
+}
+
+function slotMetrics({ slots }: ClusterCounters, labelOf: NodeLabel): readonly Metric[] {
+  return tabulate(
+    usageColumns('slot', 'the slot on this node'),
+    slots.map((row) => ({
+      labels: { service: row.service, slot: String(row.slot), node: labelOf(row.nodeId) },
+      row,
+    })),
+  )
+}
+
+function certificateMetrics(view: View, nowMs: number): readonly Metric[] {
+  const samples = [...hostsOf(view).keys()].flatMap((host) => {
+    const { served, source } = certificateStatus(view, host, nowMs)
+    // A stand-in lasts long, and no browser takes it.
+    if (served === undefined || served.isStandIn) return []
+    return [{ labels: { host, source }, value: Math.floor(served.endMs / 1000) }]
+  })
+  const help = 'When the certificate ends that nodes serve for the name, in seconds since 1970.'
+  return [{ name: 'skep_certificate_expiry_timestamp_seconds', type: 'gauge', help, samples }]
+}

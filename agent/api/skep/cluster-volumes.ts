@@ -1,0 +1,431 @@
+// Volumes of the whole cluster, for `agent volume`: each node's agent is asked for its own, in Docker's words, and what
+// they say is joined with what the managers know. A node that does not answer is named. `?node=ID` asks that one alone.
+//
+//   GET /skep/volumes            --> GET /volumes on each node        + who uses them, which are missing
+//   DELETE /skep/volumes/{name}  --> DELETE where it is               + the managers forget where it was
+//
+// Without a cluster this machine is all there is.
+
+import { hostname } from 'node:os'
+import { CodedError, type ErrorCode, hasCode, reasonOf } from '../../../core/base/error.ts'
+import type { NodeId } from '../../../core/base/id.ts'
+import { mayTrackVolumes } from '../../../core/control/volumes.ts'
+import { nodeName } from '../../../core/object/node.ts'
+import { type ClusterObject, levelOfKind } from '../../../core/object/object.ts'
+import { isEnded, slotName, type Task } from '../../../core/object/task.ts'
+import { isRemoteVolume } from '../../../core/object/volume.ts'
+import { levelInUse } from '../../../core/store/level.ts'
+import { checkFilters, parseFilters } from '../../../core/store/query.ts'
+import type { View } from '../../../core/store/view.ts'
+import { createSemaphore } from '../../../net/base/semaphore.ts'
+import { type JsonRecord, list, record, text, texts } from '../../containers/engine-json.ts'
+import type { ClusterRequestContext } from '../cluster-context.ts'
+import { isOn, param, readJson, sendJson, sendNothing } from '../http/request-context.ts'
+import {
+  type EngineAnswer,
+  type EngineProxy,
+  engineTimeoutMs,
+  parseObject,
+} from '../proxy/engine.ts'
+import {
+  askEngine,
+  giveUpVolumes,
+  isUnnamed,
+  type PrunedVolume,
+  pruneEach,
+  readVolumePrune,
+  sizesOf,
+  type VolumeQuestion,
+} from '../proxy/volumes.ts'
+import { readView } from '../read-view.ts'
+
+/** Nodes that are asked at once. */
+const asksMax = 32
+
+interface Member {
+  readonly id: NodeId | undefined
+  readonly name: string
+  readonly isOwn: boolean
+  /** Throws unavailable for a node that is known to be down. */
+  readonly engine: () => EngineProxy
+}
+
+interface Members {
+  readonly all: readonly Member[]
+  /** Nodes that were removed, and have volumes all the same: nobody can ask them. */
+  readonly removed: readonly Member[]
+  /** Undefined without a cluster. */
+  readonly view: View | undefined
+}
+
+interface Missed {
+  readonly NodeID: string
+  readonly Hostname: string
+  readonly Reason: string
+}
+
+/** Throws not-found for a node that is not in the cluster, not-a-manager on a worker. */
+async function membersOf(call: ClusterRequestContext): Promise<Members> {
+  const { backend, engine, remote } = call.api
+  const { state, nodeId: ownId } = backend.state()
+  const asked = call.query.get('node') ?? ''
+  if (state === 'inactive') {
+    if (asked !== '') throw new CodedError('not-found', `node ${asked} not found`)
+    const own = { id: undefined, name: hostname(), isOwn: true, engine: () => engine }
+    return { all: [own], removed: [], view: undefined }
+  }
+  const view = await readView(call)
+  const isAsked = (id: NodeId): boolean => asked === '' || id === asked
+  const nodes = view.all('node').filter(({ id }) => isAsked(id))
+  const all = nodes.map((node): Member => {
+    const isOwn = node.id === ownId
+    const find = (): EngineProxy => (isOwn ? engine : remote.agentOf(node.id))
+    return { id: node.id, name: nodeName(node), isOwn, engine: find }
+  })
+  const placed = new Set(
+    view.all('volume').flatMap(({ places }) => places.map((each) => each.nodeId)),
+  )
+  const gone = [...placed].filter((id) => isAsked(id) && view.get('node', id) === undefined)
+  if (nodes.length + gone.length === 0) {
+    throw new CodedError('not-found', `node ${asked} not found`)
+  }
+  const removed = gone.map(
+    (id): Member => ({ id, name: id, isOwn: false, engine: () => notThere(id) }),
+  )
+  return { all, removed, view }
+}
+
+function notThere(id: NodeId): never {
+  throw new CodedError('unavailable', `node ${id} was removed from the cluster`)
+}
+
+/** Throws what the node's engine answers, by its status. */
+async function ask(
+  call: ClusterRequestContext,
+  member: Member,
+  question: VolumeQuestion,
+): Promise<JsonRecord> {
+  return resultOf(await askAny(call, member, question))
+}
+
+async function askAny(
+  call: ClusterRequestContext,
+  member: Member,
+  question: VolumeQuestion,
+): Promise<EngineAnswer> {
+  const engine = member.engine()
+  const facts = await engine.requireFacts()
+  return await askEngine(call, { engine, facts }, question)
+}
+
+const codes: Readonly<Record<number, ErrorCode>> = {
+  400: 'bad-request',
+  404: 'not-found',
+  409: 'conflict',
+}
+
+function resultOf({ status, body }: EngineAnswer): JsonRecord {
+  const answer = parseObject(body) ?? {}
+  if (status < 400) return answer
+  throw new CodedError(codes[status] ?? 'engine', text(answer['message']) || `status ${status}`)
+}
+
+/** The same of all; who cannot answer now is named. Throws what is wrong with the question itself. */
+async function askAll<T>(
+  { call, members }: { readonly call: ClusterRequestContext; readonly members: readonly Member[] },
+  work: (member: Member) => Promise<T>,
+): Promise<{ readonly answers: ReadonlyMap<Member, T>; readonly missed: readonly Missed[] }> {
+  const turns = createSemaphore(asksMax)
+  const answers = new Map<Member, T>()
+  const missed: Missed[] = []
+  await Promise.all(
+    members.map(async (member) => {
+      try {
+        answers.set(member, await turns.run(() => work(member), call.signal))
+      } catch (error) {
+        if (!(error instanceof CodedError) || error.code === 'bad-request') throw error
+        const { id = '', name } = member
+        missed.push({ NodeID: id, Hostname: name, Reason: reasonOf(error) })
+      }
+    }),
+  )
+  return { answers, missed }
+}
+
+// List
+
+/** GET /skep/volumes: `filters` as Docker's, `size=1` counts files. */
+export async function listClusterVolumes(call: ClusterRequestContext): Promise<void> {
+  const { all, removed, view } = await membersOf(call)
+  const filters = call.query.get('filters') ?? ''
+  checkFilters(parseFilters(filters), ['dangling', 'driver', 'label', 'name'])
+  const { answers, missed } = await askAll({ call, members: all }, (member) =>
+    volumesOf(call, member, filters),
+  )
+  const rows = [...all, ...removed].flatMap((member) => {
+    const found = answers.get(member) ?? []
+    const used = found.map((volume) => ({ ...volume, ...factsOf(view, member, volume) }))
+    return [...used, ...lostVolumes(view, member, { found: answers.get(member), filters })]
+  })
+  sendJson(call, 200, { Volumes: rows, Missed: missed })
+}
+
+/** GET /skep/volumes/{name}: one for each node that has it. */
+export async function inspectClusterVolume(call: ClusterRequestContext): Promise<void> {
+  const name = param(call)
+  const { all, view } = await membersOf(call)
+  const filters = JSON.stringify({ name: [name] })
+  const { answers, missed } = await askAll({ call, members: all }, (member) =>
+    volumesOf(call, member, filters),
+  )
+  const found = all.flatMap((member) =>
+    (answers.get(member) ?? [])
+      .filter(({ Name }) => Name === name)
+      .map((volume) => ({ ...volume, ...factsOf(view, member, volume) })),
+  )
+  if (found.length === 0) throw notFound(name, missed)
+  sendJson(call, 200, found)
+}
+
+async function volumesOf(
+  call: ClusterRequestContext,
+  member: Member,
+  filters: string,
+): Promise<readonly JsonRecord[]> {
+  const timeoutMs = engineTimeoutMs
+  const read = async (given: string): Promise<readonly JsonRecord[]> => {
+    const question = { method: 'GET', path: '/volumes', filters: given, timeoutMs } as const
+    return list((await ask(call, member, question))['Volumes']).map(record)
+  }
+  const found = await read(filters)
+  const free = new Set((await read('{"dangling":["true"]}')).map(({ Name }) => Name))
+  const hasSizes = isOn(call, 'size') && found.length > 0
+  const sizes = hasSizes ? await sizesOf((each) => askAny(call, member, each)) : undefined
+  return found.map((volume) => {
+    const Size = sizes?.get(text(volume['Name']))
+    const usage = Size === undefined ? {} : { UsageData: { Size } }
+    return { ...volume, ...usage, State: free.has(volume['Name']) ? 'unused' : 'used' }
+  })
+}
+
+function factsOf(view: View | undefined, member: Member, volume: JsonRecord): JsonRecord {
+  const Node = { ID: member.id ?? '', Hostname: member.name }
+  return { Node, Tasks: tasksWith(view, member, text(volume['Name'])).map(slotName) }
+}
+
+/** Those that have it, or wait for it. */
+function tasksWith(view: View | undefined, { id }: Member, name: string): readonly Task[] {
+  if (view === undefined || id === undefined) return []
+  return view
+    .tasksOfNode(id)
+    .filter((task) => !isEnded(task.status.state) && volumeNames(task).includes(name))
+}
+
+/** Before all managers know of volumes, the mounts say it as well as they can. */
+function volumeNames({ volumes, spec }: Task): readonly string[] {
+  if (volumes !== undefined) return volumes.map(({ name }) => name)
+  const mounts = spec.container.mounts ?? []
+  return mounts.flatMap(({ type, source }) => (type === 'volume' && source ? source : []))
+}
+
+/** What managers know to be there, and nobody shows: the node is away, or its disk is. */
+function lostVolumes(
+  view: View | undefined,
+  member: Member,
+  {
+    found,
+    filters,
+  }: { readonly found: readonly JsonRecord[] | undefined; readonly filters: string },
+): readonly JsonRecord[] {
+  const { name: names, ...others } = Object.fromEntries(parseFilters(filters))
+  if (view === undefined || Object.keys(others).length > 0) return []
+  const known = new Set(found?.map(({ Name }) => Name))
+  return view
+    .all('volume')
+    .filter(({ places }) => places.some((each) => each.nodeId === member.id && each.isMade))
+    .filter(({ name }) => !known.has(name))
+    .filter(({ name }) => names === undefined || [...names].some((part) => name.includes(part)))
+    .map(({ name }) => ({
+      ...{
+        Name: name,
+        Driver: 'local',
+        Scope: 'local',
+        Mountpoint: '',
+        Labels: null,
+        Options: null,
+      },
+      State: found === undefined ? 'unreachable' : 'missing',
+      ...factsOf(view, member, { Name: name }),
+    }))
+}
+
+// Create, remove, prune
+
+/** POST /skep/volumes/create: on that node, or on this one; a volume that the cluster has stays where it is. */
+export async function createClusterVolume(call: ClusterRequestContext): Promise<void> {
+  const { all, view } = await membersOf(call)
+  const body = record(await readJson(call))
+  const isChosen = (call.query.get('node') ?? '') !== ''
+  const places = view?.get('volume', text(body['Name']))?.places ?? []
+  if (!isChosen && places.length > 0) return sendJson(call, 201, { Name: body['Name'] })
+  const member = all.find(({ isOwn }) => isChosen || isOwn)
+  if (member === undefined) throw new CodedError('unavailable', 'this node is not in the cluster')
+  const question = { method: 'POST', path: '/volumes/create', body } as const
+  // A driver may have to be looked for.
+  const made = await ask(call, member, question)
+  if (member.id !== undefined) await awaitPlace(call, member.id, made)
+  sendJson(call, 201, { ...made, ...factsOf(view, member, made) })
+}
+
+/** The node tells the managers of a new volume after a second, and a slow one later. */
+const placeTimeoutMs = 5_000
+
+/** Waits until managers know where it is: a service that is created next is to find it. */
+async function awaitPlace(
+  { api: { backend }, signal }: ClusterRequestContext,
+  nodeId: NodeId,
+  volume: JsonRecord,
+): Promise<void> {
+  const [name, labels] = [text(volume['Name']), texts(volume['Labels'])]
+  const kind = { driver: text(volume['Driver']), options: texts(volume['Options']) }
+  if (isUnnamed({ name, labels }) || isRemoteVolume(kind)) return
+  const { view } = backend.stale()
+  const isPlaced = (object: ClusterObject | undefined): boolean =>
+    object?.kind === 'volume' &&
+    object.name === name &&
+    (object.isRemote === true || object.places.some((each) => each.nodeId === nodeId))
+  const { stateLevel = 1 } = view.get('node', nodeId)?.description ?? {}
+  // An older agent does not tell them.
+  if (!mayTrackVolumes(view) || stateLevel < levelOfKind.volume) return
+  try {
+    if (levelInUse(view) < levelOfKind.volume) await backend.submit({ type: 'volumes.track' })
+  } catch (error) {
+    // The volume is there all the same, and the first service with volumes has managers look for it.
+    if (error instanceof CodedError) return
+    throw error
+  }
+  if (isPlaced(backend.stale().view.get('volume', name))) return
+  const { promise, resolve } = Promise.withResolvers<void>()
+  const unwatch = backend.watch((applied) => {
+    if (applied.some(({ after }) => isPlaced(after))) resolve()
+  })
+  const ended = AbortSignal.any([signal, AbortSignal.timeout(placeTimeoutMs)])
+  ended.addEventListener('abort', () => resolve(), { once: true })
+  if (!ended.aborted) await promise
+  unwatch()
+}
+
+/**
+ * DELETE /skep/volumes/{name}, wherever it is. With `force` also where nobody answers, or its disk is gone: its tasks
+ * then start with an empty one. Throws before anything is removed if that needs force.
+ */
+export async function removeClusterVolume(call: ClusterRequestContext): Promise<void> {
+  const name = param(call)
+  const isForced = isOn(call, 'force')
+  const { all, removed, view } = await membersOf(call)
+  const path = `/volumes/${encodeURIComponent(name)}`
+  const places = new Set(view?.get('volume', name)?.places.map(({ nodeId }) => nodeId))
+  const isKnownOn = ({ id }: Member): boolean => id !== undefined && places.has(id)
+  const { answers, missed } = await askAll({ call, members: all }, async (member) => {
+    const { status } = await askAny(call, member, {
+      method: 'GET',
+      path,
+      timeoutMs: engineTimeoutMs,
+    })
+    return status === 200
+  })
+  const here = all.filter((member) => answers.get(member) === true)
+  const lost = [...all, ...removed].filter(
+    (member) => answers.get(member) !== true && isKnownOn(member),
+  )
+  if (!isForced) refuseLost(name, { here, lost, removed, missed })
+  for (const member of [...here, ...lost.filter((each) => answers.has(each))]) {
+    const question = { method: 'DELETE', path: `${path}?force=${isForced ? 1 : 0}` } as const
+    try {
+      resultOf(await askAny(call, member, question))
+      if (member.isOwn) await giveUpVolumes(call, [name])
+    } catch (error) {
+      if (!(error instanceof CodedError) || all.length === 1) throw error
+      throw new CodedError(error.code, `${error.message} (node ${member.name})`, { cause: error })
+    }
+  }
+  for (const member of [...here, ...lost]) {
+    if (member.id === undefined || !isKnownOn(member)) continue
+    try {
+      await call.api.backend.submit({ type: 'volume.remove', name, nodeId: member.id })
+    } catch (error) {
+      // Its node has told it already; where that is away, it must be heard.
+      const isTold =
+        hasCode(error, 'not-found') || (answers.has(member) && hasCode(error, 'conflict'))
+      if (!isTold) throw error
+    }
+  }
+  sendNothing(call, 204)
+}
+
+function refuseLost(
+  name: string,
+  found: {
+    readonly here: readonly Member[]
+    readonly lost: readonly Member[]
+    readonly removed: readonly Member[]
+    readonly missed: readonly Missed[]
+  },
+): void {
+  const { here, lost, removed, missed } = found
+  const [first] = lost
+  if (first !== undefined) {
+    const reason = removed.includes(first)
+      ? 'it was removed from the cluster'
+      : missed.find(({ NodeID }) => NodeID === first.id)?.Reason
+    const why =
+      reason === undefined ? 'had it and has it no more' : `has it and does not answer (${reason})`
+    // Forced without --node it would take those of the other nodes too.
+    const help =
+      here.length === 0
+        ? '"agent volume rm -f" gives it up, and its tasks start with an empty one'
+        : `"agent volume rm -f --node ${first.id} ${name}" gives up that one, and leaves the one of ${here.map((each) => each.name).join(', ')}`
+    throw new CodedError('conflict', `remove ${name}: node ${first.name} ${why}; ${help}`)
+  }
+  if (here.length === 0) throw notFound(name, missed)
+}
+
+function notFound(name: string, missed: readonly Missed[]): CodedError {
+  const names = missed.map(({ Hostname }) => Hostname).join(', ')
+  const but = names === '' ? '' : ` on the nodes that answer; these do not: ${names}`
+  return new CodedError('not-found', `get ${name}: no such volume${but}`)
+}
+
+/** POST /skep/volumes/prune: as on one engine, but for what services have on a node where no task of theirs is now. */
+export async function pruneClusterVolumes(call: ClusterRequestContext): Promise<void> {
+  const given = call.query.get('filters') ?? ''
+  const { isAll, isMeant } = readVolumePrune(parseFilters(given), call.version)
+  const { all, view } = await membersOf(call)
+  const { answers, missed } = await askAll({ call, members: all }, async (member) => {
+    const kept = keptVolumes(view, member)
+    const isGoing = (volume: PrunedVolume): boolean =>
+      isMeant(volume.labels) && (isAll ? !kept.has(volume.name) : isUnnamed(volume))
+    const pruned = await pruneEach((question) => askAny(call, member, question), isGoing)
+    if (member.isOwn) await giveUpVolumes(call, pruned.VolumesDeleted)
+    return pruned
+  })
+  const reports = [...answers.values()]
+  sendJson(call, 200, {
+    VolumesDeleted: reports.flatMap(({ VolumesDeleted }) => VolumesDeleted),
+    SpaceReclaimed: reports.reduce((sum, { SpaceReclaimed }) => sum + SpaceReclaimed, 0),
+    Missed: missed,
+  })
+}
+
+/** Volumes of slots whose service is there: drained or scaled down, it comes back to them. */
+function keptVolumes(view: View | undefined, { id }: Member): ReadonlySet<string> {
+  if (view === undefined) return new Set()
+  const services = new Set(view.all('service').map(({ spec }) => spec.name))
+  const isOfService = (slot: string): boolean => services.has(slot.slice(0, slot.lastIndexOf('.')))
+  const kept = view
+    .all('volume')
+    .filter(({ places }) =>
+      places.some((each) => each.nodeId === id && each.slots.some(isOfService)),
+    )
+  return new Set(kept.map(({ name }) => name))
+}

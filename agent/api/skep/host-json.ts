@@ -1,0 +1,99 @@
+// Host names as JSON. Every field is named here, one by one: no object of the store, which has keys, goes out whole.
+
+import { formatTime } from '../../../core/base/time.ts'
+import {
+  type CertificateStatus,
+  certificateStatus,
+} from '../../../core/control/certificate-status.ts'
+import { parseHostName } from '../../../core/object/host-labels.ts'
+import { isHostPort } from '../../../core/object/host-route.ts'
+import { nodeName } from '../../../core/object/node.ts'
+import type { Service } from '../../../core/object/service.ts'
+import { isUp } from '../../../core/object/task.ts'
+import { foreignTroubles } from '../../../core/store/foreign-hosts.ts'
+import { routePorts } from '../../../core/store/host-ports.ts'
+import { type Host, routesOfService, type ServiceRoute } from '../../../core/store/hosts.ts'
+import type { View } from '../../../core/store/view.ts'
+
+export type HostJson = ReturnType<typeof formatHost>
+
+/** `hasChain`: a list of a thousand names goes without. */
+export function formatHost(
+  view: View,
+  host: Host,
+  { nowMs, hasChain }: { readonly nowMs: number; readonly hasChain: boolean },
+) {
+  const status = certificateStatus(view, host.name, nowMs)
+  const { served } = status
+  return {
+    Name: host.name,
+    DisplayName: writtenName(host),
+    Routes: host.routes
+      .toSorted((a, b) => (a.route.path < b.route.path ? -1 : 1))
+      .map((route) => formatRoute(view, route)),
+    Certificate: { ...formatCertificate(status), Chain: hasChain ? served?.chain : undefined },
+  }
+}
+
+export function isInTrouble({ Certificate, Routes }: HostJson): boolean {
+  return [Certificate, ...Routes].some(({ Trouble }) => Trouble !== '')
+}
+
+/** A name in another script as it stands in a label, whosever that is; in lower case, as all names are. */
+function writtenName({ name, routes }: Host): string {
+  if (!name.includes('xn--')) return name
+  const words = routes
+    .flatMap(({ service }) => Object.values(service.spec.labels))
+    .flatMap((value) => value.split(/[\s,:/`"'()]+/))
+  const written = words.find((word) => /\P{ASCII}/u.test(word) && parseHostName(word) === name)
+  const lowered = written?.toLowerCase().replace(/\.$/, '')
+  // A final sigma in lower case is another letter, and so another name.
+  return (parseHostName(lowered ?? '') === name ? lowered : written) ?? name
+}
+
+function formatRoute(view: View, { route, service }: ServiceRoute) {
+  const { ports, trouble = '', mayPass = false } = routePorts(view, { route, service })
+  const isUnknown = ports.length === 0 && view.tasksOfService(service.id).some(isUp)
+  return {
+    ...{ Path: route.path, ServiceID: service.id, ServiceName: service.spec.name, Ports: ports },
+    ...{ Protocol: route.protocol, HTTP: route.http, Strip: route.isStripped, Nodes: route.nodes },
+    BasicAuth: route.basicAuth !== undefined,
+    ...{ Trouble: trouble, Pending: trouble === '' ? isUnknown : mayPass },
+  }
+}
+
+function formatCertificate(status: CertificateStatus) {
+  const { served, failure } = status
+  const time = (ms: number | undefined) => (ms === undefined ? undefined : formatTime(ms))
+  return {
+    ...{ Status: status.summary, Trouble: status.trouble ?? '', Pending: status.isPending },
+    ...{ Source: status.source, Wildcard: status.wildcard, StandIn: served?.isStandIn },
+    ...{ NotBefore: time(served?.startMs), NotAfter: time(served?.endMs) },
+    ...{ RenewAt: time(status.renewAtMs), Manager: status.manager, Order: status.orderUrl },
+    Failure: failure && {
+      ...{ Kind: failure.kind, Detail: failure.detail, Tries: failure.tries },
+      ...{ LastTry: formatTime(failure.atMs), NextTry: formatTime(failure.nextTryAtMs) },
+    },
+  }
+}
+
+/** What is in the way of these services, and is no single name's matter: ports of nodes, routers of others' labels. */
+export function formatWarnings(
+  view: View,
+  isAsked: (service: Service) => boolean,
+): readonly object[] {
+  const services = view.servicesWithHosts().filter(isAsked)
+  const routed = services.filter((service) => routesOfService(view, service).length > 0)
+  const names = new Set(routed.map(({ spec }) => spec.name))
+  const ofNodes = view.all('node').flatMap((node) => {
+    const { deafPorts = [] } = node.description ?? {}
+    const taken = deafPorts.filter((port) => isHostPort(port) && names.has(port.service))
+    const reasons = new Set(taken.map(({ reason }) => reason))
+    return [...reasons].map((Message) => ({ NodeID: node.id, Hostname: nodeName(node), Message }))
+  })
+  const ofServices = services.flatMap((service) => {
+    const named = { ServiceID: service.id, ServiceName: service.spec.name }
+    return foreignTroubles(view, service).map((Message) => ({ ...named, Message }))
+  })
+  return [...ofNodes, ...ofServices]
+}

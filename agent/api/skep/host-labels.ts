@@ -1,0 +1,38 @@
+// Whether the labels of Traefik or Caddy are read: GET /skep/host-labels says so, and what they come to; with
+// ?proxy=traefik what they would come to. POST with {"Proxy": "traefik"} sets it.
+
+import { readHostLabels } from '../../../core/command/host-labels.ts'
+import { hostLabelsObstacle, readingsIf } from '../../../core/store/foreign-hosts.ts'
+import type { ClusterRequestContext } from '../cluster-context.ts'
+import { readJson, sendJson, sendWarnings } from '../http/request-context.ts'
+import { readView } from '../read-view.ts'
+import { submitWithTerms } from './acme.ts'
+
+export async function showHostLabels(call: ClusterRequestContext): Promise<void> {
+  const view = await readView(call)
+  const proxy = readHostLabels(call.query.get('proxy') ?? view.cluster()?.hostLabels ?? 'none')
+  const readings = (proxy === 'none' ? [] : [...readingsIf(view, proxy)]).map(([id, reading]) => ({
+    ...reading,
+    ServiceName: view.get('service', id)?.spec.name,
+  }))
+  sendJson(call, 200, {
+    Proxy: proxy,
+    Routes: readings.flatMap(({ routes, ServiceName }) =>
+      routes.map(({ name, path, port, https, basicAuth }) => ({
+        ...{ Name: name, Path: path, ServiceName, Port: port },
+        ...{ HTTPS: https.type !== 'off', Password: basicAuth !== undefined },
+      })),
+    ),
+    Warnings: readings.flatMap(({ sentences, ServiceName }) =>
+      sentences.map((Message) => ({ ServiceName, Message })),
+    ),
+    Obstacle: proxy === 'none' ? '' : (hostLabelsObstacle(view) ?? ''),
+  })
+}
+
+export async function updateHostLabels(call: ClusterRequestContext): Promise<void> {
+  const body = await readJson(call)
+  const given = typeof body === 'object' && body !== null && 'Proxy' in body ? body.Proxy : ''
+  const command = { type: 'host-labels.set', proxy: readHostLabels(given) } as const
+  sendWarnings(call, (await submitWithTerms(call.api.backend, command)).warnings)
+}

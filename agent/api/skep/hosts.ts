@@ -1,0 +1,75 @@
+// Host names: the routes of /skep/hosts and /skep/host-ca. A name is taken in any spelling that a label may have.
+
+import { CodedError } from '../../../core/base/error.ts'
+import { shownText } from '../../../core/base/text.ts'
+import { parseHostName } from '../../../core/object/host-labels.ts'
+import type { Service } from '../../../core/object/service.ts'
+import { type Host, hostsOf } from '../../../core/store/hosts.ts'
+import {
+  checkFilters,
+  matchesExactly,
+  matchesPrefix,
+  parseFilters,
+  type QueryFilters,
+  readSwitch,
+} from '../../../core/store/query.ts'
+import type { View } from '../../../core/store/view.ts'
+import type { ClusterRequestContext } from '../cluster-context.ts'
+import { param, sendJson, sendWarnings } from '../http/request-context.ts'
+import { readView } from '../read-view.ts'
+import { formatHost, formatWarnings, type HostJson, isInTrouble } from './host-json.ts'
+
+/** GET /skep/hosts. Filters: `name` (its start), `service` (a whole name or id), `trouble`. */
+export async function listHosts(call: ClusterRequestContext): Promise<void> {
+  const filters = parseFilters(call.query.get('filters') ?? undefined)
+  checkFilters(filters, ['name', 'service', 'trouble'])
+  const wantsTrouble = readSwitch(filters, 'trouble')
+  const view = await readView(call)
+  const nowMs = call.api.backend.nowMs()
+  const isAsked = ({ id, spec }: Service): boolean =>
+    matchesExactly(filters, 'service', id) || matchesExactly(filters, 'service', spec.name)
+  const Hosts = [...hostsOf(view).values()]
+    .map((host) => ({ ...host, routes: host.routes.filter(({ service }) => isAsked(service)) }))
+    .filter(({ routes }) => routes.length > 0)
+    .map((host) => formatHost(view, host, { nowMs, hasChain: false }))
+    .filter((host) => matchesName(filters, host))
+    .filter((host) => wantsTrouble === undefined || wantsTrouble === isInTrouble(host))
+  sendJson(call, 200, { Hosts, Warnings: formatWarnings(view, isAsked) })
+}
+
+function matchesName(filters: QueryFilters, { Name, DisplayName }: HostJson): boolean {
+  const isWhole = [...(filters.get('name') ?? [])].some((text) => parseHostName(text) === Name)
+  return isWhole || [Name, DisplayName].some((name) => matchesPrefix(filters, 'name', name))
+}
+
+/** GET /skep/hosts/{name}: with the chain that nodes serve. */
+export async function inspectHost(call: ClusterRequestContext): Promise<void> {
+  const view = await readView(call)
+  const nowMs = call.api.backend.nowMs()
+  sendJson(call, 200, formatHost(view, findHost(view, param(call)), { nowMs, hasChain: true }))
+}
+
+/** POST /skep/hosts/{name}/retry. Throws not-found, failed-precondition, resource-exhausted. */
+export async function retryHost(call: ClusterRequestContext): Promise<void> {
+  const { backend } = call.api
+  const { name } = findHost(await backend.read(), param(call))
+  sendWarnings(call, (await backend.submit({ type: 'certificate.retry', name })).warnings)
+}
+
+/** A path behind the name, as `host ls` shows it, is passed over. */
+function findHost(view: View, text: string): Host {
+  const host = hostsOf(view).get(parseHostName(text.replace(/\/.*/s, '')) ?? '')
+  if (host !== undefined) return host
+  throw new CodedError('not-found', `no service has the host ${shownText(text, 300)}`)
+}
+
+/** GET /skep/host-ca. Throws not-found while the cluster has no root. */
+export async function showHostRoot(call: ClusterRequestContext): Promise<void> {
+  const root = (await readView(call)).cluster()?.hostRoot
+  if (root === undefined) {
+    const text =
+      'the cluster has no root certificate yet: it is made for the first name (label skep.host) that has HTTPS'
+    throw new CodedError('not-found', text)
+  }
+  sendJson(call, 200, { Certificate: root.certificate })
+}

@@ -1,0 +1,107 @@
+// The server of --metrics-addr: GET /metrics and nothing else, to anybody who reaches it. However many ask, and however
+// often, the text is made once a second at most.
+
+import { chmodSync } from 'node:fs'
+import type { IncomingMessage, ServerResponse } from 'node:http'
+import { dirname } from 'node:path'
+import { promisify } from 'node:util'
+import { gzip } from 'node:zlib'
+import { AssertionError } from '../../../core/base/assert.ts'
+import { CodedError, reasonOf } from '../../../core/base/error.ts'
+import { limits } from '../../../core/base/limits.ts'
+import type { Log } from '../../../core/base/log-record.ts'
+import type { MetricsAddress } from '../../base/config.ts'
+import { makeFolder } from '../../base/folders.ts'
+import { metricsContentType } from '../../base/metrics.ts'
+import { createHttpListener } from '../http/http-listener.ts'
+import { removeStale } from '../http/socket-file.ts'
+import { pathOf } from '../http/version.ts'
+
+export interface MetricsServer {
+  /** Until then it answers 503. */
+  readonly serve: (scrape: () => Promise<string>) => void
+  readonly close: () => Promise<void>
+}
+
+/** For a request to arrive, and for a client to be silent or not to read. Prometheus then connects anew. */
+const patienceMs = 10_000
+const keptMs = 1_000
+
+/** Resolves when it listens. Throws with the flag, and what is in the way. */
+export async function openMetricsServer(address: MetricsAddress, log: Log): Promise<MetricsServer> {
+  let scrape: (() => Promise<Scraped>) | undefined
+  const listener = createHttpListener({
+    settings: {
+      ...{ headersTimeout: patienceMs, requestTimeout: patienceMs, keepAliveTimeout: patienceMs },
+      ...{ connectionsCheckingInterval: patienceMs, shouldUpgradeCallback: () => false },
+    },
+    connectionsMax: limits.scrapersMax,
+    answer: (request, response) => answer({ request, response }, { scrape, log }),
+    upgrade: async (_, { socket }) => void socket.destroy(),
+    log,
+  })
+  if (typeof address === 'string') {
+    makeFolder({ path: dirname(address), flag: 'metrics-addr', mode: 0o755 })
+    await removeStale(address, 'metrics-addr')
+  }
+  try {
+    await listener.listen(address)
+  } catch (cause) {
+    const message = `${reasonOf(cause)}; choose another --metrics-addr`
+    throw new CodedError('unavailable', message, { cause })
+  }
+  // As open as a port is: its folder says who gets there.
+  if (typeof address === 'string') chmodSync(address, 0o666)
+  return {
+    serve: (make) => {
+      scrape = shared(make)
+    },
+    close: () => listener.close(0),
+  }
+}
+
+interface Scraped {
+  readonly plain: Buffer
+  readonly gzipped: () => Promise<Buffer>
+}
+
+/** Who asks while it is being made, or just after, gets the same. */
+function shared(make: () => Promise<string>): () => Promise<Scraped> {
+  let kept: Promise<Scraped> | undefined
+  const scrape = async (): Promise<Scraped> => {
+    const plain = Buffer.from(await make())
+    let packed: Promise<Buffer> | undefined
+    return { plain, gzipped: () => (packed ??= promisify(gzip)(plain, { level: 1 })) }
+  }
+  const forget = (): void => {
+    kept = undefined
+  }
+  return () => (kept ??= scrape().finally(() => setTimeout(forget, keptMs).unref()))
+}
+
+async function answer(
+  { request, response }: { readonly request: IncomingMessage; readonly response: ServerResponse },
+  { scrape, log }: { readonly scrape: (() => Promise<Scraped>) | undefined; readonly log: Log },
+): Promise<void> {
+  const refuse = (status: number, text: string): void => {
+    const headers = { 'Content-Type': 'text/plain; charset=utf-8', Connection: 'close' }
+    response.writeHead(status, { ...headers, Allow: 'GET, HEAD' }).end(`${text}\n`)
+  }
+  if (pathOf(request.url ?? '') !== '/metrics') return refuse(404, 'only /metrics is served here')
+  if (request.method !== 'GET' && request.method !== 'HEAD') return refuse(405, 'use GET')
+  if (scrape === undefined) return refuse(503, 'the agent is starting')
+  try {
+    const { plain, gzipped } = await scrape()
+    const isPacked = /\bgzip\b/.test(request.headers['accept-encoding'] ?? '')
+    const body = isPacked ? await gzipped() : plain
+    response.setTimeout(patienceMs).writeHead(200, {
+      ...{ 'Content-Type': metricsContentType, 'Content-Length': body.length },
+      ...(isPacked ? { 'Content-Encoding': 'gzip' } : {}),
+    })
+    response.end(body)
+  } catch (error) {
+    if (error instanceof AssertionError) throw error
+    log('warn', 'metrics.failed', { reason: reasonOf(error) })
+    refuse(500, "the metrics could not be made: see the agent's log")
+  }
+}

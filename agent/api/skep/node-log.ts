@@ -1,0 +1,51 @@
+// GET /skep/nodes/{id}/logs: what the agent of a node has logged lately, as text, line by line.
+// A manager asks the node; every agent answers for itself, as `self` or by its id.
+
+import { CodedError } from '../../../core/base/error.ts'
+import type { NodeId } from '../../../core/base/id.ts'
+import type { ClusterRequestContext } from '../cluster-context.ts'
+import { readTime } from '../events.ts'
+import { isOn, param } from '../http/request-context.ts'
+import { readTail } from '../logs.ts'
+import { passThrough } from '../proxy/pass-through.ts'
+import { readView } from '../read-view.ts'
+
+/** What a slow client may leave unread before it is cut off. */
+const unreadBytesMax = 1024 * 1024
+
+/** Throws bad-request, not-found (the whole id is needed), not-a-manager, unavailable. */
+export async function nodeLog(call: ClusterRequestContext): Promise<void> {
+  const { backend, remote } = call.api
+  const id = param(call)
+  if (id === 'self' || id === backend.state().nodeId) return ownLog(call)
+  const known = backend.stale().view.get('node', id as NodeId)
+  const node = known ?? (await readView(call)).get('node', id as NodeId)
+  if (node === undefined) throw new CodedError('not-found', `node ${id} not found`)
+  return passThrough(remote.agentOf(node.id), call.request, call.response)
+}
+
+async function ownLog(call: ClusterRequestContext): Promise<void> {
+  const { response, signal } = call
+  const { recentLog } = call.api.backend
+  const sinceMs = readTime(call, 'since')
+  const tail = readTail(call.query.get('tail') ?? '')
+  const lines = recentLog.read({
+    ...(sinceMs === undefined ? {} : { sinceMs }),
+    ...(tail === undefined ? {} : { tail }),
+  })
+  response.writeHead(200, { 'Content-Type': 'text/plain; charset=utf-8' })
+  response.flushHeaders()
+  response.write(lines.join(''))
+  if (isOn(call, 'follow')) {
+    const gone = Promise.withResolvers<void>()
+    const stop = recentLog.follow((text) => {
+      response.write(text)
+      if (response.writableLength > unreadBytesMax) response.destroy()
+    })
+    if (signal.aborted) gone.resolve()
+    signal.addEventListener('abort', () => gone.resolve(), { once: true })
+    await gone.promise
+    stop()
+  }
+  response.end()
+}

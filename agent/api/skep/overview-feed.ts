@@ -1,0 +1,166 @@
+// Overview feed: all who follow the overview share one tracker, which comes with the first and goes with the last.
+//
+//   store changes -> within 250 ms a look -> one line for all        else a look each second, for clock and leader
+//
+// Nothing is queued for a reader that does not keep up: it misses lines, and gets a whole one when it has read the rest.
+
+import type { ServerResponse } from 'node:http'
+import { CodedError } from '../../../core/base/error.ts'
+import { OverviewTracker } from '../../../core/status/overview-tracker.ts'
+import { systemClock } from '../../base/clock.ts'
+import type { ControlApi } from '../backend.ts'
+import type { ClusterRequestContext } from '../cluster-context.ts'
+import { createSights, type Sights } from './overview-sight.ts'
+
+const lineGapMsMin = 250
+const lookGapMsMax = 1_000
+/** A line with only the time shows that the agent is still there. */
+const silenceMsMax = 20_000
+/** Only the leader knows the time, and which managers answer it; asking costs a round of Raft's heartbeats. */
+const catchUpMs = 10_000
+const readersMax = 64
+
+const feeds = new WeakMap<ControlApi, Map<boolean, OverviewFeed>>()
+
+/** Resolves when the client has gone. Throws resource-exhausted. */
+export async function followOverview(
+  call: ClusterRequestContext,
+  { hasServices }: { readonly hasServices: boolean },
+): Promise<void> {
+  const { backend } = call.api
+  const open = feeds.get(backend) ?? new Map<boolean, OverviewFeed>()
+  feeds.set(backend, open)
+  const feed = open.get(hasServices) ?? new OverviewFeed(backend, { hasServices })
+  open.set(hasServices, feed)
+  try {
+    await feed.serve(call)
+  } finally {
+    if (feed.isUnread) {
+      feed.close()
+      open.delete(hasServices)
+    }
+  }
+}
+
+class OverviewFeed {
+  readonly #sights: Sights
+  readonly #tracker: OverviewTracker
+  readonly #unwatch: () => void
+  readonly #ready: Promise<void>
+  /** Rejected by a bug, which ends these requests and not the agent. */
+  readonly #failure = Promise.withResolvers<never>()
+  /** True for one that has all lines so far. */
+  readonly #readers = new Map<ServerResponse, boolean>()
+  #readerCount = 0
+  #cancelLook: (() => void) | undefined
+  #isLookSoon = false
+  #isClosed = false
+  #lookedAtMs = 0
+  #sentAtMs = 0
+  /** Infinity while it is under way. */
+  #caughtUpAtMs = Infinity
+  #leaderId: string | undefined
+
+  constructor(backend: ControlApi, options: { readonly hasServices: boolean }) {
+    this.#sights = createSights(backend)
+    this.#tracker = new OverviewTracker(options)
+    this.#unwatch = backend.watch((applied) => {
+      this.#tracker.note(applied)
+      if (this.#readers.size > 0) this.#lookSoon()
+      // A manager that is back as a node is asked for at once.
+      if (applied.some(({ after }) => after?.kind === 'node')) this.#catchUpSoon()
+    })
+    this.#ready = this.#catchUp().then(() => this.#look())
+  }
+
+  get isUnread(): boolean {
+    return this.#readerCount === 0
+  }
+
+  async serve({ response, signal }: ClusterRequestContext): Promise<void> {
+    if (this.#readerCount >= readersMax) {
+      const text = `${readersMax} clients follow the overview of this agent already: close one, or ask another manager`
+      throw new CodedError('resource-exhausted', text)
+    }
+    this.#readerCount++
+    try {
+      const gone = new Promise((resolve) =>
+        signal.addEventListener('abort', resolve, { once: true }),
+      )
+      await Promise.race([this.#ready, this.#failure.promise])
+      if (signal.aborted) return
+      response.writeHead(200, { 'Content-Type': 'application/x-ndjson' })
+      this.#readers.set(response, true)
+      response.write(lineOf(this.#tracker.whole()))
+      await Promise.race([gone, this.#failure.promise])
+    } finally {
+      this.#readerCount--
+      this.#readers.delete(response)
+    }
+  }
+
+  close(): void {
+    this.#isClosed = true
+    this.#cancelLook?.()
+    this.#unwatch()
+  }
+
+  #lookSoon(): void {
+    if (this.#isLookSoon) return
+    this.#isLookSoon = true
+    this.#lookAfter(Math.max(0, this.#lookedAtMs + lineGapMsMin - systemClock.steadyMs()))
+  }
+
+  #lookAfter(delayMs: number): void {
+    this.#cancelLook?.()
+    this.#cancelLook = systemClock.after(delayMs, () => {
+      try {
+        this.#look()
+      } catch (error) {
+        this.#failure.reject(error)
+      }
+    })
+  }
+
+  #look(): void {
+    if (this.#isClosed) return
+    const steadyMs = systemClock.steadyMs()
+    const sight = this.#sights.now()
+    const isSilent = steadyMs - this.#sentAtMs >= silenceMsMax
+    const change =
+      this.#tracker.look(sight, steadyMs) ?? (isSilent ? { NowMs: sight.nowMs } : undefined)
+    if (change !== undefined) this.#sentAtMs = steadyMs
+    this.#send(change)
+    this.#lookedAtMs = steadyMs
+    this.#isLookSoon = false
+    this.#lookAfter(lookGapMsMax)
+    const isDoubted = sight.leaderId !== this.#leaderId || sight.leaderlessSinceMs !== undefined
+    if (isDoubted || steadyMs - this.#caughtUpAtMs >= catchUpMs) this.#catchUpSoon()
+    this.#leaderId = sight.leaderId
+  }
+
+  #send(change: object | undefined): void {
+    const line = change === undefined ? undefined : lineOf(change)
+    for (const [response, hasAll] of this.#readers) {
+      if (response.writableNeedDrain) this.#readers.set(response, hasAll && line === undefined)
+      else if (!hasAll) {
+        response.write(lineOf(this.#tracker.whole()))
+        this.#readers.set(response, true)
+      } else if (line !== undefined) response.write(line)
+    }
+  }
+
+  #catchUpSoon(): void {
+    if (this.#caughtUpAtMs !== Infinity) this.#catchUp().catch(this.#failure.reject)
+  }
+
+  async #catchUp(): Promise<void> {
+    this.#caughtUpAtMs = Infinity
+    await this.#sights.catchUp()
+    this.#caughtUpAtMs = systemClock.steadyMs()
+  }
+}
+
+function lineOf(change: object): string {
+  return `${JSON.stringify(change)}\n`
+}

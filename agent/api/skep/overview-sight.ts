@@ -1,0 +1,124 @@
+// Overview sight: what this agent knows now. A manager knows the cluster, with or without a leader; any other agent
+// knows its own node, and why it knows no more.
+
+import { CodedError } from '../../../core/base/error.ts'
+import type { NodeId } from '../../../core/base/id.ts'
+import { type Node, nodeName } from '../../../core/object/node.ts'
+import type { Alone } from '../../../core/status/condition.ts'
+import type { Sight } from '../../../core/status/overview-tracker.ts'
+import { ownView } from '../../../core/status/own-view.ts'
+import type { View } from '../../../core/store/view.ts'
+import { localOffsetMs } from '../../base/time-zones.ts'
+import type { ControlApi, OwnNode } from '../backend.ts'
+
+export interface Sights {
+  /** Asks the leader how far the log is, what time it has and who answers it. Resolves also if there is none. */
+  readonly catchUp: () => Promise<void>
+  /** Asks nobody. */
+  readonly now: () => Sight
+  /** The same, with all that the doctor finds on this machine at this moment. */
+  readonly examined: () => Sight
+}
+
+/** Times that must not move between two looks are remembered here. */
+export function createSights(backend: ControlApi): Sights {
+  let isLeaderHeard = true
+  let firstSeen = new Map<string, number>()
+  const sightOf = (isExamined: boolean): Sight => {
+    const seen = new Map<string, number>()
+    const since = (what: string, atMs: number): number => {
+      seen.set(what, firstSeen.get(what) ?? atMs)
+      return firstSeen.get(what) ?? atMs
+    }
+    const known = knownCluster(backend)
+    const sight =
+      known === undefined
+        ? nodeSight(backend, { own: backend.own({ isExamined }), since })
+        : clusterSight(backend, { ...known, isLeaderHeard, isExamined, since })
+    firstSeen = seen
+    return sight
+  }
+  return {
+    catchUp: async () => {
+      try {
+        await backend.read()
+        isLeaderHeard = true
+      } catch (error) {
+        if (!(error instanceof CodedError)) throw error
+        isLeaderHeard = error.code !== 'no-leader' && error.code !== 'timeout'
+      }
+    },
+    now: () => sightOf(false),
+    examined: () => sightOf(true),
+  }
+}
+
+type Since = (what: string, atMs: number) => number
+
+/** Undefined on all but a manager that has read its log. */
+function knownCluster(backend: ControlApi): ReturnType<ControlApi['stale']> | undefined {
+  const { state, isManager } = backend.state()
+  if (state !== 'active' || !isManager) return undefined
+  const known = backend.stale()
+  return known.view.cluster() === undefined ? undefined : known
+}
+
+function clusterSight(
+  backend: ControlApi,
+  known: ReturnType<ControlApi['stale']> & {
+    readonly isLeaderHeard: boolean
+    readonly isExamined: boolean
+    readonly since: Since
+  },
+): Sight {
+  const { view, ageMs, isLeaderHeard, isExamined, since } = known
+  const { nowMs, wallMs } = backend.leaderTime()
+  const own = view.get('node', backend.state().nodeId ?? '')
+  const silentManagers = new Map<NodeId, number>()
+  let leaderId: NodeId | undefined
+  for (const { id, memberId } of view.all('node')) {
+    const status = memberId === undefined ? undefined : backend.managerStatus(id)
+    if (status?.isLeader === true) leaderId = id
+    if (status?.reachability === 'unreachable') silentManagers.set(id, since(id, nowMs))
+  }
+  const isLed = ageMs === 0 && isLeaderHeard
+  return {
+    view: isExamined && own !== undefined ? withOwnMachine(view, own, backend) : view,
+    ...{ ownName: own === undefined ? '' : nodeName(own), silentManagers },
+    ...{ nowMs, wallMs, utcOffsetMs: localOffsetMs(nowMs) },
+    ...(isLed ? {} : { leaderlessSinceMs: since('leaderless', nowMs - ageMs) }),
+    ...(isLed && leaderId !== undefined ? { leaderId } : {}),
+  }
+}
+
+/** What the log has of this machine may be minutes old, and who has just mended it wants to see that. */
+function withOwnMachine(view: View, own: Node, backend: ControlApi): View {
+  if (own.description === undefined) return view
+  const { fullDisk: _disk, findings: _findings, ...lasting } = own.description
+  const { fullDisk, findings } = backend.own({ isExamined: true }).node.description ?? {}
+  const description = { ...lasting, ...(fullDisk && { fullDisk }), ...(findings && { findings }) }
+  const all = (kind: Parameters<View['all']>[0]) =>
+    view.all(kind).map((object) => (object === own ? { ...own, description } : object))
+  return { ...view, all: all as View['all'] }
+}
+
+function nodeSight(backend: ControlApi, { own, since }: { own: OwnNode; since: Since }): Sight {
+  const nowMs = backend.nowMs()
+  const node = { ...own.node, updatedAtMs: since('node', nowMs) }
+  return {
+    ...{ view: ownView(node, own.tasks), ownName: nodeName(node) },
+    ...{ nowMs, utcOffsetMs: localOffsetMs(nowMs) },
+    alone: aloneOf(backend, { own, since }),
+  }
+}
+
+function aloneOf(backend: ControlApi, { own, since }: { own: OwnNode; since: Since }): Alone {
+  const { state, error: reason = '', remoteManagers } = backend.state()
+  const nowMs = backend.nowMs()
+  if (state === 'inactive') return { type: 'outside', sinceMs: since(state, nowMs) }
+  if (state === 'locked') return { type: 'locked', sinceMs: since(state, nowMs) }
+  if (state === 'error') return { type: 'failed', sinceMs: since(state, nowMs), reason }
+  if (own.cutOffMs === undefined) return { type: 'worker' }
+  const addresses = remoteManagers.map(({ address }) => address)
+  return { type: 'cut-off', sinceMs: since('cut-off', nowMs - own.cutOffMs), addresses }
+}

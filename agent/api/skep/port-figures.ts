@@ -1,0 +1,140 @@
+// Port figures: what all nodes have counted of one service's published ports, as one document for
+// `agent service inspect`. Each connection is counted where its client came in, each byte where its
+// task runs, so that sums over nodes are true; a failure across nodes is seen, and counted, by both.
+
+import type { NodeId, TaskId } from '../../../core/base/id.ts'
+import type { BackendReport, NodePorts, PortReport } from '../../../core/object/port-report.ts'
+import type { PortConfig, Service } from '../../../core/object/service.ts'
+import type { View } from '../../../core/store/view.ts'
+import type { ControlApi } from '../backend.ts'
+
+type Document = Readonly<Record<string, unknown>>
+
+/** The figures; undefined for a service without a port in the mesh. */
+export async function portFigures(
+  backend: Pick<ControlApi, 'portReports'>,
+  view: View,
+  service: Service,
+): Promise<Document | undefined> {
+  const ports = service.endpoint.ports.filter(({ publishMode }) => publishMode === 'ingress')
+  if (ports.length === 0) return undefined
+  const nodes = [...view.all('node')].map(({ id, status }) => ({
+    id,
+    isDown: status.state === 'down',
+  }))
+  const asked = nodes.filter(({ isDown }) => !isDown).map(({ id }) => id)
+  const down = nodes.filter(({ isDown }) => isDown)
+  const answers: readonly NodePorts[] = [
+    ...(await backend.portReports(service.spec.name, asked)),
+    ...down.map(({ id }) => ({ nodeId: id, missed: 'the node is down' })),
+  ]
+  return formatFigures(view, { ports, answers })
+}
+
+export function formatFigures(
+  view: View,
+  {
+    ports,
+    answers,
+  }: { readonly ports: readonly PortConfig[]; readonly answers: readonly NodePorts[] },
+): Document {
+  const named = (nodeId: NodeId): Document => {
+    const Hostname = view.get('node', nodeId)?.description?.hostname ?? ''
+    return { NodeID: nodeId, Hostname }
+  }
+  const missed = answers.flatMap((answer) =>
+    'missed' in answer ? [{ ...named(answer.nodeId), Reason: answer.missed }] : [],
+  )
+  return {
+    Ports: ports.map((port) => {
+      const seen = answers.flatMap((answer) => {
+        const report = 'missed' in answer ? undefined : reportOf(answer.reports, port)
+        if (report === undefined) return []
+        return [{ nodeId: answer.nodeId, report: boundToOwnTasks(view, answer.nodeId, report) }]
+      })
+      const reports = seen.map(({ report }) => report)
+      return {
+        ...{
+          PublishedPort: port.publishedPort,
+          Protocol: port.protocol,
+          TargetPort: port.targetPort,
+        },
+        ...sums(reports),
+        Nodes: seen.map(({ nodeId, report }) => ({
+          ...{ ...named(nodeId), State: report.state },
+          ...(report.reason === undefined ? {} : { Reason: report.reason }),
+          ...sums([report]),
+        })),
+        Tasks: taskFigures(view, reports),
+      }
+    }),
+    ...(missed.length === 0 ? {} : { Missed: missed }),
+  }
+}
+
+/** A node's report counts for the tasks that it has, whatever it claims to have. */
+function boundToOwnTasks(view: View, nodeId: NodeId, report: PortReport): PortReport {
+  const backends = report.backends.map((backend) => {
+    const place = view.get('task', backend.taskId)?.nodeId ?? nodeId
+    return { ...backend, isHere: backend.isHere && place === nodeId }
+  })
+  return { ...report, backends }
+}
+
+function reportOf(reports: readonly PortReport[], port: PortConfig): PortReport | undefined {
+  return reports.find((each) => each.port === port.publishedPort && each.protocol === port.protocol)
+}
+
+function sums(reports: readonly PortReport[]): Document {
+  const sum = (figure: (report: PortReport) => number): number =>
+    reports.reduce((total, report) => total + figure(report), 0)
+  return {
+    Connections: sum(({ totals }) => totals.connections - totals.carried),
+    Open: sum(({ connections = 0 }) => connections),
+    BytesIn: sum(({ totals }) => totals.servedBytesIn),
+    BytesOut: sum(({ totals }) => totals.servedBytesOut),
+    Retries: sum(({ totals }) => totals.retries),
+    Failures: sum(({ totals }) => totals.failures),
+    Refused: sum(({ refused = 0 }) => refused),
+  }
+}
+
+/** Each task as its own node has counted it; of a node that reports nothing, as the others have. */
+function taskFigures(view: View, reports: readonly PortReport[]): readonly Document[] {
+  const byTask = Map.groupBy(
+    reports.flatMap(({ backends }) => backends),
+    ({ taskId }) => taskId,
+  )
+  return [...byTask]
+    .map(([taskId, seen]) => formatTask(view, { taskId, seen }))
+    .toSorted((one, other) => one.Slot - other.Slot)
+}
+
+function formatTask(
+  view: View,
+  { taskId, seen }: { readonly taskId: TaskId; readonly seen: readonly BackendReport[] },
+): Document & { readonly Slot: number } {
+  const own = seen.filter(({ isHere }) => isHere)
+  const counted = own.length > 0 ? own : seen
+  const sum = (figure: (report: BackendReport) => number): number =>
+    counted.reduce((total, report) => total + figure(report), 0)
+  const task = view.get('task', taskId)
+  return {
+    ...{ ID: taskId, Slot: task?.slot ?? 0, NodeID: task?.nodeId ?? '' },
+    Connections: sum(({ connectionsTotal }) => connectionsTotal),
+    Open: sum(({ connections }) => connections),
+    BytesIn: sum(({ bytesIn }) => bytesIn),
+    BytesOut: sum(({ bytesOut }) => bytesOut),
+    Failures: sum(({ failures }) => failures),
+    ...formatHidden(counted),
+  }
+}
+
+/** Whose address the task did not see, and why: of each reason how often. */
+function formatHidden(reports: readonly BackendReport[]): Document {
+  const counts = new Map<string, number>()
+  for (const [reason, count] of reports.flatMap(({ hidden = {} }) => Object.entries(hidden))) {
+    counts.set(reason, (counts.get(reason) ?? 0) + count)
+  }
+  return counts.size === 0 ? {} : { HiddenClients: Object.fromEntries(counts) }
+}

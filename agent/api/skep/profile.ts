@@ -1,0 +1,47 @@
+// GET /skep/profile?seconds=10: what this agent's main thread does for that long, in the format that browsers'
+// tools open (.cpuprofile), and what its memory holds. Names of functions and counts, no data.
+
+import { getHeapStatistics } from 'node:v8'
+import { CodedError } from '../../../core/base/error.ts'
+import type { ClusterRequestContext } from '../cluster-context.ts'
+import { sendJson } from '../http/request-context.ts'
+
+const secondsDefault = 10
+const secondsMax = 60
+let isRunning = false
+
+/** Throws bad-request for another length, conflict while one is being made: the profiler is the process's. */
+export async function profileAgent(call: ClusterRequestContext): Promise<void> {
+  const text = call.query.get('seconds') ?? String(secondsDefault)
+  const seconds = /^\d{1,3}$/.test(text) ? Number(text) : 0
+  if (seconds < 1 || seconds > secondsMax) {
+    throw new CodedError('bad-request', `seconds=${text}: it has to be 1 to ${secondsMax}`)
+  }
+  if (isRunning) throw new CodedError('conflict', 'a profile is being made already')
+  isRunning = true
+  try {
+    const profile = await profileFor(seconds, call.signal)
+    const memory = { ...process.memoryUsage(), heap: getHeapStatistics() }
+    sendJson(call, 200, { profile, memory, usage: process.resourceUsage() })
+  } finally {
+    isRunning = false
+  }
+}
+
+async function profileFor(seconds: number, signal: AbortSignal): Promise<unknown> {
+  // Nobody else pays for it.
+  const { Session } = await import('node:inspector/promises')
+  const session = new Session()
+  session.connect()
+  try {
+    await session.post('Profiler.enable')
+    await session.post('Profiler.start')
+    await new Promise<void>((resolve) => {
+      const timer = setTimeout(resolve, seconds * 1000)
+      signal.addEventListener('abort', () => resolve(clearTimeout(timer)), { once: true })
+    })
+    return (await session.post('Profiler.stop')).profile
+  } finally {
+    session.disconnect()
+  }
+}

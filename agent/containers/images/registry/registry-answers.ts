@@ -1,0 +1,148 @@
+// What registries answer: bodies read with bounds, and refusals in Docker's words.
+
+import type { IncomingMessage } from 'node:http'
+import { CodedError, reasonOf } from '../../../../core/base/error.ts'
+import { shownText } from '../../../../core/base/text.ts'
+import { formatDuration, nsPerSecond } from '../../../../core/base/time.ts'
+import type { ImageReference } from '../../../../core/spec/image.ts'
+import { list, parseJson, record, text } from '../../engine-json.ts'
+
+/** Where in a registry: its host, and the image's path there. */
+export type Repository = Pick<ImageReference, 'domain' | 'path'>
+
+export interface Descriptor {
+  readonly digest: string
+  readonly size: number
+}
+
+/** Manifests and configurations are short. */
+export const documentBytesMax = 4 * 1024 * 1024
+
+/** The name of a repository as people write it. */
+export function nameOf({ domain, path }: Repository): string {
+  return domain === 'docker.io' ? path.replace(/^library\//, '') : `${domain}/${path}`
+}
+
+/** A body as it comes. Throws unavailable where it breaks off. */
+export async function* readChunks(
+  answer: IncomingMessage,
+  domain: string,
+): AsyncGenerator<Uint8Array> {
+  try {
+    yield* answer
+  } catch (error) {
+    const reason = `${domain} broke off: ${reasonOf(error)}`
+    throw new CodedError('unavailable', reason, { cause: error })
+  }
+}
+
+/** A short body; empty if the answer was given up. Throws too-large. */
+export async function readAll(
+  answer: IncomingMessage,
+  domain: string,
+  bytesMax: number = documentBytesMax,
+): Promise<Buffer> {
+  const chunks: Uint8Array[] = []
+  let size = 0
+  if (answer.destroyed) return Buffer.alloc(0)
+  for await (const chunk of readChunks(answer, domain)) {
+    chunks.push(chunk)
+    size += chunk.length
+    if (size <= bytesMax) continue
+    throw new CodedError('too-large', `a registry sends over ${bytesMax} bytes where fewer belong`)
+  }
+  return Buffer.concat(chunks)
+}
+
+/** An answer that is none of those that were hoped for. */
+export interface Refusal {
+  readonly answer: IncomingMessage
+  readonly bytes: Uint8Array
+  /** Who has answered: the registry, or whom it has led to. */
+  readonly host: string
+  /** `refused`: it is the login itself that it does not take, not what that login may not have. */
+  readonly login: 'none' | 'given' | 'refused'
+}
+
+/**
+ * What a registry's status means, in Docker's words. `name`: the tag or digest that was asked for. Code
+ * unauthenticated for a login that is not taken, not-found for what is not there or not for us,
+ * resource-exhausted for a rate limit, else unavailable, with the status in its detail.
+ */
+export function refusal(from: Repository, name: string, refused: Refusal): CodedError {
+  const { answer, host, login } = refused
+  const status = answer.statusCode ?? 0
+  const why = reasonIn(refused)
+  const because = why === '' ? '' : `: ${why}`
+  // OAuth says it of a refresh token by 400 (RFC 6749, 5.2).
+  const isBadGrant = status === 400 && Buffer.from(refused.bytes).includes('"invalid_grant"')
+  if ((status === 401 || isBadGrant) && login === 'refused') {
+    const text = `${host} does not take the login${because || ': unauthorized'}: log in again`
+    return new CodedError('unauthenticated', text)
+  }
+  if (status === 401 || status === 403) {
+    const text = `pull access denied for ${nameOf(from)}, repository does not exist or may require 'docker login'`
+    return new CodedError('not-found', text + because)
+  }
+  if (status === 404 && name !== '') {
+    const reference = `${nameOf(from)}${name.includes(':') ? '@' : ':'}${name}`
+    const text = `manifest for ${reference} not found: ${why || 'manifest unknown'}`
+    return new CodedError('not-found', text)
+  }
+  if (status === 429) {
+    const [wait, remedy] = [waitOf(answer), login === 'none' ? ', or log in' : '']
+    const text = `${host} limits how often it is asked${because}; try again ${wait}${remedy}`
+    return new CodedError('resource-exhausted', text)
+  }
+  return new CodedError('unavailable', `${host} answers ${status}${because}`, {
+    detail: { status },
+  })
+}
+
+/** Texts are shown so far, if they are no pages. */
+const reasonCharactersMax = 300
+
+/** `{"errors":[{"code":"DENIED","message":"..."}]}`, `{"details":"..."}`, or a plain text. */
+function reasonIn({ answer, bytes }: Refusal): string {
+  const body = Buffer.from(bytes).toString('utf8').trim()
+  const json = record(parseJson(body))
+  const [error] = list(json['errors']).map(record)
+  const code = text(error?.['code']).toLowerCase().replaceAll('_', ' ')
+  const plain =
+    /^[[{<]/.test(body) || /html/i.test(answer.headers['content-type'] ?? '') ? '' : body
+  const places = [error?.['message'], json['details'], json['message'], json['error_description']]
+  const said = places.map(text).find((each) => each !== '') ?? plain
+  const parts = [code, said].filter((part) => part !== '')
+  return shownText(parts.join(': '), reasonCharactersMax)
+}
+
+/** "in 5m0s", by whichever header says it: seconds, a date, or seconds since 1970. */
+function waitOf({ headers }: IncomingMessage): string {
+  const header = (name: string): string => String(headers[name] ?? '')
+  const now = Date.parse(header('date')) / 1000
+  const secondsOf = (value: string): number => {
+    if (!/^\d+$/.test(value)) return Date.parse(value) / 1000 - now
+    return Number(value) > 1_000_000_000 ? Number(value) - now : Number(value)
+  }
+  const [exact] = ['retry-after', 'x-retry-after', 'ratelimit-reset', 'x-ratelimit-reset']
+    .map((name) => secondsOf(header(name)))
+    .filter((seconds) => seconds > 0)
+  if (exact !== undefined) return `in ${formatDuration(Math.ceil(exact) * nsPerSecond)}`
+  // Docker Hub: "100;w=21600", so many in six hours.
+  const window = Number(/;\s*w=(\d+)/.exec(header('ratelimit-limit'))?.[1])
+  return window > 0 ? `within ${formatDuration(window * nsPerSecond)}` : 'later'
+}
+
+export function wrongDigest(from: Repository, wanted: string, found: string): CodedError {
+  return new CodedError(
+    'damaged-data',
+    `${from.domain} was asked for ${wanted} of ${nameOf(from)} and sent ${found}: the registry, or somebody on the way to it, is not to be trusted`,
+  )
+}
+
+export function tooMuch(from: Repository, blob: Descriptor): CodedError {
+  return new CodedError(
+    'damaged-data',
+    `${from.domain} sends more than the ${blob.size} bytes that ${blob.digest} has`,
+  )
+}

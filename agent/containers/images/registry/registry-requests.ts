@@ -1,0 +1,149 @@
+// One request to a registry: to its mirrors first, over redirects, and with an answer to whoever makes a
+// challenge. The login is for the registry that it was given for; others are answered without it.
+//
+//   mirror -> registry -> redirect -> 401 -> token -> the same place again
+
+import { CodedError, hasCode } from '../../../../core/base/error.ts'
+import type { RegistryLogin } from '../../../../core/spec/registry-login.ts'
+import type { Clock } from '../../../base/clock.ts'
+import { type Repository, readAll, refusal } from './registry-answers.ts'
+import { parseChallenge } from './registry-challenge.ts'
+import {
+  isSameRegistry,
+  type RegistryAnswer,
+  RegistryHttp,
+  type RegistryHttpOptions,
+  type RegistryRequest,
+  redirectsMax,
+  tooManyRedirects,
+} from './registry-http.ts'
+import { RegistryMirrors } from './registry-mirrors.ts'
+import { type Access, RegistryTokens } from './registry-tokens.ts'
+
+interface Request extends Access, Pick<RegistryRequest, 'headers' | 'isHead'> {}
+
+export class RegistryRequests {
+  readonly mirrors: RegistryMirrors
+  readonly #http: RegistryHttp
+  readonly #tokens: RegistryTokens
+
+  constructor(options: RegistryHttpOptions & { readonly clock: Pick<Clock, 'steadyMs'> }) {
+    this.mirrors = new RegistryMirrors(options.mirrors, options.clock)
+    this.#http = new RegistryHttp(options)
+    this.#tokens = new RegistryTokens(this.#http, options.clock)
+  }
+
+  /**
+   * Asks for a path below the repository, or below the API's root if it names none. Throws what `refusal` makes
+   * of any answer but 200 and 206; unavailable, forbidden.
+   */
+  async get(from: Repository, path: string, request: Request): Promise<RegistryAnswer> {
+    const misses: string[] = []
+    for (const mirror of this.mirrors.of(from)) {
+      const found = await this.#askMirror(mirror, { from, path, request })
+      if (typeof found === 'object') return found
+      if (found !== undefined) misses.push(found)
+    }
+    try {
+      const root = await this.#http.rootOf(hostOf(from), request.signal)
+      const url = new URL(from.path === '' ? path : `${from.path}/${path}`, root)
+      return await this.#ask(from, url, request)
+    } catch (error) {
+      if (misses.length === 0 || !hasCode(error, 'unavailable')) throw error
+      const text = [...misses, error.message].join('; ')
+      throw new CodedError('unavailable', text, { cause: error })
+    }
+  }
+
+  /** Asks whether a registry takes the login; what may be kept in its place, or ''. Throws as `get`. */
+  async logIn(domain: string, access: Access): Promise<string> {
+    const { answer, url } = await this.get({ domain, path: '' }, '', access)
+    answer.destroy()
+    return this.#tokens.identityToken(url, access.credentials)
+  }
+
+  close(): void {
+    this.#http.close()
+  }
+
+  /** What it gives; or why it fails, after which it rests; undefined for what it only has not. */
+  async #askMirror(
+    mirror: URL,
+    { from, path, request }: { from: Repository; path: string; request: Request },
+  ): Promise<RegistryAnswer | string | undefined> {
+    const url = new URL(`v2/${from.path}/${path}`, mirror)
+    try {
+      return await this.#ask(from, url, { ...request, credentials: undefined })
+    } catch (error) {
+      request.signal.throwIfAborted()
+      if (!(error instanceof CodedError)) throw error
+      if (error.code === 'not-found') return undefined
+      if (request.isHead === true && error.detail['status'] !== undefined) {
+        // Not all know HEAD. The answer to GET has the same headers, and shows whether it fails.
+        const whole = { ...request, isHead: false }
+        const found = await this.#askMirror(mirror, { from, path, request: whole })
+        if (typeof found === 'object') found.answer.destroy()
+        return found
+      }
+      this.mirrors.rest(mirror)
+      return `mirror ${mirror.host}: ${error.message}`
+    }
+  }
+
+  async #ask(
+    from: Repository,
+    first: URL,
+    { credentials, ...request }: Request,
+  ): Promise<RegistryAnswer> {
+    const loginFor = (url: URL): RegistryLogin | undefined =>
+      isSameRegistry(url, first) ? credentials : undefined
+    const authorizationFor = (url: URL): string | undefined => this.#tokens.find(url, loginFor(url))
+    const answered = new Set<string>()
+    for (let place = first; ; ) {
+      const got = await this.#http.get(place, { ...request, authorizationFor })
+      const { answer, url } = got
+      if (answer.statusCode === 200 || answer.statusCode === 206) return got
+      const access = { credentials: loginFor(url), signal: request.signal }
+      try {
+        const isNew = answer.statusCode === 401 && !answered.has(url.origin)
+        if (!isNew || !(await this.#tokens.fetch(from, got, access))) {
+          throw await refusalOf(from, first, { got, credentials })
+        }
+        // Read to its end, its connection serves for the next request.
+        await readAll(answer, url.host)
+      } finally {
+        answer.destroy()
+      }
+      // Each host before this one has redirected.
+      if (answered.size > redirectsMax) throw tooManyRedirects(first)
+      answered.add(url.origin)
+      place = url
+    }
+  }
+}
+
+function hostOf({ domain }: Repository): string {
+  return domain === 'docker.io' ? 'registry-1.docker.io' : domain
+}
+
+/** Reads why an answer is none of those that were hoped for. */
+async function refusalOf(
+  from: Repository,
+  first: URL,
+  refused: { readonly got: RegistryAnswer; readonly credentials: RegistryLogin | undefined },
+): Promise<CodedError> {
+  const { answer, url } = refused.got
+  const hasLogin = refused.credentials !== undefined
+  const isElsewhere = !isSameRegistry(url, first)
+  const { scheme, fields } = parseChallenge(answer.headers['www-authenticate']) ?? {}
+  const isRefused = scheme === 'basic' || fields?.['error'] === 'invalid_token'
+  const error = refusal(from, first.pathname.replace(/^.*\//, ''), {
+    ...{ answer, bytes: await readAll(answer, url.host) },
+    host: url.host === hostOf(from) ? from.domain : url.host,
+    login: hasLogin && !isElsewhere ? (isRefused ? 'refused' : 'given') : 'none',
+  })
+  const isDenied = answer.statusCode === 401 || answer.statusCode === 403
+  if (!hasLogin || !isElsewhere || !isDenied) return error
+  const text = `${first.host} leads to ${url.host}, for which its login is not meant: log in there, and name the image by that host`
+  return new CodedError(error.code, `${error.message}; ${text}`)
+}

@@ -1,0 +1,113 @@
+// Files and folders -> a tar archive, for those whose files are not ours: they may change while we look. What went
+// away meanwhile is left out, and the rest goes on.
+
+import {
+  closeSync,
+  fstatSync,
+  lstatSync,
+  readdirSync,
+  readlinkSync,
+  readSync,
+  statfsSync,
+} from 'node:fs'
+import { CodedError } from '../../../../core/base/error.ts'
+import { codeOf } from '../../../../core/base/system-faults.ts'
+import { type LayerFolder, openFile, partsOf } from '../layer-folder.ts'
+import { paddingOf } from './tar-reader.ts'
+import { type TarHead, tarHeader } from './tar-writer.ts'
+
+const chunkBytes = 256 * 1024
+/**
+ * File systems whose files the kernel makes up for each reader: they say no length, and some do something when they are
+ * read. Their f_type by statfs(2), as in linux/magic.h.
+ */
+const madeUp = {
+  ...{ proc: 0x9fa0, sysfs: 0x6265_6572, cgroup: 0x27_e0eb, cgroup2: 0x6367_7270 },
+  ...{ devpts: 0x1cd1, mqueue: 0x1980_0202, debugfs: 0x6462_6720, tracefs: 0x7472_6163 },
+  ...{ securityfs: 0x7363_6673, selinuxfs: 0xf97c_ff8c, smackfs: 0x4341_5d53, bpf: 0xcafe_4a11 },
+  ...{ pstore: 0x6165_676c, efivarfs: 0xde5e_81e4, binfmt_misc: 0x4249_4e4d },
+  ...{ configfs: 0x6265_6570, fusectl: 0x6573_5543 },
+} as const
+const madeUpTypes: ReadonlySet<number> = new Set(Object.values(madeUp))
+
+/** True for a folder of /proc, /sys and the like: there is nothing to copy, as with Docker. */
+export function isMadeUp(folder: LayerFolder): boolean {
+  return madeUpTypes.has(statfsSync(`/proc/self/fd/${folder.here.fd}`).type)
+}
+
+/**
+ * A file or folder of the one that `folder` is in, with all that is in it, as members of an archive: there it
+ * has the path. Without a name it is that folder itself. The end of the archive is the caller's to write.
+ */
+export function* packTree(
+  folder: LayerFolder,
+  tree: {
+    readonly name: string
+    readonly path: string
+    /** Absent: each file's own. */
+    readonly owner?: { readonly uid: number; readonly gid: number }
+  },
+): Generator<Uint8Array> {
+  const { name, path } = tree
+  const stat =
+    name === ''
+      ? fstatSync(folder.here.fd)
+      : lstatSync(folder.place(name), { throwIfNoEntry: false })
+  if (stat === undefined) return
+  const head = {
+    ...{ path, mode: stat.mode & 0o7777, uid: stat.uid, gid: stat.gid, ...tree.owner },
+    mtime: stat.mtimeMs / 1000,
+  }
+  if (stat.isSymbolicLink()) {
+    const target = unlessGone(() => readlinkSync(folder.place(name), 'latin1'))
+    if (target !== undefined) yield tarHeader({ ...head, type: 'symlink', target })
+  } else if (stat.isFile()) yield* fileMember(folder.place(name), head)
+  else if (stat.isDirectory()) {
+    const here = partsOf(folder.path)
+    // A link that has taken its place since would lead anywhere in the container, without end.
+    if (name !== '' && !folder.step(name)) return
+    yield tarHeader({ ...head, type: 'folder', path: `${path}/` })
+    if (isMadeUp(folder)) return
+    const names = unlessGone(() => readdirSync(`/proc/self/fd/${folder.here.fd}`, 'latin1')) ?? []
+    const inside = partsOf(folder.path)
+    for (const each of names) {
+      folder.go(inside, gone)
+      yield* packTree(folder, { ...tree, name: each, path: `${path}/${each}` })
+    }
+    folder.go(here, gone)
+  }
+}
+
+function unlessGone<T>(read: () => T): T | undefined {
+  try {
+    return read()
+  } catch (error) {
+    // EINVAL: the link has become something else.
+    if (!['ENOENT', 'EINVAL'].includes(codeOf(error))) throw error
+    return undefined
+  }
+}
+
+function gone(): never {
+  throw new CodedError('not-found', 'a folder went away while it was copied')
+}
+
+function* fileMember(place: Buffer, head: Omit<TarHead, 'type'>): Generator<Uint8Array> {
+  const fd = openFile(place)
+  // It has become something else since.
+  if (fd === undefined) return
+  try {
+    const { size } = fstatSync(fd)
+    yield tarHeader({ ...head, type: 'file', size })
+    for (let left = size; left > 0; ) {
+      const chunk = Buffer.alloc(Math.min(left, chunkBytes))
+      const count = readSync(fd, chunk)
+      // It became shorter meanwhile: the header has its length already.
+      yield count === 0 ? chunk : chunk.subarray(0, count)
+      left -= count === 0 ? chunk.length : count
+    }
+    yield Buffer.alloc(paddingOf(size))
+  } finally {
+    closeSync(fd)
+  }
+}

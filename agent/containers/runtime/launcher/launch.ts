@@ -1,0 +1,404 @@
+// Launch: the program that starts a container, becomes the parent of its first process, writes its
+// log, and stays until it has ended. The agent may come and go meanwhile.
+//
+//   agent -- spawn --> launcher --+-- clone --> first process of the container: root, user, execve
+//                                 |                 stdout, stderr: pipes, or a terminal
+//                                 +-- status   written when it runs, when it could not, when it ended
+//                                 +-- bell     a fifo to the agent: a byte for each change, its end when we end
+//                                 +-- log      what it writes (log-program.ts)
+
+import {
+  AF_UNIX,
+  CLONE_NEWNET,
+  CLONE_NEWNS,
+  O_CLOEXEC,
+  O_RDWR,
+  O_WRONLY,
+  SIGCHLD,
+} from '../../../../net/linux/constants.ts'
+import { writeHost } from './host-program.ts'
+import { openInside } from './inside-program.ts'
+import { launchFiles, phases, statusWords } from './launch-status.ts'
+import { type LogPlan, storeTime, writeLog } from './log-program.ts'
+import { enterRoot, type RootPlan } from './mount-program.ts'
+import { bindOwn, writeOwn } from './own-program.ts'
+import {
+  becomeUser,
+  closeFrom,
+  keepStreams,
+  type ProcessPlan,
+  runProgram,
+  setSignals,
+} from './process-program.ts'
+import {
+  failureAddress,
+  type Label,
+  type Program,
+  ProgramBuilder,
+  type ProgramValue,
+} from './syscall-program.ts'
+import { here, type Processor } from './syscalls.ts'
+
+export interface LaunchPlan {
+  readonly root: RootPlan
+  readonly process: ProcessPlan
+  /** Files that the container's processes write "0" into to join its cgroups. */
+  readonly procsFiles: readonly string[]
+  /** Absent: the host's. */
+  readonly hostname?: string
+  readonly domainname?: string
+  readonly network: 'own' | 'host'
+  readonly isTty: boolean
+  /** 'held' stays open and silent; 'given' is descriptor 4. */
+  readonly input: 'none' | 'held' | 'given'
+  readonly hasInit: boolean
+  /** Absent: nothing is written down. */
+  readonly log?: LogPlan
+  readonly processor?: Processor
+}
+
+/** Descriptors that the launcher is given: network namespace, input, the fifo, then what it only holds. */
+export const networkDescriptor = 3
+export const inputDescriptor = 4
+export const notifyDescriptor = 5
+
+const CLONE_NEWCGROUP = 0x200_0000
+const CLONE_NEWUTS = 0x400_0000
+const CLONE_NEWIPC = 0x800_0000
+const CLONE_NEWPID = 0x2000_0000
+const O_CREAT = 0o100
+const O_NOCTTY = 0o400
+const O_TRUNC = 0o1000
+const F_SETFD = 2
+const FD_CLOEXEC = 1
+const SOCK_SEQPACKET = 5
+const TIOCSPTLCK = 0x4004_5431
+const TIOCGPTPEER = 0x5441
+const TIOCSCTTY = 0x540e
+const MSG_CMSG_CLOEXEC = 0x4000_0000
+/** An instruction and its result. */
+const faultBytes = 16
+/** Descriptors that the launcher may have been given. */
+const givenMax = 64
+
+/** The program of a container. `given` is how many descriptors it gets. */
+export function launchProgram(plan: LaunchPlan, given: number): Program {
+  const program = new ProgramBuilder(plan.processor)
+  const { isTty, input, log } = plan
+  const status = Object.fromEntries(statusWords.map((word) => [word, program.variable()])) as Status
+  const statusFile = program.variable(-1)
+
+  leaveAgent(program, given)
+  program.callPath('chdir', [program.text(plan.root.folder)])
+  const statusFlags = O_WRONLY | O_CREAT | O_TRUNC | O_CLOEXEC
+  program.callPath('openat', [here, program.text(launchFiles.status), statusFlags, 0o600], {
+    to: statusFile,
+  })
+  program.call('getpid', [], { to: status.launcher })
+  const report = (phase: keyof typeof phases): void => {
+    reportPhase(program, { status, statusFile, phase })
+  }
+
+  const sync = pair(program, 'socketpair', [AF_UNIX, SOCK_SEQPACKET | O_CLOEXEC, 0])
+  const streams = isTty ? [] : [pair(program, 'pipe2', []), pair(program, 'pipe2', [])]
+  const held = !isTty && input === 'held' ? pair(program, 'pipe2', []) : undefined
+  const child = program.label()
+  const flags = CLONE_NEWNS | CLONE_NEWUTS | CLONE_NEWIPC | CLONE_NEWPID | SIGCHLD
+  program.call('clone', [flags, 0, 0, 0, 0], { to: status.pid, onZero: child })
+
+  // The launcher
+  for (const { other } of [sync, ...streams]) program.call('close', [other])
+  if (held !== undefined) program.call('close', [held.one])
+  if (plan.network === 'own') program.call('close', [networkDescriptor])
+  const [runs, failed] = [program.label(), program.label()]
+  // Nothing comes when execve closes the other end; a fault comes as its instruction and result.
+  const fault = status.failedInstruction.address
+  if (isTty) receiveTerminal(program, { sync: sync.one, terminal: status.terminal, fault, failed })
+  program.call('read', [sync.one, fault, faultBytes], { onZero: runs })
+  program.place(failed)
+  program.call('wait4', [status.pid, status.wait.address, 0, 0], { onError: 'ignore' })
+  report('failed')
+  program.call('exit_group', [1], { onError: 'ignore' })
+  program.place(runs)
+  storeTime(program, status.startedSeconds.address)
+  report('running')
+  const sources = isTty ? [status.terminal] : streams.map(({ one }) => one)
+  writeLog(program, sources, { log, pid: status.pid })
+  program.call('wait4', [status.pid, status.wait.address, 0, 0], { onError: 'ignore' })
+  storeTime(program, status.endedSeconds.address)
+  report('ended')
+  program.call('exit_group', [0], { onError: 'ignore' })
+
+  // What fails in the launcher itself
+  program.place(program.fault)
+  const ownFault = program.label()
+  const role = program.variable()
+  program.subtract(role, 0, { onZero: ownFault })
+  program.call('write', [sync.other, failureAddress, faultBytes], { onError: 'ignore' })
+  program.call('exit_group', [1], { onError: 'ignore' })
+  program.place(ownFault)
+  program.load8(failureAddress, { to: status.failedInstruction })
+  program.load8(failureAddress + 8, { to: status.failedResult })
+  report('failed')
+  program.call('exit_group', [1], { onError: 'ignore' })
+
+  // The first process
+  program.place(child)
+  program.subtract(1, 0, { to: role })
+  becomeContainer(program, plan, {
+    sync: sync.other,
+    streams: streams.map(({ other }) => other),
+    input: held?.one ?? (input === 'given' && !isTty ? inputDescriptor : undefined),
+  })
+  return program.build()
+}
+
+type Status = Readonly<Record<(typeof statusWords)[number], ProgramValue>>
+
+/** Writes the status file, and a byte for the agent. */
+function reportPhase(
+  program: ProgramBuilder,
+  now: {
+    readonly status: Status
+    readonly statusFile: ProgramValue
+    readonly phase: keyof typeof phases
+  },
+): void {
+  const { phase } = now.status
+  program.subtract(phases[now.phase], 0, { to: phase })
+  const values = [now.statusFile, phase.address, statusWords.length * 8, 0] as const
+  program.call('pwrite64', values, { onError: 'ignore' })
+  program.call('write', [notifyDescriptor, phase.address, 1], { onError: 'ignore' })
+}
+
+/** A process of nobody's: no parent that waits, no terminal, no files of the agent. */
+export function leaveAgent(program: ProgramBuilder, given: number): void {
+  const alone = program.label()
+  program.call('clone', [SIGCHLD, 0, 0, 0, 0], { onZero: alone })
+  program.call('exit_group', [0])
+  program.place(alone)
+  program.call('setsid', [])
+  setSignals(program, 1)
+  for (let fd = networkDescriptor; fd < Math.min(given, givenMax); fd++) {
+    program.call('fcntl', [fd, F_SETFD, FD_CLOEXEC], { onError: 'ignore' })
+  }
+  // What another part of the agent has forgotten to mark is not ours to hand on.
+  closeFrom(program, given)
+}
+
+/** Two descriptors that belong together: the launcher keeps `one`, the container gets `other`. */
+function pair(
+  program: ProgramBuilder,
+  call: 'socketpair' | 'pipe2',
+  values: readonly number[],
+): { readonly one: ProgramValue; readonly other: ProgramValue } {
+  const ends = program.variable()
+  const [one, other] = [program.variable(), program.variable()]
+  const args = call === 'pipe2' ? [ends.address, O_CLOEXEC] : [...values, ends.address]
+  program.call(call, args)
+  program.load4(ends.address, { to: one })
+  program.load4(ends.address + 4, { to: other })
+  return { one, other }
+}
+
+// The container's side
+
+interface ChildEnds {
+  readonly sync: ProgramValue
+  readonly streams: readonly ProgramValue[]
+  readonly input: ProgramValue | number | undefined
+}
+
+function becomeContainer(program: ProgramBuilder, plan: LaunchPlan, ends: ChildEnds): void {
+  const { procsFiles, network, hostname, domainname, process, isTty } = plan
+  program.call('setsid', [])
+  setOomScore(program, process)
+  if (!plan.hasInit) setProfile(program, process)
+  for (const path of procsFiles) joinCgroup(program, path)
+  program.call('unshare', [CLONE_NEWCGROUP])
+  if (network === 'own') {
+    program.call('setns', [networkDescriptor, CLONE_NEWNET], { what: 'entering the network' })
+  }
+  if (!isTty) connectStreams(program, ends)
+  keepStreams(program, ends.sync)
+  enterRoot(program, plan.root, () => {
+    if (isTty) openTerminal(program, ends.sync)
+  })
+  if (hostname !== undefined) setName(program, 'sethostname', hostname)
+  if (domainname !== undefined) setName(program, 'setdomainname', domainname)
+  if (plan.hasInit) takeProfile(program, process)
+  takeContext(program, process, writeOwn)
+  // Not its input, which may be the host's own /dev/null.
+  becomeUser(program, process, { streams: isTty ? [0, 1, 2] : [1, 2] })
+  if (plan.hasInit) becomeInit(program, ends.sync)
+  runProgram(program, process, { diesWithParent: true })
+}
+
+/** One more process of the container's cgroups. */
+export function joinCgroup(program: ProgramBuilder, procsFile: string): void {
+  writeHost(program, procsFile, { text: '0', what: `joining ${procsFile}` })
+}
+
+/** The agent's own is for the agent. Where nobody asks for one and it cannot be raised, it stays. */
+export function setOomScore(program: ProgramBuilder, { oomScoreAdj }: ProcessPlan): void {
+  writeHost(program, '/proc/self/oom_score_adj', {
+    ...{ text: String(oomScoreAdj ?? 0), what: 'oom_score_adj' },
+    ...(oomScoreAdj === undefined ? { onError: 'ignore' } : {}),
+  })
+}
+
+/**
+ * The next program that this process becomes, or one that it forks, has this profile of AppArmor. Said while we
+ * have all rights, and of the host's /proc.
+ */
+export function setProfile(program: ProgramBuilder, { profile }: ProcessPlan): void {
+  if (profile === undefined) return
+  const { name, folder } = profile
+  writeHost(program, `${folder}/exec`, { text: `exec ${name}`, what: profileStep(name) })
+}
+
+/**
+ * An init has it at once, for it becomes no other program, and what runs beside it may signal only its like.
+ * Comes after the mounts, which it forbids; nothing is ever mounted in a container's /proc.
+ */
+function takeProfile(program: ProgramBuilder, { profile }: ProcessPlan): void {
+  if (profile === undefined) return
+  const { name, folder } = profile
+  writeOwn(program, `${folder}/current`, { text: `changeprofile ${name}`, what: profileStep(name) })
+}
+
+function profileStep(name: string): string {
+  return `AppArmor profile ${name}, which must be loaded on this host (aa-status)`
+}
+
+/**
+ * This process has its SELinux context from here on, so it comes after the mounts. Not by execve: where that changes
+ * the context, the kernel forgets the signal that ends a container with its launcher. `write`: by whose /proc it sees.
+ */
+export function takeContext(
+  program: ProgramBuilder,
+  { selinuxContext: text }: ProcessPlan,
+  write: typeof writeOwn,
+): void {
+  if (text === undefined) return
+  write(program, '/proc/self/attr/current', { text, what: `SELinux context ${text}` })
+}
+
+function setName(
+  program: ProgramBuilder,
+  call: 'sethostname' | 'setdomainname',
+  name: string,
+): void {
+  const bytes = Buffer.from(name)
+  program.call(call, [program.bytes(bytes), bytes.length])
+}
+
+function connectStreams(program: ProgramBuilder, { streams, input }: ChildEnds): void {
+  if (input !== undefined) program.call('dup3', [input, 0, 0])
+  streams.forEach((stream, index) => {
+    program.call('dup3', [stream, index + 1, 0])
+  })
+}
+
+/** A terminal of the container's own; its other end goes to the launcher. */
+function openTerminal(program: ProgramBuilder, sync: ProgramValue): void {
+  const { message, descriptor } = descriptorMessage(program, {
+    address: program.words([0]),
+    length: 1,
+  })
+  const slave = openPty(program, descriptor)
+  program.call('sendmsg', [sync, message, 0])
+  program.call('close', [descriptor])
+  // Programs that write to the console reach the same one.
+  bindOwn(program, '/dev/pts/0', '/dev/console')
+  useTerminal(program, slave)
+}
+
+/** Opens a pair in the container's devpts: the master into the variable, the slave returned. */
+export function openPty(program: ProgramBuilder, master: ProgramValue): ProgramValue {
+  const slave = program.variable()
+  const flags = O_RDWR | O_NOCTTY
+  openInside(program, '/dev/pts/ptmx', { to: master, flags, what: 'open of a terminal' })
+  program.call('ioctl', [master, TIOCSPTLCK, program.words([0])])
+  program.call('ioctl', [master, TIOCGPTPEER, O_RDWR | O_NOCTTY | O_CLOEXEC], { to: slave })
+  return slave
+}
+
+/** Makes it the terminal of this session, and of what it starts. */
+export function useTerminal(program: ProgramBuilder, slave: ProgramValue): void {
+  program.call('ioctl', [slave, TIOCSCTTY, 0])
+  for (const fd of [0, 1, 2]) program.call('dup3', [slave, fd, 0])
+}
+
+/** One byte comes with the terminal; where it could not be made, a fault. */
+function receiveTerminal(
+  program: ProgramBuilder,
+  to: {
+    readonly sync: ProgramValue
+    readonly terminal: ProgramValue
+    readonly fault: number
+    readonly failed: Label
+  },
+): void {
+  const { message, descriptor } = descriptorMessage(program, {
+    address: to.fault,
+    length: faultBytes,
+  })
+  const length = program.variable()
+  program.call('recvmsg', [to.sync, message, MSG_CMSG_CLOEXEC], { to: length })
+  program.subtract(length, faultBytes, { onZero: to.failed })
+  program.load4(descriptor.address, { to: to.terminal })
+}
+
+/** A message with bytes and one descriptor (SCM_RIGHTS), as sendmsg and recvmsg take it. */
+function descriptorMessage(
+  program: ProgramBuilder,
+  data: { readonly address: number; readonly length: number },
+): { readonly message: number; readonly descriptor: ProgramValue } {
+  const part = program.words([data.address, data.length])
+  // cmsghdr: length 20, level SOL_SOCKET, type SCM_RIGHTS, descriptor.
+  const control = program.words([20, 2 ** 32 + 1, 0])
+  const message = program.words([0, 0, part, 1, control, 24, 0])
+  return { message, descriptor: { address: control + 16 } }
+}
+
+// An init: it buries orphans, and hands signals on
+
+function becomeInit(program: ProgramBuilder, sync: ProgramValue): void {
+  const [child, again, bury, end, killed]: Label[] = Array.from({ length: 5 }, () =>
+    program.label(),
+  )
+  if (!child || !again || !bury || !end || !killed) return
+  const all = program.words([-1])
+  const pid = program.variable()
+  program.call('prctl', [1, 9], { what: 'end with the launcher' })
+  program.call('rt_sigprocmask', [2, all, 0, 8])
+  program.call('clone', [SIGCHLD, 0, 0, 0, 0], { to: pid, onZero: child })
+  const signal = program.variable()
+  const facts = program.space(128)
+  // Or nobody would notice that execve has closed the other one.
+  program.call('close', [sync])
+  program.call('close_range', [3, 0xffff_ffff, 0], { onError: 'ignore' })
+  program.place(again)
+  program.call('rt_sigtimedwait', [all, 0, 0, 8], { to: signal, onError: again })
+  program.subtract(signal, SIGCHLD, { onZero: bury })
+  program.call('kill', [pid, signal], { onError: 'ignore' })
+  program.jump(again)
+  program.place(bury)
+  program.subtract(0, 0, { to: facts + 16 })
+  // P_ALL; WNOHANG | WEXITED. Of siginfo: code at 8, pid at 16, status at 24.
+  program.call('waitid', [0, 0, facts, 5, 0], { onError: again })
+  const [found, code, status] = [program.variable(), program.variable(), program.variable()]
+  program.load4(facts + 16, { to: found, onZero: again })
+  program.subtract(found, pid, { onZero: end })
+  program.jump(bury)
+  program.place(end)
+  program.load4(facts + 8, { to: code })
+  program.load4(facts + 24, { to: status })
+  program.subtract(code, 1, { onZero: killed })
+  program.subtract(status, -128, { to: status })
+  program.place(killed)
+  program.call('exit_group', [status], { onError: 'ignore' })
+  program.place(child)
+  program.call('setsid', [])
+}

@@ -1,0 +1,186 @@
+// The log of a container, as instructions of its launcher: what the container writes to its streams goes into
+// a file, each part with its time.
+//
+//   log      | seconds 8 | ns 8 | length 4 | stream 4 | bytes |
+//
+// A log that is full is renamed (log.1, log.2, ...) and the oldest is overwritten; a record that did
+// not fit on the disk is cut off again, and lost: the container never waits for its disk. It does wait
+// for who must not miss a word (`run` in the foreground), and has the oldest file locked to read it.
+
+import { O_CLOEXEC, O_WRONLY } from '../../../../net/linux/constants.ts'
+import { headerBytes, readBytes } from '../log-record.ts'
+import { launchFiles, logName } from './launch-status.ts'
+import type { Label, ProgramBuilder, ProgramValue } from './syscall-program.ts'
+import { here } from './syscalls.ts'
+
+export interface LogPlan {
+  /** Of one file. */
+  readonly bytesMax: number
+  /** Full ones are kept beside the one that is written, up to this number in all. */
+  readonly filesMax: number
+}
+
+const O_CREAT = 0o100
+const O_APPEND = 0o2000
+const SEEK_END = 2
+const POLLIN = 1
+const LOCK_EX = 2
+const LOCK_NB = 4
+const P_PID = 1
+const WNOHANG = 1
+const WEXITED = 4
+const WNOWAIT = 0x100_0000
+const siginfoBytes = 128
+/** Between two looks at whether a reader is done with a file. */
+const readerWaitNs = 5_000_000
+
+/** The file that is written now. */
+interface LogFile {
+  readonly file: ProgramValue
+  readonly size: ProgramValue
+}
+
+/** What was read, and the header that is written before it. */
+interface LogRecord {
+  readonly header: number
+  readonly buffer: number
+  /** Both, as writev takes them. */
+  readonly parts: number
+  readonly length: ProgramValue
+}
+
+/** Reads the streams until all have ended, and writes what comes; without a log nothing is kept. */
+export function writeLog(
+  program: ProgramBuilder,
+  sources: readonly ProgramValue[],
+  { log, pid }: { readonly log: LogPlan | undefined; readonly pid: ProgramValue },
+): void {
+  const file = { file: program.variable(-1), size: program.variable() }
+  if (log !== undefined) openLog(program, file)
+  const [again, done, rotate] = [program.label(), program.label(), program.label()]
+  const waiting = program.space(sources.length * 8)
+  const left = program.variable(sources.length)
+  const buffer = program.space(readBytes)
+  const header = program.space(headerBytes)
+  const parts = program.words([header, headerBytes, buffer, 0])
+  const record = { header, buffer, parts, length: { address: parts + 24 } }
+  sources.forEach((source, index) => {
+    // struct pollfd: descriptor, and in the upper half what we wait for.
+    program.subtract(source, -(POLLIN * 2 ** 32), { to: waiting + index * 8 })
+  })
+  program.place(again)
+  program.call('ppoll', [waiting, sources.length, 0, 0, 8], { onError: again })
+  sources.forEach((source, index) => {
+    const [next, end, cut, whole] = labels(program)
+    const found = program.variable()
+    program.load4(waiting + index * 8 + 4, { to: found })
+    // Only what we wait for stands there: nothing has come. 0 is a source that has ended.
+    program.subtract(found, POLLIN, { onZero: next, onError: next })
+    const { length } = record
+    program.call('read', [source, buffer, readBytes], { to: length, onError: end, onZero: end })
+    if (log !== undefined) {
+      const on = { next, cut, whole, rotate }
+      writeRecord(program, { ...file, ...record, stream: index + 1, bytesMax: log.bytesMax }, on)
+    }
+    program.jump(next)
+    program.place(end)
+    program.subtract(0xffff_ffff, 0, { to: waiting + index * 8 })
+    program.call('close', [source], { onError: 'ignore' })
+    program.subtract(left, 1, { to: left, onZero: done })
+    program.place(next)
+  })
+  program.jump(again)
+  program.place(rotate)
+  if (log !== undefined) rotateLog(program, file, { filesMax: log.filesMax, pid })
+  program.jump(again)
+  program.place(done)
+}
+
+function labels(program: ProgramBuilder): readonly [Label, Label, Label, Label] {
+  return [program.label(), program.label(), program.label(), program.label()]
+}
+
+function openLog(program: ProgramBuilder, { file, size }: LogFile): void {
+  const path = program.text(launchFiles.log)
+  const flags = O_WRONLY | O_CREAT | O_APPEND | O_CLOEXEC
+  program.callPath('openat', [here, path, flags, 0o640], { to: file, onError: 'ignore' })
+  program.call('lseek', [file, 0, SEEK_END], { to: size, onError: 'ignore' })
+}
+
+/** Writes what was read; what the disk had no room for is cut off again. */
+function writeRecord(
+  program: ProgramBuilder,
+  record: LogFile & LogRecord & { readonly stream: number; readonly bytesMax: number },
+  on: Readonly<Record<'next' | 'cut' | 'whole' | 'rotate', Label>>,
+): void {
+  const { file, size, header, length } = record
+  storeTime(program, header)
+  program.subtract(length, -(record.stream * 2 ** 32), { to: header + 16 })
+  const written = program.variable()
+  program.call('writev', [file, record.parts, 2], { to: written, onError: on.cut })
+  const missing = program.variable()
+  program.subtract(written, length, { to: missing })
+  program.subtract(missing, headerBytes, { onZero: on.whole })
+  program.place(on.cut)
+  program.call('ftruncate', [file, size], { onError: 'ignore' })
+  program.jump(on.next)
+  program.place(on.whole)
+  const negative = program.variable()
+  program.subtract(0, written, { to: negative })
+  program.subtract(size, negative, { to: size })
+  program.subtract(record.bytesMax, size, { onError: on.rotate })
+}
+
+function rotateLog(
+  program: ProgramBuilder,
+  log: LogFile,
+  { filesMax, pid }: { readonly filesMax: number; readonly pid: ProgramValue },
+): void {
+  if (filesMax > 1) awaitReader(program, { oldest: logName(filesMax - 1), pid })
+  for (let number = filesMax - 1; number >= 1; number--) {
+    const from = program.text(logName(number - 1))
+    const paths = [here, from, here, program.text(logName(number))]
+    program.callPath('renameat', paths, { onError: 'ignore' })
+  }
+  program.call('close', [log.file], { onError: 'ignore' })
+  if (filesMax === 1) {
+    program.callPath('unlinkat', [here, program.text(launchFiles.log), 0], { onError: 'ignore' })
+  }
+  openLog(program, log)
+}
+
+/** Waits while somebody has the file locked and the container's first process lives. */
+function awaitReader(
+  program: ProgramBuilder,
+  { oldest, pid }: { readonly oldest: string; readonly pid: ProgramValue },
+): void {
+  const [again, held, free, none] = [
+    program.label(),
+    program.label(),
+    program.label(),
+    program.label(),
+  ]
+  const file = program.variable()
+  const end = program.space(siginfoBytes)
+  program.callPath('openat', [here, program.text(oldest), O_CLOEXEC, 0], {
+    to: file,
+    onError: none,
+  })
+  program.place(again)
+  program.call('flock', [file, LOCK_EX | LOCK_NB], { onError: held })
+  program.jump(free)
+  program.place(held)
+  program.call('nanosleep', [program.words([0, readerWaitNs]), 0], { onError: 'ignore' })
+  const how = WEXITED | WNOHANG | WNOWAIT
+  program.call('waitid', [P_PID, pid, end, how, 0], { onError: free })
+  // The signal's number stands first; none has come while the process lives.
+  program.load4(end, { onZero: again })
+  program.place(free)
+  program.call('close', [file], { onError: 'ignore' })
+  program.place(none)
+}
+
+/** The time now: seconds and nanoseconds, eight bytes each. */
+export function storeTime(program: ProgramBuilder, address: number): void {
+  program.call('clock_gettime', [0, address])
+}

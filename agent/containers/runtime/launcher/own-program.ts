@@ -1,0 +1,166 @@
+// What a launcher has just mounted itself, as instructions: a container's /proc, /dev and /sys, before anybody else
+// has been there. No link of anybody else can be in them yet, so their paths are plain ones. From the first
+// mount of the user on that is over: inside-program.ts.
+
+import { posix } from 'node:path'
+import {
+  ENOENT,
+  MS_BIND,
+  MS_REC,
+  O_CLOEXEC,
+  O_WRONLY,
+  S_IFCHR,
+  S_IFREG,
+} from '../../../../net/linux/constants.ts'
+import type { DeviceNode } from '../security/devices.ts'
+import type { ProgramBuilder } from './syscall-program.ts'
+import { here } from './syscalls.ts'
+
+/** A new file system. */
+export interface MountOptions {
+  readonly kind: string
+  readonly source?: string
+  readonly flags: number
+  readonly options?: string
+  /** Where the kernel has it not, there is none. */
+  readonly isOptional?: boolean
+}
+
+const S_IFBLK = 0o060000
+const AT_SYMLINK_NOFOLLOW = 0x100
+const AT_RECURSIVE = 0x8000
+const MS_RDONLY = 1
+/** MS_NOSUID, MS_NODEV, MS_NOEXEC. */
+const MS_UNSAFE = 2 | 4 | 8
+const MS_REMOUNT = 32
+
+/** Mounts it on a folder, which is made unless the file system has it. */
+export function mountOwn(program: ProgramBuilder, path: string, plan: MountOptions): void {
+  program.callPath('mkdirat', [here, program.text(path), 0o755], { onError: 'ignore' })
+  mountAt(program, path, { ...plan, what: `mount of ${plan.kind} on ${path}` })
+}
+
+/** The same where something is already. */
+export function mountAt(
+  program: ProgramBuilder,
+  path: string,
+  plan: MountOptions & { readonly what: string },
+): void {
+  const { kind, source = kind, flags, options, isOptional = false, what } = plan
+  const values = [program.text(source), program.text(path), program.text(kind), flags]
+  const text = options === undefined ? 0 : program.text(options)
+  const more = isOptional ? ({ onError: 'ignore' } as const) : {}
+  program.callPath('mount', [...values, text], { what, ...more })
+}
+
+/** Shows a file of these file systems at another place in them. */
+export function bindOwn(program: ProgramBuilder, source: string, path: string): void {
+  const what = `mount of ${source} on ${path}`
+  program.callPath('mknodat', [here, program.text(path), S_IFREG | 0o600, 0], { what })
+  program.callPath('mount', [program.text(source), program.text(path), 0, MS_BIND, 0], { what })
+}
+
+/** Makes nodes in /dev, and the folders that they are in. */
+export function makeDevices(program: ProgramBuilder, nodes: readonly DeviceNode[]): void {
+  const made = new Set(['/dev'])
+  const makeFolder = (path: string): void => {
+    if (made.has(path)) return
+    makeFolder(posix.dirname(path))
+    program.callPath('mkdirat', [here, program.text(path), 0o755])
+    made.add(path)
+  }
+  for (const { path, ...node } of nodes) {
+    makeFolder(posix.dirname(path))
+    makeDevice(program, { ...node, path, folder: here })
+  }
+}
+
+/** Makes a node; `path` begins at the folder, and is one name where that is a container's. */
+export function makeDevice(
+  program: ProgramBuilder,
+  plan: DeviceNode & { readonly folder: number },
+): void {
+  const { folder, path, isBlock, major, minor, mode, uid, gid } = plan
+  const what = `device ${path}`
+  const number = ((major & 0xfff) << 8) | (minor & 0xff) | ((minor & ~0xff) << 12)
+  const kind = isBlock ? S_IFBLK : S_IFCHR
+  program.callPath('mknodat', [folder, program.text(path), kind | mode, number], { what })
+  if (uid === 0 && gid === 0) return
+  program.callPath('fchownat', [folder, program.text(path), uid, gid, AT_SYMLINK_NOFOLLOW], {
+    what,
+  })
+}
+
+/** Makes a symbolic link. */
+export function linkOwn(program: ProgramBuilder, path: string, to: string): void {
+  program.callPath('symlinkat', [program.text(to), here, program.text(path)], {
+    what: `link ${path}`,
+  })
+}
+
+/** Writes a text into a file that is there. */
+export function writeOwn(
+  program: ProgramBuilder,
+  path: string,
+  { text, what }: { readonly text: string; readonly what: string },
+): void {
+  const fd = program.variable()
+  const bytes = Buffer.from(text)
+  program.callPath('openat', [here, program.text(path), O_WRONLY | O_CLOEXEC, 0], { to: fd, what })
+  program.call('write', [fd, program.bytes(bytes), bytes.length], { what })
+  program.call('close', [fd])
+}
+
+/** Hides what is there: the null device `empty` over a file, an empty folder over a folder. */
+export function mask(
+  program: ProgramBuilder,
+  path: string,
+  { empty, what = `mask of ${path}` }: { readonly empty: string; readonly what?: string },
+): void {
+  const [at, tmpfs] = [program.text(path), program.text('tmpfs')]
+  const [done, result] = [program.label(), program.variable()]
+  const first = { onError: 'ignore', onZero: done, to: result } as const
+  program.callPath('mount', [program.text(empty), at, 0, MS_BIND, 0], first)
+  program.subtract(result, -ENOENT, { onZero: done })
+  program.callPath('mount', [tmpfs, at, tmpfs, MS_RDONLY | MS_UNSAFE, 0], { what })
+  program.place(done)
+}
+
+/** What is there, if it is, can only be read: it is mounted on itself for that. */
+export function freeze(program: ProgramBuilder, path: string): void {
+  const [at, what] = [program.text(path), `read-only ${path}`]
+  const [result, failed, there, done] = [
+    program.variable(),
+    program.label(),
+    program.label(),
+    program.label(),
+  ]
+  const first = { to: result, what, onError: failed, onZero: there }
+  program.callPath('mount', [at, at, 0, MS_BIND | MS_REC, 0], first)
+  program.place(failed)
+  program.subtract(result, -ENOENT, { onZero: done })
+  program.jump(program.fault)
+  program.place(there)
+  const flags = MS_BIND | MS_REMOUNT | MS_RDONLY | MS_UNSAFE
+  program.callPath('mount', [0, at, 0, flags, 0], { what })
+  program.place(done)
+}
+
+/** What is mounted there can only be read; `isRecursive`: what is mounted in it too (Linux 5.12). */
+export function makeReadOnly(
+  program: ProgramBuilder,
+  path: string,
+  {
+    what = `read-only ${path}`,
+    isRecursive = false,
+  }: { readonly what?: string; readonly isRecursive?: boolean } = {},
+): void {
+  const done = program.label()
+  const attributes = program.words([MS_RDONLY, 0, 0, 0])
+  const values = [here, program.text(path), isRecursive ? AT_RECURSIVE : 0, attributes, 32]
+  program.callPath('mount_setattr', values, { onError: 'ignore', onZero: done })
+  program.callPath('mount', [0, program.text(path), 0, MS_BIND | MS_REMOUNT | MS_RDONLY, 0], {
+    what,
+  })
+  program.place(done)
+}

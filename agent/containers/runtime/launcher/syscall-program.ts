@@ -1,0 +1,427 @@
+// Syscall program: a table of instructions, mostly system calls, that becomes a static executable of a few
+// kilobytes.
+//
+// What stands between the agent and a container must be small (one stays for each container), must
+// outlive the agent, and may not be Node: its process cannot fork by hand. So the agent writes it for
+// the purpose. It has an interpreter of 133 bytes, the same in all of them, that goes through the table:
+//
+//   instruction:  operation | six arguments | address of the result | next if negative | next if zero
+//
+//   operation >= 0: that system call       -1: first minus second       -2, -3: the number at an address
+//
+// Results are stored in variables; a variable that is an argument is copied into the instruction first.
+// After clone the child is the one that got zero, and both go on through the same table, each in its own
+// memory. The instruction that fails and its result are kept at the start of the data, for who reports them.
+//
+//   0x400000  header, interpreter                        0x501000  instructions
+//   0x10000000  failed instruction, its result, variables, texts          0x20000000  buffers, all zeros
+
+import { assert } from '../../../../core/base/assert.ts'
+import { CodedError } from '../../../../core/base/error.ts'
+import { hasOpenat2 } from '../../../../net/linux/file.ts'
+import { ownProcessor, type Processor, syscallNumbers } from './syscalls.ts'
+
+/** A number that is known when the program runs: eight bytes at an address. */
+export interface ProgramValue {
+  readonly address: number
+}
+
+/** A place in the program. */
+export interface Label {
+  index: number | undefined
+}
+
+/**
+ * System calls that follow a path, with the rights of the host's root: who makes one knows whose path it is
+ * (scripts/test/tidy.ts has the list). A container's go by inside-program.ts.
+ */
+export type PathCall =
+  | 'chdir'
+  | 'execve'
+  | 'fchownat'
+  | 'mkdirat'
+  | 'mknodat'
+  | 'mount'
+  | 'mount_setattr'
+  | 'openat'
+  | 'openat2'
+  | 'pivot_root'
+  | 'readlinkat'
+  | 'renameat'
+  | 'symlinkat'
+  | 'umount2'
+  | 'unlinkat'
+
+/** Those that follow none. */
+export type PlainCall =
+  | 'capset'
+  | 'clock_gettime'
+  | 'clone'
+  | 'close'
+  | 'close_range'
+  | 'dup3'
+  | 'exit_group'
+  | 'fchdir'
+  | 'fchown'
+  | 'fcntl'
+  | 'flock'
+  | 'fstatfs'
+  | 'ftruncate'
+  | 'getcwd'
+  | 'getpid'
+  | 'ioctl'
+  | 'keyctl'
+  | 'kill'
+  | 'lseek'
+  | 'nanosleep'
+  | 'pipe2'
+  | 'ppoll'
+  | 'prctl'
+  | 'prlimit64'
+  | 'pwrite64'
+  | 'read'
+  | 'recvmsg'
+  | 'rt_sigaction'
+  | 'rt_sigprocmask'
+  | 'rt_sigtimedwait'
+  | 'seccomp'
+  | 'sendmsg'
+  | 'setdomainname'
+  | 'setgroups'
+  | 'sethostname'
+  | 'setns'
+  | 'setresgid'
+  | 'setresuid'
+  | 'setsid'
+  | 'socketpair'
+  | 'syncfs'
+  | 'umask'
+  | 'unshare'
+  | 'wait4'
+  | 'waitid'
+  | 'write'
+  | 'writev'
+
+export type Argument = number | bigint | ProgramValue
+
+export interface InstructionOptions {
+  /** Where the result goes; an address or a variable. */
+  readonly to?: ProgramValue | number
+  /** Where to go on when the result is negative. Absent: on fault; 'ignore': with the next instruction. */
+  readonly onError?: Label | 'ignore'
+  readonly onZero?: Label
+  /** What it is for, as an error shall say. */
+  readonly what?: string
+}
+
+export interface Program {
+  readonly bytes: Buffer
+  /** What the instruction at an address was for: the name of the call where nothing was said. */
+  readonly stepAt: (address: number) => string
+}
+
+const codeBase = 0x400000
+const instructionsBase = 0x501000
+const dataBase = 0x1000_0000
+const spaceBase = 0x2000_0000
+const instructionBytes = 80
+const instructionsOffset = 4_096
+const elfHeaderBytes = 64
+const segmentHeaderBytes = 56
+const instructionsMax = 50_000
+const dataBytesMax = 4 * 1024 * 1024
+
+const subtractOperation = -1
+const load4Operation = -2
+const load8Operation = -3
+
+interface Target {
+  /** e_machine. */
+  readonly machine: number
+  readonly pageBytes: number
+  readonly code: string
+}
+
+/**
+ * The interpreter, as an assembler made it: load the instruction, call, store, choose the next one.
+ * The README of this folder has its source.
+ */
+const targets: Readonly<Record<Processor, Target>> = {
+  x64: {
+    machine: 62,
+    pageBytes: 4_096,
+    code:
+      'bb00105000488b03488b7b08488b7310488b53184c8b53204c8b43284c8b4b304885c078440f05488b4b384885' +
+      'c974034889014885c0780874214883c350ebc5488b4b404885c974f148891c25000000104889042508000010eb' +
+      '09488b4b484885c974d64889cbeb9c48ffc0740a48ffc0740d488b07ebaf4889f84829f0eba7486307eba2',
+  },
+  arm64: {
+    machine: 183,
+    pageBytes: 65_536,
+    code:
+      '130082d2130aa0f2680240f9608640a9628e41a9649642a94802f8b7010000d4691e40f9490000b4200100f980' +
+      '00f8b7000100b473420191f4ffff17692240f9a9ffffb40a00a2d2530100a903000014692640f909ffffb4f303' +
+      '09aaebffff171f0500b1a00000541f0900b1a0000054000040f9ebffff17000001cbe9ffff17000080b9e7ffff17',
+  },
+}
+
+/** Address where the failed instruction and its result are, 16 bytes. */
+export const failureAddress = dataBase
+
+/** Assembles a program, instruction by instruction. */
+export class ProgramBuilder {
+  readonly #numbers: ReadonlyMap<string, number>
+  #instructions: Buffer = Buffer.alloc(64 * 1024)
+  #count = 0
+  #data: Buffer = Buffer.alloc(32 * 1024)
+  #dataLength = 16
+  #spaceLength = 0
+  readonly #jumps: { readonly at: number; readonly label: Label }[] = []
+  readonly #steps: (string | undefined)[] = []
+  readonly #texts = new Map<string, number>()
+  readonly processor: Processor
+  /** Whether the kernel has openat2 (Linux 5.6). */
+  readonly canOpenInside: boolean
+  /** Where instructions go on that fail and say nothing of it. */
+  readonly fault: Label = { index: undefined }
+
+  constructor(processor: Processor = ownProcessor(), canOpenInside: boolean = hasOpenat2()) {
+    this.processor = processor
+    this.canOpenInside = canOpenInside
+    this.#numbers = syscallNumbers(processor)
+  }
+
+  /** A variable with a first value. */
+  variable(value: number | bigint = 0): ProgramValue {
+    return { address: this.words([value]) }
+  }
+
+  /** Eight bytes each, one behind the other. */
+  words(values: readonly (number | bigint)[]): number {
+    const bytes = Buffer.alloc(values.length * 8)
+    values.forEach((value, index) => {
+      writeWord(bytes, index * 8, value)
+    })
+    return this.bytes(bytes)
+  }
+
+  /** Bytes of data; their address. Throws too-large. */
+  bytes(bytes: Uint8Array): number {
+    const at = (this.#dataLength + 7) & ~7
+    const end = at + bytes.length
+    if (end > dataBytesMax) {
+      const text = `the program that starts it would have over ${dataBytesMax} bytes of data: make its arguments, variables and seccomp profile shorter`
+      throw new CodedError('too-large', text)
+    }
+    if (end > this.#data.length) this.#data = grown(this.#data, end)
+    this.#data.set(bytes, at)
+    this.#dataLength = end
+    return dataBase + at
+  }
+
+  /** A text with its end mark. Throws invalid-argument for one that would end earlier. */
+  text(text: string): number {
+    const known = this.#texts.get(text)
+    if (known !== undefined) return known
+    if (text.includes('\0')) {
+      throw new CodedError('invalid-argument', `${JSON.stringify(text)}: has a zero byte`)
+    }
+    const address = this.bytes(Buffer.from(`${text}\0`))
+    this.#texts.set(text, address)
+    return address
+  }
+
+  /** Addresses of texts with an end mark, as execve takes them. */
+  texts(texts: readonly string[]): number {
+    return this.words([...texts.map((text) => this.text(text)), 0])
+  }
+
+  /** Room that is zeros at first, and not in the file. */
+  space(bytes: number): number {
+    const at = (this.#spaceLength + 15) & ~15
+    this.#spaceLength = at + bytes
+    return spaceBase + at
+  }
+
+  label(): Label {
+    return { index: undefined }
+  }
+
+  /** The next instruction is where the label leads. */
+  place(label: Label): void {
+    assert(label.index === undefined, 'a label is placed once')
+    label.index = this.#count
+  }
+
+  /** A system call. */
+  call(name: PlainCall, values: readonly Argument[], options: InstructionOptions = {}): void {
+    this.#call(name, values, options)
+  }
+
+  callPath(name: PathCall, values: readonly Argument[], options: InstructionOptions = {}): void {
+    this.#call(name, values, options)
+  }
+
+  #call(name: string, values: readonly Argument[], options: InstructionOptions): void {
+    const number = this.#numbers.get(name)
+    assert(number !== undefined, `${name} is a system call of ${this.processor}`)
+    this.#add(number, values, { what: name, ...options })
+  }
+
+  /** One minus the other: how to compare, to add, and to copy. */
+  subtract(one: Argument, other: Argument, options: InstructionOptions = {}): void {
+    this.#add(subtractOperation, [one, other], { onError: 'ignore', ...options })
+  }
+
+  /** The signed number of four bytes at an address. */
+  load4(address: number, options: InstructionOptions = {}): void {
+    this.#add(load4Operation, [address], { onError: 'ignore', ...options })
+  }
+
+  /** The eight bytes at an address. */
+  load8(address: number, options: InstructionOptions = {}): void {
+    this.#add(load8Operation, [address], { onError: 'ignore', ...options })
+  }
+
+  jump(label: Label): void {
+    this.subtract(0, 0, { onZero: label })
+  }
+
+  /** As if a call had failed with the errno. */
+  fail(errno: number, what: string): void {
+    this.subtract(0, errno, { onError: this.fault, what })
+  }
+
+  #add(what: number, values: readonly Argument[], options: InstructionOptions): void {
+    // The copies first, so that a label before this instruction leads to them.
+    const variables = values.map((value) => typeof value === 'object')
+    const own = this.#count + variables.filter((isVariable) => isVariable).length
+    values.forEach((value, index) => {
+      if (typeof value !== 'object') return
+      const at = this.#next()
+      this.#write(at, 0, load8Operation)
+      this.#write(at, 1, value.address)
+      this.#write(at, 7, instructionsBase + own * instructionBytes + (index + 1) * 8)
+    })
+    const at = this.#next()
+    assert(at === own, 'copies stand right before their instruction')
+    this.#write(at, 0, what)
+    values.forEach((value, index) => {
+      if (typeof value !== 'object') this.#write(at, index + 1, value)
+    })
+    const { to, onError = this.fault, onZero } = options
+    if (to !== undefined) this.#write(at, 7, typeof to === 'number' ? to : to.address)
+    if (onError !== 'ignore') this.#jumps.push({ at: at * instructionBytes + 64, label: onError })
+    if (onZero !== undefined) this.#jumps.push({ at: at * instructionBytes + 72, label: onZero })
+    this.#steps[at] = options.what
+  }
+
+  #next(): number {
+    const index = this.#count
+    this.#count += 1
+    if (this.#count > instructionsMax) {
+      const text = `the program that starts it would have over ${instructionsMax} steps: give it fewer mounts and devices`
+      throw new CodedError('too-large', text)
+    }
+    const end = this.#count * instructionBytes
+    if (end > this.#instructions.length) this.#instructions = grown(this.#instructions, end)
+    return index
+  }
+
+  #write(index: number, word: number, value: number | bigint): void {
+    writeWord(this.#instructions, index * instructionBytes + word * 8, value)
+  }
+
+  /** The executable. All labels that instructions lead to are placed by now. */
+  build(): Program {
+    for (const { at, label } of this.#jumps) {
+      assert(label.index !== undefined, 'each label is placed')
+      writeWord(this.#instructions, at, instructionsBase + label.index * instructionBytes)
+    }
+    const { machine, pageBytes, code } = targets[this.processor]
+    const instructionsLength = this.#count * instructionBytes
+    const dataOffset = Math.ceil((instructionsOffset + instructionsLength) / pageBytes) * pageBytes
+    const bytes = Buffer.alloc(dataOffset + this.#dataLength)
+    const segments: readonly Segment[] = [
+      { kind: 1, flags: 5, offset: 0, address: codeBase, length: instructionsOffset },
+      {
+        kind: 1,
+        flags: 6,
+        offset: instructionsOffset,
+        address: instructionsBase,
+        length: instructionsLength,
+      },
+      { kind: 1, flags: 6, offset: dataOffset, address: dataBase, length: this.#dataLength },
+      { kind: 1, flags: 6, offset: 0, address: spaceBase, length: 0, room: this.#spaceLength + 16 },
+      { kind: gnuStack, flags: 6, offset: 0, address: 0, length: 0 },
+    ]
+    const entry = elfHeaderBytes + segments.length * segmentHeaderBytes
+    writeElfHeader(bytes, { machine, entry: codeBase + entry, segmentCount: segments.length })
+    segments.forEach((segment, index) => {
+      writeSegment(bytes, elfHeaderBytes + index * segmentHeaderBytes, segment, pageBytes)
+    })
+    bytes.write(code, entry, 'hex')
+    this.#instructions.copy(bytes, instructionsOffset, 0, instructionsLength)
+    this.#data.copy(bytes, dataOffset, 0, this.#dataLength)
+    const steps = this.#steps
+    return {
+      bytes,
+      stepAt: (address) =>
+        steps[(address - instructionsBase) / instructionBytes] ?? `instruction at ${address}`,
+    }
+  }
+}
+
+const gnuStack = 0x6474_e551
+
+interface Segment {
+  readonly kind: number
+  readonly flags: number
+  readonly offset: number
+  readonly address: number
+  readonly length: number
+  /** In memory, when it is more than in the file. */
+  readonly room?: number
+}
+
+function writeElfHeader(
+  bytes: Buffer,
+  elf: { readonly machine: number; readonly entry: number; readonly segmentCount: number },
+): void {
+  // 64 bits, little-endian, version 1.
+  bytes.write('7f454c46020101', 0, 'hex')
+  bytes.writeUInt16LE(2, 16)
+  bytes.writeUInt16LE(elf.machine, 18)
+  bytes.writeUInt32LE(1, 20)
+  writeWord(bytes, 24, elf.entry)
+  writeWord(bytes, 32, elfHeaderBytes)
+  bytes.writeUInt16LE(elfHeaderBytes, 52)
+  bytes.writeUInt16LE(segmentHeaderBytes, 54)
+  bytes.writeUInt16LE(elf.segmentCount, 56)
+}
+
+function writeSegment(bytes: Buffer, at: number, segment: Segment, pageBytes: number): void {
+  const { kind, flags, offset, address, length, room = length } = segment
+  bytes.writeUInt32LE(kind, at)
+  bytes.writeUInt32LE(flags, at + 4)
+  const words = [offset, address, address, length, room, kind === gnuStack ? 16 : pageBytes]
+  words.forEach((word, index) => {
+    writeWord(bytes, at + 8 + index * 8, word)
+  })
+}
+
+/** Numbers are exact up to 2^53; what is larger comes as a bigint. */
+function writeWord(bytes: Buffer, at: number, value: number | bigint): void {
+  if (typeof value === 'bigint') {
+    bytes.writeBigUInt64LE(BigInt.asUintN(64, value), at)
+    return
+  }
+  bytes.writeUInt32LE(value >>> 0, at)
+  bytes.writeInt32LE(Math.floor(value / 0x1_0000_0000) | 0, at + 4)
+}
+
+function grown(bytes: Buffer, length: number): Buffer {
+  const result = Buffer.alloc(Math.max(bytes.length * 2, length))
+  bytes.copy(result)
+  return result
+}

@@ -1,0 +1,64 @@
+// Networks whose list is lost, put together again from the containers that are on them: each knows its
+// addresses. Those of the cluster are left out, for it tells of them again.
+
+import {
+  containsIp,
+  firstIp,
+  formatCidr,
+  formatIp,
+  type Ip,
+  offsetIp,
+  parseIp,
+  subnetOf,
+} from '../../../../core/base/address.ts'
+import type { ResolvedConfig } from '../container.ts'
+import { ownNetworkOn, type RuntimeNetwork } from './network.ts'
+
+/** A container as it was made. */
+export interface NetworkUser {
+  readonly config: Pick<ResolvedConfig, 'endpoints' | 'createdAtMs'>
+  /** What its first network was called then; '' if nobody knows. */
+  readonly network: string
+}
+
+type Subnet = RuntimeNetwork['subnets'][number]
+
+/** Of networks that people make for one node; the cluster's are shorter. */
+const localIdLength = 64
+/** What this runtime gives by itself, 172.17.0.0/16 to 172.31.0.0/16, and what people ask for mostly. */
+const givenPattern = /^172\.(1[7-9]|2\d|3[01])\./
+const prefixes = { given: 16, asked: 24 } as const
+
+export function networksOf(users: readonly NetworkUser[]): readonly RuntimeNetwork[] {
+  const places = users.flatMap(({ config, network }) =>
+    config.endpoints.map((endpoint, at) => ({
+      ...{ ...endpoint, createdAtMs: config.createdAtMs, network: at === 0 ? network : '' },
+    })),
+  )
+  return [...new Set(places.map(({ networkId }) => networkId))].flatMap((id) => {
+    const here = places.filter(({ networkId }) => networkId === id)
+    const subnet = subnetOfAll(here.flatMap(({ addresses }) => addresses))
+    if (subnet === undefined || (id !== undefined && id.length !== localIdLength)) return []
+    if (id === undefined) return [ownNetworkOn(subnet)]
+    const name = here.map(({ network }) => network).find((each) => each !== '')
+    const createdAtMs = Math.min(...here.map((place) => place.createdAtMs))
+    return [
+      {
+        ...{ id, name: name ?? id.slice(0, 12), bridge: `br-${id.slice(0, 12)}`, mtu: 1500 },
+        ...{ isInternal: false, subnets: [subnet] },
+        local: { createdAtMs, labels: {}, options: {} },
+      },
+    ]
+  })
+}
+
+/** The smallest likely subnet of IPv4 that has them all. */
+function subnetOfAll(addresses: readonly string[]): Subnet | undefined {
+  const ips = addresses.map(parseIp).filter((ip): ip is Ip => ip?.version === 4)
+  const [ip] = ips
+  if (ip === undefined) return undefined
+  let prefix: number = givenPattern.test(formatIp(ip)) ? prefixes.given : prefixes.asked
+  while (!ips.every((each) => containsIp({ ip, prefix }, each))) prefix -= 1
+  const gateway = offsetIp(firstIp({ ip, prefix }), 1) ?? ip
+  return { subnet: formatCidr(subnetOf({ ip, prefix })), gateway: formatIp(gateway) }
+}

@@ -1,0 +1,454 @@
+// Seccomp: the system calls that a container may make, as a program for the kernel.
+//
+// The default lets through what Docker's does: everything that this build knows by name, but for
+// what needs a capability that the container has not (the table below), and what no container
+// needs. A call that came to Linux later does not exist there (ENOSYS), so that libraries take an older one. A
+// profile in Docker's JSON takes its place.
+//
+//   32 bits?          -> the same policy by their numbers; with a profile of the user's: no call is there
+//   number in [a, b)? -> a tree of comparisons: some seven for each call -> action, or a look at the
+//                        arguments
+//
+// Source: linux/seccomp.h, linux/bpf_common.h.
+
+import { CodedError, reasonOf } from '../../../../core/base/error.ts'
+import { ENOSYS, EPERM } from '../../../../net/linux/constants.ts'
+import {
+  type NarrowProcessor,
+  narrowOf,
+  type Processor,
+  syscallNumbers,
+} from '../launcher/syscalls.ts'
+import type { Capability } from './capabilities.ts'
+
+type Operator = 'NE' | 'LT' | 'LE' | 'EQ' | 'GE' | 'GT' | 'MASKED_EQ'
+
+interface Condition {
+  readonly index: number
+  readonly operator: Operator
+  readonly value: bigint
+  /** Of MASKED_EQ: what must be left of the argument under the mask `value`. */
+  readonly masked: bigint
+}
+
+interface CallRule {
+  readonly action: number
+  /** All of them must hold. */
+  readonly conditions: readonly Condition[]
+}
+
+/** What becomes of calls: those without a rule, and those whose rules do not hold, get the default. */
+interface Policy {
+  readonly defaultAction: number
+  readonly rules: ReadonlyMap<number, readonly CallRule[]>
+  /** The newest call that the policy was made with: those above it are not refused, but do not exist. */
+  readonly last: number
+}
+
+const allowed = 0x7fff_0000
+const refusedWith = 0x0005_0000
+
+/** Calls that come with a capability; with any of them where it stands twice. */
+const gated: Readonly<Partial<Record<Capability, string>>> = {
+  DAC_READ_SEARCH: 'open_by_handle_at',
+  SYS_ADMIN: `
+    bpf fanotify_init fsconfig fsmount fsopen fspick lookup_dcookie lsm_get_self_attr
+    lsm_list_modules lsm_set_self_attr mount mount_setattr move_mount open_tree perf_event_open
+    quotactl quotactl_fd setdomainname sethostname setns syslog umount umount2 unshare`,
+  SYS_BOOT: 'reboot',
+  SYS_CHROOT: 'chroot',
+  SYS_MODULE: 'delete_module finit_module init_module',
+  SYS_PACCT: 'acct',
+  SYS_PTRACE: 'kcmp pidfd_getfd process_madvise',
+  SYS_RAWIO: 'ioperm iopl',
+  SYS_TIME: 'clock_settime clock_settime64 settimeofday stime',
+  SYS_TTY_CONFIG: 'vhangup',
+  SYS_NICE: 'get_mempolicy mbind set_mempolicy set_mempolicy_home_node',
+  SYSLOG: 'syslog',
+  BPF: 'bpf',
+  PERFMON: 'perf_event_open',
+}
+
+/** Not for containers at all: keys and modules of the host, its swap, calls that had holes. */
+const closed = `
+  _sysctl add_key afs_syscall create_module get_kernel_syms getpmsg io_uring_enter io_uring_register
+  io_uring_setup kexec_file_load kexec_load keyctl migrate_pages move_pages nfsservctl pivot_root
+  putpmsg query_module request_key security swapoff swapon sysfs tuxcall uselib userfaultfd ustat
+  vserver`
+
+/** Flags of clone that make namespaces. */
+const namespaceFlags = 0x7e02_0000n
+/**
+ * Kinds of sockets that are refused: old networks, the kernel's ciphers (AF_ALG), the hypervisor (AF_VSOCK). On 32-bit
+ * x86 socketcall makes them too, with the kind behind a pointer. It stays open, as Docker's does, for the C library
+ * makes all sockets by it (moby/profiles, pull request 23): AppArmor and SELinux refuse the last two instead.
+ */
+const closedFamilies = [12n, 19n, 20n, 23n, 25n, 34n, 37n, 38n, 40n]
+/** AF_MCTP, the last one that is known. */
+const lastFamily = 45n
+/** What personality may set: nothing, short inodes, a kernel that calls itself 2.6; or asks. */
+const personalities = [0n, 8n, 0x2_0000n, 0x2_0008n, 0xffff_ffffn]
+
+/** The filter of a container: instructions of eight bytes each. */
+export function defaultFilter(options: {
+  readonly processor: Processor
+  readonly capabilities: ReadonlySet<Capability>
+}): Buffer {
+  const { processor, capabilities } = options
+  const key = `${processor} ${[...capabilities].sort().join()}`
+  const known = filters.get(key)
+  if (known !== undefined) return known
+  const narrow = defaultPolicy({ processor: narrowOf[processor], capabilities })
+  const filter = compile(defaultPolicy(options), { processor, narrow })
+  if (filters.size >= filtersMax) filters.clear()
+  filters.set(key, filter)
+  return filter
+}
+
+/** Most containers have the same capabilities. */
+const filters = new Map<string, Buffer>()
+const filtersMax = 64
+
+function defaultPolicy({
+  processor,
+  capabilities,
+}: {
+  readonly processor: Processor | NarrowProcessor
+  readonly capabilities: ReadonlySet<Capability>
+}): Policy {
+  const refused = new Set(words(closed))
+  for (const text of Object.values(gated)) for (const name of words(text)) refused.add(name)
+  for (const one of capabilities) for (const name of words(gated[one] ?? '')) refused.delete(name)
+  const rules = new Map<number, readonly CallRule[]>()
+  for (const [name, number] of syscallNumbers(processor)) {
+    if (!refused.has(name)) rules.set(number, [{ action: allowed, conditions: [] }])
+  }
+  const set = (name: string, ...own: readonly CallRule[]): void => {
+    const number = syscallNumbers(processor).get(name)
+    if (number !== undefined) rules.set(number, own)
+  }
+  const when = (index: number, operator: Operator, value: bigint): CallRule => ({
+    action: allowed,
+    conditions: [{ index, operator, value, masked: 0n }],
+  })
+  set('personality', ...personalities.map((value) => when(0, 'EQ', value)))
+  const families = [
+    ...closedFamilies.map((value) => when(0, 'NE', value)),
+    when(0, 'LE', lastFamily),
+  ]
+  set('socket', {
+    action: allowed,
+    conditions: families.flatMap(({ conditions }) => conditions),
+  })
+  if (!capabilities.has('SYS_ADMIN')) {
+    set('clone', when(0, 'MASKED_EQ', namespaceFlags))
+    // Its flags are behind a pointer, where no filter sees them: libraries then take clone.
+    set('clone3', { action: refusedWith | ENOSYS, conditions: [] })
+  }
+  const numbers = [...syscallNumbers(processor).values()]
+  const last = Math.max(...numbers.filter((number) => number < armPrivate))
+  return { defaultAction: refusedWith | EPERM, rules, last }
+}
+
+/** From here on arm has calls of its own. */
+const armPrivate = 0xf0000
+
+function words(text: string): readonly string[] {
+  return text.split(/\s+/).filter((word) => word !== '')
+}
+
+// Profiles in Docker's JSON
+
+const actions: Readonly<Record<string, number>> = {
+  SCMP_ACT_ALLOW: allowed,
+  SCMP_ACT_ERRNO: refusedWith,
+  SCMP_ACT_KILL: 0,
+  SCMP_ACT_KILL_THREAD: 0,
+  SCMP_ACT_KILL_PROCESS: 0x8000_0000,
+  SCMP_ACT_TRAP: 0x0003_0000,
+  SCMP_ACT_LOG: 0x7ffc_0000,
+}
+
+/** Docker's names of processors. */
+const architectures = { x64: 'amd64', arm64: 'arm64' } as const
+const profileBytesMax = 1024 * 1024
+
+type Fields = Readonly<Record<string, unknown>>
+
+/** The filter of a custom profile. Throws invalid-argument with what is wrong in it. */
+export function profileFilter(
+  json: string,
+  options: { readonly processor: Processor; readonly capabilities: ReadonlySet<Capability> },
+): Buffer {
+  const { processor, capabilities } = options
+  if (json.length > profileBytesMax) throw badProfile(`more than ${profileBytesMax} bytes`)
+  const profile = fieldsOf(parsed(json), 'the profile')
+  const rules = new Map<number, CallRule[]>()
+  const has = (value: unknown): boolean => {
+    const { caps, arches } = fieldsOf(value ?? {}, 'includes')
+    return (
+      (caps === undefined ||
+        listOf(caps).every((cap) => capabilities.has(String(cap).slice(4) as Capability))) &&
+      (arches === undefined || listOf(arches).includes(architectures[processor]))
+    )
+  }
+  for (const entry of listOf(profile['syscalls'] ?? [])) {
+    const call = fieldsOf(entry, 'an entry of syscalls')
+    const { includes, excludes } = call
+    const isExcluded = Object.values(fieldsOf(excludes ?? {}, 'excludes')).some(
+      (value) => listOf(value).length > 0,
+    )
+    if (!has(includes) || (isExcluded && hasAny(excludes, options))) continue
+    const rule: CallRule = {
+      action: actionOf(call['action'], call['errnoRet']),
+      conditions: listOf(call['args'] ?? []).map(conditionOf),
+    }
+    const names = call['names'] ?? [call['name']]
+    for (const name of listOf(names)) {
+      const number = syscallNumbers(processor).get(String(name))
+      if (number !== undefined) rules.set(number, [...(rules.get(number) ?? []), rule])
+    }
+  }
+  const defaultAction = actionOf(profile['defaultAction'], profile['defaultErrnoRet'])
+  // By their numbers nothing could be refused that the table of 32 bits leaves out.
+  return compile({ defaultAction, rules, last: Math.max(...rules.keys()) }, { processor })
+}
+
+/** Excludes hold when any of their capabilities or processors is there. */
+function hasAny(
+  value: unknown,
+  options: { readonly processor: Processor; readonly capabilities: ReadonlySet<Capability> },
+): boolean {
+  const { caps = [], arches = [] } = fieldsOf(value, 'excludes')
+  const { processor, capabilities } = options
+  return (
+    listOf(caps).some((cap) => capabilities.has(String(cap).slice(4) as Capability)) ||
+    listOf(arches).includes(architectures[processor])
+  )
+}
+
+function actionOf(name: unknown, errno: unknown): number {
+  const action = actions[String(name)]
+  if (action === undefined) throw badProfile(`action ${JSON.stringify(name)}`)
+  if (action !== refusedWith) return action
+  return action | (typeof errno === 'number' ? errno & 0xffff : EPERM)
+}
+
+function conditionOf(value: unknown): Condition {
+  const { index, op, value: one = 0, valueTwo: two = 0 } = fieldsOf(value, 'an entry of args')
+  const operator = String(op).replace(/^SCMP_CMP_/, '')
+  const isKnown = ['NE', 'LT', 'LE', 'EQ', 'GE', 'GT', 'MASKED_EQ'].includes(operator)
+  if (!isKnown || typeof index !== 'number' || index < 0 || index > 5) {
+    throw badProfile(`args ${JSON.stringify(value)}`)
+  }
+  const [first, second] = [one, two].map((each) => BigInt(Number(each)))
+  return { index, operator: operator as Operator, value: first ?? 0n, masked: second ?? 0n }
+}
+
+function parsed(json: string): unknown {
+  try {
+    return JSON.parse(json)
+  } catch (error) {
+    throw badProfile(reasonOf(error))
+  }
+}
+
+function fieldsOf(value: unknown, what: string): Fields {
+  if (typeof value === 'object' && value !== null && !Array.isArray(value)) return value as Fields
+  throw badProfile(`${what} is no object`)
+}
+
+function listOf(value: unknown): readonly unknown[] {
+  if (value === null) return []
+  if (Array.isArray(value)) return value
+  throw badProfile(`${JSON.stringify(value)} is no list`)
+}
+
+function badProfile(why: string): CodedError {
+  return new CodedError('invalid-argument', `seccomp profile: ${why}`)
+}
+
+// The kernel's program
+
+/** Of struct seccomp_data. */
+const numberOffset = 0
+const processorOffset = 4
+const argumentsOffset = 16
+/** AUDIT_ARCH_*. */
+const auditNumbers = {
+  ...{ x64: 0xc000_003e, arm64: 0xc000_00b7 },
+  ...{ x86: 0x4000_0003, arm: 0x4000_0028 },
+} as const
+/** Calls of the x32 interface, on x86-64. */
+const x32Bit = 0x4000_0000
+
+/** BPF_LD|W|ABS, BPF_RET|K, BPF_JMP|JA, BPF_ALU|AND|K, and comparisons. */
+const load = 0x20
+const give = 0x06
+const skip = 0x05
+const and = 0x54
+const comparisons = { equal: 0x15, greater: 0x25, atLeast: 0x35 } as const
+const instructionsMax = 4_096
+
+interface Instruction {
+  readonly code: number
+  readonly ifTrue: number
+  readonly ifFalse: number
+  readonly value: number
+}
+
+function one(code: number, value: number, ifTrue = 0, ifFalse = 0): Instruction {
+  return { code, value, ifTrue, ifFalse }
+}
+
+function compile(
+  policy: Policy,
+  { processor, narrow }: { readonly processor: Processor; readonly narrow?: Policy },
+): Buffer {
+  const missing = one(give, refusedWith | ENOSYS)
+  const own = [
+    one(load, numberOffset),
+    ...[one(comparisons.atLeast, x32Bit, 0, 1), missing],
+    ...tree(rangesOf(policy)),
+  ]
+  const other =
+    narrow === undefined ? [missing] : [one(load, numberOffset), ...tree(rangesOf(narrow))]
+  const instructions = [
+    one(load, processorOffset),
+    one(comparisons.equal, auditNumbers[processor], 3),
+    one(comparisons.equal, auditNumbers[narrowOf[processor]], 1),
+    ...[missing, one(skip, own.length)],
+    ...[...own, ...other],
+  ]
+  if (instructions.length > instructionsMax) {
+    throw badProfile(`${instructions.length} instructions, at most ${instructionsMax}`)
+  }
+  const bytes = Buffer.alloc(instructions.length * 8)
+  for (const [index, { code, ifTrue, ifFalse, value }] of instructions.entries()) {
+    bytes.writeUInt16LE(code, index * 8)
+    bytes.writeUInt8(ifTrue, index * 8 + 2)
+    bytes.writeUInt8(ifFalse, index * 8 + 3)
+    bytes.writeUInt32LE(value >>> 0, index * 8 + 4)
+  }
+  return bytes
+}
+
+/** Numbers from `first` on, up to the next range, that get the same. */
+interface Range {
+  readonly first: number
+  readonly body: readonly Instruction[]
+}
+
+function rangesOf({ defaultAction, rules, last }: Policy): readonly Range[] {
+  const refused = [one(give, defaultAction)]
+  const isRefusal = (defaultAction & 0xffff_0000) === refusedWith
+  const unknown = isRefusal ? [one(give, refusedWith | ENOSYS)] : refused
+  const otherwise = (number: number): readonly Instruction[] => (number > last ? unknown : refused)
+  const ranges: Range[] = [{ first: 0, body: otherwise(0) }]
+  const add = (first: number, body: readonly Instruction[]): void => {
+    const before = ranges.at(-1)
+    if (before !== undefined && isSame(before.body, body)) return
+    if (before?.first === first) ranges.pop()
+    ranges.push({ first, body })
+  }
+  const all = new Map([[Math.max(0, last + 1), []], ...rules])
+  for (const [number, own] of [...all].sort(([left], [right]) => left - right)) {
+    add(number, [...own.flatMap(ruleBody), ...otherwise(number)])
+    add(number + 1, otherwise(number + 1))
+  }
+  return merged(ranges)
+}
+
+/** Neighbours that turned out the same. */
+function merged(ranges: readonly Range[]): readonly Range[] {
+  return ranges.filter(({ body }, index) => {
+    const before = ranges[index - 1]
+    return before === undefined || !isSame(before.body, body)
+  })
+}
+
+function isSame(left: readonly Instruction[], right: readonly Instruction[]): boolean {
+  const key = (body: readonly Instruction[]): string => {
+    // What follows a certain verdict is never reached.
+    const end = body.findIndex(({ code }) => code === give)
+    return body[0]?.code === give ? String(body[0].value) : JSON.stringify([end, body])
+  }
+  return key(left) === key(right)
+}
+
+function tree(ranges: readonly Range[]): readonly Instruction[] {
+  const middle = ranges.length >> 1
+  const pivot = ranges[middle]
+  if (pivot === undefined || middle === 0) {
+    const body = ranges[0]?.body ?? []
+    return body[0]?.code === give ? body.slice(0, 1) : body
+  }
+  const left = tree(ranges.slice(0, middle))
+  const right = tree(ranges.slice(middle))
+  // A comparison jumps over 255 instructions at most.
+  const head =
+    left.length <= 255
+      ? [one(comparisons.atLeast, pivot.first, left.length)]
+      : [one(comparisons.atLeast, pivot.first, 0, 1), one(skip, left.length)]
+  return [...head, ...left, ...right]
+}
+
+/** Gives the action when all conditions hold; else goes on behind itself. */
+function ruleBody({ action, conditions }: CallRule): readonly Instruction[] {
+  let body: readonly Instruction[] = [one(give, action)]
+  for (const condition of [...conditions].reverse()) {
+    body = [...conditionBody(condition, body.length), ...body]
+  }
+  return body
+}
+
+/** Arguments have 64 bits, and are looked at in halves. `over`: how much to skip where it fails. */
+function conditionBody(condition: Condition, over: number): readonly Instruction[] {
+  const { index, operator, value, masked } = condition
+  const low = argumentsOffset + index * 8
+  const high = low + 4
+  const [valueLow, valueHigh] = halves(value)
+  switch (operator) {
+    case 'EQ':
+      return [
+        ...[one(load, high), one(comparisons.equal, valueHigh, 0, over + 2)],
+        ...[one(load, low), one(comparisons.equal, valueLow, 0, over)],
+      ]
+    case 'NE':
+      return [
+        ...[one(load, high), one(comparisons.equal, valueHigh, 0, 2)],
+        ...[one(load, low), one(comparisons.equal, valueLow, over, 0)],
+      ]
+    case 'MASKED_EQ': {
+      const [maskedLow, maskedHigh] = halves(masked)
+      return [
+        ...[one(load, high), one(and, valueHigh), one(comparisons.equal, maskedHigh, 0, over + 3)],
+        ...[one(load, low), one(and, valueLow), one(comparisons.equal, maskedLow, 0, over)],
+      ]
+    }
+    case 'GT':
+    case 'GE': {
+      const last = operator === 'GT' ? comparisons.greater : comparisons.atLeast
+      return [
+        ...[one(load, high), one(comparisons.greater, valueHigh, 3, 0)],
+        ...[one(comparisons.equal, valueHigh, 0, over + 2)],
+        ...[one(load, low), one(last, valueLow, 0, over)],
+      ]
+    }
+    case 'LT':
+    case 'LE': {
+      const last = operator === 'LT' ? comparisons.atLeast : comparisons.greater
+      return [
+        ...[one(load, high), one(comparisons.greater, valueHigh, over + 3, 0)],
+        ...[one(comparisons.equal, valueHigh, 0, 2)],
+        ...[one(load, low), one(last, valueLow, over, 0)],
+      ]
+    }
+    default:
+      return operator satisfies never
+  }
+}
+
+function halves(value: bigint): readonly [number, number] {
+  return [Number(value & 0xffff_ffffn), Number((value >> 32n) & 0xffff_ffffn)]
+}

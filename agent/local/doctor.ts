@@ -1,0 +1,139 @@
+// `agent doctor`: what this machine lacks, or has in the way, each with the command that helps; and one file
+// for whoever has to help from afar. It works with and without an agent that runs.
+
+import { gzipSync } from 'node:zlib'
+import { CodedError, reasonOf } from '../../core/base/error.ts'
+import type { Finding } from '../../core/object/node.ts'
+import type { ApiClient } from '../cli/api.ts'
+import { readText } from '../cli/client/unix-http.ts'
+import type { CommandContext } from '../cli/command.ts'
+import { writeLine } from '../cli/messages.ts'
+import { tarEnd, tarFile } from '../containers/images/tar/tar-writer.ts'
+import { examine } from '../doctor/examine.ts'
+import { readMachineFacts, type Whereabouts } from '../doctor/machine-facts.ts'
+
+export type DoctorPlaces = Omit<Whereabouts, 'agentWarnings'>
+
+/** Exit code 1 if anything is wrong. */
+export async function runDoctor(call: CommandContext, places: DoctorPlaces): Promise<number> {
+  const agentWarnings = await warningsOf(call.api)
+  const facts = await readMachineFacts({ ...places, agentWarnings })
+  const findings = examine(facts)
+  const text = formatFindings(findings)
+  call.io.stdout.write(text)
+  const path = call.flags.text('save')
+  if (path !== '') {
+    await call.io.writeFile(path, async () => {
+      if (facts.agent === 'answers') {
+        writeLine(call.io.stderr, `Watching the agent for ${profileSeconds} seconds...`)
+      }
+      return packReport(call.api, { text, facts })
+    })
+    writeLine(call.io.stderr, `Saved ${path}: versions, settings, log and states, no secrets.`)
+  }
+  return findings.length === 0 ? 0 : 1
+}
+
+/** For `agent status`, where no agent answers. */
+export async function findingsWithoutAgent(places: DoctorPlaces): Promise<readonly Finding[]> {
+  return examine(await readMachineFacts({ ...places, agentWarnings: [] }))
+}
+
+/** For those who start an agent here: the worst, if it will keep something from working. */
+export async function worstFault(places: DoctorPlaces): Promise<string | undefined> {
+  const facts = await readMachineFacts({ ...places, agentWarnings: [] })
+  const [worst] = examine({ ...facts, agent: 'absent' }) // One that was killed has left its socket.
+  if (worst?.level !== 'fault') return undefined
+  return `${worst.text}; what helps: ${worst.remedy} ("agent doctor" looks at everything)`
+}
+
+const profileSeconds = 10
+
+/** One that does not answer is a finding by itself. */
+async function warningsOf(api: ApiClient): Promise<readonly string[]> {
+  try {
+    const { Warnings } = await api.get<{ readonly Warnings?: readonly string[] | null }>('/info')
+    return Warnings ?? []
+  } catch (error) {
+    if (error instanceof CodedError) return []
+    throw error
+  }
+}
+
+/** What is wrong, and below it what helps. */
+export function formatFindings(findings: readonly Finding[]): string {
+  if (findings.length === 0) return 'Nothing is in the way here.\n'
+  const rows = findings.map(({ level, text, remedy }) => {
+    const mark = level === 'fault' ? '!' : '-'
+    return `${mark} ${text}\n${remedy === '' ? '' : `    ${remedy}\n`}`
+  })
+  return rows.join('')
+}
+
+/** What is asked of the agent for the report. Its answers hold no secrets, no environment of tasks. */
+const questions: Readonly<Record<string, string>> = {
+  'version.json': '/version',
+  'info.json': '/info',
+  'nodes.json': '/nodes',
+  'log.txt': '/skep/nodes/self/logs',
+  'metrics.txt': '/skep/metrics',
+  'profile.json': '/skep/profile',
+}
+
+/** A gzipped tar. What cannot be had is in it as the reason. */
+async function packReport(
+  api: ApiClient,
+  { text, facts }: { readonly text: string; readonly facts: object },
+): Promise<Uint8Array> {
+  const asked = await Promise.all(
+    Object.entries(questions).map(
+      async ([name, path]) => [name, await answerOf(api, path)] as const,
+    ),
+  )
+  const files = [
+    ['doctor.txt', text],
+    ['machine.json', JSON.stringify(facts, null, 2)],
+    ['tasks.json', await taskStates(api)],
+    ...asked,
+  ] as const
+  const members = files.map(([name, content]) => {
+    return tarFile(`skep-report/${name}`, Buffer.from(withoutPasswords(content)))
+  })
+  return gzipSync(Buffer.concat([...members, tarEnd]))
+}
+
+async function answerOf(api: ApiClient, path: string): Promise<string> {
+  try {
+    const query = path === questions['profile.json'] ? { seconds: String(profileSeconds) } : {}
+    return await readText((await api.stream('GET', path, { query })).body)
+  } catch (error) {
+    return `${reasonOf(error)}\n`
+  }
+}
+
+interface TaskJson {
+  readonly ID: string
+  readonly ServiceID?: string
+  readonly NodeID?: string
+  readonly Slot?: number
+  readonly Status?: object
+  readonly DesiredState?: string
+}
+
+/** Of a task's specification nothing: its environment and arguments may be secret. */
+async function taskStates(api: ApiClient): Promise<string> {
+  try {
+    const tasks = await api.get<readonly TaskJson[]>('/tasks')
+    const states = tasks.map(({ ID, ServiceID, NodeID, Slot, Status, DesiredState }) => {
+      return { ID, ServiceID, NodeID, Slot, Status, DesiredState }
+    })
+    return JSON.stringify(states, null, 2)
+  } catch (error) {
+    return `${reasonOf(error)}\n`
+  }
+}
+
+/** Engines tell the proxy that they use, with its login. */
+function withoutPasswords(text: string): string {
+  return text.replace(/(\b[a-z][a-z0-9+.-]*:\/\/)[^\s/@"]+@/gi, '$1***@')
+}

@@ -1,0 +1,106 @@
+// Archives of images on this machine, for `agent image push`: read as the agent's own store reads them, and written as
+// `docker save` does, for any engine to load.
+
+import { statSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { Readable } from 'node:stream'
+import { constants, createGzip, createZstdCompress } from 'node:zlib'
+import { CodedError, reasonOf } from '../../core/base/error.ts'
+import { codeOf, systemWords } from '../../core/base/system-faults.ts'
+import type { ImageArchives } from '../cli/cli-io.ts'
+import { readArchive } from '../containers/images/image-archive.ts'
+import { parseImageDocument } from '../containers/images/image-config.ts'
+import { digestOf } from '../containers/images/image-index.ts'
+import { writeArchive } from '../containers/images/image-save.ts'
+import { platformOf } from '../containers/images/platform.ts'
+import { spoolUnnamed } from '../containers/images/spool.ts'
+import type { FileRange } from '../containers/images/unpack.ts'
+import { compressionOf, headOf, readRange } from '../containers/images/unpacked.ts'
+
+/** Quick above all: a network is often as fast as this. */
+const quickest = {
+  gzip: () => createGzip({ level: 1 }),
+  zstd: () => createZstdCompress({ params: { [constants.ZSTD_c_compressionLevel]: 1 } }),
+}
+
+export const imageArchives: ImageArchives = {
+  open: async (source, { machine, needless = new Set() }) => {
+    const isNeeded = (name: string): boolean =>
+      !needless.has(`sha256:${/[a-f0-9]{64}/.exec(name)?.[0]}`)
+    const { archive, close } = await fileOf(source, isNeeded)
+    try {
+      const { architecture } = platformOf({ platform: { architecture: machine } })
+      const found = await readArchive(archive, architecture || undefined)
+      const images = found.map(({ source: config, references, layers }) => {
+        const { diffIds } = parseImageDocument(Buffer.from(config).toString('utf8'))
+        if (diffIds.length !== layers.length) {
+          const text = `the archive has ${layers.length} layers of the image ${references[0] ?? ''}, its configuration names ${diffIds.length}`
+          throw new CodedError('invalid-argument', text)
+        }
+        return {
+          ...{ source: config, references },
+          layers: diffIds.map((diffId, at) => layerOf(diffId, layers[at])),
+        }
+      })
+      return { images, close }
+    } catch (error) {
+      close()
+      throw error
+    }
+  },
+
+  write: ({ source, references, layers }, without) =>
+    writeArchive([{ id: digestOf(source), source, names: references, layers }], without),
+
+  pack: async function* (bytes, form) {
+    const packed = quickest[form]()
+    const plain = Readable.from(bytes, { objectMode: false })
+    plain.on('error', (error) => packed.destroy(error))
+    try {
+      yield* plain.pipe(packed)
+    } finally {
+      plain.destroy()
+      packed.destroy()
+    }
+  },
+}
+
+function layerOf(diffId: string, range: FileRange | undefined) {
+  if (range === undefined) {
+    throw new CodedError('invalid-argument', `the archive lacks the layer ${diffId}`)
+  }
+  return { diffId, archiveBytes: range.size, content: () => readRange(range) }
+}
+
+/** A plain file is read where it lies; anything else is put on the disk first. */
+async function fileOf(
+  source: string | AsyncIterable<Uint8Array>,
+  isNeeded: (name: string) => boolean,
+): Promise<{ readonly archive: FileRange; readonly close: () => void }> {
+  const name = source === '-' ? 'standard input' : source
+  try {
+    let stream = source === '-' ? process.stdin : source
+    if (typeof stream === 'string') {
+      const stat = statSync(stream)
+      const archive = { path: stream, offset: 0, size: stat.size }
+      const isPlain = stat.isFile() && compressionOf(headOf(archive)) === undefined
+      if (isPlain) return { archive, close: () => undefined }
+      stream = readRange({ ...archive, size: stat.isFile() ? stat.size : Infinity })
+    }
+    return await spoolUnnamed(stream, tmpdir(), isNeeded)
+  } catch (error) {
+    const errno = codeOf(error)
+    if (errno === 'ENOSPC' || errno === 'EDQUOT') {
+      const text = `no room for the image in ${tmpdir()}: make room there, or name another folder in TMPDIR`
+      throw new CodedError('invalid-argument', text)
+    }
+    const { path } = error as { readonly path?: unknown }
+    if (typeof path === 'string' && path.startsWith(`${tmpdir()}/skep-`)) {
+      const text = `the image cannot be put into ${tmpdir()} on its way (${reasonOf(error)}): name another folder in TMPDIR`
+      throw new CodedError('invalid-argument', text, { cause: error })
+    }
+    const words = error instanceof CodedError ? undefined : systemWords(errno)
+    if (words === undefined || typeof name !== 'string') throw error
+    throw new CodedError('invalid-argument', `open ${name}: ${words}`)
+  }
+}

@@ -1,0 +1,466 @@
+// The commands that are more than calls of the API: those that start, describe or remove the agent
+// on this very machine. agent/cli has the rest.
+
+import { CodedError, hasCode } from '../../core/base/error.ts'
+import { systemClock } from '../base/clock.ts'
+import type { DaemonConfig } from '../base/config.ts'
+import {
+  type DaemonFlag,
+  daemonFlags,
+  defaultSocket,
+  defaultStateFolder,
+} from '../base/daemon-flags.ts'
+import { ApiClient } from '../cli/api.ts'
+import type { LocalCommands } from '../cli/cli.ts'
+import { type CliCommand, type CommandContext, exactly, none } from '../cli/command.ts'
+import { hostDefault } from '../cli/daemon-host.ts'
+import { checkFlagVersions } from '../cli/flag-versions.ts'
+import { listFormatFlag } from '../cli/flags/common-flags.ts'
+import type { Flag, FlagValues } from '../cli/flags/flags.ts'
+import { parseNodeAddress } from '../cli/flags/swarm.ts'
+import { writeLine } from '../cli/messages.ts'
+import { dryRunFlag, initFlags, joinFlags, keyFileFlag } from '../cli/swarm/swarm-flags.ts'
+import type { DoctorPlaces } from './doctor.ts'
+import type { DaemonFlagValues, EnsureDaemonOptions } from './ensure-daemon.ts'
+
+const daemonFlagNames = Object.keys(daemonFlags) as DaemonFlag[]
+
+/** Those that take several values may also be given several times, as dockerd's. */
+const isListFlag = (name: DaemonFlag): boolean => daemonFlags[name].value.endsWith(',...')
+
+const daemonFlagRows: readonly Flag[] = daemonFlagNames.map((name) => ({
+  ...{ name, help: daemonFlags[name].help },
+  kind: isListFlag(name) ? 'list' : 'string',
+}))
+
+/** Flags that `init` has for the daemon besides those it shares with the API's. */
+const hostFlagRows = daemonFlagRows.filter(
+  (flag) => !initFlags.some((each) => each.name === flag.name),
+)
+
+/** Which agent of this machine is meant. */
+const stateFlagRows = daemonFlagRows.filter(({ name }) => name === 'state-dir' || name === 'socket')
+
+const serviceFlag: Flag = {
+  name: 'no-service',
+  kind: 'bool',
+  help: 'Start the agent in the background, not as a service of this machine',
+}
+
+const daemonCommandRow: CliCommand = {
+  type: 'command',
+  name: 'daemon',
+  usage: '[OPTIONS]',
+  short: 'Run the agent in the foreground',
+  arguments: none,
+  flags: daemonFlagRows,
+  run: async ({ flags }) => {
+    const { formatDaemonFlags } = await import('../base/config.ts')
+    const { runDaemon } = await import('../daemon/run-daemon.ts')
+    return runDaemon(formatDaemonFlags(daemonValues(flags)))
+  },
+}
+
+const initCommandRow: CliCommand = {
+  type: 'command',
+  name: 'init',
+  usage: '[OPTIONS]',
+  short: 'Start a cluster on this machine, and the agent if it does not run',
+  arguments: none,
+  flags: [...initFlags, dryRunFlag, ...hostFlagRows, serviceFlag],
+  ...startingAgent(async () => {
+    const { initRequest, initSwarm } = await import('../cli/swarm/swarm.ts')
+    const { acmeRequest } = await import('../cli/swarm/acme.ts')
+    return {
+      run: initSwarm,
+      check: async (call) => {
+        acmeRequest(call)
+        await initRequest(call)
+      },
+      needsPort: true,
+    }
+  }),
+}
+
+const joinCommandRow: CliCommand = {
+  type: 'command',
+  name: 'join',
+  usage: '[OPTIONS] TOKEN [HOST:PORT...]',
+  short: 'Make this machine a node of a cluster, and start the agent if it does not run',
+  arguments: { min: 0, max: 8 },
+  flags: [
+    ...joinFlags,
+    ...daemonFlagRows.filter((flag) => !joinFlags.some((each) => each.name === flag.name)),
+    serviceFlag,
+  ],
+  ...startingAgent(async () => {
+    const { joinByToken, joinRequest } = await import('../cli/swarm/swarm.ts')
+    const { parseJoinToken } = await import('../../net/secure/join-token.ts')
+    return {
+      run: joinByToken,
+      check: async (call) => void parseJoinToken(joinRequest(call).JoinToken),
+      // A manager may find time for it later, and takes the next try for the same node's.
+      isOpen: (error) => hasCode(error, 'timeout', 'unavailable'),
+    }
+  }),
+}
+
+const restoreCommandRow: CliCommand = {
+  type: 'command',
+  name: 'restore',
+  usage: '[OPTIONS] FILE',
+  short: 'Make this empty machine the manager of a backup, and start the agent if it does not run',
+  arguments: exactly(1),
+  flags: [keyFileFlag, ...daemonFlagRows, serviceFlag],
+  ...startingAgent(async () => {
+    const { restoreSwarm } = await import('../cli/swarm/backup.ts')
+    return {
+      run: restoreSwarm,
+      check: async ({ args, io }) => void (await io.readFile(args[0] ?? '')),
+    }
+  }),
+}
+
+const serviceUnitRow: CliCommand = {
+  type: 'command',
+  name: 'service-unit',
+  usage: '[OPTIONS]',
+  short: 'Print the unit that starts the agent with systemd',
+  arguments: none,
+  flags: daemonFlagRows,
+  run: async ({ flags, io }) => {
+    const { daemonCommand } = await import('./ensure-daemon.ts')
+    const { unitText } = await import('../daemon/service-unit.ts')
+    io.stdout.write(unitText(daemonCommand(daemonValues(flags))))
+    return undefined
+  },
+}
+
+const uninstallRow: CliCommand = {
+  type: 'command',
+  name: 'uninstall',
+  usage: '[OPTIONS]',
+  short: 'Remove the agent, its containers and its state from this machine',
+  arguments: none,
+  flags: [
+    { name: 'force', short: 'f', kind: 'bool', help: 'Do not ask' },
+    {
+      name: 'remove-volumes',
+      kind: 'bool',
+      help: 'Remove volumes with a name, too, on a node without Docker',
+    },
+    ...stateFlagRows,
+  ],
+  run: async (call) => {
+    const flags = await oneAgent(call)
+    await askToUninstall(call)
+    const { uninstall } = await import('./uninstall.ts')
+    await uninstall({
+      flags,
+      hasVolumes: call.flags.isOn('remove-volumes'),
+      clock: systemClock,
+      leave: () => withApi(call, flags, leaveIfMember),
+      say: (line) => writeLine(call.io.stdout, line),
+    })
+    return undefined
+  },
+}
+
+const stopRow: CliCommand = {
+  type: 'command',
+  name: 'stop',
+  usage: '[OPTIONS]',
+  short: 'Stop the agent of this machine and its containers, until somebody starts it again',
+  arguments: none,
+  flags: stateFlagRows,
+  run: async (call) => {
+    const { parseDaemonConfig, formatDaemonFlags } = await import('../base/config.ts')
+    const { stopWithContainers } = await import('../daemon/stop-daemon.ts')
+    const config = parseDaemonConfig(formatDaemonFlags(await oneAgent(call)))
+    await stopWithContainers({
+      ...{ stateFolder: config.stateFolder, socketPath: config.socketPath, clock: systemClock },
+      say: (line) => writeLine(call.io.stdout, line),
+    })
+    return undefined
+  },
+}
+
+const doctorRow: CliCommand = {
+  type: 'command',
+  name: 'doctor',
+  usage: '[OPTIONS]',
+  short: 'Say what this machine lacks or has in the way, and what helps',
+  arguments: none,
+  flags: [
+    {
+      name: 'save',
+      kind: 'string',
+      help: 'Write a report to this file (.tar.gz), for whoever helps: no secrets are in it',
+    },
+    ...daemonFlagRows.filter(({ name }) =>
+      ['state-dir', 'socket', 'listen-addr', 'docker-host'].includes(name),
+    ),
+  ],
+  run: async (call) => {
+    const flags = socketValues(call)
+    const { parseDaemonConfig, formatDaemonFlags } = await import('../base/config.ts')
+    const { runDoctor } = await import('./doctor.ts')
+    const config = parseDaemonConfig(formatDaemonFlags(flags))
+    return withApi(call, flags, async (own) => runDoctor(own, await placesOf(config)))
+  },
+}
+
+/** A client of any agent; it is here because it calls the doctor where that of this machine does not answer. */
+const statusRow: CliCommand = {
+  type: 'command',
+  name: 'status',
+  usage: '[OPTIONS]',
+  short: 'Say what is wrong in the cluster, and what helps; exit code 1 if anything is',
+  arguments: none,
+  flags: [
+    listFormatFlag,
+    { name: 'quiet', short: 'q', kind: 'bool', help: 'Only set the exit code' },
+    {
+      name: 'tell',
+      kind: 'string',
+      help: 'Send it to the target of alerts in this secret, to try that; exit code 1 if it is not taken',
+    },
+  ],
+  run: async (call) => {
+    if (call.flags.isSet('tell')) return (await import('../cli/status/tell.ts')).tellTarget(call)
+    const { showStatus } = await import('../cli/status/status.ts')
+    return showStatus(call, () => examineWithoutAgent(call))
+  },
+}
+
+/** What the doctor finds, if the agent that does not answer is one of this machine. */
+async function examineWithoutAgent(call: CommandContext): Promise<string> {
+  if (!call.api.host.startsWith('unix://')) return ''
+  const { parseDaemonConfig, formatDaemonFlags } = await import('../base/config.ts')
+  const { findingsWithoutAgent, formatFindings } = await import('./doctor.ts')
+  const config = parseDaemonConfig(
+    formatDaemonFlags({ socket: call.api.host.slice('unix://'.length) }),
+  )
+  const findings = await findingsWithoutAgent(await placesOf(config))
+  return findings.length === 0 ? '' : formatFindings(findings)
+}
+
+async function placesOf(config: DaemonConfig): Promise<DoctorPlaces> {
+  const { parseHostPort } = await import('../base/addresses.ts')
+  const { initKind } = await import('../daemon/boot-service.ts')
+  return {
+    stateFolder: config.stateFolder,
+    agentSocket: config.socketPath,
+    dockerSocket: config.engineSocket,
+    port: parseHostPort(config.listenAddress).port,
+    init: initKind(),
+  }
+}
+
+const uiRow: CliCommand = {
+  type: 'command',
+  name: 'ui',
+  usage: '[OPTIONS]',
+  short: 'Open the page of the cluster in a browser',
+  arguments: none,
+  flags: [
+    {
+      name: 'listen-addr',
+      kind: 'string',
+      help: 'Serve the page at this private IP address, for a phone: only to look at',
+    },
+    { name: 'port', kind: 'uint', help: 'Port of the page; 0: any that is free', default: '7377' },
+  ],
+  run: async (call) => {
+    // It runs for hours, and only passes lines on: under a busy log a growing heap and the optimising compilers
+    // would nearly double its memory.
+    const { setFlagsFromString } = await import('node:v8')
+    setFlagsFromString('--semi-space-growth-factor=1 --no-turbofan --no-maglev')
+    const { pageFiles } = await import('./page-files.ts')
+    const { runUi } = await import('../cli/ui/ui.ts')
+    return runUi(call, { files: pageFiles(), clock: systemClock })
+  },
+}
+
+const licensesRow: CliCommand = {
+  type: 'command',
+  name: 'licenses',
+  usage: '',
+  short: 'Print the licences of all that is inside this file',
+  arguments: none,
+  flags: [],
+  run: async ({ io }) => {
+    const { readAsset } = await import('../../net/base/assets.ts')
+    io.stdout.write(readAsset('LICENSE'))
+    return undefined
+  },
+}
+
+/** Run by ssh on the far side of `--host ssh://...`. */
+const dialStdioRow: CliCommand = {
+  type: 'command',
+  name: 'dial-stdio',
+  usage: '',
+  short: "Proxy the stdio stream to the agent's socket",
+  arguments: none,
+  flags: [],
+  isHidden: true,
+  run: async ({ api }) => (await import('./dial-stdio.ts')).dialStdio(api.host),
+}
+
+/** The rows for `runCli`. */
+export const localCommands: LocalCommands = [
+  daemonCommandRow,
+  initCommandRow,
+  joinCommandRow,
+  restoreCommandRow,
+  serviceUnitRow,
+  uninstallRow,
+  stopRow,
+  doctorRow,
+  statusRow,
+  uiRow,
+  licensesRow,
+  dialStdioRow,
+]
+
+function daemonValues(flags: FlagValues): DaemonFlagValues {
+  const textOf = (name: DaemonFlag): string =>
+    isListFlag(name) ? flags.all(name).join(',') : flags.text(name)
+  const given = daemonFlagNames.filter((name) => flags.isSet(name))
+  return Object.fromEntries(given.map((name) => [name, textOf(name)]))
+}
+
+interface StartingCommand {
+  readonly run: CliCommand['run']
+  /** Throws for what can be seen to be wrong without an agent: none is started then. */
+  readonly check: (call: CommandContext) => Promise<void>
+  /** It fails where the port between nodes is taken; a worker does without. */
+  readonly needsPort?: boolean
+  /** True if it may still come to what was asked, so that the agent has to remember it. */
+  readonly isOpen?: (error: unknown) => boolean
+}
+
+/** A command that starts the agent on this machine if it does not run, and then uses its API. */
+function startingAgent(
+  load: () => Promise<StartingCommand>,
+): Pick<CliCommand, 'isAgentStarter' | 'run'> {
+  const run: CliCommand['run'] = async (call) => {
+    const { checkPort, dismissDaemon, ensureDaemon } = await import('./ensure-daemon.ts')
+    const given = socketValues(call)
+    const listen = given['listen-addr']
+    const flags =
+      listen === undefined ? given : { ...given, 'listen-addr': parseNodeAddress(listen) }
+    const command = await load()
+    const check = async (config: DaemonConfig): Promise<void> => {
+      const { ownAddresses } = await import('../daemon/local-address.ts')
+      const { listenOn } = ownAddresses(namedAddresses(call.flags), {
+        listen: config.listenAddress,
+        advertise: config.advertiseAddress,
+      })
+      await command.check(call)
+      if (command.needsPort === true) await checkPort(listenOn, config)
+      await checkMetricsAddress(config)
+      const { worstFault } = await import('./doctor.ts')
+      const worst = await worstFault(await placesOf(config))
+      if (worst !== undefined) writeLine(call.io.stderr, `WARNING: ${worst}`)
+    }
+    const options: EnsureDaemonOptions = {
+      ...{ flags, check },
+      isServiceWanted: !call.flags.isOn('no-service'),
+      clock: systemClock,
+      say: (line) => writeLine(call.io.stderr, line),
+    }
+    const isNew = await ensureDaemon(options)
+    return withApi(call, flags, async (started) => {
+      try {
+        await checkFlagVersions(started.api, started.flags)
+        return await command.run(started)
+      } catch (error) {
+        if (isNew && (await isMember(started.api))) {
+          options.say('The agent of this machine runs again, in the cluster that it was in.')
+        } else if (isNew && command.isOpen?.(error) !== true) await dismissDaemon(options)
+        throw error
+      }
+    })
+  }
+  return { isAgentStarter: true, run }
+}
+
+/** Listens for a moment, and throws as the daemon would. */
+async function checkMetricsAddress({ metricsAddress }: DaemonConfig): Promise<void> {
+  if (metricsAddress === undefined) return
+  const { openMetricsServer } = await import('../api/skep/metrics-server.ts')
+  await (await openMetricsServer(metricsAddress, () => undefined)).close()
+}
+
+/** The others are the daemon's flags, too. */
+function namedAddresses(flags: FlagValues): { readonly dataPathAddress?: string } {
+  return flags.isSet('data-path-addr') ? { dataPathAddress: flags.text('data-path-addr') } : {}
+}
+
+/** Runs with the API at the socket of these flags, which may not be the one of --host. */
+async function withApi<T>(
+  call: CommandContext,
+  flags: DaemonFlagValues,
+  run: (call: CommandContext) => Promise<T>,
+): Promise<T> {
+  const api = new ApiClient(`unix://${(flags.socket ?? defaultSocket).replace(/^unix:\/\//, '')}`)
+  try {
+    return await run({ ...call, api })
+  } finally {
+    api.close()
+  }
+}
+
+/** The daemon's flags; without --socket the one that --host names. */
+function socketValues(call: CommandContext): DaemonFlagValues {
+  const values = daemonValues(call.flags)
+  if (values.socket !== undefined) return values
+  const { host } = call.api
+  if (!host.startsWith('unix://')) {
+    throw new CodedError(
+      'invalid-argument',
+      `--host ${host}: this command works on unix sockets only`,
+    )
+  }
+  const path = host.slice('unix://'.length)
+  return { ...values, ...(host === hostDefault ? {} : { socket: path }) }
+}
+
+/** The same for what ends an agent, which has to be one and the same by its folder and by its socket. */
+async function oneAgent(call: CommandContext): Promise<DaemonFlagValues> {
+  const values = socketValues(call)
+  const { socketOfAgent } = await import('../daemon/stop-daemon.ts')
+  const named = values.socket?.replace(/^unix:\/\//, '')
+  const socket = await socketOfAgent(values['state-dir'] ?? defaultStateFolder, named)
+  return socket === defaultSocket ? values : { ...values, socket }
+}
+
+async function askToUninstall({ flags, io }: CommandContext): Promise<void> {
+  if (flags.isOn('force')) return
+  if (!io.stdin.isTty) {
+    throw new CodedError(
+      'invalid-argument',
+      'uninstall removes everything: use --force to say so without a terminal',
+    )
+  }
+  const volumes = flags.isOn('remove-volumes')
+    ? 'All volumes go too, with what is in them.'
+    : 'Volumes with a name stay.'
+  io.stdout.write(
+    `WARNING! This removes the agent, the containers that it runs and all state from this machine. ${volumes}\nAre you sure you want to continue? [y/N] `,
+  )
+  if ((await io.stdin.readLine()).trim().toLowerCase() !== 'y') {
+    throw new CodedError('conflict', 'not uninstalled')
+  }
+}
+
+async function isMember(api: ApiClient): Promise<boolean> {
+  const info = await api.get<{ readonly Swarm?: { readonly LocalNodeState?: string } }>('/info')
+  return (info.Swarm?.LocalNodeState ?? 'inactive') !== 'inactive'
+}
+
+async function leaveIfMember({ api }: CommandContext): Promise<void> {
+  if (await isMember(api)) await api.post('/swarm/leave', { query: { force: '1' } })
+}

@@ -1,0 +1,88 @@
+// Files of this machine as tar archives, for `agent container cp`: the way in and out is the one that the agent's
+// own runtime has for files of containers.
+
+import { lstatSync, realpathSync, statSync } from 'node:fs'
+import { posix } from 'node:path'
+import { CodedError } from '../../core/base/error.ts'
+import { codeOf, systemWords } from '../../core/base/system-faults.ts'
+import type { LocalFiles } from '../cli/cli-io.ts'
+import { LayerFolder, partsOf } from '../containers/images/layer-folder.ts'
+import { LayerWriter } from '../containers/images/layer-writer.ts'
+import { TarReader } from '../containers/images/tar/tar-reader.ts'
+import { packTree } from '../containers/images/tar/tar-tree.ts'
+import { tarEnd } from '../containers/images/tar/tar-writer.ts'
+
+const bytesOf = (text: string): string => Buffer.from(text).toString('latin1')
+
+export const localFiles: LocalFiles = {
+  find: (path, isFollowed) => {
+    const stat = (isFollowed ? statSync : lstatSync)(path, { throwIfNoEntry: false })
+    return stat === undefined ? undefined : { isFolder: stat.isDirectory() }
+  },
+
+  pack: async function* (path, { name, isFollowed, isOwned }) {
+    const whole = isFollowed ? realpathSync(path) : path
+    const open = (at: string): LayerFolder => new LayerFolder(at, { isChanged: false })
+    const folder = inFolder(posix.dirname(whole), open)
+    const owner = isOwned ? {} : { owner: { uid: 0, gid: 0 } }
+    try {
+      const inside = bytesOf(posix.basename(whole))
+      yield* packTree(folder, { name: inside, path: bytesOf(name), ...owner })
+      yield tarEnd
+    } finally {
+      folder.close()
+    }
+  },
+
+  unpack: async (archive, { folder, name, isOwned, isRoot }) => {
+    const recorder = { rest: () => undefined, content: () => undefined, lose: () => undefined }
+    const limits = { bytesMax: Infinity, entriesMax: Infinity, freeBytesMin: 0 }
+    const open = (path: string): LayerWriter =>
+      new LayerWriter(path, {
+        ...{ recorder, limits },
+        mayReplace: (at, there, by) => {
+          if (there.isDirectory() === (by === 'folder')) return
+          const text = `cannot overwrite ${folder}/${at}: one of the two is a directory`
+          throw new CodedError('invalid-argument', text)
+        },
+      })
+    const writer = inFolder(folder, open)
+    // The first part of each name is that of what was copied.
+    const renamed = (path: string): string =>
+      [...(name === '.' ? [] : [bytesOf(name)]), ...partsOf(path).slice(isRoot ? 0 : 1)].join('/')
+    const owner = isOwned ? {} : { uid: process.getuid?.() ?? 0, gid: process.getgid?.() ?? 0 }
+    const reader = new TarReader({
+      entry: (entry) => {
+        const path = renamed(entry.path)
+        // The folder itself stays as it is.
+        if (path === '') return
+        // In a layer such a name takes another file away.
+        if (/(^|\/)\.wh\.[^/]*$/.test(path)) {
+          const text = `${entry.path} cannot be copied: its name begins with .wh.; take it as an archive (-)`
+          throw new CodedError('invalid-argument', text)
+        }
+        const target = entry.type === 'hard-link' ? renamed(entry.target) : entry.target
+        writer.entry({ ...entry, ...owner, path, target })
+      },
+      content: (bytes) => writer.content(bytes),
+    })
+    try {
+      for await (const bytes of archive) reader.push(bytes)
+      reader.finish()
+      writer.finish()
+    } finally {
+      writer.close()
+    }
+  },
+}
+
+/** Opens a folder that people have named: links in its path are theirs. */
+function inFolder<T>(path: string, open: (path: string) => T): T {
+  try {
+    return open(`${path}/.`)
+  } catch (error) {
+    const code = codeOf(error)
+    if (code === '' || error instanceof CodedError) throw error
+    throw new CodedError('invalid-argument', `open ${path}: ${systemWords(code) ?? code}`)
+  }
+}

@@ -1,0 +1,53 @@
+// The files of the page, for `agent ui` to serve.
+//
+//   in the executable   three files, minified and gzipped by scripts/build/bundle.ts
+//   from source, npm    there is no bundler: each module that the script reaches is a file of its own, without
+//                       its types, and the browser links them
+
+import { dirname, join } from 'node:path'
+import { isExecutable, readAsset, readPackedAsset } from '../../net/base/assets.ts'
+import type { PageFile } from '../cli/ui/server.ts'
+import { paths } from '../ui/protocol.ts'
+
+const html = { path: paths.page, source: 'agent/ui/page.html', type: 'text/html' }
+const style = { path: paths.style, source: 'agent/ui/page.css', type: 'text/css' }
+const script = { path: paths.script, source: 'agent/ui/page.ts', type: 'text/javascript' }
+
+/** All that is served without a key, by the path of its URL. */
+export function pageFiles(): ReadonlyMap<string, PageFile> {
+  if (isExecutable()) {
+    return new Map(
+      [html, style, script].map(({ path, source, type }) => [
+        path,
+        { type, bytes: readPackedAsset(source), isGzipped: true },
+      ]),
+    )
+  }
+  const plain = (type: string, text: string): PageFile => {
+    return { type, bytes: Buffer.from(text), isGzipped: false }
+  }
+  return new Map([
+    [html.path, plain(html.type, readAsset(html.source))],
+    [style.path, plain(style.type, readAsset(style.source))],
+    [script.path, plain(script.type, `import '/${script.source}'\n`)],
+    ...[...modulesOf(script.source)].map(
+      ([source, text]) => [`/${source}`, plain(script.type, text)] as const,
+    ),
+  ])
+}
+
+/** The JavaScript of a source and of all that it imports, by their paths. */
+function modulesOf(entry: string): ReadonlyMap<string, string> {
+  const { stripTypeScriptTypes } = process.getBuiltinModule('node:module')
+  const modules = new Map<string, string>()
+  const waiting = [entry]
+  for (let source = waiting.pop(); source !== undefined; source = waiting.pop()) {
+    if (modules.has(source)) continue
+    const text = stripTypeScriptTypes(readAsset(source))
+    modules.set(source, text)
+    for (const [, path = ''] of text.matchAll(/^(?:import|export|\})(?:.* from)? '(\.[^']+)'$/gm)) {
+      waiting.push(join(dirname(source), path))
+    }
+  }
+  return modules
+}

@@ -1,0 +1,133 @@
+// Uninstall: takes everything off this machine that the agent put there: the service, the daemon,
+// the containers of its tasks, what it has set in the kernel, the state. Volumes that people have named stay
+// where they are, and the next agent with this state folder has them again; only a flag removes them.
+
+import { existsSync, readdirSync, rmdirSync, rmSync } from 'node:fs'
+import { dirname, join } from 'node:path'
+import { CodedError } from '../../core/base/error.ts'
+import { createClientAddresses } from '../../net/balance/client-address.ts'
+import { mountPoints } from '../../net/linux/mount-points.ts'
+import type { Clock } from '../base/clock.ts'
+import { defaultSocket, defaultStateFolder } from '../base/daemon-flags.ts'
+import { eraseMemory } from '../base/memory-folder.ts'
+import { isListening } from '../base/sockets.ts'
+import { eraseRuntime, namedVolumes } from '../containers/runtime/erase.ts'
+import { removeSelinuxModule } from '../containers/runtime/security/selinux.ts'
+import { removeBootService } from '../daemon/boot-service.ts'
+import { stopDaemon } from '../daemon/stop-daemon.ts'
+import { Forwarding, forwardingFile } from '../firewall/forwarding.ts'
+import { loadIdentity } from '../keys/identity.ts'
+import { createOverlayLinks } from '../network/overlay-links.ts'
+import { Damages } from '../storage/damage.ts'
+import { realDisk } from '../storage/disk.ts'
+import { DurableFiles } from '../storage/durable-files.ts'
+import type { DaemonFlagValues } from './ensure-daemon.ts'
+
+export interface UninstallOptions {
+  readonly flags: DaemonFlagValues
+  /** Also the volumes that people have named. */
+  readonly hasVolumes: boolean
+  readonly clock: Clock
+  /** Leaves the cluster through the API; called only while a daemon answers. */
+  readonly leave: () => Promise<void>
+  readonly say: (line: string) => void
+}
+
+/** Removes all of it; what is not there is passed over. Throws timeout if the daemon does not end. */
+export async function uninstall(options: UninstallOptions): Promise<void> {
+  const { flags, hasVolumes, clock, leave, say } = options
+  const socketPath = (flags.socket ?? defaultSocket).replace(/^unix:\/\//, '')
+  const stateFolder = flags['state-dir'] ?? defaultStateFolder
+  const removed = [stateFolder, socketPath].filter((path) => existsSync(path))
+  if (await isListening(socketPath)) await leave()
+  if (removeBootService()) say('Removed the service.')
+  if (await stopDaemon(stateFolder, clock)) say('Stopped the agent.')
+  const log = (): void => undefined
+  const files = new DurableFiles({
+    disk: realDisk,
+    damages: new Damages({ disk: realDisk, log }),
+    log,
+  })
+  const runtime = { folder: join(stateFolder, 'runtime'), files, clock }
+  const ended = await eraseRuntime(runtime)
+  if (ended > 0) say(`Ended ${ended} containers.`)
+  eraseHostNetwork(stateFolder, say)
+  await eraseTaskFiles(stateFolder, dirname(socketPath))
+  eraseMemory(`${socketPath}.kept`)
+  await removeSelinuxModule({ ...runtime, say })
+  const volumes = hasVolumes ? [] : namedVolumes(runtime)
+  for (const path of removed) {
+    removeBut(path, new Set(volumes.map((name) => join(runtime.folder, 'volumes', name))))
+  }
+  if (socketPath === defaultSocket) removeIfEmpty(dirname(socketPath))
+  if (volumes.length > 0) {
+    say(`Kept volumes in ${join(runtime.folder, 'volumes')}: ${volumes.join(', ')}.`)
+    say('The next agent here has them; "agent uninstall --remove-volumes" removes them.')
+  }
+  const what = removed.length === 0 ? 'Nothing of it was here' : `Removed ${removed.join(' and ')}`
+  const but = volumes.length === 0 ? '' : ', but for these'
+  say(`${what}${but}. This executable is yours to delete.`)
+}
+
+/** Removes a file, or a folder with all in it, but for some. */
+function removeBut(path: string, kept: ReadonlySet<string>): void {
+  if (kept.has(path)) return
+  const isAbove = [...kept].some((each) => each.startsWith(`${path}/`))
+  if (!isAbove) removeAll(path)
+  else for (const name of readdirSync(path)) removeBut(join(path, name), kept)
+}
+
+/**
+ * Throws failed-precondition, before anything goes, where a disk is mounted in it: what is there is not the
+ * agent's. One that is mounted on the path itself stays, empty.
+ */
+function removeAll(path: string): void {
+  const mounts = mountPoints('self')
+  const inside = mounts.find((each) => each.startsWith(`${path}/`))
+  if (inside !== undefined) {
+    const text = `${path} is not removed: a disk is mounted at ${inside}; unmount it, and run this again`
+    throw new CodedError('failed-precondition', text)
+  }
+  const parts = mounts.includes(path) ? readdirSync(path).map((name) => join(path, name)) : [path]
+  for (const part of parts) rmSync(part, { recursive: true, force: true })
+}
+
+/** A node that has left has restored the host's network already; one that was killed has not. */
+function eraseHostNetwork(stateFolder: string, say: (line: string) => void): void {
+  const runtimeFolder = join(stateFolder, 'runtime')
+  const isBare = existsSync(runtimeFolder)
+  // With Docker they hang on networks of the engine.
+  if (isBare) {
+    const links = createOverlayLinks()
+    links.removeOthers(new Set())
+    links.close()
+  }
+  createClientAddresses({ log: () => undefined, nowMs: () => 0 }).setTargets([])
+  const folder = isBare ? runtimeFolder : stateFolder
+  const kept = new Forwarding(join(folder, forwardingFile)).close()
+  if (kept.length === 0) return
+  const versions = kept.map((version) => `IPv${version}`).join(' and ')
+  say(
+    `This host keeps forwarding ${versions} until its next boot: the containers of another engine need that.`,
+  )
+}
+
+/** What its tasks have in memory. */
+async function eraseTaskFiles(stateFolder: string, socketFolder: string): Promise<void> {
+  // Without its name nobody knows which are its own: another agent may have some beside them.
+  const identity = await loadIdentity(stateFolder).catch(() => undefined)
+  if (identity === undefined) return
+  const folder = join(socketFolder, 'tasks')
+  eraseMemory(`${join(folder, identity.nodeId)}.kept`)
+  eraseMemory(join(folder, identity.nodeId))
+  rmSync(`${folder}.${identity.nodeId}.lease`, { force: true })
+}
+
+/** The folder of the socket was made for it, and others may have come to use it. */
+function removeIfEmpty(folder: string): void {
+  try {
+    rmdirSync(folder)
+  } catch {
+    // Not there, or not empty: both are well.
+  }
+}

@@ -1,0 +1,66 @@
+// What a machine has for dockerd about registries holds for the agent too, where that runs the containers: a node
+// that had Docker pulls as before.
+//
+//   /etc/docker/daemon.json   {"registry-mirrors": [...], "insecure-registries": [...], "proxies": {...}}
+
+import { readFileSync } from 'node:fs'
+import { reasonOf } from '../../core/base/error.ts'
+import { readJson } from '../../core/base/json.ts'
+import type { Log } from '../../core/base/log-record.ts'
+import {
+  parseInsecureRegistry,
+  parseMirror,
+  type RegistrySettings,
+  withoutLogin,
+} from '../base/registry-settings.ts'
+import { type JsonRecord, list, record, text } from '../containers/engine-json.ts'
+import type { RegistryHttpOptions } from '../containers/images/registry/registry-http.ts'
+import { proxySettingsOf } from './proxy-rules.ts'
+
+export const dockerSettingsPath = '/etc/docker/daemon.json'
+
+/** The flags, then the file; of proxies the file goes first, as with dockerd. What cannot be read is logged. */
+export function registryOptions(
+  flags: RegistrySettings,
+  around: {
+    readonly env: Readonly<Record<string, string | undefined>>
+    readonly log: Log
+    /** Absent: dockerd's own. */
+    readonly path?: string
+  },
+): RegistryHttpOptions {
+  const { env, log, path = dockerSettingsPath } = around
+  const fail = (reason: string): void =>
+    log('warn', 'registry.settings-unreadable', { path, reason })
+  const settings = readSettings(path, fail)
+  const each = (key: string, parse: (text: string) => string): readonly string[] =>
+    list(settings[key]).flatMap((value) => {
+      try {
+        return parse(text(value))
+      } catch (error) {
+        fail(`${key}: ${withoutLogin(JSON.stringify(value))} ${reasonOf(error)}`)
+        return []
+      }
+    })
+  const proxies = record(settings['proxies'])
+  const given = proxySettingsOf(env)
+  return {
+    insecure: [...flags.insecure, ...each('insecure-registries', parseInsecureRegistry)],
+    mirrors: [...new Set([...flags.mirrors, ...each('registry-mirrors', parseMirror)])],
+    proxies: {
+      https: text(proxies['https-proxy']) || given.https,
+      http: text(proxies['http-proxy']) || given.http,
+      none: text(proxies['no-proxy']) || given.none,
+    },
+  }
+}
+
+function readSettings(path: string, fail: (reason: string) => void): JsonRecord {
+  try {
+    return record(readJson(readFileSync(path, 'utf8')))
+  } catch (error) {
+    const isThere = !(error instanceof Error && 'code' in error && error.code === 'ENOENT')
+    if (isThere) fail(reasonOf(error))
+    return {}
+  }
+}

@@ -1,0 +1,240 @@
+// Claims of Caddy's labels. Blocks of all services for one address are one site, as caddy-docker-proxy merges them:
+// the basicauth of one service stands before the paths of the others too.
+//
+// In a site Caddy runs basicauth, then the handle with the longest path, then routes, then reverse_proxy; paths count
+// in any case. Source: caddyserver.com/docs/caddyfile, "Directive order", "Path matchers", "Addresses".
+
+import { equal } from '../base/equal.ts'
+import { CodedError } from '../base/error.ts'
+import { limits } from '../base/limits.ts'
+import type { BasicAuth } from '../object/host-route.ts'
+import type { Labels } from '../object/meta.ts'
+import { type Block, caddyBlocks } from './caddy-labels.ts'
+import {
+  type Claim,
+  type Handling,
+  orRefusal,
+  pathOfPrefix,
+  readBasicAuth,
+  readName,
+  readPort,
+  readPrefix,
+  readProtocol,
+  refusal,
+  type Scheme,
+  type Served,
+  shown,
+  unserved,
+} from './claim.ts'
+
+interface Site {
+  readonly title: string
+  readonly name?: string
+  readonly schemes: readonly Scheme[]
+  readonly fault?: CodedError
+}
+
+/** What takes the requests of a prefix in a site. `owner` is the index of the service whose labels have it. */
+interface Handler extends Pick<Claim, 'prefix' | 'priority' | 'handling'> {
+  readonly owner: number
+}
+
+interface Directive extends Block {
+  readonly owner: number
+}
+
+/** Those that take requests, and which comes first; inside a rank the longer path does. */
+const ranks = new Map([
+  ['handle', 2_000],
+  ['handle_path', 2_000],
+  ['route', 1_000],
+  ['reverse_proxy', 0],
+])
+const tooLarge = `it has more than ${limits.claimsPerNameMax} addresses or directives`
+const isAuth = ({ name }: Block): boolean => name === 'basicauth' || name === 'basic_auth'
+/** A named matcher does nothing until it is used. */
+const isIdle = ({ name }: Block): boolean => name === 'log' || name.startsWith('@')
+
+/** The claims of each service, in their order. */
+export function caddyClaims(services: readonly Labels[]): readonly (readonly Claim[])[] {
+  const outermost = services.flatMap((labels, owner) =>
+    caddyBlocks(labels).map((block) => ({ ...block, owner })),
+  )
+  const snippets = Map.groupBy(outermost, ({ words }) => /^\((.*)\)$/.exec(words[0] ?? '')?.[1])
+  const sites = new Map<string, { site: Site; owners: Set<number>; directives: Directive[] }>()
+  for (const { words, blocks, owner } of snippets.get(undefined) ?? []) {
+    const directives = blocks.flatMap((block) => imported(block, snippets))
+    const addresses = words.flatMap((word) => word.split(',')).filter(Boolean)
+    const isLarge = Math.max(addresses.length, directives.length) > limits.claimsPerNameMax
+    for (const address of addresses) {
+      const site = { ...readAddress(address), ...(isLarge ? { fault: refusal(tooLarge) } : {}) }
+      const key = `${site.schemes.join()} ${site.name ?? address}`
+      const entry = sites.get(key) ?? { site, owners: new Set<number>(), directives: [] }
+      sites.set(key, { ...entry, site: site.fault === undefined ? entry.site : site })
+      entry.owners.add(owner)
+      if (isLarge) continue
+      for (const block of directives) entry.directives.push({ ...block, owner })
+    }
+  }
+  const claims = services.map((): Claim[] => [])
+  for (const { site, owners, directives } of sites.values()) {
+    const { fault, ...place } = site
+    const read = fault ?? orRefusal(() => handlersOf(directives))
+    const handlers =
+      read instanceof CodedError
+        ? [...owners].map((owner) => ({
+            owner,
+            prefix: '/',
+            priority: 0,
+            handling: unserved(read),
+          }))
+        : read
+    for (const { owner, ...handler } of handlers) claims[owner]?.push({ ...place, ...handler })
+  }
+  return claims
+}
+
+/** An import that is not of one snippet, without arguments, stays: as a directive that is not carried out. */
+function imported(
+  block: Block,
+  snippets: ReadonlyMap<string | undefined, Block[]>,
+): readonly Block[] {
+  const isPlain = block.name === 'import' && block.words.length === 1
+  const found = isPlain ? snippets.get(block.words[0]) : undefined
+  return found?.flatMap(({ blocks }) => blocks) ?? [block]
+}
+
+function readAddress(address: string): Site {
+  const title = `site ${shown(address)}`
+  const [, scheme, host = address, port, path] =
+    /^(?:(https?):\/\/)?(\[.*\]|[^:/]*)(?::(\d+))?(\/.*)?$/.exec(address) ?? []
+  const usual = (scheme ?? (port === '80' ? 'http' : 'https')) === 'http' ? '80' : '443'
+  if ((port ?? usual) !== usual) {
+    return { title, schemes: [], fault: refusal('only ports 80 and 443 are served') }
+  }
+  const name = host === '' ? refusal('it names no host') : orRefusal(() => readName(host))
+  if (name instanceof CodedError) return { title, schemes: [], fault: name }
+  const site = { title, name, schemes: [usual === '80' ? 'http' : 'https'] } as const
+  if (path === undefined) return site
+  return { ...site, fault: refusal('a path in an address is not carried out: use handle') }
+}
+
+/** Throws for what concerns the whole site. */
+function handlersOf(directives: readonly Directive[]): readonly Handler[] {
+  const isLocal = directives
+    .filter(({ name }) => name === 'tls')
+    .map(readTls)
+    .includes(true)
+  const guards = directives.filter(isAuth).map(readGuard)
+  const rest = directives.filter(
+    (block) => !isIdle(block) && !isAuth(block) && block.name !== 'tls',
+  )
+  const handlers = rest.map((directive): Handler => {
+    const rank = ranks.get(directive.name)
+    if (rank === undefined) throw notCarriedOut(directive)
+    const { prefix, words } = takeMatcher(directive)
+    const served = orRefusal(() => readHandler({ ...directive, words }, prefix))
+    const handling = served instanceof CodedError ? unserved(served) : { ...served, isLocal }
+    return { owner: directive.owner, prefix, priority: rank + prefix.length, handling }
+  })
+  if (handlers.length === 0) throw refusal('it has no reverse_proxy')
+  // A password for a part of a handler's paths makes a route of its own.
+  const parts = guards.flatMap(({ prefix }): Handler[] => {
+    const above = handlers.filter((handler) => prefix.startsWith(handler.prefix))
+    const [first] = above.sort((a, b) => b.priority - a.priority)
+    if (first === undefined || first.prefix === prefix) return []
+    if (first.handling.type === 'served' && first.handling.isStripped) {
+      throw refusal(`basicauth for ${prefix} inside a path that is stripped is not carried out`)
+    }
+    return [{ ...first, prefix, priority: first.priority + prefix.length - first.prefix.length }]
+  })
+  return [...handlers, ...parts].map((handler) => {
+    const own = guards.filter(({ prefix }) => handler.prefix.startsWith(prefix))
+    return { ...handler, handling: own.reduce(guarded, handler.handling) }
+  })
+}
+
+function guarded<Kind extends Handling>(
+  handling: Kind,
+  { basicAuth }: { basicAuth: BasicAuth },
+): Kind {
+  if (handling.type === 'unserved') return handling
+  if (equal(handling.basicAuth ?? basicAuth, basicAuth)) return { ...handling, basicAuth }
+  throw refusal('it has basicauth twice for one path')
+}
+
+/** True for `tls internal`. How a certificate is fetched is the cluster's matter. */
+function readTls(tls: Block): boolean {
+  allowOnly(tls, /^(dns|resolvers|issuer|ca|key_type|propagation_\w+)$/)
+  const [first = '@', second] = tls.words
+  if (second === undefined && (first === 'internal' || first.includes('@')))
+    return first === 'internal'
+  throw refusal('tls with files is not carried out: use skep.host.https=secret:NAME')
+}
+
+function readGuard(block: Block): { prefix: string; basicAuth: BasicAuth } {
+  const { prefix, words } = takeMatcher(block)
+  const [algorithm = 'bcrypt', realm = 'restricted'] = words
+  if (algorithm !== 'bcrypt') throw refusal('basicauth is carried out with bcrypt only')
+  const users = block.blocks.map(({ name, words }) => `${name}:${words.join(' ')}`)
+  return { prefix, basicAuth: readBasicAuth({ realm, users, isRemoved: false }) }
+}
+
+/** The prefix of a directive's first word, if that is a matcher, and the words after it. */
+function takeMatcher({ name, words }: Block): { prefix: string; words: readonly string[] } {
+  const [matcher = ''] = words
+  if (!/^([/@]|\*$)/.test(matcher)) return { prefix: '/', words }
+  // Of other scripts we would not know the other case.
+  if (!/^(\/[\w./~@:+-]*)?\*$/.test(matcher)) {
+    throw refusal(
+      `${name} has the matcher ${shown(matcher)}, and only those like /path/* are carried out`,
+    )
+  }
+  return { prefix: readPrefix(matcher.slice(0, -1) || '/').toLowerCase(), words: words.slice(1) }
+}
+
+function readHandler(handler: Block, prefix: string): Served {
+  if (handler.name === 'reverse_proxy') return readProxy(handler)
+  if (handler.words.length > 0) throw notCarriedOut(handler)
+  const inner = handler.blocks.filter((block) => !isIdle(block))
+  const [proxy] = inner.filter(({ name }) => name === 'reverse_proxy')
+  let isStripped = handler.name === 'handle_path' && prefix !== '/'
+  for (const [at, block] of inner.entries()) {
+    const { prefix: own, words } = takeMatcher(block)
+    const [verb, path = ''] = words
+    const isStrip = block.name === 'uri' && verb === 'strip_prefix' && !isStripped
+    // Only inside a route is their order the written one.
+    const isInTime = handler.name !== 'route' || (proxy !== undefined && at < inner.indexOf(proxy))
+    if (own !== '/') throw refusal(`a path inside ${handler.name} is not carried out`)
+    if (isStrip && isInTime && pathOfPrefix(path.toLowerCase()) === pathOfPrefix(prefix)) {
+      isStripped = prefix !== '/'
+    } else if (block !== proxy && !isAuth(block)) throw notCarriedOut(block)
+  }
+  if (proxy === undefined) throw refusal(`${handler.name} has no reverse_proxy`)
+  const served = { ...readProxy({ ...proxy, words: takeMatcher(proxy).words }), isStripped }
+  return inner.filter(isAuth).map(readGuard).reduce(guarded, served)
+}
+
+const upstreamsPattern = /^(?:(\w+):\/\/)?\{\{ *upstreams(?: +"?([a-z]\w*)"?)?(?: +(\d+))? *\}\}$/
+
+function readProxy(proxy: Block): Served {
+  allowOnly(proxy, /^(lb_\w+|health_\w+|fail_duration|max_fails|flush_interval)$/)
+  const match = upstreamsPattern.exec(proxy.words.join(' '))
+  if (match === null) {
+    throw refusal(
+      `it leads to "${shown(proxy.words.join(' '))}", and only {{upstreams PORT}} is carried out`,
+    )
+  }
+  const protocol = readProtocol(match[1] ?? match[2] ?? 'http')
+  const port = readPort(match[3] ?? (protocol === 'https' ? '443' : '80'))
+  return { type: 'served', port, protocol, isStripped: false, isCaseless: true, isLocal: false }
+}
+
+function allowOnly({ name, blocks }: Block, known: RegExp): void {
+  const other = blocks.find((block) => !known.test(block.name))
+  if (other !== undefined) throw notCarriedOut({ name: `${name}.${other.name}` })
+}
+
+function notCarriedOut({ name }: Pick<Block, 'name'>): CodedError {
+  return refusal(`it has ${shown(name)}, which is not carried out`)
+}

@@ -1,0 +1,81 @@
+// The labels `traefik.*` of one service, sorted by what they are about. Their keys count in any case.
+//
+//   traefik.http.routers.NAME.KEY       also middlewares and services; since v2
+//   traefik[.SEGMENT].frontend.KEY      also port and protocol; v1
+
+import type { CodedError } from '../base/error.ts'
+import type { Labels } from '../object/meta.ts'
+import { refusal, shown } from './claim.ts'
+
+/** The rest of a label's key, in lower case -> its value. */
+export type Settings = ReadonlyMap<string, string>
+
+export interface TraefikLabels {
+  readonly routers: ReadonlyMap<string, Settings>
+  readonly middlewares: ReadonlyMap<string, Settings>
+  readonly services: ReadonlyMap<string, Settings>
+  /** Of v1; '' is that of labels without a segment. */
+  readonly segments: ReadonlyMap<string, Settings>
+  /** "TCP router db". */
+  readonly otherRouters: ReadonlySet<string>
+  /** What puts all its routers in doubt. */
+  readonly fault: CodedError | undefined
+}
+
+const segmentPattern = /^(?:(.+?)\.)??(port|protocol|(?:frontend|backend)\..+)$/
+
+/** Undefined if there are none, or `traefik.enable` is false. */
+export function sortTraefikLabels(labels: Labels): TraefikLabels | undefined {
+  const { all, twice } = lowered(labels)
+  const enable = all.get('enable') ?? 'true'
+  if (all.size === 0 || parseBoolean(enable) === false) return undefined
+  let fault = twice === undefined ? undefined : refusal(`label ${shown(twice)} is given twice`)
+  if (parseBoolean(enable) === undefined) {
+    fault = refusal(`traefik.enable is true or false, not "${shown(enable)}"`)
+  }
+  const group = (): Map<string, Map<string, string>> => new Map()
+  const groups = { routers: group(), middlewares: group(), services: group(), segments: group() }
+  const put = (kind: keyof typeof groups, name: string, [key, value]: [string, string]): void =>
+    void groups[kind].set(name, (groups[kind].get(name) ?? new Map()).set(key, value))
+  const otherRouters = new Set<string>()
+  for (const [key, value] of all) {
+    const [top = '', kind, name = '', ...rest] = key.split('.')
+    if (top === 'tcp' || top === 'udp') {
+      if (kind === 'routers') otherRouters.add(`${top.toUpperCase()} router ${shown(name)}`)
+    } else if (top !== 'http' || kind === 'frontend' || kind === 'port') {
+      const [, segment = '', property] = segmentPattern.exec(key) ?? []
+      if (property !== undefined) put('segments', segment, [property, value])
+    } else if (kind === 'routers' || kind === 'middlewares' || kind === 'services') {
+      put(kind, name, [rest.join('.'), value])
+    } else if (kind !== 'serverstransports') {
+      // Traefik too reads nothing of such a service. It may be a guard that is misspelt.
+      fault ??= refusal(`label traefik.${shown(key)} is not understood`)
+    }
+  }
+  return { ...groups, otherRouters, fault }
+}
+
+function lowered(labels: Labels): { all: Settings; twice: string | undefined } {
+  const all = new Map<string, string>()
+  let twice: string | undefined
+  for (const label of Object.keys(labels).sort()) {
+    const [, key] = /^traefik\.(.+)$/s.exec(label.toLowerCase()) ?? []
+    const value = (labels[label] ?? '').trim()
+    if (key === undefined) continue
+    if ((all.get(key) ?? value) !== value) twice ??= label
+    all.set(key, value)
+  }
+  return { all, twice }
+}
+
+/** As Go's strconv.ParseBool, in any case. */
+export function parseBoolean(text: string | undefined): boolean | undefined {
+  if (/^(1|t|true)$/i.test(text ?? '')) return true
+  return /^(0|f|false)$/i.test(text ?? '') ? false : undefined
+}
+
+/** Throws for the first key that is none of these. `owner`: "middleware auth". */
+export function allowOnly(settings: Settings, known: RegExp, owner: string): void {
+  const key = [...settings.keys()].find((each) => !known.test(each))
+  if (key !== undefined) throw refusal(`${owner} has ${shown(key)}, which is not carried out`)
+}

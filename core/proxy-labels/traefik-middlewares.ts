@@ -1,0 +1,113 @@
+// Traefik's middlewares: what the list of a router comes to. Four kinds are carried out: basicauth, stripprefix,
+// redirectscheme to https, and chains of them. Any service's labels may define them.
+
+import { equal } from '../base/equal.ts'
+import { CodedError } from '../base/error.ts'
+import type { BasicAuth } from '../object/host-route.ts'
+import { orRefusal, readBasicAuth, refusal, shown } from './claim.ts'
+import { allowOnly, parseBoolean, type Settings, type TraefikLabels } from './traefik-labels.ts'
+import { splitList } from './traefik-rule.ts'
+
+export interface Effects {
+  readonly isRedirected?: boolean
+  readonly basicAuth?: BasicAuth
+  /** The first of them that a path begins with is taken off it. */
+  readonly stripped?: readonly string[]
+  /** The first that is not carried out. */
+  readonly fault?: CodedError
+}
+
+/** By name: what it does, or the names that it is a chain of. */
+export type Middlewares = ReadonlyMap<string, Effects & { readonly chain?: readonly string[] }>
+
+/** Of one router, those in chains included: a chain may name itself. */
+const middlewaresMax = 50
+/** A redirect with one of these in its name may lead to a login. */
+const guardWords = /auth|sso|log-?in|sign-?in|oidc|openid|saml|ldap|keycloak|allow|whitelist/
+
+/** A name that two services define differently means nothing, as with Traefik. */
+export function collectMiddlewares(services: readonly TraefikLabels[]): Middlewares {
+  const texts = new Map<string, unknown>()
+  const middlewares = new Map<string, Effects>()
+  for (const [name, settings] of services.flatMap((labels) => [...labels.middlewares])) {
+    const text = Object.fromEntries(settings)
+    const owner = `middleware ${shown(name)}`
+    if (!texts.has(name)) {
+      const read = orRefusal(() => readMiddleware(settings, owner))
+      texts.set(name, text)
+      middlewares.set(name, read instanceof CodedError ? { fault: read } : read)
+    } else if (!equal(texts.get(name), text)) {
+      middlewares.set(name, { fault: refusal(`two services define ${owner} differently`) })
+    }
+  }
+  return middlewares
+}
+
+function readMiddleware(
+  settings: Settings,
+  owner: string,
+): Effects & { chain?: readonly string[] } {
+  const [kind = ''] = [...settings.keys()].map((key) => key.replace(/\..*/s, ''))
+  switch (kind) {
+    case 'chain':
+      allowOnly(settings, /^chain\.middlewares$/, owner)
+      return { chain: splitList(settings.get('chain.middlewares')) }
+    case 'stripprefix':
+      allowOnly(settings, /^stripprefix\.(prefixes|forceslash)$/, owner)
+      return { stripped: splitList(settings.get('stripprefix.prefixes')) }
+    case 'redirectscheme': {
+      allowOnly(settings, /^redirectscheme\.(scheme|permanent|port)$/, owner)
+      const port = settings.get('redirectscheme.port') || '443'
+      if (settings.get('redirectscheme.scheme') === 'https' && port === '443') {
+        return { isRedirected: true }
+      }
+      throw refusal(`${owner} redirects elsewhere than to https on port 443`)
+    }
+    case 'basicauth':
+      allowOnly(settings, /^basicauth\.(users|realm|removeheader)$/, owner)
+      return {
+        basicAuth: readBasicAuth({
+          realm: settings.get('basicauth.realm') || 'traefik',
+          users: splitList(settings.get('basicauth.users')),
+          isRemoved: parseBoolean(settings.get('basicauth.removeheader')) === true,
+        }),
+      }
+    default:
+      throw refusal(`${owner} is ${shown(kind)}, which is not carried out`)
+  }
+}
+
+/** What those of a router's label `middlewares` do together. */
+export function effectsOf(list: string | undefined, middlewares: Middlewares): Effects {
+  let all: Effects = {}
+  let waiting = splitList(list)
+  for (let count = 0; waiting[0] !== undefined; count++) {
+    if (count === middlewaresMax) {
+      return { fault: refusal(`it has more than ${middlewaresMax} middlewares`), ...all }
+    }
+    const { chain = [], ...effects } = lookUp(waiting[0], middlewares)
+    waiting = [...chain, ...waiting.slice(1)]
+    all = { ...effects, ...clash(all, effects), ...all }
+  }
+  return all
+}
+
+function lookUp(
+  reference: string,
+  middlewares: Middlewares,
+): Effects & { chain?: readonly string[] } {
+  const name = reference.toLowerCase().replace(/@(docker|swarm)$/, '')
+  const defined = middlewares.get(name)
+  if (defined !== undefined) return defined
+  // It is taken at its word, unless its name has another word too.
+  if (name.includes('redirect') && !guardWords.test(name)) return { isRedirected: true }
+  return { fault: refusal(`middleware ${shown(reference)} is defined in no service's labels`) }
+}
+
+function clash(before: Effects, next: Effects): Effects {
+  if (before.stripped && next.stripped) return { fault: refusal('it strips prefixes twice') }
+  if (before.basicAuth && next.basicAuth && !equal(before.basicAuth, next.basicAuth)) {
+    return { fault: refusal('it has basicauth twice') }
+  }
+  return {}
+}

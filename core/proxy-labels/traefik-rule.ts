@@ -1,0 +1,136 @@
+// Traefik's rules, as lists of names and prefixes.
+//
+//   v2, v3   Host(`a`) && (PathPrefix(`/x`) || PathPrefix(`/y`))      && binds more than ||; ! negates
+//   v1       Host:a,b;PathPrefixStrip:/x                              ; is and, a comma is or
+//
+// A matcher that we do not carry out is taken to match all that it might, and is named.
+// Source: doc.traefik.io, "Rules and Priority"; of 1.7 "Basics", "Matchers".
+
+import { CodedError } from '../base/error.ts'
+import { limits } from '../base/limits.ts'
+import { type Match, orRefusal, readName, readPrefix, refusal, shown } from './claim.ts'
+
+export interface Rule {
+  readonly matches: readonly Match[]
+  /** Why the matches are not exactly the rule's. */
+  readonly fault?: CodedError | undefined
+}
+
+const anything: readonly Match[] = [{ prefix: '/' }]
+const depthMax = 20
+
+/** Throws for a text that is no rule. */
+export function parseRule(text: string): Rule {
+  const tokens = (text.match(/`[^`]*`|"[^"\\]*"|\w+|&&|\|\||\S/g) ?? []).reverse()
+  const take = (token: string): boolean => tokens.at(-1) === token && tokens.pop() !== undefined
+  const unexpected = (): CodedError => {
+    const token = tokens.at(-1)
+    const where = token === undefined ? 'it ends too early' : `at ${shown(token)}`
+    return refusal(`its rule is not understood: ${where}`)
+  }
+  const next = (pattern: RegExp): string => {
+    if (!pattern.test(tokens.at(-1) ?? '')) throw unexpected()
+    return tokens.pop() ?? ''
+  }
+  const alternatives = (depth: number): Rule => {
+    let rule = conjunction(depth)
+    while (take('||')) rule = either(rule, conjunction(depth))
+    return rule
+  }
+  const conjunction = (depth: number): Rule => {
+    let rule = operand(depth)
+    while (take('&&')) rule = both(rule, operand(depth))
+    return rule
+  }
+  const operand = (depth: number): Rule => {
+    if (depth > depthMax) throw refusal(`its rule is nested more than ${depthMax} deep`)
+    if (take('!')) {
+      operand(depth + 1)
+      return { matches: anything, fault: notCarriedOut('!') }
+    }
+    const rule = take('(') ? alternatives(depth + 1) : call()
+    next(/^\)$/)
+    return rule
+  }
+  const call = (): Rule => {
+    const matcher = next(/^\w+$/)
+    next(/^\($/)
+    const values: string[] = []
+    do values.push(next(/^[`"]./s).slice(1, -1))
+    while (take(',') && tokens.at(-1) !== ')')
+    return readMatcher(matcher, values)
+  }
+  const rule = alternatives(0)
+  if (tokens.length > 0) throw unexpected()
+  return rule
+}
+
+/** The same for `frontend.rule`; with the prefixes that it strips. */
+export function parseFrontendRule(text: string): Rule & { readonly stripped: readonly string[] } {
+  let rule: Rule = { matches: anything }
+  let stripped: readonly string[] = []
+  for (const part of text.split(';').filter((each) => each.trim() !== '')) {
+    const [, matcher, list = ''] = /^(\w+) *:(.*)$/s.exec(part.trim()) ?? []
+    if (matcher === undefined) throw refusal(`its rule is not understood: at ${shown(part)}`)
+    const values = splitList(list)
+    if (matcher === 'PathPrefixStrip') stripped = values
+    rule = both(rule, readMatcher(matcher === 'PathPrefixStrip' ? 'PathPrefix' : matcher, values))
+  }
+  return { ...rule, stripped }
+}
+
+/** "a, b" as Traefik reads lists. */
+export function splitList(text: string | undefined): readonly string[] {
+  return (text ?? '').split(',').flatMap((item) => item.trim() || [])
+}
+
+function readMatcher(matcher: string, values: readonly string[]): Rule {
+  const kind = matcher.toLowerCase()
+  const rules = values.map((value): Rule => {
+    if (kind === 'host' || kind === 'hostheader') return readHost(value)
+    if (kind !== 'pathprefix' && kind !== 'path') {
+      return { matches: anything, fault: notCarriedOut(matcher) }
+    }
+    // Up to v2 a path may have patterns: /user/{id:[0-9]+}.
+    const [plain = ''] = value.split('{')
+    const prefix = orRefusal(() => readPrefix(plain))
+    if (prefix instanceof CodedError) return { matches: anything, fault: prefix }
+    if (kind === 'pathprefix' && plain === value) return { matches: [{ prefix }] }
+    return { matches: [{ prefix }], fault: notCarriedOut(`${matcher}(${value})`) }
+  })
+  return rules.reduce(either, { matches: [] })
+}
+
+function readHost(value: string): Rule {
+  const name = value.includes('*')
+    ? notCarriedOut(`Host(${value})`)
+    : orRefusal(() => readName(value))
+  if (name instanceof CodedError) return { matches: anything, fault: name }
+  return { matches: [{ name, prefix: '/' }] }
+}
+
+function either(left: Rule, right: Rule): Rule {
+  return bounded([...left.matches, ...right.matches], left.fault ?? right.fault)
+}
+
+function both(left: Rule, right: Rule): Rule {
+  const matches = left.matches.flatMap((a) =>
+    right.matches.flatMap((b) => {
+      const name = a.name ?? b.name
+      const [short, prefix] =
+        a.prefix.length < b.prefix.length ? [a.prefix, b.prefix] : [b.prefix, a.prefix]
+      if ((b.name ?? name) !== name || !prefix.startsWith(short)) return []
+      return [{ ...(name === undefined ? {} : { name }), prefix }]
+    }),
+  )
+  return bounded(matches, left.fault ?? right.fault)
+}
+
+function bounded(matches: readonly Match[], fault: CodedError | undefined): Rule {
+  if (matches.length <= limits.ruleMatchesMax) return { matches, fault }
+  throw refusal(`its rule has more than ${limits.ruleMatchesMax} names and paths`)
+}
+
+function notCarriedOut(matcher: string): CodedError {
+  return refusal(`its rule has ${shown(matcher)}, and only Host and PathPrefix are carried out`)
+}

@@ -1,0 +1,211 @@
+// Host names as the main thread has them: the upstreams with their tasks, and the web thread, which lives from the first
+// name to the last. Ports 80 and 443 are TcpPorts of the ingress like any other; they only leave accepting to the thread,
+// which gives back whoever asks for none of our names.
+
+import { equal } from '../../../core/base/equal.ts'
+import { reasonOf } from '../../../core/base/error.ts'
+import type { TaskId } from '../../../core/base/id.ts'
+import {
+  emptyHostTable,
+  type HostTable,
+  type HostUpstream,
+} from '../../../core/dispatch/host-table.ts'
+import { isUnused } from '../backend.ts'
+import { relayTools } from '../fast-path.ts'
+import type { TcpPort } from '../proxy.ts'
+import type { PortOptions } from '../published-port.ts'
+import { TaskConnector } from '../task-connector.ts'
+import type { Publisher, Scheme } from './web-messages.ts'
+import { tableChange } from './web-table.ts'
+import { WebThread } from './web-thread.ts'
+
+export interface HostsOptions extends Omit<PortOptions, 'port'> {
+  /** The web thread has ended by itself. Absent: that is thrown. */
+  readonly onFatal?: (error: unknown) => void
+  /** Absent: 80 and 443. */
+  readonly hostPorts?: Readonly<Record<Scheme, number>>
+}
+
+/** A port on which names are answered, and the service that publishes it besides. */
+export interface HostPort {
+  readonly port: TcpPort
+  readonly publisher: Publisher | undefined
+}
+
+const schemes: readonly Scheme[] = ['http', 'https']
+const usualPorts = { http: 80, https: 443 }
+const noThread = 'host names cannot be served on this node'
+
+export class Hosts {
+  /** Answers since the start, by service ('' for none) and by the first digit of their status. */
+  readonly answers = new Map<string, number[]>()
+  /** Why the names of the table are not served. */
+  fault: string | undefined
+  readonly #options: HostsOptions
+  #table = emptyHostTable
+  readonly #upstreams = new Map<string, TaskConnector>()
+  /** Those that left the table, as long as connections are open through them. */
+  readonly #leaving = new Set<TaskConnector>()
+  #thread: WebThread | undefined
+  /** That one, and those that finish their last requests. */
+  readonly #threads = new Set<WebThread>()
+  /** What it was told last. */
+  #told = emptyHostTable
+  readonly #ports = new Map<Scheme, HostPort>()
+
+  constructor(options: HostsOptions) {
+    this.#options = options
+  }
+
+  get table(): HostTable {
+    return this.#table
+  }
+
+  /** All with which something may be open. */
+  connectors(): readonly TaskConnector[] {
+    return [...this.#upstreams.values(), ...this.#leaving]
+  }
+
+  connectorOf(key: string): TaskConnector | undefined {
+    return this.#upstreams.get(key)
+  }
+
+  /** The ports that the names of the table need. */
+  wantedPorts(): ReadonlyMap<Scheme, number> {
+    const { sites } = this.#table
+    const { hostPorts = usualPorts } = this.#options
+    const isWanted = { http: sites.length > 0, https: sites.some((site) => 'certificate' in site) }
+    return new Map(schemes.flatMap((one) => (isWanted[one] ? [[one, hostPorts[one]]] : [])))
+  }
+
+  /** Tasks that are drained are left out. To be followed by `setPorts`. */
+  setTable(table: HostTable, drained: ReadonlySet<TaskId>): void {
+    const known = new Set(this.#table.upstreams)
+    this.#table = table
+    const keys = new Set(table.upstreams.map(({ key }) => key))
+    for (const [key, connector] of this.#upstreams) {
+      if (keys.has(key)) continue
+      this.#upstreams.delete(key)
+      connector.pool.set([])
+      connector.close()
+      this.#leaving.add(connector)
+    }
+    for (const key of keys) {
+      if (!this.#upstreams.has(key)) this.#upstreams.set(key, new TaskConnector(this.#options))
+    }
+    this.#setBackends(
+      table.upstreams.filter((upstream) => !known.has(upstream)),
+      drained,
+    )
+    const names = new Set(['', ...table.upstreams.map(({ serviceName }) => serviceName)])
+    for (const name of this.answers.keys()) if (!names.has(name)) this.answers.delete(name)
+  }
+
+  /** The task has come among those that are drained. */
+  drain(taskId: TaskId, drained: ReadonlySet<TaskId>): void {
+    const hasIt = ({ backends }: HostUpstream): boolean =>
+      backends.some((each) => each.taskId === taskId)
+    this.#setBackends(this.#table.upstreams.filter(hasIt), drained)
+  }
+
+  #setBackends(upstreams: readonly HostUpstream[], drained: ReadonlySet<TaskId>): void {
+    for (const { key, policy, backends } of upstreams) {
+      const connector = this.#upstreams.get(key)
+      if (connector === undefined) continue
+      connector.policy = policy
+      connector.pool.set(
+        backends.filter(({ taskId }) => !drained.has(taskId)),
+        policy,
+      )
+      connector.wake()
+    }
+    for (const thread of this.#threads) thread.retireLeaving()
+  }
+
+  /** One for each of `wantedPorts`. Starts or ends the thread, and tells it what is new. */
+  setPorts(ports: ReadonlyMap<Scheme, HostPort>): void {
+    const thread = ports.size === 0 ? undefined : (this.#thread ?? this.#start())
+    if (ports.size === 0) this.fault = undefined
+    if (thread !== undefined) this.#tell(thread)
+    for (const scheme of schemes) {
+      const [was, is] = [
+        this.#ports.get(scheme),
+        thread === undefined ? undefined : ports.get(scheme),
+      ]
+      if (was !== undefined && was.port !== is?.port) {
+        was.port.lend(undefined)
+        this.#thread?.send({ type: 'unlisten', scheme })
+        this.#ports.delete(scheme)
+      }
+      if (thread === undefined || is === undefined) continue
+      this.#ports.set(scheme, is)
+      const isNew = was?.port !== is.port
+      if (isNew || !equal(was.publisher, is.publisher)) {
+        thread.send({ type: 'publisher', scheme, publisher: is.publisher })
+      }
+      if (isNew) is.port.lend((fd) => thread.send({ type: 'listen', scheme, fd }))
+    }
+    if (thread !== undefined) return
+    this.#thread?.send({ type: 'finish' })
+    this.#thread = undefined
+    this.#told = emptyHostTable
+  }
+
+  /** Ends what has been silent for too long. */
+  expire(nowMs: number): void {
+    for (const connector of this.connectors()) connector.expire(nowMs)
+    for (const connector of this.#leaving) {
+      if (connector.pool.all().every(isUnused)) this.#leaving.delete(connector)
+    }
+  }
+
+  /** Resets whatever the threads have open. */
+  async close(): Promise<void> {
+    for (const connector of this.connectors()) connector.close()
+    for (const thread of this.#threads) thread.close()
+    await Promise.all([...this.#threads].map(({ ended }) => ended))
+  }
+
+  #tell(thread: WebThread): void {
+    const change = tableChange(this.#told, this.#table)
+    if (change !== undefined) thread.send({ type: 'table', change })
+    this.#told = this.#table
+  }
+
+  #start(): WebThread | undefined {
+    const { onFatal = rethrow, log } = this.#options
+    try {
+      const tools = relayTools()
+      if (tools === undefined) throw new Error('it allows no system calls')
+      const thread = new WebThread({
+        ...{ ...this.#options, onFatal, tools },
+        upstreamOf: (key) => this.#upstreams.get(key),
+        onForeign: (scheme, fd, client) => {
+          if (this.#ports.get(scheme)?.port.takeBack(fd, client) !== true) tools.calls.reset(fd)
+        },
+        onAnswers: (serviceName, counts) => this.#count(serviceName, counts),
+      })
+      this.#threads.add(thread)
+      void thread.ended.then(() => this.#threads.delete(thread))
+      this.#thread = thread
+      this.fault = undefined
+    } catch (error) {
+      const reason = `${noThread}: ${reasonOf(error)}; tried again every few seconds`
+      if (reason !== this.fault) log('error', 'hosts.not-served', { reason })
+      this.fault = reason
+    }
+    return this.#thread
+  }
+
+  #count(serviceName: string, counts: readonly number[]): void {
+    const before = this.answers.get(serviceName) ?? []
+    this.answers.set(
+      serviceName,
+      counts.map((count, digit) => count + (before[digit] ?? 0)),
+    )
+  }
+}
+
+function rethrow(error: unknown): never {
+  throw error
+}

@@ -1,0 +1,322 @@
+// Links: network devices as rtnetlink reports and takes them. Pure; Netlink sends it.
+//
+// Source: linux/if_link.h (IFLA_*, IFLA_INFO_*, IFLA_BRPORT_*, IFLA_BR_*), linux/veth.h,
+// linux/rtnetlink.h (ifinfomsg: u8 family, u8, u16 type, i32 index, u32 flags, u32 change).
+
+import { formatMac, parseMac } from '../../../core/base/address.ts'
+import { CodedError } from '../../../core/base/error.ts'
+import { AF_BRIDGE } from '../constants.ts'
+import { encodeIp } from '../sockets/ip-bytes.ts'
+import {
+  type Attribute,
+  be16,
+  bytesAttribute,
+  encodeAttributes,
+  nested,
+  parseNested,
+  parseText,
+  readU32,
+  splitBody,
+  text,
+  u8,
+  u32,
+} from './netlink-message.ts'
+
+/** A network device. */
+export interface Link {
+  readonly index: number
+  readonly name: string
+  /** "bridge", "veth", "tun", ...; undefined for hardware and for lo. */
+  readonly kind?: string
+  readonly mtu: number
+  /** "02:42:0a:00:01:05"; undefined where the device has none of six bytes. */
+  readonly mac?: string
+  /** Switched on; whether frames pass is hasCarrier. */
+  readonly isUp: boolean
+  readonly hasCarrier: boolean
+  readonly isLoopback: boolean
+  /** Index of the bridge whose port it is. */
+  readonly master?: number
+  /** Index of its other end or of the device under it, maybe in another namespace. */
+  readonly peer?: number
+  readonly alias?: string
+  /** What the bridge does with this port; undefined where it is none. */
+  readonly bridgePort?: BridgePort
+}
+
+/** What a bridge does at one of its ports. */
+export interface BridgePort {
+  /** Learns MACs from the frames that come in. */
+  readonly hasLearning: boolean
+  /** Sends frames for unknown MACs out here. */
+  readonly hasFlood: boolean
+  readonly hasMulticastFlood: boolean
+  readonly hasBroadcastFlood: boolean
+  /** Answers ARP and ND out of its own neighbour table instead of sending them out here. */
+  readonly hasNeighborSuppress: boolean
+  /** Speaks with ports only that are not isolated. */
+  readonly isIsolated: boolean
+  readonly hasHairpin: boolean
+}
+
+/** What can be changed of a link; what is missing stays. */
+export interface LinkChange {
+  readonly isUp?: boolean
+  readonly name?: string
+  readonly mtu?: number
+  readonly mac?: string
+  /** Index of the bridge to be a port of; 0 for none. */
+  readonly master?: number
+  /** Moves it: descriptor of a network namespace. */
+  readonly namespaceFd?: number
+  readonly alias?: string
+  readonly txQueueLength?: number
+  /** Frames that the kernel may build for it by segmentation offload. */
+  readonly gsoBytesMax?: number
+}
+
+/** A link to be made. */
+export interface NewLink extends LinkChange {
+  readonly name: string
+  readonly kind: string
+  /** Of a veth: its other end, born in the namespace it names. */
+  readonly peerLink?: LinkChange & { readonly name: string }
+  /** Of a bridge. */
+  readonly bridge?: BridgeOptions
+  /** Of a vxlan. */
+  readonly vxlan?: VxlanOptions
+}
+
+/** Options of a bridge; what is missing stays at the kernel's default. */
+export interface BridgeOptions {
+  readonly ageingSeconds?: number
+  readonly hasMulticastSnooping?: boolean
+  readonly hasStp?: boolean
+}
+
+/** Options of a kernel VXLAN, for comparison with ours. */
+export interface VxlanOptions {
+  readonly vni: number
+  readonly local: string
+  readonly port: number
+  readonly hasLearning: boolean
+}
+
+export const RTM_NEWLINK = 16
+export const RTM_DELLINK = 17
+export const RTM_GETLINK = 18
+/** Like RTM_NEWLINK; the only one that bridges take for their ports. */
+export const RTM_SETLINK = 19
+/** Bytes of ifinfomsg. */
+const linkHeaderBytes = 16
+
+const IFLA_ADDRESS = 1
+const IFLA_IFNAME = 3
+const IFLA_MTU = 4
+const IFLA_LINK = 5
+const IFLA_MASTER = 10
+const IFLA_PROTINFO = 12
+const IFLA_TXQLEN = 13
+const IFLA_LINKINFO = 18
+const IFLA_IFALIAS = 20
+const IFLA_NET_NS_FD = 28
+const IFLA_GSO_MAX_SIZE = 41
+const IFLA_INFO_KIND = 1
+const IFLA_INFO_DATA = 2
+const IFLA_INFO_SLAVE_KIND = 4
+const IFLA_INFO_SLAVE_DATA = 5
+const VETH_INFO_PEER = 1
+const IFLA_BR_AGEING_TIME = 4
+const IFLA_BR_STP_STATE = 5
+const IFLA_BR_MCAST_SNOOPING = 23
+const IFLA_VXLAN_ID = 1
+const IFLA_VXLAN_LOCAL = 4
+const IFLA_VXLAN_LEARNING = 7
+const IFLA_VXLAN_PORT = 15
+
+/** Field of BridgePort -> IFLA_BRPORT_*. */
+const bridgePortAttributes = {
+  hasHairpin: 4,
+  hasLearning: 8,
+  hasFlood: 9,
+  hasMulticastFlood: 27,
+  hasBroadcastFlood: 30,
+  hasNeighborSuppress: 32,
+  isIsolated: 33,
+} as const satisfies Record<keyof BridgePort, number>
+
+const portFields = Object.keys(bridgePortAttributes) as (keyof BridgePort)[]
+
+const IFF_UP = 0x1
+const IFF_LOOPBACK = 0x8
+const IFF_LOWER_UP = 0x10000
+/** A name is at most 15 bytes and has no slash, colon or blank (dev_valid_name). */
+const linkName = /^(?!\.{1,2}$)[^\s/:\0]{1,15}$/
+
+/** Returns the name if a link may bear it. Throws invalid-argument otherwise. */
+export function checkedLinkName(name: string): string {
+  if (linkName.test(name) && Buffer.byteLength(name) <= 15) return name
+  throw new CodedError(
+    'invalid-argument',
+    `link name ${JSON.stringify(name)}: 1 to 15 bytes without "/", ":" or blanks`,
+  )
+}
+
+/** Header of a link message; `isUp` sets the flag, undefined leaves it. */
+export function linkHeader(options: {
+  readonly index?: number
+  readonly isUp?: boolean | undefined
+  readonly family?: number
+}): Buffer {
+  const header = Buffer.alloc(linkHeaderBytes)
+  header.writeUInt8(options.family ?? 0, 0)
+  header.writeInt32LE(options.index ?? 0, 4)
+  if (options.isUp !== undefined) {
+    header.writeUInt32LE(options.isUp ? IFF_UP : 0, 8)
+    header.writeUInt32LE(IFF_UP, 12)
+  }
+  return header
+}
+
+/** The header for a change of a bridge port. */
+export function bridgePortHeader(index: number): Buffer {
+  return linkHeader({ index, family: AF_BRIDGE })
+}
+
+/** Attributes of a new link. Throws invalid-argument for a bad name, MAC or kind. */
+export function encodeNewLink(link: NewLink): readonly Attribute[] {
+  const data = kindData(link)
+  const info = [text(IFLA_INFO_KIND, link.kind)]
+  if (data.length > 0) info.push(nested(IFLA_INFO_DATA, data))
+  return [...encodeLinkChange(link), nested(IFLA_LINKINFO, info)]
+}
+
+/** Which links a dump is to have: those of a kind, or the ports of a link. */
+export type LinkFilter = Partial<Pick<Link, 'kind' | 'master'>>
+
+/** Attributes of such a dump. */
+export function encodeLinkFilter({ kind, master }: LinkFilter): readonly Attribute[] {
+  return [
+    ...(kind === undefined ? [] : [nested(IFLA_LINKINFO, [text(IFLA_INFO_KIND, kind)])]),
+    ...(master === undefined ? [] : [u32(IFLA_MASTER, master)]),
+  ]
+}
+
+function kindData(link: NewLink): readonly Attribute[] {
+  if (link.peerLink !== undefined) return [encodePeer(link.peerLink)]
+  if (link.bridge !== undefined) return encodeBridge(link.bridge)
+  if (link.vxlan !== undefined) return encodeVxlan(link.vxlan)
+  return []
+}
+
+/** The other end of a veth: a link message inside of an attribute. */
+function encodePeer(peer: LinkChange): Attribute {
+  const header = linkHeader({ isUp: peer.isUp })
+  const attributes = encodeAttributes(encodeLinkChange(peer))
+  return bytesAttribute(VETH_INFO_PEER, Buffer.concat([header, attributes]))
+}
+
+function encodeBridge(options: BridgeOptions): readonly Attribute[] {
+  const { ageingSeconds, hasMulticastSnooping, hasStp } = options
+  const attributes: Attribute[] = []
+  // In hundredths of a second (USER_HZ).
+  if (ageingSeconds !== undefined) attributes.push(u32(IFLA_BR_AGEING_TIME, ageingSeconds * 100))
+  if (hasStp !== undefined) attributes.push(u32(IFLA_BR_STP_STATE, Number(hasStp)))
+  if (hasMulticastSnooping !== undefined) {
+    attributes.push(u8(IFLA_BR_MCAST_SNOOPING, Number(hasMulticastSnooping)))
+  }
+  return attributes
+}
+
+function encodeVxlan(options: VxlanOptions): readonly Attribute[] {
+  return [
+    u32(IFLA_VXLAN_ID, options.vni),
+    bytesAttribute(IFLA_VXLAN_LOCAL, encodeIp(options.local).bytes),
+    u8(IFLA_VXLAN_LEARNING, Number(options.hasLearning)),
+    be16(IFLA_VXLAN_PORT, options.port),
+  ]
+}
+
+/** Attributes of a change; isUp is in the header. Throws invalid-argument for a bad name or MAC. */
+export function encodeLinkChange(change: LinkChange): readonly Attribute[] {
+  const { name, mtu, mac, master, namespaceFd, alias, txQueueLength, gsoBytesMax } = change
+  const attributes: Attribute[] = []
+  if (name !== undefined) attributes.push(text(IFLA_IFNAME, checkedLinkName(name)))
+  if (mtu !== undefined) attributes.push(u32(IFLA_MTU, mtu))
+  if (mac !== undefined) attributes.push(bytesAttribute(IFLA_ADDRESS, macBytes(mac)))
+  if (master !== undefined) attributes.push(u32(IFLA_MASTER, master))
+  if (namespaceFd !== undefined) attributes.push(u32(IFLA_NET_NS_FD, namespaceFd))
+  if (alias !== undefined) attributes.push(text(IFLA_IFALIAS, alias))
+  if (txQueueLength !== undefined) attributes.push(u32(IFLA_TXQLEN, txQueueLength))
+  if (gsoBytesMax !== undefined) attributes.push(u32(IFLA_GSO_MAX_SIZE, gsoBytesMax))
+  return attributes
+}
+
+/** Six bytes. Throws invalid-argument for a text that is no MAC. */
+export function macBytes(mac: string): Uint8Array {
+  const bytes = parseMac(mac)
+  if (bytes === undefined) {
+    throw new CodedError(
+      'invalid-argument',
+      `MAC ${JSON.stringify(mac)}: six bytes like 02:42:0a:..`,
+    )
+  }
+  return bytes
+}
+
+/** Attributes of a port's change, for a message with bridgePortHeader. */
+export function encodeBridgePort(change: Partial<BridgePort>): readonly Attribute[] {
+  const attributes = portFields.flatMap((field) => {
+    const value = change[field]
+    return value === undefined ? [] : [u8(bridgePortAttributes[field], Number(value))]
+  })
+  return [nested(IFLA_PROTINFO, attributes)]
+}
+
+/** Attributes that name a link, for a request that has no index. */
+export function encodeLinkName(name: string): readonly Attribute[] {
+  return [text(IFLA_IFNAME, checkedLinkName(name))]
+}
+
+/** Reads the body of RTM_NEWLINK. Throws damaged-data. */
+export function decodeLink(body: Buffer): Link {
+  const { header, attributes } = splitBody(body, linkHeaderBytes)
+  const flags = header.readUInt32LE(8)
+  const info = parseNested(attributes.get(IFLA_LINKINFO))
+  const mac = attributes.get(IFLA_ADDRESS)
+  const kind = info.get(IFLA_INFO_KIND)
+  const master = readU32(attributes.get(IFLA_MASTER))
+  const peer = readU32(attributes.get(IFLA_LINK))
+  const alias = attributes.get(IFLA_IFALIAS)
+  const slaveKind = info.get(IFLA_INFO_SLAVE_KIND)
+  const isBridgePort = slaveKind !== undefined && parseText(slaveKind) === 'bridge'
+  return {
+    index: header.readInt32LE(4),
+    name: parseText(attributes.get(IFLA_IFNAME) ?? Buffer.alloc(0)),
+    mtu: readU32(attributes.get(IFLA_MTU)) ?? 0,
+    isUp: (flags & IFF_UP) !== 0,
+    hasCarrier: (flags & IFF_LOWER_UP) !== 0,
+    isLoopback: (flags & IFF_LOOPBACK) !== 0,
+    ...(kind === undefined ? {} : { kind: parseText(kind) }),
+    ...(mac?.length === 6 ? { mac: formatMac(mac) } : {}),
+    ...(master === undefined ? {} : { master }),
+    ...(peer === undefined ? {} : { peer }),
+    ...(alias === undefined ? {} : { alias: parseText(alias) }),
+    ...(isBridgePort ? { bridgePort: decodeBridgePort(info.get(IFLA_INFO_SLAVE_DATA)) } : {}),
+  }
+}
+
+function decodeBridgePort(bytes: Buffer | undefined): BridgePort {
+  const attributes = parseNested(bytes)
+  const has = (field: keyof BridgePort): boolean =>
+    attributes.get(bridgePortAttributes[field])?.[0] === 1
+  return {
+    hasLearning: has('hasLearning'),
+    hasFlood: has('hasFlood'),
+    hasMulticastFlood: has('hasMulticastFlood'),
+    hasBroadcastFlood: has('hasBroadcastFlood'),
+    hasNeighborSuppress: has('hasNeighborSuppress'),
+    isIsolated: has('isIsolated'),
+    hasHairpin: has('hasHairpin'),
+  }
+}

@@ -1,0 +1,589 @@
+// nftables: tables, chains, sets and rules of one network namespace, without the nft program.
+//
+// A change is a list of operations, carried out together or not at all: while the kernel goes from
+// the old rules to the new ones no packet meets half of them. That is what makes the swap of a
+// service's backends safe under load.
+//
+//   BEGIN | NEWTABLE | NEWCHAIN | NEWSET | NEWSETELEM | NEWRULE | ... | END      one datagram
+//
+// Names: a set that maps is a map. Tables are ours by their names; we touch no other.
+//
+// Source: linux/netfilter/nfnetlink.h (nfgenmsg: u8 family, u8 version, be16 resource),
+// linux/netfilter/nf_tables.h.
+
+import { memoized } from '../../../core/base/maps.ts'
+import {
+  type Attribute,
+  type Attributes,
+  be32,
+  be64,
+  bytesAttribute,
+  type NetlinkRequest,
+  NLM_F_ACK,
+  NLM_F_APPEND,
+  NLM_F_CREATE,
+  NLM_F_REQUEST,
+  nested,
+  parseAttributes,
+  parseList,
+  parseText,
+  readBe64,
+  splitBody,
+  text,
+} from './netlink-message.ts'
+import { NETLINK_NETFILTER, NetlinkSocket } from './netlink-socket.ts'
+import {
+  encodeData,
+  encodeExpressions,
+  encodeVerdict,
+  type NftExpression,
+  type NftVerdict,
+} from './nft-expression.ts'
+import {
+  type ForeignRule,
+  type ListedExpression,
+  type PortRange,
+  readForeignRule,
+  readPortSet,
+} from './nft-foreign.ts'
+import {
+  decodeNftValues,
+  encodeNftValues,
+  type NftType,
+  type NftValue,
+  nftBytes,
+  nftTypeNumber,
+} from './nft-value.ts'
+
+/** What a table sees; inet is IPv4 and IPv6 together. */
+const families = { inet: 1, ip: 2, netdev: 5, bridge: 7, ip6: 10 } as const
+
+export type NftFamily = keyof typeof families
+
+/** A table by its name. */
+export interface NftTable {
+  readonly family: NftFamily
+  readonly table: string
+}
+
+/** A chain. With a base it is where packets come in; without, it is jumped to. */
+export interface NftChain extends NftTable {
+  readonly chain: string
+  readonly base?: {
+    readonly type: 'filter' | 'nat' | 'route'
+    readonly hook: NftHook
+    /** Lower is earlier: -100 is dstnat, 0 filter, 100 srcnat, -150 mangle, -300 raw. */
+    readonly priority: number
+    readonly policy?: 'accept' | 'drop'
+    /** Of a netdev chain: the link. */
+    readonly device?: string
+  }
+}
+
+/** NF_INET_*; ingress of a netdev chain. */
+const hooks = {
+  prerouting: 0,
+  input: 1,
+  forward: 2,
+  output: 3,
+  postrouting: 4,
+  ingress: 0,
+} as const
+
+export type NftHook = keyof typeof hooks
+
+/** A table, or one of its chains. */
+export interface NftRulePlace extends NftTable {
+  readonly chain?: string
+}
+
+/** A chain where packets come in, as it is there. */
+export interface NftBaseChain extends NftTable {
+  readonly chain: string
+  readonly hook: NftHook
+  /** What becomes of packets that no rule decides about. */
+  readonly policy: 'accept' | 'drop'
+}
+
+/** A set of keys; with `data` a map. */
+export interface NftSet extends NftTable {
+  readonly set: string
+  readonly key: readonly NftType[]
+  readonly data?: readonly NftType[] | 'verdict'
+}
+
+export interface NftElement {
+  readonly key: readonly NftValue[]
+  readonly data?: readonly NftValue[] | NftVerdict
+}
+
+/** A rule to be added. */
+export interface NftRule extends NftTable {
+  readonly chain: string
+  readonly expressions: readonly NftExpression[]
+  /** Shown by the nft program, and by rules(). */
+  readonly comment?: string
+  /** In front of all others instead of behind them. */
+  readonly isFirst?: boolean
+}
+
+export type NftOperation =
+  /** Adding what is there already is fine, if it is the same. */
+  | ({ readonly type: 'add-table' } & NftTable)
+  /** With all in it. Throws ENOENT without one: add it first, to be sure. */
+  | ({ readonly type: 'delete-table' } & NftTable)
+  | ({ readonly type: 'add-chain' } & NftChain)
+  /** Removes its rules. */
+  | ({ readonly type: 'flush-chain'; readonly chain: string } & NftTable)
+  | ({ readonly type: 'delete-chain'; readonly chain: string } & NftTable)
+  | ({ readonly type: 'add-rule' } & NftRule)
+  | ({ readonly type: 'delete-rule'; readonly chain: string; readonly handle: bigint } & NftTable)
+  | ({ readonly type: 'add-set' } & NftSet)
+  /** Removes its elements. */
+  | ({ readonly type: 'flush-set'; readonly set: string } & NftTable)
+  | ({ readonly type: 'delete-set'; readonly set: string } & NftTable)
+  | { readonly type: 'add-elements'; readonly of: NftSet; readonly elements: readonly NftElement[] }
+  | {
+      readonly type: 'delete-elements'
+      readonly of: NftSet
+      readonly elements: readonly NftElement[]
+    }
+
+/** A rule that is there. */
+export interface ListedRule {
+  readonly chain: string
+  readonly handle: bigint
+  readonly comment?: string
+  /** Names of its expressions, as the kernel calls them: "payload", "cmp", "nat". */
+  readonly expressions: readonly string[]
+  /** Of its counter, if it has one. */
+  readonly packets?: bigint
+  readonly bytes?: bigint
+}
+
+const NFNL_SUBSYS_NFTABLES = 10
+const NFNL_MSG_BATCH_BEGIN = 16
+const NFNL_MSG_BATCH_END = 17
+const nfgenBytes = 4
+
+const messages = {
+  newTable: 0,
+  getTable: 1,
+  deleteTable: 2,
+  newChain: 3,
+  getChain: 4,
+  deleteChain: 5,
+  newRule: 6,
+  getRule: 7,
+  deleteRule: 8,
+  newSet: 9,
+  getSet: 10,
+  deleteSet: 11,
+  newElements: 12,
+  getElements: 13,
+  deleteElements: 14,
+} as const
+
+const NFT_SET_MAP = 0x8
+const NFT_DATA_VERDICT = 0xffff_ff00
+/** Bytes of a verdict in a set's data (nft_verdict); the kernel takes no other. */
+const verdictBytes = 16
+const NF_DROP = 0
+const NF_ACCEPT = 1
+/** Elements of one message: its list is one attribute, and that has 64 kB. */
+const elementsMax = 500
+/** User data of a set: types, and the value that says "as this machine has it". */
+const setKeyByteOrder = 0
+const setDataByteOrder = 1
+const hostByteOrder = 1
+const hostOrdered: ReadonlySet<NftType> = new Set(['number', 'mark', 'interface'])
+
+export class Nftables {
+  readonly #socket: NetlinkSocket
+
+  /** Opens one in the thread's present network namespace, or takes that of netfilter's. Throws unavailable. */
+  constructor(socket = new NetlinkSocket(NETLINK_NETFILTER)) {
+    this.#socket = socket
+  }
+
+  /** Safe to call twice. */
+  close(): void {
+    this.#socket.close()
+  }
+
+  /**
+   * Carries out all operations in one step. Throws the kernel's error of the first that it refuses;
+   * then nothing has changed.
+   */
+  run(operations: readonly NftOperation[]): void {
+    if (operations.length === 0) return
+    const { requests, owners } = batchOf(operations)
+    const nameOf = (index: number): string => {
+      // The batch begins with a mark.
+      const operation = owners[index - 1]
+      return operation === undefined ? 'nftables' : `nftables: ${describe(operation)}`
+    }
+    this.#socket.batch(nameOf, requests)
+  }
+
+  /** Tables of one family, or of all. */
+  tables(family?: NftFamily): readonly NftTable[] {
+    return this.#syscalls('tables', messages.getTable, { family }).flatMap((body) => {
+      const { header, attributes } = splitBody(body, nfgenBytes)
+      const found = familyName(header.readUInt8(0))
+      const table = attributes.get(1)
+      return found === undefined || table === undefined
+        ? []
+        : [{ family: found, table: parseText(table) }]
+    })
+  }
+
+  /** All chains where packets come in, of all tables. */
+  baseChains(): readonly NftBaseChain[] {
+    return this.#syscalls('chains', messages.getChain, {}).flatMap((body) => {
+      const { header, attributes } = splitBody(body, nfgenBytes)
+      const family = familyName(header.readUInt8(0))
+      const [table, chain, hook] = [1, 3, 4].map((type) => attributes.get(type))
+      if (family === undefined || !table || !chain || !hook) return []
+      const number = parseAttributes(hook).get(1)?.readUInt32BE(0)
+      const names = Object.keys(hooks) as NftHook[]
+      const found = names.find((name) => hooks[name] === number && name !== 'ingress')
+      if (found === undefined || family === 'netdev') return []
+      const policy = attributes.get(5)?.readUInt32BE(0) === NF_DROP ? 'drop' : 'accept'
+      return [{ family, table: parseText(table), chain: parseText(chain), hook: found, policy }]
+    })
+  }
+
+  /** Names of a table's chains. */
+  chains(table: NftTable): readonly string[] {
+    return this.#namesOf(table, { what: 'chains', type: messages.getChain, name: 3 })
+  }
+
+  /** Names of a table's sets and maps. */
+  sets(table: NftTable): readonly string[] {
+    return this.#namesOf(table, { what: 'sets', type: messages.getSet, name: 2 })
+  }
+
+  #namesOf(table: NftTable, list: { what: string; type: number; name: number }): readonly string[] {
+    const bodies = this.#syscalls(list.what, list.type, { family: table.family })
+    return bodies.flatMap((body) => {
+      const { attributes } = splitBody(body, nfgenBytes)
+      const name = attributes.get(list.name)
+      const isOurs = parseText(attributes.get(1) ?? Buffer.alloc(0)) === table.table
+      return isOurs && name !== undefined ? [parseText(name)] : []
+    })
+  }
+
+  /** Rules of a table, or of one of its chains, in their order. */
+  rules(where: NftRulePlace): readonly ListedRule[] {
+    return this.ruleBytes(where).map(decodeListedRule)
+  }
+
+  /** The same of another program, by what they mean. */
+  foreignRules(where: NftRulePlace): readonly ForeignRule[] {
+    return this.ruleBytes(where).map((body) =>
+      readForeignRule(expressionsOf(splitBody(body, nfgenBytes).attributes)),
+    )
+  }
+
+  /** The same as the kernel has them. */
+  ruleBytes({ family, table, chain }: NftRulePlace): readonly Buffer[] {
+    const filter = [text(1, table), ...(chain === undefined ? [] : [text(2, chain)])]
+    return this.#syscalls('rules', messages.getRule, { family, filter })
+  }
+
+  /** What is in a set; of a map of verdicts the keys alone. Throws ENOENT where there is none. */
+  elements(set: NftSet): readonly NftElement[] {
+    return this.#elementBytes(set, set.set).flatMap((body) => decodeElements(body, set))
+  }
+
+  /** The ports in a set of another program's. Throws the same. */
+  portsIn(table: NftTable, set: string): readonly PortRange[] {
+    return readPortSet(this.#elementBytes(table, set).flatMap(elementsOf))
+  }
+
+  #elementBytes({ family, table }: NftTable, set: string): readonly Buffer[] {
+    const filter = [text(1, table), text(2, set)]
+    return this.#syscalls(`set ${set}`, messages.getElements, { family, filter })
+  }
+
+  #syscalls(
+    what: string,
+    type: number,
+    options: {
+      readonly family?: NftFamily | undefined
+      readonly filter?: readonly Attribute[]
+    },
+  ): readonly Buffer[] {
+    const family = options.family === undefined ? 0 : families[options.family]
+    return this.#socket.dump(`nftables: list ${what}`, {
+      type: messageType(type),
+      flags: 0,
+      header: nfgenHeader(family, 0),
+      attributes: options.filter ?? [],
+    })
+  }
+}
+
+/** Carries out operations in the thread's present network namespace. Throws as Nftables.run. */
+export function runNft(operations: readonly NftOperation[]): void {
+  const nftables = new Nftables()
+  try {
+    nftables.run(operations)
+  } finally {
+    nftables.close()
+  }
+}
+
+/** How many rules all of these tables have; a table that is not there has none. Throws unavailable. */
+export function countRules(tables: readonly NftTable[]): number {
+  const nftables = new Nftables()
+  try {
+    return tables.reduce((sum, table) => sum + nftables.ruleBytes(table).length, 0)
+  } finally {
+    nftables.close()
+  }
+}
+
+/** Makes a set with these keys in it. */
+export function filledSet(
+  set: NftSet,
+  keys: readonly NftElement['key'][],
+): readonly NftOperation[] {
+  const made = { type: 'add-set', ...set } as const
+  const elements = keys.map((key) => ({ key }))
+  return keys.length === 0 ? [made] : [made, { type: 'add-elements', of: set, elements }]
+}
+
+/** The messages of a batch, begin and end included. Throws invalid-argument for a bad value. */
+export function encodeNftBatch(operations: readonly NftOperation[]): readonly NetlinkRequest[] {
+  return batchOf(operations).requests
+}
+
+/** With the operation of each message, for the words of an error. Kept, for the same may go to many namespaces. */
+const batchOf = memoized((operations: readonly NftOperation[]) => {
+  const messages = operations.map((operation, index) => encodeOperation(operation, index + 1))
+  const owners = messages.flatMap((list, index) => list.map(() => operations[index]))
+  return { requests: encloseBatch(messages.flat()), owners }
+})
+
+function encloseBatch(inside: readonly NetlinkRequest[]): readonly NetlinkRequest[] {
+  // One acknowledgement for all; errors come without being asked for.
+  const last = inside.length - 1
+  const asked = inside.map((message, index) =>
+    index === last ? { ...message, flags: message.flags | NLM_F_ACK } : message,
+  )
+  return [batchMark(NFNL_MSG_BATCH_BEGIN), ...asked, batchMark(NFNL_MSG_BATCH_END)]
+}
+
+/** "add-rule in ip skep out". */
+function describe(operation: NftOperation): string {
+  const where = 'of' in operation ? operation.of : operation
+  const inside = 'chain' in where ? ` ${where.chain}` : 'set' in where ? ` ${where.set}` : ''
+  return `${operation.type} in ${where.family} ${where.table}${inside}`
+}
+
+function batchMark(type: number): NetlinkRequest {
+  const header = nfgenHeader(0, NFNL_SUBSYS_NFTABLES)
+  return { type, flags: NLM_F_REQUEST, header, attributes: [] }
+}
+
+function encodeOperation(operation: NftOperation, setId: number): readonly NetlinkRequest[] {
+  switch (operation.type) {
+    case 'add-table':
+      return [message(operation, messages.newTable, [text(1, operation.table)], NLM_F_CREATE)]
+    case 'delete-table':
+      return [message(operation, messages.deleteTable, [text(1, operation.table)])]
+    case 'add-chain':
+      return [message(operation, messages.newChain, encodeChain(operation), NLM_F_CREATE)]
+    case 'flush-chain':
+      return [message(operation, messages.deleteRule, inChain(operation))]
+    case 'delete-chain': {
+      const attributes = [text(1, operation.table), text(3, operation.chain)]
+      return [message(operation, messages.deleteChain, attributes)]
+    }
+    case 'add-rule': {
+      const flags = NLM_F_CREATE | (operation.isFirst === true ? 0 : NLM_F_APPEND)
+      return [message(operation, messages.newRule, encodeRule(operation), flags)]
+    }
+    case 'delete-rule': {
+      const attributes = [...inChain(operation), be64(3, operation.handle)]
+      return [message(operation, messages.deleteRule, attributes)]
+    }
+    case 'add-set':
+      return [message(operation, messages.newSet, encodeSet(operation, setId), NLM_F_CREATE)]
+    case 'flush-set':
+      return [message(operation, messages.deleteElements, inSet(operation))]
+    case 'delete-set':
+      return [message(operation, messages.deleteSet, inSet(operation))]
+    case 'add-elements':
+      return elementMessages(operation.of, operation.elements, messages.newElements)
+    case 'delete-elements':
+      return elementMessages(operation.of, operation.elements, messages.deleteElements)
+  }
+}
+
+function message(
+  where: NftTable,
+  type: number,
+  attributes: readonly Attribute[],
+  flags = 0,
+): NetlinkRequest {
+  return {
+    type: messageType(type),
+    flags: NLM_F_REQUEST | flags,
+    header: nfgenHeader(families[where.family], 0),
+    attributes,
+  }
+}
+
+function messageType(type: number): number {
+  return (NFNL_SUBSYS_NFTABLES << 8) | type
+}
+
+function nfgenHeader(family: number, resource: number): Buffer {
+  const header = Buffer.alloc(nfgenBytes)
+  header.writeUInt8(family, 0)
+  header.writeUInt16BE(resource, 2)
+  return header
+}
+
+function inChain(where: NftTable & { readonly chain: string }): readonly Attribute[] {
+  return [text(1, where.table), text(2, where.chain)]
+}
+
+function inSet(where: NftTable & { readonly set: string }): readonly Attribute[] {
+  return [text(1, where.table), text(2, where.set)]
+}
+
+function encodeChain({ table, chain, base }: NftChain): readonly Attribute[] {
+  const names = [text(1, table), text(3, chain)]
+  if (base === undefined) return names
+  const hook = [be32(1, hooks[base.hook]), be32(2, base.priority)]
+  if (base.device !== undefined) hook.push(text(3, base.device))
+  const policy = be32(5, base.policy === 'drop' ? NF_DROP : NF_ACCEPT)
+  return [...names, nested(4, hook), policy, text(7, base.type)]
+}
+
+function encodeRule(rule: NftRule): readonly Attribute[] {
+  const attributes = [...inChain(rule), nested(4, encodeExpressions(rule.expressions))]
+  if (rule.comment !== undefined) attributes.push(bytesAttribute(7, commentData(rule.comment)))
+  return attributes
+}
+
+/** User data: u8 type (0: comment), u8 length, text with its end mark. */
+function commentData(comment: string): Buffer {
+  const bytes = Buffer.from(`${comment.slice(0, 120)}\0`)
+  return Buffer.concat([Buffer.of(0, bytes.length), bytes])
+}
+
+function encodeSet(set: NftSet, id: number): readonly Attribute[] {
+  const { key, data } = set
+  const attributes = [
+    ...inSet(set),
+    be32(3, data === undefined ? 0 : NFT_SET_MAP),
+    be32(4, nftTypeNumber(key)),
+    be32(5, nftBytes(key)),
+  ]
+  if (data !== undefined) {
+    const isVerdict = data === 'verdict'
+    attributes.push(be32(6, isVerdict ? NFT_DATA_VERDICT : nftTypeNumber(data)))
+    attributes.push(be32(7, isVerdict ? verdictBytes : nftBytes(data)))
+  }
+  attributes.push(be32(10, id))
+  const order = byteOrderData(set)
+  if (order.length > 0) attributes.push(bytesAttribute(13, order))
+  return attributes
+}
+
+/** User data for the nft program, which shows numbers of unknown byte order turned round. */
+function byteOrderData({ key, data }: NftSet): Buffer {
+  const isHostOrdered = (kinds: NftSet['data']): boolean =>
+    kinds !== 'verdict' && kinds?.length === 1 && hostOrdered.has(kinds[0] ?? 'ipv4')
+  const parts: Buffer[] = []
+  if (isHostOrdered(key)) parts.push(Buffer.of(setKeyByteOrder, 4, hostByteOrder, 0, 0, 0))
+  if (isHostOrdered(data)) parts.push(Buffer.of(setDataByteOrder, 4, hostByteOrder, 0, 0, 0))
+  return Buffer.concat(parts)
+}
+
+function elementMessages(
+  set: NftSet,
+  elements: readonly NftElement[],
+  type: number,
+): readonly NetlinkRequest[] {
+  const requests: NetlinkRequest[] = []
+  for (let at = 0; at < elements.length; at += elementsMax) {
+    const part = elements.slice(at, at + elementsMax)
+    const list = part.map((element) => nested(1, encodeElement(set, element)))
+    const flags = type === messages.newElements ? NLM_F_CREATE : 0
+    requests.push(message(set, type, [...inSet(set), nested(3, list)], flags))
+  }
+  return requests
+}
+
+function encodeElement(set: NftSet, element: NftElement): readonly Attribute[] {
+  const key = nested(1, encodeData(encodeNftValues(set.key, element.key)))
+  const { data } = element
+  if (data === undefined) return [key]
+  if ('type' in data) return [key, nested(2, encodeVerdict(data))]
+  const kinds = set.data === undefined || set.data === 'verdict' ? [] : set.data
+  return [key, nested(2, encodeData(encodeNftValues(kinds, data)))]
+}
+
+/** Reads the body of a rule's message. Throws damaged-data. */
+export function decodeListedRule(body: Buffer): ListedRule {
+  const { attributes } = splitBody(body, nfgenBytes)
+  const named = expressionsOf(attributes)
+  const counts = named.find((one) => one.name === 'counter')?.data
+  const comment = parseComment(attributes.get(7))
+  return {
+    chain: parseText(attributes.get(2) ?? Buffer.alloc(0)),
+    handle: readBe64(attributes.get(3)) ?? 0n,
+    expressions: named.map((one) => one.name),
+    ...(comment === undefined ? {} : { comment }),
+    ...(counts === undefined
+      ? {}
+      : { packets: readBe64(counts.get(2)) ?? 0n, bytes: readBe64(counts.get(1)) ?? 0n }),
+  }
+}
+
+function expressionsOf(rule: Attributes): readonly ListedExpression[] {
+  const empty = Buffer.alloc(0)
+  return parseList(rule.get(4) ?? empty).map(([, bytes]) => {
+    const one = parseAttributes(bytes)
+    return { name: parseText(one.get(1) ?? empty), data: parseAttributes(one.get(2) ?? empty) }
+  })
+}
+
+function parseComment(bytes: Buffer | undefined): string | undefined {
+  if (bytes === undefined || bytes.length < 2 || bytes[0] !== 0) return undefined
+  return parseText(bytes.subarray(2, 2 + (bytes[1] ?? 0)))
+}
+
+/** Reads the body of a message with elements of the set. Throws damaged-data. */
+export function decodeElements(body: Buffer, set: NftSet): readonly NftElement[] {
+  return elementsOf(body).map((element) => {
+    const key = dataOf(element.get(1))
+    const data = set.data === undefined || set.data === 'verdict' ? undefined : element.get(2)
+    const kinds = set.data === undefined || set.data === 'verdict' ? [] : set.data
+    return {
+      key: decodeNftValues(set.key, key),
+      ...(data === undefined ? {} : { data: decodeNftValues(kinds, dataOf(data)) }),
+    }
+  })
+}
+
+function elementsOf(body: Buffer): readonly Attributes[] {
+  const { attributes } = splitBody(body, nfgenBytes)
+  return parseList(attributes.get(3) ?? Buffer.alloc(0)).map(([, bytes]) => parseAttributes(bytes))
+}
+
+function dataOf(bytes: Buffer | undefined): Buffer {
+  const empty = Buffer.alloc(0)
+  return bytes === undefined ? empty : (parseAttributes(bytes).get(1) ?? empty)
+}
+
+function familyName(number: number): NftFamily | undefined {
+  const names = Object.keys(families) as NftFamily[]
+  return names.find((name) => families[name] === number)
+}

@@ -1,0 +1,50 @@
+// Addresses as the kernel takes them: bytes in network order beside a family.
+
+import { formatIp, parseCidr, parseIp } from '../../../core/base/address.ts'
+import { CodedError } from '../../../core/base/error.ts'
+import { AF_INET, AF_INET6 } from '../constants.ts'
+
+/** AF_INET or AF_INET6, and 4 or 16 bytes. */
+export interface IpBytes {
+  readonly family: number
+  readonly bytes: Buffer
+}
+
+/** Throws invalid-argument for a text that is no address. */
+export function encodeIp(text: string): IpBytes {
+  const ip = parseIp(text)
+  if (ip === undefined) {
+    throw new CodedError('invalid-argument', `${JSON.stringify(text)} is no IP address`)
+  }
+  const digits = ip.version === 4 ? 8 : 32
+  const bytes = Buffer.from(ip.value.toString(16).padStart(digits, '0'), 'hex')
+  return { family: familyOf(ip.version), bytes }
+}
+
+/** "10.0.1.0/24" -> family, bytes, 24. Throws invalid-argument for another text. */
+export function encodeCidr(text: string): IpBytes & { readonly prefix: number } {
+  const cidr = parseCidr(text)
+  if (cidr === undefined) {
+    throw new CodedError('invalid-argument', `${JSON.stringify(text)} is no address with prefix`)
+  }
+  return { ...encodeIp(formatIp(cidr.ip)), prefix: cidr.prefix }
+}
+
+/** 4 or 16 bytes as text; undefined for another length. */
+export function decodeIp(bytes: Buffer | undefined): string | undefined {
+  // Tables of a hundred thousand are read: no detour by way of numbers.
+  if (bytes?.length === 4) return `${bytes[0]}.${bytes[1]}.${bytes[2]}.${bytes[3]}`
+  if (bytes?.length !== 16) return undefined
+  return formatIp({ version: 6, value: BigInt(`0x${bytes.toString('hex')}`) })
+}
+
+/** The family's number of IP version 4 or 6. */
+export function familyOf(version: 4 | 6): number {
+  return version === 4 ? AF_INET : AF_INET6
+}
+
+/** 4 or 6; undefined for another family. */
+export function versionOf(family: number): 4 | 6 | undefined {
+  if (family === AF_INET) return 4
+  return family === AF_INET6 ? 6 : undefined
+}

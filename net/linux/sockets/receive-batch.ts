@@ -1,0 +1,116 @@
+// A receive batch: the datagrams that wait at a socket, taken in one system call (recvmmsg(2)). Fewer than there is room
+// for say that no more wait, so no call is made only to hear that.
+//
+//   struct msghdr (56 bytes, bits/socket.h)     struct mmsghdr (64): msghdr, then u32 length at 56
+//     0 name  8 its length  16 iovec  24 their count  32 control  40 its length  48 flags
+
+import { errno } from '../../native/ffi.ts'
+import type { Memory } from '../../native/memory.ts'
+import { syscallBatch } from '../../native/syscall-batch.ts'
+import { MSG_DONTWAIT } from '../constants.ts'
+import { socketAddressBytes } from './socket-address.ts'
+
+export const SOL_UDP = 17
+export const UDP_GRO = 104
+export const messageHeaderBytes = 64
+
+const addressBytes = 32
+const controlBytes = 64
+const iovecBytes = 16
+/** The largest datagram, or all that GRO has joined. */
+const bufferBytes = 65_536
+const messagesMax = 8
+
+/** What one takes of its memory. */
+export const receiveBatchBytes =
+  messagesMax * (messageHeaderBytes + addressBytes + controlBytes + iovecBytes + bufferBytes)
+
+/** All places are offsets in `memory`. What was received stands there until the next `receive`. */
+export class ReceiveBatch {
+  readonly memory: Memory
+  readonly #syscalls = syscallBatch()
+  readonly #headersAt: number
+  readonly #headers: number
+  readonly #addressesAt: number
+  readonly #controlsAt: number
+  readonly #buffersAt: number
+  #received = messagesMax
+
+  constructor(memory: Memory) {
+    this.memory = memory
+    this.#headersAt = memory.take(messagesMax * messageHeaderBytes)
+    this.#headers = memory.locate(this.#headersAt)
+    this.#addressesAt = memory.take(messagesMax * addressBytes)
+    this.#controlsAt = memory.take(messagesMax * controlBytes)
+    this.#buffersAt = memory.take(messagesMax * bufferBytes)
+    const iovecsAt = memory.take(messagesMax * iovecBytes)
+    for (let index = 0; index < messagesMax; index++) {
+      const at = this.#headersAt + index * messageHeaderBytes
+      const iovecAt = iovecsAt + index * iovecBytes
+      memory.setPointer(iovecAt, this.bufferAt(index))
+      memory.setSize(iovecAt + 8, bufferBytes)
+      memory.setPointer(at, this.addressAt(index))
+      memory.setPointer(at + 16, iovecAt)
+      memory.setSize(at + 24, 1)
+      memory.setPointer(at + 32, this.#controlsAt + index * controlBytes)
+    }
+  }
+
+  /** Takes what has come, up to 8 buffers; returns how many, or the negative errno. */
+  receive(fd: number): number {
+    const { view } = this.memory
+    for (let index = 0; index < this.#received; index++) {
+      const at = this.#headersAt + index * messageHeaderBytes
+      view.setUint32(at + 8, socketAddressBytes, true)
+      view.setUint32(at + 40, controlBytes, true)
+    }
+    const { recvmmsg } = this.#syscalls.callees
+    const count = this.#syscalls.call(recvmmsg, fd, this.#headers, messagesMax, MSG_DONTWAIT)
+    this.#received = Math.max(0, count)
+    return count >= 0 ? count : -errno()
+  }
+
+  /** True if the last `receive` took all there was. */
+  get isDrained(): boolean {
+    return this.#received < messagesMax
+  }
+
+  /** Where the buffer of a message begins. */
+  bufferAt(index: number): number {
+    return this.#buffersAt + index * bufferBytes
+  }
+
+  /** Bytes in it. */
+  lengthOf(index: number): number {
+    return this.memory.view.getUint32(this.#headersAt + index * messageHeaderBytes + 56, true)
+  }
+
+  /** The same two as a view. */
+  bytesOf(index: number): Uint8Array {
+    const at = this.bufferAt(index)
+    return this.memory.bytes.subarray(at, at + this.lengthOf(index))
+  }
+
+  /** Where the sender's socket address stands. */
+  addressAt(index: number): number {
+    return this.#addressesAt + index * addressBytes
+  }
+
+  /** A copy of it. */
+  addressOf(index: number): Uint8Array {
+    const at = this.addressAt(index)
+    return this.memory.bytes.slice(at, at + socketAddressBytes)
+  }
+
+  /** Bytes of each datagram in the buffer, on a socket with GRO; the last may be shorter. */
+  pieceBytesOf(index: number): number {
+    const { view } = this.memory
+    const used = view.getUint32(this.#headersAt + index * messageHeaderBytes + 40, true)
+    const at = this.#controlsAt + index * controlBytes
+    const isBatch =
+      used >= 20 &&
+      view.getInt32(at + 8, true) === SOL_UDP &&
+      view.getInt32(at + 12, true) === UDP_GRO
+    return isBatch ? view.getInt32(at + 16, true) : this.lengthOf(index)
+  }
+}

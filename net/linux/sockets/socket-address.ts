@@ -1,0 +1,98 @@
+// struct sockaddr: an address and a port as the socket calls take them. Pure.
+//
+//   sockaddr_in   (16): u16 family | be16 port | 4 bytes address | 8 zeros
+//   sockaddr_in6  (28): u16 family | be16 port | u32 flow | 16 bytes address | u32 scope
+//
+// Source: linux/in.h, linux/in6.h. The same on x86-64 and arm64.
+
+import { formatIp, parseIp } from '../../../core/base/address.ts'
+import { CodedError } from '../../../core/base/error.ts'
+import { AF_INET, AF_INET6 } from '../constants.ts'
+import { decodeIp, encodeIp } from './ip-bytes.ts'
+
+export interface SocketAddress {
+  readonly host: string
+  readonly port: number
+}
+
+const portAt = 2
+const ip4At = 4
+const ip6At = 8
+const ip4Bytes = 16
+/** The longer of the two. */
+export const socketAddressBytes = 28
+
+/** Throws invalid-argument for a host that is no address. */
+export function encodeSocketAddress({ host, port }: SocketAddress): Buffer {
+  const { family, bytes } = encodeIp(host)
+  const isIp4 = family === AF_INET
+  const address = Buffer.alloc(isIp4 ? ip4Bytes : socketAddressBytes)
+  address.writeUInt16LE(family, 0)
+  address.writeUInt16BE(port, portAt)
+  address.set(bytes, isIp4 ? ip4At : ip6At)
+  return address
+}
+
+/** Throws damaged-data for another family. */
+export function decodeSocketAddress(address: Buffer): SocketAddress {
+  const family = address.readUInt16LE(0)
+  const at = family === AF_INET ? ip4At : ip6At
+  const end = family === AF_INET ? at + 4 : at + 16
+  const isKnown = family === AF_INET || family === AF_INET6
+  const host = isKnown ? decodeIp(address.subarray(at, end)) : undefined
+  if (host === undefined) {
+    throw new CodedError('damaged-data', `a socket address of family ${family}`)
+  }
+  return { host, port: address.readUInt16BE(portAt) }
+}
+
+/**
+ * For a socket of this family: one for IPv6 is dual-stack and has IPv4 addresses as mapped ones
+ * (::ffff:1.2.3.4). Always 28 bytes; undefined for what it cannot reach, and for a text that is no address.
+ */
+export function encodeDualStackAddress(
+  family: 4 | 6,
+  { host, port }: SocketAddress,
+): Uint8Array | undefined {
+  const ip = parseIp(host)
+  if (ip === undefined || (family === 4 && ip.version === 6)) return undefined
+  const raw = new Uint8Array(socketAddressBytes)
+  const view = new DataView(raw.buffer)
+  view.setUint16(0, family === 4 ? AF_INET : AF_INET6, true)
+  view.setUint16(2, port)
+  if (family === 4) {
+    view.setUint32(4, Number(ip.value))
+    return raw
+  }
+  const value = ip.version === 4 ? (0xffffn << 32n) | ip.value : ip.value
+  view.setBigUint64(8, value >> 64n)
+  view.setBigUint64(16, value & 0xffff_ffff_ffff_ffffn)
+  return raw
+}
+
+/** The socket address at that offset as a key of a Map. For IPv4 it is a number, which costs no text. */
+export function socketAddressKey(view: DataView, at: number): number | string {
+  const port = view.getUint16(at + portAt)
+  if (view.getUint16(at, true) === AF_INET) return view.getUint32(at + ip4At) * 0x1_0000 + port
+  const a = view.getUint32(at + ip6At)
+  const b = view.getUint32(at + ip6At + 4)
+  const c = view.getUint32(at + ip6At + 8)
+  const d = view.getUint32(at + ip6At + 12)
+  const isMapped = a === 0 && b === 0 && c === 0xffff
+  return isMapped ? d * 0x1_0000 + port : `${a} ${b} ${c} ${d} ${port}`
+}
+
+/** The address that such a socket gives; a mapped one as the IPv4 address that it is. */
+export function decodeDualStackAddress(raw: Uint8Array): SocketAddress {
+  const view = new DataView(raw.buffer, raw.byteOffset, raw.byteLength)
+  const port = view.getUint16(2)
+  if (view.getUint16(0, true) === AF_INET) {
+    return { host: formatIp({ version: 4, value: BigInt(view.getUint32(4)) }), port }
+  }
+  const value = (view.getBigUint64(8) << 64n) | view.getBigUint64(16)
+  const isMapped = value >> 32n === 0xffffn
+  const ip = isMapped
+    ? ({ version: 4, value: value & 0xffff_ffffn } as const)
+    : ({ version: 6, value } as const)
+  return { host: formatIp(ip), port }
+}

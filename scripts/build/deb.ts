@@ -1,0 +1,137 @@
+// dist/skep_VERSION_ARCH.deb: the executable as a Debian package, with its unit, completions, manual pages
+// and licences. `apt install ./skep_*.deb` brings it, `agent init` or `agent join` starts it.
+//
+// An upgrade restarts the agent, and containers run on. A removal ends them and keeps the state, so that
+// the node is back with the next installation; a purge takes the state, but for volumes.
+
+import { copyFileSync, mkdirSync, readFileSync, rmSync, statSync, writeFileSync } from 'node:fs'
+import { dirname, join } from 'node:path'
+import { parseArgs } from 'node:util'
+import { gzipSync } from 'node:zlib'
+import { unitText } from '../../agent/daemon/service-unit.ts'
+import { licenseFile } from './licenses.ts'
+import { manualPages } from './man-pages.ts'
+import { type Architecture, architectures, must } from './node-binary.ts'
+
+const root = join(import.meta.dirname, '../..')
+const dist = join(root, 'dist')
+const program = '/usr/bin/agent'
+const debianNames: Readonly<Record<Architecture, string>> = { x64: 'amd64', arm64: 'arm64' }
+
+/** Where each shell looks for completions. */
+const completions = {
+  bash: '/usr/share/bash-completion/completions/agent',
+  zsh: '/usr/share/zsh/vendor-completions/_agent',
+  fish: '/usr/share/fish/vendor_completions.d/agent.fish',
+} as const
+
+/** Written by `agent init` where no systemd runs (agent/daemon/init-script.ts). */
+const initScript = '/etc/init.d/skep'
+/** Written by `agent init` with flags for the daemon, and by its `systemctl enable` (agent/daemon/service-unit.ts). */
+const ownUnit = '/etc/systemd/system/skep.service'
+const unitLink = '/etc/systemd/system/multi-user.target.wants/skep.service'
+const hasSystemd = '[ -d /run/systemd/system ]'
+
+/** Run by dpkg, with what it does as the first word. */
+const maintainerScripts: Readonly<Record<string, string>> = {
+  postinst: `#!/bin/sh
+set -e
+if [ "$1" = configure ]; then
+  if ${hasSystemd}; then
+    systemctl daemon-reload
+    systemctl try-restart skep.service
+  elif [ -x ${initScript} ]; then
+    ${initScript} try-restart
+  fi
+fi
+`,
+  prerm: `#!/bin/sh
+set -e
+if [ "$1" = remove ]; then ${program} stop; fi
+`,
+  postrm: `#!/bin/sh
+set -e
+if [ "$1" = purge ]; then
+  # What "agent init" has written, unless it starts another copy of the agent.
+  if grep -qs '^ExecStart=${program} ' ${ownUnit}; then rm ${ownUnit}; fi
+  [ -e ${ownUnit} ] || rm -f ${unitLink}
+fi
+if ${hasSystemd}; then systemctl daemon-reload; fi
+if [ "$1" = purge ] && [ -d /var/lib/skep ]; then
+  cd /var/lib/skep
+  find . -mindepth 1 -maxdepth 1 ! -name runtime -exec rm -rf --one-file-system {} +
+  if [ -d runtime ]; then
+    find runtime -mindepth 1 -maxdepth 1 ! -name volumes -exec rm -rf --one-file-system {} +
+  fi
+  cd /
+  # Those that are empty.
+  rmdir /var/lib/skep/runtime/volumes /var/lib/skep/runtime /var/lib/skep 2>/dev/null || true
+fi
+if [ "$1" = purge ] && [ -e ${initScript} ]; then
+  rm ${initScript}
+  update-rc.d skep remove
+fi
+`,
+}
+
+async function pack(arch: Architecture): Promise<void> {
+  const { version } = JSON.parse(readFileSync(join(root, 'package.json'), 'utf8')) as {
+    readonly version: string
+  }
+  const executable = join(dist, arch === process.arch ? 'agent' : `agent-${arch}`)
+  const output = join(dist, `skep_${version}_${debianNames[arch]}.deb`)
+  const work = `${output}.${process.pid}`
+  const add = (path: string, content: string | Uint8Array, mode = 0o644): void => {
+    mkdirSync(dirname(join(work, path)), { recursive: true, mode: 0o755 })
+    writeFileSync(join(work, path), content, { mode })
+  }
+  try {
+    add(program, '', 0o755)
+    copyFileSync(executable, join(work, program))
+    add('/usr/lib/systemd/system/skep.service', unitText([program, 'daemon']))
+    for (const [shell, path] of Object.entries(completions)) {
+      const source = join(root, 'agent/main.ts')
+      add(path, await must(process.execPath, [source, 'completion', shell]))
+    }
+    for (const [name, text] of await manualPages(version)) {
+      add(`/usr/share/man/man1/${name}.1.gz`, gzipSync(text, { level: 9 }))
+    }
+    add('/usr/share/doc/skep/copyright', readFileSync(join(dist, licenseFile)))
+    const bytes = statSync(executable).size
+    add('/DEBIAN/control', control({ version, arch, bytes }))
+    for (const [name, text] of Object.entries(maintainerScripts))
+      add(`/DEBIAN/${name}`, text, 0o755)
+    // More effort would take a minute for a tenth.
+    await must('dpkg-deb', ['--root-owner-group', '-Zxz', '-z1', '--build', work, output])
+    console.log(`package: ${output}, ${(statSync(output).size / 1e6).toFixed(1)} MB`)
+  } finally {
+    rmSync(work, { recursive: true, force: true })
+  }
+}
+
+function control(of: {
+  readonly version: string
+  readonly arch: Architecture
+  readonly bytes: number
+}): string {
+  return `Package: skep
+Version: ${of.version}
+Architecture: ${debianNames[of.arch]}
+Maintainer: Skep
+Installed-Size: ${Math.ceil(of.bytes / 1024)}
+Depends: libc6 (>= 2.28), libstdc++6, libgcc-s1
+Section: admin
+Priority: optional
+Description: container orchestrator for small clusters
+ Runs services, stacks, encrypted networks and published ports on a few
+ machines, with Docker or without. Commands and stack files of Docker Swarm
+ work as they are. "agent init" starts a cluster, "agent join" joins one.
+`
+}
+
+const { values } = parseArgs({ options: { arch: { type: 'string', default: process.arch } } })
+const arch = architectures.find((known) => known === values.arch)
+if (arch === undefined) {
+  throw new Error(`package: ARCH=${values.arch} is not one of ${architectures.join(', ')}`)
+}
+await pack(arch)

@@ -1,0 +1,34 @@
+// The licences of all that the executable carries: ours, Node's with those of its own parts, and those of
+// the packages that were bundled. The file takes the place of LICENSE, which `agent licenses` prints.
+
+import { readdirSync, readFileSync } from 'node:fs'
+import { join } from 'node:path'
+
+const root = join(import.meta.dirname, '../..')
+
+/** Its name at the root, and among the assets. */
+export const licenseFile = 'LICENSE'
+
+/** The whole text. Throws for a package without a licence file. */
+export function licenseText(packages: readonly string[]): string {
+  const node = `node-linux-${process.arch}`
+  const parts = [...packages, node].map((name) => {
+    const folder = join(root, 'node_modules', name)
+    const { version } = JSON.parse(readFileSync(join(folder, 'package.json'), 'utf8')) as {
+      readonly version: string
+    }
+    return part(name === node ? `Node.js ${version}` : `${name} ${version}`, textIn(folder))
+  })
+  return [readFileSync(join(root, licenseFile), 'utf8').trim(), ...parts].join('\n\n')
+}
+
+/** One more licence of the list. */
+export function part(title: string, text: string): string {
+  return `${'='.repeat(80)}\n${title}\n${'='.repeat(80)}\n\n${text.trim()}\n`
+}
+
+function textIn(folder: string): string {
+  const file = readdirSync(folder).find((name) => /^licen[cs]e/i.test(name))
+  if (file === undefined) throw new Error(`build: ${folder} has no licence to go with it`)
+  return readFileSync(join(folder, file), 'utf8')
+}

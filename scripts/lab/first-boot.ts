@@ -1,0 +1,55 @@
+// first-boot.ts FOLDER ROOT KIND: makes a machine of a root folder, boots it, types what its kind is set up with,
+// and keeps its disk and memory in FOLDER. scripts/lab/machines.ts calls it, under a lock.
+
+import { existsSync, mkdirSync, renameSync, rmSync, writeFileSync } from 'node:fs'
+import { join } from 'node:path'
+import { hostsFile, openLab, resolvConf } from '../../test/support/lab.ts'
+import { startMachine } from '../../test/support/machines/machine.ts'
+import { run } from '../process.ts'
+import {
+  diskScripts,
+  type MachineKind,
+  type MachineName,
+  machineKinds,
+  partsIn,
+} from './machines.ts'
+
+const timeoutMs = 10 * 60_000
+
+const [folder = '', root = '', name = ''] = process.argv.slice(2)
+const kindName = name as MachineName
+const kind: MachineKind = machineKinds[kindName]
+if (!existsSync(folder)) await build() // Else another process has built it while we waited for the lock.
+
+async function build(): Promise<void> {
+  const part = `${folder}.part`
+  rmSync(part, { recursive: true, force: true })
+  mkdirSync(part)
+  const lab = await openLab({ hosts: 0 })
+  try {
+    const [resolv, hosts] = [join(lab.folder, 'resolv.conf'), join(lab.folder, 'hosts')]
+    writeFileSync(resolv, resolvConf)
+    writeFileSync(hosts, hostsFile('machine'))
+    const words = [
+      '--mount',
+      '--propagation',
+      'private',
+      'bash',
+      diskScripts[kind.architecture ?? 'x64'],
+    ]
+    const made = await run('unshare', [...words, root, part, resolv, hosts], { timeoutMs })
+    if (made.code !== 0) throw new Error(`${made.stderr}${made.stdout}`)
+    const parts = partsIn(part, kindName)
+    if (parts.memory !== undefined) {
+      const machine = await startMachine(lab, { number: 1, parts, isFirst: true })
+      if (kind.setup !== undefined) await machine.must(kind.setup, timeoutMs)
+      await machine.save(parts.memory)
+    }
+  } catch (error) {
+    rmSync(part, { recursive: true, force: true })
+    throw error
+  } finally {
+    lab.close()
+  }
+  renameSync(part, folder)
+}

@@ -1,0 +1,48 @@
+// What the body of POST /networks/create asks for.
+
+import t from 'tap'
+import { readNetwork } from '../../../../agent/api/embedded/network-create.ts'
+import { asId, type NetworkId } from '../../../../core/base/id.ts'
+
+const id = asId<NetworkId>('0123456789abcdef')
+const taken = {
+  ...{ name: 'other', bridge: 'br0', mtu: 1500, isInternal: false },
+  subnets: [{ subnet: '10.5.0.0/24', gateway: '10.5.0.1' }],
+}
+
+function read(body: object): ReturnType<typeof readNetwork> {
+  return readNetwork({ ...body }, { id, name: 'db', others: [taken], nowMs: 7 })
+}
+
+function withSubnet(config: object): object {
+  return { IPAM: { Config: [config] } }
+}
+
+t.test('a network without settings has a free subnet and a bridge of its own', async (t) => {
+  const network = read({ Labels: { a: 'b' } })
+  t.match(network, { name: 'db', bridge: 'br-0123456789ab', mtu: 1500, isInternal: false })
+  t.match(network.local, { createdAtMs: 7, labels: { a: 'b' } })
+  t.equal(network.subnets.length, 1)
+  t.not(network.subnets[0]?.subnet, '10.5.0.0/24')
+})
+
+t.test('a subnet is taken as a whole, its first address as the gateway', async (t) => {
+  const { subnets } = read(withSubnet({ Subnet: '10.6.0.9/24' }))
+  t.same(subnets, [{ subnet: '10.6.0.0/24', gateway: '10.6.0.1' }])
+})
+
+t.test('what cannot be had is refused by its name', async (t) => {
+  const rows = [
+    { given: { Driver: 'macvlan' }, code: 'not-supported', message: /network driver macvlan/ },
+    { given: { EnableIPv6: true }, code: 'not-supported', message: /IPv6/ },
+    { given: { Options: { x: 'y' } }, code: 'not-supported', message: /network option x/ },
+    { given: withSubnet({ Subnet: '10.5.0.0/16' }), code: 'forbidden', message: /Pool overlaps/ },
+    { given: withSubnet({ Subnet: 'fd00::/64' }), code: 'bad-request', message: /invalid subnet/ },
+    { given: withSubnet({ Gateway: '10.6.0.1' }), code: 'bad-request', message: /needs a subnet/ },
+    {
+      given: withSubnet({ Subnet: '10.6.0.0/24', Gateway: '10.7.0.1' }),
+      ...{ code: 'bad-request', message: /no matching subnet for gateway/ },
+    },
+  ]
+  for (const { given, code, message } of rows) t.throws(() => read(given), { code, message })
+})

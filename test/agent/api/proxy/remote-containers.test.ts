@@ -1,0 +1,55 @@
+// Whose a container is that somebody names on a manager: what he types there must not reach a node that
+// only says it has it.
+
+import t from 'tap'
+import { taskOfContainer } from '../../../../agent/api/proxy/remote-containers.ts'
+import { asId, type NodeId, type TaskId } from '../../../../core/base/id.ts'
+import type { Task } from '../../../../core/object/task.ts'
+import { Store } from '../../../../core/store/store.ts'
+import type { View } from '../../../../core/store/view.ts'
+import { nodeIdOf } from '../../../support/cluster-keys.ts'
+
+/** A task for each of these container ids, as the log has them; the first is of node 1. */
+function viewOf(...containers: readonly string[]): View {
+  const draft = new Store().draft({ index: 1, nowMs: 1_000 })
+  containers.forEach((id, at) => {
+    draft.put<Task>({
+      ...{ kind: 'task', id: taskId(at + 1), serviceId: asId('web'), serviceName: 'web' },
+      ...{ serviceLabels: {}, slot: at + 1, nodeId: nodeIdOf(at + 1), specVersion: 1 },
+      spec: { container: { image: 'web' }, networks: [], forceUpdate: 0 },
+      ...{ ports: [], networks: [], desiredState: 'running' },
+      status: {
+        ...{ state: 'running', atMs: 1, message: 'started' },
+        container: { id, pid: 1, exitCode: 0 },
+      },
+    })
+  })
+  return draft
+}
+
+const taskId = (number: number): TaskId => asId<TaskId>(nodeIdOf(number))
+const found = (view: View, reference: string): NodeId | undefined =>
+  taskOfContainer(view, reference)?.nodeId
+
+t.test('a container is found by its name, its id, and the start of that', async (t) => {
+  const view = viewOf('abc'.padEnd(64, '0'), 'abd'.padEnd(64, '0'))
+  t.equal(found(view, 'abc'.padEnd(64, '0')), nodeIdOf(1))
+  t.equal(found(view, 'abd'), nodeIdOf(2))
+  t.equal(found(view, 'ab'), undefined)
+  t.equal(found(view, `web.2.${taskId(2)}`), nodeIdOf(2))
+})
+
+t.test("a node that gives another's name for an id is not asked", async (t) => {
+  t.equal(
+    found(viewOf(`web.2.${taskId(2)}`, 'abd'.padEnd(64, '0')), `web.2.${taskId(2)}`),
+    nodeIdOf(2),
+  )
+})
+
+t.test('an id that two nodes have given leads to neither', async (t) => {
+  const view = viewOf('abc'.padEnd(64, '0'), 'abc'.padEnd(64, '0'))
+  t.throws(() => found(view, 'abc'.padEnd(64, '0')), {
+    code: 'conflict',
+    message: /is said to be of web\.1\.\d+ and web\.2\.\d+: name one/,
+  })
+})

@@ -1,0 +1,128 @@
+// The metrics of the cluster: who tells them, what they say, and that the manual and promtool agree with them.
+
+import t from 'tap'
+import { clusterMetrics } from '../../../../agent/api/skep/cluster-metrics.ts'
+import { formatMetrics } from '../../../../agent/base/metrics.ts'
+import { nodeMetrics } from '../../../../agent/daemon/metrics.ts'
+import { CodedError } from '../../../../core/base/error.ts'
+import {
+  documentedMetrics,
+  hasPromtool,
+  lintMetrics,
+  servedMetrics,
+} from '../../../support/metrics.ts'
+import { serviceBody } from '../api.ts'
+import { HostCluster, issuedEnd } from './host-support.ts'
+
+const cluster = await HostCluster.start()
+const { api, nodeId } = cluster
+const { backend } = api
+t.teardown(api.close)
+await cluster.create('web', 'shop.example.com,new.example.com')
+await cluster.sign()
+await cluster.issue('shop.example.com')
+await api.ask('POST', '/services/create', { ...serviceBody('dns'), Mode: { Global: {} } })
+const view = () => backend.stale().view
+const name = view().get('node', nodeId)?.description?.hostname
+
+const totals = {
+  ...{ cpuSeconds: 1.5, memoryBytes: 2, receivedBytes: 3, sentBytes: 4 },
+  ...{ readBytes: 5, writtenBytes: 6, nodeId, node: name },
+}
+const counters = {
+  nodes: [{ ...totals, cpus: 4, memoryTotalBytes: 8, diskUsedBytes: 1, diskTotalBytes: 9 }],
+  slots: [
+    { ...totals, service: 'web', slot: 1 },
+    { service: 'dns', slot: 0, nodeId, node: name, cpuSeconds: 7 },
+  ],
+  missed: [],
+}
+backend.figures = async () => ({ counters: async () => counters })
+
+/** The lines of figures, without `instance`. */
+async function scrape(): Promise<readonly string[]> {
+  const { body } = await api.ask('GET', '/skep/metrics?scope=cluster')
+  const lines = body.split('\n').filter((line) => /^\w/.test(line))
+  return lines.map((line) => line.replace(new RegExp(`instance="${view().cluster()?.id}",?`), ''))
+}
+
+t.test('nodes, services, slots and certificates have their lines', async (t) => {
+  const lines = await scrape()
+  for (const line of [
+    `skep_node_up{node="${name}"} 1`,
+    `skep_node_info{node="${name}",role="manager",availability="active"} 1`,
+    'skep_service_replicas_desired{service="web"} 1',
+    'skep_service_replicas_running{service="dns"} 1',
+    `skep_slot_restarts_total{service="dns",slot="0",node="${name}"} 0`,
+    `skep_slot_cpu_seconds_total{service="web",slot="1",node="${name}"} 1.5`,
+    `skep_slot_network_bytes_total{service="web",slot="1",node="${name}",direction="out"} 4`,
+  ]) {
+    t.ok(lines.includes(line), line)
+  }
+  t.notMatch(lines.join('\n'), 'skep_slot_memory_bytes{service="dns"', 'what is not counted')
+  t.same(
+    lines.filter((line) => line.startsWith('skep_certificate')),
+    [
+      `skep_certificate_expiry_timestamp_seconds{host="shop.example.com",source="authority"} ${Date.parse(issuedEnd) / 1000}`,
+    ],
+  )
+})
+
+t.test('a restart is counted, and makes no new series', async (t) => {
+  const series = (lines: readonly string[]) => lines.map((line) => line.replace(/ \S+$/, ''))
+  const before = await scrape()
+  const { id, status } = view()
+    .all('task')
+    .find(({ serviceName }) => serviceName === 'web')
+  const reports = [{ id, status: { ...status, state: 'failed', error: 'non-zero exit (1)' } }]
+  await backend.submit({ type: 'tasks.report', nodeId, reports })
+  const after = await scrape()
+  t.ok(after.includes('skep_slot_restarts_total{service="web",slot="1"} 1'))
+  t.same(series(after).sort(), series(before).sort())
+})
+
+t.test('only a leader that a majority confirms tells them', async (t) => {
+  backend.failure = new CodedError('no-leader', 'no leader')
+  t.match(await api.ask('GET', '/skep/metrics?scope=cluster'), { status: 200, body: /^$/ })
+  backend.failure = undefined
+  const { managerStatus } = backend
+  backend.managerStatus = (id) => ({ ...managerStatus(id), isLeader: false })
+  t.same(await scrape(), [])
+  backend.managerStatus = managerStatus
+  t.equal((await api.ask('GET', '/skep/metrics')).body, '')
+  t.match(await api.ask('GET', '/skep/metrics?scope=all'), { status: 400, body: /node or cluster/ })
+})
+
+/** One of every metric, with two nodes of one name and two conditions of one subject. */
+function allMetrics(): string {
+  const [node] = view().all('node')
+  const twins = [node, { ...node, id: 'twin'.padEnd(25, '0') }]
+  const all = (kind) => (kind === 'node' ? twins : view().all(kind))
+  const port = { kind: 'port', subject: 'a "name"\n\\', follows: [] }
+  const conditions = { conditions: [port, port], moreCount: 0 }
+  const counts = { connections: 1, carried: 0, bytesIn: 1, bytesOut: 1, failures: 0 }
+  const sums = { ...counts, servedBytesIn: 1, servedBytesOut: 1, retries: 0 }
+  const backends = [{ ...counts, connectionsTotal: 1, taskId: 't1', place: '172.17.0.2' }]
+  return formatMetrics([
+    ...nodeMetrics({
+      ports: [{ port: 80, protocol: 'tcp', serviceName: 'web', totals: sums, backends }],
+      hosts: [{ serviceName: 'web', answers: [], totals: [sums] }],
+    }),
+    ...clusterMetrics({ ...view(), all }, { counters, conditions, nowMs: Date.now() }),
+  ])
+}
+
+t.test('the manual lists every metric with its type and labels, and no other', async (t) => {
+  t.strictSame(documentedMetrics(), servedMetrics(allMetrics()))
+})
+
+t.test('no series is there twice', async (t) => {
+  const series = allMetrics().match(/^\w.*(?= \S+$)/gm) ?? []
+  t.equal(new Set(series).size, series.length)
+  t.equal(series.filter((one) => one.startsWith('skep_node_up')).length, 2)
+})
+
+t.test('promtool finds nothing wrong', { skip: !hasPromtool && 'no promtool' }, async (t) => {
+  t.equal(lintMetrics(allMetrics()), '')
+  t.match(lintMetrics('# HELP a A.\n# TYPE a counter\na 1\n'), /_total/, 'as it can')
+})

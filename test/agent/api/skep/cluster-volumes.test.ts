@@ -1,0 +1,104 @@
+// Volumes of the cluster over a real engine without containers, and a store that knows of volumes elsewhere.
+
+import t, { type Test } from 'tap'
+import { EngineProxy } from '../../../../agent/api/proxy/engine.ts'
+import { CodedError } from '../../../../core/base/error.ts'
+import { asId, type NodeId } from '../../../../core/base/id.ts'
+import { learnLevel, startCluster, type TestApi } from '../api.ts'
+import { startEngine, type TestEngine } from '../embedded/engine.ts'
+
+/** A service whose task, and so its volume, is on this node; the engine has the volume as well. */
+async function startVolumes(t: Test): Promise<{ api: TestApi; engine: TestEngine; id: NodeId }> {
+  const engine = await startEngine(t)
+  const api = await startCluster({ engineSocket: engine.socketPath })
+  t.teardown(() => api.close())
+  const { backend } = api
+  const id = await learnLevel(api, 2)
+  const Mounts = [{ Type: 'volume', Source: 'db-data', Target: '/data' }]
+  const made = await api.ask('POST', '/services/create', {
+    Name: 'db',
+    TaskTemplate: { ContainerSpec: { Image: 'db:1', Mounts } },
+    Mode: { Replicated: { Replicas: 1 } },
+  })
+  t.equal(made.status, 201, made.body)
+  await backend.submit({ type: 'volumes.report', nodeId: id, names: ['db-data'] })
+  return { api, engine, id }
+}
+
+t.test('a volume that managers know and the engine has not is missing', async (t) => {
+  const { api, engine } = await startVolumes(t)
+  await engine.ask('POST', '/volumes/create', { Name: 'other' })
+  const { Volumes, Missed } = await api.json('GET', '/skep/volumes')
+  const shown = Volumes.map((each: { Name: string; State: string; Tasks: string[] }) => [
+    ...[each.Name, each.State, each.Tasks.join()],
+  ])
+  t.same(shown, [
+    ['other', 'unused', ''],
+    ['db-data', 'missing', 'db.1'],
+  ])
+  t.same(Missed, [])
+  t.match(await api.ask('GET', '/skep/volumes?filters={"bogus":["1"]}'), { status: 400 })
+  t.match(await api.ask('GET', '/skep/volumes/db-data'), { status: 404, body: /no such volume/ })
+  const refused = await api.ask('DELETE', '/skep/volumes/db-data')
+  t.match(refused, { status: 409, body: /n1 had it and has it no more/ })
+  t.same(api.backend.givenUp, [])
+})
+
+t.test('a node that is not reached is named with the reason', async (t) => {
+  const connect = () => Promise.reject(new CodedError('unavailable', 'no manager knows it'))
+  await t.rejects(new EngineProxy({ name: 'node n2', connect }).requireFacts(), {
+    message: 'Cannot reach the agent of node n2: no manager knows it',
+  })
+})
+
+t.test('prune leaves what a service comes back to', async (t) => {
+  const { api, engine } = await startVolumes(t)
+  for (const Name of ['db-data', 'left']) await engine.ask('POST', '/volumes/create', { Name })
+  const unnamed = (await engine.ask('POST', '/volumes/create', {})).body
+  const { Name } = JSON.parse(unnamed)
+  t.match(await api.json('POST', '/skep/volumes/prune'), { VolumesDeleted: [Name] })
+  const all = encodeURIComponent('{"all":["true"]}')
+  const pruned = await api.json('POST', `/skep/volumes/prune?filters=${all}`)
+  t.match(pruned, { VolumesDeleted: ['left'], SpaceReclaimed: 0 })
+  t.same(api.backend.givenUp, ['left'])
+  t.same(
+    engine.volumes.list().map(({ name }) => name),
+    ['db-data'],
+  )
+})
+
+t.test('who removes a volume gives it up', async (t) => {
+  const { api, engine, id } = await startVolumes(t)
+  await engine.ask('POST', '/volumes/create', { Name: 'db-data' })
+  t.match(await api.ask('DELETE', '/volumes/nix'), { status: 404 })
+  t.match(await api.ask('DELETE', '/volumes/db-data'), { status: 204 })
+  t.same(api.backend.givenUp, ['db-data'])
+  await engine.ask('POST', '/volumes/create', { Name: 'db-data' })
+  await api.ask('DELETE', '/services/db')
+  t.match(await api.ask('DELETE', '/skep/volumes/db-data'), { status: 204 })
+  t.equal(api.backend.stale().view.get('volume', 'db-data'), undefined, 'by the managers, too')
+  t.match(await api.ask('DELETE', `/skep/volumes/nix?node=${id}`), { status: 404 })
+  t.match(await api.ask('DELETE', '/skep/volumes/nix?force=1'), { status: 204 })
+})
+
+t.test('what is lost on one node is given up there alone', async (t) => {
+  const { api, engine, id } = await startVolumes(t)
+  await engine.ask('POST', '/volumes/create', { Name: 'db-data' })
+  const { backend } = api
+  const other = asId<NodeId>('othernode'.padEnd(25, '0'))
+  const keys = { worker: new Uint8Array(32) }
+  const joining = { id: other, keys, address: '127.0.0.2', availability: 'active' } as const
+  await backend.submit({ type: 'node.join', role: 'worker', ...joining })
+  const present = [{ name: 'db-data' }]
+  await backend.submit({ type: 'volumes.report', nodeId: other, names: ['db-data'], present })
+  const refused = await api.ask('DELETE', '/skep/volumes/db-data')
+  const help = new RegExp(`agent volume rm -f --node ${other} db-data.*leaves the one of n1`)
+  t.match(refused, { status: 409, body: help })
+  t.match(await api.ask('DELETE', `/skep/volumes/db-data?force=1&node=${other}`), { status: 204 })
+  const { places = [] } = backend.stale().view.get('volume', 'db-data') ?? {}
+  t.same(
+    places.map(({ nodeId }) => nodeId),
+    [id],
+  )
+  t.equal(engine.volumes.list().length, 1, 'and the files are there')
+})

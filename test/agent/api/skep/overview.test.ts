@@ -1,0 +1,189 @@
+// GET /skep/overview, and the events of tasks, on a real socket.
+
+import { get, type IncomingMessage } from 'node:http'
+import t, { type Test } from 'tap'
+import { readJsonLines } from '../../../../agent/cli/json-lines.ts'
+import { CodedError } from '../../../../core/base/error.ts'
+import {
+  applyChange,
+  type Overview,
+  type OverviewChange,
+} from '../../../../core/status/overview.ts'
+import { waitFor } from '../../../support/wait.ts'
+import { serviceBody, startApi, startCluster, type TestApi } from '../api.ts'
+
+async function open(t: Test): Promise<TestApi> {
+  const api = await startCluster()
+  t.teardown(() => api.close())
+  return api
+}
+
+function ask(api: TestApi, path: string): Promise<IncomingMessage> {
+  return new Promise((resolve, reject) => {
+    get({ socketPath: api.socket, path, agent: false }, resolve).on('error', reject)
+  })
+}
+
+function read(answer: IncomingMessage) {
+  const lines: OverviewChange[] = []
+  const reading = readJsonLines<OverviewChange>(answer)
+  let overview: Overview | undefined
+  return {
+    lines,
+    until: async (isSo: (overview: Overview) => boolean): Promise<Overview> => {
+      while (overview === undefined || !isSo(overview)) {
+        const { value } = await reading.next()
+        lines.push(value.value)
+        overview = applyChange(overview, value.value)
+      }
+      return overview
+    },
+  }
+}
+
+const follow = '/skep/overview?follow=true'
+
+t.test('the overview has rows, and nothing of a spec that may be secret', async (t) => {
+  const api = await open(t)
+  const TaskTemplate = { ContainerSpec: { Image: 'web:1.0', Env: ['PASSWORD=hunter2'] } }
+  const EndpointSpec = { Ports: [{ TargetPort: 8080, PublishedPort: 81 }] }
+  await api.ask('POST', '/services/create', {
+    ...serviceBody('web', 2),
+    TaskTemplate,
+    EndpointSpec,
+  })
+  const { body } = await api.ask('GET', '/skep/overview')
+  t.notMatch(body, 'hunter2')
+  t.match(applyChange(undefined, JSON.parse(body)), {
+    Cluster: { Name: 'n1', Scope: 'cluster' },
+    Nodes: [{ Name: 'n1', Role: 'leader', CPUs: 2 }],
+    Services: [
+      { Running: 2, Ports: [{ Published: 81, Target: 8080 }], Tasks: [{ Slot: 1 }, { Slot: 2 }] },
+    ],
+  })
+  t.same((await api.json('GET', '/skep/overview?services=false')).Services, [])
+  t.equal((await api.ask('GET', '/skep/overview?follow=perhaps')).status, 400)
+})
+
+t.test('a thousand tasks take a tenth of the bytes of the three lists', async (t) => {
+  const api = await open(t)
+  for (let at = 0; at < 50; at++)
+    await api.ask('POST', '/services/create', serviceBody(`web${at}`, 20))
+  const sizeOf = async (path: string): Promise<number> => (await api.ask('GET', path)).body.length
+  const lists =
+    (await sizeOf('/nodes')) + (await sizeOf('/services?status=true')) + (await sizeOf('/tasks'))
+  const size = await sizeOf('/skep/overview')
+  t.ok(size > 30_000 && size < lists / 10, `${size} of ${lists}`)
+})
+
+t.test('an agent in no cluster shows itself, and says what would help', async (t) => {
+  const api = await startApi()
+  t.teardown(() => api.close())
+  t.match(await api.json('GET', '/skep/overview'), {
+    Cluster: { Scope: 'node' },
+    Conditions: [{ Kind: 'agent', Message: /is in no cluster$/, Help: /agent init/ }],
+  })
+})
+
+t.test(
+  'who follows gets the rows that change, hears of a lost leader, and leaves nothing behind',
+  async (t) => {
+    const api = await open(t)
+    const { backend } = api
+    let watchers = 0
+    const { watch } = backend
+    Object.assign(backend, {
+      watch: (listener: Parameters<typeof watch>[0]) => {
+        const stop = watch(listener)
+        watchers++
+        return () => {
+          watchers--
+          stop()
+        }
+      },
+    })
+    await api.ask('POST', '/services/create', serviceBody('old', 3))
+    const answers = [await ask(api, follow), await ask(api, follow)] as const
+    t.equal(watchers, 1, 'readers share the work')
+    const { lines, until } = read(answers[0])
+    await until(() => true)
+    await api.ask('POST', '/services/create', serviceBody('new'))
+    await until(({ Services }) => Services[0]?.Name === 'new' && Services[0].Running === 1)
+    t.same(
+      lines.slice(1).flatMap(({ Services = [] }) => Services.map(({ Name }) => Name)),
+      ['new'],
+    )
+
+    const { view } = backend.stale()
+    backend.failure = new CodedError('no-leader', 'no leader')
+    Object.assign(backend, { stale: () => ({ view, ageMs: 2_000 }) })
+    const stale = await until(({ Cluster }) => Cluster.IsStale === true)
+    t.match(stale.Cluster.Notice, /^no manager leads for \d+ s: this is what n1 knows$/)
+    t.equal(stale.Services.length, 2)
+    t.equal((await api.ask('GET', '/skep/overview')).headers['skep-stale'], '2000')
+    backend.failure = undefined
+    Object.assign(backend, { stale: () => ({ view, ageMs: 0 }) })
+    t.same((await until(({ Cluster }) => Cluster.IsStale === undefined)).Conditions, [])
+
+    for (const answer of answers) answer.destroy()
+    await waitFor({ what: 'end of the watch', timeoutMs: 30_000 }, () => watchers === 0)
+  },
+)
+
+t.test('a reader that stalls misses lines, and then gets all anew', async (t) => {
+  const api = await open(t)
+  const [slow, quick] = [await ask(api, follow), await ask(api, follow)]
+  const reader = read(quick)
+  // More than the socket and both ends hold.
+  const Image = `${'a'.repeat(200)}:1`
+  const rounds = 6
+  for (let round = 1; round <= rounds; round++) {
+    const Ports = Array.from({ length: 1_000 }, (_, at) => ({
+      TargetPort: at + 1,
+      PublishMode: 'host',
+    }))
+    for (const part of ['a', 'b', 'c']) {
+      const body = {
+        ...serviceBody(`${part}${round}`, 0),
+        TaskTemplate: { ContainerSpec: { Image } },
+      }
+      await api.ask('POST', '/services/create', { ...body, EndpointSpec: { Ports } })
+    }
+    await reader.until(({ Services }) => Services.length === 3 * round)
+  }
+  const late = read(slow)
+  await late.until(({ Services }) => Services.length === 3 * rounds)
+  t.equal(late.lines.at(-1)?.IsWhole, true)
+  t.equal(reader.lines.filter(({ IsWhole }) => IsWhole).length, 1, 'nobody else is held up')
+  for (const answer of [slow, quick]) answer.destroy()
+})
+
+t.test('only so many may follow', async (t) => {
+  const api = await open(t)
+  const answers = await Promise.all(Array.from({ length: 64 }, () => ask(api, follow)))
+  t.match((await api.json('GET', follow)).message, /^64 clients follow the overview/)
+  for (const answer of answers) answer.destroy()
+})
+
+t.test('events of tasks come only to who asks for them, past and new', async (t) => {
+  const api = await open(t)
+  await api.ask('POST', '/services/create', serviceBody('web'))
+  const past = async (query: string): Promise<readonly string[]> => {
+    const { body } = await api.ask('GET', `/events?since=0&until=${Date.now() / 1000}${query}`)
+    const events = body.split('\n').flatMap((line) => (line === '' ? [] : [JSON.parse(line)]))
+    return events.filter(({ Type }) => Type === 'task').map(({ Actor }) => Actor.Attributes.message)
+  }
+  const only = (filters: object): string =>
+    `&tasks=true&filters=${encodeURIComponent(JSON.stringify(filters))}`
+  t.same(await past(''), [])
+  t.same(await past(only({ node: ['n1'], service: ['web'] })), ['web.1 runs 1.0 on n1'])
+  t.same(await past(only({ service: ['we'] })), [])
+  const answer = await ask(api, `/events?${only({ type: ['task'] })}`)
+  await api.ask('POST', '/services/create', serviceBody('db'))
+  const { value } = await readJsonLines(answer).next()
+  t.match(value.value, {
+    Action: 'start',
+    Actor: { Attributes: { name: 'db.1', service: 'db', count: '1' } },
+  })
+  answer.destroy()
+})

@@ -1,0 +1,337 @@
+// How a registry is reached: by proxies, with certificates, without TLS, and by mirrors of Docker Hub.
+
+import { mkdirSync, mkdtempSync, rmSync, symlinkSync, writeFileSync } from 'node:fs'
+import { createServer as createHttp, type IncomingMessage, request } from 'node:http'
+import { type AddressInfo, connect, createServer, type Socket } from 'node:net'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import t, { type Test } from 'tap'
+import { systemClock } from '../../../../../agent/base/clock.ts'
+import { RegistryClient } from '../../../../../agent/containers/images/registry/registry-client.ts'
+import type { RegistryHttpOptions } from '../../../../../agent/containers/images/registry/registry-http.ts'
+import { registryOptions } from '../../../../../agent/outbound/docker-settings.ts'
+import { startRegistry, type TestRegistry } from '../../../../support/images/local-registry.ts'
+import { testAuthority, testClient, testServer } from '../../../../support/web/certificates.ts'
+
+const signal = AbortSignal.timeout(110_000)
+const nobody = { credentials: undefined, signal }
+const ann = { user: 'ann', password: 'secret', identityToken: '', registryToken: '' }
+const layer = { plain: Buffer.from('layer'), packed: Buffer.from('layer') }
+const web = (domain: string) => ({ domain, path: 'shop/web' })
+
+function clientFor(t: Test, options: Partial<RegistryHttpOptions> = {}): RegistryClient {
+  const all = { insecure: [], mirrors: [], proxies: {}, clock: systemClock, ...options }
+  const client = new RegistryClient(all)
+  t.teardown(() => client.close())
+  return client
+}
+
+/** A proxy that leads all to one port of this machine, and the first lines that it was told. */
+async function startProxy(t: Test, port: number, login = '') {
+  const lines: string[] = []
+  const isWelcome = (message: IncomingMessage): boolean => {
+    lines.push(`${message.method} ${message.url}`)
+    const told = message.headers['proxy-authorization'] ?? ''
+    return login === '' || told === `Basic ${Buffer.from(login).toString('base64')}`
+  }
+  const proxy = createHttp((message, response) => {
+    if (!isWelcome(message)) return void response.writeHead(407).end()
+    const path = new URL(message.url ?? '').pathname
+    const call = request({ port, path, headers: message.headers }, (answer) => {
+      response.writeHead(answer.statusCode ?? 0, answer.headers)
+      answer.pipe(response)
+    })
+    return void call.on('error', () => response.writeHead(502).end()).end()
+  })
+  proxy.on('connect', (message, socket) => {
+    const refuse = (status: number): void => void socket.end(`HTTP/1.1 ${status} No\r\n\r\n`)
+    if (!isWelcome(message)) return refuse(407)
+    // What is asked for by its port 443 is not there, unless the server speaks TLS.
+    const target = connect({ port }, () => {
+      socket.write('HTTP/1.1 200 OK\r\n\r\n')
+      target.pipe(socket).pipe(target)
+    })
+    socket.on('error', () => target.destroy())
+    return void target.on('error', () => refuse(502))
+  })
+  await new Promise<void>((resolve) => proxy.listen(0, '127.0.0.1', resolve))
+  t.teardown(() => {
+    proxy.close()
+    proxy.closeAllConnections()
+  })
+  return { host: `127.0.0.1:${(proxy.address() as AddressInfo).port}`, lines }
+}
+
+const portOf = ({ host }: TestRegistry): number => Number(host.split(':')[1])
+
+/** A folder like /etc/docker/certs.d, with these files for reg.example. */
+function certificates(t: Test, files: Readonly<Record<string, string>>): string {
+  const folder = mkdtempSync(join(tmpdir(), 'skep-certs-'))
+  t.teardown(() => rmSync(folder, { recursive: true }))
+  mkdirSync(join(folder, 'reg.example'))
+  for (const [name, text] of Object.entries(files)) {
+    writeFileSync(join(folder, 'reg.example', name), text)
+  }
+  return folder
+}
+
+t.test('a registry without TLS is used on port 80, however it is listed', async (t) => {
+  const registry = await startRegistry(t)
+  registry.push('shop/web', '1', [layer])
+  for (const [domain, listed] of [
+    ['reg.example', 'reg.example'],
+    ['reg.example:80', 'reg.example:80'],
+    ['10.1.2.3', '10.0.0.0/8'],
+  ] as const) {
+    const proxy = await startProxy(t, portOf(registry))
+    const proxies = { http: proxy.host, https: proxy.host }
+    const client = clientFor(t, { insecure: [listed], proxies })
+    await client.manifest(web(domain), '1', nobody)
+    const host = domain.replace(':80', '')
+    t.equal(proxy.lines.at(-1), `GET http://${host}/v2/shop/web/manifests/1`)
+    const asked = proxy.lines.length
+    await client.manifest(web(domain), '1', nobody)
+    t.equal(proxy.lines.length, asked + 1, 'TLS is tried once')
+  }
+  const proxy = await startProxy(t, portOf(registry))
+  const unlisted = clientFor(t, { proxies: { http: proxy.host, https: proxy.host } })
+  await t.rejects(unlisted.manifest(web('reg.example'), '1', nobody), {
+    message: /server gave HTTP response to HTTPS client: list it with --insecure-registry reg/,
+  })
+})
+
+t.test('certificates are found where docker has them', async (t) => {
+  const tls = { ...testServer, ca: testAuthority, requestCert: true, rejectUnauthorized: true }
+  const registry = await startRegistry(t, undefined, tls)
+  registry.push('shop/web', '1', [layer])
+  const proxy = await startProxy(t, portOf(registry))
+  const ask = (files: Readonly<Record<string, string>>) => {
+    const options = { proxies: { https: proxy.host }, certificatesFolder: certificates(t, files) }
+    return clientFor(t, options).manifest(web('reg.example'), '1', nobody)
+  }
+  const own = { 'client.cert': testClient.cert, 'client.key': testClient.key }
+  await t.resolves(ask({ 'ca.crt': testAuthority, ...own }))
+  await t.rejects(ask(own), { message: /nobody whom this machine trusts.*reg\.example\/ca\.crt/ })
+  await t.rejects(ask({ 'ca.crt': testAuthority }), {
+    message: /client\.cert and client\.key into/,
+  })
+  await t.rejects(ask({ 'ca.crt': testAuthority, 'client.cert': testClient.cert }), {
+    message: /lacks client\.key/,
+  })
+  const folder = certificates(t, {})
+  symlinkSync('/nowhere', join(folder, 'reg.example', 'ca.crt'))
+  const options = { proxies: { https: proxy.host }, certificatesFolder: folder }
+  await t.rejects(clientFor(t, options).manifest(web('reg.example'), '1', nobody), {
+    message: /^the certificate .*reg\.example\/ca\.crt cannot be read: no such file or directory$/,
+  })
+})
+
+t.test('a registry that is not there is said once not to answer', async (t) => {
+  await t.rejects(clientFor(t).manifest(web('127.0.0.1:1'), '1', nobody), {
+    message: /^127\.0\.0\.1:1 refuses connections: check that it runs, and its port$/,
+  })
+  await t.rejects(clientFor(t).manifest(web('reg:99999'), '1', nobody), {
+    message: /^"reg:99999" is no registry: HOST or HOST:PORT/,
+  })
+})
+
+t.test('a proxy that refuses is named, with what it wants', async (t) => {
+  const registry = await startRegistry(t)
+  const proxy = await startProxy(t, portOf(registry), 'bob:p@ss')
+  const ask = (https: string) =>
+    clientFor(t, { proxies: { https } }).manifest(web('reg.example'), '1', nobody)
+  const refused = new RegExp(`the proxy ${proxy.host} does not lead to reg.example: it answers 407`)
+  await t.rejects(ask(proxy.host), { message: /HTTPS_PROXY=http:\/\/USER:PASSWORD@/ })
+  await t.rejects(ask(`http://bob:wrong@${proxy.host}`), { message: refused })
+  // Past the proxy: what answers there speaks no TLS.
+  await t.rejects(ask(`bob:p%40ss@${proxy.host}`), { message: /server gave HTTP response/ })
+  await t.rejects(ask('127.0.0.1:1'), {
+    message: /proxy 127.0.0.1:1 refuses connections.*on the way to/,
+  })
+})
+
+/** A server on this machine that is given the first bytes of each connection; returns HOST:PORT. */
+async function startListener(t: Test, answer: (socket: Socket, first: Buffer) => void) {
+  const server = createServer((socket) => {
+    socket.on('error', () => undefined)
+    socket.once('data', (first: Buffer) => answer(socket, first))
+  })
+  await new Promise<void>((resolve) => server.listen(0, '127.0.0.1', resolve))
+  t.teardown(() => void server.close())
+  return `127.0.0.1:${(server.address() as AddressInfo).port}`
+}
+
+t.test('a proxy that cannot be used is told in our words, without its password', async (t) => {
+  const host = await startListener(t, (socket) => socket.end('SSH-2.0-OpenSSH\r\n\r\n'))
+  for (const password of ['secret', 'secret%', 'secret#1', 'secret/1']) {
+    const client = clientFor(t, { proxies: { https: `http://bob:${password}@${host}` } })
+    await t.rejects(client.manifest(web('reg.example'), '1', nobody), {
+      name: 'CodedError',
+      message: /^(?!.*(secret|Failed to)).*proxy/s,
+    })
+  }
+})
+
+t.test('a listed registry whose TLS has failed once is asked by TLS again', async (t) => {
+  const registry = await startRegistry(t, undefined, testServer)
+  registry.push('shop/web', '1', [layer])
+  let isUp = false
+  const host = await startListener(t, (socket, first) => {
+    // As servers answer plain text on their port for TLS.
+    if (first.toString().startsWith('GET')) socket.end('HTTP/1.0 400 Bad Request\r\n\r\n')
+    else if (isUp) {
+      const target = connect({ host: '127.0.0.1', port: portOf(registry) })
+      target.on('error', () => socket.destroy()).write(first)
+      socket.pipe(target).pipe(socket)
+    } else socket.destroy()
+  })
+  const client = clientFor(t)
+  await t.rejects(client.manifest(web(host), '1', nobody), { code: 'unavailable' })
+  isUp = true
+  await t.resolves(client.manifest(web(host), '1', nobody))
+})
+
+/** A SOCKS 5 proxy that wants a login, and leads all to one port. */
+async function startSocks(t: Test, port: number) {
+  const asked: string[] = []
+  const server = createServer(async (socket: Socket) => {
+    socket.on('error', () => undefined)
+    const next = (): Promise<Buffer> => new Promise((resolve) => socket.once('data', resolve))
+    await next()
+    socket.write(Buffer.of(5, 2))
+    const login = await next()
+    const isAnn = login.subarray(1).toString() === '\x03ann\x02pw'
+    socket.write(Buffer.of(1, isAnn ? 0 : 1))
+    if (!isAnn) return void socket.end()
+    const wanted = await next()
+    asked.push(`${wanted.subarray(5, -2)}:${wanted.readUInt16BE(wanted.length - 2)}`)
+    const target = connect({ port }, () => {
+      socket.write(Buffer.of(5, 0, 0, 1, 0, 0, 0, 0, 0, 0))
+      target.pipe(socket).pipe(target)
+    })
+    target.on('error', () => socket.end(Buffer.of(5, 5, 0, 1, 0, 0, 0, 0, 0, 0)))
+  })
+  await new Promise<void>((resolve) => server.listen(0, '127.0.0.1', resolve))
+  t.teardown(() => void server.close())
+  return { host: `127.0.0.1:${(server.address() as AddressInfo).port}`, asked }
+}
+
+t.test('a SOCKS proxy leads to registries, with TLS and without', async (t) => {
+  const registry = await startRegistry(t, undefined, testServer)
+  registry.push('shop/web', '1', [layer])
+  const socks = await startSocks(t, portOf(registry))
+  const certificatesFolder = certificates(t, { 'ca.crt': testAuthority })
+  const ask = (login: string) => {
+    const proxies = { https: `socks5://${login}@${socks.host}` }
+    return clientFor(t, { proxies, certificatesFolder }).manifest(web('reg.example'), '1', nobody)
+  }
+  await t.resolves(ask('ann:pw'))
+  t.strictSame(socks.asked, ['reg.example:443'])
+  await t.rejects(ask('ann:no'), { message: /does not lead to reg.example: it does not take the/ })
+
+  const plain = await startRegistry(t)
+  plain.push('shop/web', '1', [layer])
+  const other = await startSocks(t, portOf(plain))
+  const all = `socks5://ann:pw@${other.host}`
+  const client = clientFor(t, { insecure: ['reg.example'], proxies: { http: all, https: all } })
+  await t.resolves(client.manifest(web('reg.example'), '1', nobody))
+  t.equal(other.asked.at(-1), 'reg.example:80')
+})
+
+t.test('mirrors are asked before Docker Hub, without its login', async (t) => {
+  const empty = await startRegistry(t)
+  const broken = await startRegistry(t, (_, response) => {
+    response.writeHead(500).end()
+    return true
+  })
+  const good = await startRegistry(t)
+  const digest = good.push('library/web', '1', [layer])
+  const image = { domain: 'docker.io', path: 'library/web' }
+  const mirrors = [empty, broken, good].map(({ host }) => `http://${host}/`)
+  const client = clientFor(t, { mirrors })
+  for (let time = 0; time < 2; time++) {
+    const found = await client.manifest(image, '1', { credentials: ann, signal })
+    t.equal(found.digest, digest)
+  }
+  const counts = [empty, broken, good].map(({ requests }) => requests.length)
+  t.strictSame(counts, [2, 1, 2], 'one that fails rests')
+  const told = [empty, broken, good].flatMap(({ requests }) => requests)
+  t.ok(told.every(({ headers }) => headers.authorization === undefined))
+
+  // The hub itself lies behind a proxy that is not there.
+  const proxies = { https: '127.0.0.1:1' }
+  const alone = clientFor(t, { mirrors: [`http://${broken.host}/`], proxies })
+  await t.rejects(alone.manifest(image, '1', nobody), {
+    code: 'unavailable',
+    message: new RegExp(`^mirror ${broken.host}: .* answers 500; .*registry-1.docker.io`),
+  })
+  const elsewhere = clientFor(t, { mirrors })
+  await t.rejects(elsewhere.manifest(web(empty.host), '1', nobody), { code: 'not-found' })
+  t.equal(good.requests.length, 2, 'other registries have no mirrors')
+})
+
+t.test('a mirror that does not know HEAD is not taken for one that fails', async (t) => {
+  for (const status of [405, 501]) {
+    const mirror = await startRegistry(t, ({ method }, response) => {
+      if (method === 'HEAD') response.writeHead(status).end()
+      return method === 'HEAD'
+    })
+    const digest = mirror.push('library/web', '1', [layer])
+    const image = { domain: 'docker.io', path: 'library/web' }
+    // The hub itself lies behind a proxy that is not there.
+    const proxies = { https: '127.0.0.1:1' }
+    const client = clientFor(t, { mirrors: [`http://${mirror.host}/`], proxies })
+    t.equal(await client.digestOf(image, '1', nobody), digest)
+    t.equal((await client.manifest(image, '1', nobody)).digest, digest)
+  }
+})
+
+t.test('a mirror that sends something else is passed over', async (t) => {
+  const bad = await startRegistry(t, (_, response) => {
+    response.end('{"schemaVersion":2}')
+    return true
+  })
+  const good = await startRegistry(t)
+  const digest = good.push('library/web', '1', [layer])
+  const image = { domain: 'docker.io', path: 'library/web' }
+  // Docker Hub is asked instead; as it speaks no TLS here, that is where it ends.
+  const proxy = await startProxy(t, portOf(good))
+  const client = clientFor(t, { mirrors: [`http://${bad.host}/`], proxies: { https: proxy.host } })
+  await t.rejects(client.manifest(image, digest, nobody), { code: 'unavailable' })
+  t.strictSame(proxy.lines, ['CONNECT registry-1.docker.io:443'])
+})
+
+t.test("dockerd's settings of registries hold too", async (t) => {
+  const folder = mkdtempSync(join(tmpdir(), 'skep-settings-'))
+  t.teardown(() => rmSync(folder, { recursive: true }))
+  const path = join(folder, 'daemon.json')
+  const logged: unknown[] = []
+  const log = (_level: string, event: string, fields: object): void => {
+    logged.push({ event, ...fields })
+  }
+  const flags = { insecure: ['a:5000'], mirrors: ['https://m/'] }
+  const env = { HTTPS_PROXY: 'proxy:1', NO_PROXY: 'x' }
+  const read = () => registryOptions(flags, { env, log, path })
+  const proxies = { https: 'proxy:1', http: undefined, none: 'x' }
+  t.strictSame(read(), { ...flags, proxies })
+  t.strictSame(logged, [])
+  writeFileSync(
+    path,
+    JSON.stringify({
+      'registry-mirrors': ['https://m', 'http://n/hub', 'n'],
+      'insecure-registries': ['10.0.0.0/8', 'http://reg:80'],
+      proxies: { 'https-proxy': 'http://other:2' },
+    }),
+  )
+  t.strictSame(read(), {
+    insecure: ['a:5000', '10.0.0.0/8', 'reg:80'],
+    mirrors: ['https://m/', 'http://n/hub/'],
+    proxies: { ...proxies, https: 'http://other:2' },
+  })
+  t.match(logged, [
+    { path, reason: 'registry-mirrors: "n" must be a URL: https://HOST or http://HOST' },
+  ])
+  writeFileSync(path, '{')
+  t.strictSame(read(), { ...flags, proxies })
+  t.equal(logged.length, 2)
+})

@@ -1,0 +1,80 @@
+// Loading the profile, with a parser of the test's own: few machines that run tests have AppArmor.
+
+import { existsSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import t, { type Test } from 'tap'
+import {
+  type AppArmor,
+  openAppArmor,
+} from '../../../../../agent/containers/runtime/security/apparmor.ts'
+import { waitFor } from '../../../../support/wait.ts'
+
+interface TestHost {
+  readonly appArmor: AppArmor
+  readonly profilesPath: string
+  readonly clock: { nowMs: number }
+  readonly logged: readonly string[]
+  /** How often the parser has run. */
+  readonly tries: () => number
+}
+
+/** A host whose parser runs these words after it has read the profile; PROFILES is the kernel's list. */
+function openHost(t: Test, words: string): TestHost {
+  const folder = mkdtempSync(join(tmpdir(), 'skep-apparmor-'))
+  t.teardown(() => rmSync(folder, { recursive: true }))
+  const [parser, profilesPath, tried] = ['parser', 'profiles', 'tried'].map((name) =>
+    join(folder, name),
+  ) as [string, string, string]
+  const script = `#!/bin/sh\nPROFILES=${profilesPath}\ncat >/dev/null\ntrap 'echo >>${tried}' EXIT\n${words}\n`
+  writeFileSync(parser, script, { mode: 0o755 })
+  const clock = { nowMs: 0 }
+  const logged: string[] = []
+  const appArmor = openAppArmor(
+    {
+      clock: { steadyMs: () => clock.nowMs },
+      log: (_level, event, fields) => void logged.push(`${event} ${JSON.stringify(fields)}`),
+    },
+    { isOn: true, attributes: 'attr', profilesPath, parser },
+  )
+  const tries = (): number => (existsSync(tried) ? readFileSync(tried, 'utf8').length : 0)
+  return { appArmor, profilesPath, clock, logged, tries }
+}
+
+const wish = { isPrivileged: false }
+
+t.test('a profile that cannot be loaded holds up one start, and not each', async (t) => {
+  const { appArmor, clock, logged, tries } = openHost(t, 'echo no such abi >&2; exit 1')
+  // One that is begun with the agent, and that of the first container.
+  for (let start = 0; start < 5; start++) t.equal(appArmor.profileOf(wish), undefined)
+  await waitFor({ what: 'both tries', timeoutMs: 10_000 }, () => tries() === 2)
+  t.equal(appArmor.lack(), 'no AppArmor profile confines them: no such abi')
+  t.same(logged, ['apparmor.not-loaded {"error":"no such abi"}'])
+  await waitFor({ what: 'one more after a minute', timeoutMs: 10_000 }, () => {
+    clock.nowMs += 60_000
+    appArmor.profileOf(wish)
+    return tries() === 3
+  })
+  for (let start = 0; start < 5; start++) appArmor.profileOf(wish)
+  t.equal(tries(), 3)
+})
+
+t.test('a parser that says nothing is told by its exit code', async (t) => {
+  const { appArmor } = openHost(t, 'exit 3')
+  appArmor.profileOf(wish)
+  t.match(appArmor.lack(), /apparmor_parser ended with 3$/)
+})
+
+t.test('what somebody has taken out of the kernel is loaded again', async (t) => {
+  const { appArmor, profilesPath, tries } = openHost(t, 'echo "skep-default (enforce)" >$PROFILES')
+  const confined = { name: 'skep-default', folder: '/proc/self/attr' }
+  t.same(appArmor.profileOf(wish), confined)
+  await waitFor({ what: 'both tries', timeoutMs: 10_000 }, () => tries() === 2)
+  t.same(appArmor.profileOf({ ...wish, appArmorProfile: 'docker-default' }), confined)
+  t.match(appArmor.profileOf({ isPrivileged: true }), { name: 'unconfined' })
+  t.equal(tries(), 2)
+  rmSync(profilesPath)
+  t.same(appArmor.profileOf(wish), confined)
+  t.equal(tries(), 3)
+  t.equal(appArmor.lack(), undefined)
+})

@@ -1,0 +1,43 @@
+// The log of an agent in the background, written as its starter has opened it.
+
+import {
+  closeSync,
+  existsSync,
+  mkdtempSync,
+  openSync,
+  readFileSync,
+  rmSync,
+  statSync,
+  writeSync,
+} from 'node:fs'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import t from 'tap'
+import { boundLogFile } from '../../../agent/daemon/log-file.ts'
+
+const line = 'a line of the log\n'
+
+t.test('a log takes twice its bound at most, and keeps the newest lines', async (t) => {
+  const folder = mkdtempSync(join(tmpdir(), 'skep-log-'))
+  t.teardown(() => rmSync(folder, { recursive: true }))
+  const [path, other] = [join(folder, 'agent.log'), join(folder, 'other.log')]
+  const bytesMax = 100 * line.length
+  const write = (target: string, count: number): void => {
+    const fd = openSync(target, 'a')
+    const bound = boundLogFile({ path, fd, bytesMax })
+    for (let number = 0; number < count; number++) {
+      writeSync(fd, line)
+      bound(line.length)
+    }
+    closeSync(fd)
+  }
+  write(path, 60)
+  write(path, 60) // An agent that is started again goes on in it.
+  t.equal(statSync(`${path}.1`).size, 101 * line.length)
+  t.equal(readFileSync(path, 'utf8'), line.repeat(19))
+  write(path, 1_000)
+  t.ok(statSync(path).size + statSync(`${path}.1`).size <= 202 * line.length)
+  write(other, 1_000)
+  t.equal(statSync(other).size, 1_000 * line.length, "a file of somebody else's is theirs")
+  t.notOk(existsSync(`${other}.1`))
+})

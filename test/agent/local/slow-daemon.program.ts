@@ -1,0 +1,28 @@
+// Brings up a daemon on a machine that is slow: time runs 20 times as fast, and the daemon, this program again,
+// listens after 25 s of it. Prints "up", or why it gave up.
+
+import { createServer } from 'node:net'
+import { systemClock } from '../../../agent/base/clock.ts'
+import { ensureDaemon } from '../../../agent/local/ensure-daemon.ts'
+
+const [verb, ...words] = process.argv.slice(2)
+const haste = 20
+
+if (verb === 'daemon') {
+  await systemClock.sleep(25_000 / haste)
+  const server = createServer(() => process.exit())
+  server.listen(words[words.indexOf('--socket') + 1])
+  setTimeout(() => process.exit(), 60_000).unref()
+} else {
+  const [folder = ''] = words
+  const clock = {
+    ...systemClock,
+    steadyMs: () => systemClock.steadyMs() * haste,
+    sleep: (ms: number) => systemClock.sleep(ms / haste),
+  }
+  await ensureDaemon({
+    flags: { 'state-dir': folder, socket: `${folder}/agent.sock` },
+    ...{ isServiceWanted: false, check: async () => undefined, clock, say: () => undefined },
+  })
+  console.log('up')
+}

@@ -1,0 +1,21 @@
+// Why a registry could not be asked, from errors as Node really makes them.
+
+import { once } from 'node:events'
+import { get } from 'node:https'
+import { type AddressInfo, createServer } from 'node:net'
+import t from 'tap'
+import { faultOf } from '../../../agent/outbound/registry-faults.ts'
+
+t.test("a server that does not know the name is told of without OpenSSL's text", async (t) => {
+  // RFC 8446, 6: a fatal alert, unrecognized_name.
+  const alert = Uint8Array.of(21, 3, 3, 0, 2, 2, 112)
+  const server = createServer((socket) => socket.once('data', () => socket.end(alert)))
+  t.teardown(() => void server.close())
+  await once(server.listen(0, '127.0.0.1'), 'listening')
+  const url = new URL(`https://127.0.0.1:${(server.address() as AddressInfo).port}/v2/`)
+  const [error] = await once(get(url, { agent: false }), 'error')
+  t.equal(
+    faultOf(error, { url, proxy: undefined }),
+    `${url.host} leads to a server that does not know this name: check its address in DNS`,
+  )
+})

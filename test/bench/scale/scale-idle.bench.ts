@@ -1,0 +1,48 @@
+// Curves of an agent that has nothing to do: CPU and memory at each size of each subject (scale-subjects.ts). There is
+// one agent for each, and all are idle at the same time, since that takes long to measure.
+//
+// Run alone: node test/bench/scale/scale-idle.bench.ts [SUBJECT...]
+
+import { setTimeout as sleep } from 'node:timers/promises'
+import { openLab } from '../../support/lab.ts'
+import { cpuMsDuring, memoryOf } from '../support/process-usage.ts'
+import { printCurves } from '../support/scale-curves.ts'
+import { type ScaleNode, startScaleNode } from '../support/scale-node.ts'
+import { chooseSubjects, makeParts } from '../support/scale-subjects.ts'
+
+/** By then the agent has given back the memory that it has worked with. */
+const afterMs = 30_000
+/** All that an idle agent does, it does once in this time. */
+const idleMs = 60_000
+
+const chosen = chooseSubjects(process.argv.slice(2))
+const lab = await openLab({ hosts: chosen.flatMap(({ sizes }) => sizes).length })
+try {
+  const nodes: ScaleNode[] = []
+  for (const subject of chosen) {
+    for (const size of subject.sizes) {
+      const node = await startScaleNode(lab.host(nodes.length))
+      await subject.prepare?.(node)
+      await makeParts(node, subject, { from: 0, to: size / subject.perPart })
+      node.client.close()
+      nodes.push(node)
+    }
+  }
+  await sleep(afterMs)
+  const spent = await Promise.all(nodes.map(({ pid }) => cpuMsDuring([pid], () => sleep(idleMs))))
+  const percents = spent.map((ms) => (100 * ms) / idleMs)
+  const megabytes = nodes.map(({ pid }) => memoryOf(pid).anonymousBytes / 1e6)
+  for (const { title, sizes } of chosen) {
+    printCurves(title, sizes, [
+      { what: 'idle', unit: '%', values: percents.splice(0, sizes.length), concerns: 'all' },
+      {
+        what: 'anonymous memory',
+        unit: 'MB',
+        values: megabytes.splice(0, sizes.length),
+        concerns: 'all',
+      },
+    ])
+  }
+} finally {
+  lab.close()
+}

@@ -1,0 +1,152 @@
+// What overlay.bench.ts measures beside the data plane, each between two hosts of a lab: the kernel's VXLAN, wireguard-go,
+// nebula, and a bare loop of the plane's own system calls. The tunnels of the two rivals end in the hosts themselves,
+// which spares them the bridge and the veth that the others' frames cross.
+
+import { spawnSync } from 'node:child_process'
+import { writeFileSync } from 'node:fs'
+import { join } from 'node:path'
+import { makeExchangeKeys } from '../../../net/secure/crypto.ts'
+import type { Host } from '../../support/lab.ts'
+import { waitFor } from '../../support/wait.ts'
+
+/** A network namespace, and its address. */
+export interface End {
+  readonly namespace: string
+  readonly address: string
+}
+
+/** Two ends with a way between them. */
+export type Ends = readonly [End, End]
+export type Hosts = readonly [Host, Host]
+
+/** One of two hosts, and the other one. `number` is 1 or 2. */
+interface Side {
+  readonly host: Host
+  readonly other: Host
+  readonly number: number
+}
+
+/** Of 1,500 bytes, what IPv4, UDP, and a header and a tag of 16 bytes leave: the most that both rivals can have. */
+const rivalMtu = 1_440
+const floorProgram = join(import.meta.dirname, 'overlay-floor.program.ts')
+
+/** A container behind a bridge with a VXLAN device, as Swarm does it, without encryption. */
+export function startVxlan(hosts: Hosts): Promise<Ends> {
+  return onBoth(hosts, async ({ host, other, number }) => {
+    const device = 'vx0 mtu 1450 type vxlan id 99 dstport 4790 dev eth0'
+    ip(host.namespace, `link add ${device} local ${host.address} remote ${other.address}`)
+    return addContainer(host, { device: 'vx0', mtu: 1_450, address: `10.0.6.${number}` })
+  })
+}
+
+/** It turns the offloads of its device and of its socket on by itself. */
+export function startWireguard(hosts: Hosts): Promise<Ends> {
+  const keys = new Map(hosts.map((host) => [host, makeExchangeKeys()]))
+  return onBoth(hosts, async ({ host, other, number }) => {
+    const config = join(host.folder, 'wg0.conf')
+    writeFileSync(
+      config,
+      `[Interface]
+PrivateKey = ${keys.get(host)?.privateKey.toBase64()}
+ListenPort = 51820
+[Peer]
+PublicKey = ${keys.get(other)?.publicKey.toBase64()}
+AllowedIPs = 10.0.7.0/24
+Endpoint = ${other.address}:51820
+`,
+    )
+    const daemon = host.start('wireguard-go', ['wireguard-go', '--foreground', 'wg0'])
+    await waitFor(
+      { what: 'wireguard-go', timeoutMs: 20_000, describe: () => daemon.log() },
+      async () => (await host.run(['wg', 'setconf', 'wg0', config])).code === 0,
+    )
+    const address = `10.0.7.${number}`
+    ip(host.namespace, `addr add ${address}/24 dev wg0`)
+    ip(host.namespace, `link set wg0 mtu ${rivalMtu} up`)
+    return { namespace: host.namespace, address }
+  })
+}
+
+/** With AES, and the queues that its manual advises for speed. It has no offloads to turn on. */
+export async function startNebula(hosts: Hosts): Promise<Ends> {
+  const file = (name: string): string => join(hosts[0].folder, `nebula-${name}`)
+  const certify = async (name: string, ...words: readonly string[]): Promise<void> => {
+    const files = ['-out-crt', file(`${name}.crt`), '-out-key', file(`${name}.key`)]
+    const ended = await hosts[0].run(['nebula-cert', ...words, '-name', name, ...files])
+    if (ended.code !== 0) throw new Error(`nebula-cert: ${ended.stderr}`)
+  }
+  await certify('ca', 'ca')
+  return onBoth(hosts, async ({ host, other, number }) => {
+    const address = `10.0.8.${number}`
+    const authority = ['-ca-crt', file('ca.crt'), '-ca-key', file('ca.key')]
+    await certify(host.name, 'sign', '-networks', `${address}/24`, ...authority)
+    const all = [{ port: 'any', proto: 'any', host: 'any' }]
+    const config = {
+      pki: { ca: file('ca.crt'), cert: file(`${host.name}.crt`), key: file(`${host.name}.key`) },
+      static_host_map: { [`10.0.8.${3 - number}`]: [`${other.address}:4242`] },
+      listen: { host: host.address, port: 4242, read_buffer: 10 << 20, write_buffer: 10 << 20 },
+      cipher: 'aes',
+      tun: { dev: 'nebula0', mtu: rivalMtu, tx_queue: 5_000 },
+      firewall: { outbound: all, inbound: all },
+    }
+    writeFileSync(file(`${host.name}.yml`), JSON.stringify(config))
+    host.start('nebula', ['nebula', '-config', file(`${host.name}.yml`)])
+    return { namespace: host.namespace, address }
+  })
+}
+
+/** overlay-floor.program.ts, with a container behind a bridge as the plane has it. */
+export function startBareLoop(hosts: Hosts, cipher: 'sealed' | 'clear'): Promise<Ends> {
+  const subnet = cipher === 'sealed' ? 9 : 10
+  return onBoth(hosts, async ({ host, other, number }) => {
+    const daemon = host.start(`loop-${cipher}`, [
+      ...[process.execPath, '--disable-warning=ExperimentalWarning', floorProgram],
+      ...[cipher, host.address, other.address, String(4_800 + subnet), cipher],
+    ])
+    await waitFor({ what: 'the bare loop', timeoutMs: 30_000, describe: () => daemon.log() }, () =>
+      daemon.log().includes('ready'),
+    )
+    return addContainer(host, { device: cipher, mtu: 1_380, address: `10.0.${subnet}.${number}` })
+  })
+}
+
+/** Sets both sides up, and waits until a ping crosses. */
+async function onBoth(hosts: Hosts, start: (side: Side) => Promise<End>): Promise<Ends> {
+  const [first, second] = hosts
+  const [from, to] = await Promise.all([
+    start({ host: first, other: second, number: 1 }),
+    start({ host: second, other: first, number: 2 }),
+  ])
+  const ping = [`--net=/run/netns/${from.namespace}`, 'busybox', 'ping', '-c1', '-W1', to.address]
+  await waitFor(
+    { what: `an answer of ${to.address}`, timeoutMs: 30_000 },
+    () => spawnSync('nsenter', ping).status === 0,
+  )
+  return [from, to]
+}
+
+/** A bridge with the device on it, and a container's namespace. */
+function addContainer(
+  { namespace }: Host,
+  {
+    device,
+    mtu,
+    address,
+  }: { readonly device: string; readonly mtu: number } & Pick<End, 'address'>,
+): End {
+  const container = `${namespace}${device}`
+  ip(namespace, `link add b-${device} up type bridge`)
+  ip(namespace, `link set ${device} master b-${device} up`)
+  ip(undefined, `netns add ${container}`)
+  ip(container, `link add eth0 mtu ${mtu} type veth peer name c-${device} netns ${namespace}`)
+  ip(namespace, `link set c-${device} mtu ${mtu} master b-${device} up`)
+  ip(container, `addr add ${address}/24 dev eth0`)
+  ip(container, 'link set eth0 up')
+  return { namespace: container, address }
+}
+
+function ip(namespace: string | undefined, line: string): void {
+  const words = [...(namespace === undefined ? [] : ['-n', namespace]), ...line.split(' ')]
+  const ended = spawnSync('ip', words, { encoding: 'utf8' })
+  if (ended.status !== 0) throw new Error(`ip ${words.join(' ')}: ${ended.stderr}`)
+}

@@ -1,0 +1,304 @@
+// A crowd of workers in one process, for measuring the managers that lead them: real joins,
+// handshakes, sessions and worker machines, and no engines. A task "runs" a moment after it was
+// told to. `node worker-crowd.program.ts COUNT FIRST TOKEN`; then, on its channel to the parent:
+//
+//   parent: 'count'   ->  how things stand
+//           'begin'   ->  the same; all begin to join
+//           'join'    ->  the same, when one more has joined
+//
+// Trust is shared: each worker would keep a table of members of its own, on a machine of its own.
+
+import { setTimeout as sleep } from 'node:timers/promises'
+import { parseHostPort } from '../../../agent/base/addresses.ts'
+import { systemClock as clock } from '../../../agent/base/clock.ts'
+import { version } from '../../../agent/base/version.ts'
+import type { Executor, ExecutorEvent } from '../../../agent/containers/executor.ts'
+import { ownCpuMs } from '../../../agent/daemon/memory.ts'
+import { createTrust, type Trust } from '../../../agent/keys/trust.ts'
+import { readGrant } from '../../../agent/manager/join-service.ts'
+import { makeJoiningNode } from '../../../agent/node/join-cluster.ts'
+import { SessionClient } from '../../../agent/worker/session-client.ts'
+import { WorkerHost } from '../../../agent/worker/worker-host.ts'
+import { present } from '../../../core/base/assert.ts'
+import { CodedError } from '../../../core/base/error.ts'
+import type { NodeId } from '../../../core/base/id.ts'
+import { noMeshChange } from '../../../core/dispatch/mesh.ts'
+import { emptyOverlay } from '../../../core/dispatch/overlay.ts'
+import { WorkerMachine } from '../../../core/machine/worker.ts'
+import type { NodeDescription } from '../../../core/object/node.ts'
+import { createPeers, type Peers } from '../../../net/cluster/peers.ts'
+import type { Identity } from '../../../net/secure/handshake.ts'
+import { parseJoinToken } from '../../../net/secure/join-token.ts'
+import { cpuMs, v8Threads } from './process-usage.ts'
+
+export type CrowdOrder = 'count' | 'begin' | 'join'
+
+/** How the crowd stands, as the parent is told. */
+export interface CrowdState {
+  readonly joined: number
+  /** Workers whose session is open. */
+  readonly open: number
+  readonly tasks: number
+  /** Of this process, since its start. */
+  readonly cpuMs: number
+  /** The part of it in V8's threads. */
+  readonly v8Ms: number
+  /** When each worker's last session was opened, in ms since 1970. */
+  readonly welcomedAtMs: readonly number[]
+  /** Why joins or sessions failed lately. */
+  readonly lastError: string
+}
+
+/** What a container of a page costs here: nothing but time. */
+const prepareMs = 10
+const startMs = 100
+/** Joins under way at once: more would only wait for each other, and on a busy machine time out. */
+const joinsAtOnce = 4
+const joinTimeoutMs = 20_000
+
+interface Worker {
+  readonly client: SessionClient
+  readonly machine: WorkerMachine
+  welcomedAtMs: number
+}
+
+const [countText = '', firstText = '', token = ''] = process.argv.slice(2)
+const workers: Worker[] = []
+let trust: Trust | undefined
+let lastError = ''
+
+const log = (): void => {}
+function fail(error: unknown): void {
+  console.error(error)
+  process.exit(1)
+}
+
+/** Runs everything at once, on nothing. */
+function makeExecutor(): Executor {
+  const pause = async (ms: number, signal: AbortSignal): Promise<void> => clock.sleep(ms, signal)
+  return {
+    kind: 'docker',
+    describe: () => Promise.reject(new CodedError('internal', 'the crowd describes itself')),
+    prepare: async (task, signal) => {
+      await pause(prepareMs, signal)
+      return { containerId: task.id.padEnd(64, '0') }
+    },
+    start: async (task, signal) => {
+      await pause(startMs, signal)
+      const container = { id: task.id.padEnd(64, '0'), pid: 1, exitCode: 0 }
+      const nothing = { ports: [], addresses: [], endpoints: [], resolvers: [] }
+      return { container, ...nothing, hasHealthCheck: false }
+    },
+    wait: () => new Promise(() => {}),
+    stop: (_task, _graceNs, signal) => pause(startMs, signal),
+    release: async () => {},
+    remove: (_id, signal) => pause(prepareMs, signal),
+    list: async () => [],
+    logs: async function* () {},
+    ensureNetwork: async () => {},
+    removeNetwork: async () => {},
+    networks: async () => [],
+    standalone: {
+      list: async () => [],
+      changes: async function* () {},
+      hasOwnNetwork: async () => false,
+      connect: async () => {},
+      disconnect: async () => {},
+      find: (name) => Promise.reject(new CodedError('not-found', `No such container: ${name}`)),
+      side: async () => undefined,
+    },
+    volumes: {
+      look: async () => ({ names: [], missing: [] }),
+      watch: async function* () {},
+      forget: async () => {},
+    },
+    watch: async function* (signal): AsyncGenerator<ExecutorEvent> {
+      yield { type: 'connected' }
+      await new Promise((resolve) => signal.addEventListener('abort', resolve))
+    },
+    close: async () => {},
+  }
+}
+
+function describe(name: string): NodeDescription {
+  return {
+    hostname: name,
+    platform: { architecture: 'x86_64', os: 'linux' },
+    resources: { nanoCpus: 4e9, memoryBytes: 8 * 2 ** 30, generic: [] },
+    engine: { version: '20.10.24', labels: {}, plugins: [] },
+    runtime: 'docker',
+    agentVersion: version,
+  }
+}
+
+/** Asks for membership with the token, as `agent join` does, and says who it is from then on. */
+async function join(name: string): Promise<Worker> {
+  const { nodeId, keys } = makeJoiningNode(clock)
+  const parsed = parseJoinToken(token)
+  const nobody = openPeers(nodeId, () => {
+    throw new CodedError('internal', 'a newcomer has no identity')
+  })
+  const ask = {
+    ...{ nodeId, managerKey: keys.publicKey, managerAddress: '', address: '' },
+    availability: 'active',
+  }
+  const { addresses } = parsed
+  const call = { addresses, keys, token: parsed, kind: 'join', body: ask, timeoutMs: joinTimeoutMs }
+  const reply = await nobody.peers.call(call)
+  await nobody.peers.close()
+  const grant = readGrant(reply.value)
+  trust ??= createTrust([reply.clusterKey], reply.successions)
+  if (trust.table() === undefined) trust.take(grant.table)
+  const identity: Identity = {
+    ...{ clusterId: reply.certificate.clusterId, nodeId, clusterKey: reply.clusterKey },
+    ...{ successions: reply.successions, keys, certificate: grant.certificate },
+    incarnation: Buffer.from(clock.randomBytes(16)).toString('hex'),
+  }
+  return openWorker(name, { nodeId, identity, trust })
+}
+
+function openPeers(
+  nodeId: NodeId,
+  identity: () => Identity,
+  client: () => SessionClient | undefined = () => undefined,
+): { readonly nodeId: NodeId; readonly peers: Peers; readonly rows: { messages: object } } {
+  const rows = { messages: {} }
+  const peers = createPeers({
+    identity,
+    trust: trust ?? { roleOf: () => undefined, clusterKeys: () => [] },
+    admitGuest: () => {
+      throw new CodedError('unavailable', 'a worker lets nobody in')
+    },
+    handlers: { messages: rows.messages, requests: {}, streams: {}, guests: {} },
+    agentVersion: version,
+    clock,
+    log,
+    onPeerDown: (id) => client()?.peerDown(id),
+    onFault: fail,
+  })
+  return { nodeId, peers, rows }
+}
+
+function openWorker(
+  name: string,
+  member: { readonly nodeId: NodeId; readonly identity: Identity; readonly trust: Trust },
+): Worker {
+  const { nodeId, identity, trust: members } = member
+  let client: SessionClient | undefined
+  const { peers, rows } = openPeers(
+    nodeId,
+    () => identity,
+    () => client,
+  )
+  const machine = new WorkerMachine()
+  const learn = (): void => {
+    for (const { id, managerAddress } of members.managers()) {
+      if (managerAddress !== undefined) peers.setAddresses(id, [parseHostPort(managerAddress)])
+    }
+  }
+  learn()
+  const host = new WorkerHost({
+    machine,
+    executor: makeExecutor(),
+    ingress: { setTable: () => {}, setHosts: () => {}, drain: async () => {} },
+    clock,
+    log,
+    report: (reports, volumes) => client?.report(reports, volumes),
+    store: () => {},
+    node: () => ({ hostname: '', platform: { architecture: '', os: '' } }),
+    leaseOverMs: () => 0,
+    overlay: {
+      setState: () => {},
+      ready: async () => {},
+      started: () => {},
+      ended: () => {},
+      engineFound: () => {},
+    },
+    onEngine: () => {},
+    onEngineLost: () => {},
+    onFatal: fail,
+  })
+  const worker: { -readonly [Key in keyof Worker]: Worker[Key] } = {
+    client: new SessionClient({
+      ownId: nodeId,
+      peers,
+      managers: () => members.managers().map(({ id }) => id),
+      router: () => undefined,
+      openRequest: () => ({
+        incarnation: identity.incarnation,
+        description: describe(name),
+        address: '127.0.0.1',
+        reports: host.reports(),
+        tableIndex: members.table()?.index ?? 0,
+      }),
+      onWelcome: (welcome) => {
+        worker.welcomedAtMs = Date.now()
+        if (welcome.table.length > 0) members.take(welcome.table)
+        learn()
+      },
+      onAssign: (assignments) => host.assign(assignments),
+      onTable: (change) => {
+        if (!members.takeChange(change)) client?.renew()
+      },
+      onReached: (isReached, silentMs) => host.setReached(isReached, silentMs),
+      onLease: () => {},
+      onRefused: (_manager, error) => {
+        lastError = error.message
+      },
+      clock,
+      log: (_level, _event, fields) => {
+        const reason = fields?.['reason']
+        if (reason !== undefined) lastError = String(reason)
+      },
+    }),
+    machine,
+    welcomedAtMs: 0,
+  }
+  client = worker.client
+  Object.assign(rows.messages, client.handlers.messages)
+  host.restore({ tasks: [], files: [], overlay: emptyOverlay, mesh: noMeshChange })
+  host.start()
+  client.start()
+  return worker
+}
+
+function state(): CrowdState {
+  return {
+    cpuMs: ownCpuMs(),
+    v8Ms: cpuMs('self', v8Threads),
+    joined: workers.length,
+    open: workers.filter(({ client }) => client.isOpen).length,
+    tasks: workers.reduce((sum, { machine }) => sum + machine.reports().length, 0),
+    welcomedAtMs: workers.map(({ welcomedAtMs }) => welcomedAtMs),
+    lastError,
+  }
+}
+
+async function joinAll(count: number, first: number): Promise<void> {
+  let next = 0
+  const line = async (): Promise<void> => {
+    while (next < count) {
+      const name = `w${first + next++}`
+      for (;;) {
+        try {
+          workers.push(await join(name))
+          break
+        } catch (error) {
+          if (!(error instanceof CodedError)) throw error
+          lastError = error.message
+          await sleep(200)
+        }
+      }
+    }
+  }
+  await Promise.all(Array.from({ length: joinsAtOnce }, line))
+}
+
+const tell = present(process.send, 'a channel to the parent').bind(process)
+process.on('message', (order: CrowdOrder) => {
+  if (order === 'begin') joinAll(Number(countText), Number(firstText)).catch(fail)
+  // Numbered below those that all crowds began with.
+  const joining = joinAll(order === 'join' ? 1 : 0, -workers.length)
+  joining.then(() => tell(state()), fail)
+})
+process.on('disconnect', () => process.exit(0))

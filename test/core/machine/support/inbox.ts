@@ -1,0 +1,54 @@
+// Inbox: the targets of alerts in virtual time. It keeps what arrives, and answers as a test wants it.
+
+import { encodeText } from '../../../../core/base/text.ts'
+import type { Command } from '../../../../core/command/command.ts'
+import { AlertRunner } from '../../../../core/machine/alert-runner.ts'
+import type { ManagerMachine } from '../../../../core/machine/manager.ts'
+import type { TellEffect } from '../../../../core/machine/manager-events.ts'
+import { type AlertMessage, alertLabel, type TargetFault } from '../../../../core/object/alert.ts'
+
+export interface Arrival {
+  readonly atMs: number
+  readonly target: string
+  readonly message: AlertMessage | undefined
+}
+
+export class Inbox {
+  readonly arrivals: Arrival[] = []
+  /** Also those that have failed. */
+  readonly tries: Arrival[] = []
+  /** By the name of the secret: nothing arrives there. */
+  readonly faults = new Map<string, TargetFault>()
+  /** How long an answer takes. */
+  answerMs = 100
+
+  /** As the host does when it sees a target. */
+  attach(machine: ManagerMachine): void {
+    machine.addAlerts((context, clock) => new AlertRunner(context, { clock, utcOffsetMs: () => 0 }))
+  }
+
+  take({ target, message }: TellEffect, atMs: number): TargetFault | undefined {
+    const fault = this.faults.get(target.name)
+    this.tries.push({ atMs, target: target.name, message })
+    if (fault === undefined) this.arrivals.push({ atMs, target: target.name, message })
+    return fault
+  }
+
+  messages(target = 'phone'): readonly AlertMessage[] {
+    return this.arrivals.flatMap((each) => (each.target === target ? (each.message ?? []) : []))
+  }
+
+  texts(target = 'phone'): readonly string[] {
+    return this.messages(target).map(({ text }) => text)
+  }
+}
+
+/** The command that makes a target. */
+export function targetOf(
+  name: string,
+  format = 'webhook',
+  url = 'https://hook.example/x',
+): Command {
+  const spec = { name, labels: { [alertLabel]: format }, data: encodeText(url) }
+  return { type: 'secret.create', spec }
+}

@@ -1,0 +1,712 @@
+// Small cluster: a manager machine with the real Raft of one voter, worker machines, and containers
+// that are made of nothing but virtual time. Storage is durable at once unless told otherwise, and
+// every operation of an executor takes what its image says.
+//
+// An image's name says how its containers behave: "good", "broken" (cannot be pulled), "crash:500"
+// (ends with 1 after 500 ms), "done:500" (ends with 0), "sick" (its health check fails after 1 s),
+// "slow:2000" (2 s to be pulled), "busy:2000" (2 s to end when it is told to), "well:3000" (its health check succeeds after 3 s).
+
+import { CodedError } from '../../../../core/base/error.ts'
+import { asId, type ClusterId, makeId, type NodeId, type TaskId } from '../../../../core/base/id.ts'
+import { numberedRandom } from '../../../../core/base/random.ts'
+import type { Command, CommandAnswer } from '../../../../core/command/command.ts'
+import { emptyHostTable, type HostTable } from '../../../../core/dispatch/host-table.ts'
+import { noMeshChange } from '../../../../core/dispatch/mesh.ts'
+import { emptyOverlay, type OverlayState } from '../../../../core/dispatch/overlay.ts'
+import {
+  type ManagerEffect,
+  type ManagerEvent,
+  ManagerMachine,
+} from '../../../../core/machine/manager.ts'
+import type { OperationResult } from '../../../../core/machine/task-driver.ts'
+import {
+  type ClusterIngressRow,
+  type WorkerEffect,
+  type WorkerEvent,
+  WorkerMachine,
+  type WorkerMemory,
+} from '../../../../core/machine/worker.ts'
+import type { WatchedContainer } from '../../../../core/machine/worker-events.ts'
+import { defaultClusterSpec, defaultStopGraceNs } from '../../../../core/object/defaults.ts'
+import type { NetworkDescription } from '../../../../core/object/node.ts'
+import { levelOfKind } from '../../../../core/object/object.ts'
+import type { PortConfig } from '../../../../core/object/service.ts'
+import type { Listening, Task } from '../../../../core/object/task.ts'
+import { bootstrapState } from '../../../../core/raft/bootstrap.ts'
+import { raftLimits } from '../../../../core/raft/limits.ts'
+import { createRaft } from '../../../../core/raft/raft.ts'
+import type { Entry, HardState } from '../../../../core/raft/types.ts'
+import type { View } from '../../../../core/store/view.ts'
+import { expandMounts } from '../../../../core/template/expand.ts'
+import type { Inbox } from './inbox.ts'
+import { VolumeDisk } from './volume-disk.ts'
+
+interface Due {
+  readonly atMs: number
+  readonly run: () => void
+}
+
+export interface Container {
+  readonly task: Task
+  /** Names of its volumes. */
+  readonly volumes: readonly string[]
+  state: 'created' | 'running' | 'ended'
+  exitCode: number
+}
+
+/** A node with one network of its own, and all that overlay networks need. */
+export const plainNetwork: NetworkDescription = {
+  addresses: ['192.168.0.1'],
+  routes: [
+    { destination: '0.0.0.0/0', interface: 'eth0' },
+    { destination: '192.168.0.0/24', interface: 'eth0' },
+  ],
+  port: 2377,
+  hasAes: true,
+  missing: [],
+}
+
+const emptyMemory: WorkerMemory = {
+  ...{ tasks: [], files: [], overlay: emptyOverlay, mesh: noMeshChange },
+}
+/** What an agent has to remember is on its disk so long after. */
+const storeMs = 1_000
+
+interface WorkerOptions {
+  /** Absent: its host's name. */
+  readonly id?: string
+  readonly disk?: VolumeDisk
+  readonly aheadMs?: number
+  readonly network?: NetworkDescription
+}
+
+interface Worker {
+  readonly id: NodeId
+  readonly hostname: string
+  readonly machine: WorkerMachine
+  readonly containers: Map<TaskId, Container>
+  readonly disk: VolumeDisk
+  /** What it had begun goes no further: its agent has ended, or its power is gone. */
+  isOver: boolean
+  rows: readonly ClusterIngressRow[]
+  hosts: HostTable
+  watched: readonly WatchedContainer[]
+  /** What it would find on its disk, and before that was written. */
+  memory: WorkerMemory
+  olderMemory: WorkerMemory
+  storedAtMs: number
+  overlay: OverlayState
+  startCount: number
+  /** What the node runs goes on; nothing of it is heard, nothing reaches it. */
+  isCut: boolean
+  cuts: number
+  readonly incarnation: string
+  /** Its clock is so far ahead of the managers'. */
+  readonly aheadMs: number
+  /** What it says of its networks when its session opens. */
+  network: NetworkDescription
+  timerAtMs: number | undefined
+}
+
+export class SmallCluster {
+  nowMs = 1_000_000
+  /** How far ahead of UTC the clocks of a time zone are; managers know no others. */
+  readonly zones = new Map([['Asia/Kathmandu', 20_700_000]])
+  readonly #queue: { atMs: number; readonly run: () => void }[] = []
+  readonly #random = numberedRandom(7)
+  readonly #workers = new Map<NodeId, Worker>()
+  readonly #answers = new Map<number, CommandAnswer | CodedError>()
+  /** By image. */
+  readonly #listening = new Map<string, Listening>()
+  #manager: ManagerMachine
+  #inbox: Inbox | undefined
+  #requestId = 0
+  #incarnation = 0
+  /** Number of the newest timer; older ones are void. */
+  #timer = 0
+  entryCount = 0
+  /** Asked for by the manager. None is stored. */
+  snapshotCount = 0
+  /** Host names of the nodes whose sessions open as those of a locked manager. */
+  readonly locked = new Set<string>()
+  /** What agents know that open a session from now on. */
+  stateLevel: number = Math.max(...Object.values(levelOfKind))
+
+  /** What the manager's disk holds. */
+  #hardState: HardState
+  readonly #log: Entry[]
+
+  constructor() {
+    const members = [{ id: 'n1', address: '10.0.0.1:2377', isVoter: true }]
+    const epoch = { counter: 1, id: 'e', parent: undefined }
+    const { hardState, entries } = bootstrapState({ membership: { members, removed: [] }, epoch })
+    this.#hardState = hardState
+    this.#log = [...entries]
+    this.#manager = this.#makeManager()
+    this.#step({ type: 'started', nowMs: this.nowMs })
+    this.advance(2_000)
+    this.submit({
+      type: 'cluster.init',
+      clusterId: makeId<ClusterId>(this.#random),
+      spec: defaultClusterSpec,
+      key: { publicKey: new Uint8Array(32), privateKey: new Uint8Array(32) },
+      joinSecrets: { worker: 'w', manager: 'm' },
+      node: {
+        id: asId<NodeId>('n1'),
+        keys: { worker: new Uint8Array(32), manager: new Uint8Array(32) },
+        address: '10.0.0.1',
+        managerAddress: '10.0.0.1:2377',
+        availability: 'active',
+      },
+      defaultAddressPool: ['10.0.0.0/8'],
+      subnetSize: 24,
+      dataPathPort: 2377,
+    })
+    this.startWorker('n1')
+  }
+
+  get view(): View {
+    return this.#manager.view
+  }
+
+  get wakeAtMs(): number | undefined {
+    return this.#manager.wakeAtMs
+  }
+
+  /** From now on managers have their part for alerts. */
+  tellTo(inbox: Inbox): void {
+    this.#inbox = inbox
+    inbox.attach(this.#manager)
+  }
+
+  #makeManager(): ManagerMachine {
+    const ticks = { heartbeatTicks: 1, electionTicks: 10 }
+    const config = { id: 'n1', ...ticks, limits: raftLimits, random: this.#random }
+    const disk = { hardState: this.#hardState, snapshot: undefined, entries: [...this.#log] }
+    const zoneOffset = (zone: string): number | undefined => this.zones.get(zone)
+    return new ManagerMachine({ raft: createRaft(config, disk), random: this.#random, zoneOffset })
+  }
+
+  /** Another manager leads: it knows what is on the disk, and nothing else. */
+  changeLeader(): void {
+    this.#timer++
+    this.#manager = this.#makeManager()
+    this.#inbox?.attach(this.#manager)
+    this.#step({ type: 'started', nowMs: this.nowMs })
+    while (!this.#manager.isReady) this.advance(100)
+    for (const worker of this.#workers.values()) if (!worker.isCut) this.#openSession(worker)
+  }
+
+  worker(hostname: string): Worker {
+    const found = [...this.#workers.values()].find((worker) => worker.hostname === hostname)
+    if (found === undefined) throw new Error(`no worker ${hostname}`)
+    return found
+  }
+
+  /** Runs a command and everything that follows at the same moment. Throws what it throws. */
+  submit(command: Command): CommandAnswer {
+    const requestId = ++this.#requestId
+    this.#step({ type: 'submitted', nowMs: this.nowMs, requestId, command })
+    this.#runUntil(this.nowMs)
+    const answer = this.#answers.get(requestId)
+    if (answer instanceof CodedError) throw answer
+    if (answer === undefined) throw new Error('the command was not answered')
+    return answer
+  }
+
+  /** Each is run before the one in front of it is committed. */
+  submitAtOnce(commands: readonly Command[]): readonly (CommandAnswer | CodedError | undefined)[] {
+    const ids = commands.map((command) => {
+      const requestId = ++this.#requestId
+      this.#step({ type: 'submitted', nowMs: this.nowMs, requestId, command })
+      return requestId
+    })
+    this.#runUntil(this.nowMs)
+    return ids.map((id) => this.#answers.get(id))
+  }
+
+  /** A worker starts, with the containers that an earlier one on that node left. */
+  startWorker(hostname: string, options: WorkerOptions = {}): void {
+    const id = asId<NodeId>(options.id ?? hostname)
+    const before = this.#workers.get(id)
+    const worker: Worker = {
+      id,
+      hostname,
+      machine: new WorkerMachine(),
+      containers: before?.containers ?? new Map(),
+      disk: before?.disk ?? options.disk ?? new VolumeDisk(),
+      isOver: false,
+      ...{ rows: [], hosts: emptyHostTable, watched: [] },
+      ...{ memory: emptyMemory, olderMemory: emptyMemory, storedAtMs: this.nowMs },
+      overlay: emptyOverlay,
+      startCount: before?.startCount ?? 0,
+      isCut: false,
+      cuts: 0,
+      incarnation: `${++this.#incarnation}`,
+      aheadMs: options.aheadMs ?? before?.aheadMs ?? 0,
+      network: options.network ?? before?.network ?? plainNetwork,
+      timerAtMs: undefined,
+    }
+    this.#workers.set(id, worker)
+    if (this.view.get('node', id) === undefined) {
+      const keys = { worker: new Uint8Array(32) }
+      const node = {
+        id,
+        role: 'worker',
+        keys,
+        address: '10.0.0.2',
+        availability: 'active',
+      } as const
+      this.submit({ type: 'node.join', ...node })
+    }
+    this.#openSession(worker)
+    this.#list(worker)
+    this.#work(worker, { type: 'sessionOpened', nowMs: this.nowMs })
+    this.#work(worker, { type: 'leaseRenewed', nowMs: this.nowMs })
+    if (hostname !== 'n1') this.#beat(worker)
+  }
+
+  /** Nobody has power any more. Then the managers have it again; nodes are started by `restart`, and heard after `mend`. */
+  cutPower(): void {
+    for (const worker of this.#workers.values()) {
+      Object.assign(worker, { isCut: true, isOver: true })
+      for (const container of worker.containers.values()) {
+        if (container.state === 'running')
+          Object.assign(container, { state: 'ended', exitCode: 137 })
+      }
+    }
+    this.changeLeader()
+  }
+
+  /** The agent starts again with what its disk remembers; after a reboot nothing runs there. */
+  restart(hostname: string, { isReboot }: { readonly isReboot: boolean }): void {
+    const before = this.worker(hostname)
+    before.isOver = true
+    if (isReboot) {
+      for (const container of before.containers.values()) {
+        if (container.state === 'running')
+          Object.assign(container, { state: 'ended', exitCode: 137 })
+      }
+    }
+    const worker: Worker = {
+      ...{ ...before, machine: new WorkerMachine(), isOver: false, timerAtMs: undefined },
+      incarnation: `${++this.#incarnation}`,
+      ...{ hosts: emptyHostTable, watched: [] },
+    }
+    if (this.nowMs - before.storedAtMs < storeMs) worker.memory = before.olderMemory
+    this.#workers.set(worker.id, worker)
+    this.#work(worker, { type: 'restored', nowMs: this.nowMs, ...worker.memory })
+    this.#list(worker)
+    if (!worker.isCut) this.#reopen(worker)
+    if (hostname !== 'n1') this.#beat(worker)
+    this.#runUntil(this.nowMs)
+  }
+
+  /** The disk for volumes is there again, or the test has changed what is on it. */
+  lookAtDisk(hostname: string): void {
+    this.#listVolumes(this.worker(hostname))
+    this.#runUntil(this.nowMs)
+  }
+
+  /** The node is cut off. */
+  cut(hostname: string): void {
+    const worker = this.worker(hostname)
+    worker.isCut = true
+    const cut = ++worker.cuts
+    this.#work(worker, { type: 'sessionLost', nowMs: this.nowMs })
+    // Its last heartbeat may have been answered just now.
+    this.#at(this.nowMs + 3_000, () => {
+      if (worker.isCut && worker.cuts === cut) {
+        this.#work(worker, { type: 'leaseEnded', nowMs: this.nowMs })
+      }
+    })
+  }
+
+  /** It removes its containers and says good-bye, for good or until its machine is on again. */
+  leave(hostname: string, { isShutDown = false } = {}): void {
+    const worker = this.worker(hostname)
+    worker.isCut = true
+    worker.containers.clear()
+    const event = { type: 'sessionClosed', nodeId: worker.id, isLeaving: true, isShutDown } as const
+    this.#step({ ...event, nowMs: this.nowMs })
+  }
+
+  /** The machine leaves and joins anew, under another id. One that is cut off says no good-bye. Returns the old id. */
+  rejoin(hostname: string): NodeId {
+    const { id, isCut, containers, disk } = this.worker(hostname)
+    if (isCut) containers.clear()
+    else this.leave(hostname)
+    this.worker(hostname).isOver = true
+    this.#workers.delete(id)
+    this.startWorker(hostname, { id: `${hostname}-${++this.#incarnation}`, disk })
+    this.#runUntil(this.nowMs)
+    return id
+  }
+
+  /** It is back: the same agent opens a new session. */
+  mend(hostname: string): void {
+    const worker = this.worker(hostname)
+    worker.isCut = false
+    this.#reopen(worker)
+    this.#runUntil(this.nowMs)
+  }
+
+  #reopen(worker: Worker): void {
+    this.#openSession(worker)
+    this.#work(worker, { type: 'sessionOpened', nowMs: this.nowMs })
+    this.#work(worker, { type: 'leaseRenewed', nowMs: this.nowMs })
+  }
+
+  #beat(worker: Worker): void {
+    if (this.#workers.get(worker.id) !== worker) return
+    if (!worker.isCut) this.#step({ type: 'heard', nowMs: this.nowMs, nodeId: worker.id })
+    this.#at(this.nowMs + 1_000, () => this.#beat(worker))
+  }
+
+  #openSession(worker: Worker): void {
+    const { id, hostname, incarnation, aheadMs } = worker
+    const volumes = worker.machine.volumes()
+    this.#step({
+      type: 'sessionOpened',
+      nowMs: this.nowMs,
+      nodeId: id,
+      incarnation,
+      isLocal: hostname === 'n1',
+      isLocked: this.locked.has(hostname),
+      address: '10.0.0.1',
+      reports: worker.machine.reports(),
+      ...(volumes === undefined ? {} : { volumes }),
+      sentAtMs: this.nowMs + aheadMs,
+      description: {
+        hostname,
+        platform: { architecture: 'x86_64', os: 'linux' },
+        resources: { nanoCpus: 4e9, memoryBytes: 8 * 2 ** 30, generic: [] },
+        engine: { version: '1', labels: {}, plugins: [] },
+        runtime: 'docker',
+        agentVersion: '1',
+        stateLevel: this.stateLevel,
+        network: worker.network,
+      },
+    })
+  }
+
+  advance(ms: number): void {
+    this.#runUntil(this.nowMs + ms)
+  }
+
+  /** The manager hears something that none of these workers has said, and all that follows from it. */
+  hear(event: ManagerEvent): void {
+    this.#step(event)
+    this.#runUntil(this.nowMs)
+  }
+
+  /** The containers of a slot, or that of one task, end by themselves. */
+  kill(slot: string, exitCode: number): void {
+    for (const worker of this.#workers.values()) {
+      for (const container of worker.containers.values()) {
+        const name = `${container.task.serviceName}.${container.task.slot}`
+        const isMeant = name === slot || container.task.id === slot
+        if (isMeant && container.state === 'running') this.#exit(worker, container, exitCode)
+      }
+    }
+    this.#runUntil(this.nowMs)
+  }
+
+  #listVolumes(worker: Worker): void {
+    this.#work(worker, { type: 'volumesListed', nowMs: this.nowMs, ...worker.disk.listed() })
+  }
+
+  #list(worker: Worker): void {
+    this.#listVolumes(worker)
+    const containers = new Map(
+      [...worker.containers].map(([id, { task, state, exitCode }]) => [
+        id,
+        {
+          state,
+          health: 'none' as const,
+          ...(state === 'created' ? {} : { started: startedFacts(task) }),
+          ...(state === 'ended' ? { exit: { exitCode, isOomKilled: false } } : {}),
+        },
+      ]),
+    )
+    this.#work(worker, { type: 'listed', nowMs: this.nowMs, containers })
+  }
+
+  #exit(worker: Worker, container: Container, exitCode: number): void {
+    container.state = 'ended'
+    container.exitCode = exitCode
+    const exit = { exitCode, isOomKilled: false }
+    this.#work(worker, { type: 'exited', nowMs: this.nowMs, taskId: container.task.id, exit })
+  }
+
+  #step(event: ManagerEvent): void {
+    for (const effect of this.#manager.step(event)) this.#carryOut(effect)
+    const { wakeAtMs, wakeTicks } = this.#manager
+    const ticksAtMs = wakeTicks === undefined ? Infinity : this.nowMs + wakeTicks * 100
+    const atMs = Math.min(wakeAtMs ?? Infinity, ticksAtMs)
+    if (atMs === Infinity) return
+    const timer = ++this.#timer
+    this.#at(atMs, () => {
+      if (timer !== this.#timer) return
+      const ticks = atMs === ticksAtMs ? (wakeTicks ?? 0) : 0
+      this.#step({ type: 'ticked', nowMs: this.nowMs, ticks })
+    })
+  }
+
+  #carryOut(effect: ManagerEffect): void {
+    switch (effect.type) {
+      case 'takeSnapshot':
+        this.snapshotCount++
+        return
+      case 'save': {
+        const { hardState = this.#hardState, entries = [], id: operation } = effect.operation
+        this.entryCount += entries.length
+        const from = entries[0]?.index ?? Infinity
+        while ((this.#log.at(-1)?.index ?? 0) >= from) this.#log.pop()
+        this.#log.push(...entries)
+        this.#hardState = hardState
+        const manager = this.#manager
+        this.#at(this.nowMs, () => {
+          if (manager !== this.#manager) return
+          this.#step({ type: 'persisted', nowMs: this.nowMs, operation })
+        })
+        return
+      }
+      case 'tell': {
+        const [manager, { deliveryId }] = [this.#manager, effect]
+        const fault = this.#inbox?.take(effect, this.nowMs)
+        this.#at(this.nowMs + (this.#inbox?.answerMs ?? 0), () => {
+          if (manager !== this.#manager) return
+          this.#step({ type: 'told', nowMs: this.nowMs, deliveryId, fault })
+        })
+        return
+      }
+      case 'answer':
+        this.#answers.set(effect.requestId, effect.answer)
+        return
+      case 'refuse':
+        this.#answers.set(effect.requestId, effect.error)
+        return
+      case 'assign': {
+        const worker = this.#workers.get(effect.nodeId)
+        const { assignments } = effect
+        if (worker !== undefined && !worker.isCut) {
+          this.#at(this.nowMs, () =>
+            this.#work(worker, { type: 'assigned', nowMs: this.nowMs, assignments }),
+          )
+        }
+        return
+      }
+      default:
+        return
+    }
+  }
+
+  #work(worker: Worker, event: WorkerEvent): void {
+    if (this.#workers.get(worker.id) !== worker || worker.isOver) return
+    const told = { ...event, nowMs: event.nowMs + worker.aheadMs }
+    for (const effect of worker.machine.step(told)) this.#carryOutWork(worker, effect)
+    const { wakeAtMs: itsWakeAtMs } = worker.machine
+    const wakeAtMs = itsWakeAtMs === undefined ? undefined : itsWakeAtMs - worker.aheadMs
+    if (wakeAtMs === undefined || wakeAtMs === worker.timerAtMs) return
+    worker.timerAtMs = wakeAtMs
+    this.#at(wakeAtMs, () => {
+      if (worker.timerAtMs !== wakeAtMs) return
+      worker.timerAtMs = undefined
+      this.#work(worker, { type: 'ticked', nowMs: this.nowMs })
+    })
+  }
+
+  #carryOutWork(worker: Worker, effect: WorkerEffect): void {
+    switch (effect.type) {
+      case 'report': {
+        const { reports, volumes } = effect
+        if (worker.isCut) return
+        this.#at(this.nowMs + (effect.isUrgent ? 0 : 250), () =>
+          this.#step({
+            ...{ type: 'reported', nowMs: this.nowMs, nodeId: worker.id, reports },
+            ...(volumes === undefined ? {} : { volumes }),
+            sentAtMs: this.nowMs + worker.aheadMs,
+          }),
+        )
+        return
+      }
+      case 'store':
+        if (this.nowMs - worker.storedAtMs >= storeMs) {
+          worker.olderMemory = worker.memory
+          worker.storedAtMs = this.nowMs
+        }
+        worker.memory = {
+          ...{ tasks: effect.tasks, files: effect.files },
+          ...{ overlay: effect.overlay, mesh: effect.mesh },
+          ...(effect.sites && { sites: effect.sites }),
+        }
+        return
+      case 'overlay':
+        worker.overlay = effect.state
+        return
+      case 'serve':
+        worker.rows = effect.rows
+        return
+      case 'serveHosts':
+        worker.hosts = effect.table
+        return
+      case 'watchListeners':
+        worker.watched = effect.containers
+        for (const watched of effect.containers) this.#look(worker, watched)
+        return
+      case 'removeStray':
+        this.#at(this.nowMs + 500, () => worker.containers.delete(effect.taskId))
+        return
+      case 'run':
+        this.#perform(worker, effect.operation, effect.task)
+        return
+      default:
+        return
+    }
+  }
+
+  #look(worker: Worker, watched: WatchedContainer): void {
+    this.#at(this.nowMs + 50, () => {
+      const image = worker.containers.get(watched.taskId)?.task.spec.container.image ?? ''
+      const listening = this.#listening.get(image) ?? { ports: [], loopbackPorts: [] }
+      this.#work(worker, { type: 'listenersSeen', nowMs: this.nowMs, ...watched, listening })
+    })
+  }
+
+  /** Containers of this image listen on these ports from now on, and their nodes see it. */
+  listen(image: string, ports: readonly number[], loopbackPorts: readonly number[] = []): void {
+    this.#listening.set(image, { ports, loopbackPorts })
+    for (const worker of this.#workers.values()) {
+      for (const watched of worker.watched) this.#look(worker, watched)
+    }
+    this.advance(100)
+  }
+
+  #perform(worker: Worker, operation: string, task: Task): void {
+    const [behaviour = 'good', number = '0'] = task.spec.container.image.split(':')
+    const end = (ms: number, result: () => OperationResult): void =>
+      this.#at(this.nowMs + ms, () => {
+        if (worker.isOver) return
+        this.#work(worker, {
+          type: 'operationEnded',
+          nowMs: this.nowMs,
+          taskId: task.id,
+          result: result(),
+        })
+      })
+    switch (operation) {
+      case 'prepare':
+        end(behaviour === 'slow' ? Number(number) : 100, () => {
+          if (behaviour === 'broken') {
+            const message = `No such image: ${task.spec.container.image}`
+            return { type: 'failed', message, isEngineLost: false }
+          }
+          const volumes = volumeNames(worker, task)
+          worker.containers.set(task.id, { task, volumes, state: 'created', exitCode: 0 })
+          if (worker.disk.make(volumes)) {
+            this.#at(this.nowMs, () => this.#listVolumes(worker))
+          }
+          return { type: 'prepared', containerId: task.id }
+        })
+        return
+      case 'start':
+        end(200, () => this.#started(worker, task, behaviour, Number(number)))
+        return
+      case 'stop':
+        end(behaviour === 'busy' ? Number(number) : 300, () => {
+          const container = worker.containers.get(task.id)
+          if (container?.state === 'running') container.state = 'ended'
+          return { type: 'stopped' }
+        })
+        return
+      default:
+        end(50, () => {
+          worker.containers.delete(task.id)
+          return { type: 'removed' }
+        })
+    }
+  }
+
+  #started(worker: Worker, task: Task, behaviour: string, ms: number): OperationResult {
+    const container = worker.containers.get(task.id)
+    if (container === undefined) {
+      return { type: 'failed', message: 'No such container', isEngineLost: false }
+    }
+    worker.disk.make(container.volumes)
+    container.state = 'running'
+    worker.startCount++
+    const later = (run: () => void): void => this.#at(this.nowMs + ms, run)
+    if (behaviour === 'crash' || behaviour === 'done') {
+      later(() => {
+        if (container.state === 'running')
+          this.#exit(worker, container, behaviour === 'done' ? 0 : 1)
+      })
+    }
+    if (behaviour === 'sick') {
+      this.#at(this.nowMs + 1_000, () =>
+        this.#work(worker, {
+          type: 'healthChanged',
+          nowMs: this.nowMs,
+          taskId: task.id,
+          health: 'unhealthy',
+        }),
+      )
+    }
+    if (behaviour === 'well') {
+      later(() =>
+        this.#work(worker, {
+          ...{ type: 'healthChanged', nowMs: this.nowMs, taskId: task.id, health: 'healthy' },
+        }),
+      )
+    }
+    const hasHealthCheck = behaviour === 'sick' || behaviour === 'well'
+    return { type: 'started', started: { ...startedFacts(task), hasHealthCheck } }
+  }
+
+  #at(atMs: number, run: () => void): void {
+    this.#queue.push({ atMs: Math.max(atMs, this.nowMs), run })
+  }
+
+  #runUntil(untilMs: number): void {
+    for (let count = 0; count < 100_000; count++) {
+      const next = this.#queue.reduce<Due | undefined>(
+        (best, each) => (best === undefined || each.atMs < best.atMs ? each : best),
+        undefined,
+      )
+      if (next === undefined || next.atMs > untilMs) {
+        this.nowMs = untilMs
+        return
+      }
+      this.#queue.splice(this.#queue.indexOf(next), 1)
+      this.nowMs = next.atMs
+      next.run()
+    }
+    throw new Error('the small cluster does not come to rest')
+  }
+}
+
+/** The named volumes of a task's container, as its node fills them in. */
+function volumeNames({ hostname }: Pick<Worker, 'hostname'>, task: Task): readonly string[] {
+  const platform = { architecture: 'x86_64', os: 'linux' }
+  return expandMounts(task, { hostname, platform }).flatMap(({ type, source = '' }) =>
+    type === 'volume' && source !== '' ? [source] : [],
+  )
+}
+
+function startedFacts(task: Task): {
+  container: { id: string; pid: number; exitCode: number }
+  ports: PortConfig[]
+  addresses: string[]
+  hasHealthCheck: boolean
+} {
+  return {
+    container: { id: task.id, pid: 1, exitCode: 0 },
+    ports: [],
+    addresses: [`172.17.0.${task.slot + 1}`],
+    hasHealthCheck: false,
+  }
+}
+
+/** The default stop grace, for tests that count on it. */
+export const graceMs = defaultStopGraceNs / 1e6

@@ -1,0 +1,214 @@
+// Rules of staying up, asked of a service on a small cluster at any moment, whatever happens to it:
+//
+//   1. Nobody ends a task that serves, but for one that has proved itself in its slot; with stop-first, for one that
+//      is prepared. Other reasons: fewer replicas are wanted, or it may not be where it is and there is no other place.
+//   2. A service whose version is good, and that has room, is never without a task for longer than a start takes.
+//   3. At rest every update has ended and says how, and who waits says what would help.
+
+import type { ServiceId, TaskId } from '../../../../core/base/id.ts'
+import { fullUpdate } from '../../../../core/object/defaults.ts'
+import type { Node } from '../../../../core/object/node.ts'
+import type { Service } from '../../../../core/object/service.ts'
+import { isEnded, isWanted, slotKey, type Task } from '../../../../core/object/task.ts'
+import { matchesNode, parseConstraints } from '../../../../core/spec/constraint.ts'
+import { isServing, running, service } from './one-service.ts'
+import type { SmallCluster } from './small-cluster.ts'
+
+/** How many tasks of the service a node has room for. */
+interface Room {
+  readonly perNode: number
+}
+
+/** A node is found to be lost after 3 s, with others after 15; then a task starts there. */
+const gapMsMax = 20_000
+
+export class UptimeRules {
+  readonly #cluster: SmallCluster
+  readonly #id: ServiceId
+  readonly #room: Room
+  #before: ReadonlyMap<TaskId, Task> = new Map()
+  #stopFirstAtMs = 0
+  /** Who served last. */
+  #last: Task | undefined
+  #servedAtMs: number
+
+  constructor(cluster: SmallCluster, id: ServiceId, room: Room) {
+    this.#cluster = cluster
+    this.#id = id
+    this.#room = room
+    this.#servedAtMs = cluster.nowMs
+  }
+
+  /** What is against the rules since the last look. */
+  look(): string | undefined {
+    const { view, nowMs } = this.#cluster
+    const tasks = view.tasksOfService(this.#id)
+    const now = service(this.#cluster, this.#id)
+    const ended = tasks.filter((task) => {
+      const before = this.#before.get(task.id)
+      const hasRun = task.status.state === 'running' || task.status.state === 'shutdown'
+      return before !== undefined && isServing(before) && !isWanted(task) && hasRun
+    })
+    if (orderOf(now) === 'stop-first') this.#stopFirstAtMs = nowMs
+    // What was begun by the former order ends by it.
+    const order = nowMs - this.#stopFirstAtMs < 10_000 ? 'stop-first' : 'start-first'
+    const servedBefore = [...this.#before.values()].filter(isServing).length
+    const before = this.#before
+    // Who was to serve on may have ended by itself in the same moment.
+    const lost = tasks.filter(({ id }) => !ended.some((task) => task.id === id))
+    const served = lost.flatMap(({ id }) => before.get(id) ?? []).filter(isServing)
+    for (const task of ended) {
+      const isLeftTo = (mate: Task): boolean =>
+        slotKey(mate) === slotKey(task) && this.#isBetter(now, mate, task)
+      if (served.some(isLeftTo) || this.#mayEnd(now, task, order)) continue
+      return `${nameOf(task)} served and was told to end (${order})\n${describe(tasks)}`
+    }
+    this.#before = new Map(tasks.map((task) => [task.id, task]))
+    if (servedBefore > 1 && servedBefore === ended.length && !tasks.some(isServing)) {
+      const isAsked = this.#isDraining() || !this.#hasRoom(now)
+      if (order === 'start-first' && !isAsked)
+        return `all that served were told to end at once\n${describe(tasks)}`
+    }
+    this.#last = tasks.findLast(isServing) ?? this.#last
+    if (tasks.some(isServing) || !this.#isOwed(now)) this.#servedAtMs = nowMs
+    // One that fails again and again is started later and later.
+    if (tasks.some((task) => isWanted(task) && (task.startAtMs ?? 0) > nowMs))
+      this.#servedAtMs = nowMs
+    if (nowMs - this.#servedAtMs <= gapMsMax) return undefined
+    return `nobody has served for ${gapMsMax} ms\n${describe(tasks)}`
+  }
+
+  /** True if somebody should serve: the newest version could, or one that did has died by itself. */
+  #isOwed(now: Service): boolean {
+    if (isFit(now.spec.task) && this.#hasRoom(now)) return true
+    const last = this.#cluster.view.tasksOfService(this.#id).find(({ id }) => id === this.#last?.id)
+    if (last?.status.state !== 'failed' || !isFit(last.spec)) return false
+    return roomOf(this.#cluster, { ...now.spec, task: last.spec }, this.#room) > 0
+  }
+
+  /** What happens to it now may cost it a start anew. */
+  disturbed(): void {
+    this.#servedAtMs = this.#cluster.nowMs
+  }
+
+  #mayEnd(now: Service, task: Task, order: string): boolean {
+    const tasks = this.#cluster.view.tasksOfService(this.#id)
+    const mates = tasks.filter((each) => each !== task && slotKey(each) === slotKey(task))
+    if (mates.some((mate) => isServing(mate) && this.#isBetter(now, mate, task))) return true
+    const { mode } = now.spec
+    if (task.desiredState === 'remove' && mode.type === 'replicated') {
+      const slots = new Set(tasks.filter((each) => each.desiredState !== 'remove').map(slotKey))
+      return slots.size === mode.replicas
+    }
+    const isPrepared = mates.some(
+      (mate) => isWanted(mate) && ['ready', 'starting', 'running'].includes(mate.status.state),
+    )
+    if (isPrepared && (order === 'stop-first' || this.#room.perNode < Infinity)) return true
+    const node = this.#cluster.view.all('node').find(({ id }) => id === task.nodeId)
+    if (node === undefined || isWelcome(node, mode.type === 'global' ? now.spec.task : task.spec))
+      return false
+    const tries = mates.filter((mate) => mate.createdAtMs > task.createdAtMs)
+    const placed = tasks.filter(
+      ({ status, ...each }) =>
+        isWanted(each) && status.state !== 'pending' && !isEnded(status.state),
+    )
+    const own = { ...now.spec, task: task.spec }
+    const isFull = roomOf(this.#cluster, own, this.#room) <= placed.length
+    return mode.type === 'global' || tries.length >= 3 || isFull
+  }
+
+  #isBetter(now: Service, mate: Task, task: Task): boolean {
+    const monitorMs = fullUpdate(configOf(now)).monitorNs / 1e6
+    const hasProved = (each: Task): boolean => this.#cluster.nowMs - sinceMsOf(each) >= monitorMs
+    if (sinceMsOf(mate) < sinceMsOf(task) || hasProved(mate)) return true
+    // Those that were proof of it may have been told to end in the same moment.
+    const serving = [...running(this.#cluster, this.#id), ...this.#before.values()]
+    return serving.some(
+      (each) =>
+        isServing(each) &&
+        each.slot !== mate.slot &&
+        each.specVersion === mate.specVersion &&
+        hasProved(each),
+    )
+  }
+
+  #isDraining(): boolean {
+    return this.#cluster.view.all('node').some(({ spec }) => spec.availability === 'drain')
+  }
+
+  #hasRoom(now: Service): boolean {
+    return roomOf(this.#cluster, now.spec, this.#room) > 0
+  }
+}
+
+/** What is wrong with a service to which nothing has happened for a long time. */
+export function faultAtRest(cluster: SmallCluster, id: ServiceId, room: Room): string | undefined {
+  const now = service(cluster, id)
+  const status = now.updateStatus
+  const tasks = cluster.view.tasksOfService(id)
+  const ends = ['completed', 'paused', 'rollback_completed', 'rollback_paused']
+  if (status !== undefined && (!ends.includes(status.state) || !status.message))
+    return `the update is ${status.state}: ${status.message}\n${describe(tasks)}`
+  for (const task of tasks) {
+    const { state, atMs, error = '' } = task.status
+    if (!isWanted(task) || isEnded(state) || state === 'running') continue
+    if (
+      state === 'pending'
+        ? error.includes(';') || error.includes('(')
+        : cluster.nowMs - atMs < 70_000
+    )
+      continue
+    if ((task.startAtMs ?? 0) > cluster.nowMs) continue
+    return `${nameOf(task)} waits for nothing: ${error}\n${describe(tasks)}`
+  }
+  const wanted = now.spec.mode.type === 'replicated' ? now.spec.mode.replicas : 0
+  const places = roomOf(cluster, now.spec, room)
+  if (places >= wanted && places > 0 && /finds no node/.test(status?.message ?? ''))
+    return `there is room, but ${status?.message}\n${describe(tasks)}`
+  if (!isFit(now.spec.task) || /paused/.test(status?.state ?? '')) return undefined
+  const expected = wanted === 0 ? places : Math.min(wanted, places)
+  const found = running(cluster, id).length
+  return found >= expected ? undefined : `${found} of ${expected} run\n${describe(tasks)}`
+}
+
+function sinceMsOf({ status }: Task): number {
+  return status.runningSinceMs ?? status.atMs
+}
+
+function configOf({ updateStatus, spec }: Service): Service['spec']['update'] {
+  return /^rollback_(started|paused)$/.test(updateStatus?.state ?? '') ? spec.rollback : spec.update
+}
+
+function orderOf(now: Service): string {
+  return fullUpdate(configOf(now)).order
+}
+
+/** True for a version that stays up once it runs. */
+function isFit({ container }: Task['spec']): boolean {
+  return /^(good|slow:2000|well:2000)/.test(container.image)
+}
+
+/** How many tasks the nodes that are there have room for. */
+function roomOf(cluster: SmallCluster, spec: Service['spec'], { perNode }: Room): number {
+  const nodes = cluster.view.all('node').filter((node) => isWelcome(node, spec.task))
+  return nodes.length * (spec.mode.type === 'global' ? 1 : perNode) || 0
+}
+
+function isWelcome({ spec, status, ...node }: Node, task: Task['spec']): boolean {
+  const constraints = parseConstraints(task.placement?.constraints ?? [])
+  const isThere = status.state === 'ready' && spec.availability === 'active'
+  return isThere && matchesNode(constraints, { spec, status, ...node })
+}
+
+function nameOf({ slot, nodeId, spec }: Task): string {
+  return `${spec.container.image} in slot ${slot} on ${nodeId}`
+}
+
+function describe(tasks: readonly Task[]): string {
+  return tasks
+    .map(
+      (task) =>
+        `    ${nameOf(task)} v${task.specVersion}: ${task.status.state} since ${task.status.atMs}, to be ${task.desiredState} ${task.status.error ?? ''}`,
+    )
+    .join('\n')
+}

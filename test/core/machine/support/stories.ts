@@ -1,0 +1,220 @@
+// Stories of a service: a seed draws what it is, and what happens to it: updates of all kinds, drains, lost nodes,
+// killed containers, new leaders. After every twentieth of a second the rules of `staying-up.ts` are asked.
+
+import type { ServiceId } from '../../../../core/base/id.ts'
+import { numberedRandom, type Random } from '../../../../core/base/random.ts'
+import type { ServiceSpec, UpdateConfig } from '../../../../core/object/service.ts'
+import {
+  create,
+  open,
+  running,
+  service,
+  setNode,
+  spec,
+  type TaskChange,
+  update,
+} from './one-service.ts'
+import type { SmallCluster } from './small-cluster.ts'
+import { faultAtRest, UptimeRules } from './staying-up.ts'
+
+const nodes = ['n1', 'n2', 'n3'] as const
+const stepCount = 12
+const lookMs = 50
+
+export interface Limit {
+  readonly task: TaskChange
+  readonly endpoint?: ServiceSpec['endpoint']
+  /** How many tasks of the service a node has room for. */
+  readonly perNode: number
+}
+
+/** What a service may ask for that leaves it less room. */
+const limits: Readonly<Record<string, Limit>> = {
+  'no limit': { task: {}, perNode: Infinity },
+  'one a node': { task: { placement: { maxReplicas: 1 } }, perNode: 1 },
+  'a port of the node': {
+    task: {},
+    endpoint: {
+      ports: [{ protocol: 'tcp', targetPort: 80, publishMode: 'host', publishedPort: 8081 }],
+    },
+    perNode: 1,
+  },
+  'most of the memory': {
+    task: { resources: { reservations: { memoryBytes: 5 * 2 ** 30 } } },
+    perNode: 1,
+  },
+  'a third of the memory': {
+    task: { resources: { reservations: { memoryBytes: 2.5 * 2 ** 30 } } },
+    perNode: 3,
+  },
+  'not on n3': {
+    task: { placement: { constraints: ['node.hostname!=n3'] } },
+    perNode: Infinity,
+  },
+}
+
+/** Images that end up serving, and others. */
+const goodImages = ['good', 'good:2', 'slow:2000', 'well:2000'] as const
+const badImages = [
+  ...['crash:300', 'crash:7000', 'crash:20000', 'done:300', 'done:7000'],
+  ...['broken', 'sick', 'well:60000'],
+] as const
+
+interface Teller {
+  readonly cluster: SmallCluster
+  readonly id: ServiceId
+  readonly chance: () => number
+  readonly pick: <T>(...items: readonly [T, ...T[]]) => T
+}
+
+/** Tells the story of that number. What went wrong, and after what; undefined if nothing did. */
+export function tellStory(seed: number): string | undefined {
+  const teller = begin(numberedRandom(seed))
+  const { cluster, id, chance, pick } = teller
+  const name = pick('no limit', ...Object.keys(limits))
+  const limit = limits[name] ?? { task: {}, perNode: Infinity }
+  const rules = new UptimeRules(cluster, id, limit)
+  const { mode, update: config, rollback } = service(cluster, id).spec
+  const told = [name, JSON.stringify({ mode, update: config, rollback })]
+  const spoilt = (fault: string): string =>
+    `seed ${seed}: ${fault}\n  after ${told.join('\n        ')}`
+  change(
+    teller,
+    { ...limit.task },
+    limit.endpoint === undefined ? {} : { endpoint: limit.endpoint },
+  )
+  cluster.advance(30_000)
+  for (let step = 0; step < stepCount; step++) {
+    told.push(`${cluster.nowMs}: ${act(teller)}`)
+    rules.disturbed()
+    const untilMs = cluster.nowMs + 200 + Math.floor(chance() * 15_000)
+    while (cluster.nowMs < untilMs) {
+      cluster.advance(lookMs)
+      const fault = rules.look()
+      if (fault !== undefined) return spoilt(`${cluster.nowMs}: ${fault}`)
+    }
+  }
+  cluster.advance(900_000)
+  const left = faultAtRest(cluster, id, limit)
+  if (left !== undefined) return spoilt(`at rest: ${left}`)
+  const unmended = mend(teller)
+  return unmended === undefined ? undefined : spoilt(`with a good version: ${unmended}`)
+}
+
+function begin(random: Random): Teller {
+  const chance = (): number => random.uint32() / 2 ** 32
+  const pick = <T>(...items: readonly [T, ...T[]]): T =>
+    items[Math.floor(chance() * items.length)] ?? items[0]
+  const cluster = open('n2', 'n3')
+  const mode =
+    chance() < 0.25
+      ? ({ type: 'global' } as const)
+      : ({ type: 'replicated', replicas: pick(1, 1, 2, 3, 5) } as const)
+  const [config, rollback] = [drawConfig({ chance, pick }), drawConfig({ chance, pick })]
+  const id = create(cluster, spec('good', {}, { mode, update: config, rollback }))
+  return { cluster, id, chance, pick }
+}
+
+function drawConfig({ pick }: Pick<Teller, 'chance' | 'pick'>): UpdateConfig {
+  return {
+    ...{ order: pick('start-first', 'stop-first'), parallelism: pick(0, 1, 2) },
+    ...{ delayNs: pick(0, 0, 2e9, 8e9), monitorNs: pick(1e9, 5e9, 5e9, 15e9) },
+    ...{
+      failureAction: pick('pause', 'rollback', 'continue'),
+      maxFailureRatio: pick(0, 0, 0.3, 1),
+    },
+  }
+}
+
+function change({ cluster, id }: Teller, task: TaskChange, rest: Partial<ServiceSpec> = {}): void {
+  const now = service(cluster, id).spec
+  update(cluster, id, { ...now, ...rest, task: { ...now.task, ...task } })
+}
+
+/** Something happens; what, in words. */
+function act(teller: Teller): string {
+  const { cluster, id, pick } = teller
+  const todo = pick(
+    ...(['image', 'image', 'image', 'scale', 'drain', 'rollback', 'settings'] as const),
+    ...(['leader', 'rebalance', 'cut', 'kill', 'force', 'mistake'] as const),
+  )
+  const { spec: now, version, previousSpec } = service(cluster, id)
+  switch (todo) {
+    case 'image': {
+      const image = pick<string>(...goodImages, ...badImages)
+      change(teller, { container: { image } })
+      return image
+    }
+    case 'mistake': {
+      // Corrected by whatever comes next that changes the image.
+      const image = pick<string>(...goodImages)
+      const isMistaken = now.task.placement?.constraints?.includes('node.labels.disk==ssd')
+      const constraints = isMistaken ? [] : ['node.labels.disk==ssd']
+      change(teller, { container: { image }, placement: { ...now.task.placement, constraints } })
+      return isMistaken
+        ? `${image}, the mistake corrected`
+        : `${image}, for a label that no node has`
+    }
+    case 'force':
+      change(teller, { forceUpdate: now.task.forceUpdate + 1 })
+      return 'force'
+    case 'scale': {
+      if (now.mode.type !== 'replicated') return 'nothing'
+      const replicas = pick(1, 2, 3, 5)
+      change(teller, {}, { mode: { type: 'replicated', replicas } })
+      return `scale ${replicas}`
+    }
+    case 'drain': {
+      const drained = pick(...nodes, 'none')
+      for (const name of nodes) if (name !== drained) setNode(cluster, name, 'active')
+      if (drained !== 'none') setNode(cluster, drained, 'drain')
+      return `drain ${drained}`
+    }
+    case 'settings': {
+      const config = { update: drawConfig(teller), rollback: drawConfig(teller) }
+      change(teller, {}, config)
+      return JSON.stringify(config)
+    }
+    case 'rollback':
+      if (previousSpec === undefined) return 'nothing'
+      cluster.submit({ type: 'service.update', id, version, spec: now, rollback: true })
+      return 'rollback'
+    case 'leader':
+      cluster.changeLeader()
+      return 'new leader'
+    case 'cut': {
+      const name = pick('n2', 'n3')
+      const { isCut } = cluster.worker(name)
+      if (isCut) cluster.mend(name)
+      else cluster.cut(name)
+      return `${isCut ? 'mend' : 'cut'} ${name}`
+    }
+    case 'kill': {
+      const [first, ...more] = running(cluster, id)
+      if (first === undefined) return 'nothing'
+      const victim = pick(first, ...more)
+      cluster.kill(victim.id, 137)
+      return `kill ${victim.slot} on ${victim.nodeId}`
+    }
+    default:
+      if (now.mode.type !== 'replicated') return 'nothing'
+      cluster.submit({ type: 'service.rebalance', id })
+      return 'rebalance'
+  }
+}
+
+/** A good version after all that: every task runs it, and the update says that it is done. */
+function mend(teller: Teller): string | undefined {
+  const { cluster, id } = teller
+  for (const name of nodes) {
+    if (cluster.worker(name).isCut) cluster.mend(name)
+    setNode(cluster, name, 'active')
+  }
+  change(teller, { container: { image: 'good:3' }, placement: {}, resources: {} }, { endpoint: {} })
+  cluster.advance(300_000)
+  const { spec: last, updateStatus } = service(cluster, id)
+  const wanted = last.mode.type === 'replicated' ? last.mode.replicas : nodes.length
+  const good = running(cluster, id).filter((task) => task.spec.container.image === 'good:3')
+  const isDone = good.length === wanted && (updateStatus?.state ?? 'completed') === 'completed'
+  return isDone ? undefined : `${good.length} of ${wanted} run, ${updateStatus?.state}`
+}

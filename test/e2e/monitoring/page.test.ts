@@ -1,0 +1,392 @@
+// The page in Chromium against three built agents, through a day and a bad night: every screen in both themes and three
+// widths, actions by keyboard, hostile text, seven tabs, a leader killed while looked at. An error of the console, and so
+// any violation of the Content-Security-Policy, fails. `REWRITE=1` writes the manual's screenshots anew.
+
+import { writeFileSync } from 'node:fs'
+import { join } from 'node:path'
+import t, { type Test } from 'tap'
+import { type Agent, startAgent } from '../../support/agent.ts'
+import { importImage, shellImage, webImage } from '../../support/images/images.ts'
+import { openLab } from '../../support/lab.ts'
+import { waitFor } from '../../support/wait.ts'
+import { builtAgent, lookOver, openDesk } from '../support/page.ts'
+import { openTab, type Screen, type Tab } from '../support/tab.ts'
+
+t.setTimeout(1_500_000)
+const command = [await builtAgent()]
+const lab = await openLab({ hosts: 4 })
+t.teardown(() => lab.close())
+const desk = await openDesk(command)
+t.teardown(desk.close)
+
+async function startNode(place: number, name: string): Promise<Agent> {
+  const host = lab.host(place)
+  await host.run(['busybox', 'hostname', name])
+  const agent = await startAgent(host, { command, flags: ['--runtime', 'embedded'] })
+  for (const plan of [
+    webImage('2.3.1', 'shop/web'),
+    webImage('2.4.0', 'shop/web'),
+    shellImage('shop/tools', '0.7'),
+  ]) {
+    await importImage(agent, plan)
+  }
+  return agent
+}
+
+// The page is served by the second: the others will die.
+const [first, agent, third] = await Promise.all([
+  startNode(0, 'edge-1'),
+  startNode(1, 'edge-2'),
+  startNode(2, 'edge-3'),
+])
+await first.mustCli('swarm', 'init', '--acme', 'off')
+await first.mustCli('swarm', 'update', '--name', 'berlin')
+const token = await first.mustCli('token', 'manager', '-q')
+for (const other of [agent, third]) await other.mustCli('join', token)
+
+function create(name: string, ...words: readonly string[]): Promise<string> {
+  return agent.mustCli(
+    'service',
+    'create',
+    '--detach',
+    '--no-resolve-image',
+    '--name',
+    name,
+    ...words,
+  )
+}
+
+await create('shop_web', '--replicas', '3', '-p', '8080:8080', 'shop/web:2.3.1')
+await create(
+  'shop_db',
+  '--mount',
+  'type=volume,src=data,dst=/data',
+  '--constraint',
+  'node.hostname==edge-3',
+  'shop/tools:0.7',
+)
+const { ui, link, tab } = await desk.open(agent.url)
+await tab.setScreen({ width: 1280, theme: 'light' })
+
+async function photograph(name: string, screen: Screen): Promise<void> {
+  if (process.env['REWRITE'] !== '1') return
+  await tab.setScreen(screen)
+  writeFileSync(join(import.meta.dirname, `../../../docs/${name}.png`), await tab.screenshot())
+  await tab.setScreen({ width: 1280, theme: 'light' })
+}
+
+function streamsOf({ requests }: Tab): number {
+  return [...requests.values()].filter((url) => url.includes('/stream')).length
+}
+
+/** Once agents die, a request that is under way may be refused, and the browser notes that. */
+let isNight = false
+
+function scene(name: string, play: (t: Test) => Promise<void>): void {
+  t.test(name, async (t) => {
+    await play(t)
+    const errors = tab.errors
+      .splice(0)
+      .filter((error) => !(isNight && /status of 50[34]/.test(error)))
+    t.same(errors, [], 'the console is empty')
+  })
+}
+
+scene('the link opens the page, and leaves the address', async (t) => {
+  await tab.awaitText(/Nodes and their tasks 4 running edge-1 \w+ CPU .*edge-3 \w+ CPU /)
+  t.match(await tab.text('tbody tr'), /shop_web shop\/web:2\.3\.1 3\/3 \*:8080 /)
+  t.equal(await tab.run(() => globalThis.location.hash), '#/')
+  await tab.awaitText(/shop_db\.1 runs .*on edge-3/, '.events')
+  t.same(await lookOver(tab, 'day'), [])
+})
+
+scene('a service is scaled, and that is taken back, by keyboard only', async (t) => {
+  const replicas = (): Promise<string> =>
+    agent.mustCli('service', 'inspect', '-f', '{{.Spec.Mode.Replicated.Replicas}}', 'shop_web')
+  await tab.choose('shop_web')
+  await tab.awaitText(/^shop_web$/, 'h1')
+  await tab.choose('One task more')
+  await tab.awaitText(
+    /^agent service scale shop_web=4 One more task starts .* Run Cancel$/,
+    '#panel',
+  )
+  t.equal(await replicas(), '3', 'the first tap only shows the line')
+  await photograph('page-phone', { width: 390, height: 620, theme: 'dark' })
+  await tab.choose('Run')
+  await tab.awaitText(/^Done: .*converged/, '[role=status]')
+  t.equal(await replicas(), '4')
+  t.equal(await tab.focused(), 'Command')
+  await tab.awaitText(/4 of 4 running.*Clients come in by.*shop_web\.4 /)
+  t.same(await lookOver(tab, 'service'), [])
+  await tab.choose('Take back')
+  await tab.awaitText(/^agent service scale shop_web=3 .* Run Cancel$/, '#panel')
+  await tab.choose('Run')
+  await tab.awaitText(/shop_web scaled to 3/, '#panel')
+  t.equal(await replicas(), '3')
+  await tab.choose('Close')
+  await tab.awaitText(/^$/, '#panel')
+  t.equal(await tab.focused(), 'One task more', 'the focus is where it was')
+  t.match(
+    ui.log(),
+    /runs: agent service scale shop_web=4\n.*runs: agent service scale shop_web=3\n/,
+  )
+})
+
+scene('clients of a port are counted where they come in', async (t) => {
+  await waitFor(
+    { what: 'a rate of edge-3', timeoutMs: 90_000, describe: () => tab.text() },
+    async () => {
+      await lab.host(2).fetch(`http://${lab.host(2).address}:8080/`)
+      return /^edge-1 0\/s\nedge-2 0\/s\nedge-3 (?!0\/)/.test(await tab.text('.in li'))
+    },
+  )
+  t.match(await tab.text('.head'), /Port 8080\/tcp [\d.]+ connections\/s, none failed/)
+})
+
+scene('a roll-out is seen as it goes, and is rolled back', async (t) => {
+  await agent.mustCli(
+    'service',
+    'update',
+    '--detach',
+    '--no-resolve-image',
+    '--update-delay',
+    '1h',
+    '--image',
+    'shop/web:2.4.0',
+    'shop_web',
+  )
+  await tab.awaitText(/Update to 2\.4\.0: 1 of 3 done/, '.roll')
+  await tab.choose('Roll back')
+  await tab.awaitText(/^agent service rollback shop_web Back to shop\/web:2\.3\.1/, '#panel')
+  t.same(await lookOver(tab, 'roll-out'), [])
+  await tab.choose('Run')
+  await tab.awaitText(/3 of 3 running shop\/web:2\.3\.1/, '.facts')
+  await tab.go('#/events', /shop_web is updated from 2\.3\.1 to 2\.4\.0/)
+  t.same(await lookOver(tab, 'events'), [])
+})
+
+scene(
+  'there is no Run where the last task would go, or a volume would be left behind',
+  async (t) => {
+    await tab.go('#/service/shop_db', /1 of 1 running/)
+    await tab.choose('One task fewer')
+    t.match(
+      await tab.awaitText(/shop_db=0/, '#panel'),
+      /The last task would end.* type the line\. Close$/,
+    )
+    await tab.go('#/node/edge-3', /ready/)
+    await tab.choose('Drain')
+    t.match(
+      await tab.awaitText(/drain edge-3/, '#panel'),
+      /shop_db\.1 has its volume here.* type the line\. Close$/,
+    )
+    t.same(await lookOver(tab, 'node'), [])
+  },
+)
+
+scene('hostile names and lines stay text', async (t) => {
+  const name = '<img src=x onerror=alert(1)>'
+  const odd = await startNode(3, name)
+  await odd.mustCli('join', await agent.mustCli('token', 'worker', '-q'))
+  const lines = [
+    '<script>alert(1)</script>',
+    [31, 32, 33, 34, 35, 36, 37, 30].map((code) => `\\033[${code}mcolour`).join(' '),
+    '\\033]0;title\\007 \\342\\200\\256txt.exe',
+    'x'.repeat(600),
+  ]
+  const script = `printf '${lines.join('\\n')}\\n'; trap 'exit 0' TERM; sleep 100000 & wait`
+  const service = `odd_${'w'.repeat(59)}`
+  await create(service, '--constraint', 'node.role==worker', 'shop/tools:0.7', 'sh', '-c', script)
+  await tab.go(`#/logs/${service}`, /x{600}/)
+  const log = await tab.awaitText(/\.1 runs /, '.log')
+  for (const text of [name, '<script>alert(1)</script>', '\\x1b]0;title\\x07 \\u202etxt.exe'])
+    t.ok(log.includes(text), text)
+  t.equal(await tab.text('.ansi-red'), 'colour')
+  t.same(await lookOver(tab, 'hostile-logs'), [])
+  await tab.go(`#/service/${service}`, /<img src=x/)
+  t.same(await lookOver(tab, 'hostile-service'), [])
+  await tab.go('#/', /<img src=x/)
+  t.same(await lookOver(tab, 'hostile'), [])
+  t.equal(
+    await tab.run(() => globalThis.document.querySelectorAll('body img, body script').length),
+    0,
+  )
+  await tab.choose(name)
+  await tab.awaitText(/^<img src=x/, 'h1')
+  await tab.choose('Drain')
+  await tab.awaitText(/^agent node update --availability drain \w{12} /, '#panel')
+  await tab.choose('Run')
+  await tab.awaitText(/ready drained worker/, '.facts')
+
+  const alone = await desk.open(odd.url)
+  await alone.tab.awaitText(/./, '.notice')
+  t.equal(await alone.tab.text('.map .name a'), name, 'a worker shows itself alone, and says so')
+  t.same([...(await lookOver(alone.tab, 'alone')), ...alone.tab.errors], [])
+  await alone.tab.call('Page.close')
+  await tab.call('Page.bringToFront')
+  await tab.go('#/', /Lately/)
+  await agent.mustCli('service', 'rm', service)
+  await odd.mustCli('swarm', 'leave')
+  await agent.mustCli(
+    'node',
+    'rm',
+    '--force',
+    await agent.mustCli('node', 'ls', '-q', '-f', 'role=worker'),
+  )
+})
+
+scene('the log follows at its end, and stands still for who scrolls up', async (t) => {
+  const script = `trap 'exit 0' TERM; seq 500; i=500; while sleep 0.2; do echo $((i += 1)); done`
+  await create('counter', 'shop/tools:0.7', 'sh', '-c', script)
+  await tab.go('#/logs/counter', / 50\d /)
+  const numbers = async (of = tab): Promise<number[]> =>
+    (await of.text('.log li:not(.note) > :last-child')).split('\n').map(Number)
+  const awaitAbove = (last = 0): Promise<unknown> =>
+    waitFor({ what: `a line after ${last}`, timeoutMs: 60_000 }, async () =>
+      (await numbers()).some((each) => each > last),
+    )
+  t.equal((await numbers()).length, 400)
+  await tab.tabTo('Log, the newest last')
+  await tab.press('Home')
+  await tab.awaitText(/^To the newest$/, '.tools button')
+  const held = await numbers()
+  const later = (held.at(-1) ?? 0) + 10
+  await waitFor(
+    { what: 'more lines', timeoutMs: 60_000 },
+    async () =>
+      Number(await agent.mustCli('service', 'logs', '--raw', '--tail', '1', 'counter')) > later,
+  )
+  t.same(await numbers(), held)
+  await tab.press('End')
+  await tab.awaitText(/^Following$/, '.tools button')
+  await awaitAbove(later)
+  await tab.tabTo('Only lines with')
+  await tab.call('Input.insertText', { text: `${later}` })
+  await tab.awaitText(new RegExp(`^${later}$`), '.log mark')
+  t.same(await numbers(), [later])
+  t.same(await lookOver(tab, 'logs'), [])
+  await tab.go('#/', /Lately/)
+  await agent.mustCli('service', 'rm', 'counter')
+})
+
+scene(
+  'of seven tabs each one shows the cluster, and only the visible one has a stream',
+  async (t) => {
+    const tabs = [tab]
+    while (tabs.length < 7) {
+      const next = await openTab(desk.browser, `${new URL(link).origin}/#/services`)
+      await next.awaitText(/shop_web/, 'tbody')
+      tabs.push(next)
+    }
+    const awaitStreams = (want: string): Promise<unknown> =>
+      waitFor(
+        {
+          what: `streams ${want}`,
+          timeoutMs: 60_000,
+          describe: () => tabs.map(streamsOf).join(''),
+        },
+        () => tabs.map(streamsOf).join('') === want,
+      )
+    await awaitStreams('0000001')
+    await create('iot_mqtt', '--mode', 'global', 'shop/tools:0.7')
+    await tab.call('Page.bringToFront')
+    await awaitStreams('1000000')
+    await tab.awaitText(/iot_mqtt/, 'tbody')
+    t.same(
+      tabs.flatMap(({ errors }) => errors),
+      [],
+    )
+    for (const other of tabs.slice(1)) await other.call('Page.close')
+  },
+)
+
+scene('with --listen-addr it shows the line, and has no Run', async (t) => {
+  const { tab: phone } = await desk.open(agent.url, '--listen-addr', '127.0.0.1')
+  await phone.awaitText(/shop_web/)
+  await phone.go('#/service/shop_web', /Restart/)
+  await phone.choose('Restart')
+  t.match(await phone.awaitText(/--force shop_web/, '#panel'), /for looking only.* Close$/)
+  t.same(phone.errors, [])
+  await phone.call('Page.close')
+  await tab.call('Page.bringToFront')
+})
+
+scene('the page is grey while its agent is away, and live again afterwards', async (t) => {
+  isNight = true
+  await agent.stop()
+  await tab.awaitText(/This is what was known/, '.is-grey .notice')
+  // It does not lead when it is back.
+  await first.mustCli('node', 'update', '--label-add', 'away=yes', 'edge-2')
+  await agent.start()
+  await tab.awaitText(/^$/, '.notice')
+  t.equal(await tab.text('.is-grey'), '')
+})
+
+let survivor = third
+
+scene('a leader is killed while it is looked at: the cause comes first', async (t) => {
+  const isFirst = /^edge-1 leader/.test(await tab.awaitText(/edge-[13] leader/, '.map .name'))
+  const [name, leader] = isFirst ? ['edge-1', first] : ['edge-3', third]
+  survivor = isFirst ? third : first
+  await agent.mustCli('node', 'update', '--label-add', 'printer=yes', name)
+  await create('shop_report', '--constraint', 'node.labels.printer==yes', 'shop/tools:0.7')
+  const failing = [
+    '--restart-delay',
+    '100ms',
+    '--constraint',
+    'node.hostname==edge-2',
+    'shop/tools:0.7',
+  ]
+  await create('iot_collector', ...failing, 'sh', '-c', 'exit 3')
+  await tab.awaitText(/shop_report shop\/tools:0\.7 1\/1/, 'tbody')
+  await leader.host.powerOff()
+  await tab.awaitText(
+    new RegExp(`^${name} is down since .* shop_report\\.1 waits for it`, 'm'),
+    '.wrong > li',
+  )
+  await tab.awaitText(/^iot_collector\.1 has failed \d+ times/m, '.wrong > li')
+  await tab.awaitText(
+    new RegExp(`${name} manager down for .*No node yet waits .*shop_report\\.1`),
+    '.map',
+  )
+  await tab.awaitText(/edge-\d leader CPU/, '.map')
+  await tab.awaitText(/shop_web shop\/web:2\.3\.1 3\/3/, 'tbody')
+  t.match(await tab.text('.then'), /2 of 3 managers are left/)
+  t.match(await tab.run(() => globalThis.document.title), /^\(\d\) berlin$/)
+  await photograph('page', { width: 1000, height: 530, theme: 'light' })
+  t.same(await lookOver(tab, 'night'), [])
+  await tab.go('#/services', /iot_collector keeps failing.*shop_report waits for a node/)
+  t.same(await lookOver(tab, 'services'), [])
+})
+
+scene('without a leader the overview stays, and actions wait', async (t) => {
+  await tab.go('#/service/shop_web', /Restart/)
+  await tab.choose('Restart')
+  await tab.awaitText(/Run Cancel$/, '#panel')
+  await survivor.kill()
+  await tab.awaitText(/no manager leads for .*: this is what edge-2 knows/, '.notice')
+  await tab.awaitText(/until a manager leads\. Close$/, '#panel')
+  t.same(await lookOver(tab, 'leaderless'), [])
+  await survivor.start()
+  await tab.awaitText(/Run Cancel$/, '#panel')
+  t.equal(await tab.text('.notice'), '')
+})
+
+scene('when agent ui has ended the page greys, and keeps what it knew', async (t) => {
+  await tab.go('#/', /edge-\d is down/)
+  const colour = (): Promise<string> =>
+    tab.run(
+      () =>
+        globalThis.getComputedStyle(globalThis.document.querySelector('.wrong .bad') as Element)
+          .color,
+    )
+  const red = await colour()
+  await ui.stop()
+  await tab.awaitText(
+    /^agent ui has ended on .+: run it again there\. This is what was known \d+ s ago\.$/,
+    '.notice',
+  )
+  t.not(await colour(), red)
+  t.match(await tab.text('.wrong'), /edge-\d is down/)
+  t.same(await lookOver(tab, 'grey'), [])
+})

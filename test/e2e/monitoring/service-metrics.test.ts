@@ -1,0 +1,335 @@
+// Figures of a cluster by its API and by `agent top`: a manager without Docker, a worker with it, and one of the
+// release, which has none. The first point of a history takes a minute: all else is looked at meanwhile.
+
+import { request } from 'node:http'
+import { join } from 'node:path'
+import { createInterface } from 'node:readline'
+import t from 'tap'
+import type { Figures, History, Points, ServiceTrends } from '../../../core/figures/figures.ts'
+import { run } from '../../../scripts/process.ts'
+import { type Agent, agentCommand, startAgent } from '../../support/agent.ts'
+import { startEngine } from '../../support/engine.ts'
+import { importImage, shellImage, webImage } from '../../support/images/images.ts'
+import { openLab } from '../../support/lab.ts'
+import { releasedCommand, releasedLack } from '../../support/released.ts'
+import { waitFor } from '../../support/wait.ts'
+
+t.setTimeout(600_000)
+const timeoutMs = 120_000
+const lack = await releasedLack()
+const lab = await openLab({ hosts: lack === undefined ? 3 : 2 })
+const tmuxSocket = join(lab.folder, 'tmux.sock')
+const tmux = async (...words: readonly string[]): Promise<string> =>
+  (await run('tmux', ['-u', '-f', '/dev/null', '-S', tmuxSocket, ...words], { timeoutMs })).stdout
+t.teardown(async () => {
+  await tmux('kill-server')
+  lab.close()
+})
+const flags = ['--runtime', 'embedded']
+const [manager, engine] = await Promise.all([
+  startAgent(lab.host(0), { flags }),
+  startEngine(lab.host(1)),
+])
+const worker = await startAgent(lab.host(1), { engine })
+for (const store of [manager, engine]) {
+  for (const plan of [shellImage(), webImage('1.0')]) await importImage(store, plan)
+}
+const token = (): Promise<string> => manager.mustCli('token', 'worker', '-q')
+
+const get = async <T>(query: string, agent: Agent = manager): Promise<T> =>
+  (await agent.json({ path: `/skep/figures?${query}` })) as T
+
+/** The first line of followed figures that is as wanted. */
+async function awaitFigures(
+  query: string,
+  isWanted: (figures: Figures) => boolean,
+): Promise<Figures> {
+  const path = `/skep/figures?follow=true&${query}`
+  const call = request({ socketPath: manager.socket, path, signal: AbortSignal.timeout(timeoutMs) })
+  let last = ''
+  try {
+    const body = await new Promise<NodeJS.ReadableStream>((resolve, reject) => {
+      call.on('response', resolve).on('error', reject).end()
+    })
+    // It is left in the middle.
+    body.on('error', () => undefined)
+    const lines = createInterface(body).on('error', () => undefined)
+    for await (last of lines) if (isWanted(JSON.parse(last))) return JSON.parse(last)
+  } catch {
+    // Told below, with the last line.
+  } finally {
+    call.destroy()
+  }
+  throw new Error(`no figures for which ${isWanted}: ${last}`)
+}
+
+const serviceIn = ({ Services }: Figures, name: string) =>
+  Services.find(({ Name }) => Name === name)
+const create = (name: string, ...words: readonly string[]): Promise<string> =>
+  manager.mustCli('service', 'create', '--detach', '--no-resolve-image', '--name', name, ...words)
+
+t.test('outside a cluster there are none', async (t) => {
+  t.match(await manager.request({ path: '/skep/figures' }), {
+    status: 503,
+    body: /swarm init/,
+  })
+})
+
+t.test('nodes without containers have figures of now, and no history', async (t) => {
+  await manager.mustCli('swarm', 'init')
+  await worker.mustCli('join', await token())
+  const { Nodes, Services, Missed, EveryMs } = await get<Figures>('')
+  t.match(Nodes, [
+    { Name: 'n1', Tasks: 0, Cpu: Number, Sent: Number },
+    { Name: 'n2', Disk: Number },
+  ])
+  t.same({ Services, Missed, EveryMs }, { Services: [], Missed: [], EveryMs: 2_000 })
+  const { AtMs, SinceMs, Hour } = await get<History>('history=true&node=n2')
+  t.same({ SinceMs, Hour }, { SinceMs: AtMs, Hour: { StepMs: 60_000 } })
+})
+
+/** The loop ends after one second of CPU, however busy the machine is. */
+const burn = `trap 'exit 0' TERM
+  (while read ns rest </proc/self/schedstat; [ $ns -lt 1000000000 ]; do :; done)
+  dd if=/dev/zero of=/dev/shm/held bs=1M count=20; printf '\\033[31mburnt\\033]0;title\\007\\n'; sleep 1000 & wait`
+
+t.test('tasks that take the place of others are in the figures', async (t) => {
+  await create('burner', '--mode', 'global', 'skep/shell:1', 'sh', '-c', burn)
+  const haveBurnt = (figures: Figures): boolean =>
+    (serviceIn(figures, 'burner')?.Memory ?? 0) > 40 * 2 ** 20
+  const burnt = await awaitFigures('service=burner', haveBurnt)
+  // Both are replaced before any minute is over: what they have used must not go with them.
+  await manager.mustCli(
+    'service',
+    'update',
+    '--detach',
+    '--force',
+    '--update-parallelism',
+    '0',
+    'burner',
+  )
+  const anew = await awaitFigures(
+    'service=burner',
+    (figures) =>
+      haveBurnt(figures) &&
+      figures.Tasks.every(({ ID }) => burnt.Tasks.every((old) => old.ID !== ID)),
+  )
+  await create(
+    'web',
+    '--constraint',
+    'node.hostname==n2',
+    '--publish',
+    '80:8080',
+    'nigelpoulton/ddd-web:1.0',
+  )
+  await create('plain', '--constraint', 'node.hostname==n1', '--network', 'host', 'skep/shell:1')
+  t.equal(serviceIn(anew, 'burner')?.Tasks, 2)
+})
+
+t.test(
+  'a service is the sum of its tasks on all nodes, which come if they are asked for',
+  async (t) => {
+    const figures = await awaitFigures(
+      'service=burner',
+      (one) => serviceIn(one, 'plain')?.Cpu !== undefined,
+    )
+    const sum = figures.Tasks.reduce((all, { Memory = 0 }) => all + Memory, 0)
+    t.same(
+      figures.Tasks.map(({ NodeID }) => NodeID).sort(),
+      figures.Nodes.map(({ ID }) => ID).sort(),
+    )
+    t.ok(Math.abs(sum / (serviceIn(figures, 'burner')?.Memory ?? 0) - 1) < 0.002)
+    t.equal(
+      serviceIn(figures, 'plain')?.Sent,
+      undefined,
+      "the host's network is counted for the node alone",
+    )
+    t.same((await get<Figures>('')).Tasks, [])
+  },
+)
+
+t.test(
+  'connections and bytes count where the task runs, by whichever node they come',
+  async (t) => {
+    let isSeen = false
+    const seen = awaitFigures('', (figures) => {
+      const { Connections = 0, Sent = 0 } = serviceIn(figures, 'web') ?? {}
+      return Connections > 0 && Sent > 0
+    }).finally(() => {
+      isSeen = true
+    })
+    await waitFor({ what: 'connections in the figures', timeoutMs, everyMs: 300 }, async () => {
+      await lab.host(0).fetch(`http://${lab.host(0).address}/`)
+      return isSeen
+    })
+    t.equal(serviceIn(await seen, 'burner')?.Connections, undefined)
+  },
+)
+
+t.test('a worker tells of itself alone', async (t) => {
+  const figures = await get<Figures>('service=web', worker)
+  t.match(figures, {
+    IsAlone: true,
+    Nodes: { length: 1, 0: { Name: 'n2', Tasks: 2 } },
+    Tasks: { length: 1 },
+  })
+  const other = await worker.request({ path: '/skep/figures?history=true&node=n1' })
+  t.match(other, { status: 404, body: /knows of itself alone/ })
+})
+
+t.test('what is asked wrongly is refused', async (t) => {
+  const wrong = [
+    ['follow=perhaps', 400, /invalid value for follow: perhaps/],
+    ['service=nobody', 404, /service nobody not found/],
+    ['history=true&node=nowhere', 404, /node nowhere not found/],
+    ['node=n1', 400, /node= is for history=true/],
+    ['history=true&follow=true', 400, /neither follow nor tasks/],
+    ['history=true&node=n1&service=web', 400, /one service or one node, 2 are named/],
+  ] as const
+  for (const [query, status, body] of wrong) {
+    t.match(await manager.request({ path: `/skep/figures?${query}` }), { status, body }, query)
+  }
+  t.match(await manager.cli('top', 'nobody'), { code: 1, stderr: 'no such service: nobody' })
+  t.match(await manager.cli('top', '--format', '{{.Name'), {
+    code: 1,
+    stdout: /^$/,
+    stderr: /template/,
+  })
+})
+
+t.test('without a terminal top prints once', async (t) => {
+  const text = await manager.mustCli('top', 'burner')
+  t.match(text, /^n1: 2 nodes, 3 services, .* \d\d:\d\d:\d\d\n\nNODE +STATUS +CPU +MEMORY +DISK/)
+  t.match(text, /\nn1 \* +Ready +\d+% +[\d.]+ \/ [\d.]+ GB +\d+%!? +[\d.]+ \/ [\d.]+ .B\/s +2\n/)
+  t.match(
+    text,
+    /\nburner +2\/2 +\d+% +4\d MB .*\n( {2}burner +n[12] +running +\d+% +2\d MB .*\n?){2}$/,
+  )
+  const formatted = await manager.mustCli(
+    'top',
+    '--format',
+    '{{.Name}} {{.Running}} {{.MemUsage}}',
+    'burner',
+  )
+  t.match(formatted, /^burner 2\/2 4\d MB$/)
+})
+
+t.test('in a terminal top follows keys and sizes, and gives it back as it was', async (t) => {
+  const shows = async (pattern: RegExp): Promise<string> => {
+    const look = () => tmux('capture-pane', '-p')
+    return waitFor(
+      { what: `screen with ${pattern}`, timeoutMs, everyMs: 100, describe: look },
+      async () => {
+        const screen = await look()
+        return pattern.test(screen) && screen
+      },
+    )
+  }
+  const top = [...agentCommand(), '--host', manager.url, 'top'].join(' ')
+  const line = `echo before; was=$(stty -g); ${top}; echo "ended $?"; [ $was = $(stty -g) ] && echo same; sleep 600`
+  await tmux('new-session', '-d', '-x', '100', '-y', '20', 'sh', '-c', line)
+  t.match(await shows(/burner +2\/2 +\d+% +4\d MB/), 'q quit   s sort   Enter logs   / filter')
+  await tmux('resize-window', '-x', '42', '-y', '12')
+  await shows(/^NODE +STATUS +CPU +MEMORY$/m)
+  await tmux('send-keys', '/', 'b', 'u', 'Enter')
+  t.notMatch(await shows(/\/ filter:/), /^web/m)
+  await tmux('send-keys', 'Enter')
+  await shows(/^Logs of burner.*\| burnt/s)
+  t.notMatch(await tmux('display', '-p', '#{pane_title}'), /title/, 'a log line is text')
+  await tmux('send-keys', 'q')
+  await shows(/^SERVICE/m)
+  await tmux('send-keys', 'C-c')
+  t.match(await shows(/ended \d+\n./), /^before\nended 0\nsame\n/)
+  t.equal(await tmux('display', '-p', '#{alternate_on} #{cursor_flag} #{wrap_flag}'), '0 1 1\n')
+})
+
+t.test(
+  'a node of the release is named, and the others are shown',
+  { skip: lack ?? false },
+  async (t) => {
+    const command = await releasedCommand(join(lab.folder, 'released'))
+    const old = await startAgent(lab.host(2), { command, flags })
+    await old.mustCli(
+      'swarm',
+      'join',
+      '--availability',
+      'drain',
+      '--token',
+      await token(),
+      manager.host.address,
+    )
+    const { Nodes } = await awaitFigures('', ({ Missed }) =>
+      /too old.*upgrade it/.test(Missed[0]?.Reason ?? ''),
+    )
+    t.same(
+      Nodes.map(({ Name }) => Name),
+      ['n1', 'n2'],
+    )
+    t.match(await manager.cli('--host', old.url, 'top'), {
+      code: 1,
+      stderr: /tells no figures: upgrade it/,
+    })
+    await old.mustCli('swarm', 'leave')
+    await awaitFigures('', ({ Missed }) => Missed.length === 0)
+    await manager.mustCli('node', 'rm', '--force', 'n3')
+    await old.stop()
+  },
+)
+
+t.test('a node that is cut off is named until it is back', async (t) => {
+  lab.host(1).cut()
+  const lost = await awaitFigures('', ({ Missed }) => Missed[0]?.Reason === 'the node is down')
+  t.match(lost, { Nodes: { length: 1 }, Missed: [{ Name: 'n2' }] })
+  t.match(await get<History>('history=true&service=web'), { Missed: [{ Name: 'n2' }] })
+  const top = await manager.cli('top', '--format', '{{.Name}}')
+  t.match(top, { code: 0, stderr: 'WARNING: the figures of n2 are missing: the node is down' })
+  lab.host(1).mend()
+  await awaitFigures('', ({ Nodes }) => Nodes.length === 2)
+  t.match(await get<History>('history=true&node=n2'), {
+    Missed: { length: 0 },
+  })
+})
+
+t.test(
+  'on a metered link they come each ten seconds, and a node that is silent is not waited for',
+  async (t) => {
+    await manager.mustCli('swarm', 'update', '--link', 'metered')
+    await awaitFigures('', ({ EveryMs }) => EveryMs === 10_000)
+    worker.pause()
+    const { Missed } = await get<History>('history=true&service=burner').finally(() =>
+      worker.resume(),
+    )
+    t.match(Missed, [{ Name: 'n2', Reason: /^no answer for 5 s$|down/ }])
+  },
+)
+
+t.test('the history has what tasks have used that are long gone', async (t) => {
+  const sum = (points: Points = []): number =>
+    points.reduce<number>((all, one) => all + (one ?? 0), 0)
+  const {
+    Hour,
+    Day,
+    SinceMs = 0,
+    AtMs,
+  } = await waitFor(
+    { what: 'history with the four seconds of four tasks', timeoutMs: 240_000, everyMs: 1_000 },
+    async () => {
+      const history = await get<History>('history=true&service=burner')
+      const areBothIn = history.Day.Memory?.some((bytes) => (bytes ?? 0) > 40 * 2 ** 20)
+      return areBothIn === true && sum(history.Hour.Cpu) * 60 > 3.99 && history
+    },
+  )
+  // A node that has been down starts its task again.
+  t.ok(sum(Hour.Cpu) * 60 < 9, `${sum(Hour.Cpu) * 60} s`)
+  t.same([Hour.Cpu?.length, Day.Cpu?.length, Hour.Cpu?.[0]], [60, 288, null])
+  t.ok(SinceMs <= AtMs - 60_000)
+  t.match((await get<History>('history=true&node=n2')).Day, {
+    Cpu: Array,
+    Memory: Array,
+    Disk: Array,
+  })
+  t.match((await get<ServiceTrends>('history=true')).Services[0], {
+    Name: 'burner',
+    Cpu: { length: 48 },
+  })
+})

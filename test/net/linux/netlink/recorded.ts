@@ -1,0 +1,33 @@
+// Messages of a real kernel (Linux 6.18, x86-64), recorded from sockets in a namespace of their own.
+
+import { readFileSync } from 'node:fs'
+import { join } from 'node:path'
+import { present } from '../../../../core/base/assert.ts'
+
+const path = join(import.meta.dirname, 'fixtures', 'replies.json')
+const replies = new Map(Object.entries(JSON.parse(readFileSync(path, 'utf8'))))
+
+/** The bytes by their name in the file: the body of a message, or a whole datagram. */
+export function recorded(name: string): Buffer {
+  return Buffer.from(String(present(replies.get(name), `recorded bytes ${name}`)), 'base64')
+}
+
+/** All of them: what must be read without going wrong, also when it is cut or changed. */
+export function allRecorded(): readonly (readonly [string, Buffer])[] {
+  return [...replies.keys()].map((name) => [name, recorded(name)])
+}
+
+/** Changes bytes in a way that is the same in each run. */
+export function damage(bytes: Buffer, seed: number): Buffer {
+  const result = Buffer.from(bytes)
+  let state = seed >>> 0 || 1
+  const next = (below: number): number => {
+    // xorshift32: enough to choose places.
+    state ^= state << 13
+    state ^= state >>> 17
+    state ^= state << 5
+    return (state >>> 0) % below
+  }
+  for (let count = 0; count < 3; count += 1) result[next(result.length)] = next(256)
+  return result.subarray(0, next(result.length + 1))
+}

@@ -1,0 +1,100 @@
+// The moderation of wake-ups, with clients played in virtual time.
+
+import t from 'tap'
+import { Moderation, pauseUsMax } from '../../../../net/linux/sockets/moderation.ts'
+
+interface Traffic {
+  /** Descriptors that have events, in turn. */
+  readonly sources: number
+  /** Between two events, where nobody pauses. */
+  readonly gapUs: number
+  /** So many events at most come in one pause: their clients wait for answers. */
+  readonly atOnce?: number
+}
+
+const events = 200_000
+
+/** Wake-ups for each event, how much longer all took than without pauses, and the longest pause. */
+function play(
+  { sources, gapUs, atOnce = Infinity }: Traffic,
+  moderation = new Moderation(() => true),
+) {
+  let [wakeUps, pauseUs, longestUs] = [0, 0, 0]
+  const beganUs = clock.us
+  for (let served = 0; served < events; wakeUps++) {
+    const count = Math.min(atOnce, Math.max(1, Math.floor(pauseUs / gapUs)))
+    clock.us += Math.max(pauseUs, gapUs)
+    for (let at = 0; at < count; at++) moderation.note(served++ % sources)
+    pauseUs = moderation.pauseAfterTurn(clock.us / 1_000)
+    longestUs = Math.max(longestUs, pauseUs)
+  }
+  return { wakeUps: wakeUps / events, slower: (clock.us - beganUs) / events / gapUs, longestUs }
+}
+
+const clock = { us: 1e6 }
+const many: Traffic = { sources: 100, gapUs: 20 }
+
+t.test('many busy clients are served a dozen at a time', async (t) => {
+  const { wakeUps, slower } = play(many)
+  t.ok(wakeUps < 0.11, `${wakeUps} wake-ups for each event`)
+  t.ok(slower < 1.01)
+})
+
+t.test('with processors to spare nobody waits', async (t) => {
+  t.equal(play(many, new Moderation(() => false)).longestUs, 0)
+})
+
+t.test('a pause has a limit', async (t) => {
+  t.equal(play({ sources: 100, gapUs: 90 }).longestUs, pauseUsMax)
+})
+
+for (const { name, traffic } of [
+  { name: 'one client, however fast,', traffic: { sources: 2, gapUs: 5 } },
+  { name: 'a handful of clients', traffic: { sources: 10, gapUs: 5 } },
+  { name: 'a crowd that seldom speaks', traffic: { sources: 1_000, gapUs: 150 } },
+]) {
+  t.test(`${name} never waits`, async (t) => {
+    t.equal(play(traffic).longestUs, 0)
+  })
+}
+
+for (const atOnce of [1, 4]) {
+  t.test(`${atOnce} at a time on a pool of connections are found out`, async (t) => {
+    const { slower } = play({ ...many, atOnce })
+    t.ok(slower < 1.08, `${slower} times as long`)
+  })
+}
+
+t.test('after a crowd has gone the next client does not wait', async (t) => {
+  const moderation = new Moderation(() => true)
+  play(many, moderation)
+  clock.us += 1e6
+  t.equal(play({ sources: 2, gapUs: 50 }, moderation).longestUs, 0)
+})
+
+t.test('silence between bursts is not taken for the harm of a pause', async (t) => {
+  const moderation = new Moderation(() => true)
+  const isPaused = Array.from({ length: 20 }, () => {
+    let pauseUs = 0
+    clock.us += 1e6
+    for (let event = 0; event < 600; event++) {
+      clock.us += many.gapUs
+      moderation.note(event % many.sources)
+      pauseUs = moderation.pauseAfterTurn(clock.us / 1_000)
+    }
+    return pauseUs > 0
+  })
+  t.notOk(isPaused.includes(false))
+})
+
+t.test('a thread that finds many events in each turn does not pause', async (t) => {
+  const moderation = new Moderation(() => true)
+  let longestUs = 0
+  for (let event = 1; event <= 10_000; event++) {
+    clock.us += many.gapUs
+    moderation.note(event % many.sources)
+    if (event % 20 !== 0) continue
+    longestUs = Math.max(longestUs, moderation.pauseAfterTurn(clock.us / 1_000))
+  }
+  t.equal(longestUs, 0)
+})

@@ -1,0 +1,24 @@
+// Garbage is collected on request in a process that has no flag for it, and code caches go on being accepted.
+
+import { spawnSync } from 'node:child_process'
+import { setImmediate as nextTurn } from 'node:timers/promises'
+import { cachedDataVersionTag } from 'node:v8'
+import t from 'tap'
+import { collectGarbage } from '../../../net/native/garbage.ts'
+import { nodeFlags } from '../../../scripts/build/node-binary.ts'
+
+t.test('what nobody holds is gone, and the flags are as before', async (t) => {
+  const tag = cachedDataVersionTag()
+  const held = new WeakRef({})
+  await nextTurn()
+  collectGarbage()
+  t.equal(held.deref(), undefined)
+  t.equal(cachedDataVersionTag(), tag)
+})
+
+t.test("under the executable's flags V8 takes the caches that Node was built with", async (t) => {
+  const tagUnder = (flags: readonly string[]): string =>
+    spawnSync(process.execPath, [...flags, '-p', 'v8.cachedDataVersionTag()']).stdout.toString()
+  t.equal(tagUnder(nodeFlags), tagUnder([]))
+  t.not(tagUnder(['--expose-gc']), tagUnder([]), 'which one of its own would prevent')
+})

@@ -1,0 +1,92 @@
+// A store of images in a folder of its own, and archives to put into it.
+
+import { createHash } from 'node:crypto'
+import { mkdtempSync, rmSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import type { Test } from 'tap'
+import { systemClock } from '../../../agent/base/clock.ts'
+import {
+  type ImageStore,
+  type ImageStoreOptions,
+  openImageStore,
+} from '../../../agent/containers/images/image-store.ts'
+import { realDisk } from '../../../agent/storage/disk.ts'
+import { type TarMember, tarOf } from './tar.ts'
+
+export interface StorePlace {
+  readonly folder: string
+  readonly store: ImageStore
+  /** Opens it again, as after a restart. */
+  readonly reopen: () => Promise<ImageStore>
+}
+
+/** Opens a new store; it goes with the test. */
+export async function makeStore(
+  test: Pick<Test, 'teardown'>,
+  options: Partial<ImageStoreOptions> = {},
+): Promise<StorePlace> {
+  const root = mkdtempSync(`${tmpdir()}/skep-images-`)
+  const folder = `${root}/images`
+  const open = (): Promise<ImageStore> =>
+    openImageStore({ folder, disk: realDisk, clock: systemClock, log: () => {}, ...options })
+  let store = await open()
+  test.teardown(async () => {
+    await store.close()
+    rmSync(root, { recursive: true, force: true })
+  })
+  return {
+    folder,
+    store,
+    reopen: async () => {
+      await store.close()
+      store = await open()
+      return store
+    },
+  }
+}
+
+export function digestOf(bytes: Uint8Array): string {
+  return `sha256:${createHash('sha256').update(bytes).digest('hex')}`
+}
+
+/** The configuration of an image with these layers, as a builder writes it. */
+export function configOf(
+  layers: readonly Uint8Array[],
+  config: object = {},
+  architecture = process.arch === 'x64' ? 'amd64' : process.arch,
+): Buffer {
+  const rootfs = { type: 'layers', diff_ids: layers.map(digestOf) }
+  return Buffer.from(JSON.stringify({ architecture, os: 'linux', config, rootfs }))
+}
+
+/** An archive as `docker save` writes it. */
+export function savedImage(options: {
+  readonly layers: readonly Uint8Array[]
+  readonly names: readonly string[]
+  readonly config?: object
+  /** As Go calls it; absent: this machine's. */
+  readonly architecture?: string
+  /** How layers lie in the archive; absent: as they are. */
+  readonly pack?: (layer: Uint8Array) => Uint8Array
+}): Uint8Array {
+  const { pack = (layer) => layer } = options
+  const source = configOf(options.layers, options.config, options.architecture)
+  const Config = `${digestOf(source).slice(7)}.json`
+  const Layers = options.layers.map((_, at) => `layer${at}/layer.tar`)
+  const manifest = JSON.stringify([{ Config, RepoTags: options.names, Layers }])
+  return tarOf([
+    { path: Config, content: source },
+    ...options.layers.map(
+      (content, at): TarMember => ({
+        path: Layers[at] ?? '',
+        content: pack(content),
+      }),
+    ),
+    { path: 'manifest.json', content: manifest },
+  ])
+}
+
+/** The bytes in pieces, as a body comes. */
+export async function* inPieces(bytes: Uint8Array, size = 65_000): AsyncGenerator<Uint8Array> {
+  for (let at = 0; at < bytes.length; at += size) yield bytes.subarray(at, at + size)
+}

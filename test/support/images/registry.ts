@@ -1,0 +1,22 @@
+// A real image registry on a host of the lab, for what asks one: digests, pulls, pushes.
+
+import { mkdirSync, writeFileSync } from 'node:fs'
+import { join } from 'node:path'
+import type { Daemon } from '../daemon.ts'
+import type { Host } from '../lab.ts'
+import { waitFor } from '../wait.ts'
+
+/** Starts a registry at 127.0.0.1:5000 of the host, where engines need no TLS. */
+export async function startRegistry(host: Host): Promise<Daemon> {
+  const folder = join(host.folder, 'registry')
+  mkdirSync(folder, { recursive: true })
+  const config = join(folder, 'registry.yml')
+  const storage = { filesystem: { rootdirectory: join(folder, 'data') } }
+  const http = { addr: '127.0.0.1:5000' }
+  writeFileSync(config, JSON.stringify({ version: 0.1, storage, http }))
+  const registry = host.start('registry', ['docker-registry', 'serve', config])
+  await waitFor({ what: 'answer of the registry', timeoutMs: 20_000 }, async () => {
+    return (await host.run(['curl', '-s', 'http://127.0.0.1:5000/v2/'])).code === 0
+  })
+  return registry
+}

@@ -1,0 +1,106 @@
+// What the stories on real machines have in common: README's page, a container that notes its end, the package.
+
+import { writeFileSync } from 'node:fs'
+import { join } from 'node:path'
+import type { Test } from 'tap'
+import { EACCES } from '../../../net/linux/constants.ts'
+import { freshAgent } from '../../../scripts/build/fresh-agent.ts'
+import type { Architecture } from '../../../scripts/build/node-binary.ts'
+import { run } from '../../../scripts/process.ts'
+import type { Lab } from '../lab.ts'
+import { socketProgram } from '../narrow-program.ts'
+import { waitFor } from '../wait.ts'
+import type { Machine } from './machine.ts'
+
+/** For one step on an emulated machine that shares its processor. */
+export const waitMs = 10 * 60_000
+/** A look costs the machine half a second, which what is waited for needs too. */
+export const patience = { timeoutMs: waitMs, everyMs: 2_000 } as const
+
+/** Returns what writes a step into the test's output, with the seconds since now. */
+export function startNotes(t: Test): (done: string) => void {
+  const started = performance.now()
+  return (done) => t.comment(`${((performance.now() - started) / 1000).toFixed(0)} s: ${done}`)
+}
+
+/** Path of the .deb, built now. */
+export async function freshPackage(arch: Architecture): Promise<string> {
+  await freshAgent(arch)
+  const script = join(import.meta.dirname, '../../../scripts/build/deb.ts')
+  const built = await run(process.execPath, [script, '--arch', arch], { timeoutMs: waitMs })
+  const path = /^package: (\S+\.deb),/m.exec(built.stdout)?.[1]
+  if (path === undefined) throw new Error(`${built.stderr}${built.stdout}`)
+  return path
+}
+
+/** Waits until a stranger gets the page there, and returns it. */
+export function awaitPage(lab: Lab, machine: Machine): Promise<string> {
+  const url = `http://${machine.address}:8080/`
+  const curl = ['curl', '--silent', '--show-error', '--fail', '--max-time', '20', url]
+  const describe = async (): Promise<string> =>
+    (await machine.run('agent service ps web-fe; agent node logs self | tail -n 40')).stdout
+  return waitFor({ what: url, ...patience, describe }, async () => {
+    const got = await lab.runOnSwitch(curl)
+    if (got.code !== 0) throw new Error(got.stderr)
+    return got.stdout
+  })
+}
+
+/** Gives the page a name, which needs no authority. */
+export async function nameThePage(machine: Machine): Promise<void> {
+  await machine.must('agent service update --label-add skep.host=web.lan web-fe', waitMs)
+}
+
+/** Waits until a stranger who trusts the cluster's root gets the page by that name, and by HTTP/2. */
+export async function awaitNamedPage(lab: Lab, machine: Machine): Promise<void> {
+  const root = join(lab.folder, 'root.pem')
+  writeFileSync(
+    root,
+    await waitFor({ what: 'the root', ...patience }, () => machine.must('agent host ca')),
+  )
+  const curl = [
+    ...['curl', '--silent', '--show-error', '--max-time', '20', '--noproxy', '*', '--cacert', root],
+    ...[
+      '--resolve',
+      `web.lan:443:${machine.address}`,
+      '--write-out',
+      'by %{http_version}',
+      'https://web.lan/',
+    ],
+  ]
+  const describe = async (): Promise<string> =>
+    (await machine.run('agent host ls 2>&1; agent node logs self | tail -n 40')).stdout
+  await waitFor({ what: 'the page by its name', ...patience, describe }, async () => {
+    const { stdout, stderr } = await lab.runOnSwitch(curl)
+    if (/ddd-web version.*by 2$/s.test(stdout)) return true
+    throw new Error(stderr + stdout)
+  })
+}
+
+/** Waits until the container that notes its end runs there; returns its process. */
+export function awaitKeeper(machine: Machine): Promise<string> {
+  const what = `container of keeper on ${machine.name}`
+  return waitFor({ what, ...patience }, () => machine.must('pgrep -f "^sleep 1000000"'))
+}
+
+/**
+ * Which sockets a 32-bit program gets by socketcall, of which seccomp sees nothing. `inContainer`: the words that run a
+ * program in a container of that machine.
+ */
+export async function checkNarrowSockets(
+  t: Test,
+  machine: Machine,
+  inContainer: (words: string) => string,
+): Promise<void> {
+  const kinds = [
+    { name: 'AF_INET', family: 2, type: 1, error: 0 },
+    { name: 'AF_ALG', family: 38, type: 5, error: EACCES },
+    { name: 'AF_VSOCK', family: 40, type: 1, error: EACCES },
+  ]
+  const lines = kinds.map(({ name, ...kind }) => {
+    const bytes = [...socketProgram(kind)].map((byte) => `\\${byte.toString(8)}`).join('')
+    return `printf "${bytes}" >/${name}; chmod +x /${name}; /${name}; echo ${name} $?`
+  })
+  const said = await machine.must(inContainer(`sh -c '${lines.join('; ')}'`))
+  t.equal(said, kinds.map(({ name, error }) => `${name} ${error}`).join('\n'))
+}

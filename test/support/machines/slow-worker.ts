@@ -1,0 +1,60 @@
+// A leader of usual speed that gives a slow worker its first network and 20 containers.
+
+import { writeFileSync } from 'node:fs'
+import { join } from 'node:path'
+import type { Test } from 'tap'
+import { type Agent, startAgent } from '../agent.ts'
+import { savedImage } from '../images/image-store.ts'
+import { imageArchive, webImage } from '../images/images.ts'
+import type { Lab } from '../lab.ts'
+import { waitFor } from '../wait.ts'
+
+const web = 'nigelpoulton/ddd-web:1.0'
+const replicas = 20
+
+export interface SlowScene {
+  readonly leader: Agent
+  readonly token: string
+  /** Path of the archive that the worker is to load. */
+  readonly images: string
+  /** Resolves when all run; `describe` is for the case that they do not. */
+  readonly startReplicas: (t: Test, describe: () => string | Promise<string>) => Promise<void>
+}
+
+/** The leader is the lab's first host, and runs nothing itself. */
+export async function openSlowScene(lab: Lab, agent: string): Promise<SlowScene> {
+  const leader = await startAgent(lab.host(0), {
+    command: [agent],
+    flags: ['--runtime', 'embedded'],
+  })
+  await leader.mustCli('swarm', 'init', '--availability', 'drain')
+  const images = join(lab.folder, 'images.tar')
+  const plan = webImage('1.0')
+  const config = { Cmd: plan.command }
+  writeFileSync(images, savedImage({ layers: [imageArchive(plan)], names: [web], config }))
+  const startReplicas: SlowScene['startReplicas'] = async (t, describe) => {
+    const from = performance.now()
+    await leader.mustCli('network', 'create', '--driver', 'overlay', 'first')
+    const create = ['service', 'create', '--detach', '--network', 'first', '--name', 'web']
+    await leader.mustCli(...create, '--replicas', String(replicas), web)
+    const what = `${replicas} containers`
+    await waitFor({ what, timeoutMs: 300_000, everyMs: 1_000, describe }, async () => {
+      const running = await leader.mustCli('service', 'ls', '--format', '{{.Replicas}}')
+      return running.startsWith(`${replicas}/`)
+    })
+    t.comment(`${((performance.now() - from) / 1000).toFixed(0)} s for ${what}`)
+  }
+  return {
+    leader,
+    images,
+    startReplicas,
+    token: await leader.mustCli('token', 'worker', '--quiet'),
+  }
+}
+
+/** By how many ms those of a worker's log were late; it names those of over half a second. */
+export function lateHeartbeats(t: Test, log: string): readonly number[] {
+  const late = [...log.matchAll(/heartbeat\.late lateMs=(\d+)/g)].map(([, ms]) => Number(ms))
+  t.comment(`heartbeats that left over half a second late, by ms: ${late.join(' ') || 'none'}`)
+  return late
+}

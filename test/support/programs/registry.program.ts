@@ -1,0 +1,15 @@
+// A registry on a host of the lab, in a process of its own, with one small image: prints where it is. The image is made
+// of the archives that are named, or says nothing.
+
+import { readFileSync } from 'node:fs'
+import { gzipSync } from 'node:zlib'
+import { startRegistry } from '../images/local-registry.ts'
+import { tarOf } from '../images/tar.ts'
+
+const registry = await startRegistry({ teardown: () => undefined })
+const archives = process.argv.slice(2).map((path) => readFileSync(path))
+const small = ['low', 'high'].map((content) => tarOf([{ path: 'a', content }]))
+const layers = archives.length > 0 ? archives : small
+const pushed = layers.map((plain) => ({ plain, packed: gzipSync(plain) }))
+registry.push('shop/web', '1', pushed)
+console.log(`ready ${registry.host}`)

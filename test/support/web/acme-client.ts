@@ -1,0 +1,68 @@
+// The agent's ACME client for a test without an agent, trusting one authority by a folder as Docker's certs.d.
+
+import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { systemClock } from '../../../agent/base/clock.ts'
+import { type Account, AcmeClient, type NewOrder } from '../../../agent/hosts/acme-client.ts'
+import { type Completion, completeOrder } from '../../../agent/hosts/acme-order.ts'
+import { AuthorityHttp, type AuthorityHttpOptions } from '../../../agent/hosts/authority-http.ts'
+import type { Order } from '../../../core/object/certificate.ts'
+import { makeP256Key } from '../../../net/secure/crypto.ts'
+import type { Chain } from '../../../net/secure/x509-chain.ts'
+
+interface Test {
+  readonly teardown: (end: () => unknown) => unknown
+}
+
+export interface Trusted {
+  readonly directoryUrl: string
+  /** PEM. */
+  readonly root: string
+}
+
+export interface Customer {
+  readonly account: Required<Account>
+  readonly order: (name: string, more?: Partial<NewOrder>) => Promise<Order>
+  readonly complete: (name: string, order: Order, more?: Partial<Completion>) => Promise<Chain>
+}
+
+export const never: AbortSignal = new AbortController().signal
+
+export function trustFolder(t: Test, { directoryUrl, root }: Trusted): string {
+  const folder = mkdtempSync(join(tmpdir(), 'skep-acme-'))
+  t.teardown(() => rmSync(folder, { recursive: true, force: true }))
+  const own = join(folder, new URL(directoryUrl).host)
+  mkdirSync(own)
+  writeFileSync(join(own, 'ca.crt'), root)
+  return folder
+}
+
+export function openClient(
+  t: Test,
+  trusted: Trusted,
+  more: Partial<AuthorityHttpOptions> = {},
+): { readonly client: AcmeClient; readonly http: AuthorityHttp } {
+  const certificatesFolder = trustFolder(t, trusted)
+  const http = new AuthorityHttp({ proxies: {}, clock: systemClock, certificatesFolder, ...more })
+  t.teardown(() => http.close())
+  const client = new AcmeClient({ directoryUrl: trusted.directoryUrl, http, clock: systemClock })
+  return { client, http }
+}
+
+/** Registers the key. */
+export async function becomeCustomer(client: AcmeClient, key: string): Promise<Customer> {
+  const account = { key, url: await client.register({ key }, never) }
+  return {
+    account,
+    order: async (name, more) => {
+      const { url } = await client.order({ account, name, identifier: 'dns', ...more }, never)
+      return { url, key: makeP256Key(), atMs: Date.now() }
+    },
+    complete: (name, order, more) =>
+      completeOrder({
+        ...{ client, account, order, name, clock: systemClock, signal: never },
+        ...{ prepare: async () => undefined, ...more },
+      }),
+  }
+}

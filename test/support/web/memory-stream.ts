@@ -1,0 +1,96 @@
+// A ByteStream whose other side is the test, with a clock that the test sets. As a socket does, it keeps what comes while
+// it is paused, and spoils the bytes of a read afterwards.
+
+import type { ByteStream, ByteStreamUser } from '../../../net/web/connection.ts'
+
+export class MemoryStream implements ByteStream {
+  state: 'open' | 'ended' | 'closed' | 'reset' = 'open'
+  timeMs = 0
+  /** All that was written, a character for each byte. */
+  text = ''
+  /** It is full when `text` is so long. */
+  room = Number.POSITIVE_INFINITY
+  isPaused = false
+  #user: ByteStreamUser | undefined
+  readonly #unread: (Buffer | 'end')[] = []
+  readonly #soon: (() => void)[] = []
+
+  /** Of all answers so far. */
+  get statuses(): readonly number[] {
+    return [...this.text.matchAll(/HTTP\/1\.1 (\d{3})/g)].map(([, status]) => Number(status))
+  }
+
+  use(user: ByteStreamUser): void {
+    this.#user = user
+  }
+
+  write(bytes: Uint8Array): boolean {
+    return this.writeText(Buffer.from(bytes).toString('latin1'))
+  }
+
+  writeText(text: string): boolean {
+    if (this.state === 'open') this.text += text
+    return this.text.length < this.room
+  }
+
+  pause(): void {
+    this.isPaused = true
+  }
+
+  resume(): void {
+    this.isPaused = false
+  }
+
+  end(): void {
+    this.state = 'ended'
+  }
+
+  close(): void {
+    this.state = 'closed'
+    this.#user = undefined
+  }
+
+  reset(): void {
+    this.state = 'reset'
+    this.#user = undefined
+  }
+
+  soon(act: () => void): void {
+    this.#soon.push(act)
+  }
+
+  nowMs(): number {
+    return this.timeMs
+  }
+
+  /** One read for each. */
+  receive(...texts: readonly string[]): this {
+    for (const text of texts) this.#unread.push(Buffer.from(text, 'latin1'))
+    return this.settle()
+  }
+
+  receiveEnd(): this {
+    this.#unread.push('end')
+    return this.settle()
+  }
+
+  drain(): this {
+    this.room = Number.POSITIVE_INFINITY
+    this.#user?.onDrain()
+    return this.settle()
+  }
+
+  /** Turns until nothing is left to do. */
+  settle(): this {
+    for (;;) {
+      for (let act = this.#soon.shift(); act !== undefined; act = this.#soon.shift()) act()
+      const next = this.isPaused ? undefined : this.#unread.shift()
+      if (next === undefined) return this
+      if (next === 'end') this.#user?.onEnd()
+      else {
+        this.#user?.onData(next)
+        next.fill(0xee)
+      }
+    }
+  }
+}

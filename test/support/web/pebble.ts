@@ -1,0 +1,126 @@
+// Pebble, Let's Encrypt's ACME authority for tests, with its name server (pebble-challtestsrv), both of Debian.
+// On the switch of a lab that is the name server of all its machines, and challenges are asked on port 80.
+//
+//   const pebble = await startPebble(lab)
+//   const agent = await startAgent(lab.host(0), { env: pebble.env })
+//   await agent.mustCli('swarm', 'update', '--acme', pebble.directoryUrl)
+//   await pebble.setAddresses('shop.example', [lab.host(0).address])
+//   curl --cacert pebble.rootPath https://shop.example
+
+import { mkdirSync, writeFileSync } from 'node:fs'
+import { join } from 'node:path'
+import { makeRoot, makeSite } from '../../../net/secure/x509.ts'
+import type { Ended } from '../../../scripts/process.ts'
+import { type Daemon, tail } from '../daemon.ts'
+import type { Lab } from '../lab.ts'
+import { waitFor } from '../wait.ts'
+
+/** Where it runs: a lab, or anything that is like one in this. */
+export type PebblePlace = Pick<Lab, 'folder' | 'startOnSwitch' | 'runOnSwitch'>
+
+export interface PebbleOptions {
+  /** On which all of it listens (default: the switch's). */
+  readonly address?: string
+  readonly dnsPort?: number
+  /** On which it asks for challenges. */
+  readonly httpPort?: number
+  /** How many of a hundred good nonces it refuses (default 5, as Pebble's). */
+  readonly refusedNonces?: number
+  /** External accounts, id -> key in base64url. With any, nobody else gets an account. */
+  readonly bindings?: Readonly<Record<string, string>>
+}
+
+export interface Pebble {
+  readonly directoryUrl: string
+  /** The root of its own HTTPS, and what makes an agent trust that. */
+  readonly trustPath: string
+  readonly env: Readonly<Record<string, string>>
+  /** The root of what it issues. */
+  readonly rootPath: string
+  /** In place of the A and AAAA records that the name had. */
+  readonly setAddresses: (name: string, addresses: readonly string[]) => Promise<void>
+  /** How many orders it has taken. */
+  readonly countOrders: () => number
+  readonly log: () => string
+  readonly stop: () => Promise<void>
+}
+
+export const switchAddress = '10.99.0.1'
+const ports = { acme: 14_000, management: 15_000, records: 8_055, tls: 5_001 }
+
+export async function startPebble(
+  place: PebblePlace,
+  options: PebbleOptions = {},
+): Promise<Pebble> {
+  const { address = switchAddress, dnsPort = 53, refusedNonces = 5 } = options
+  const folder = join(place.folder, 'pebble')
+  const { configPath, trustPath } = writeSettings(folder, { ...options, address })
+  const dns = place.startOnSwitch('challtestsrv', [
+    ...['pebble-challtestsrv', '-dns01', `${address}:${dnsPort}`],
+    ...['-management', `${address}:${ports.records}`],
+    ...['-http01=', '-https01=', '-tlsalpn01=', '-defaultIPv4=', '-defaultIPv6='],
+  ])
+  const pebble = place.startOnSwitch('pebble', [
+    ...['env', 'PEBBLE_VA_NOSLEEP=1', 'PEBBLE_AUTHZREUSE=0'],
+    `PEBBLE_WFE_NONCEREJECT=${refusedNonces}`,
+    ...['pebble', '-strict', '-config', configPath, '-dnsserver', `${address}:${dnsPort}`],
+  ])
+  const stop = async (): Promise<void> => void (await Promise.all([pebble.kill(), dns.kill()]))
+  const curl = async (...words: readonly string[]): Promise<string> =>
+    outputOf(
+      await place.runOnSwitch(['curl', '-fsS', '--noproxy', '*', '--cacert', trustPath, ...words]),
+    )
+  const change = (what: string, body: object): Promise<string> =>
+    curl('--data', JSON.stringify(body), `http://${address}:${ports.records}/${what}`)
+  const directoryUrl = `https://${address}:${ports.acme}/dir`
+  const rootPath = join(folder, 'issuing-root.pem')
+  const describe = (): string => [pebble, dns].map((each: Daemon) => tail(each.log())).join('\n')
+  await waitFor({ what: 'answer of Pebble', timeoutMs: 60_000, describe }, async () => {
+    await curl('--output', rootPath, `https://${address}:${ports.management}/roots/0`)
+    await change('clear-a', { host: 'nobody.example' })
+    return await curl(directoryUrl)
+  }).catch(async (error: unknown) => {
+    await stop()
+    throw error
+  })
+  return {
+    ...{ directoryUrl, trustPath, rootPath, stop, env: { NODE_EXTRA_CA_CERTS: trustPath } },
+    setAddresses: async (host, all) => {
+      for (const type of ['a', 'aaaa']) {
+        const addresses = all.filter((each) => each.includes(':') === (type === 'aaaa'))
+        await change(`clear-${type}`, { host })
+        if (addresses.length > 0) await change(`add-${type}`, { host, addresses })
+      }
+    },
+    countOrders: () => pebble.log().match(/Added order /g)?.length ?? 0,
+    log: () => pebble.log(),
+  }
+}
+
+function writeSettings(
+  folder: string,
+  { address, httpPort = 80, bindings }: PebbleOptions & { readonly address: string },
+): { readonly configPath: string; readonly trustPath: string } {
+  mkdirSync(folder, { recursive: true })
+  const write = (name: string, text: string): string => {
+    writeFileSync(join(folder, name), text)
+    return join(folder, name)
+  }
+  const root = makeRoot('HTTPS of Pebble')
+  const site = makeSite({ root, names: [address], nowMs: Date.now() })
+  const pebble = {
+    listenAddress: `${address}:${ports.acme}`,
+    managementListenAddress: `${address}:${ports.management}`,
+    ...{ certificate: write('chain.pem', site.chain), privateKey: write('key.pem', site.key) },
+    ...{ httpPort, tlsPort: ports.tls, certificateValidityPeriod: 90 * 86_400 },
+    externalAccountBindingRequired: bindings !== undefined,
+    externalAccountMACKeys: bindings ?? {},
+  }
+  const configPath = write('config.json', JSON.stringify({ pebble }))
+  return { configPath, trustPath: write('https-root.pem', root.certificate) }
+}
+
+function outputOf({ code, stdout, stderr }: Ended): string {
+  if (code !== 0) throw new Error(stderr.trim())
+  return stdout
+}

@@ -1,0 +1,265 @@
+// The web thread on loopback, behind a real ingress: tables of names, tasks that are Node's own servers, and clients that
+// speak HTTP or raw bytes.
+
+import { once } from 'node:events'
+import {
+  type Agent,
+  createServer as createHttpServer,
+  request as httpRequest,
+  type IncomingHttpHeaders,
+  type RequestListener,
+} from 'node:http'
+import { request as httpsRequest } from 'node:https'
+import { type AddressInfo, connect, createServer, type Server, type Socket } from 'node:net'
+import type { Test } from 'tap'
+import { systemClock } from '../../../agent/base/clock.ts'
+import { asId, type TaskId } from '../../../core/base/id.ts'
+import type {
+  HostSite,
+  HostTable,
+  HostUpstream,
+  IngressBackend,
+  SiteCertificate,
+  SiteRoute,
+} from '../../../core/dispatch/host-table.ts'
+import { defaultIngressPolicy, type IngressPolicy } from '../../../core/object/ingress-policy.ts'
+import { createIngress, type Ingress } from '../../../net/balance/ingress.ts'
+import type { MeshDialer } from '../../../net/balance/mesh/mesh.ts'
+import type { IngressLimits } from '../../../net/balance/published-port.ts'
+import { makeRoot, makeSite } from '../../../net/secure/x509.ts'
+import { waitFor } from '../wait.ts'
+
+export const testRoot = makeRoot('Test root')
+
+export interface Web {
+  readonly ingress: Ingress
+  readonly ports: { readonly http: number; readonly https: number }
+  /** Resolves when the ports listen. */
+  readonly serve: (table: HostTable) => Promise<void>
+  readonly ask: (url: string, options?: AskOptions) => Promise<Answer>
+}
+
+export interface AskOptions {
+  readonly method?: string
+  readonly headers?: Readonly<Record<string, string>>
+  readonly body?: string | Buffer
+  readonly agent?: Agent
+  /** The client's address. */
+  readonly from?: string
+  /** The name in the hello of TLS, if it is not the URL's. */
+  readonly servername?: string
+}
+
+export interface Answer {
+  readonly status: number
+  readonly headers: IncomingHttpHeaders
+  readonly text: string
+}
+
+/** All tasks are on this node. */
+export const noMesh: MeshDialer = {
+  connect: () => Promise.reject(new Error('there is one node')),
+  datagrams: () => {
+    throw new Error('there is one node')
+  },
+}
+
+/** An error in the thread's log fails the test, unless it is `expected`. */
+export async function openWeb(
+  t: Test,
+  options: {
+    readonly limits?: Partial<IngressLimits>
+    readonly mesh?: MeshDialer
+    readonly expected?: string
+  } = {},
+): Promise<Web> {
+  const { limits = {}, mesh = noMesh, expected } = options
+  const [http = 0, https = 0] = await freePorts(2)
+  const ports = { http, https }
+  const ingress = createIngress({
+    ...{ clock: systemClock, mesh, limits, hostPorts: ports },
+    log: (level, event, fields) => {
+      if (level === 'error' && event !== expected) t.fail(`${event} ${JSON.stringify(fields)}`)
+    },
+  })
+  t.teardown(() => ingress.close())
+  return {
+    ...{ ingress, ports },
+    serve: async (table) => {
+      ingress.setHosts(table)
+      await until('the ports listen', () =>
+        ingress.status().every((row) => row.state === 'listening'),
+      )
+    },
+    ask: (url, more = {}) => ask(ports, url, more),
+  }
+}
+
+export async function until(what: string, isSo: () => boolean | Promise<boolean>): Promise<void> {
+  await waitFor({ what, timeoutMs: 60_000, everyMs: 10 }, isSo)
+}
+
+export async function freePorts(count: number): Promise<readonly number[]> {
+  const servers = Array.from({ length: count }, () => createServer().listen(0, '::'))
+  await Promise.all(servers.map((server) => once(server, 'listening')))
+  const ports = servers.map((server) => (server.address() as AddressInfo).port)
+  await Promise.all(servers.map((server) => once(server.close(), 'close')))
+  return ports
+}
+
+export function certificateOf(...names: readonly string[]): SiteCertificate {
+  return { ...makeSite({ root: testRoot, names, nowMs: Date.now() }), isStandIn: false }
+}
+
+/** With a certificate; port 80 serves too. Without routes: all leads to the upstream "shop". */
+export function site(name: string, ...routes: readonly Partial<SiteRoute>[]): HostSite {
+  const usual = {
+    path: '/',
+    http: 'serve',
+    isStripped: false,
+    protocol: 'http',
+    upstream: 'shop',
+  } as const
+  const all = (routes.length === 0 ? [{}] : routes).map((route) => ({ ...usual, ...route }))
+  return { name, routes: all, certificate: certificateOf(name), isOrdered: false }
+}
+
+export function upstream(
+  key: string,
+  backends: readonly IngressBackend[],
+  policy: Partial<IngressPolicy> = {},
+): HostUpstream {
+  return { key, serviceName: key, policy: { ...defaultIngressPolicy, ...policy }, backends }
+}
+
+/** shop.test, and these tasks behind it. */
+export function shop(
+  backends: readonly IngressBackend[],
+  policy: Partial<IngressPolicy> = {},
+): HostTable {
+  return { sites: [site('shop.test')], upstreams: [upstream('shop', backends, policy)] }
+}
+
+/** Listens on loopback until the test ends, as the task of that name. */
+export async function asTask(t: Test, name: string, server: Server): Promise<IngressBackend> {
+  const sockets = new Set<Socket>()
+  server.on('connection', (socket) => sockets.add(socket.on('error', () => undefined)))
+  await once(server.listen(0, '127.0.0.1'), 'listening')
+  t.teardown(() => {
+    server.close()
+    for (const socket of sockets) socket.destroy()
+  })
+  const { port } = server.address() as AddressInfo
+  return { taskId: asId<TaskId>(name), address: '127.0.0.1', port }
+}
+
+export function httpTask(
+  t: Test,
+  name: string,
+  listener: RequestListener,
+): Promise<IngressBackend> {
+  return asTask(t, name, createHttpServer({ maxHeaderSize: 128 * 1024 }, listener))
+}
+
+/** What `echoTask` answers, as JSON. */
+export interface Echo {
+  readonly task: string
+  readonly method: string
+  readonly url: string
+  readonly headers: IncomingHttpHeaders
+  readonly trailers: IncomingHttpHeaders
+  readonly body: string
+  /** Of the connection that it came by. */
+  readonly port: number
+}
+
+export function echoTask(t: Test, name: string, seen: Echo[] = []): Promise<IngressBackend> {
+  return httpTask(t, name, (request, response) => {
+    const pieces: Buffer[] = []
+    request.on('data', (piece) => pieces.push(piece))
+    request.on('end', () => {
+      const { method = '', url = '', headers, trailers, socket } = request
+      const body = Buffer.concat(pieces).toString('latin1')
+      const echo = {
+        task: name,
+        method,
+        url,
+        headers,
+        trailers,
+        body,
+        port: socket.remotePort ?? 0,
+      }
+      seen.push(echo)
+      response.end(JSON.stringify(echo))
+    })
+  })
+}
+
+export function echoOf({ text }: Answer): Echo {
+  return JSON.parse(text)
+}
+
+/** A client that sends bytes, and keeps all that comes. */
+export class RawClient {
+  text = ''
+  hasEnded = false
+  isBroken = false
+  readonly socket: Socket
+
+  constructor(t: Test, port: number, from = '127.0.0.1') {
+    this.socket = connect({ host: '127.0.0.1', port, localAddress: from, noDelay: true })
+    this.socket.on('data', (bytes: Buffer) => {
+      this.text += bytes.toString('latin1')
+    })
+    this.socket.on('error', () => {
+      this.isBroken = true
+    })
+    this.socket.on('close', () => {
+      this.hasEnded = true
+    })
+    t.teardown(() => this.socket.destroy())
+  }
+
+  /** Of all answers so far. */
+  get statuses(): readonly number[] {
+    return [...this.text.matchAll(/HTTP\/1\.1 (\d{3})/g)].map(([, status]) => Number(status))
+  }
+
+  send(text: string): this {
+    this.socket.write(text, 'latin1')
+    return this
+  }
+
+  async hear(pattern: RegExp): Promise<this> {
+    await until(`${pattern} comes`, () => pattern.test(this.text))
+    return this
+  }
+
+  async ended(): Promise<this> {
+    await until('the connection ends', () => this.hasEnded)
+    return this
+  }
+}
+
+/** The URL's path is sent as it is written. */
+function ask(ports: Web['ports'], url: string, options: AskOptions): Promise<Answer> {
+  const [, scheme, name = '', path = '/'] = /^(https?):\/\/([^/]+)(\/.*)?$/.exec(url) ?? []
+  const isSecure = scheme === 'https'
+  const { method = 'GET', body, agent = false, from = '127.0.0.1', servername = name } = options
+  return new Promise((resolve, reject) => {
+    const plan = {
+      ...{ host: '127.0.0.1', port: isSecure ? ports.https : ports.http, localAddress: from },
+      ...{ method, path, agent, headers: { host: name, ...options.headers } },
+      ...{ servername, ca: testRoot.certificate },
+    }
+    const request = (isSecure ? httpsRequest : httpRequest)(plan, (response) => {
+      const pieces: Buffer[] = []
+      response.on('data', (piece) => pieces.push(piece)).on('error', reject)
+      response.on('end', () => {
+        const text = Buffer.concat(pieces).toString('latin1')
+        resolve({ status: response.statusCode ?? 0, headers: response.headers, text })
+      })
+    })
+    request.on('error', reject).end(body)
+  })
+}
