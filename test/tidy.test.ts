@@ -24,6 +24,11 @@ function house(files: Readonly<Record<string, string>>): ReadonlyMap<string, str
 
 const planted = [
   {
+    name: 'fields that are grouped in a spread',
+    files: { 'core/base/x.ts': '// X.\nconst x = { ...{ a, b }, c }\n' },
+    want: 'core/base/x.ts:2: ...{: write the fields one by one: the compiler does not check a spread for excess properties',
+  },
+  {
     name: 'a collection of garbage that would silently do nothing',
     files: { 'test/x.ts': '// X.\nglobalThis.gc?.()\n' },
     want: 'test/x.ts:2: globalThis.gc: no process has it: use collectGarbage',

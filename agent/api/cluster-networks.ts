@@ -71,11 +71,20 @@ type Age = Pick<Cluster, 'id' | 'version' | 'createdAtMs' | 'updatedAtMs'>
 
 function ingressOf({ id, version, createdAtMs, updatedAtMs }: Age): Network {
   return {
-    ...{ kind: 'network', version, createdAtMs, updatedAtMs, ipam: [] },
+    kind: 'network',
+    version,
+    createdAtMs,
+    updatedAtMs,
+    ipam: [],
     id: asId<NetworkId>(`ingress${id}`.slice(0, id.length)),
     spec: {
-      ...{ name: 'ingress', labels: {}, driver: { name: 'overlay', options: {} } },
-      ...{ ipv6: false, internal: false, attachable: false, ingress: true },
+      name: 'ingress',
+      labels: {},
+      driver: { name: 'overlay', options: {} },
+      ipv6: false,
+      internal: false,
+      attachable: false,
+      ingress: true,
       ipam: { driver: { name: 'default', options: {} }, configs: [] },
     },
   }
@@ -84,7 +93,11 @@ function ingressOf({ id, version, createdAtMs, updatedAtMs }: Age): Network {
 function shownNetwork(network: Network, isUsed: boolean): ClusterNetwork {
   const { id, spec, createdAtMs } = network
   return {
-    ...{ id, name: spec.name, isAttachable: spec.attachable, createdAtMs, labels: spec.labels },
+    id,
+    name: spec.name,
+    isAttachable: spec.attachable,
+    createdAtMs,
+    labels: spec.labels,
     isUsed,
     json: formatNetwork(network) as ClusterNetwork['json'],
   }
@@ -95,10 +108,18 @@ function fromOverlay({ network }: NetworkState): ClusterNetwork {
   const { id, name, vni, subnets, isInternal, isAttachable } = network
   return shownNetwork(
     {
-      ...{ kind: 'network', id, version: 0, createdAtMs: 0, updatedAtMs: 0, vni },
+      kind: 'network',
+      id,
+      version: 0,
+      createdAtMs: 0,
+      updatedAtMs: 0,
+      vni,
       ipam: subnets,
       spec: {
-        ...{ name, labels: {}, driver: { name: 'overlay', options: {} }, ingress: false },
+        name,
+        labels: {},
+        driver: { name: 'overlay', options: {} },
+        ingress: false,
         ipv6: subnets.some(({ subnet }) => subnet.includes(':')),
         internal: isInternal,
         attachable: isAttachable,

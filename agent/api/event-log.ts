@@ -105,7 +105,9 @@ function taskEvents(
     const nowMs = backend.nowMs()
     const circumstances = { nowMs, utcOffsetMs: localOffsetMs(nowMs) }
     return happenings.map((happening) => ({
-      ...{ type: 'task', id: happening.id, atMs: happening.atMs },
+      type: 'task',
+      id: happening.id,
+      atMs: happening.atMs,
       ...describeHappening(view, happening, circumstances),
     }))
   } catch (error) {

@@ -5,6 +5,7 @@
 //   an entry: [time ' '] [details ' '] line         (`timestamps=1`, `details=1`)
 
 import type { ServerResponse } from 'node:http'
+import { defined } from '../../core/base/defined.ts'
 import { CodedError, formatError } from '../../core/base/error.ts'
 import type { TaskId } from '../../core/base/id.ts'
 import { formatTime } from '../../core/base/time.ts'
@@ -64,9 +65,7 @@ function readOptions(call: ClusterRequestContext): LogOptions {
     stdout,
     stderr,
     follow: isOn(call, 'follow'),
-    ...(sinceMs === undefined ? {} : { sinceMs }),
-    ...(untilMs === undefined ? {} : { untilMs }),
-    ...(tail === undefined ? {} : { tail }),
+    ...defined({ sinceMs, untilMs, tail }),
   }
 }
 
@@ -176,7 +175,10 @@ async function warnOf(
   })
   const text = `warning: incomplete log stream. some logs could not be retrieved for the following reasons: ${names.join(', ')}\n`
   const entry: TaskLogEntry = {
-    ...{ taskId: first.taskId, nodeId: first.nodeId, stream: 'stderr', data: Buffer.from(text) },
+    taskId: first.taskId,
+    nodeId: first.nodeId,
+    stream: 'stderr',
+    data: Buffer.from(text),
     time: formatTime(call.api.backend.nowMs()),
   }
   const serviceId = view.get('task', first.taskId)?.serviceId ?? ''

@@ -1,5 +1,6 @@
 // Nodes: the routes of /nodes.
 
+import { defined } from '../../core/base/defined.ts'
 import { hasCode } from '../../core/base/error.ts'
 import type { Command, CommandAnswer } from '../../core/command/command.ts'
 import type { Node } from '../../core/object/node.ts'
@@ -45,7 +46,7 @@ function format(call: ClusterRequestContext, view: View, node: Node): unknown {
   const manager = backend.managerStatus(node.id)
   const cluster = view.cluster()
   return formatNode(node, {
-    ...(manager === undefined ? {} : { manager }),
+    ...defined({ manager }),
     ...(cluster === undefined ? {} : { tls: nodeTls(backend, cluster, node) }),
   })
 }

@@ -148,7 +148,10 @@ function logFailure(api: ApiContext, request: IncomingMessage, failure: Failure)
   const { status, message, error } = failure
   const isKnown = error instanceof CodedError && error.code !== 'internal'
   api.log(isKnown ? 'debug' : 'error', 'http.failed', {
-    ...{ method: request.method ?? '', path: pathOf(request.url ?? ''), status, message },
+    method: request.method ?? '',
+    path: pathOf(request.url ?? ''),
+    status,
+    message,
     ...(isKnown || !(error instanceof Error) ? {} : { stack: error.stack }),
   })
 }

@@ -1,5 +1,6 @@
 // Services: the routes of /services but their logs.
 
+import { defined } from '../../core/base/defined.ts'
 import { CodedError, hasCode } from '../../core/base/error.ts'
 import { asId, type NetworkId } from '../../core/base/id.ts'
 import type { Command, CommandAnswer } from '../../core/command/command.ts'
@@ -131,7 +132,7 @@ export async function createService(call: ClusterRequestContext): Promise<void> 
   const answer = await submitSpec(call, {
     type: 'service.create',
     spec: pinned.spec,
-    ...(registryAuth === undefined ? {} : { registryAuth }),
+    ...defined({ registryAuth }),
     ...(await localImage(call, pinned.spec)),
   })
   const warnings = [...pinned.warnings, ...answer.warnings]
@@ -156,9 +157,9 @@ export async function updateService(call: ClusterRequestContext): Promise<void> 
     version,
     spec: pinned.spec,
     rollback,
-    ...(registryAuth === undefined ? {} : { registryAuth }),
+    ...defined({ registryAuth }),
     ...(rollback ? {} : await localImage(call, pinned.spec)),
-    ...(registryAuthFrom === undefined ? {} : { registryAuthFrom }),
+    ...defined({ registryAuthFrom }),
   })
   const warnings = [...pinned.warnings, ...answer.warnings]
   sendJson(call, 200, { Warnings: warnings.length === 0 ? null : warnings })

@@ -2,6 +2,7 @@
 // an answer too when no engine is there, so that clients can still see the cluster.
 
 import { cpus, hostname, release, totalmem } from 'node:os'
+import { defined } from '../../core/base/defined.ts'
 import { CodedError, formatError } from '../../core/base/error.ts'
 import { formatTime } from '../../core/base/time.ts'
 import type { Cluster } from '../../core/object/cluster.ts'
@@ -63,8 +64,7 @@ async function pingEngine(call: ClusterRequestContext): Promise<EnginePing> {
     const builderVersion = text('builder-version')
     const experimental = text('docker-experimental')
     return {
-      ...(builderVersion === undefined ? {} : { builderVersion }),
-      ...(experimental === undefined ? {} : { experimental }),
+      ...defined({ builderVersion, experimental }),
     }
   } catch (error) {
     if (error instanceof CodedError) return {}
@@ -89,7 +89,9 @@ export async function version(call: ClusterRequestContext): Promise<void> {
     Name: 'Skep',
     Version: agentVersion,
     Details: {
-      ...{ ApiVersion: offered, MinAPIVersion: apiVersionMin, GitCommit: commit },
+      ApiVersion: offered,
+      MinAPIVersion: apiVersionMin,
+      GitCommit: commit,
       ...libraryVersions(),
     },
   }
@@ -127,7 +129,9 @@ export async function info(call: ClusterRequestContext): Promise<void> {
   )
   const all = [...engineWarnings, ...lacks, ...warnings]
   sendJson(call, 200, {
-    ...{ ...document, Swarm: swarm, Warnings: all.length === 0 ? null : all },
+    ...document,
+    Swarm: swarm,
+    Warnings: all.length === 0 ? null : all,
     Agent: { Version: backend.state().agentVersion, Commit: commit },
   })
 }

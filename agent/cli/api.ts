@@ -5,6 +5,7 @@
 // answer to that, which saves a round trip. A request without a version in its path gets the newest one that
 // the daemon has; if that is newer than ours, it is sent again with ours.
 
+import { defined } from '../../core/base/defined.ts'
 import { CodedError, type ErrorCode, hasCode } from '../../core/base/error.ts'
 import { apiVersionMin, commandVersionMax, compareVersions } from '../base/api-version.ts'
 import type { Conversation } from './client/http-upgrade.ts'
@@ -148,8 +149,7 @@ export class ApiClient {
         ...(request.body === undefined || isBytes ? {} : { 'content-type': 'application/json' }),
       },
       ...(request.body === undefined ? {} : { body: isBytes ? bytes : JSON.stringify(bytes) }),
-      ...(request.stream === undefined ? {} : { body: request.stream }),
-      ...(request.signal === undefined ? {} : { signal: request.signal }),
+      ...defined({ body: request.stream, signal: request.signal }),
     })
   }
 

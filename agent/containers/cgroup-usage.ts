@@ -69,7 +69,9 @@ export function readBlockUse(folder: CgroupFolder): readonly BlockUse[] {
       : /(\d+:\d+) rbytes=(\d+) wbytes=(\d+)/g
   return [...readTextIfAny(blockFileOf(folder)).matchAll(pattern)].map(
     ([, device = '', read, written]) => ({
-      ...{ device, readBytes: Number(read), writtenBytes: Number(written) },
+      device,
+      readBytes: Number(read),
+      writtenBytes: Number(written),
     }),
   )
 }

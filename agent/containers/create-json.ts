@@ -59,7 +59,9 @@ function hostConfigOf(config: ContainerConfig): JsonRecord {
     Privileged: config.isPrivileged || undefined,
     Devices: filled(
       devices.map(({ source, target, permissions }) => ({
-        ...{ PathOnHost: source, PathInContainer: target, CgroupPermissions: permissions },
+        PathOnHost: source,
+        PathInContainer: target,
+        CgroupPermissions: permissions,
       })),
     ),
     CapAdd: filled(config.capabilityAdd),

@@ -16,6 +16,7 @@
 // last change, in seconds: two nodes that make one for the same service would have the same.
 
 import { dirname } from 'node:path'
+import { defined } from '../../core/base/defined.ts'
 import { equal } from '../../core/base/equal.ts'
 import { CodedError } from '../../core/base/error.ts'
 import type { TaskId } from '../../core/base/id.ts'
@@ -285,7 +286,7 @@ export class VolumeKeeper implements NamedVolumes {
         const { unclaimed } = known
         const now = {
           ...recall(known, folder, sight),
-          ...(unclaimed === undefined ? {} : { unclaimed }),
+          ...defined({ unclaimed }),
         }
         if (!equal(now, known)) changed.set(name, now)
         hasEmpty ||= sight.type === 'seen' && !now.hadFiles && unclaimed === undefined
@@ -329,7 +330,7 @@ export class VolumeKeeper implements NamedVolumes {
       present: names.flatMap((name) => {
         if (!there.has(name)) return []
         const createdAtMs = this.#births.get(name)
-        return [{ name, ...(createdAtMs === undefined ? {} : { createdAtMs }) }]
+        return [{ name, ...defined({ createdAtMs }) }]
       }),
       remote: cut(all.filter(isRemote)),
       missing: missing.toSorted(),

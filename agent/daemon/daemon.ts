@@ -2,6 +2,7 @@
 
 import { mkdirSync } from 'node:fs'
 import { dirname, join } from 'node:path'
+import { defined } from '../../core/base/defined.ts'
 import { CodedError } from '../../core/base/error.ts'
 import type { Log } from '../../core/base/log-record.ts'
 import { watchKernelChanges } from '../../net/linux/netlink/kernel-changes.ts'
@@ -93,7 +94,9 @@ async function startParts(
       ? await (await import('./embedded.ts')).openEmbedded({ config, clock, log, damages })
       : undefined
   const machine = createMachineWatch({
-    ...{ stateFolder: config.stateFolder, init: initKind(), clock },
+    stateFolder: config.stateFolder,
+    init: initKind(),
+    clock,
     otherFolders: kind === 'docker' ? dockerFolders : [],
   })
   const local = new LocalNode({
@@ -121,7 +124,9 @@ async function startParts(
   metrics?.serve(() => scrapeCluster(backend))
   const stopTrimming = startTrimming({ clock })
   const stopUpkeep = startUpkeep({
-    ...{ clock, log, watch: watchKernelChanges },
+    clock,
+    log,
+    watch: watchKernelChanges,
     menders: () => [...(local.node?.menders() ?? []), ...(embedded ? [embedded.mend] : [])],
   })
   log('info', 'agent.started', {
@@ -187,8 +192,13 @@ function nodeOptions(
   const { stateFolder, socketPath, engineSocket, markBit } = config
   const volumeMemory = { path: join(stateFolder, 'worker/volumes.json'), files }
   return {
-    ...{ stateFolder, socketPath, clock, log, onFatal, damages },
-    ...(markBit === undefined ? {} : { markBit }),
+    stateFolder,
+    socketPath,
+    clock,
+    log,
+    onFatal,
+    damages,
+    ...defined({ markBit }),
     diskFolders: [stateFolder, ...(embedded === undefined ? dockerFolders : [])],
     startCpuMs: Math.round(ownCpuMs()),
     configured: {
@@ -200,7 +210,13 @@ function nodeOptions(
     makeExecutor: (nodeId, files, neighbors) =>
       embedded?.makeExecutor(nodeId, { files, neighbors, volumeMemory }) ??
       createDockerExecutor({
-        ...{ socket: engineSocket, nodeId, log, clock, files, neighbors, volumeMemory },
+        socket: engineSocket,
+        nodeId,
+        log,
+        clock,
+        files,
+        neighbors,
+        volumeMemory,
         forwarding: new Forwarding(join(stateFolder, forwardingFile), [6]),
       }),
     images: embedded?.images ?? dockerImageExchange(config),

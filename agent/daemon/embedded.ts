@@ -60,7 +60,11 @@ export async function openEmbedded({
 }: EmbeddedOptions): Promise<Embedded> {
   const folder = join(config.stateFolder, 'runtime')
   const images = await openImageStore({
-    ...{ folder: join(folder, 'images'), disk: realDisk, clock, log, damages },
+    folder: join(folder, 'images'),
+    disk: realDisk,
+    clock,
+    log,
+    damages,
     registries: registryOptions(config.registries, { env: process.env, log }),
   })
   // There are others only while this machine is a node of a cluster.
@@ -69,7 +73,11 @@ export async function openEmbedded({
   const source = storePulls(images)
   const pulls = createImagePulls({ source, neighbors: { bring }, clock, log })
   const runtime = openRuntime({
-    ...{ folder, memoryFolder: `${config.socketPath}.kept`, clock, log, damages },
+    folder,
+    memoryFolder: `${config.socketPath}.kept`,
+    clock,
+    log,
+    damages,
     images: {
       layersFolder: images.layersFolder,
       find: (reference) => images.find(reference),
@@ -95,7 +103,12 @@ export async function openEmbedded({
     makeExecutor: (nodeId, { files, neighbors: others, volumeMemory }) => {
       neighbors = others
       return createEmbeddedExecutor({
-        ...{ runtime, nodeId, clock, log, files, volumeMemory },
+        runtime,
+        nodeId,
+        clock,
+        log,
+        files,
+        volumeMemory,
         traits: config.traits,
       })
     },

@@ -7,6 +7,7 @@
 //
 // One change at a time. The API answers in all three states (control-api.ts).
 
+import { defined } from '../../core/base/defined.ts'
 import { CodedError, reasonOf } from '../../core/base/error.ts'
 import type { NodeId } from '../../core/base/id.ts'
 import type { Applied } from '../../core/store/change.ts'
@@ -105,7 +106,8 @@ export class LocalNode {
     const node = this.#node
     if (node === undefined) return this.init({ ...request, forceNewCluster: false })
     await this.recover({
-      ...{ isDryRun: false, isForced: false },
+      isDryRun: false,
+      isForced: false,
       ...(request.advertiseAddress ? { advertiseAddress: request.advertiseAddress } : {}),
     })
     return node.identity.nodeId
@@ -115,7 +117,8 @@ export class LocalNode {
     return this.#change(async () => {
       const address = advertiseAddress ? this.#addresses({ advertiseAddress }) : undefined
       return this.member().recover({
-        ...{ isDryRun, isForced },
+        isDryRun,
+        isForced,
         ...(address === undefined ? {} : { managerAddress: formatHostPort(address.advertise) }),
       })
     })
@@ -218,7 +221,9 @@ function identityOf({ listenOn, advertise, dataPath }: OwnAddresses): {
   readonly dataPathAddress?: string
 } {
   return {
-    ...{ listenOn, address: advertise.host, managerAddress: formatHostPort(advertise) },
-    ...(dataPath === undefined ? {} : { dataPathAddress: dataPath }),
+    listenOn,
+    address: advertise.host,
+    managerAddress: formatHostPort(advertise),
+    ...defined({ dataPathAddress: dataPath }),
   }
 }

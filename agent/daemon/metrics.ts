@@ -19,19 +19,23 @@ function processMetrics(): readonly Metric[] {
   const { user, system } = process.cpuUsage()
   return [
     {
-      ...{ name: 'skep_agent_info', help: 'Version of the agent, as a label.', type: 'gauge' },
+      name: 'skep_agent_info',
+      help: 'Version of the agent, as a label.',
+      type: 'gauge',
       samples: [{ labels: { version }, value: 1 }],
     },
     single(
       {
-        ...{ name: 'process_cpu_seconds_total', type: 'counter' },
+        name: 'process_cpu_seconds_total',
+        type: 'counter',
         help: 'CPU time that the agent has used, in seconds.',
       },
       (user + system) / 1e6,
     ),
     single(
       {
-        ...{ name: 'process_resident_memory_bytes', type: 'gauge' },
+        name: 'process_resident_memory_bytes',
+        type: 'gauge',
         help: 'Memory of the agent, pages of its executable included.',
       },
       process.memoryUsage.rss(),
@@ -41,47 +45,58 @@ function processMetrics(): readonly Metric[] {
 
 const portColumns: readonly Column<PortReport>[] = [
   {
-    ...{ name: 'skep_ingress_listening', type: 'gauge' },
+    name: 'skep_ingress_listening',
+    type: 'gauge',
     help: '1 while this node listens on the port; 0: it cannot, another program has it perhaps.',
     value: ({ state }) => (state === 'listening' ? 1 : 0),
   },
   {
-    ...{ name: 'skep_ingress_connections', type: 'gauge' },
+    name: 'skep_ingress_connections',
+    type: 'gauge',
     help: 'Clients that are connected with the port of this node now.',
     value: ({ connections = 0 }) => connections,
   },
   {
-    ...{ name: 'skep_ingress_connections_total', type: 'counter' },
+    name: 'skep_ingress_connections_total',
+    type: 'counter',
     help: 'Connections to tasks for clients of this node.',
     value: ({ totals }) => totals.connections - totals.carried,
   },
   {
-    ...{ name: 'skep_ingress_carried_connections_total', type: 'counter' },
+    name: 'skep_ingress_carried_connections_total',
+    type: 'counter',
     help: 'Connections to tasks of this node for clients of other nodes.',
     value: ({ totals }) => totals.carried,
   },
   {
-    ...{ name: 'skep_ingress_bytes_total', type: 'counter', labels: { direction: 'in' } },
+    name: 'skep_ingress_bytes_total',
+    type: 'counter',
+    labels: { direction: 'in' },
     help: 'Bytes between clients and tasks; what crosses nodes is counted at both.',
     value: ({ totals }) => totals.bytesIn,
   },
   {
-    ...{ name: 'skep_ingress_bytes_total', type: 'counter', labels: { direction: 'out' } },
+    name: 'skep_ingress_bytes_total',
+    type: 'counter',
+    labels: { direction: 'out' },
     help: '',
     value: ({ totals }) => totals.bytesOut,
   },
   {
-    ...{ name: 'skep_ingress_retries_total', type: 'counter' },
+    name: 'skep_ingress_retries_total',
+    type: 'counter',
     help: 'Times that another task was tried, after one had not taken a connection.',
     value: ({ totals }) => totals.retries,
   },
   {
-    ...{ name: 'skep_ingress_failures_total', type: 'counter' },
+    name: 'skep_ingress_failures_total',
+    type: 'counter',
     help: 'Connections that a task did not take, or broke off before it had answered.',
     value: ({ totals }) => totals.failures,
   },
   {
-    ...{ name: 'skep_ingress_refused_total', type: 'counter' },
+    name: 'skep_ingress_refused_total',
+    type: 'counter',
     help: 'Clients that were sent away: too many, or no task took them in time.',
     value: ({ refused = 0 }) => refused,
   },
@@ -89,27 +104,34 @@ const portColumns: readonly Column<PortReport>[] = [
 
 const taskColumns: readonly Column<BackendReport>[] = [
   {
-    ...{ name: 'skep_ingress_task_connections', type: 'gauge' },
+    name: 'skep_ingress_task_connections',
+    type: 'gauge',
     help: 'Connections with the task now.',
     value: ({ connections }) => connections,
   },
   {
-    ...{ name: 'skep_ingress_task_connections_total', type: 'counter' },
+    name: 'skep_ingress_task_connections_total',
+    type: 'counter',
     help: 'Connections with the task; place is the address of a task here, or the id of its node.',
     value: ({ connectionsTotal }) => connectionsTotal,
   },
   {
-    ...{ name: 'skep_ingress_task_bytes_total', type: 'counter', labels: { direction: 'in' } },
+    name: 'skep_ingress_task_bytes_total',
+    type: 'counter',
+    labels: { direction: 'in' },
     help: 'Bytes between clients and the task.',
     value: ({ bytesIn }) => bytesIn,
   },
   {
-    ...{ name: 'skep_ingress_task_bytes_total', type: 'counter', labels: { direction: 'out' } },
+    name: 'skep_ingress_task_bytes_total',
+    type: 'counter',
+    labels: { direction: 'out' },
     help: '',
     value: ({ bytesOut }) => bytesOut,
   },
   {
-    ...{ name: 'skep_ingress_task_failures_total', type: 'counter' },
+    name: 'skep_ingress_task_failures_total',
+    type: 'counter',
     help: 'Connections that the task did not take, or broke off before it had answered.',
     value: ({ failures }) => failures,
   },
@@ -130,7 +152,8 @@ export function portMetrics(ports: readonly PortReport[]): readonly Metric[] {
 const hostColumns: readonly Column<HostFigures>[] = [
   ...[1, 2, 3, 4, 5].map(
     (digit): Column<HostFigures> => ({
-      ...{ name: 'skep_host_requests_total', labels: { code: `${digit}xx` } },
+      name: 'skep_host_requests_total',
+      labels: { code: `${digit}xx` },
       type: 'counter',
       help: 'Requests by name that this node has answered; the service is empty where none had the name.',
       value: ({ answers }) => answers[digit] ?? 0,
@@ -138,7 +161,8 @@ const hostColumns: readonly Column<HostFigures>[] = [
   ),
   ...(['in', 'out'] as const).map(
     (direction): Column<HostFigures> => ({
-      ...{ name: 'skep_host_bytes_total', labels: { direction } },
+      name: 'skep_host_bytes_total',
+      labels: { direction },
       type: 'counter',
       help: 'Bytes of requests by name and their answers, counted at the node of the task.',
       value: ({ totals }) =>

@@ -14,8 +14,13 @@ export function ownNode(
   const isManager = state.isManager || state.state === 'locked'
   return {
     node: {
-      ...{ kind: 'node', id: state.nodeId ?? asId<NodeId>('self'), generation: 1 },
-      ...{ version: 0, createdAtMs: 0, updatedAtMs: 0, keys: { worker: new Uint8Array() } },
+      kind: 'node',
+      id: state.nodeId ?? asId<NodeId>('self'),
+      generation: 1,
+      version: 0,
+      createdAtMs: 0,
+      updatedAtMs: 0,
+      keys: { worker: new Uint8Array() },
       spec: { labels: {}, role: isManager ? 'manager' : 'worker', availability: 'active' },
       description: { ...description, ...found },
       status: {
@@ -23,14 +28,18 @@ export function ownNode(
         ...(fault === undefined ? { state: 'ready' } : { state: 'down', message: fault }),
       },
     },
-    ...{ tasks, cutOffMs },
+    tasks,
+    cutOffMs,
   }
 }
 
 /** In no cluster, or before its engine has answered. */
 function undescribed({ runtime, agentVersion }: LocalState): NodeDescription {
   return {
-    ...{ hostname: hostname(), platform: { architecture: '', os: '' }, runtime, agentVersion },
+    hostname: hostname(),
+    platform: { architecture: '', os: '' },
+    runtime,
+    agentVersion,
     resources: { nanoCpus: 0, memoryBytes: 0, generic: [] },
     engine: { version: '', labels: {}, plugins: [] },
   }

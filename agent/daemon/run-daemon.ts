@@ -67,8 +67,11 @@ export async function runDaemon(args: readonly string[]): Promise<number> {
     const daemon = await startDaemon({ config, clock: systemClock, log, recentLog, onFatal })
     writeVolatile(pidPath, String(process.pid))
     startWatchdog({
-      ...{ socketPath: process.env['NOTIFY_SOCKET'], watchdogUsec: process.env['WATCHDOG_USEC'] },
-      ...{ startCpuMs: ownCpuMs(), clock: systemClock, log },
+      socketPath: process.env['NOTIFY_SOCKET'],
+      watchdogUsec: process.env['WATCHDOG_USEC'],
+      startCpuMs: ownCpuMs(),
+      clock: systemClock,
+      log,
     })
     renew(log)
     const code = await stopped

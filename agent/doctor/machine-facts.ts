@@ -4,6 +4,7 @@
 import { existsSync, statfsSync } from 'node:fs'
 import { hostname, release } from 'node:os'
 import { dirname } from 'node:path'
+import { defined } from '../../core/base/defined.ts'
 import { CodedError } from '../../core/base/error.ts'
 import { isClockSynchronized } from '../../net/linux/clock-sync.ts'
 import { findPortHolder } from '../../net/linux/port-holder.ts'
@@ -59,7 +60,7 @@ export function readLastingFacts(
     missingModules: modules.filter((name) => !hasModule(name, folder)),
     missingControllers: missingControllers(),
     isRaspberryPi: readTextIfAny('/proc/device-tree/model').startsWith('Raspberry Pi'),
-    ...(clock === undefined ? {} : { isClockSynchronized: clock }),
+    ...defined({ isClockSynchronized: clock }),
     hasDefaultRoute: hasDefaultRoute(),
     hasNameserver: /^\s*nameserver\s+\S/m.test(readTextIfAny('/etc/resolv.conf')),
     disk: diskOf(stateFolder),

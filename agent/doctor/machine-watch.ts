@@ -3,6 +3,7 @@
 // the same object while nothing changes that anybody would act on.
 
 import { existsSync, statfsSync } from 'node:fs'
+import { defined } from '../../core/base/defined.ts'
 import { equal } from '../../core/base/equal.ts'
 import { limits } from '../../core/base/limits.ts'
 import { minuteMs } from '../../core/base/time.ts'
@@ -117,7 +118,7 @@ function identityOf(finding: Finding): string {
 
 function stateOf(fullDisk: FullDisk | undefined, findings: readonly Finding[]): MachineState {
   return {
-    ...(fullDisk === undefined ? {} : { fullDisk }),
+    ...defined({ fullDisk }),
     ...(findings.length === 0 ? {} : { findings }),
   }
 }

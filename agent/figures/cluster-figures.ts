@@ -112,7 +112,8 @@ export class ClusterFigures {
 
   async trends(signal: AbortSignal): Promise<ServiceTrends> {
     const answers = await this.#askOnce(this.#nodes(), signal, {
-      ...{ question: { type: 'trends' }, reader: () => readTrends },
+      question: { type: 'trends' },
+      reader: () => readTrends,
       own: () => once(this.#recorder.trends()),
     })
     return trendsOf(answers, { services: this.#services(), atMs: this.#options.clock.nowMs() })
@@ -121,7 +122,8 @@ export class ClusterFigures {
   /** For a scrape. Within five seconds; nodes that do not answer are in `missed`. */
   async counters(signal: AbortSignal): Promise<ClusterCounters> {
     const answers = await this.#askOnce(this.#nodes(), signal, {
-      ...{ question: { type: 'totals' }, reader: () => readTotals },
+      question: { type: 'totals' },
+      reader: () => readTotals,
       own: () => once(this.#recorder.totals()),
     })
     return countersOf(answers, this.#services())
@@ -180,7 +182,8 @@ export class ClusterFigures {
       }
     }
     const inquiry: Inquiry<UsageReport> = {
-      ...{ question: { type: 'usage', isMetered }, reader: createUsageReader },
+      question: { type: 'usage', isMetered },
+      reader: createUsageReader,
       own: (signal) => this.#recorder.usage(isMetered, signal),
     }
     for (const id of wanted) watches.set(id, this.#watch(id, inquiry, reportEveryMs(isMetered)))
@@ -193,7 +196,8 @@ export class ClusterFigures {
     const own = new Map(view === undefined ? running().map(({ task }) => [task.id, task]) : [])
     const taskOf = (id: TaskId): Task | undefined => view?.get('task', id) ?? own.get(id)
     return {
-      ...{ AtMs: clock.nowMs(), EveryMs: reportEveryMs(isMetered) },
+      AtMs: clock.nowMs(),
+      EveryMs: reportEveryMs(isMetered),
       ...(view === undefined ? { IsAlone: true } : {}),
       ...figuresOf(answersOf(this.#nodes(), watches), taskOf),
     }
@@ -206,7 +210,8 @@ export class ClusterFigures {
   }): Promise<History> {
     const { nodes, service, signal } = asked
     const { answered, missed } = await this.#askOnce(nodes, signal, {
-      ...{ question: { type: 'history', ...defined({ service }) }, reader: () => readExcerpt },
+      question: { type: 'history', ...defined({ service }) },
+      reader: () => readExcerpt,
       own: () => once(this.#recorder.excerpt(service)),
     })
     const excerpts = answered.flatMap(({ report }) => report ?? [])

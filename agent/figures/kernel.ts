@@ -73,7 +73,8 @@ export class Kernel {
     const cards = readTraffic('self', this.#root).filter(({ name }) => this.#isCard(name))
     return {
       capacity: {
-        ...{ cpus: processors?.count ?? 1, memoryBytes: total ?? 0 },
+        cpus: processors?.count ?? 1,
+        memoryBytes: total ?? 0,
         ...defined({ diskBytes: disk?.totalBytes }),
       },
       amounts: {
@@ -108,7 +109,8 @@ export class Kernel {
     const block = folderOf('blkio')
     const isHostNetwork = linkIfAny(`${proc}/${pid}/ns/net`) === linkIfAny(`${proc}/self/ns/net`)
     return defined({
-      ...{ cpu: folderOf('cpuacct'), memory: folderOf('memory') },
+      cpu: folderOf('cpuacct'),
+      memory: folderOf('memory'),
       block: block !== undefined && isCounting(block, mounts) ? block : undefined,
       networkPid: isHostNetwork ? undefined : pid,
     })
@@ -165,7 +167,8 @@ function parseDiskStats(text: string): readonly BlockUse[] {
   const lines = text.matchAll(/^ *(\d+) +(\d+) \S+ \d+ \d+ (\d+) \d+ \d+ \d+ (\d+)/gm)
   return [...lines].map(([, major, minor, read, written]) => ({
     device: `${major}:${minor}`,
-    ...{ readBytes: Number(read) * sectorBytes, writtenBytes: Number(written) * sectorBytes },
+    readBytes: Number(read) * sectorBytes,
+    writtenBytes: Number(written) * sectorBytes,
   }))
 }
 

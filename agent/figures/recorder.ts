@@ -181,8 +181,12 @@ export class Recorder {
     const sources = this.#sources.get(key) ?? this.#kernel.findSources(container)
     if (sources !== undefined) this.#sources.set(key, sources)
     const reading = {
-      ...{ id, pid: container.pid, service: task.serviceName, slot: shownSlot(task) },
-      ...{ isFresh: this.#fresh.has(id), atMs: this.#options.clock.steadyMs() },
+      id,
+      pid: container.pid,
+      service: task.serviceName,
+      slot: shownSlot(task),
+      isFresh: this.#fresh.has(id),
+      atMs: this.#options.clock.steadyMs(),
       amounts: {
         ...(sources === undefined ? {} : this.#kernel.readContainer(sources)),
         ...defined({ Connections: connections.get(id) }),

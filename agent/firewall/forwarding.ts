@@ -236,7 +236,10 @@ type Match = readonly NftExpression[]
 
 function rulesOf(version: IpVersion, matches: readonly Match[]): readonly NftOperation[] {
   return matches.map((match) => ({
-    ...{ type: 'add-rule', ...table, chain, expressions: [...ipVersion(version), ...match] },
+    type: 'add-rule',
+    ...table,
+    chain,
+    expressions: [...ipVersion(version), ...match],
   }))
 }
 

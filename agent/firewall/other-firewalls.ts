@@ -32,7 +32,10 @@ export function acceptForwarded(bridges: readonly string[]): void {
         nftables.run([
           ...old.map(({ handle }) => ({ type: 'delete-rule' as const, ...where, handle })),
           ...matches.map((match) => ({
-            ...{ type: 'add-rule' as const, ...where, comment, isFirst: true },
+            type: 'add-rule' as const,
+            ...where,
+            comment,
+            isFirst: true,
             expressions: [...match, verdict('accept')],
           })),
         ])

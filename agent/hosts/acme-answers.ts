@@ -52,7 +52,9 @@ export function readDirectory(answer: AuthorityAnswer): Directory {
   const fields = fieldsOf(answer)
   const url = (name: string): string => readUrl(fields[name], name)
   return {
-    ...{ newNonce: url('newNonce'), newAccount: url('newAccount'), newOrder: url('newOrder') },
+    newNonce: url('newNonce'),
+    newAccount: url('newAccount'),
+    newOrder: url('newOrder'),
     renewalInfo: fields['renewalInfo'] === undefined ? undefined : url('renewalInfo'),
     profiles: Object.keys(record(record(fields['meta'])['profiles'])),
   }
@@ -87,7 +89,9 @@ export function readAuthorization(answer: AuthorityAnswer): Authorization {
   const token = text(found['token'])
   if (!base64Url.test(token)) throw notAcme('a token that is not base64url')
   const challenge = {
-    ...{ status: text(found['status']), url: readUrl(found['url'], 'challenge'), token },
+    status: text(found['status']),
+    url: readUrl(found['url'], 'challenge'),
+    token,
     error: problemIn(record(found['error'])),
   }
   return { status, challenge }

@@ -136,8 +136,13 @@ export class AuthorityJobs {
     const { view, clock, log } = this.#options
     const prepare = async (token: string): Promise<void> => {
       const late = await awaitNodes({
-        ...{ addresses: () => addressesToCheck(view(), name), port: httpPort },
-        ...{ name, token, thumbprint: account.thumbprint, clock, signal },
+        addresses: () => addressesToCheck(view(), name),
+        port: httpPort,
+        name,
+        token,
+        thumbprint: account.thumbprint,
+        clock,
+        signal,
       })
       if (late.length > 0) log('warn', 'acme.nodes-silent', { name, addresses: late.join() })
     }
@@ -146,7 +151,12 @@ export class AuthorityJobs {
     const { chain, notBeforeMs: startMs, notAfterMs: endMs, renewalId } = issued
     log('info', 'acme.issued', { name, order: order.url })
     return {
-      ...{ type: 'certificate.issued', name, turn, chain, startMs, endMs },
+      type: 'certificate.issued',
+      name,
+      turn,
+      chain,
+      startMs,
+      endMs,
       ...(renewalInfo === undefined || renewalId === undefined ? {} : { renewalId }),
     }
   }

@@ -3,6 +3,7 @@
 
 import { existsSync, readdirSync, rmSync, statSync } from 'node:fs'
 import { join } from 'node:path'
+import { defined } from '../../core/base/defined.ts'
 import { CodedError, reasonOf } from '../../core/base/error.ts'
 import { asId, type ClusterId, type NodeId } from '../../core/base/id.ts'
 import type { Epoch } from '../../core/raft/types.ts'
@@ -87,7 +88,7 @@ function readIdentity(value: unknown): NodeIdentity {
     address: text('address'),
     listenAddress: text('listenAddress'),
     managerAddress: text('managerAddress'),
-    ...(dataPathAddress === undefined ? {} : { dataPathAddress }),
+    ...defined({ dataPathAddress }),
     clusterKey: readBytes(fields, 'clusterKey', keyBytes),
     formerKeys:
       readOptional(fields, 'formerKeys', () =>
@@ -95,8 +96,7 @@ function readIdentity(value: unknown): NodeIdentity {
       ) ?? [],
     successions: readList(fields, 'successions', { max: successionsMax, item: readSuccession }),
     certificate: readBytes(fields, 'certificate', { max: certificateBytesMax }),
-    ...(epoch === undefined ? {} : { epoch }),
-    ...(configured === undefined ? {} : { configured }),
+    ...defined({ epoch, configured }),
     ...(manager === undefined
       ? {}
       : {

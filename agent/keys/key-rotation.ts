@@ -12,6 +12,7 @@
 // being done: a node that misses its time, for years perhaps, is let in as ever. A locked manager changes
 // the key of its worker only.
 
+import { defined } from '../../core/base/defined.ts'
 import { CodedError } from '../../core/base/error.ts'
 import type { Log } from '../../core/base/log-record.ts'
 import type { MemberRow } from '../../core/dispatch/table.ts'
@@ -237,8 +238,7 @@ export class KeyRotation {
     const manager = certificateFor(recorded.manager, this.#managerKeys?.next)
     if (worker === undefined && manager === undefined) return
     await saveCertificates({
-      ...(worker === undefined ? {} : { worker }),
-      ...(manager === undefined ? {} : { manager }),
+      ...defined({ worker, manager }),
     })
     this.#showsNext = false
     await this.#eraseOld()

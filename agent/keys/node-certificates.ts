@@ -59,7 +59,8 @@ export class NodeCertificates {
   async replace({ worker, manager }: Partial<KeyCertificates>): Promise<void> {
     const { manager: before, ...rest } = this.#identity
     const next = {
-      ...{ ...rest, certificate: worker ?? rest.certificate },
+      ...rest,
+      certificate: worker ?? rest.certificate,
       ...(before === undefined
         ? {}
         : { manager: { ...before, certificate: manager ?? before.certificate } }),

@@ -38,7 +38,8 @@ export const imageArchives: ImageArchives = {
           throw new CodedError('invalid-argument', text)
         }
         return {
-          ...{ source: config, references },
+          source: config,
+          references,
           layers: diffIds.map((diffId, at) => layerOf(diffId, layers[at])),
         }
       })

@@ -29,7 +29,8 @@ const daemonFlagNames = Object.keys(daemonFlags) as DaemonFlag[]
 const isListFlag = (name: DaemonFlag): boolean => daemonFlags[name].value.endsWith(',...')
 
 const daemonFlagRows: readonly Flag[] = daemonFlagNames.map((name) => ({
-  ...{ name, help: daemonFlags[name].help },
+  name,
+  help: daemonFlags[name].help,
   kind: isListFlag(name) ? 'list' : 'string',
 }))
 
@@ -178,7 +179,9 @@ const stopRow: CliCommand = {
     const { stopWithContainers } = await import('../daemon/stop-daemon.ts')
     const config = parseDaemonConfig(formatDaemonFlags(await oneAgent(call)))
     await stopWithContainers({
-      ...{ stateFolder: config.stateFolder, socketPath: config.socketPath, clock: systemClock },
+      stateFolder: config.stateFolder,
+      socketPath: config.socketPath,
+      clock: systemClock,
       say: (line) => writeLine(call.io.stdout, line),
     })
     return undefined
@@ -366,7 +369,8 @@ function startingAgent(
       if (worst !== undefined) writeLine(call.io.stderr, `WARNING: ${worst}`)
     }
     const options: EnsureDaemonOptions = {
-      ...{ flags, check },
+      flags,
+      check,
       isServiceWanted: !call.flags.isOn('no-service'),
       clock: systemClock,
       say: (line) => writeLine(call.io.stderr, line),

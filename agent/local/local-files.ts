@@ -39,7 +39,8 @@ export const localFiles: LocalFiles = {
     const limits = { bytesMax: Infinity, entriesMax: Infinity, freeBytesMin: 0 }
     const open = (path: string): LayerWriter =>
       new LayerWriter(path, {
-        ...{ recorder, limits },
+        recorder,
+        limits,
         mayReplace: (at, there, by) => {
           if (there.isDirectory() === (by === 'folder')) return
           const text = `cannot overwrite ${folder}/${at}: one of the two is a directory`

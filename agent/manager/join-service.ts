@@ -3,6 +3,7 @@
 // table.
 
 import { parseNodeAddress } from '../../core/base/address.ts'
+import { defined } from '../../core/base/defined.ts'
 import { CodedError } from '../../core/base/error.ts'
 import type { NodeId } from '../../core/base/id.ts'
 import type { Log } from '../../core/base/log-record.ts'
@@ -97,11 +98,14 @@ async function admit(
   tags.check(id)
   if (isManager) await checkReachable(managerAddress, parts)
   const command: Command = {
-    ...{ type: 'node.join', id, role, availability },
+    type: 'node.join',
+    id,
+    role,
+    availability,
     keys: { worker: key, ...(isManager ? { manager: request.managerKey } : {}) },
     ...(isManager ? { managerAddress } : {}),
     address: request.address === '' ? joining.host : request.address,
-    ...(request.stateLevel === undefined ? {} : { stateLevel: request.stateLevel }),
+    ...defined({ stateLevel: request.stateLevel }),
   }
   const submitted = tokens.atRequest(secret).then(() => leaderClient.submit(command))
   const { warnings } = await inTime(clock, submitted)
@@ -114,7 +118,8 @@ async function admit(
     certificate: sign('worker', key),
     managerCertificate: isManager ? sign('manager', request.managerKey) : new Uint8Array(0),
     table: signTableOf(machine).signed,
-    ...{ epoch: machine.raft.epoch, warnings },
+    epoch: machine.raft.epoch,
+    warnings,
   }
 }
 
@@ -151,7 +156,7 @@ function readJoinRequest(value: unknown): JoinRequestMessage {
     managerAddress: readText(fields, 'managerAddress', 300),
     address: readShown(fields, 'address', 256),
     availability: readWord(fields, 'availability', ['active', 'pause', 'drain']),
-    ...(stateLevel === undefined ? {} : { stateLevel }),
+    ...defined({ stateLevel }),
   }
 }
 

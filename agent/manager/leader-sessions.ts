@@ -1,6 +1,7 @@
 // Leader sessions: the sessions of all nodes as the leader knows them, each with the manager that holds
 // it, its gateway. They are forgotten when leadership changes; the nodes open them again.
 
+import { defined } from '../../core/base/defined.ts'
 import { CodedError } from '../../core/base/error.ts'
 import type { NodeId } from '../../core/base/id.ts'
 import { sinceSlotMs, slotSessionsMax } from '../../core/dispatch/heartbeat-slot.ts'
@@ -73,14 +74,17 @@ export class LeaderSessions {
     const { description, address, reports, volumes, sentAtMs, fault, manager, trustedKey } = open
     const { startCpuMs } = open
     dispatch({
-      ...{ type: 'sessionOpened', nowMs: clock.nowMs(), nodeId, incarnation },
-      ...{ isLocal: nodeId === ownId, isLocked },
-      ...{ description, address, reports, sentAtMs },
-      ...(volumes === undefined ? {} : { volumes }),
-      ...(fault === undefined ? {} : { fault }),
-      ...(trustedKey === undefined ? {} : { trustedKey }),
-      ...(manager === undefined ? {} : { manager }),
-      ...(startCpuMs === undefined ? {} : { startCpuMs }),
+      type: 'sessionOpened',
+      nowMs: clock.nowMs(),
+      nodeId,
+      incarnation,
+      isLocal: nodeId === ownId,
+      isLocked,
+      description,
+      address,
+      reports,
+      sentAtMs,
+      ...defined({ volumes, fault, trustedKey, manager, startCpuMs }),
     })
     return { heartbeatMs: this.#options.heartbeatMs(), isQuorate: this.#options.isQuorate() }
   }

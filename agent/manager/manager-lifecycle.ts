@@ -148,7 +148,9 @@ export class ManagerLifecycle {
     const { nodeId, manager: member } = identity()
     const manager = await openManager({
       ...parts,
-      ...{ folder, nodeId, memberId: member?.memberId ?? nodeId },
+      folder,
+      nodeId,
+      memberId: member?.memberId ?? nodeId,
       dataKeys: present(this.#keys, 'the keys of the manager').dataKeys,
       initialState: start.initialState,
       recovery: start.recovery,

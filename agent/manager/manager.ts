@@ -3,6 +3,7 @@
 // starts and its keys are open, when it is unlocked, and when it is promoted.
 
 import { rmSync } from 'node:fs'
+import { defined } from '../../core/base/defined.ts'
 import { equal } from '../../core/base/equal.ts'
 import { CodedError } from '../../core/base/error.ts'
 import type { NodeId } from '../../core/base/id.ts'
@@ -106,7 +107,7 @@ export async function openManager(options: ManagerOptions): Promise<Manager> {
       random,
       zoneOffset,
       isRecoveryForced: options.recovery?.isForced ?? false,
-      ...(snapshot === undefined ? {} : { snapshot }),
+      ...defined({ snapshot }),
     })
     return new Manager(options, { machine, storage, space })
   } catch (error) {
@@ -149,10 +150,15 @@ export class Manager {
       readPiece: (snapshotId, range) => storage.readPiece(snapshotId, range),
       receive: (from, message) =>
         this.host.dispatch({ type: 'received', nowMs: clock.nowMs(), from, message }),
-      ...{ clock, log },
+      clock,
+      log,
     })
     this.host = new ManagerHost({
-      ...{ machine, storage, clock, log, onFatal: options.onFatal },
+      machine,
+      storage,
+      clock,
+      log,
+      onFatal: options.onFatal,
       send: (outgoing) => this.#transport.send(outgoing),
       assign: (id, assignments) => this.router.assign(id, assignments),
       endSession: (id) => this.router.endSession(id),
@@ -169,7 +175,12 @@ export class Manager {
     this.#tableUpdates = createTableUpdates(trust)
     const leader = (): Leader => leaderOf(machine)
     this.router = new SessionRouter({
-      ...{ ownId: nodeId, peers, leader, clock, log, local: options.worker },
+      ownId: nodeId,
+      peers,
+      leader,
+      clock,
+      log,
+      local: options.worker,
       isManager: (id) => trust.member(id)?.keys.manager !== undefined,
       isKnown: (id) => machine.view.get('node', id) !== undefined,
       isQuorate: () => machine.isQuorate,
@@ -183,7 +194,10 @@ export class Manager {
       if (changesWelcome(applied)) this.router.leaderChanged()
     })
     this.leaderClient = new LeaderClient({
-      ...{ host: this.host, leader, clock, peers },
+      host: this.host,
+      leader,
+      clock,
+      peers,
       clusterMs: (hostMs) => machine.clusterMs(hostMs),
       reachable: () => {
         const { members } = machine.raft.membership
@@ -191,8 +205,13 @@ export class Manager {
       },
     })
     this.#certificates = keepHostCertificates({
-      ...{ nodeId, host: this.host, leaderClient: this.leaderClient, clock, log },
-      ...{ isDiskFull: space.isFull, onFatal: options.onFatal },
+      nodeId,
+      host: this.host,
+      leaderClient: this.leaderClient,
+      clock,
+      log,
+      isDiskFull: space.isFull,
+      onFatal: options.onFatal,
     })
     this.#alerts = keepAlerts({ machine, host: this.host, clock, log, onFatal: options.onFatal })
     space.follow(storage, (isFull) => this.#followSpace(isFull, options))
@@ -301,7 +320,10 @@ export function openIdleLog(
   { soon }: Pick<Clock, 'soon'>,
 ): Promise<RaftStorage> {
   return openRaftStorage({
-    ...{ disk: realDisk, folder: `${folder}/raft`, keys, soon },
+    disk: realDisk,
+    folder: `${folder}/raft`,
+    keys,
+    soon,
     log: () => undefined,
     onFatal: () => undefined,
     onSpace: () => undefined,

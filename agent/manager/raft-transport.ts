@@ -66,9 +66,10 @@ export class RaftTransport {
   constructor(options: RaftTransportOptions) {
     const { clock, log, readPiece } = options
     this.#options = options
-    this.#appends = new AppendBatcher({ ...{ clock, log }, send: (to, it) => this.#send(to, it) })
+    this.#appends = new AppendBatcher({ clock, log, send: (to, it) => this.#send(to, it) })
     this.#snapshots = new SnapshotSender({
-      ...{ readPiece, log },
+      readPiece,
+      log,
       send: (to, piece) => {
         const body = [options.memberId(), to, piece]
         const { signal } = this.#closing

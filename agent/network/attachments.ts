@@ -6,6 +6,7 @@
 //        <-- id, addresses, facts of the network --'
 
 import { hostMac } from '../../core/base/address.ts'
+import { defined } from '../../core/base/defined.ts'
 import { CodedError } from '../../core/base/error.ts'
 import { type AttachmentId, asId, type NetworkId, type NodeId } from '../../core/base/id.ts'
 import type { OverlayNetwork } from '../../core/dispatch/overlay.ts'
@@ -137,7 +138,12 @@ async function attachFor(
   const networkId = asId<NetworkId>(findNetworkId(await leader.read(), request.network))
   const { containerId, name, aliases, wanted } = request
   const { id } = await leader.submit({
-    ...{ type: 'attachment.create', nodeId, networkId, containerId, name, aliases },
+    type: 'attachment.create',
+    nodeId,
+    networkId,
+    containerId,
+    name,
+    aliases,
     ...(wanted.length === 0 ? {} : { wanted }),
   })
   const view = await leader.read()
@@ -170,9 +176,7 @@ function readChange(value: unknown): AttachmentChange {
   const mac = hostMac(optional('mac') ?? '')
   return {
     id: asId(readText(fields, 'id', 25)),
-    ...(containerId === undefined ? {} : { containerId }),
-    ...(name === undefined ? {} : { name }),
-    ...(mac === undefined ? {} : { mac }),
+    ...defined({ containerId, name, mac }),
   }
 }
 

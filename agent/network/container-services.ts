@@ -11,6 +11,7 @@
 // All that is placed in a namespace is changed in the same step as what is answered there, so no
 // container hears of a VIP for which it has no map.
 
+import { defined } from '../../core/base/defined.ts'
 import { CodedError, hasCode } from '../../core/base/error.ts'
 import type { NetworkId } from '../../core/base/id.ts'
 import type { Log } from '../../core/base/log-record.ts'
@@ -100,7 +101,7 @@ class NodeServices {
     this.#forwarder = new Forwarder({ clock })
     this.#hostResolvConf = hostResolvConf({
       steadyMs: clock.steadyMs,
-      ...(resolvConf === undefined ? {} : { path: resolvConf }),
+      ...defined({ path: resolvConf }),
     })
     this.#gateways = new GatewayDns({ log, responderOf: (id) => this.#responderOf(id) })
   }
@@ -215,7 +216,8 @@ class NodeServices {
       ...asker,
       forward: (query, transport) =>
         this.#forwarder.ask(query, {
-          ...{ transport, asker: place.taskId },
+          transport,
+          asker: place.taskId,
           resolvers: this.#resolversFor(place),
         }),
       search: () =>

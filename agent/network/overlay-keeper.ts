@@ -309,7 +309,9 @@ class Keeper {
     const { id, vni, subnets, name } = network
     const mtu = network.mtu ?? defaultMtu
     const { links, wasThere } = this.#options.links.create({
-      ...{ id, mtu, isInternal: network.isInternal },
+      id,
+      mtu,
+      isInternal: network.isInternal,
       subnets6: subnets.map(({ subnet }) => subnet).filter((subnet) => subnet.includes(':')),
     })
     const guarded = subnets.map(({ gateway }) => gateway)
@@ -334,7 +336,10 @@ class Keeper {
       // What one node reports must not keep all others from the network.
       const { id, mac, addresses, nodeId } = endpoint
       this.#options.log('warn', 'overlay.endpoint-unfit', {
-        ...{ network: network.name, endpoint: id, node: nodeId, mac },
+        network: network.name,
+        endpoint: id,
+        node: nodeId,
+        mac,
         addresses: addresses.join(),
       })
       return false

@@ -305,7 +305,9 @@ class Keeper {
     const isNameNews = container.name !== '' && !endpoint.names.includes(container.name)
     if (!isMacNews && !isNameNews) return
     await attachments.update({
-      ...{ id, containerId: container.id, name: container.name },
+      id,
+      containerId: container.id,
+      name: container.name,
       ...(isMacNews ? { mac } : {}),
     })
   }

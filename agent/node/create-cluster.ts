@@ -1,5 +1,6 @@
 // Create a cluster (init): a machine that belongs to no cluster becomes the first manager of a new one.
 
+import { defined } from '../../core/base/defined.ts'
 import { hasCode } from '../../core/base/error.ts'
 import { type ClusterId, makeId, type NodeId } from '../../core/base/id.ts'
 import { seededRandom } from '../../core/base/random.ts'
@@ -58,18 +59,29 @@ export async function createCluster(
     const certify = (role: 'worker' | 'manager', key: Uint8Array): Uint8Array =>
       encodeCertificate(
         {
-          ...{ clusterId, nodeId, role, key, generation: 1, tableIndex: 0 },
+          clusterId,
+          nodeId,
+          role,
+          key,
+          generation: 1,
+          tableIndex: 0,
           issuedAtMs: clock.nowMs(),
         },
         clusterKey.privateKey,
       )
     const epoch = { counter: 1, id: makeId(random), parent: undefined }
     const identity: NodeIdentity = {
-      ...{ nodeId, clusterId, address, listenAddress, managerAddress, epoch },
-      ...(dataPathAddress === undefined ? {} : { dataPathAddress }),
+      nodeId,
+      clusterId,
+      address,
+      listenAddress,
+      managerAddress,
+      epoch,
+      ...defined({ dataPathAddress }),
       configured: addressesOf(options),
       clusterKey: clusterKey.publicKey,
-      ...{ formerKeys: [], successions: [] },
+      formerKeys: [],
+      successions: [],
       certificate: certify('worker', nodeKey.publicKey),
       manager: {
         certificate: certify('manager', managerKeys.managerKey.publicKey),
@@ -88,7 +100,7 @@ export async function createCluster(
       spec: request.spec,
       key: clusterKey,
       joinSecrets: { worker: makeJoinSecret(), manager: makeJoinSecret() },
-      ...(unlockKey === undefined ? {} : { unlockKey }),
+      ...defined({ unlockKey }),
       node: { id: nodeId, keys, managerAddress, address, availability },
       defaultAddressPool: request.defaultAddressPool,
       subnetSize: request.subnetSize ?? 24,

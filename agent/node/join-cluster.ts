@@ -1,6 +1,7 @@
 // Join: a node that belongs to no cluster becomes a member of one, by its token alone. Until a
 // manager has said yes nothing is kept; after that it is a member, whatever happens to the answer.
 
+import { defined } from '../../core/base/defined.ts'
 import { CodedError, hasCode } from '../../core/base/error.ts'
 import { makeId, type NodeId } from '../../core/base/id.ts'
 import { seededRandom } from '../../core/base/random.ts'
@@ -121,7 +122,9 @@ function createJoiningPeers({ clock, log, onFatal }: NodeOptions): Peers {
     },
     handlers: { messages: {}, requests: {}, streams: {}, guests: {} },
     agentVersion: version,
-    ...{ clock, log, onFault: onFatal },
+    clock,
+    log,
+    onFault: onFatal,
   })
 }
 
@@ -143,7 +146,9 @@ async function requestToJoin(
     nodeId: joining.nodeId,
     managerKey: joining.managerKeys.managerKey.publicKey,
     managerAddress: listenError === undefined ? request.managerAddress : '',
-    ...{ address, availability, stateLevel },
+    address,
+    availability,
+    stateLevel,
   }
   try {
     return await askUntilAnswered(peers, { ...of.call, body }, of.clock)
@@ -166,13 +171,17 @@ function identityOf(
   const { dataPathAddress } = request
   const manager = { certificate: grant.managerCertificate, memberId: nodeId }
   return {
-    ...{ nodeId, clusterId: reply.certificate.clusterId },
+    nodeId,
+    clusterId: reply.certificate.clusterId,
     address: request.address === '' ? reply.localHost : request.address,
     listenAddress: request.listenOn,
     managerAddress: request.managerAddress,
-    ...(dataPathAddress === undefined ? {} : { dataPathAddress }),
+    ...defined({ dataPathAddress }),
     configured: addressesOf(of.options),
-    ...{ epoch: grant.epoch, clusterKey, formerKeys: [], successions },
+    epoch: grant.epoch,
+    clusterKey,
+    formerKeys: [],
+    successions,
     certificate: grant.certificate,
     ...(grant.role === 'manager' ? { manager } : {}),
   }

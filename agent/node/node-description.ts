@@ -3,6 +3,7 @@
 // Where one of them changes the session is opened
 // anew, and so all that the managers know of a node is from one moment.
 
+import { defined } from '../../core/base/defined.ts'
 import { equal } from '../../core/base/equal.ts'
 import { CodedError, reasonOf } from '../../core/base/error.ts'
 import type { Log } from '../../core/base/log-record.ts'
@@ -76,7 +77,9 @@ export class DescriptionKeeper {
     this.#unavailablePorts = ports
     this.#machine = this.#options.machine()
     const description = {
-      ...{ ...this.#engine, ...this.#machine, network: this.#network },
+      ...this.#engine,
+      ...this.#machine,
+      network: this.#network,
       ...(ports.length === 0 ? {} : { deafPorts: ports }),
     }
     return { description, fault: this.#fault }
@@ -87,7 +90,8 @@ export class DescriptionKeeper {
     if (this.#engine === undefined) return undefined
     const ports = unavailablePorts(this.#options.ports())
     const description = {
-      ...{ ...this.#engine, ...(this.#network === undefined ? {} : { network: this.#network }) },
+      ...this.#engine,
+      ...defined({ network: this.#network }),
       ...(ports.length === 0 ? {} : { deafPorts: ports }),
     }
     return { description, fault: this.#fault }
@@ -167,9 +171,12 @@ export class DescriptionKeeper {
         const answer = await executor.describe(signal)
         const port = listenPort()
         const next = {
-          ...{ ...answer, runtime: executor.kind, agentVersion: version, stateLevel },
+          ...answer,
+          runtime: executor.kind,
+          agentVersion: version,
+          stateLevel,
           agentCommit: commit,
-          ...(port === undefined ? {} : { listenPort: port }),
+          ...defined({ listenPort: port }),
         }
         const isChanged = this.#fault !== undefined || !equal(this.#engine, next)
         this.#fault = undefined

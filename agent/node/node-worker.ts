@@ -89,20 +89,32 @@ export class NodeWorker {
     })
     const { executor } = this
     this.description = new DescriptionKeeper({
-      ...{ executor, clock, log, listenPort: parts.listenPort, onChange: parts.onChange },
+      executor,
+      clock,
+      log,
+      listenPort: parts.listenPort,
+      onChange: parts.onChange,
       readNetwork: () => readNetwork(parts.identity()),
       ports: () => this.ingress.status(),
       machine: options.machine,
     })
     this.networks = createOverlayKeeper({
-      ...{ ownId, executor, clock, log, links: createOverlayLinks() },
+      ownId,
+      executor,
+      clock,
+      log,
+      links: createOverlayLinks(),
       openPlane: (udpPort) => this.#openPlane(udpPort),
       services: createContainerServices({ clock, log }),
     })
     const mark = markBit === undefined ? {} : { markBit }
     this.ingress = createIngress({ log, clock, mesh: services.mesh, onFatal, ...mark })
     this.#store = createLockingStore({
-      ...{ disk: realDisk, folder: join(stateFolder, 'worker'), damages, clock, log },
+      disk: realDisk,
+      folder: join(stateFolder, 'worker'),
+      damages,
+      clock,
+      log,
       storageKey: nodeKeys.storageKey,
       memoryFolder: `${join(filesFolder, ownId)}.kept`,
       isLocking: parts.isLocking,
@@ -113,11 +125,17 @@ export class NodeWorker {
       isNeeded: () => machine.isLeasing,
       onRenewed: () => this.host.setLease(true),
       onEnded: () => this.host.setLease(false),
-      ...{ clock, log, damages },
+      clock,
+      log,
+      damages,
     })
     this.standalone = createStandaloneContainers({
-      ...{ ownId, attachments: services.attachments, runtime: executor.standalone },
-      ...{ keeper: this.networks, clock, log },
+      ownId,
+      attachments: services.attachments,
+      runtime: executor.standalone,
+      keeper: this.networks,
+      clock,
+      log,
     })
   }
 
@@ -199,7 +217,13 @@ export class NodeWorker {
     const { figures, onReport, onMeshNodes } = this.#parts
     const { executor, ingress, networks, description } = this
     return new WorkerHost({
-      ...{ machine, executor, figures, clock, log, onFatal, report: onReport },
+      machine,
+      executor,
+      figures,
+      clock,
+      log,
+      onFatal,
+      report: onReport,
       ingress: {
         setTable: (rows, nodes) => {
           onMeshNodes(nodes)
@@ -248,8 +272,11 @@ export class NodeWorker {
       keys: () => nodeKeys.keysFor(identity().certificate),
       hasAes: linuxFeatures().hasAes,
       listen: { port },
-      ...{ steadyMs: clock.steadyMs, nowMs: clock.nowMs },
-      ...{ startWorker, onFatal, log },
+      steadyMs: clock.steadyMs,
+      nowMs: clock.nowMs,
+      startWorker,
+      onFatal,
+      log,
     })
   }
 }

@@ -8,6 +8,7 @@
 
 import type { Duplex } from 'node:stream'
 import { present } from '../../core/base/assert.ts'
+import { defined } from '../../core/base/defined.ts'
 import { CodedError, hasCode, reasonOf } from '../../core/base/error.ts'
 import type { NodeId, TaskId } from '../../core/base/id.ts'
 import type { Command, CommandAnswer } from '../../core/command/command.ts'
@@ -98,17 +99,32 @@ export class ClusterNode {
     this.trust.watch(() => this.#membership.followTable())
     const { trust } = this
     this.#certificates = new NodeCertificates({
-      ...{ stateFolder, identity, trust, nodeKeys, clock, log },
+      stateFolder,
+      identity,
+      trust,
+      nodeKeys,
+      clock,
+      log,
       machine: () => this.#manager?.machine,
       renewSession: () => this.#session.renew(),
     })
     this.#memberTable = createMemberTablePublisher({
-      ...{ stateFolder, trust, manager: () => this.#manager, clock, log },
+      stateFolder,
+      trust,
+      manager: () => this.#manager,
+      clock,
+      log,
     })
     this.#peers = this.#createPeers()
     this.#addresses = createPeerAddresses({ ownId, trust, peers: this.#peers })
     this.#services = new PeerServices({
-      ...{ ownId, peers: this.#peers, trust, images, socketPath, clock, log },
+      ownId,
+      peers: this.#peers,
+      trust,
+      images,
+      socketPath,
+      clock,
+      log,
       isManager: () => this.isManager,
       leaderClient: () => this.#manager?.leaderClient,
       executor: () => this.#worker.executor,
@@ -117,7 +133,9 @@ export class ClusterNode {
     this.figures = this.#createFigures()
     this.#worker = new NodeWorker(options, {
       figures: this.figures,
-      ...{ nodeKeys, identity: () => this.identity, services: this.#services },
+      nodeKeys,
+      identity: () => this.identity,
+      services: this.#services,
       listenPort: () => this.#listenPort,
       isLocking: () => this.#lifecycle.isLocking,
       onChange: () => this.#session.renew(),
@@ -131,11 +149,16 @@ export class ClusterNode {
     this.#membership = this.#createMembership()
     this.#recovery = this.#createRecovery()
     this.#lostNodes = createLostNodeCaller({
-      ...{ ownId, streams: this.#services.streams, clock },
+      ownId,
+      streams: this.#services.streams,
+      clock,
       machine: () => this.#manager?.machine,
     })
     this.#serviceImages = createServiceImages({
-      ...{ images, neighbors: this.#services.images, clock, log },
+      images,
+      neighbors: this.#services.images,
+      clock,
+      log,
       isManager: () => this.#managerKeys !== undefined,
       view: () => this.#manager?.machine.view,
     })
@@ -314,7 +337,8 @@ export class ClusterNode {
       identity: this.identity,
       nodeKeys: this.#parts.nodeKeys.keys,
       managerKeys: present(this.#managerKeys, 'the keys of the manager').keys,
-      ...{ snapshot, objects },
+      snapshot,
+      objects,
     }
   }
 
@@ -405,7 +429,8 @@ export class ClusterNode {
       manager: () => this.#openedManager(),
       leaderClient: () => this.#manager?.leaderClient,
       peers: { probe: (address, timeoutMs) => this.#peers.probe(address, timeoutMs) },
-      ...{ clock, log },
+      clock,
+      log,
     })
     return createPeers({
       identity: () => this.#channelIdentity(),
@@ -419,7 +444,8 @@ export class ClusterNode {
       onPortsConnection: (connection) => this.#services.connections.adopt(connection),
       agentVersion: version,
       features: levelFeatures,
-      ...{ clock, log },
+      clock,
+      log,
       onPeerDown: (id) => {
         this.#session.peerDown(id)
         this.#manager?.peerDown(id)
@@ -431,7 +457,10 @@ export class ClusterNode {
   #createFigures(): LazyFigures {
     const { diskFolders, clock, onFatal } = this.#options
     return new LazyFigures({
-      ...{ ownId: this.identity.nodeId, streams: this.#services.streams, clock, onFatal },
+      ownId: this.identity.nodeId,
+      streams: this.#services.streams,
+      clock,
+      onFatal,
       hostname: () => this.#worker.description.templateNode().hostname,
       view: () => this.#manager?.machine.view,
       running: () => this.#worker.host.running(),
@@ -444,7 +473,10 @@ export class ClusterNode {
     const { clock, log } = this.#options
     const { host, lease } = this.#worker
     return new SessionClient({
-      ...{ ownId: this.identity.nodeId, peers: this.#peers, clock, log },
+      ownId: this.identity.nodeId,
+      peers: this.#peers,
+      clock,
+      log,
       managers: () => this.trust.managers().map(({ id }) => id),
       router: () => this.#manager?.router,
       openRequest: () => this.#openRequest(),
@@ -463,7 +495,10 @@ export class ClusterNode {
   #createTableCatchUp(): TableCatchUp {
     const { log, onFatal } = this.#options
     return createTableCatchUp({
-      ...{ trust: this.trust, peers: this.#peers, log, onFatal },
+      trust: this.trust,
+      peers: this.#peers,
+      log,
+      onFatal,
       raft: () => {
         const raft = this.#manager?.machine.raft
         return raft && { epochId: raft.epoch.id, hasLeader: raft.leaderId !== undefined }
@@ -474,8 +509,15 @@ export class ClusterNode {
   #createLifecycle(): ManagerLifecycle {
     const { stateFolder, clock, log, onFatal } = this.#options
     return new ManagerLifecycle({
-      ...{ stateFolder, keys: this.#parts.managerKeys, handlers: this.#handlers },
-      ...{ peers: this.#peers, trust: this.trust, worker: this.#session, clock, log, onFatal },
+      stateFolder,
+      keys: this.#parts.managerKeys,
+      handlers: this.#handlers,
+      peers: this.#peers,
+      trust: this.trust,
+      worker: this.#session,
+      clock,
+      log,
+      onFatal,
       identity: () => this.identity,
       managerHandlers: () => this.#services.managerHandlers(),
       onApplied: (applied) => {
@@ -499,20 +541,29 @@ export class ClusterNode {
       saveCertificates: (next) => this.#membership.change(() => this.#certificates.replace(next)),
       member: () => this.trust.member(ownId),
       service: createCertificateService({
-        ...{ ownId, peers: this.#peers, clock },
+        ownId,
+        peers: this.#peers,
+        clock,
         manager: () => this.#manager,
         gateway: () => this.#session.gateway,
       }),
       redial: () => this.#peers.redial(),
-      ...{ clock, log, onFatal },
+      clock,
+      log,
+      onFatal,
     })
   }
 
   #createMembership(): Membership {
     const { log, onFatal } = this.#options
     return new Membership({
-      ...{ trust: this.trust, certificates: this.#certificates, rotation: this.#rotation },
-      ...{ lifecycle: this.#lifecycle, peers: this.#peers, log, onFatal },
+      trust: this.trust,
+      certificates: this.#certificates,
+      rotation: this.#rotation,
+      lifecycle: this.#lifecycle,
+      peers: this.#peers,
+      log,
+      onFatal,
       openManager: (start) => this.#openManager(start),
       renewSession: () => this.#session.renew(),
       followConnections: () => {
@@ -530,9 +581,14 @@ export class ClusterNode {
   #createRecovery(): ManagerRecovery {
     const { stateFolder, damages, clock, log } = this.#options
     return new ManagerRecovery({
-      ...{ stateFolder, damages, clock, log },
-      ...{ lifecycle: this.#lifecycle, membership: this.#membership },
-      ...{ certificates: this.#certificates, rotation: this.#rotation },
+      stateFolder,
+      damages,
+      clock,
+      log,
+      lifecycle: this.#lifecycle,
+      membership: this.#membership,
+      certificates: this.#certificates,
+      rotation: this.#rotation,
       openManager: (start) => this.#openManager(start),
       onUnlocked: () => this.#worker.host.setLocked(false),
     })
@@ -544,7 +600,11 @@ export class ClusterNode {
     const isOpen = this.#managerKeys?.isLocked === false
     const isManager = manager !== undefined && isOpen && !this.#membership.isDoubted
     return {
-      ...{ clusterId, nodeId, clusterKey, successions, incarnation: this.#incarnation },
+      clusterId,
+      nodeId,
+      clusterKey,
+      successions,
+      incarnation: this.#incarnation,
       ...this.#rotation.inUse(isManager ? 'manager' : 'worker'),
     }
   }
@@ -560,14 +620,15 @@ export class ClusterNode {
     const { startCpuMs } = this.#options
     const volumes = this.#worker.host.volumes()
     return {
-      ...(startCpuMs === undefined ? {} : { startCpuMs }),
-      ...{ incarnation: this.#incarnation, description, address },
+      ...defined({ startCpuMs }),
+      incarnation: this.#incarnation,
+      description,
+      address,
       reports: this.#worker.host.reports(),
-      ...(volumes === undefined ? {} : { volumes }),
+      ...defined({ volumes }),
       tableIndex: this.#tableIndex(),
       trustedKey: this.#certificates.signer(),
-      ...(fault === undefined ? {} : { fault }),
-      ...(epoch === undefined ? {} : { epoch }),
+      ...defined({ fault, epoch }),
       ...(keys === undefined || keys.isLocked
         ? {}
         : { manager: { key: keys.managerKey.publicKey, address: managerAddress } }),

@@ -75,9 +75,13 @@ export class PeerServices {
     )
     this.#permits = createImagePermits({ ownId, peers, managers, leaderClient })
     this.images = createNodeImages({
-      ...{ ownId, streams: this.streams, permits: this.#permits, images: options.images },
+      ownId,
+      streams: this.streams,
+      permits: this.#permits,
+      images: options.images,
       members: () => trust.table()?.rows ?? [],
-      ...{ clock, log },
+      clock,
+      log,
     })
     this.connections = createIngressConnections({ peers, trust, ingress, clock, log })
     this.attachments = createAttachments({
@@ -89,10 +93,17 @@ export class PeerServices {
     })
     this.volumeRemovals = createVolumeRemovals({ ownId, peers, managers, leaderClient, clock })
     this.ports = createPortReports({
-      ...{ ownId, streams: this.streams, own: () => ingress().status(), clock },
+      ownId,
+      streams: this.streams,
+      own: () => ingress().status(),
+      clock,
     })
     this.#logs = createNodeLogs({
-      ...{ ownId, peers, managers, clock, log },
+      ownId,
+      peers,
+      managers,
+      clock,
+      log,
       executor: { logs: (...request) => options.executor().logs(...request) },
     })
   }

@@ -1,5 +1,6 @@
 // Resume: the node that the state folder holds goes on, with the addresses that its machine has now.
 
+import { defined } from '../../core/base/defined.ts'
 import { equal } from '../../core/base/equal.ts'
 import { CodedError } from '../../core/base/error.ts'
 import { formatHostPort, parseHostPort } from '../base/addresses.ts'
@@ -25,7 +26,7 @@ export async function resumeNode(options: NodeOptions): Promise<ClusterNode | un
   const node = new ClusterNode(options, {
     identity,
     nodeKeys,
-    ...(managerKeys === undefined ? {} : { managerKeys }),
+    ...defined({ managerKeys }),
   })
   const members = await loadMembers(folder, options.damages)
   if (members !== undefined) {

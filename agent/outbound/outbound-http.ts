@@ -101,7 +101,9 @@ export class OutboundHttp {
     const isSocks = proxy?.protocol.startsWith('socks') === true
     const { answerMsMax, answerBytesMax } = this.#limits
     const settings = {
-      ...{ keepAlive: answerBytesMax > 0, maxSockets: 8, timeout: answerMsMax },
+      keepAlive: answerBytesMax > 0,
+      maxSockets: 8,
+      timeout: answerMsMax,
       ...(proxy === undefined || isSocks
         ? {}
         : { proxyEnv: { HTTP_PROXY: proxy.href, HTTPS_PROXY: proxy.href } }),
@@ -110,7 +112,8 @@ export class OutboundHttp {
       url.protocol === 'http:'
         ? new Agent(settings)
         : new (await import('node:https')).Agent({
-            ...{ ...settings, rejectUnauthorized: true },
+            ...settings,
+            rejectUnauthorized: true,
             secureContext: await secureContextFor(url, { folder, isInsecure: false }),
           })
     if (proxy !== undefined && isSocks) connectBySocks(agent, proxy)
@@ -140,7 +143,9 @@ export class OutboundHttp {
 async function exchange(url: URL, agent: Agent, asked: OutboundRequest): Promise<IncomingMessage> {
   const { method, body, signal } = asked
   const call = request(url, {
-    ...{ method, agent, signal },
+    method,
+    agent,
+    signal,
     // ACME asks for it (RFC 8555, 6.1).
     headers: { 'User-Agent': `skep/${version}`, ...asked.headers },
   })

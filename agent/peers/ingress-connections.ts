@@ -216,7 +216,12 @@ class TunnelPool {
   ): IngressTunnel {
     const { rest, sendKey, receiveKey } = stream.release()
     return new IngressTunnel({
-      ...{ tools, fd: takeDescriptor(socket), rest, sendKey, receiveKey, isDialer },
+      tools,
+      fd: takeDescriptor(socket),
+      rest,
+      sendKey,
+      receiveKey,
+      isDialer,
       hasAes: this.#hasAes,
       onOpen: (from, id, to) => this.#options.ingress().carryStream(from, id, to),
       onOpenFlow: (from, id, to) => this.#options.ingress().carryFlow(from, id, to),

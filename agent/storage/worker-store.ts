@@ -11,6 +11,7 @@
 // What the cluster forbids to keep is not among the files: such tasks wait for a manager. What cannot be
 // read is set aside; the managers send it again.
 
+import { defined } from '../../core/base/defined.ts'
 import { equal } from '../../core/base/equal.ts'
 import { reasonOf } from '../../core/base/error.ts'
 import type { ConfigId, SecretId } from '../../core/base/id.ts'
@@ -117,7 +118,7 @@ class DiskWorkerStore implements WorkerStore {
       files: (await files.load()) ?? [],
       overlay: (await overlay.load()) ?? applyOverlay(emptyOverlay, noOverlayChange, true),
       mesh: (await mesh.load()) ?? noMeshChange,
-      ...(sites === undefined ? {} : { sites }),
+      ...defined({ sites }),
     }
   }
 
@@ -182,7 +183,9 @@ function partsOf(options: WorkerStoreOptions) {
   const { disk, folder, storageKey, log, damages = new Damages({ disk, log }) } = options
   const part = <T>(name: string, format: PartFormat<T>): StoredPart<T> =>
     new StoredPart(format, {
-      ...{ disk, damages, path: `${folder}/${name}` },
+      disk,
+      damages,
+      path: `${folder}/${name}`,
       key: deriveKey({ secret: storageKey, purpose: `skep worker ${name}` }),
     })
   return {

@@ -63,7 +63,8 @@ async function request(path: string, { query, body, signal }: Ask): Promise<Resp
     query === undefined ? path : `${path}?${new URLSearchParams(query)}`,
     {
       headers: { [keyHeader]: currentKey(), ...(body && { 'content-type': 'application/json' }) },
-      ...{ signal: signal ?? null, cache: 'no-store' },
+      signal: signal ?? null,
+      cache: 'no-store',
       ...(body && { method: 'POST', body: JSON.stringify(body) }),
     },
   )

@@ -33,7 +33,12 @@ export interface NumberedLine extends LogLine {
 const eventsMax = 512
 
 export const nothingKnown: Known = {
-  ...{ leaderAheadMs: 0, heardAtMs: 0, events: [], log: [], logLinesTaken: 0, broken: {} },
+  leaderAheadMs: 0,
+  heardAtMs: 0,
+  events: [],
+  log: [],
+  logLinesTaken: 0,
+  broken: {},
 }
 
 /** `atMs`: when the line came, by the browser's clock. */
@@ -48,7 +53,8 @@ export function takeLine(before: Known, line: StreamLine, atMs: number): Known {
       // What is grey stays so until there is a new overview.
       if (line.source === 'overview') return before
       return {
-        ...{ ...known, broken: { ...known.broken, [line.source]: undefined } },
+        ...known,
+        broken: { ...known.broken, [line.source]: undefined },
         ...(line.source === 'events' ? { events: [] } : {}),
         ...(line.source === 'logs' ? { log: [] } : {}),
       }
@@ -64,9 +70,12 @@ export function takeLine(before: Known, line: StreamLine, atMs: number): Known {
     }
     case 'overview':
       return {
-        ...{ ...known, overview: applyChange(known.overview, line.value) },
-        ...{ leaderAheadMs: line.value.NowMs - atMs, heardAtMs: atMs },
-        ...{ ended: undefined, broken: { ...known.broken, overview: undefined } },
+        ...known,
+        overview: applyChange(known.overview, line.value),
+        leaderAheadMs: line.value.NowMs - atMs,
+        heardAtMs: atMs,
+        ended: undefined,
+        broken: { ...known.broken, overview: undefined },
       }
     case 'figures':
       return { ...known, figures: line.value }

@@ -68,7 +68,9 @@ export function standingsOf({ Nodes, Services, Conditions }: Overview): Standing
   )
   const services = Services.map((row): ServiceStanding => {
     const tasks = row.Tasks.map((task) => ({
-      ...{ row: task, service: row, name: task.Slot === 0 ? row.Name : `${row.Name}.${task.Slot}` },
+      row: task,
+      service: row,
+      name: task.Slot === 0 ? row.Name : `${row.Name}.${task.Slot}`,
       ...taskStanding(task, {
         isNodeDown: down.has(task.NodeID),
         keepsFailing: failing.has(row.ID),

@@ -106,13 +106,15 @@ function wantedFiles(task: Task): readonly WantedFile[] {
   const { secrets = [], configs = [] } = task.spec.container
   return [
     ...secrets.map(({ secretId: id, secretName, file }) => ({
-      ...{ id, kind: 'secret' as const },
+      id,
+      kind: 'secret' as const,
       what: `secret ${secretName}`,
       parent: secretFolder,
       file,
     })),
     ...configs.map(({ configId: id, configName, file }) => ({
-      ...{ id, kind: 'config' as const },
+      id,
+      kind: 'config' as const,
       what: `config ${configName}`,
       parent: configFolder,
       file,

@@ -1,6 +1,7 @@
 // Ledger: how `Told` moves on, when conditions come and go and when targets answer. The states are drawn in
 // core/object/alert.ts. Alerts that change together get the same turn, and a turn is one message for each target.
 
+import { defined } from '../base/defined.ts'
 import type { SecretId } from '../base/id.ts'
 import { limits } from '../base/limits.ts'
 import type { Alert, TargetFault, TargetStatus, Told } from '../object/alert.ts'
@@ -122,7 +123,10 @@ function beginningOf(
   const begin = (turnMs: number, startsMs = startsBy(turnMs)): Alert => ({
     ...factsOf(condition),
     state: startsMs.length >= flappingCount ? 'flapping' : 'begun',
-    ...{ turnMs, startsMs, owed: listeners, missed: [] },
+    turnMs,
+    startsMs,
+    owed: listeners,
+    missed: [],
   })
   if (before === undefined || before.state === 'over') {
     // A task that has waited for a node for hours is a condition of its own for a moment when that is back.
@@ -146,9 +150,14 @@ function factsOf(condition: Condition) {
   const { id, kind, title, isUrgent, sinceMs, nodeId, serviceId } = condition
   const subject = ruleOf(kind)?.subject ?? condition.subject
   return {
-    ...{ id, kind, subject, title, isUrgent, sinceMs, text: textOf(condition) },
-    ...(nodeId === undefined ? {} : { nodeId }),
-    ...(serviceId === undefined ? {} : { serviceId }),
+    id,
+    kind,
+    subject,
+    title,
+    isUrgent,
+    sinceMs,
+    text: textOf(condition),
+    ...defined({ nodeId, serviceId }),
   }
 }
 
@@ -210,7 +219,7 @@ export function withSuccess(
     return {
       ...withoutFault(status),
       ...(isBehind && lateReason !== undefined ? { lateReason } : {}),
-      ...(last === undefined ? {} : { last }),
+      ...defined({ last }),
     }
   })
   return { alerts, targets }

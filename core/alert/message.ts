@@ -68,8 +68,11 @@ export function messageOf(
   })
   const state = first.state === 'over' ? 'over' : 'begun'
   return {
-    ...{ id: `${sender.id}-${first.turnMs}`, state, cluster: sender.cluster },
-    ...{ subject: first.subject, sinceMs: first.sinceMs },
+    id: `${sender.id}-${first.turnMs}`,
+    state,
+    cluster: sender.cluster,
+    subject: first.subject,
+    sinceMs: first.sinceMs,
     ...titleAndText(said),
     isUrgent: state === 'begun' && alerts.some(({ isUrgent }) => isUrgent),
     conditions: alerts.map(({ id }) => id),
@@ -82,9 +85,12 @@ export function statusMessage({ conditions, moreCount }: Conditions, sender: Sen
   const [first] = conditions
   const texts = first === undefined ? [headline] : conditions.map(textOf)
   return {
-    ...{ id: `${sender.id}-${sender.nowMs}`, cluster: sender.cluster, title: headline },
+    id: `${sender.id}-${sender.nowMs}`,
+    cluster: sender.cluster,
+    title: headline,
     state: first === undefined ? 'over' : 'begun',
-    ...{ subject: first?.subject ?? sender.cluster, sinceMs: first?.sinceMs ?? sender.nowMs },
+    subject: first?.subject ?? sender.cluster,
+    sinceMs: first?.sinceMs ?? sender.nowMs,
     text: joinWithin(texts, { separator: '\n', bytesMax: limits.alertTextBytesMax, moreCount }),
     isUrgent: conditions.some(({ isUrgent }) => isUrgent),
     conditions: conditions.map(({ id }) => id),

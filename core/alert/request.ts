@@ -45,8 +45,15 @@ function encodeHeader(text: string): string {
 function webhookBody(message: AlertMessage): string {
   const { id, state, subject, title, cluster, conditions } = message
   return JSON.stringify({
-    ...{ id, state, subject, message: message.text, since: formatTime(message.sinceMs), cluster },
-    ...{ urgent: message.isUrgent, title, conditions },
+    id,
+    state,
+    subject,
+    message: message.text,
+    since: formatTime(message.sinceMs),
+    cluster,
+    urgent: message.isUrgent,
+    title,
+    conditions,
   })
 }
 

@@ -19,6 +19,7 @@ import {
   parseCidr,
   parseIp,
 } from '../base/address.ts'
+import { defined } from '../base/defined.ts'
 import type { NetworkId } from '../base/id.ts'
 import {
   type IpamConfig,
@@ -106,7 +107,7 @@ export function createAddressBook(draft: Draft): AddressBook {
         networkId: target,
         addresses,
         aliases,
-        ...(vni === undefined ? {} : { vni }),
+        ...defined({ vni }),
       })
     }
     return attachments

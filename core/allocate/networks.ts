@@ -25,6 +25,7 @@ import {
   sameIp,
   subnetOf,
 } from '../base/address.ts'
+import { defined } from '../base/defined.ts'
 import { CodedError } from '../base/error.ts'
 import type { ClusterId } from '../base/id.ts'
 import {
@@ -254,8 +255,8 @@ function withGateway(subnet: Cidr, { range, gateway, reserved }: IpamConfig): Ip
   }
   return {
     subnet: formatCidr(subnet),
-    ...(range === undefined ? {} : { range }),
+    ...defined({ range }),
     gateway: formatIp(ip),
-    ...(reserved === undefined ? {} : { reserved }),
+    ...defined({ reserved }),
   }
 }

@@ -6,6 +6,8 @@
 //   value  { image: 'web', env: ['WORD=horse'], mounts: [...] }
 //   -----> { image: 'web', mounts: [...] }, and the names of what is missing: environment
 
+import { defined } from './defined.ts'
+
 /** The whole of it may be seen. */
 export const clear = { type: 'clear' } as const
 
@@ -24,7 +26,7 @@ export const dropped = { type: 'dropped' } as const
 
 /** Of a record with keys of people's own: those that match are clear; `name` says what the others are. */
 export function clearKeys(pattern: RegExp, name?: string): KeysRule {
-  return { type: 'keys', pattern, ...(name === undefined ? {} : { name }) }
+  return { type: 'keys', pattern, ...defined({ name }) }
 }
 
 interface HiddenRule {

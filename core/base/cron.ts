@@ -80,7 +80,11 @@ export function parseCron(text: string): Cron {
   if (onWeekdays.delete(7)) onWeekdays.add(0)
   const isNarrowed = (index: number): boolean => !(parts[index] ?? '').startsWith('*')
   return {
-    ...{ minutes, hours, days, months: inMonths, weekdays: onWeekdays },
+    minutes,
+    hours,
+    days,
+    months: inMonths,
+    weekdays: onWeekdays,
     isEitherDay: isNarrowed(2) && isNarrowed(4),
     zone: zone === undefined ? 0 : parseZone(text, zone),
   }

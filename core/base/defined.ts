@@ -1,9 +1,11 @@
-// Defined fields: an object literal may hold `undefined` where a type wants the field absent.
+// With `exactOptionalPropertyTypes`, an optional field may be absent but not `undefined`. Spread the
+// result of `defined` into an object literal to leave out the fields that have no value.
 
-/** The object without the fields that are undefined; null, zero and '' say something and stay. */
+/** Returns a copy of the object without its undefined fields. Null, zero and '' are kept. */
 export function defined<T extends object>(
   fields: T,
 ): { [K in keyof T]?: Exclude<T[K], undefined> } {
-  const entries = Object.entries(fields).filter(([, value]) => value !== undefined)
-  return Object.fromEntries(entries) as { [K in keyof T]?: Exclude<T[K], undefined> }
+  const present: Partial<T> = {}
+  for (const key in fields) if (fields[key] !== undefined) present[key] = fields[key]
+  return present as { [K in keyof T]?: Exclude<T[K], undefined> }
 }

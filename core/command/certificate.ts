@@ -2,6 +2,7 @@
 // They write down what has happened; what is to happen next, core/control/certificates.ts decides.
 
 import { parseIp } from '../base/address.ts'
+import { defined } from '../base/defined.ts'
 import { equal } from '../base/equal.ts'
 import { CodedError } from '../base/error.ts'
 import { limits } from '../base/limits.ts'
@@ -86,9 +87,14 @@ export function keepIssued(
   const lifeMs = endMs - startMs
   const isHasty = rest.issued !== undefined && wallMs - rest.issued.receivedAtMs < hourMs
   const issued: IssuedCertificate = {
-    ...{ chain, key: order.key, startMs, endMs, directoryUrl, receivedAtMs: wallMs },
+    chain,
+    key: order.key,
+    startMs,
+    endMs,
+    directoryUrl,
+    receivedAtMs: wallMs,
     renewAtMs: startMs + Math.floor(parseIp(name) === undefined ? (lifeMs * 2) / 3 : lifeMs / 2),
-    ...(renewalId === undefined ? {} : { renewalId }),
+    ...defined({ renewalId }),
     ...(isHasty ? { restUntilMs: wallMs + Math.min(hourMs, Math.ceil(lifeMs / 3)) } : {}),
   }
   return put(draft, { ...rest, issued })

@@ -1,5 +1,6 @@
 // Commands on the cluster itself: its creation, its settings, its join tokens.
 
+import { defined } from '../base/defined.ts'
 import { CodedError } from '../base/error.ts'
 import { limits } from '../base/limits.ts'
 import { type Cluster, nameLabel } from '../object/cluster.ts'
@@ -27,7 +28,7 @@ export function initCluster(
     spec: command.spec,
     key: command.key,
     joinSecrets: command.joinSecrets,
-    ...(command.unlockKey === undefined ? {} : { unlockKey: command.unlockKey }),
+    ...defined({ unlockKey: command.unlockKey }),
     defaultAddressPool: command.defaultAddressPool,
     subnetSize: command.subnetSize,
     dataPathPort: command.dataPathPort,
@@ -60,7 +61,7 @@ export function updateCluster(
   draft.put<Cluster>({
     ...rest,
     ...rotatedKey(cluster, command.nextKey),
-    ...(unlockKey === undefined ? {} : { unlockKey }),
+    ...defined({ unlockKey }),
     spec: command.spec,
     joinSecrets: { ...cluster.joinSecrets, ...command.rotate },
   })

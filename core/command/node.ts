@@ -1,6 +1,7 @@
 // Commands on nodes: what an administrator sets, and what a node's session says of it.
 
 import { parseNodeAddress } from '../base/address.ts'
+import { defined } from '../base/defined.ts'
 import { equal } from '../base/equal.ts'
 import { CodedError } from '../base/error.ts'
 import type { NodeId } from '../base/id.ts'
@@ -204,7 +205,7 @@ export function describeNode(
     ...rest,
     description,
     ...troubleTimes(node, description, draft.nowMs),
-    ...(command.trustedKey === undefined ? {} : { trustedKey: command.trustedKey }),
+    ...defined({ trustedKey: command.trustedKey }),
     status:
       fault === undefined
         ? { state: 'ready', address, ...(message === '' ? {} : { message }) }

@@ -4,6 +4,7 @@
 import { allocateVips } from '../allocate/addresses.ts'
 import { allocatePorts } from '../allocate/ports.ts'
 import { zoneExamples } from '../base/cron.ts'
+import { defined } from '../base/defined.ts'
 import { CodedError } from '../base/error.ts'
 import { makeId, type ServiceId } from '../base/id.ts'
 import { formatTime } from '../base/time.ts'
@@ -52,8 +53,7 @@ export function createService(
       ports: allocatePorts(draft, { serviceId: id, wanted: spec.endpoint?.ports ?? [] }),
       virtualIps: allocateVips(draft, { id, spec, had: [] }),
     },
-    ...(job === undefined ? {} : { job }),
-    ...(command.registryAuth === undefined ? {} : { registryAuth: command.registryAuth }),
+    ...defined({ job, registryAuth: command.registryAuth }),
     ...imageIdsOf([spec], { [spec.task.container.image]: command.imageId }),
   })
   return { id, warnings: warningsOf(draft, spec, job) }
@@ -111,9 +111,7 @@ export function updateService(
   putSpec(draft, {
     service: {
       ...service,
-      ...(registryAuth === undefined ? {} : { registryAuth }),
-      ...(auth === undefined ? {} : { previousRegistryAuth: auth }),
-      ...(healthySpec === undefined ? {} : { healthySpec }),
+      ...defined({ registryAuth, previousRegistryAuth: auth, healthySpec }),
       ...imageIdsOf([spec, service.spec, ...(healthySpec === undefined ? [] : [healthySpec])], {
         ...service.imageIds,
         [spec.task.container.image]: command.imageId,
@@ -162,8 +160,7 @@ function rollBack(draft: Draft, service: Service): CommandAnswer {
   const rolled = putSpec(draft, {
     service: {
       ...service,
-      ...(registryAuth === undefined ? {} : { registryAuth }),
-      ...(auth === undefined ? {} : { previousRegistryAuth: auth }),
+      ...defined({ registryAuth, previousRegistryAuth: auth }),
     },
     spec: previousSpec,
     previousSpec: service.spec,

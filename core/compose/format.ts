@@ -25,7 +25,9 @@ const names: Names = {
 }
 
 const addressPool = table({
-  ...{ subnet: text, ip_range: text, gateway: text },
+  subnet: text,
+  ip_range: text,
+  gateway: text,
   aux_addresses: named(text),
 })
 
@@ -44,8 +46,11 @@ const networkFields = {
 const network = external(table(networkFields, { kept: ['enable_ipv4'] }))
 
 const volumeFields = {
-  ...{ name: text, driver: text, driver_opts: named(scalar) },
-  ...{ external: externalName, labels },
+  name: text,
+  driver: text,
+  driver_opts: named(scalar),
+  external: externalName,
+  labels,
 }
 const namedVolume = external(table(volumeFields), ['driver', 'driver_opts', 'labels'])
 

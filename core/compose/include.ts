@@ -31,7 +31,9 @@ export function includedFiles(
     const paths = path.map((each) => absolutePath(folder, each))
     const own = absolutePath(project === undefined ? (paths[0] ?? '') : folder, project ?? '..')
     return {
-      ...{ paths, folder: own, hasOwnEnvFiles: envFiles !== undefined },
+      paths,
+      folder: own,
+      hasOwnEnvFiles: envFiles !== undefined,
       envFiles: (envFiles ?? [`${own}/.env`]).map((each) => absolutePath(folder, each)),
     }
   })

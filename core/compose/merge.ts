@@ -9,6 +9,7 @@
 //
 // Networks, volumes, secrets and configs of the whole file are taken whole from the later one.
 
+import { defined } from '../base/defined.ts'
 import type {
   ComposeFile,
   ComposeFileReference,
@@ -36,7 +37,7 @@ function mergeTwo(old: ComposeFile, later: ComposeFile): ComposeFile {
   }
   return {
     ...old,
-    ...(later.name === undefined ? {} : { name: later.name }),
+    ...defined({ name: later.name }),
     services,
     networks: { ...old.networks, ...later.networks },
     volumes: { ...old.volumes, ...later.volumes },

@@ -24,8 +24,17 @@ export class Numeral {
 }
 
 const constants: Readonly<Record<string, boolean | null>> = {
-  ...{ '': null, '~': null, null: null, Null: null, NULL: null },
-  ...{ true: true, True: true, TRUE: true, false: false, False: false, FALSE: false },
+  '': null,
+  '~': null,
+  null: null,
+  Null: null,
+  NULL: null,
+  true: true,
+  True: true,
+  TRUE: true,
+  false: false,
+  False: false,
+  FALSE: false,
 }
 
 /** What a scalar without quotes stands for: null, a boolean, a Numeral, or its own text. */

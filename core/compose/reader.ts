@@ -109,8 +109,14 @@ export const fraction: Reader<number> = (value, spot) => {
 }
 
 const switches: Readonly<Record<string, boolean>> = {
-  ...{ y: true, yes: true, true: true, on: true },
-  ...{ n: false, no: false, false: false, off: false },
+  y: true,
+  yes: true,
+  true: true,
+  on: true,
+  n: false,
+  no: false,
+  false: false,
+  off: false,
 }
 
 export const flag: Reader<boolean> = (value, spot) => {

@@ -62,7 +62,8 @@ function tmpfsMount(text: string, place: DocumentPath): Json {
     (word) => !/^(size=(.*[^%]|)|mode=.*)$/.test(word) && !usualOptions.includes(word),
   )
   return {
-    ...{ Type: 'tmpfs', Target: target },
+    Type: 'tmpfs',
+    Target: target,
     ...prune({
       TmpfsOptions: prune({
         SizeBytes: size === undefined ? undefined : sizeBytes(size, place),

@@ -231,7 +231,9 @@ function container(key: string, service: ComposeService, around: ServiceSurround
   })
   const configs = references('configs', key, around)
   const dns = prune({
-    ...{ Nameservers: service.dns, Search: service.dns_search, Options: service.dns_opt },
+    Nameservers: service.dns,
+    Search: service.dns_search,
+    Options: service.dns_opt,
   })
   const shmSize = service.shm_size ?? (around.hasShmSize === true ? '0' : undefined)
   return {

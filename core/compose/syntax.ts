@@ -129,8 +129,13 @@ export const hosts: Reader<readonly string[]> = (value, spot) => {
 }
 
 const longPort = table({
-  ...{ name: text, mode: text, host_ip: text, target: count, published: publishedPort },
-  ...{ protocol: text, app_protocol: text },
+  name: text,
+  mode: text,
+  host_ip: text,
+  target: count,
+  published: publishedPort,
+  protocol: text,
+  app_protocol: text,
 })
 
 /** One port: a cluster has no port that is one of several. */
@@ -211,7 +216,9 @@ const longVolume = table(
     consistency: text,
     bind: table(
       {
-        ...{ propagation: text, create_host_path: flag, selinux: text },
+        propagation: text,
+        create_host_path: flag,
+        selinux: text,
         recursive: choice('enabled', 'disabled', 'writable', 'readonly'),
       },
       { isOpen: true },
@@ -294,8 +301,13 @@ export const ulimit: Reader<ComposeUlimit> = (value, spot) =>
 const serviceNetwork = table({
   aliases: list(text),
   driver_opts: named(scalar),
-  ...{ ipv4_address: text, ipv6_address: text, link_local_ips: list(text), mac_address: text },
-  ...{ interface_name: text, priority: whole, gw_priority: whole },
+  ipv4_address: text,
+  ipv6_address: text,
+  link_local_ips: list(text),
+  mac_address: text,
+  interface_name: text,
+  priority: whole,
+  gw_priority: whole,
 })
 
 /** Networks of a service: a list of names, or a mapping with options; null is none of them. */

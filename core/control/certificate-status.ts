@@ -1,6 +1,7 @@
 // Certificate status: what people are told of the certificate of a name. It holds no key.
 
 import { unreachable } from '../base/assert.ts'
+import { defined } from '../base/defined.ts'
 import { formatDay } from '../base/time.ts'
 import type { Certificate, Trouble, Validity } from '../object/certificate.ts'
 import { nodeName } from '../object/node.ts'
@@ -152,7 +153,7 @@ function detailsOf(view: View, certificate: Certificate): Partial<CertificateSta
       : {
           served: { chain: served.chain, startMs: served.startMs, endMs: served.endMs, isStandIn },
         }),
-    ...(renewAtMs === undefined ? {} : { renewAtMs }),
+    ...defined({ renewAtMs }),
     ...(manager === undefined
       ? {}
       : { manager: nodeName(view.get('node', manager.id) ?? manager) }),

@@ -12,6 +12,7 @@
 //   make-account-key -> register -> order -> complete        make-root -> sign        inspect-secret
 
 import { parseIp } from '../base/address.ts'
+import { defined } from '../base/defined.ts'
 import type { NodeId, SecretId } from '../base/id.ts'
 import { dayMs, hourMs } from '../base/time.ts'
 import type { Certificate, Order, Validity } from '../object/certificate.ts'
@@ -180,9 +181,12 @@ function attemptJob(
       : undefined
   return [
     {
-      ...{ id: `order ${of}`, type: 'order', ...step, account },
+      id: `order ${of}`,
+      type: 'order',
+      ...step,
+      account,
       ...(identifier === 'ip' ? { profile: 'shortlived' } : {}),
-      ...(replaces === undefined ? {} : { replaces }),
+      ...defined({ replaces }),
     },
   ]
 }
@@ -209,12 +213,13 @@ function watchJobs(cluster: Cluster, certificate: Certificate, nowMs: number): C
   const everyMs = (cluster.spec.labels[trafficProfileLabel] === 'metered' ? 24 : 12) * hourMs
   return [
     {
-      ...{
-        id: `watch-renewal ${renewalId} ${everyMs} ${window?.startMs} ${window?.endMs}`,
-        type: 'watch-renewal',
-      },
-      ...{ name, directoryUrl, renewalId, everyMs },
-      ...(window === undefined ? {} : { window }),
+      id: `watch-renewal ${renewalId} ${everyMs} ${window?.startMs} ${window?.endMs}`,
+      type: 'watch-renewal',
+      name,
+      directoryUrl,
+      renewalId,
+      everyMs,
+      ...defined({ window }),
     },
   ]
 }

@@ -79,8 +79,12 @@ function followHost(pass: Pass, host: Host): boolean {
   const { name } = host
   const before = draft.get('certificate', name)
   let next: Certificate = before ?? {
-    ...{ kind: 'certificate', id: asId<CertificateId>(name), name },
-    ...{ version: 0, createdAtMs: 0, updatedAtMs: 0 },
+    kind: 'certificate',
+    id: asId<CertificateId>(name),
+    name,
+    version: 0,
+    createdAtMs: 0,
+    updatedAtMs: 0,
   }
   if (next.source !== source.type) next = { ...withoutWork(next), source: source.type }
   if (source.type === 'secret') next = followSecret(pass, next, source.name)

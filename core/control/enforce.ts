@@ -5,6 +5,7 @@
 // task; the old one is told to end only when the new one runs, so that a node that comes back
 // with a working copy has not lost it for nothing.
 
+import { defined } from '../base/defined.ts'
 import { isLeased, replaceableAtMs } from '../object/lease.ts'
 import type { Service } from '../object/service.ts'
 import { isEnded, isYetToCome, type Task } from '../object/task.ts'
@@ -59,7 +60,7 @@ function evict(
     slot: { slot: slot.number },
     desiredState: working === undefined ? 'ready' : nextStateOf(service),
     from: last,
-    ...(last.restarts === undefined ? {} : { restarts: last.restarts }),
+    ...defined({ restarts: last.restarts }),
   })
 }
 
@@ -91,7 +92,7 @@ function orphanLost(pass: ControlPass, service: Service): void {
         state: 'orphaned',
         atMs: pass.draft.nowMs,
         message: 'node lost',
-        ...(runningSinceMs === undefined ? {} : { runningSinceMs }),
+        ...defined({ runningSinceMs }),
       },
     })
   }

@@ -13,6 +13,7 @@
 //
 // One whose service depends on others that are not there yet waits for them first (dependencies.ts).
 
+import { defined } from '../base/defined.ts'
 import type { Service } from '../object/service.ts'
 import { isEnded, isWanted, isYetToCome, type Task } from '../object/task.ts'
 import type { ControlPass } from './controller.ts'
@@ -239,8 +240,10 @@ function makeRoom(pass: ControlPass, { service, slot, newest, outlook }: Handove
   pass.draft.put<Task>({ ...newest, desiredState: 'remove' })
   const { restarts } = newest
   putTask(pass, service, {
-    ...{ slot: newest, desiredState: 'ready', from: newest },
-    ...(restarts === undefined ? {} : { restarts }),
+    slot: newest,
+    desiredState: 'ready',
+    from: newest,
+    ...defined({ restarts }),
   })
   return true
 }

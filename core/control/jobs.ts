@@ -7,6 +7,7 @@
 // A slot is done with when a task in it has completed, or has failed and may not be restarted. What
 // still runs of an earlier iteration is told to end, and its slot is taken once it has.
 
+import { defined } from '../base/defined.ts'
 import { equal } from '../base/equal.ts'
 import { nextRunMs } from '../object/schedule.ts'
 import { isJob, type JobStatus, type Service, type ServiceSpec } from '../object/service.ts'
@@ -40,7 +41,7 @@ export function changedJob(service: Service, spec: ServiceSpec, draft: Draft): J
   return {
     iteration: isRunNow && hasRun ? iteration + 1 : iteration,
     ...(isRunNow ? { lastExecutionMs: draft.nowMs } : hasRun ? { lastExecutionMs } : {}),
-    ...(next === undefined ? {} : { nextRunMs: next }),
+    ...defined({ nextRunMs: next }),
   }
 }
 

@@ -2,6 +2,7 @@
 // for a global service. At most times it has one task that should live and a few that have ended;
 // during a restart or an update it has two.
 
+import { defined } from '../base/defined.ts'
 import { equal } from '../base/equal.ts'
 import { makeId, type TaskId } from '../base/id.ts'
 import { hostLabels } from '../object/host-access.ts'
@@ -138,16 +139,14 @@ export function putTask(
       state: 'pending',
       atMs: pass.draft.nowMs,
       message: 'pending task scheduling',
-      ...(error === undefined ? {} : { error }),
+      ...defined({ error }),
     },
     desiredState: hold === undefined ? next : 'ready',
-    ...(hold === undefined ? {} : { hold }),
+    ...defined({ hold }),
     ...(service.job === undefined ? {} : { jobIteration: service.job.iteration }),
-    ...(restarts === undefined ? {} : { restarts }),
-    ...(startAtMs === undefined ? {} : { startAtMs }),
+    ...defined({ restarts, startAtMs }),
     ...(isHeldBack === true ? { isHeldBack } : {}),
-    ...(service.registryAuth === undefined ? {} : { registryAuth: service.registryAuth }),
-    ...(imageId === undefined ? {} : { imageId }),
+    ...defined({ registryAuth: service.registryAuth, imageId }),
   })
 }
 

@@ -3,6 +3,7 @@
 
 import { allocateVips } from '../allocate/addresses.ts'
 import { allocatePorts } from '../allocate/ports.ts'
+import { defined } from '../base/defined.ts'
 import { equal } from '../base/equal.ts'
 import { nsPerMs } from '../base/time.ts'
 import { fullUpdate } from '../object/defaults.ts'
@@ -42,7 +43,7 @@ export function putSpec(
         had: service.endpoint.ports,
       }),
     },
-    ...(previousSpec === undefined ? {} : { previousSpec }),
+    ...defined({ previousSpec }),
     // A change that touches no task (labels, replicas) leaves an update alone that is not over. One that
     // is over is forgotten: clients that wait for the change would take its end for that of the change. So is
     // one that is paused, if nothing changes at all: that is how docker's users have it go on.

@@ -26,10 +26,14 @@ export function fileReferences(
   const { secrets = [], configs = [] } = spec.container
   return [
     ...secrets.map(({ secretId: id, secretName: name }) => ({
-      ...{ id, name: isMissingPart(id) ? name : `secret ${name}`, isSecret: true },
+      id,
+      name: isMissingPart(id) ? name : `secret ${name}`,
+      isSecret: true,
     })),
     ...configs.map(({ configId: id, configName: name }) => ({
-      ...{ id, name: `config ${name}`, isSecret: false },
+      id,
+      name: `config ${name}`,
+      isSecret: false,
     })),
   ]
 }
@@ -68,7 +72,9 @@ export function fileContents(view: View, ids: Iterable<FileId>): readonly FileCo
     const { data, templating } = object.spec
     return [
       {
-        ...{ id, data, isOffline: isOffline(view, object) },
+        id,
+        data,
+        isOffline: isOffline(view, object),
         ...(templating === undefined ? {} : { isTemplate: true }),
       },
     ]

@@ -7,6 +7,7 @@
 // Where services share a name, the nodes of the shortest path are those that have it at all, as that one also
 // decides on HTTPS. A longer path may narrow them for itself.
 
+import { defined } from '../base/defined.ts'
 import { equal } from '../base/equal.ts'
 import type { NodeId } from '../base/id.ts'
 import { changedKeys } from '../base/maps.ts'
@@ -151,13 +152,16 @@ function placeSites(
       served.key === certificateFor(view, wildcard.name)?.key
     const owners = isLent ? [host, wildcard] : [host]
     const certificate = served && {
-      ...{ isStandIn: served.isStandIn, isOffline: owners.every(mayBeOffline) },
+      isStandIn: served.isStandIn,
+      isOffline: owners.every(mayBeOffline),
       keys: { chain: served.chain, key: served.key },
     }
     return {
       site: {
-        ...{ name, routes: routes.map(routeToService), isOrdered: isOrdered(view, name) },
-        ...(certificate === undefined ? {} : { certificate }),
+        name,
+        routes: routes.map(routeToService),
+        isOrdered: isOrdered(view, name),
+        ...defined({ certificate }),
       },
       nodes: parseConstraints(nodesOfHost(host)),
       routeNodes: routes.map(({ route }) => parseConstraints(route.nodes)),

@@ -6,6 +6,7 @@
 // A difference names tasks that answer now and tasks that do not any more; to get one twice does
 // no harm, so a manager remembers nothing of what it has sent.
 
+import { defined } from '../base/defined.ts'
 import { equal } from '../base/equal.ts'
 import type { NodeId, ServiceId, TaskId } from '../base/id.ts'
 import { memoized } from '../base/maps.ts'
@@ -124,7 +125,8 @@ export function meshChanges(view: View, applied: readonly Applied[]): MeshChange
     else {
       const changed = (byService.get(id) ?? []).map((task) => view.get('task', task) ?? task)
       services.push({
-        ...{ ...facts, isComplete: false },
+        ...facts,
+        isComplete: false,
         tasks: changed.flatMap((task) => (isAnswering(view, task) ? [meshTask(task)] : [])),
         removedTasks: changed.flatMap((task) =>
           isAnswering(view, task) ? [] : [typeof task === 'string' ? task : task.id],
@@ -178,7 +180,9 @@ export function meshOf(state: MeshState): MeshChange {
 
 const wholeService = memoized(
   (service: MeshService): MeshServiceChange => ({
-    ...{ ...service, isComplete: true, removedTasks: [] },
+    ...service,
+    isComplete: true,
+    removedTasks: [],
     tasks: [...service.tasks.values()],
   }),
 )
@@ -215,7 +219,7 @@ function isAnswering(view: View, task: Task | TaskId): task is AssignedTask {
 
 function meshTask(task: AssignedTask): MeshTask {
   const port = soleListeningPort(task)
-  return { id: task.id, nodeId: task.nodeId, ...(port === undefined ? {} : { port }) }
+  return { id: task.id, nodeId: task.nodeId, ...defined({ port }) }
 }
 
 /** What of a task matters here, without its node's state. */
@@ -234,7 +238,9 @@ function factsOf(view: View, object: Applied['before']): ServiceFacts | undefine
   if (ports.length + routes.length === 0) return undefined
   const routePorts = [...new Set(routes.map(({ port = listeningPort }) => port))]
   return {
-    ...{ id: object.id, name: object.spec.name, ports },
+    id: object.id,
+    name: object.spec.name,
+    ports,
     ...(routePorts.length === 0 ? {} : { routePorts }),
     policy: ingressOverrides(object.spec.labels),
   }

@@ -120,7 +120,10 @@ export function serviceOn(
   if (place === undefined && vips.length === 0) return undefined
   const { name, labels } = service.spec
   return {
-    ...{ id, name, aliases: place?.aliases ?? [], vips },
+    id,
+    name,
+    aliases: place?.aliases ?? [],
+    vips,
     ...(isNamingAll(labels) ? { isNamingAll: true } : {}),
   }
 }

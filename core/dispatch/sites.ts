@@ -6,6 +6,7 @@
 // Most of a chain is the same for all names, and one wildcard may be the certificate of them all. So a change
 // has each PEM block once, and sites name them by their numbers.
 
+import { defined } from '../base/defined.ts'
 import type { ServiceId } from '../base/id.ts'
 import type { HostRoute } from '../object/host-route.ts'
 
@@ -77,8 +78,10 @@ export function packSites(change: {
     })),
   )
   return {
-    ...{ sites, removedSites, blocks: [...places.keys()] },
-    ...(accountThumbprint === undefined ? {} : { accountThumbprint }),
+    sites,
+    removedSites,
+    blocks: [...places.keys()],
+    ...defined({ accountThumbprint }),
   }
 }
 
@@ -95,7 +98,7 @@ export function applySites(state: SiteState, change: SiteChange): SiteState {
     sites.set(site.name, site)
   }
   if (sites.size === 0) return noSites
-  return { sites, ...(accountThumbprint === undefined ? {} : { accountThumbprint }) }
+  return { sites, ...defined({ accountThumbprint }) }
 }
 
 /** The site without a key that no disk may have. */

@@ -3,6 +3,7 @@
 //
 //   store (managers)  --tableOf-->  table  --signed-->  nodes: whom to dial, whom to let in
 
+import { defined } from '../base/defined.ts'
 import { equal } from '../base/equal.ts'
 import type { ClusterId, NodeId } from '../base/id.ts'
 import { memoized } from '../base/maps.ts'
@@ -63,9 +64,11 @@ function makeRow(node: Node): MemberRow {
   const { id, spec, keys, generation, rotation, memberId, managerAddress } = node
   return {
     // One that is to be a worker is a manager until Raft has let it go.
-    ...{ id, role: memberId === undefined ? spec.role : 'manager', keys, generation },
-    ...(rotation === undefined ? {} : { rotation }),
-    ...(managerAddress === undefined ? {} : { managerAddress }),
+    id,
+    role: memberId === undefined ? spec.role : 'manager',
+    keys,
+    generation,
+    ...defined({ rotation, managerAddress }),
   }
 }
 

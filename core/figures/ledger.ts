@@ -96,7 +96,8 @@ export class Ledger {
       capacity,
       node: withHighest(this.#nodeTotals, node.amounts),
       slots: [...this.#slots].map(([key, { service, slot, totals }]) => ({
-        ...{ service, slot },
+        service,
+        slot,
         totals: withHighest(totals, now.get(key) ?? {}),
       })),
     }

@@ -23,8 +23,14 @@ const codesPerE = 2_000
 
 /** The least that is told from nothing. */
 const least: Readonly<Record<Measure, number>> = {
-  ...{ Cpu: 1e-6 / 16, Connections: 1 / 16, Memory: 1_024 / 16, Disk: 1_024 / 16 },
-  ...{ Received: 1 / 16, Sent: 1 / 16, Read: 1 / 16, Written: 1 / 16 },
+  Cpu: 1e-6 / 16,
+  Connections: 1 / 16,
+  Memory: 1_024 / 16,
+  Disk: 1_024 / 16,
+  Received: 1 / 16,
+  Sent: 1 / 16,
+  Read: 1 / 16,
+  Written: 1 / 16,
 }
 
 export function isLevel(measure: Measure): boolean {

@@ -47,8 +47,12 @@ export function figuresOf(
     }
     const { cpus, memoryBytes, diskBytes } = report.capacity
     return {
-      ...{ ID: shortId(node.id), Name: node.name, Cpus: cpus, MemoryTotal: memoryBytes },
-      ...{ ...defined({ DiskTotal: diskBytes }), ...shown(report.node) },
+      ID: shortId(node.id),
+      Name: node.name,
+      Cpus: cpus,
+      MemoryTotal: memoryBytes,
+      ...defined({ DiskTotal: diskBytes }),
+      ...shown(report.node),
       Tasks: tasks.length - countBefore,
     }
   })
@@ -80,8 +84,10 @@ export function countersOf(
 ): ClusterCounters {
   return {
     nodes: answered.map(({ node, report: { capacity, node: amounts } }) => ({
-      ...{ nodeId: node.id, node: node.name },
-      ...{ cpus: capacity.cpus, memoryTotalBytes: capacity.memoryBytes },
+      nodeId: node.id,
+      node: node.name,
+      cpus: capacity.cpus,
+      memoryTotalBytes: capacity.memoryBytes,
       ...defined({ diskUsedBytes: amounts.Disk, diskTotalBytes: capacity.diskBytes }),
       ...totalsOf(amounts),
     })),
@@ -89,7 +95,10 @@ export function countersOf(
       [...new Map(report.slots.map((one) => [slotKey(one), one])).values()]
         .filter(({ service }) => services.has(service))
         .map(({ service, slot, totals }) => ({
-          ...{ service, slot, nodeId: node.id, node: node.name },
+          service,
+          slot,
+          nodeId: node.id,
+          node: node.name,
           ...totalsOf(totals),
         })),
     ),
@@ -99,8 +108,12 @@ export function countersOf(
 
 function totalsOf({ Cpu, Memory, Received, Sent, Read, Written }: Amounts): Totals {
   return defined({
-    ...{ cpuSeconds: Cpu, memoryBytes: Memory, receivedBytes: Received, sentBytes: Sent },
-    ...{ readBytes: Read, writtenBytes: Written },
+    cpuSeconds: Cpu,
+    memoryBytes: Memory,
+    receivedBytes: Received,
+    sentBytes: Sent,
+    readBytes: Read,
+    writtenBytes: Written,
   })
 }
 

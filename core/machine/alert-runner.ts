@@ -12,6 +12,7 @@ import { nothingTold } from '../alert/ledger.ts'
 import type { Sender } from '../alert/message.ts'
 import { type Delivery, isAlive, Outbox } from '../alert/outbox.ts'
 import { gatherMs } from '../alert/rules.ts'
+import { defined } from '../base/defined.ts'
 import { equal } from '../base/equal.ts'
 import { minuteMs } from '../base/time.ts'
 import { isAlertTarget, type TargetFault, type Told } from '../object/alert.ts'
@@ -151,7 +152,8 @@ export class AlertRunner {
     this.#term ??= {
       outbox: new Outbox(toldOf(this.#view)),
       // A new leader has more urgent things to do first.
-      ...{ lookedAtMs: nowMs, changedAtMs: nowMs },
+      lookedAtMs: nowMs,
+      changedAtMs: nowMs,
       lookAtMs: nowMs + (this.#targets.length === 0 ? 0 : lookMsMin),
     }
     const term = this.#term
@@ -206,8 +208,10 @@ export class AlertRunner {
   #conditions(nowMs: number): Conditions {
     const leaderlessSinceMs = this.#leaderlessSinceMs
     return conditionsOf(this.#view, {
-      ...{ nowMs, wallMs: this.#options.clock.hostMs, utcOffsetMs: this.#utcOffsetMs },
-      ...(leaderlessSinceMs === undefined ? {} : { leaderlessSinceMs }),
+      nowMs,
+      wallMs: this.#options.clock.hostMs,
+      utcOffsetMs: this.#utcOffsetMs,
+      ...defined({ leaderlessSinceMs }),
     })
   }
 

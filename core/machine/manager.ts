@@ -87,7 +87,9 @@ export class ManagerMachine {
       }),
     })
     this.#proposer = new Proposer(context, {
-      ...{ random, reads: this.#reads, controllers: this.#controllers },
+      random,
+      reads: this.#reads,
+      controllers: this.#controllers,
       hasQuorumWithout: (id) => this.#members.hasQuorumWithout(id),
       isDiskFull: () => this.#isDiskFull,
       wallMs: () => this.#clock.hostMs,
@@ -232,7 +234,8 @@ export class ManagerMachine {
       case 'snapshotSaved':
         this.#snapshots.saved(event.snapshot)
         return this.#advanceRaft({
-          ...{ type: 'snapshotTaken', snapshot: event.snapshot },
+          type: 'snapshotTaken',
+          snapshot: event.snapshot,
           entriesKept: this.#snapshots.entriesKept,
         })
       case 'snapshotFailed':

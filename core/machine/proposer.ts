@@ -136,7 +136,9 @@ export class Proposer {
     }
     const answer = outcomeOf(() =>
       runCommand(requestId === undefined ? draft : watchReads(draft, onRead), command, {
-        ...{ random, hasQuorumWithout, leader },
+        random,
+        hasQuorumWithout,
+        leader,
       }),
     )
     if (answer instanceof CodedError) {

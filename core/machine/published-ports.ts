@@ -2,6 +2,7 @@
 // the others what the managers have sent. Where nothing was sent, those of its own tasks are all. A row is made
 // anew only when a task or a service that names its port has changed.
 
+import { defined } from '../base/defined.ts'
 import { equal } from '../base/equal.ts'
 import type { ServiceId, TaskId } from '../base/id.ts'
 import { changedKeys, Groups, SortedRows } from '../base/maps.ts'
@@ -134,7 +135,9 @@ function ownRow(claims: readonly Claim<TaskId>[], drivers: Drivers): ClusterIngr
   if (first === undefined) return undefined
   const { task, port } = first
   return {
-    ...{ port: port.publishedPort ?? 0, protocol: port.protocol, serviceName: task.serviceName },
+    port: port.publishedPort ?? 0,
+    protocol: port.protocol,
+    serviceName: task.serviceName,
     policy: ingressPolicyOf(task.serviceLabels),
     backends: answering.map(({ backend }) => backend),
   }
@@ -148,5 +151,5 @@ export function ownBackend(
   const address = started?.addresses[0]
   if (address === undefined) return undefined
   const address6 = started?.addresses.find((one) => one !== address && one.includes(':'))
-  return { taskId: task.id, address, ...(address6 === undefined ? {} : { address6 }), port }
+  return { taskId: task.id, address, ...defined({ address6 }), port }
 }

@@ -157,7 +157,8 @@ function isServable(site: Site): boolean {
 function hostSite({ name, routes, isOrdered, certificate }: Site): HostSite {
   const { keys, isStandIn = false } = certificate ?? {}
   return {
-    ...{ name, isOrdered },
+    name,
+    isOrdered,
     routes: routes.map((route) => {
       const { serviceId: _id, serviceName: _name, port: _port, ...rest } = route
       return { ...rest, upstream: upstreamKey(targetOf(route)) }

@@ -3,6 +3,7 @@
 //   opened --> all that the node must have --> after each change the difference
 //   silent for too long (dispatch/liveness.ts), or left --> ended, and the node is down
 
+import { defined } from '../base/defined.ts'
 import type { NodeId, ServiceId } from '../base/id.ts'
 import { nsPerMs } from '../base/time.ts'
 import { mayTrackVolumes } from '../control/volumes.ts'
@@ -109,9 +110,11 @@ export class Sessions {
     this.#takeVolumes(event, nowMs)
     runOwn(
       {
-        ...{ type: 'node.describe', id: nodeId, description, address },
-        ...(event.fault === undefined ? {} : { fault: event.fault }),
-        ...(trustedKey === undefined ? {} : { trustedKey }),
+        type: 'node.describe',
+        id: nodeId,
+        description,
+        address,
+        ...defined({ fault: event.fault, trustedKey }),
         ...(manager === undefined || isRetired ? {} : { manager }),
       },
       nowMs,

@@ -10,6 +10,7 @@
 // that the executor gives after every (re)connection.
 
 import { unreachable } from '../base/assert.ts'
+import { defined } from '../base/defined.ts'
 import { equal } from '../base/equal.ts'
 import type { TaskId } from '../base/id.ts'
 import type { PortConfig } from '../object/service.ts'
@@ -280,8 +281,7 @@ export function adopt(
     ...driver,
     isPrepared: true,
     health: found.health,
-    ...(found.started === undefined ? {} : { started: found.started }),
-    ...(found.exit === undefined ? {} : { exit: found.exit }),
+    ...defined({ started: found.started, exit: found.exit }),
   }
   return settle(
     found.health === 'unhealthy' ? healthChanged(seen, 'unhealthy', nowMs) : seen,
@@ -359,8 +359,7 @@ function move(
       state,
       atMs: nowMs,
       message,
-      ...(keptError === undefined ? {} : { error: keptError }),
-      ...(runningSinceMs === undefined ? {} : { runningSinceMs }),
+      ...defined({ error: keptError, runningSinceMs }),
       ...(listening === undefined || isEnded(state) ? {} : { listening }),
       ...(started === undefined
         ? {}
@@ -372,7 +371,7 @@ function move(
             },
             ports: started.ports,
             addresses: started.addresses,
-            ...(started.endpoints === undefined ? {} : { endpoints: started.endpoints }),
+            ...defined({ endpoints: started.endpoints }),
           }),
     },
   }
@@ -386,7 +385,7 @@ export function renew(driver: TaskDriver, nowMs: number): TaskDriver {
     isPrepared: false,
     isSeen: true,
     status: { state: 'assigned', atMs: nowMs, message: 'restarted while no manager was reached' },
-    ...(driver.restarts === undefined ? {} : { restarts: driver.restarts }),
+    ...defined({ restarts: driver.restarts }),
   }
 }
 

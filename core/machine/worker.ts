@@ -3,6 +3,7 @@
 // the ports and host names to serve. It never asks the time and never waits.
 
 import { unreachable } from '../base/assert.ts'
+import { defined } from '../base/defined.ts'
 import { equal } from '../base/equal.ts'
 import type { TaskId } from '../base/id.ts'
 import { limits } from '../base/limits.ts'
@@ -342,7 +343,7 @@ export class WorkerMachine {
       if (!hasEndedByItself(driver) || driver.operation !== undefined) continue
       const restarts = driver.restarts ?? driver.task.restarts
       const decision = decideRestart(
-        { ...driver.task, status: driver.status, ...(restarts === undefined ? {} : { restarts }) },
+        { ...driver.task, status: driver.status, ...defined({ restarts }) },
         nowMs,
       )
       if (!decision.isAllowed) continue
@@ -450,8 +451,10 @@ export class WorkerMachine {
     this.#areVolumesChanged = false
     if (reports.length === 0 && volumes === undefined) return
     effects.push({
-      ...{ type: 'report', reports, isUrgent: reports.some(isUrgent) },
-      ...(volumes === undefined ? {} : { volumes }),
+      type: 'report',
+      reports,
+      isUrgent: reports.some(isUrgent),
+      ...defined({ volumes }),
     })
   }
 

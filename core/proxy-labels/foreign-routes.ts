@@ -124,7 +124,8 @@ function settleAll(
     const ours = own.get(name) ?? []
     const isNew = ours.length === 0
     const full = whyFull({
-      ...{ claims: claims.length + others.length, names: nameCount + Number(isNew) },
+      claims: claims.length + others.length,
+      names: nameCount + Number(isNew),
       routes: ownCount + routes.length + claims.length,
     })
     if (full !== undefined) for (const entry of claims) entry.why ??= full
@@ -276,7 +277,10 @@ function merge(
   }
   const isPlain = rivals.some(({ why, schemes }) => why === undefined && schemes.includes('http'))
   const route: HostRoute = {
-    ...{ ...shared, ...target, path, http: isPlain ? 'serve' : 'redirect' },
+    ...shared,
+    ...target,
+    path,
+    http: isPlain ? 'serve' : 'redirect',
     ...(path === '/' ? {} : { prefix: { text: first.prefix, isCaseless } }),
   }
   return [{ route, service: first.service }]

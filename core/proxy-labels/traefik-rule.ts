@@ -6,6 +6,7 @@
 // A matcher that we do not carry out is taken to match all that it might, and is named.
 // Source: doc.traefik.io, "Rules and Priority"; of 1.7 "Basics", "Matchers".
 
+import { defined } from '../base/defined.ts'
 import { CodedError } from '../base/error.ts'
 import { limits } from '../base/limits.ts'
 import { type Match, orRefusal, readName, readPrefix, refusal, shown } from './claim.ts'
@@ -120,7 +121,7 @@ function both(left: Rule, right: Rule): Rule {
       const [short, prefix] =
         a.prefix.length < b.prefix.length ? [a.prefix, b.prefix] : [b.prefix, a.prefix]
       if ((b.name ?? name) !== name || !prefix.startsWith(short)) return []
-      return [{ ...(name === undefined ? {} : { name }), prefix }]
+      return [{ ...defined({ name }), prefix }]
     }),
   )
   return bounded(matches, left.fault ?? right.fault)

@@ -3,6 +3,7 @@
 //
 // Source: doc.traefik.io, "Traefik & Docker Swarm" and "Routers"; of 1.7 "Docker Provider".
 
+import { defined } from '../base/defined.ts'
 import { CodedError } from '../base/error.ts'
 import type { Labels } from '../object/meta.ts'
 import {
@@ -234,13 +235,15 @@ function claimsOfRouter(router: Router, fault: CodedError | undefined): readonly
   const stated = Number(router.priority ?? 0) || undefined
   const matches = rule instanceof CodedError ? [] : rule.matches
   return (matches.length > 0 ? matches : [{ prefix: '/' }]).map((match): Claim => {
-    const handling = handlingOf({ ...router, ...(fault === undefined ? {} : { fault }) }, match)
+    const handling = handlingOf({ ...router, ...defined({ fault }) }, match)
     // A guard at an entry point that we do not know may have stood on either port.
     const isUnsure = listened.length === 0 && handling.type === 'unserved' && handling.isGuarded
     const schemes =
       router.isRedirected && handling.type === 'served' ? (['https'] as const) : listened
     return {
-      ...{ ...match, title, handling },
+      ...match,
+      title,
+      handling,
       schemes: isUnsure ? ['http', 'https'] : schemes,
       priority:
         rule instanceof CodedError ? Number.POSITIVE_INFINITY : (stated ?? router.ruleLength),
@@ -265,8 +268,12 @@ function handlingOf(router: Router, match: Match): Handling {
   })
   if (isStripped instanceof CodedError) return unserved(isStripped, basicAuth !== undefined)
   return {
-    ...{ type: 'served', ...target, isStripped, isCaseless: false, isLocal: false },
-    ...(basicAuth === undefined ? {} : { basicAuth }),
+    type: 'served',
+    ...target,
+    isStripped,
+    isCaseless: false,
+    isLocal: false,
+    ...defined({ basicAuth }),
   }
 }
 

@@ -1,6 +1,7 @@
 // The update of a step: what must be written as one storage operation, with the messages that may only leave
 // once that is durable, and when raft wants to be woken.
 
+import { defined } from '../base/defined.ts'
 import { lastIndex, slice } from './log.ts'
 import type { RaftState } from './state.ts'
 import type { HardState, RaftUpdate, RoleState } from './types.ts'
@@ -51,9 +52,7 @@ function makeOperation(state: RaftState): RaftUpdate['save'] {
     ...(hasEntries && out.unsavedFrom !== undefined
       ? { entries: slice(log, out.unsavedFrom, lastIndex(log)) }
       : {}),
-    ...(out.chunk === undefined ? {} : { chunk: out.chunk }),
-    ...(out.install === undefined ? {} : { install: out.install }),
-    ...(out.compactTo === undefined ? {} : { compactTo: out.compactTo }),
+    ...defined({ chunk: out.chunk, install: out.install, compactTo: out.compactTo }),
   }
 }
 

@@ -5,6 +5,7 @@
 // belongs now. A node that had no room for one of them has none for the next.
 
 import { createAddressBook } from '../allocate/addresses.ts'
+import { defined } from '../base/defined.ts'
 import type { NodeId, ServiceId } from '../base/id.ts'
 import type { Node } from '../object/node.ts'
 import { isWanted, slotKey, type Task } from '../object/task.ts'
@@ -65,7 +66,7 @@ export function scheduleTasks(draft: Draft): void {
       ...task,
       nodeId: chosen.node.id,
       networks,
-      ...(volumes === undefined ? {} : { volumes }),
+      ...defined({ volumes }),
       ...(claimed.length === 0 ? {} : { genericResources: claimed }),
       status: {
         ...task.status,

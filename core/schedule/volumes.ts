@@ -10,6 +10,7 @@
 // Free are volumes without a name, those that a task has for itself ({{.Task.ID}}), those of other drivers, of
 // the network and of memory. A global service has its own on each node.
 
+import { defined } from '../base/defined.ts'
 import { CodedError } from '../base/error.ts'
 import { asId, type NodeId, type TaskId, type VolumeId } from '../base/id.ts'
 import { limits } from '../base/limits.ts'
@@ -233,12 +234,10 @@ function putPlace(draft: Draft, { name, nodeId, slot, isMade }: Claim): void {
   const slots = (place?.slots ?? []).filter((one) => one !== slot)
   const { createdAtMs } = place ?? {}
   const here: VolumePlace = {
-    ...{
-      nodeId,
-      slots: slot === undefined ? slots : [...slots, slot].slice(-limits.volumeSlotsMax),
-    },
+    nodeId,
+    slots: slot === undefined ? slots : [...slots, slot].slice(-limits.volumeSlotsMax),
     ...(isMade ? { isMade } : {}),
-    ...(createdAtMs === undefined ? {} : { createdAtMs }),
+    ...defined({ createdAtMs }),
   }
   const id = known?.id ?? asId<VolumeId>(name)
   draft.put<Volume>({ kind: 'volume', id, name, places: [...others, here] })

@@ -18,8 +18,15 @@ const functions = { json: (value: unknown) => JSON.stringify(plainValue(value) ?
 
 /** With all that breaks JSON which was put together by hand. */
 const sample: AlertMessage = {
-  ...{ id: 'id', state: 'begun', cluster: 'berlin', subject: 'web.1', sinceMs: 0, isUrgent: true },
-  ...{ title: 'web.1 fails', text: 'web.1 has failed: "a\\ b"\nagent', conditions: ['id'] },
+  id: 'id',
+  state: 'begun',
+  cluster: 'berlin',
+  subject: 'web.1',
+  sinceMs: 0,
+  isUrgent: true,
+  title: 'web.1 fails',
+  text: 'web.1 has failed: "a\\ b"\nagent',
+  conditions: ['id'],
 }
 
 /** What is wrong with a value of the label; undefined: nothing. */
@@ -55,9 +62,15 @@ export function fillTemplate(text: string, message: AlertMessage): string {
 
 function fieldsOf(message: AlertMessage): Readonly<Record<string, unknown>> {
   return {
-    ...{ ID: message.id, State: message.state, Subject: message.subject, Title: message.title },
-    ...{ Message: message.text, Since: formatTime(message.sinceMs), Cluster: message.cluster },
-    ...{ Urgent: message.isUrgent, Conditions: message.conditions },
+    ID: message.id,
+    State: message.state,
+    Subject: message.subject,
+    Title: message.title,
+    Message: message.text,
+    Since: formatTime(message.sinceMs),
+    Cluster: message.cluster,
+    Urgent: message.isUrgent,
+    Conditions: message.conditions,
   }
 }
 

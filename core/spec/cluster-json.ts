@@ -4,6 +4,7 @@
 // A spec that comes in is laid over the one in force: what is absent or zero keeps its value, as
 // the engine does it.
 
+import { defined } from '../base/defined.ts'
 import { CodedError } from '../base/error.ts'
 import {
   always,
@@ -172,7 +173,7 @@ function lay(sent: Sent, inForce: ClusterSpec): ClusterSpec {
     ca: {
       nodeCertExpiryNs: inForce.ca.nodeCertExpiryNs,
       ...ca,
-      ...(forceRotate === undefined ? {} : { forceRotate }),
+      ...defined({ forceRotate }),
     },
     taskDefaults: { ...inForce.taskDefaults, ...sent.taskDefaults },
     encryption: { autoLockManagers: sent.encryption.autoLockManagers ?? false },

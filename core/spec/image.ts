@@ -1,6 +1,7 @@
 // Image references: [DOMAIN[:PORT]/]PATH[:TAG][@DIGEST]. A name without a domain is one of Docker
 // Hub, and one without a path there is one of its library: "nginx" is docker.io/library/nginx.
 
+import { defined } from '../base/defined.ts'
 import { CodedError } from '../base/error.ts'
 
 /** The parts of a reference, with what its short form leaves out. */
@@ -43,8 +44,7 @@ export function parseImage(text: string): ImageReference | undefined {
   return {
     domain,
     path,
-    ...(tag === undefined ? {} : { tag }),
-    ...(digest === undefined ? {} : { digest }),
+    ...defined({ tag, digest }),
   }
 }
 

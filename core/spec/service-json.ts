@@ -2,6 +2,7 @@
 // engine fills in when a service is created are filled in when we read a spec, so that what is
 // stored, compared and given back is one form.
 
+import { defined } from '../base/defined.ts'
 import { equal } from '../base/equal.ts'
 import { CodedError } from '../base/error.ts'
 import {
@@ -148,7 +149,7 @@ export const serviceSpecJson: Codec<ServiceSpec> = mapped<Wire, ServiceSpec>(wir
 export function parseServiceSpec(body: unknown, unknown?: string[]): ServiceSpec {
   return parseAs(serviceSpecJson, body, {
     name: 'Spec',
-    ...(unknown === undefined ? {} : { unknown }),
+    ...defined({ unknown }),
   })
 }
 

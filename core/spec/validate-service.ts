@@ -6,6 +6,7 @@
 // must be there) stand in references.ts.
 
 import { parseIp } from '../base/address.ts'
+import { defined } from '../base/defined.ts'
 import { CodedError } from '../base/error.ts'
 import { asId, type NodeId, type ServiceId, type TaskId } from '../base/id.ts'
 import { limits } from '../base/limits.ts'
@@ -199,7 +200,7 @@ function* checkSecrets(container: ContainerSpec): Problems {
   const references = (container.secrets ?? []).map(({ secretId, secretName, file }) => ({
     id: secretId,
     name: secretName,
-    ...(file === undefined ? {} : { file }),
+    ...defined({ file }),
     hasTarget: file !== undefined,
   }))
   yield* checkReferences(references, { word: 'secret', path: `${containerPath}.Secrets` })
@@ -210,7 +211,7 @@ function* checkConfigs(container: ContainerSpec): Problems {
   const references = configs.map(({ configId, configName, file, isRuntime }) => ({
     id: configId,
     name: configName,
-    ...(file === undefined ? {} : { file }),
+    ...defined({ file }),
     hasTarget: file !== undefined || isRuntime === true,
   }))
   yield* checkReferences(references, { word: 'config', path: `${containerPath}.Configs` })
@@ -257,8 +258,13 @@ const hostnameBytesMax = 64
 /** Fills in the templates for a task that does not exist, as the nodes will for those that do. */
 function* checkTemplates({ task, name, labels }: ServiceSpec): Problems {
   const sample = {
-    ...{ id: asId<TaskId>(sampleId), serviceId: asId<ServiceId>(sampleId), slot: 1 },
-    ...{ nodeId: asId<NodeId>(sampleId), serviceName: name, serviceLabels: labels, spec: task },
+    id: asId<TaskId>(sampleId),
+    serviceId: asId<ServiceId>(sampleId),
+    slot: 1,
+    nodeId: asId<NodeId>(sampleId),
+    serviceName: name,
+    serviceLabels: labels,
+    spec: task,
   }
   try {
     const node = { hostname: 'node', platform: { architecture: '', os: '' } }

@@ -14,9 +14,16 @@ export function findAgentConditions(view: View, circumstances: Circumstances): r
   const { title, rest = '', ...remedy } = wordsOf(alone, circumstances)
   return [
     {
-      ...{ id: `agent:${alone.type}`, kind: 'agent', subject, nodeId: node.id },
-      ...{ title: `${subject} ${title}`, message: `${subject} ${title}${rest}` },
-      ...{ sinceMs: alone.sinceMs, isUrgent: true, follows: [], ...remedy },
+      id: `agent:${alone.type}`,
+      kind: 'agent',
+      subject,
+      nodeId: node.id,
+      title: `${subject} ${title}`,
+      message: `${subject} ${title}${rest}`,
+      sinceMs: alone.sinceMs,
+      isUrgent: true,
+      follows: [],
+      ...remedy,
     },
   ]
 }

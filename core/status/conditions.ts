@@ -3,6 +3,7 @@
 //
 // A condition is there from its first moment: how long to wait before somebody is woken is not decided here.
 
+import { defined } from '../base/defined.ts'
 import { limits } from '../base/limits.ts'
 import { dayMs } from '../base/time.ts'
 import type { View } from '../store/view.ts'
@@ -66,9 +67,11 @@ function rootOf(found: Found, byId: ReadonlyMap<string, Found>): Found {
 function consequenceOf(found: Found): Consequence {
   const { id, kind, subject, message, asConsequence = message, nodeId, serviceId } = found
   return {
-    ...{ id, kind, subject, message: asConsequence },
-    ...(nodeId === undefined ? {} : { nodeId }),
-    ...(serviceId === undefined ? {} : { serviceId }),
+    id,
+    kind,
+    subject,
+    message: asConsequence,
+    ...defined({ nodeId, serviceId }),
   }
 }
 
@@ -98,9 +101,14 @@ function findOldBackup(view: View, { nowMs }: Circumstances): readonly Found[] {
   const subject = 'the last backup'
   return [
     {
-      ...{ id: 'backup', kind: 'backup', subject, title: `${subject} is old` },
+      id: 'backup',
+      kind: 'backup',
+      subject,
+      title: `${subject} is old`,
       message: `${subject} is ${Math.floor((nowMs - atMs) / dayMs)} days old`,
-      ...{ sinceMs: atMs + backupDaysMax * dayMs, isUrgent: false, follows: [] },
+      sinceMs: atMs + backupDaysMax * dayMs,
+      isUrgent: false,
+      follows: [],
       command: 'agent backup cluster.backup',
     },
   ]

@@ -1,6 +1,7 @@
 // Host conditions: certificates that end or do not come, and names whose requests reach no task. The sentences are
 // those of `host ls`, which hold their own remedies.
 
+import { defined } from '../base/defined.ts'
 import { dayMs, formatDay } from '../base/time.ts'
 import { type CertificateStatus, certificateStatus } from '../control/certificate-status.ts'
 import { formatRoute } from '../object/host-labels.ts'
@@ -46,14 +47,18 @@ function ofCertificate(
   const serviceId = routes.at(-1)?.service.id
   return [
     {
-      ...{ id: `${kind}:${name}`, kind, subject: name, message: about(name, sentence) },
+      id: `${kind}:${name}`,
+      kind,
+      subject: name,
+      message: about(name, sentence),
       title: `${name} ${isWithout ? 'has no valid certificate' : isEnding ? 'has a certificate that ends soon' : 'gets no new certificate'}`,
       sinceMs:
         sinceWallMs === undefined
           ? (certificate?.updatedAtMs ?? nowMs)
           : sinceWallMs + nowMs - wallMs,
-      ...{ isUrgent: isWithout, follows: [] },
-      ...(serviceId === undefined ? {} : { serviceId }),
+      isUrgent: isWithout,
+      follows: [],
+      ...defined({ serviceId }),
     },
   ]
 }
@@ -79,14 +84,23 @@ function ofRoutes(view: View, service: Service, { nowMs }: Circumstances): reado
     if (sinceMs > nowMs) continue
     const subject = formatRoute(route).replace(/\/$/, '')
     unreached.set(trouble, {
-      ...{ ...common, id: `route:${subject}`, subject, message: about(subject, trouble), sinceMs },
-      ...{ title: `${subject} does not reach ${service.spec.name}`, isUrgent: ports.length === 0 },
+      ...common,
+      id: `route:${subject}`,
+      subject,
+      message: about(subject, trouble),
+      sinceMs,
+      title: `${subject} does not reach ${service.spec.name}`,
+      isUrgent: ports.length === 0,
     })
   }
   const subject = service.spec.name
   const unserved = foreignTroubles(view, service).map((sentence, at) => ({
-    ...{ ...common, id: `router:${service.id}:${at}`, subject, message: about(subject, sentence) },
-    ...{ title: `${subject} has a route that is not served`, isUrgent: false },
+    ...common,
+    id: `router:${service.id}:${at}`,
+    subject,
+    message: about(subject, sentence),
+    title: `${subject} has a route that is not served`,
+    isUrgent: false,
     sinceMs: service.updatedAtMs,
   }))
   return [...unreached.values(), ...unserved]

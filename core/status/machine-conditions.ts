@@ -17,7 +17,10 @@ export function findMachineConditions(view: View): readonly Found[] {
 /** What all conditions of a node's own word share. */
 function common(node: Node, key: string) {
   return {
-    ...{ id: `${key}:${node.id}`, subject: nodeName(node), nodeId: node.id, follows: [] },
+    id: `${key}:${node.id}`,
+    subject: nodeName(node),
+    nodeId: node.id,
+    follows: [],
     // An older leader notes no times.
     sinceMs: node.troublesSinceMs?.[key] ?? node.updatedAtMs,
   }
@@ -29,7 +32,9 @@ function diskFull(node: Node): readonly Found[] {
   const name = nodeName(node)
   return [
     {
-      ...{ ...common(node, troubleKeyOf.disk()), kind: 'disk', isUrgent: false },
+      ...common(node, troubleKeyOf.disk()),
+      kind: 'disk',
+      isUrgent: false,
       title: `${name} has a disk that is nearly full`,
       message: `${name} has a disk ${disk.percent} % full, ${formatBytes(disk.freeBytes)} are left`,
       ...commandOn(node, 'image prune --all'),
@@ -45,13 +50,12 @@ function deafPorts(view: View, node: Node): readonly Found[] {
     if (service === undefined && view.cluster() !== undefined) return []
     const title = `${nodeName(node)} does not serve port ${port.port}/${port.protocol} of ${port.service}`
     return {
-      ...{ ...common(node, troubleKeyOf.port(port)), kind: 'port' },
+      ...common(node, troubleKeyOf.port(port)),
+      kind: 'port',
       ...(service === undefined ? {} : { serviceId: service.id }),
-      ...{
-        title,
-        message: `${title}: ${port.reason}`,
-        isUrgent: view.cluster() !== undefined && view.count('node') === 1,
-      },
+      title,
+      message: `${title}: ${port.reason}`,
+      isUrgent: view.cluster() !== undefined && view.count('node') === 1,
     }
   })
 }
@@ -61,8 +65,11 @@ function faults(node: Node): readonly Found[] {
   const name = nodeName(node)
   const found = (node.description?.findings ?? []).filter(({ level }) => level === 'fault')
   return found.map((finding) => ({
-    ...{ ...common(node, troubleKeyOf.finding(finding)), kind: 'machine', isUrgent: false },
-    ...{ title: `${name} has a fault`, message: `${name}: ${finding.text}` },
+    ...common(node, troubleKeyOf.finding(finding)),
+    kind: 'machine',
+    isUrgent: false,
+    title: `${name} has a fault`,
+    message: `${name}: ${finding.text}`,
     ...(finding.remedy === '' ? {} : { help: `On ${name}: ${finding.remedy}` }),
   }))
 }

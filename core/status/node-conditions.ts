@@ -49,10 +49,15 @@ function nodeDown(node: Node, circumstances: Circumstances): Found {
   const { message = silentMessage } = node.status
   const why = message === silentMessage || message === '' ? '' : `: ${message}`
   return {
-    ...{ id: `node:${node.id}`, kind: 'node', subject, nodeId: node.id },
+    id: `node:${node.id}`,
+    kind: 'node',
+    subject,
+    nodeId: node.id,
     title: `${subject} is down`,
     message: `${subject} is down since ${formatClock(sinceMs, circumstances)}${why}`,
-    ...{ sinceMs, isUrgent: true, follows: [] },
+    sinceMs,
+    isUrgent: true,
+    follows: [],
     ...(hasFault(node)
       ? commandOn(node, 'info')
       : { help: 'It comes back by itself, once it has power and a network.' }),
@@ -71,9 +76,15 @@ function managerSilent(view: View, node: Node, sinceMs: number): Found {
   const title = `${subject} does not answer as a manager`
   const behind = levelFault(view, agentOf(node))
   return {
-    ...{ id: `manager:${node.id}`, kind: 'managers', subject, nodeId: node.id, title },
+    id: `manager:${node.id}`,
+    kind: 'managers',
+    subject,
+    nodeId: node.id,
+    title,
     message: behind === undefined ? title : `${title}: ${behind}`,
-    ...{ sinceMs, isUrgent: false, follows: [] },
+    sinceMs,
+    isUrgent: false,
+    follows: [],
     ...(behind === undefined ? commandOn(node, 'status') : {}),
   }
 }
@@ -99,9 +110,14 @@ function managersLeft(managerCount: number, lost: readonly Node[]): readonly Fou
       : `${spareCount} more may be lost`
   return [
     {
-      ...{ id: 'managers', kind: 'managers', subject, title: `${subject} are left` },
+      id: 'managers',
+      kind: 'managers',
+      subject,
+      title: `${subject} are left`,
       message: `${subject} are left: ${outlook}`,
-      ...{ sinceMs: downSinceMs(last), isUrgent: false, follows: [] },
+      sinceMs: downSinceMs(last),
+      isUrgent: false,
+      follows: [],
       help: `Bring ${oldestFirst.map(nodeName).join(' and ')} back, or promote another node.`,
       causeIds: oldestFirst.flatMap(({ id }) => [`node:${id}`, `manager:${id}`]),
     },
@@ -114,9 +130,14 @@ function noLeader(
 ): Found {
   const title = 'no manager leads'
   return {
-    ...{ id: 'leader', kind: 'leader', subject: 'no manager', title },
+    id: 'leader',
+    kind: 'leader',
+    subject: 'no manager',
+    title,
     message: `${title} since ${formatClock(sinceMs, circumstances)}: what runs goes on, and nothing can be changed`,
-    ...{ sinceMs, isUrgent: true, follows: [] },
+    sinceMs,
+    isUrgent: true,
+    follows: [],
     help: `${quorumOf(managerCount)} of ${managerCount} managers must run and reach each other. If the others are lost for good, see what it means to go on alone:`,
     command: 'agent recover --dry-run',
   }

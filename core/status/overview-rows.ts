@@ -1,6 +1,7 @@
 // Overview rows: objects of the store as the overview shows them. Every field is named here, one by one: no spec, which
 // may hold passwords, goes out whole.
 
+import { defined } from '../base/defined.ts'
 import type { NodeId } from '../base/id.ts'
 import { limits } from '../base/limits.ts'
 import { shownText } from '../base/text.ts'
@@ -39,8 +40,11 @@ export function nodeRow(node: Node, leaderId: NodeId | undefined): NodeRow {
     })),
   ].map(({ text, remedy }) => ({ Text: text, Remedy: remedy }))
   return {
-    ...{ ID: shortId(id), Name: nodeName(node), Role: id === leaderId ? 'leader' : spec.role },
-    ...{ State: status.state, Availability: spec.availability },
+    ID: shortId(id),
+    Name: nodeName(node),
+    Role: id === leaderId ? 'leader' : spec.role,
+    State: status.state,
+    Availability: spec.availability,
     ...(status.message === undefined || status.message === '' ? {} : { Message: status.message }),
     ...(status.state === 'down' ? { DownSinceMs: downSinceMs(node) } : {}),
     ...(hasLeft(node) ? { HasLeft: true } : {}),
@@ -73,24 +77,30 @@ function serviceRow(view: View, service: Service, slots: readonly TaskSlot[]): S
   const hosts = routesOfService(view, service).map((route) => formatRoute(route).replace(/\/$/, ''))
   const update = updateRow(service, slots)
   return {
-    ...{ ID: shortId(id), Name: spec.name, Mode: spec.mode.type, Image: imageOf(spec.task) },
+    ID: shortId(id),
+    Name: spec.name,
+    Mode: spec.mode.type,
+    Image: imageOf(spec.task),
     ...(previousSpec === undefined ? {} : { PreviousImage: imageOf(previousSpec.task) }),
     ...(previousSpec?.mode.type === 'replicated'
       ? { PreviousReplicas: previousSpec.mode.replicas }
       : {}),
-    ...{ Running: running, Desired: desired },
+    Running: running,
+    Desired: desired,
     ...(job === undefined ? {} : { Completed: completed }),
     ...(limitBytes === 0 ? {} : { MemoryLimitBytes: limitBytes }),
     ...(hasVolumes(spec.task) ? { HasVolume: true } : {}),
     ...(endpoint.ports.length === 0 ? {} : { Ports: endpoint.ports.map(portRow) }),
     ...(hosts.length === 0 ? {} : { Hosts: hosts }),
-    ...(update === undefined ? {} : { Update: update }),
+    ...defined({ Update: update }),
   }
 }
 
 function portRow({ publishedPort = 0, targetPort, protocol, publishMode }: PortConfig): PortRow {
   return {
-    ...{ Published: publishedPort, Target: targetPort, Protocol: protocol },
+    Published: publishedPort,
+    Target: targetPort,
+    Protocol: protocol,
     ...(publishMode === 'host' ? { IsHostMode: true } : {}),
   }
 }
@@ -100,9 +110,9 @@ function updateRow(service: Service, slots: readonly TaskSlot[]): UpdateRow | un
   const { state, startedAtMs, completedAtMs, message } = service.updateStatus
   return {
     State: state,
-    ...(startedAtMs === undefined ? {} : { StartedMs: startedAtMs }),
-    ...(completedAtMs === undefined ? {} : { CompletedMs: completedAtMs }),
-    ...{ Done: countNew(service, slots), Total: slots.length },
+    ...defined({ StartedMs: startedAtMs, CompletedMs: completedAtMs }),
+    Done: countNew(service, slots),
+    Total: slots.length,
     OnFailure: updateConfigOf(service).failureAction,
     Message: shownText(message, limits.reasonCharactersMax),
   }
@@ -123,7 +133,9 @@ function taskRow(view: View, service: Service, task: Task): TaskRow {
   const { state, atMs, runningSinceMs = atMs } = task.status
   const error = shownError(view, task) ?? ''
   return {
-    ...{ ID: shortId(task.id), Slot: shownSlot(task), NodeID: shortId(task.nodeId ?? '') },
+    ID: shortId(task.id),
+    Slot: shownSlot(task),
+    NodeID: shortId(task.nodeId ?? ''),
     SinceMs: Math.floor((state === 'running' ? runningSinceMs : atMs) / 1000) * 1000,
     State: state,
     ...(error === '' ? {} : { Error: shownText(error, limits.reasonCharactersMax) }),
@@ -134,10 +146,12 @@ function taskRow(view: View, service: Service, task: Task): TaskRow {
 export function conditionRow(condition: Condition): ConditionRow {
   const { title, sinceMs, isUrgent, follows, help, command } = condition
   return {
-    ...{ ...consequenceRow(condition), Title: title, SinceMs: sinceMs, Urgent: isUrgent },
+    ...consequenceRow(condition),
+    Title: title,
+    SinceMs: sinceMs,
+    Urgent: isUrgent,
     Follows: follows.map(consequenceRow),
-    ...(help === undefined ? {} : { Help: help }),
-    ...(command === undefined ? {} : { Command: command }),
+    ...defined({ Help: help, Command: command }),
   }
 }
 
@@ -150,7 +164,10 @@ function consequenceRow({
   serviceId,
 }: Consequence): ConsequenceRow {
   return {
-    ...{ ID: id, Kind: kind, Subject: subject, Message: message },
+    ID: id,
+    Kind: kind,
+    Subject: subject,
+    Message: message,
     ...(nodeId === undefined ? {} : { NodeID: shortId(nodeId) }),
     ...(serviceId === undefined ? {} : { ServiceID: shortId(serviceId) }),
   }

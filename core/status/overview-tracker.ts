@@ -4,6 +4,7 @@
 //
 // Tasks change all the time, and touch only their service. What else changes is rare, and then all is looked at.
 
+import { defined } from '../base/defined.ts'
 import { equal } from '../base/equal.ts'
 import type { NodeId, ServiceId } from '../base/id.ts'
 import type { Applied } from '../store/change.ts'
@@ -92,9 +93,12 @@ export class OverviewTracker {
   whole(): OverviewChange {
     const services = [...this.#services.values()]
     return {
-      ...{ NowMs: this.#nowMs, IsWhole: true },
-      ...(this.#cluster === undefined ? {} : { Cluster: this.#cluster }),
-      ...{ ...this.#told, Nodes: this.#nodes, Services: services.map(({ service }) => service) },
+      NowMs: this.#nowMs,
+      IsWhole: true,
+      ...defined({ Cluster: this.#cluster }),
+      ...this.#told,
+      Nodes: this.#nodes,
+      Services: services.map(({ service }) => service),
       ...packed(services.map(({ service, tasks }) => [service.ID, tasks])),
     }
   }
@@ -170,7 +174,9 @@ function clusterRow(sight: Sight): ClusterRow {
     const isWorker = alone.type === 'worker'
     const hint = isWorker ? ': a manager shows the cluster' : ''
     return {
-      ...{ Name: ownName, Scope: 'node', ...common },
+      Name: ownName,
+      Scope: 'node',
+      ...common,
       ...(alone.type === 'cut-off' ? { IsStale: true } : {}),
       Notice: `this is ${ownName} alone${isWorker ? ', a worker' : ''}${hint}`,
     }
@@ -178,11 +184,13 @@ function clusterRow(sight: Sight): ClusterRow {
   const lastBackupMs = view.cluster()?.lastBackupMs
   const age = leaderlessSinceMs === undefined ? undefined : formatAge(nowMs - leaderlessSinceMs)
   return {
-    ...{ Name: clusterName(view), Scope: 'cluster', ...common },
+    Name: clusterName(view),
+    Scope: 'cluster',
+    ...common,
     ...(age === undefined
       ? {}
       : { IsStale: true, Notice: `no manager leads for ${age}: this is what ${ownName} knows` }),
-    ...(lastBackupMs === undefined ? {} : { LastBackupMs: lastBackupMs }),
+    ...defined({ LastBackupMs: lastBackupMs }),
   }
 }
 

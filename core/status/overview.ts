@@ -197,10 +197,12 @@ export function applyChange(overview: Overview | undefined, change: OverviewChan
   if (Cluster === undefined) throw new Error('the first line of an overview is not whole')
   const told = change.Conditions === undefined ? before : change
   return {
-    ...{ NowMs: change.NowMs, Cluster },
+    NowMs: change.NowMs,
+    Cluster,
     Nodes: merge(before?.Nodes ?? [], { put: change.Nodes, gone: change.GoneNodes, order: byName }),
     Services: servicesAfter(before?.Services ?? [], change),
-    ...{ Conditions: told?.Conditions ?? [], MoreConditions: told?.MoreConditions ?? 0 },
+    Conditions: told?.Conditions ?? [],
+    MoreConditions: told?.MoreConditions ?? 0,
   }
 }
 
@@ -251,7 +253,11 @@ export function packTask(row: TaskRow, indexOf: (text: string) => number): Packe
 function unpackTask(task: PackedTask, texts: readonly string[]): TaskRow {
   const [ID, Slot, NodeID, sinceSeconds, rest] = task
   return {
-    ...{ ID, Slot, NodeID, SinceMs: sinceSeconds * 1000, State: rest?.State ?? 'running' },
+    ID,
+    Slot,
+    NodeID,
+    SinceMs: sinceSeconds * 1000,
+    State: rest?.State ?? 'running',
     ...(rest?.Error === undefined ? {} : { Error: texts[rest.Error] ?? '' }),
     ...(rest?.OldImage === undefined ? {} : { OldImage: texts[rest.OldImage] ?? '' }),
   }

@@ -34,8 +34,12 @@ function serviceOf(tasks: readonly Task[]): readonly Service[] {
         : ({ type: 'replicated-job', ...job } as const)
   return [
     {
-      ...{ kind: 'service', id, version: 1, specVersion: newest.specVersion },
-      ...{ createdAtMs: newest.createdAtMs, updatedAtMs: newest.createdAtMs },
+      kind: 'service',
+      id,
+      version: 1,
+      specVersion: newest.specVersion,
+      createdAtMs: newest.createdAtMs,
+      updatedAtMs: newest.createdAtMs,
       spec: { name, labels, task: newest.spec, mode },
       endpoint: { ports: newest.ports, virtualIps: [] },
       ...(jobIteration === undefined ? {} : { job: { iteration: jobIteration } }),

@@ -76,10 +76,15 @@ function updatePaused(service: Service, slots: readonly TaskSlot[]): readonly Fo
   const mayGoBack = !isBack && status.isWaiting !== true && previousSpec !== undefined
   return [
     {
-      ...{ id: `update:${id}`, kind: 'update', subject: spec.name, serviceId: id },
+      id: `update:${id}`,
+      kind: 'update',
+      subject: spec.name,
+      serviceId: id,
       title: `${spec.name}: ${isBack ? 'rollback' : 'update'} paused`,
       message: `${spec.name}: ${oneLine(status.message)}, ${progress}`,
-      ...{ sinceMs: service.updatedAtMs, isUrgent: false, follows: [] },
+      sinceMs: service.updatedAtMs,
+      isUrgent: false,
+      follows: [],
       command: `agent service ${mayGoBack ? 'rollback' : 'ps --no-trunc'} ${spec.name}`,
     },
   ]
@@ -132,7 +137,9 @@ function tasksFail(view: View, service: Service, failures: readonly Failure[]): 
   } as const
   return [
     {
-      ...{ ...head, subject, message: `${name} has failed ${how}${why}` },
+      ...head,
+      subject,
+      message: `${name} has failed ${how}${why}`,
       title: `${name} ${count === undefined ? 'has failed' : 'keeps failing'}`,
       sinceMs: failures.reduce((oldest, { sinceMs }) => Math.min(oldest, sinceMs), Infinity),
       isUrgent: failures.some(({ isCovered }) => !isCovered),
@@ -182,7 +189,10 @@ function tasksWait(
     : view.named('service', /^waits for (\S+)/.exec(wait)?.[1] ?? '')
   return [
     {
-      ...{ ...head, subject, title: `${name} waits`, message: `${name} ${formatWait(wait)}` },
+      ...head,
+      subject,
+      title: `${name} waits`,
+      message: `${name} ${formatWait(wait)}`,
       sinceMs: tasks.reduce((oldest, { createdAtMs }) => Math.min(oldest, createdAtMs), Infinity),
       isUrgent: waiting.some(({ active }) => !active.some(isUp)),
       follows: others(head, { service, count: tasks.length - 1, verb: 'wait' }),

@@ -16,9 +16,14 @@ export function findTargetConditions(view: View, circumstances: Circumstances): 
     if (!isRefusal && circumstances.nowMs - sinceMs < unreachedMsMin) return []
     const title = `${subject} ${isRefusal ? 'refuses alerts' : 'gets no alerts'}`
     return {
-      ...{ id: `alert-target:${id}`, kind: 'alert-target', subject, title, sinceMs },
+      id: `alert-target:${id}`,
+      kind: 'alert-target',
+      subject,
+      title,
+      sinceMs,
       message: `${title} since ${formatClock(sinceMs, circumstances)}: ${reason}`,
-      ...{ isUrgent: false, follows: [] },
+      isUrgent: false,
+      follows: [],
       help: 'The leader goes on trying. If the URL is wrong, remove the secret and make it anew. To try it now:',
       command: `agent status --tell ${subject}`,
     }

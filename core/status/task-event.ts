@@ -1,5 +1,6 @@
 // Task event: what `GET /events?tasks=true` has besides Docker's events, in their shape. `since` replays the last 256.
 
+import { defined } from '../base/defined.ts'
 import type { NodeId } from '../base/id.ts'
 import { limits } from '../base/limits.ts'
 import { shownText } from '../base/text.ts'
@@ -80,18 +81,25 @@ export class TaskHistory {
     const { id, serviceId, serviceName, slot, nodeId, jobIteration, createdAtMs, specVersion } =
       after
     const atMs = action === 'wait' ? after.updatedAtMs : after.status.atMs
-    const key = keyOf({ serviceId, slot, action, ...(nodeId === undefined ? {} : { nodeId }) })
+    const key = keyOf({ serviceId, slot, action, ...defined({ nodeId }) })
     const last = this.#last.get(key)
     // A start elsewhere is news, unless it is one of a slot that keeps failing.
     const isMove =
       action === 'start' && last?.nodeId !== nodeId && (after.restarts?.failures ?? 0) === 0
     const isAgain = last?.specVersion === specVersion && atMs - last.atMs < repeatMs && !isMove
     const happening = {
-      ...{ id, serviceId, serviceName, slot, createdAtMs, specVersion, action, atMs },
-      ...(nodeId === undefined ? {} : { nodeId }),
-      ...(jobIteration === undefined ? {} : { jobIteration }),
+      id,
+      serviceId,
+      serviceName,
+      slot,
+      createdAtMs,
+      specVersion,
+      action,
+      atMs,
+      ...defined({ nodeId, jobIteration }),
       detail: shownText(detailOf(action, after), limits.reasonCharactersMax),
-      ...{ firstAtMs: isAgain ? last.firstAtMs : atMs, count: isAgain ? last.count + 1 : 1 },
+      firstAtMs: isAgain ? last.firstAtMs : atMs,
+      count: isAgain ? last.count + 1 : 1,
     }
     if (isAgain) this.#kept.delete(last)
     this.#kept.add(happening)
@@ -110,8 +118,12 @@ function keyOf(of: Pick<TaskHappening, 'serviceId' | 'slot' | 'nodeId' | 'action
 }
 
 const actionOfState: Partial<Record<TaskState, TaskHappening['action']>> = {
-  ...{ running: 'start', complete: 'complete', shutdown: 'stop', orphaned: 'lose' },
-  ...{ failed: 'fail', rejected: 'fail' },
+  running: 'start',
+  complete: 'complete',
+  shutdown: 'stop',
+  orphaned: 'lose',
+  failed: 'fail',
+  rejected: 'fail',
 }
 
 function actionOf(before: Task | undefined, after: Task): TaskHappening['action'] | undefined {
@@ -157,8 +169,12 @@ export function describeHappening(
   return {
     action,
     attributes: {
-      ...{ name, service, ...(node === undefined ? {} : { node }) },
-      ...{ message: `${name} ${words[action]}`, series, count: String(count) },
+      name,
+      service,
+      ...defined({ node }),
+      message: `${name} ${words[action]}`,
+      series,
+      count: String(count),
     },
   }
 }

@@ -32,7 +32,12 @@ export const baseFunctions: Readonly<Record<string, TemplateFunction>> = {
 }
 
 const entities: Readonly<Record<string, string>> = {
-  ...{ '\0': '\ufffd', '&': '&amp;', '<': '&lt;', '>': '&gt;', '"': '&#34;', "'": '&#39;' },
+  '\0': '\ufffd',
+  '&': '&amp;',
+  '<': '&lt;',
+  '>': '&gt;',
+  '"': '&#34;',
+  "'": '&#39;',
 }
 
 /** Escapes what could end a text of JavaScript, or the element around the script. */

@@ -116,8 +116,15 @@ function exponential(value: number, digits: number): string {
 }
 
 const shortEscapes: Readonly<Record<string, string>> = {
-  ...{ '"': '\\"', '\\': '\\\\', '\x07': '\\a', '\b': '\\b', '\f': '\\f' },
-  ...{ '\n': '\\n', '\r': '\\r', '\t': '\\t', '\v': '\\v' },
+  '"': '\\"',
+  '\\': '\\\\',
+  '\x07': '\\a',
+  '\b': '\\b',
+  '\f': '\\f',
+  '\n': '\\n',
+  '\r': '\\r',
+  '\t': '\\t',
+  '\v': '\\v',
 }
 
 /** Go's strconv.Quote: letters stay, what cannot be seen is spelled out. */

@@ -228,8 +228,14 @@ export function placeOf(backend: BackendAddress): string {
 }
 
 export const noTotals: PortTotals = {
-  ...{ connections: 0, carried: 0, bytesIn: 0, bytesOut: 0 },
-  ...{ servedBytesIn: 0, servedBytesOut: 0, failures: 0, retries: 0 },
+  connections: 0,
+  carried: 0,
+  bytesIn: 0,
+  bytesOut: 0,
+  servedBytesIn: 0,
+  servedBytesOut: 0,
+  failures: 0,
+  retries: 0,
 }
 
 function withBackend(totals: PortTotals, backend: TaskBackend): PortTotals {

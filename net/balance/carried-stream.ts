@@ -83,7 +83,13 @@ function joinStream(
   noteSuccess(backend)
   stream.onConnected()
   const relay = new TunnelRelay({
-    ...{ tools, tunnel, id, fd, isClient: false, backend, clientAddress: from.address },
+    tools,
+    tunnel,
+    id,
+    fd,
+    isClient: false,
+    backend,
+    clientAddress: from.address,
     nowMs: delivery.clock.nowMs,
     onClosed: (closed) => {
       backend.flows.delete(closed)

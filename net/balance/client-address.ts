@@ -317,7 +317,10 @@ function setReturnRoutes(
       if (right.some((rule) => rule.inputInterface === inputInterface)) continue
       const mark = { mark: bit, markMask: bit }
       netlink.addRule({
-        ...{ version, table: routeTable, priority: rulePriority, inputInterface },
+        version,
+        table: routeTable,
+        priority: rulePriority,
+        inputInterface,
         ...mark,
       })
     }

@@ -284,7 +284,8 @@ export class UdpPort implements ProtocolPort {
       events.onFailed()
     }
     const to: TaskPipe = {
-      ...{ place, from: events.from },
+      place,
+      from: events.from,
       onMessage: (data) => {
         activeAtMs = clock.nowMs()
         backend.bytesOut += data.length

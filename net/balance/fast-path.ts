@@ -225,7 +225,10 @@ export class FastPath {
         if (dialed.type !== 'connected') return this.#giveUp(accepted, dialed.type === 'refused')
         noteHidden(backend, dialed.hidden)
         const relay = new FastRelay({
-          ...{ tools: this.#tools, client: accepted.fd, task: dialed.fd, backend },
+          tools: this.#tools,
+          client: accepted.fd,
+          task: dialed.fd,
+          backend,
           clientAddress: client.host,
           nowMs: this.#delivery.clock.nowMs,
           onClosed: this.#forget,
@@ -247,7 +250,12 @@ export class FastPath {
     dialRemoteTask(tunnel, { place, client: from, timeoutMs }, (dialed) => {
       if (dialed.type !== 'opened') return this.#giveUp(accepted, dialed.type === 'refused')
       const relay = new TunnelRelay({
-        ...{ tools: this.#tools, tunnel, id: dialed.id, fd, isClient: true, backend },
+        tools: this.#tools,
+        tunnel,
+        id: dialed.id,
+        fd,
+        isClient: true,
+        backend,
         clientAddress: client.host,
         nowMs: this.#delivery.clock.nowMs,
         onClosed: this.#forget,

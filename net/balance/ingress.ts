@@ -9,6 +9,7 @@
 
 import type { Duplex } from 'node:stream'
 import { unreachable } from '../../core/base/assert.ts'
+import { defined } from '../../core/base/defined.ts'
 import { CodedError } from '../../core/base/error.ts'
 import type { TaskId } from '../../core/base/id.ts'
 import type { Log } from '../../core/base/log-record.ts'
@@ -125,8 +126,9 @@ export function createIngress(
   const { log, clock, markBit } = options
   const nowMs = (): number => clock.nowMs()
   const clients = createClientAddresses({
-    ...{ log, nowMs },
-    ...(markBit === undefined ? {} : { markBit }),
+    log,
+    nowMs,
+    ...defined({ markBit }),
   })
   const limits = { ...defaultLimits, ...options.limits }
   // Asked now: when the first client comes there may be no descriptor left to find out.
@@ -263,7 +265,11 @@ class NodeIngress {
       const { state, reason } = fault === undefined ? entry.port.state() : failedBy(fault)
       return names.map(
         (serviceName): IngressStatus => ({
-          ...{ port, serviceName, state, totals: noTotals, backends: [] },
+          port,
+          serviceName,
+          state,
+          totals: noTotals,
+          backends: [],
           ...(reason === undefined ? {} : { reason: reason.replace(orAnotherPort, '') }),
           protocol: 'tcp',
           isOfHosts: true,

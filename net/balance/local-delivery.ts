@@ -76,7 +76,9 @@ export async function connectTask(
 export function adoptSocket(fd: number): Socket {
   // net's own option for that is not in its types.
   const options: SocketConstructorOpts & { readonly manualStart: boolean } = {
-    ...{ fd, allowHalfOpen: true, manualStart: true },
+    fd,
+    allowHalfOpen: true,
+    manualStart: true,
   }
   try {
     return openSocket(options)

@@ -9,6 +9,7 @@
 // half-close goes through as one, a reset as a reset, and who does not read is not written to.
 
 import type { Server, Socket } from 'node:net'
+import { defined } from '../../core/base/defined.ts'
 import { reasonOf } from '../../core/base/error.ts'
 import type { IngressPolicy } from '../../core/object/ingress-policy.ts'
 import type { SocketAddress } from '../linux/sockets/socket-address.ts'
@@ -130,7 +131,8 @@ export class TcpPort implements ProtocolPort {
     const tools = hasFastPath === false ? undefined : relayTools()
     if (tools === undefined) return false
     const fast = new FastPath({
-      ...{ tools, delivery: this.#options },
+      tools,
+      delivery: this.#options,
       host: {
         admit: (address) => this.#admission.admit(address),
         dismiss: (address) => this.#dismiss(address),
@@ -141,7 +143,7 @@ export class TcpPort implements ProtocolPort {
           if (backend === undefined) return undefined
           const source = { address: client.host, port: client.port }
           const head = this.#headFor(() => ({ source, destination: destinationOf(fd) }))
-          return { backend, ...(head === undefined ? {} : { head }) }
+          return { backend, ...defined({ head }) }
         },
         connectTimeoutMs: () => this.connector.connectTimeoutMs,
         // Node's sockets live by promises, which a turn of the fast path does not run.
@@ -159,7 +161,9 @@ export class TcpPort implements ProtocolPort {
   async #listen(signal: AbortSignal): Promise<Server> {
     const { port } = this.#options
     const server = makeTcpServer({
-      ...{ allowHalfOpen: true, pauseOnConnect: true, noDelay: true },
+      allowHalfOpen: true,
+      pauseOnConnect: true,
+      noDelay: true,
       onConnection: (client) => {
         this.#noteExhausted(false)
         this.#accept(client)

@@ -83,8 +83,14 @@ function dialByTunnel(dial: UpstreamDial, backend: TaskBackend, place: RemoteBac
     let isBroken = false
     let isReleased = false
     const relay = new TunnelRelay({
-      ...{ tools, tunnel, id, fd: pair.own, isClient: true, backend },
-      ...{ clientAddress: client.address, nowMs: options.clock.nowMs },
+      tools,
+      tunnel,
+      id,
+      fd: pair.own,
+      isClient: true,
+      backend,
+      clientAddress: client.address,
+      nowMs: options.clock.nowMs,
       onClosed: () => options.descriptors.giveBack(),
       // Closed now, it would look like a good end.
       resetPair: () => {

@@ -114,7 +114,10 @@ export function createConnection(options: ConnectionOptions): Connection {
     return { nodeId: certificate.nodeId, role, certificate, incarnation, host, agreement }
   }
   const mux = new Mux({
-    ...{ link: stream, isDialer, hello: options.hello, timers: clock },
+    link: stream,
+    isDialer,
+    hello: options.hello,
+    timers: clock,
     recordBytes: recordBytesOf(proof),
     handlers: {
       onMessage: messageDispatcher(options, peer),

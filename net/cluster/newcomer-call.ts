@@ -54,7 +54,8 @@ export async function callAsNewcomer(call: CallOptions, context: CallContext): P
   const startedAtMs = clock.steadyMs()
   try {
     const dialed = await dialFirst(addresses, {
-      ...{ timers: clock, signal },
+      timers: clock,
+      signal,
       attempt: (address, signal) =>
         dialStream(address, { type: 'guest', keys, token }, { timers: clock, signal }),
       dispose: ({ stream }) => stream.destroy(),

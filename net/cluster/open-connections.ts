@@ -70,7 +70,14 @@ export class OpenConnections {
     const { clock, log, onFault, onOpen, onLargeMessage, onLeave, onClose } = this.#options
     const { host, socket, isDialer, handlers } = options
     const connection = createConnection({
-      ...{ stream, host, socket, isDialer, handlers, clock, log, onFault },
+      stream,
+      host,
+      socket,
+      isDialer,
+      handlers,
+      clock,
+      log,
+      onFault,
       hello: this.#hello(stream.peer.type === 'guest'),
       onOpen: () => {
         if (options.isSingleUse !== true) onOpen(connection)

@@ -193,7 +193,8 @@ export class PeerDialer {
     const { clock, connections, dialMember, log, nodeId } = this.#options
     try {
       const dialed = await dialFirst(this.#addresses, {
-        ...{ timers: clock, signal: this.#options.signal },
+        timers: clock,
+        signal: this.#options.signal,
         attempt: (address, signal) => dialMember(address, { connectionClass, nodeId, signal }),
         dispose: ({ mux }) => void mux.close(closeGraceMs),
       })
@@ -206,7 +207,10 @@ export class PeerDialer {
       const unreachable = this.#failed(error)
       // The first failure is news; those that follow say the same.
       log(this.#failures === 1 ? 'info' : 'debug', 'peer.unreachable', {
-        ...{ node: nodeId, lane: connectionClass, reason: error.message, failures: this.#failures },
+        node: nodeId,
+        lane: connectionClass,
+        reason: error.message,
+        failures: this.#failures,
       })
       throw unreachable
     }

@@ -14,6 +14,7 @@
 
 import type { Socket } from 'node:net'
 import { assert } from '../../core/base/assert.ts'
+import { defined } from '../../core/base/defined.ts'
 import { CodedError } from '../../core/base/error.ts'
 import type { NodeId } from '../../core/base/id.ts'
 import type { Log } from '../../core/base/log-record.ts'
@@ -176,7 +177,12 @@ class PeerTable implements Peers {
     this.#options = options
     const { trust, agentVersion, features = [], clock, log, onFault } = options
     this.#connections = new OpenConnections({
-      ...{ trust, agentVersion, features, clock, log, onFault },
+      trust,
+      agentVersion,
+      features,
+      clock,
+      log,
+      onFault,
       onOpen: (connection) => this.#opened(connection),
       onLargeMessage: (connection) => {
         const peer = this.#peerOf(connection)
@@ -195,10 +201,14 @@ class PeerTable implements Peers {
     assert(this.#listener === undefined, 'peers listen once')
     const { identity, trust, admitGuest, clock, log, admissionLimits, others } = this.#options
     this.#listener = await openListener({
-      ...{ address, identity, trust, admitGuest, clock, log },
+      address,
+      identity,
+      trust,
+      admitGuest,
+      clock,
+      log,
       onStream: (stream, from) => this.#accepted(stream, from),
-      ...(admissionLimits === undefined ? {} : { limits: admissionLimits }),
-      ...(others === undefined ? {} : { others }),
+      ...defined({ limits: admissionLimits, others }),
     })
     return this.#listener.address
   }
@@ -270,7 +280,8 @@ class PeerTable implements Peers {
       nodeId,
     } as const
     const { stream, socket } = await dialFirst(addresses, {
-      ...{ timers, signal: this.#closing.signal },
+      timers,
+      signal: this.#closing.signal,
       attempt: (address, signal) => dialStream(address, initiator, { timers, signal }),
       dispose: (late) => late.stream.destroy(),
     })
@@ -368,7 +379,12 @@ class PeerTable implements Peers {
     const sendQueue = createSendQueue()
     const connections = new PeerConnections(nodeId)
     const dialer = new PeerDialer({
-      ...{ nodeId, connections, sendQueue, clock, log, signal: this.#closing.signal },
+      nodeId,
+      connections,
+      sendQueue,
+      clock,
+      log,
+      signal: this.#closing.signal,
       dialMember: (address, want) => this.#dialMember(address, want),
     })
     const bulkRouting = createBulkRouting({

@@ -233,7 +233,10 @@ function reply(
 
 function answerTo({ id, opcode, isRecursionDesired, questions }: DnsMessage): DnsMessage {
   return {
-    ...{ id, opcode, isRecursionDesired, questions },
+    id,
+    opcode,
+    isRecursionDesired,
+    questions,
     isResponse: true,
     isAuthoritative: false,
     isTruncated: false,

@@ -157,7 +157,9 @@ function targetsIn(network: NetworkState, name: string, hasVips: boolean): Targe
   return [
     ...(services.get(name) ?? []).map(byVip),
     ...alone.map(({ addresses, serviceId }) => ({
-      ...{ ips: parseIps(addresses), isVip: false, isStandalone: serviceId === undefined },
+      ips: parseIps(addresses),
+      isVip: false,
+      isStandalone: serviceId === undefined,
     })),
     ...(name.startsWith(allPrefix)
       ? (services.get(name.slice(allPrefix.length)) ?? []).map(allOf)

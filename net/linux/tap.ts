@@ -9,6 +9,7 @@
 //
 // Source: linux/if_tun.h (TUNSETIFF, TUNSETOFFLOAD, IFF_*, TUN_F_*), linux/if.h (ifreq).
 
+import { defined } from '../../core/base/defined.ts'
 import { CodedError } from '../../core/base/error.ts'
 import { checked, closeFd, cString, hasErrno, libc } from '../native/ffi.ts'
 import { O_CLOEXEC, O_NONBLOCK, O_RDWR } from './constants.ts'
@@ -101,7 +102,7 @@ function setUp(name: string, options: { readonly mtu: number; readonly mac?: str
     const link = netlink.link(name)
     if (link === undefined) throw new CodedError('internal', `TAP ${name} went away at once`)
     const { mtu, mac } = options
-    netlink.setLink({ index: link.index, mtu, ...(mac === undefined ? {} : { mac }) })
+    netlink.setLink({ index: link.index, mtu, ...defined({ mac }) })
     return link.index
   } finally {
     netlink.close()

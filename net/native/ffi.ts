@@ -14,6 +14,7 @@ import type {
   FunctionSignature,
 } from 'node:ffi'
 import { getSystemErrorName } from 'node:util'
+import { defined } from '../../core/base/defined.ts'
 import { CodedError } from '../../core/base/error.ts'
 import { systemWords } from '../../core/base/system-faults.ts'
 
@@ -326,7 +327,7 @@ export function systemError(what: string, number: number, text?: string): CodedE
   ].join('; ')
   const words = systemWords(name) ?? name
   const message = more === '' ? `${what}: ${words}` : `${what}: ${words} (${more})`
-  const detail = { errno: number, name, ...(text === undefined ? {} : { text }) }
+  const detail = { errno: number, name, ...defined({ text }) }
   return new CodedError(code, message, { detail })
 }
 

@@ -8,6 +8,7 @@
 
 import type { Worker, WorkerOptions } from 'node:worker_threads'
 import { unreachable } from '../../core/base/assert.ts'
+import { defined } from '../../core/base/defined.ts'
 import { CodedError } from '../../core/base/error.ts'
 import type { NodeId } from '../../core/base/id.ts'
 import type { Log } from '../../core/base/log-record.ts'
@@ -99,7 +100,7 @@ class WorkerDataPlane implements DataPlane {
       steadyMs: options.steadyMs,
       nowMs: options.nowMs,
       send: (peer, bytes, route) =>
-        this.#send({ type: 'handshake', peer, bytes, ...(route === undefined ? {} : { route }) }),
+        this.#send({ type: 'handshake', peer, bytes, ...defined({ route }) }),
       onKeys: (peer, keys, route) => this.#send({ type: 'session', peer, keys, route }),
     })
   }

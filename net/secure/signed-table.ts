@@ -8,6 +8,7 @@
 //                 has the older one makes the newer from it, byte for byte
 
 import { concatBytes } from '../../core/base/bytes.ts'
+import { defined } from '../../core/base/defined.ts'
 import { CodedError } from '../../core/base/error.ts'
 import type { ClusterId, NodeId } from '../../core/base/id.ts'
 import { limits as coreLimits } from '../../core/base/limits.ts'
@@ -91,7 +92,9 @@ export function encodeTable(
 /** The same bytes for the same table, whoever makes them. */
 function bodyOf({ clusterId, epoch, index, rows }: MemberTable): Uint8Array {
   return recordOfEncoded({
-    ...{ version: encode(formatVersion), clusterId: encode(clusterId), index: encode(index) },
+    version: encode(formatVersion),
+    clusterId: encode(clusterId),
+    index: encode(index),
     rows: listOfEncoded(rows.toSorted(byId).map(encodeRow)),
     ...(epoch === undefined ? {} : { epoch: encode(epoch) }),
   })
@@ -112,7 +115,7 @@ export function tableChange(
   const { epoch, index } = newer.table
   return {
     from: older.index,
-    ...(epoch === undefined ? {} : { epoch }),
+    ...defined({ epoch }),
     index,
     ...tableDifference(older, newer.table),
     signature: signatureOf(newer.signed),
@@ -152,7 +155,7 @@ export function readTableChange(value: unknown): TableChange {
   const epoch = readOptional(fields, 'epoch', () => readCount(fields, 'epoch'))
   return {
     from: readCount(fields, 'from'),
-    ...(epoch === undefined ? {} : { epoch }),
+    ...defined({ epoch }),
     index: readCount(fields, 'index'),
     put: readList(fields, 'put', { max: membersMax, item: readRow }),
     removed: readList(fields, 'removed', {
@@ -181,11 +184,12 @@ export function decodeTable(
   return {
     table: {
       clusterId: readId<ClusterId>(table, 'clusterId'),
-      ...(epoch === undefined ? {} : { epoch }),
+      ...defined({ epoch }),
       index: readCount(table, 'index'),
       rows: readList(table, 'rows', { max: membersMax, item: readRow }),
     },
-    ...{ clusterKey, chain: parts.chain },
+    clusterKey,
+    chain: parts.chain,
   }
 }
 
@@ -237,11 +241,10 @@ function readRow(value: unknown): MemberRow {
     role: readWord(fields, 'role', ['worker', 'manager']),
     keys: {
       worker: readBytes(keys, 'worker', keyBytes),
-      ...(manager === undefined ? {} : { manager }),
+      ...defined({ manager }),
     },
     generation: readCount(fields, 'generation'),
-    ...(rotation === undefined ? {} : { rotation }),
-    ...(managerAddress === undefined ? {} : { managerAddress }),
+    ...defined({ rotation, managerAddress }),
   }
 }
 

@@ -108,7 +108,9 @@ function chainOf(certificates: readonly Uint8Array[]): Chain {
   return {
     chain: certificates.map((bytes) => formatPem('CERTIFICATE', bytes)).join(''),
     names: listIn(extensions, 'subjectAltName').flatMap((name) => nameOf(name) ?? []),
-    ...{ notBeforeMs, notAfterMs, subject: subject.whole },
+    notBeforeMs,
+    notAfterMs,
+    subject: subject.whole,
     renewalId: renewalIdOf([keyId, serial]),
   }
 }

@@ -72,7 +72,10 @@ export function makeRoot(name: string): Root {
   const subject = der('sequence', [der('set', [der('sequence', commonName)])])
   const isLastAuthority = der('sequence', [der('boolean', [0xff]), der('integer', [0])])
   const body = bodyOf({
-    ...{ issuer: subject, subject, publicKey, validity: forever },
+    issuer: subject,
+    subject,
+    publicKey,
+    validity: forever,
     extensions: [
       // It signs certificates and lists of revoked ones.
       derExtension('keyUsage', true, der('bitString', [1, 0x06])),
@@ -104,7 +107,10 @@ export function certify(options: {
   const { root, names, publicKey, validity } = options
   const rootKeyId = der('keyId', keyIdOf(publicKeyOf(root.key)))
   const body = bodyOf({
-    ...{ issuer: readChain(root.certificate).subject, subject: nobody, publicKey, validity },
+    issuer: readChain(root.certificate).subject,
+    subject: nobody,
+    publicKey,
+    validity,
     extensions: [
       // It signs handshakes.
       derExtension('keyUsage', true, der('bitString', [7, 0x80])),

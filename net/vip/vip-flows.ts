@@ -63,8 +63,10 @@ export function strayFlows(
   for (const flow of flows.filter(isStray)) {
     const { version, protocol, original, reply } = flow
     const filter = {
-      ...{ version, protocol },
-      ...{ originalDestination: original.destination, replySource: reply.source },
+      version,
+      protocol,
+      originalDestination: original.destination,
+      replySource: reply.source,
     }
     found.set(JSON.stringify(filter), filter)
   }

@@ -87,7 +87,9 @@ function makeNat(version: 4 | 6): readonly NftOperation[] {
     // What the container sends itself, and what comes through one that forwards for others.
     ...(['output', 'prerouting'] as const).flatMap((hook): NftOperation[] => [
       {
-        ...{ type: 'add-chain', ...where, chain: hook },
+        type: 'add-chain',
+        ...where,
+        chain: hook,
         base: { type: 'nat', hook, priority: natPriority },
       },
       { type: 'add-rule', ...where, chain: hook, expressions },
@@ -115,12 +117,17 @@ function makeRefusal(): readonly NftOperation[] {
     { type: 'add-set', ...setsOf(6).addresses },
     ...(['output', 'forward'] as const).flatMap((hook): NftOperation[] => [
       {
-        ...{ type: 'add-chain', ...refusing, chain: hook },
+        type: 'add-chain',
+        ...refusing,
+        chain: hook,
         base: { type: 'filter', hook, priority: 0 },
       },
       ...refusals.map(
         (expressions): NftOperation => ({
-          ...{ type: 'add-rule', ...refusing, chain: hook, expressions },
+          type: 'add-rule',
+          ...refusing,
+          chain: hook,
+          expressions,
         }),
       ),
     ]),

@@ -10,7 +10,8 @@ export interface OwnAnswer {
 }
 
 export const busy: OwnAnswer = {
-  ...{ status: 503, text: 'too many requests wait on this node' },
+  status: 503,
+  text: 'too many requests wait on this node',
   fields: ['Retry-After', '1'],
 }
 

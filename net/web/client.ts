@@ -92,7 +92,8 @@ export class WebClient {
     this.#budget = new HeadBudget(host.budget)
     this.#idleMsMax = idleMsMax
     this.stream = new SocketStream({
-      ...{ tools: host.tools, fd: arrival.fd },
+      tools: host.tools,
+      fd: arrival.fd,
       peer: 'client',
       onSecure: () => this.speak(this.stream.tls?.isHttp2 === true),
       onClosed: () => this.#onClosed(),
@@ -219,8 +220,13 @@ export class WebClient {
     if (pool?.options.policy !== upstream.policy) {
       if (pool === undefined && !this.#hasRoomForPool()) return exchange.answer(misdirected)
       const options = {
-        ...{ links: this.#host.links, places: this.#places, upstream: upstream.key },
-        ...{ pair, policy: upstream.policy, protocol, serverName },
+        links: this.#host.links,
+        places: this.#places,
+        upstream: upstream.key,
+        pair,
+        policy: upstream.policy,
+        protocol,
+        serverName,
       }
       pool ??= new LinkPool(options)
       pool.options = options
@@ -247,7 +253,8 @@ export class WebClient {
     const { address } = pair.source
     const isTrusted = isAmong(upstream.proxies, address)
     this.#visit = {
-      ...{ upstream, pair },
+      upstream,
+      pair,
       origin: { address, isTrusted, scheme, port: pair.destination.port },
     }
     return this.#visit

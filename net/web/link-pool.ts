@@ -84,7 +84,12 @@ export class LinkPool {
     const { links, places, upstream, pair, policy, protocol, serverName } = this.options
     if (!places.take()) return false
     const id = links.dial({
-      ...{ upstream, pair, policy, protocol, serverName, avoided },
+      upstream,
+      pair,
+      policy,
+      protocol,
+      serverName,
+      avoided,
       onDialed: (link) => {
         this.#dialing.delete(id)
         if (link === undefined) places.giveBack()

@@ -152,7 +152,10 @@ export class Listener {
     const { loop } = this.#options.host.tools
     if (!this.#admission.admit(client.host)) return loop.calls.reset(fd)
     const newcomer: Newcomer = {
-      ...{ fd, client, atMs: loop.nowMs, events: 0 },
+      fd,
+      client,
+      atMs: loop.nowMs,
+      events: 0,
       onReady: (_fd, events) => this.#look(newcomer, events),
       onFault: () => this.#drop(newcomer),
     }

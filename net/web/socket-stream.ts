@@ -44,8 +44,10 @@ export interface SocketStreamOptions {
 }
 
 const nobody: ByteStreamUser = {
-  ...{ onData: () => undefined, onEnd: () => undefined },
-  ...{ onBreak: () => undefined, onDrain: () => undefined },
+  onData: () => undefined,
+  onEnd: () => undefined,
+  onBreak: () => undefined,
+  onDrain: () => undefined,
 }
 
 export class SocketStream implements ByteStream, Served {

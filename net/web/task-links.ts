@@ -153,8 +153,12 @@ export class TaskLinks {
     }
     const connection = protocol === 'h2c' ? openHttp2Task(stream) : openHttp1Task(stream)
     const link: TaskLink = {
-      ...{ taskId, connection, stream },
-      ...{ isTimedOut: false, hasAnswered: false, hasFailed: false },
+      taskId,
+      connection,
+      stream,
+      isTimedOut: false,
+      hasAnswered: false,
+      hasFailed: false,
     }
     this.#open.set(id, { link, fd, idleTimeoutMs: policy.idleTimeoutMs })
     return link

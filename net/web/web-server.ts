@@ -65,7 +65,10 @@ export class WebServer {
     this.#contexts = contexts
     this.#links = new TaskLinks({ tools, contexts, report })
     const host: ClientHost = {
-      ...{ tools, links: this.#links, connectionCounts: new Map(), budget: new HeadBudget() },
+      tools,
+      links: this.#links,
+      connectionCounts: new Map(),
+      budget: new HeadBudget(),
       descriptors: new Descriptors(openFilesMax(), descriptors),
       sites: () => this.#sites,
       isShared: (scheme) => this.#listeners[scheme].isShared,

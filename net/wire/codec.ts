@@ -21,7 +21,7 @@ const scratchBytes = 16 * 1024
 const plainMaps = { useRecords: false, variableMapSize: true } as const
 const packr = new Packr(plainMaps)
 /** Absence is an absent key: a key with the value undefined is left out, as JSON does. Slower by half. */
-const skipper = new Packr({ ...plainMaps, ...{ skipValues: [undefined] } })
+const skipper = new Packr({ ...plainMaps, skipValues: [undefined] })
 const plainValues = { useRecords: false, mapsAsObjects: true, int64AsType: 'number' } as const
 const unpackr = new Unpackr({ ...plainValues, copyBuffers: true })
 const viewer = new Unpackr({ ...plainValues, copyBuffers: false })

@@ -14,6 +14,7 @@
 //   entry   [ task, 1 stdout | 2 stderr, time, bytes, details ]
 
 import { concatBytes } from '../../core/base/bytes.ts'
+import { defined } from '../../core/base/defined.ts'
 import { CodedError } from '../../core/base/error.ts'
 import { isId, type TaskId } from '../../core/base/id.ts'
 import { type Fields, readCount, readFields, readFlag, readList, readOptional } from './check.ts'
@@ -84,8 +85,7 @@ export function readLogRequestMessage(fields: Fields): LogRequestMessage {
       follow: readFlag(log, 'follow'),
       ...time('sinceMs'),
       ...time('untilMs'),
-      ...(sinceMsByTask === undefined ? {} : { sinceMsByTask }),
-      ...(tail === undefined ? {} : { tail }),
+      ...defined({ sinceMsByTask, tail }),
     },
   }
 }
@@ -158,7 +158,10 @@ function readLine(value: unknown): LogLine {
   }
   const texts = details === null ? undefined : readFields(details, 'details')
   return {
-    ...{ taskId: readTaskId(task), stream: stream === 1 ? 'stdout' : 'stderr', time, data },
+    taskId: readTaskId(task),
+    stream: stream === 1 ? 'stdout' : 'stderr',
+    time,
+    data,
     ...(texts === undefined
       ? {}
       : { details: Object.fromEntries(Object.entries(texts).map(([k, v]) => [k, String(v)])) }),

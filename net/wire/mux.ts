@@ -140,7 +140,9 @@ export class Mux {
     this.#nextId = isDialer ? 1 : 2
     this.#opened.promise.catch(() => {})
     const sender = new MuxSender({
-      ...{ link, recordBytes, timers },
+      link,
+      recordBytes,
+      timers,
       onIdle: () => this.#closeIfIdle(),
       onOverflow: () =>
         this.destroy(new CodedError('resource-exhausted', 'the peer asks and does not read')),
@@ -152,14 +154,21 @@ export class Mux {
     this.#sender = sender
     this.#parts = parts
     this.#requests = new MuxRequests({
-      ...{ sender, parts, timers, peersLimits, takeId },
+      sender,
+      parts,
+      timers,
+      peersLimits,
+      takeId,
       requestsMax: hello.requestsMax,
       onRequest: handlers.onRequest,
       onFault: handlers.onFault,
       onSettled: () => this.#closeIfIdle(),
     })
     this.#streams = new MuxStreams({
-      ...{ sender, isDialer, peersLimits, takeId },
+      sender,
+      isDialer,
+      peersLimits,
+      takeId,
       windowBytes: hello.streamWindowBytes,
       onClosed: () => this.#closeIfIdle(),
     })

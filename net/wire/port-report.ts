@@ -1,6 +1,7 @@
 // A node's report on its published ports, as JSON on a stream. It is checked field by field: a faulty node must not
 // keep the figures of all others from whoever asks for them.
 
+import { defined } from '../../core/base/defined.ts'
 import { CodedError } from '../../core/base/error.ts'
 import type { TaskId } from '../../core/base/id.ts'
 import { limits } from '../../core/base/limits.ts'
@@ -50,9 +51,7 @@ function readReport(value: unknown): PortReport {
     protocol: readWord(fields, 'protocol', ['tcp', 'udp', 'sctp']),
     serviceName: readShown(fields, 'serviceName', textMax),
     state: readWord(fields, 'state', ['starting', 'listening', 'failed']),
-    ...(reason === undefined ? {} : { reason }),
-    ...(connections === undefined ? {} : { connections }),
-    ...(refused === undefined ? {} : { refused }),
+    ...defined({ reason, connections, refused }),
     totals: readTotals(readFields(fields['totals'], 'totals')),
     backends: readList(fields, 'backends', { max: limits.replicasMax, item: readBackend }),
   }
@@ -84,7 +83,7 @@ function readBackend(value: unknown): BackendReport {
     bytesIn: readCount(fields, 'bytesIn'),
     bytesOut: readCount(fields, 'bytesOut'),
     failures: readCount(fields, 'failures'),
-    ...(hidden === undefined ? {} : { hidden }),
+    ...defined({ hidden }),
     isLeaving: readFlag(fields, 'isLeaving'),
   }
 }

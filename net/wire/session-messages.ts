@@ -15,6 +15,7 @@
 //     | -- session.leave ---------------------> |   request: for good
 
 import { formatIp, hostMac, parseIp, parseNodeAddress } from '../../core/base/address.ts'
+import { defined } from '../../core/base/defined.ts'
 import { CodedError } from '../../core/base/error.ts'
 import type { NetworkId, NodeId, TaskId } from '../../core/base/id.ts'
 import { limits } from '../../core/base/limits.ts'
@@ -173,13 +174,11 @@ export function readSessionOpen(value: unknown): SessionOpen {
     address: readShown(fields, 'address', textMax),
     reports: readReports(fields),
     ...readVolumes(fields),
-    ...(trustedKey === undefined ? {} : { trustedKey }),
+    ...defined({ trustedKey }),
     tableIndex: readCount(fields, 'tableIndex'),
-    ...(fault === undefined ? {} : { fault }),
+    ...defined({ fault }),
     sentAtMs: readTimeMs(fields, 'sentAtMs'),
-    ...(epoch === undefined ? {} : { epoch }),
-    ...(manager === undefined ? {} : { manager }),
-    ...(startCpuMs === undefined ? {} : { startCpuMs }),
+    ...defined({ epoch, manager, startCpuMs }),
   }
 }
 
@@ -200,8 +199,7 @@ function readVolumes(fields: Fields): { readonly volumes?: NodeVolumes } {
   return {
     volumes: {
       names: read('names'),
-      ...(present === undefined ? {} : { present }),
-      ...(remote === undefined ? {} : { remote }),
+      ...defined({ present, remote }),
     },
   }
 }
@@ -211,7 +209,7 @@ function readPresentVolume(value: unknown): PresentVolume {
   const createdAtMs = readOptional(fields, 'createdAtMs', () => readTimeMs(fields, 'createdAtMs'))
   return {
     name: readText(fields, 'name', limits.volumeNameCharactersMax),
-    ...(createdAtMs === undefined ? {} : { createdAtMs }),
+    ...defined({ createdAtMs }),
   }
 }
 
@@ -241,9 +239,7 @@ export function readWelcome(value: unknown): SessionWelcome {
     isQuorate: readFlag(fields, 'isQuorate'),
     table: readBytes(fields, 'table', { max: signedTableBytesMax }),
     epoch: readEpoch(fields['epoch']),
-    ...(keyMsMax === undefined ? {} : { keyMsMax }),
-    ...(managerCertificate === undefined ? {} : { managerCertificate }),
-    ...(certificate === undefined ? {} : { certificate }),
+    ...defined({ keyMsMax, managerCertificate, certificate }),
   }
 }
 
@@ -391,12 +387,7 @@ function readDescription(value: unknown): NodeDescription {
     },
     runtime: readWord(fields, 'runtime', ['docker', 'embedded']),
     agentVersion: readShown(fields, 'agentVersion', textMax),
-    ...(agentCommit === undefined ? {} : { agentCommit }),
-    ...(stateLevel === undefined ? {} : { stateLevel }),
-    ...(listenPort === undefined ? {} : { listenPort }),
-    ...(deafPorts === undefined ? {} : { deafPorts }),
-    ...(fullDisk === undefined ? {} : { fullDisk }),
-    ...(findings === undefined ? {} : { findings }),
+    ...defined({ agentCommit, stateLevel, listenPort, deafPorts, fullDisk, findings }),
   }
   const sizeBytes = estimateSize(description)
   if (sizeBytes > descriptionBytesMax) {
@@ -444,7 +435,7 @@ function readNodeNetwork(value: unknown): NetworkDescription {
   )
   return {
     addresses: readIps(fields, 'addresses', 64).slice(0, hostsMax),
-    ...(dataPathAddress === undefined ? {} : { dataPathAddress }),
+    ...defined({ dataPathAddress }),
     routes: readList(fields, 'routes', {
       max: routesMax,
       item: (item) => {
@@ -557,10 +548,10 @@ function readPort(value: unknown): PortConfig {
     readCount(fields, 'publishedPort', bounds),
   )
   return {
-    ...(name === undefined ? {} : { name }),
+    ...defined({ name }),
     protocol: readWord(fields, 'protocol', ['tcp', 'udp', 'sctp']),
     targetPort: readCount(fields, 'targetPort', bounds),
-    ...(publishedPort === undefined ? {} : { publishedPort }),
+    ...defined({ publishedPort }),
     publishMode: readWord(fields, 'publishMode', ['ingress', 'host']),
   }
 }

@@ -34,17 +34,30 @@ function headerOf(first: number): Header {
   if (first < 0xa0) return header('array', 0, first & 0x0f)
   if (first < 0xc0) return header('text', 0, first & 0x1f)
   const longer: Readonly<Record<number, Header>> = {
-    ...{ 192: header('fixed'), 194: header('fixed'), 195: header('fixed') },
-    ...{ 196: header('bytes', 1), 197: header('bytes', 2), 198: header('bytes', 4) },
+    192: header('fixed'),
+    194: header('fixed'),
+    195: header('fixed'),
+    196: header('bytes', 1),
+    197: header('bytes', 2),
+    198: header('bytes', 4),
     // Floating point, then whole numbers without and with sign.
-    ...{ 202: header('fixed', 4), 203: header('fixed', 8) },
-    ...{ 204: header('fixed', 1), 205: header('fixed', 2) },
-    ...{ 206: header('fixed', 4), 207: header('fixed', 8) },
-    ...{ 208: header('fixed', 1), 209: header('fixed', 2) },
-    ...{ 210: header('fixed', 4), 211: header('fixed', 8) },
-    ...{ 217: header('text', 1), 218: header('text', 2), 219: header('text', 4) },
-    ...{ 220: header('array', 2), 221: header('array', 4) },
-    ...{ 222: header('map', 2), 223: header('map', 4) },
+    202: header('fixed', 4),
+    203: header('fixed', 8),
+    204: header('fixed', 1),
+    205: header('fixed', 2),
+    206: header('fixed', 4),
+    207: header('fixed', 8),
+    208: header('fixed', 1),
+    209: header('fixed', 2),
+    210: header('fixed', 4),
+    211: header('fixed', 8),
+    217: header('text', 1),
+    218: header('text', 2),
+    219: header('text', 4),
+    220: header('array', 2),
+    221: header('array', 4),
+    222: header('map', 2),
+    223: header('map', 4),
   }
   return longer[first] ?? header('refused')
 }

@@ -87,7 +87,8 @@ export async function bundle(work: string): Promise<Bundle> {
     await addProgram(name, { ...own, minifyIdentifiers: true })
   }
   const daemon = await bundleTo('daemon.cjs', {
-    ...{ entryPoints: ['agent/daemon/run-daemon.ts'], ...programWrap },
+    entryPoints: ['agent/daemon/run-daemon.ts'],
+    ...programWrap,
   })
   const packedDaemon = `${daemon}.zst`
   writeFileSync(packedDaemon, zstdCompressSync(readFileSync(daemon), { params: zstdParams }))
@@ -106,9 +107,17 @@ export async function bundle(work: string): Promise<Bundle> {
 export function bundlePage(html: string): (readonly [source: string, bytes: Uint8Array])[] {
   const minified = (source: string): readonly [string, Uint8Array] => {
     const { outputFiles } = buildSync({
-      ...{ absWorkingDir: root, entryPoints: [source], write: false },
-      ...{ bundle: true, minify: true, format: 'esm', platform: 'browser', charset: 'ascii' },
-      ...{ target: 'es2022', legalComments: 'none', logLevel: 'warning' },
+      absWorkingDir: root,
+      entryPoints: [source],
+      write: false,
+      bundle: true,
+      minify: true,
+      format: 'esm',
+      platform: 'browser',
+      charset: 'ascii',
+      target: 'es2022',
+      legalComments: 'none',
+      logLevel: 'warning',
     })
     return [source, Buffer.concat(outputFiles.map(({ contents }) => contents))]
   }

@@ -4,8 +4,15 @@
 export const segmentTypes = { load: 1, dynamic: 2, interpreter: 3 } as const
 
 export const tags = {
-  ...{ needed: 1, jmprelSize: 2, strtab: 5, symtab: 6, rela: 7, relaSize: 8 },
-  ...{ debug: 21, jmprel: 23, runpath: 29 },
+  needed: 1,
+  jmprelSize: 2,
+  strtab: 5,
+  symtab: 6,
+  rela: 7,
+  relaSize: 8,
+  debug: 21,
+  jmprel: 23,
+  runpath: 29,
 } as const
 
 export interface Segment {

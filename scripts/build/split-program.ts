@@ -79,8 +79,12 @@ async function exportsOf(
   root: string,
 ): Promise<ReadonlyMap<string | undefined, readonly string[]>> {
   const { metafile } = await build({
-    ...{ absWorkingDir: root, entryPoints: [...paths], format: 'esm', outdir: 'unwritten' },
-    ...{ write: false, metafile: true },
+    absWorkingDir: root,
+    entryPoints: [...paths],
+    format: 'esm',
+    outdir: 'unwritten',
+    write: false,
+    metafile: true,
   })
   return new Map(Object.values(metafile.outputs).map((file) => [file.entryPoint, file.exports]))
 }

@@ -129,8 +129,11 @@ function importsOf(text: string, masked: string): Import[] {
     // Between "import" and "from".
     const names = match[0].match(/[\w$*]+/g)?.slice(1, -1) ?? []
     found.push({
-      ...{ line, path, names },
-      ...{ isType: match[2] !== undefined, isLazy: match[4] !== undefined },
+      line,
+      path,
+      names,
+      isType: match[2] !== undefined,
+      isLazy: match[4] !== undefined,
     })
   }
   return found

@@ -390,6 +390,10 @@ const banned: readonly { readonly pattern: RegExp; readonly why: string }[] = [
   { pattern: /\bexport default\b/, why: 'no default export: a name is spelt one way' },
   { pattern: /\bexport \*/, why: 'no export *: a name is found by one grep' },
   { pattern: /\b(as|:) any\b|<any>/, why: 'no any' },
+  {
+    pattern: /\.\.\.\s*\{/,
+    why: 'write the fields one by one: the compiler does not check a spread for excess properties',
+  },
   { pattern: /\b(t|test)\.only\b/, why: 'a test that runs alone hides the others' },
   {
     pattern: /\bt\.testdir\b/,

@@ -73,7 +73,8 @@ await withContenders(async ({ ours, swarm }) => {
       together.push(await createFor(contender, clientsTogether))
     }
     speeds.set(contender.name, {
-      ...{ alone: median(alone), together: median(together) },
+      alone: median(alone),
+      together: median(together),
       ...listTimes,
     })
   }

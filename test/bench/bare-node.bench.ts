@@ -138,7 +138,10 @@ try {
   await sleep(restMs)
   const [own, docker] = [kept(ours), kept(theirs)]
   const beside = (what: string, unit: Figure['unit'], value: number, other: number): Figure => ({
-    ...{ what, unit, value, beside: { name: 'docker', value: other } },
+    what,
+    unit,
+    value,
+    beside: { name: 'docker', value: other },
   })
   const of = (side: 'ours' | 'theirs', key: 'ms' | 'cpuMs'): number =>
     median(times[side].map((each) => each[key]))

@@ -27,7 +27,10 @@ const dialer: InitiatorOptions = {
   lane: 'bulk',
 }
 const hello: Hello = {
-  ...{ versionMin: 1, versionMax: 1, agentVersion: 'bench', features: [aesFeature] },
+  versionMin: 1,
+  versionMax: 1,
+  agentVersion: 'bench',
+  features: [aesFeature],
   ...muxLimits,
 }
 const handlers: MuxHandlers = {

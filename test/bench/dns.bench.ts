@@ -54,12 +54,19 @@ function startNode(host: Host): Node {
 function networks(): readonly object[] {
   const endpoints = Array.from({ length: names }, (_, index) => ({
     id: index === 0 ? 'asker' : `task-${index}`,
-    ...{ nodeId: 'node', mac: '02:42:0a:61:05:0a', serviceId: 'shop', isServing: index > 0 },
+    nodeId: 'node',
+    mac: '02:42:0a:61:05:0a',
+    serviceId: 'shop',
+    isServing: index > 0,
     addresses: [`10.97.${Math.floor((index + 10) / 250)}.${(index + 10) % 250}`],
     names: [`shop.${index}`],
   }))
   const network = {
-    ...{ id: 'front', name: 'front', vni: 4096, isInternal: false, isAttachable: false },
+    id: 'front',
+    name: 'front',
+    vni: 4096,
+    isInternal: false,
+    isAttachable: false,
     subnets: [{ subnet: '10.97.0.0/16', gateway: '10.97.255.1' }],
   }
   const services = [{ id: 'shop', name: 'shop', aliases: [], vips: ['10.97.200.1'] }]
@@ -114,7 +121,8 @@ try {
     }
     const figure = (key: keyof Load, what: string, unit: Figure['unit']): Figure => ({
       what: `${what}, ${window} at once`,
-      ...{ unit, value: median(ours.map((each) => each[key])) },
+      unit,
+      value: median(ours.map((each) => each[key])),
       beside: { name: "the engine's resolver", value: median(engines.map((each) => each[key])) },
     })
     figures.push(figure('perSecond', 'answers', '/s'), figure('cpuUs', 'CPU for an answer', 'us'))

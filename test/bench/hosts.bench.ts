@@ -56,7 +56,10 @@ const loads: readonly Load[] = [
   { ...small, what: 'request, HTTP/1.1, kept', count: 20_000, words: ['--h1', '-c50'], max: 1.2 },
   { ...small, what: 'request, HTTP/2', count: 20_000, words: ['-c5', '-m10'], max: 1.3 },
   {
-    ...{ ...small, what: 'new connection, full handshake', count: 1_000, max: 1.1 },
+    ...small,
+    what: 'new connection, full handshake',
+    count: 1_000,
+    max: 1.1,
     words: ['--h1', '-c1000', '-r10', '--rate-period=20ms'],
   },
   { ...large, what: '64 MB down', path: '/large', words: ['--h1'] },
@@ -233,7 +236,9 @@ try {
       words: ['-db', '-f'],
     }),
     await startRival(far, {
-      ...{ name: 'caddy', port: 9_443, config: caddyConfig(task) },
+      name: 'caddy',
+      port: 9_443,
+      config: caddyConfig(task),
       words: ['run', '--adapter', 'caddyfile', '--config'],
     }),
   ]
@@ -272,7 +277,10 @@ try {
   ]
   const beside = (ours: Proxy, rival: Proxy): Figure[] =>
     rows.map(({ what, unit, max, of }) => ({
-      ...{ what, unit, value: of(ours), beside: { name: rival.name, value: of(rival) } },
+      what,
+      unit,
+      value: of(ours),
+      beside: { name: rival.name, value: of(rival) },
       ...(ours === here && rival.name === 'haproxy' ? { budget: { of: 'ratio', max } } : {}),
     }))
   printFigures(

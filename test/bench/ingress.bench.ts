@@ -88,7 +88,8 @@ const loads: Readonly<Record<string, Load>> = {
     rivals: [...relays, 'direct'],
     rows: [
       {
-        ...{ what: 'CPU of a request, new', ...cpuOfOne },
+        what: 'CPU of a request, new',
+        ...cpuOfOne,
         budget: { rival: 'haproxy', here: 1.3, across: 3.9 },
       },
       { what: 'requests, new connections', ...rate },
@@ -99,7 +100,8 @@ const loads: Readonly<Record<string, Load>> = {
     rivals: [...relays, 'direct'],
     rows: [
       {
-        ...{ what: `CPU of ${largeMB} MB`, unit: 'ms' },
+        what: `CPU of ${largeMB} MB`,
+        unit: 'ms',
         of: ({ cpuUs, bytes }) => (cpuUs * largeMB * 1_000) / bytes,
         budget: { rival: 'haproxy', here: 0.5, across: 1.5 },
       },
@@ -193,7 +195,9 @@ async function compare(lab: IngressLab, load: Load): Promise<void> {
     const figures = load.rows.flatMap(({ what, unit, of, budget }) => {
       const figureOf = (name: RelayName): number => median((samples.get(name) ?? []).map(of))
       return others.map((other) => ({
-        ...{ what, unit, value: figureOf(ours) },
+        what,
+        unit,
+        value: figureOf(ours),
         beside: { name: lab.proxies[other].name, value: figureOf(other) },
         ...(budget?.rival === other ? { budget: { of: 'ratio', max: budget[ours] } as const } : {}),
       }))

@@ -36,7 +36,10 @@ function filledRaft(): Raft {
   const epoch = { counter: 1, id: 'epoch-1', parent: undefined }
   const raft = createRaft(
     {
-      ...{ id: 'a', heartbeatTicks: 10, electionTicks: 50, limits: raftLimits },
+      id: 'a',
+      heartbeatTicks: 10,
+      electionTicks: 50,
+      limits: raftLimits,
       random: numberedRandom(1),
     },
     bootstrapState({ membership, epoch }),
@@ -45,7 +48,8 @@ function filledRaft(): Raft {
   settle(raft, raft.step({ type: 'ticked', ticks: 1 }))
   for (let done = 0; done < count; done += batch) {
     const entries = Array.from({ length: batch }, (_, at) => ({
-      ...{ data: command(done + at), sizeBytes: dataBytes },
+      data: command(done + at),
+      sizeBytes: dataBytes,
     }))
     settle(raft, raft.step({ type: 'proposed', entries }))
   }

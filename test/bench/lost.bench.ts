@@ -61,7 +61,8 @@ async function bench(
       hosts.map(({ address }) =>
         startTraffic(client, {
           url: `http://${address}:${port}/`,
-          ...{ ratePerSecond: ratePerSecond / hosts.length, kind: 'fresh' },
+          ratePerSecond: ratePerSecond / hosts.length,
+          kind: 'fresh',
         }),
       ),
     )
@@ -161,8 +162,13 @@ try {
   }
   const theirs = await bench(
     {
-      ...{ engines: urls, manager: swarm.host, name: 'Swarm, mode=host', replicas: 3, few: 1 },
-      ...{ publish: `published=${port},target=8080,mode=host`, canStartFirst: false },
+      engines: urls,
+      manager: swarm.host,
+      name: 'Swarm, mode=host',
+      replicas: 3,
+      few: 1,
+      publish: `published=${port},target=8080,mode=host`,
+      canStartFirst: false,
     },
     ...([hosts, client] as const),
   )
@@ -177,7 +183,9 @@ try {
   const figures = pairs.map(([what, other = what]): Figure => {
     const beside = lostIn(theirs, other)
     return {
-      ...{ what: `requests lost: ${what}`, value: lostIn(ours, what) ?? Number.NaN, unit: '' },
+      what: `requests lost: ${what}`,
+      value: lostIn(ours, what) ?? Number.NaN,
+      unit: '',
       ...(beside === undefined ? {} : { beside: { name: 'swarm, mode=host', value: beside } }),
       // What was under way to a container that is killed is gone with it: 200 a second, 10 ms each.
       budget: { of: 'value', max: what.startsWith('kill') ? 2 : 0 },

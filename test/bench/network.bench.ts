@@ -168,15 +168,25 @@ function manyEndpoints(): readonly Figure[] {
   const change = (isComplete: boolean, some: readonly OverlayEndpoint[]) => ({
     networks: [
       {
-        ...{ id, isComplete, endpoints: some, removedEndpoints: [], services: [] },
+        id,
+        isComplete,
+        endpoints: some,
+        removedEndpoints: [],
+        services: [],
         removedServices: [],
         network: {
-          ...{ id, name: 'large', vni: 4096, isInternal: false, isAttachable: false },
+          id,
+          name: 'large',
+          vni: 4096,
+          isInternal: false,
+          isAttachable: false,
           subnets: [{ subnet: '10.0.8.0/21', gateway: '10.0.8.1' }],
         },
       },
     ],
-    ...{ removedNetworks: [], nodes: [], removedNodes: [] },
+    removedNetworks: [],
+    nodes: [],
+    removedNodes: [],
   })
   const whole = change(true, endpoints)
   const one = change(false, endpoints.slice(0, 1))
@@ -216,7 +226,10 @@ async function main(): Promise<void> {
     }
     const beside = { name: 'swarm', value: median(theirs) / 1000 }
     const first: Figure = {
-      ...{ what: 'new network, first byte', value: median(mine) / 1000, unit: 's', beside },
+      what: 'new network, first byte',
+      value: median(mine) / 1000,
+      unit: 's',
+      beside,
       budget: { of: 'ratio', max: 1 },
     }
     printFigures(`networks, medians of ${rounds} rounds`, [first, ...(await manyNetworks(ours))])

@@ -105,8 +105,11 @@ async function flows(ends: Ends): Promise<Partial<Record<Row, number>>> {
   const uncut = await stream(ends)
   cutPackets(hosts, true)
   return {
-    ...{ ...usual, paced: paced.rate, pacedCpu: paced.cpuMs },
-    ...{ uncut: uncut.rate, uncutCpu: uncut.cpuMs },
+    ...usual,
+    paced: paced.rate,
+    pacedCpu: paced.cpuMs,
+    uncut: uncut.rate,
+    uncutCpu: uncut.cpuMs,
   }
 }
 

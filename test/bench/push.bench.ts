@@ -49,12 +49,15 @@ try {
   const [first, ...next] = times
   printFigures('an image of 200 MB pushed', [
     {
-      ...{ what: 'first push', value: (first?.ours ?? 0) / 1000, unit: 's' },
+      what: 'first push',
+      value: (first?.ours ?? 0) / 1000,
+      unit: 's',
       beside: { name: 'docker push', value: (first?.docker ?? 0) / 1000 },
     },
     {
       what: 'next version, 8 MB changed',
-      ...{ value: median(next.map(({ ours }) => ours)) / 1000, unit: 's' },
+      value: median(next.map(({ ours }) => ours)) / 1000,
+      unit: 's',
       beside: { name: 'docker push', value: median(next.map(({ docker }) => docker)) / 1000 },
     },
   ])

@@ -63,7 +63,10 @@ function measure(size: number, letter = 's'): Costs {
     const before = cluster.entryCount
     spentMs = 0
     cluster.submit({
-      ...{ type: 'service.update', id, version, rollback: false },
+      type: 'service.update',
+      id,
+      version,
+      rollback: false,
       spec: wanted(spec),
     })
     return { us: spentMs * 1_000, entries: cluster.entryCount - before }
@@ -86,7 +89,9 @@ const stuck = measure(waiting, 'w')
 if (few === undefined || many === undefined) throw new Error('not both were measured')
 const figures = (what: string, key: keyof Costs): readonly Figure[] => [
   {
-    ...{ what: `${what}, among ${sizes[1]}`, value: many[key].us, unit: 'us' },
+    what: `${what}, among ${sizes[1]}`,
+    value: many[key].us,
+    unit: 'us',
     beside: { name: `among ${sizes[0]}`, value: few[key].us },
     budget: { of: 'ratio', max: 2 },
   },
@@ -96,11 +101,9 @@ printFigures('one service changes', [
   ...figures('scaled by one', 'scaled'),
   ...figures('another label', 'relabelled'),
   {
-    ...{
-      what: `another label, among ${waiting} that wait`,
-      value: stuck.relabelled.us,
-      unit: 'us',
-    },
+    what: `another label, among ${waiting} that wait`,
+    value: stuck.relabelled.us,
+    unit: 'us',
     beside: { name: `among ${sizes[0]}`, value: few.relabelled.us },
   },
 ])

@@ -231,7 +231,10 @@ try {
     key: Exclude<keyof Times, 'keptKb'>,
     budget?: Figure['budget'],
   ): Figure => ({
-    ...{ what, value: ours[key], unit: 'ms', beside: { name: 'docker', value: theirs[key] } },
+    what,
+    value: ours[key],
+    unit: 'ms',
+    beside: { name: 'docker', value: theirs[key] },
     ...(budget === undefined ? {} : { budget }),
   })
   const budget = { of: 'ratio', max: 0.12 } as const
@@ -253,7 +256,9 @@ try {
       beside: { name: 'runc kill', value: runc.stop },
     },
     {
-      ...{ what: 'one more program in it', value: execMs, unit: 'ms' },
+      what: 'one more program in it',
+      value: execMs,
+      unit: 'ms',
       beside: { name: 'docker', value: dockerExecMs },
     },
     {
@@ -263,7 +268,9 @@ try {
       beside: { name: 'runc exec', value: runc.exec },
     },
     {
-      ...{ what: 'memory kept for each, kB', value: ours.keptKb, unit: '' },
+      what: 'memory kept for each, kB',
+      value: ours.keptKb,
+      unit: '',
       beside: { name: 'shim', value: theirs.keptKb },
     },
   ])

@@ -70,8 +70,10 @@ try {
     for (const [index, { what }] of steps.entries()) {
       const of = (times: number[][]): number => median(times.map((each) => each[index] ?? 0))
       figures.push({
-        ...{ what: `${what}, files ${isCold ? 'on the disk' : 'in memory'}`, unit: 's' },
-        ...{ value: of(ours), beside: { name: 'dockerd', value: of(theirs) } },
+        what: `${what}, files ${isCold ? 'on the disk' : 'in memory'}`,
+        unit: 's',
+        value: of(ours),
+        beside: { name: 'dockerd', value: of(theirs) },
         budget: { of: 'ratio', max: 1 },
       })
     }

@@ -66,12 +66,16 @@ await withContenders(async ({ lab, ours, swarm }) => {
     median(results[name].map((each) => each[key]))
   printFigures(`stack deploy of ${services} services`, [
     {
-      ...{ what: 'until all run', value: typical('ours', 'ms') / 1_000, unit: 's' },
+      what: 'until all run',
+      value: typical('ours', 'ms') / 1_000,
+      unit: 's',
       beside: { name: 'swarm', value: typical('swarm', 'ms') / 1_000 },
       budget: { of: 'ratio', max: 1 },
     },
     {
-      ...{ what: 'entries of the log', value: typical('ours', 'entries'), unit: '' },
+      what: 'entries of the log',
+      value: typical('ours', 'entries'),
+      unit: '',
       beside: { name: 'swarm', value: typical('swarm', 'entries') },
       budget: { of: 'ratio', max: 1 },
     },

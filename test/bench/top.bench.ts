@@ -58,8 +58,11 @@ function historyMemory(): readonly Figure[] {
 /** CPU of the first reading, and the median of later ones, between which the processor's caches get cold. */
 async function readingMs(running: readonly RunningTask[]): Promise<readonly [number, number]> {
   const recorder = new Recorder(new Kernel(), {
-    ...{ running: () => running, ports: () => [], diskFolders: ['/'] },
-    ...{ clock: systemClock, onFatal: console.error },
+    running: () => running,
+    ports: () => [],
+    diskFolders: ['/'],
+    clock: systemClock,
+    onFatal: console.error,
   })
   const times: number[] = []
   for (let round = 0; round < 6; round++) {
@@ -108,8 +111,11 @@ async function readings(lab: Lab): Promise<readonly Figure[]> {
   return [
     { what: '25 containers, CPU, the first time', value: firstMs, unit: 'ms' },
     {
-      ...{ what: '25 containers, CPU', value: fewMs, unit: 'ms' },
-      ...{ beside: { name: "Docker's stats", value: theirsMs }, budget: { of: 'ratio', max: 0.1 } },
+      what: '25 containers, CPU',
+      value: fewMs,
+      unit: 'ms',
+      beside: { name: "Docker's stats", value: theirsMs },
+      budget: { of: 'ratio', max: 0.1 },
     },
     { what: '50 containers, CPU', value: manyMs, unit: 'ms' },
     {

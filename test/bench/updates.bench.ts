@@ -34,7 +34,9 @@ interface Side {
 }
 
 const ours: Side = {
-  ...{ name: 'ours', order: 'start-first', publish: `${port}:8080` },
+  name: 'ours',
+  order: 'start-first',
+  publish: `${port}:8080`,
   form: async (hosts) => {
     const agents = []
     for (const host of hosts) agents.push(await startAgent(host, { engine: await engineOn(host) }))
@@ -48,7 +50,9 @@ const ours: Side = {
 }
 
 const swarm: Side = {
-  ...{ name: 'Swarm', order: 'stop-first', publish: `published=${port},target=8080,mode=host` },
+  name: 'Swarm',
+  order: 'stop-first',
+  publish: `published=${port},target=8080,mode=host`,
   form: async (hosts) => {
     const urls = []
     for (const host of hosts) urls.push((await engineOn(host)).url)
@@ -263,13 +267,17 @@ const figures = scenarios.flatMap(({ what }, index): readonly Figure[] => {
   const lost = own.traffic.lost.length
   return [
     {
-      ...{ what: `lost: ${what}`, value: lost, unit: '' },
+      what: `lost: ${what}`,
+      value: lost,
+      unit: '',
       beside: { name: 'Swarm', value: other.traffic.lost.length },
       // What a dead node had in hand is gone with it: 200 a second, 10 ms each.
       budget: { of: 'value', max: what.includes('dies') ? 2 : 0 },
     },
     {
-      ...{ what: '  until it has ended', value: own.seconds, unit: 's' },
+      what: '  until it has ended',
+      value: own.seconds,
+      unit: 's',
       beside: { name: 'Swarm', value: other.seconds },
     },
   ]

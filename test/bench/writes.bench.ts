@@ -195,7 +195,9 @@ async function compare(
     of: (all: readonly Round[]) => number,
     other = { name: rival.name, rounds: theirs },
   ): Figure => ({
-    ...{ what: `${who}: ${what}`, unit, value: of(mine) },
+    what: `${who}: ${what}`,
+    unit,
+    value: of(mine),
     beside: { name: other.name, value: of(other.rounds) },
   })
   const besideFloor = { name: floor.name, rounds: bare }

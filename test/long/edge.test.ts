@@ -12,7 +12,10 @@ import { waitFor } from '../support/wait.ts'
 
 const thin = { bitsPerSecond: 2_000_000, delayMs: 100, loss: 0.02 }
 const cluster = await openCluster(t, {
-  ...{ managers: 3, workers: 0, spares: 1, lab: { congestion: 'reno' } },
+  managers: 3,
+  workers: 0,
+  spares: 1,
+  lab: { congestion: 'reno' },
 })
 const edge = 3
 const edgeHost = cluster.lab.host(edge)

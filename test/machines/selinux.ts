@@ -13,16 +13,23 @@ const ownContext = 'cat /proc/self/attr/current'
 /** Each sleeps for a time of its own, by which the host finds it. */
 const services = {
   plain: {
-    ...{ image: web, command: 'sleep 7001', secrets: ['word'] },
+    image: web,
+    command: 'sleep 7001',
+    secrets: ['word'],
     volumes: ['/srv:/srv', 'data:/data', '/proc/sys/kernel:/kernel'],
     healthcheck: {
       test: 'grep -q skep_container_t /proc/self/attr/current',
-      ...{ interval: '10s', timeout: '120s' },
+      interval: '10s',
+      timeout: '120s',
     },
   },
   strict: {
-    ...{ image: web, command: "sh -c 'httpd -p 8099 -h / && echo up && exec sleep 7002'" },
-    ...{ init: true, tty: true, user: '1000', security_opt: ['no-new-privileges:true'] },
+    image: web,
+    command: "sh -c 'httpd -p 8099 -h / && echo up && exec sleep 7002'",
+    init: true,
+    tty: true,
+    user: '1000',
+    security_opt: ['no-new-privileges:true'],
   },
   privileged: { image: web, command: 'sleep 7003', privileged: true },
   disabled: { image: web, command: 'sleep 7004', security_opt: ['label:disable'] },
@@ -94,7 +101,8 @@ async function deployServices(machine: Machine): Promise<void> {
   const stack = {
     services: Object.fromEntries(all),
     networks: { outside: { name: 'host', external: true } },
-    ...{ volumes: { data: {} }, secrets: { word: { file: '/etc/hostname' } } },
+    volumes: { data: {} },
+    secrets: { word: { file: '/etc/hostname' } },
   }
   await machine.must(`cat >se.yml <<'END'\n${JSON.stringify(stack)}\nEND`)
   await machine.must('agent stack deploy --detach -c se.yml se')

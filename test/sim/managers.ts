@@ -58,12 +58,18 @@ interface Simulation {
 export function runManagers(seed: number, trace?: (line: string) => void): ManagersResult {
   const dice = makeDice(numberedRandom(seed * 104_729 + 5))
   const sim: Simulation = {
-    ...{ made: new SeveralManagers(ids), dice, operations: [], counts: new Map(), due: [] },
+    made: new SeveralManagers(ids),
+    dice,
+    operations: [],
+    counts: new Map(),
+    due: [],
     clients: Array.from({ length: clientsCount }, (_, at) => ({
       user: new ObjectClient(`c${at}`, dice),
       pending: undefined,
     })),
-    ...{ down: new Set(), trace, moment: 0 },
+    down: new Set(),
+    trace,
+    moment: 0,
   }
   const { operations, counts } = sim
   try {

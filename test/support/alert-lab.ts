@@ -43,7 +43,10 @@ export async function startAlertLab(lab: Lab): Promise<AlertLab> {
       .map((line) => JSON.parse(line) as Received)
       .filter((each) => each.path === path)
   return {
-    ...{ manager, worker, url: `http://${switchAddress}:8099`, received },
+    manager,
+    worker,
+    url: `http://${switchAddress}:8099`,
+    received,
     awaitRequest: (path, index = 0) =>
       waitFor(
         { what: `request ${index} to ${path}`, timeoutMs },

@@ -40,7 +40,11 @@ export function makeClusterKeys(name = 'c', key: KeyPair = makeSigningKeys()): C
       )
       const incarnation = `${number}.${start}`
       return {
-        ...{ clusterId, nodeId, keys, certificate, incarnation },
+        clusterId,
+        nodeId,
+        keys,
+        certificate,
+        incarnation,
         clusterKey: key.publicKey,
         successions: [],
       }

@@ -159,7 +159,10 @@ export async function startMember(options: MemberOptions): Promise<Member> {
   const limits = { ...raftLimits, ...options.limits }
   raft = createRaft(
     {
-      ...{ id: memberId, heartbeatTicks: 2, limits, random },
+      id: memberId,
+      heartbeatTicks: 2,
+      limits,
+      random,
       electionTicks: options.electionTicks ?? electionTicks,
     },
     restored,
@@ -177,14 +180,12 @@ export async function startMember(options: MemberOptions): Promise<Member> {
     ...(index === undefined ? {} : { snapshot: { index, objects } }),
   })
   host = new ManagerHost({
-    ...{
-      machine,
-      storage,
-      clock,
-      send: (outgoing) => transport.send(outgoing),
-      assign: () => {},
-      onLeader: () => {},
-    },
+    machine,
+    storage,
+    clock,
+    send: (outgoing) => transport.send(outgoing),
+    assign: () => {},
+    onLeader: () => {},
     endSession: () => {},
     onStopped: () => {},
     log: (level, event, fields) => {
@@ -206,7 +207,17 @@ export async function startMember(options: MemberOptions): Promise<Member> {
     await storage.close()
   }
   const member: Member = {
-    ...{ id, memberId, address, peers, host, machine, raft, storage, transport, roles, events },
+    id,
+    memberId,
+    address,
+    peers,
+    host,
+    machine,
+    raft,
+    storage,
+    transport,
+    roles,
+    events,
     failure: () => failure,
     stop,
   }

@@ -60,8 +60,13 @@ export class TestPlane {
   get node(): OverlayNode {
     const { isManager = false, hasAes = true, addresses } = this.options
     return {
-      ...{ id: this.id, key: this.keys.publicKey, port: planePort, hasAes, isManager },
-      ...{ addresses: addresses ?? [this.host.address], isDown: false },
+      id: this.id,
+      key: this.keys.publicKey,
+      port: planePort,
+      hasAes,
+      isManager,
+      addresses: addresses ?? [this.host.address],
+      isDown: false,
     }
   }
 

@@ -83,13 +83,19 @@ function openIn(
   }
   const images = folderImages(folder, defaults)
   const runtime = openRuntime({
-    ...{ folder: join(folder, 'runtime'), images, clock: systemClock, log },
+    folder: join(folder, 'runtime'),
+    images,
+    clock: systemClock,
+    log,
     ...(options.cgroups === undefined ? {} : { cgroups: options.cgroups }),
   })
   const executor = createEmbeddedExecutor({ runtime, nodeId: testNode, clock: systemClock, log })
   let isClosed = false
   return {
-    ...{ folder, runtime, executor, logged },
+    folder,
+    runtime,
+    executor,
+    logged,
     reopen: () => {
       runtime.close()
       return openIn(folder, defaults, options)
@@ -110,8 +116,15 @@ function folderImages(folder: string, defaults: Partial<ImageDefaults>): Runtime
   const layersFolder = join(folder, 'layers')
   const id = `sha256:${'1'.repeat(64)}`
   const config: ImageDefaults = {
-    ...{ entrypoint: [], cmd: ['sh'], env: [], user: '', workingDir: '', volumes: [] },
-    ...{ labels: {}, stopSignal: '', ...defaults },
+    entrypoint: [],
+    cmd: ['sh'],
+    env: [],
+    user: '',
+    workingDir: '',
+    volumes: [],
+    labels: {},
+    stopSignal: '',
+    ...defaults,
   }
   const image = { id, config, layers: [join(layersFolder, '1/files')] }
   return {

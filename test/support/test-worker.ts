@@ -69,13 +69,21 @@ export class TestWorker {
   ): Promise<unknown> {
     const { name, address } = this.#host
     const body = {
-      ...{ session: `${++this.#session}`, incarnation: 'test', address, reports: [] },
-      ...{ tableIndex: 0, sentAtMs: Date.now(), ...said },
+      session: `${++this.#session}`,
+      incarnation: 'test',
+      address,
+      reports: [],
+      tableIndex: 0,
+      sentAtMs: Date.now(),
+      ...said,
       description: {
-        ...{ hostname: name, platform: { architecture: 'x86_64', os: 'linux' } },
+        hostname: name,
+        platform: { architecture: 'x86_64', os: 'linux' },
         resources: { nanoCpus: 4e9, memoryBytes: 8 * 2 ** 30, generic: [] },
         engine: { version: '1', labels: {}, plugins: [] },
-        ...{ runtime: 'embedded', agentVersion: '1', listenPort: 2377 },
+        runtime: 'embedded',
+        agentVersion: '1',
+        listenPort: 2377,
         network: { addresses: [address], routes: [], port: 2377, hasAes: true, missing: [] },
         ...said.description,
       },

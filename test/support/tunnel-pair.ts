@@ -31,13 +31,20 @@ export async function openTunnels(
   } as const
   const tunnels = [
     new IngressTunnel({
-      ...{ ...plan, fd: takeDescriptor(sockets[0]), isDialer: true, sendKey, receiveKey },
+      ...plan,
+      fd: takeDescriptor(sockets[0]),
+      isDialer: true,
+      sendKey,
+      receiveKey,
       onOpen: (tunnel, id, to) => near.carryStream(tunnel, id, to),
       onOpenFlow: (tunnel, id, to) => near.carryFlow(tunnel, id, to),
     }),
     new IngressTunnel({
-      ...{ ...plan, fd: takeDescriptor(sockets[1]), isDialer: false },
-      ...{ sendKey: receiveKey, receiveKey: sendKey },
+      ...plan,
+      fd: takeDescriptor(sockets[1]),
+      isDialer: false,
+      sendKey: receiveKey,
+      receiveKey: sendKey,
       onOpen: (tunnel, id, to) => far.carryStream(tunnel, id, to),
       onOpenFlow: (tunnel, id, to) => far.carryFlow(tunnel, id, to),
     }),

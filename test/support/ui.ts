@@ -52,7 +52,11 @@ export async function startUi(
     throw error
   })
   return {
-    ...{ pid: child.pid ?? 0, link, exitCode, stop, output: () => output },
+    pid: child.pid ?? 0,
+    link,
+    exitCode,
+    stop,
+    output: () => output,
     pressEnter: () => {
       child.stdin.write('\n')
       return awaitLink(linksIn(output).length)

@@ -62,7 +62,10 @@ async function copyOutput(
   const entries = containers.logs(
     id,
     {
-      ...{ stdout: isOn(call, 'stdout'), stderr: isOn(call, 'stderr'), isRaw: true, follow },
+      stdout: isOn(call, 'stdout'),
+      stderr: isOn(call, 'stderr'),
+      isRaw: true,
+      follow,
       // Earlier output is for those alone who ask for the log.
       ...(isStarted && !isOn(call, 'logs') ? { tail: 0 } : {}),
       ...(isStarted ? {} : { sinceMs: state.startedAtMs ?? 0, heldUntil: releaseLog }),

@@ -42,9 +42,12 @@ export function parseCreateRequest(body: JsonRecord, context: CreateContext): Co
     image: text(body['Image']),
     labels: texts(body['Labels']),
     ...processOf(body, host),
-    ...{ files: [], mounts: mountsOf(host, body) },
+    files: [],
+    mounts: mountsOf(host, body),
     ...accessOf(host),
-    ...{ limits, network, endpoints },
+    limits,
+    network,
+    endpoints,
     ports: portsOf(host, body, context.exposedPorts),
     hosts: words(host['ExtraHosts']).map(hostsLine),
     dns: {
@@ -102,13 +105,25 @@ function processOf(
 /** What it may do, and with what of the host. */
 function accessOf(
   host: JsonRecord,
-): Part<'isPrivileged' | 'devices' | 'readOnly' | 'sysctls' | 'privileges' | 'ulimits'> {
+): Part<
+  | 'isPrivileged'
+  | 'devices'
+  | 'readOnly'
+  | 'sysctls'
+  | 'privileges'
+  | 'ulimits'
+  | 'capabilityAdd'
+  | 'capabilityDrop'
+  | 'appArmorProfile'
+  | 'oomScoreAdj'
+> {
   return {
     isPrivileged: host['Privileged'] === true,
     devices: list(host['Devices']).map((device) => deviceOf(record(device))),
     readOnly: host['ReadonlyRootfs'] === true,
     sysctls: texts(host['Sysctls']),
-    ...{ capabilityAdd: words(host['CapAdd']), capabilityDrop: words(host['CapDrop']) },
+    capabilityAdd: words(host['CapAdd']),
+    capabilityDrop: words(host['CapDrop']),
     privileges: privilegesOf(words(host['SecurityOpt'])),
     ...defined({ appArmorProfile: appArmorOf(words(host['SecurityOpt'])) }),
     ulimits: parseAs(array(ulimitJson), list(host['Ulimits']), { name: 'Ulimits' }),
@@ -285,7 +300,7 @@ function portOf(port: string, place: JsonRecord): PublishedHostPort {
     targetPort: Number(target),
     publishMode: 'host',
     ...(first === 0 ? {} : { publishedPort: first }),
-    ...(last === undefined ? {} : { lastPort: last }),
+    ...defined({ lastPort: last }),
     ...(isAnywhere ? {} : { hostAddress: ip }),
   }
 }

@@ -59,14 +59,20 @@ function readStats({ parts }: EngineRequestContext, id: string) {
   const usage = isRunning ? containers.usage(id) : undefined
   const { system, cpus, totalBytes } = machineUsage()
   return {
-    ...{ id, name: `/${container?.config.name ?? ''}`, read: formatTime(parts.clock.nowMs()) },
+    id,
+    name: `/${container?.config.name ?? ''}`,
+    read: formatTime(parts.clock.nowMs()),
     preread: '0001-01-01T00:00:00Z',
     pids_stats: usage === undefined ? {} : { current: usage.processes },
-    ...{ blkio_stats: {}, num_procs: 0, storage_stats: {} },
+    blkio_stats: {},
+    num_procs: 0,
+    storage_stats: {},
     networks: Object.fromEntries((usage?.traffic ?? []).map(trafficRow)),
     cpu_stats: {
       cpu_usage: { total_usage: usage?.cpuNs ?? 0, usage_in_kernelmode: 0, usage_in_usermode: 0 },
-      ...{ system_cpu_usage: system, online_cpus: cpus, throttling_data: {} },
+      system_cpu_usage: system,
+      online_cpus: cpus,
+      throttling_data: {},
     },
     memory_stats:
       usage === undefined
@@ -82,9 +88,14 @@ function readStats({ parts }: EngineRequestContext, id: string) {
 
 function trafficRow({ name, received, sent }: InterfaceUse): readonly [string, object] {
   const counts = {
-    ...{ rx_bytes: received.bytes, rx_packets: received.packets, rx_errors: received.errors },
-    ...{ rx_dropped: received.dropped, tx_bytes: sent.bytes, tx_packets: sent.packets },
-    ...{ tx_errors: sent.errors, tx_dropped: sent.dropped },
+    rx_bytes: received.bytes,
+    rx_packets: received.packets,
+    rx_errors: received.errors,
+    rx_dropped: received.dropped,
+    tx_bytes: sent.bytes,
+    tx_packets: sent.packets,
+    tx_errors: sent.errors,
+    tx_dropped: sent.dropped,
   }
   return [name, counts]
 }

@@ -1,5 +1,6 @@
 // Routes of containers, as Docker's engine answers them.
 
+import { defined } from '../../../core/base/defined.ts'
 import { CodedError } from '../../../core/base/error.ts'
 import { parseFilters } from '../../../core/store/query.ts'
 import { SIGKILL } from '../../../net/linux/constants.ts'
@@ -52,14 +53,17 @@ export async function createContainer(call: EngineRequestContext): Promise<void>
   const others = (): readonly Container['config'][] =>
     runtime.containers.list().map((container) => container.config)
   const asked = parseCreateRequest(body, {
-    ...{ name, exposedPorts: image.config.exposedPorts },
+    name,
+    exposedPorts: image.config.exposedPorts,
     placeOn: (term, settings) => {
       const network = runtime.networks.findLocal(term)
       return network === undefined ? undefined : placeOn(runtime, network, settings)
     },
   })
   const config = resolveConfig(asked, {
-    ...{ id, image, nowMs: clock.nowMs() },
+    id,
+    image,
+    nowMs: clock.nowMs(),
     ownAddress: () => runtime.networks.claim(others()),
   })
   await runtime.makeVolumes(config, asked.mounts ?? [])
@@ -155,7 +159,7 @@ async function stop(call: EngineRequestContext, id: string): Promise<void> {
     // -1: for as long as it takes.
     graceMs: graceMsOf(seconds, config.stopGraceMs),
     signal: call.signal,
-    ...(stopSignal === undefined ? {} : { stopSignal }),
+    ...defined({ stopSignal }),
   })
 }
 
@@ -317,9 +321,10 @@ export async function containerLogs(call: EngineRequestContext): Promise<void> {
   const entries = call.parts.runtime.containers.logs(
     config.id,
     {
-      ...{ stdout, stderr, follow: isOn(call, 'follow') },
-      ...(sinceMs === undefined ? {} : { sinceMs }),
-      ...(untilMs === undefined ? {} : { untilMs }),
+      stdout,
+      stderr,
+      follow: isOn(call, 'follow'),
+      ...defined({ sinceMs, untilMs }),
       ...(Number.isInteger(tail) && tail >= 0 ? { tail } : {}),
     },
     stream.signal,

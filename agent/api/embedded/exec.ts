@@ -1,6 +1,7 @@
 // Exec: one more program in a container. A client creates it, then starts it and is connected with its
 // input and output, and can ask for it afterwards for a while (executions.ts).
 
+import { defined } from '../../../core/base/defined.ts'
 import { CodedError, hasCode, reasonOf } from '../../../core/base/error.ts'
 import { encodeFrame } from '../../base/log-frames.ts'
 import { list, number, record, text } from '../../containers/engine-json.ts'
@@ -148,7 +149,7 @@ export async function inspectExec(call: EngineRequestContext): Promise<void> {
       entrypoint,
       arguments: args,
       privileged: program.isPrivileged === true,
-      ...(program.user === undefined ? {} : { user: program.user }),
+      ...defined({ user: program.user }),
     },
     OpenStdin: program.hasInput === true,
     OpenStderr: true,

@@ -29,7 +29,9 @@ export function formatImageInspect(image: StoredImage): object {
   const [RepoTags, RepoDigests] = namesOf(image)
   return {
     Id: image.id,
-    ...{ RepoTags, RepoDigests, Parent: '' },
+    RepoTags,
+    RepoDigests,
+    Parent: '',
     Comment: text(json['comment']),
     Created: text(json['created']) || '0001-01-01T00:00:00Z',
     Container: text(json['container']),
@@ -57,11 +59,23 @@ export function formatImageInspect(image: StoredImage): object {
 /** A container's configuration as clients expect it: with all its fields. */
 function formatConfig(config: JsonRecord): object {
   return {
-    ...{ Hostname: '', Domainname: '', User: '' },
-    ...{ AttachStdin: false, AttachStdout: false, AttachStderr: false },
-    ...{ Tty: false, OpenStdin: false, StdinOnce: false },
-    ...{ Env: null, Cmd: null, Image: '', Volumes: null, WorkingDir: '' },
-    ...{ Entrypoint: null, OnBuild: null, Labels: null },
+    Hostname: '',
+    Domainname: '',
+    User: '',
+    AttachStdin: false,
+    AttachStdout: false,
+    AttachStderr: false,
+    Tty: false,
+    OpenStdin: false,
+    StdinOnce: false,
+    Env: null,
+    Cmd: null,
+    Image: '',
+    Volumes: null,
+    WorkingDir: '',
+    Entrypoint: null,
+    OnBuild: null,
+    Labels: null,
     ...config,
   }
 }

@@ -1,5 +1,6 @@
 // Routes of images, as Docker's engine answers them.
 
+import { defined } from '../../../core/base/defined.ts'
 import { CodedError } from '../../../core/base/error.ts'
 import { parseDuration, parseTime } from '../../../core/base/time.ts'
 import { formatImage, imageFault, parseImage } from '../../../core/spec/image.ts'
@@ -42,7 +43,8 @@ export async function lookUpImage(call: EngineRequestContext): Promise<void> {
   sendJson(call, 200, {
     Descriptor: { mediaType: image.mediaType, digest: image.digest, size: image.sizeBytes },
     Platforms: image.platforms.map(({ architecture, os, variant }) => ({
-      ...{ architecture, os },
+      architecture,
+      os,
       ...(variant === '' ? {} : { variant }),
     })),
   })
@@ -124,7 +126,8 @@ async function pullImage(call: EngineRequestContext): Promise<void> {
     const image = await images.pull(name, {
       signal: call.signal,
       isKept: true,
-      ...{ ...authOf(call), ...wanted },
+      ...authOf(call),
+      ...wanted,
       onProgress: (event) => {
         begin()
         write(formatProgress(event))
@@ -146,8 +149,9 @@ async function importImage(call: EngineRequestContext): Promise<void> {
   const message = call.query.get('message') ?? ''
   await streamJson(call, async (write) => {
     const image = await call.parts.images.import(call.request, {
-      ...{ signal: call.signal, config },
-      ...(reference === undefined ? {} : { reference }),
+      signal: call.signal,
+      config,
+      ...defined({ reference }),
       ...(message === '' ? {} : { message }),
     })
     write({ status: image.id })
@@ -272,7 +276,7 @@ function timeOf(value: string, { parts }: EngineRequestContext): number {
 function formatProgress({ layer, status, currentBytes, totalBytes }: PullProgress): object {
   const hasBytes = currentBytes !== undefined && totalBytes !== undefined
   const progressDetail = hasBytes ? { current: currentBytes, total: totalBytes } : {}
-  return { status, progressDetail, ...(layer === undefined ? {} : { id: layer }) }
+  return { status, progressDetail, ...defined({ id: layer }) }
 }
 
 function formatRemoved(removed: { untagged: string } | { deleted: string }): object {

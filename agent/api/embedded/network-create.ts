@@ -41,7 +41,9 @@ export function readNetwork(
   const { id, name, others, nowMs } = given
   const options = texts(body['Options'])
   return {
-    ...{ id, name, ...readSubnet(body, others) },
+    id,
+    name,
+    ...readSubnet(body, others),
     bridge: options[nameOption] ?? `br-${id.slice(0, 12)}`,
     mtu: Number(options[mtuOption] ?? 1500),
     isInternal: body['Internal'] === true,

@@ -1,5 +1,6 @@
 // Networks of this node in the JSON of Docker's API.
 
+import { defined } from '../../../core/base/defined.ts'
 import type { NetworkId } from '../../../core/base/id.ts'
 import { formatTime } from '../../../core/base/time.ts'
 import type { ResolvedConfig } from '../../containers/runtime/container.ts'
@@ -17,16 +18,29 @@ export function formatNetworks(call: EngineRequestContext) {
   const common = { Scope: 'local', ...addresses, Attachable: false, Ingress: false }
   const rest = { ConfigFrom: { Network: '' }, ConfigOnly: false }
   const standing = builtinNetworks.map((Name) => ({
-    ...{ Name, Id: Name, Created: '0001-01-01T00:00:00Z', ...common, Internal: false },
+    Name,
+    Id: Name,
+    Created: '0001-01-01T00:00:00Z',
+    ...common,
+    Internal: false,
     Driver: Name === 'none' ? 'null' : Name,
     IPAM: formatIpam(Name === 'bridge' ? own : undefined),
-    ...{ ...rest, Options: {}, Labels: {} as Readonly<Record<string, string>> },
+    ...rest,
+    Options: {},
+    Labels: {} as Readonly<Record<string, string>>,
     Containers: Name === 'bridge' ? formatUsers(call, own) : {},
   }))
   const made = networks.locals().map((network) => ({
-    ...{ Name: network.name, Id: network.id, Created: formatTime(network.local.createdAtMs) },
-    ...{ ...common, Internal: network.isInternal, Driver: 'bridge', IPAM: formatIpam(network) },
-    ...{ ...rest, Options: network.local.options, Labels: network.local.labels },
+    Name: network.name,
+    Id: network.id,
+    Created: formatTime(network.local.createdAtMs),
+    ...common,
+    Internal: network.isInternal,
+    Driver: 'bridge',
+    IPAM: formatIpam(network),
+    ...rest,
+    Options: network.local.options,
+    Labels: network.local.labels,
     Containers: formatUsers(call, network),
   }))
   return [...standing, ...made]
@@ -35,8 +49,9 @@ export function formatNetworks(call: EngineRequestContext) {
 function formatIpam(network: RuntimeNetwork | undefined): object {
   const range = network?.local?.range
   const Config = (network?.subnets ?? []).map(({ subnet, gateway }) => ({
-    ...{ Subnet: subnet, Gateway: gateway },
-    ...(range === undefined ? {} : { IPRange: range }),
+    Subnet: subnet,
+    Gateway: gateway,
+    ...defined({ IPRange: range }),
   }))
   return { Driver: 'default', Options: null, Config }
 }

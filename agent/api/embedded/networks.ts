@@ -26,8 +26,12 @@ export async function listNetworks(call: EngineRequestContext): Promise<void> {
   checkNetworkFilters(filters)
   const all = formatNetworks(call).filter((network) =>
     matchesNetwork(filters, {
-      ...{ id: network.Id, name: network.Name, driver: network.Driver, scope: 'local' },
-      ...{ labels: network.Labels, isUsed: Object.keys(network.Containers).length > 0 },
+      id: network.Id,
+      name: network.Name,
+      driver: network.Driver,
+      scope: 'local',
+      labels: network.Labels,
+      isUsed: Object.keys(network.Containers).length > 0,
       type: builtinNetworks.includes(network.Name) ? 'builtin' : 'custom',
     }),
   )
@@ -145,7 +149,8 @@ export function placeOn(
   const aliases = list(settings['Aliases']).map(text)
   return {
     ...(network === undefined ? {} : { networkId: network.id }),
-    ...{ addresses, mac: text(settings['MacAddress']) || (derivedMac(addresses) ?? '') },
+    addresses,
+    mac: text(settings['MacAddress']) || (derivedMac(addresses) ?? ''),
     ...(aliases.length === 0 ? {} : { aliases }),
   }
 }

@@ -112,7 +112,8 @@ export class ContainerRestarts {
   #saveWanted(id: string, isWanted: boolean): void {
     this.#containers.want(id, isWanted).catch((error: unknown) => {
       this.#options.log('warn', 'container.wish-not-kept', {
-        ...{ container: id, reason: reasonOf(error) },
+        container: id,
+        reason: reasonOf(error),
       })
     })
   }
@@ -150,7 +151,8 @@ export class ContainerRestarts {
       await this.#containers.start(id)
     } catch (error) {
       this.#options.log('warn', 'container.not-restarted', {
-        ...{ container: id, reason: reasonOf(error) },
+        container: id,
+        reason: reasonOf(error),
       })
       const container = this.#containers.find(id)
       if (container !== undefined) this.#schedule(container)

@@ -25,8 +25,12 @@ export async function version(call: EngineRequestContext): Promise<void> {
     Version: agentVersion,
     ApiVersion: ownEngineVersion,
     MinAPIVersion: apiVersionMin,
-    ...{ GitCommit: '', GoVersion: '', Os: 'linux', Arch: call.parts.images.architecture },
-    ...{ KernelVersion: release(), BuildTime: '' },
+    GitCommit: '',
+    GoVersion: '',
+    Os: 'linux',
+    Arch: call.parts.images.architecture,
+    KernelVersion: release(),
+    BuildTime: '',
   })
 }
 
@@ -40,30 +44,46 @@ export async function info(call: EngineRequestContext): Promise<void> {
   const { offers } = runtime.cgroups
   sendJson(call, 200, {
     ID: '',
-    ...{ Containers: all.length, ContainersRunning: running, ContainersPaused: 0 },
-    ...{ ContainersStopped: all.length - running, Images: images.list().length },
-    ...{ Driver: 'overlay2', DriverStatus: [], LoggingDriver: 'json-file' },
-    ...{ CgroupDriver: 'cgroupfs', CgroupVersion: String(runtime.cgroups.version) },
+    Containers: all.length,
+    ContainersRunning: running,
+    ContainersPaused: 0,
+    ContainersStopped: all.length - running,
+    Images: images.list().length,
+    Driver: 'overlay2',
+    DriverStatus: [],
+    LoggingDriver: 'json-file',
+    CgroupDriver: 'cgroupfs',
+    CgroupVersion: String(runtime.cgroups.version),
     Plugins: {
       Volume: ['local'],
       Network: ['bridge', 'host', 'null', 'overlay'],
       Log: ['json-file'],
     },
-    ...{
-      MemoryLimit: offers('memory'),
-      SwapLimit: offers('memory'),
-      PidsLimit: offers('pids'),
-      CpuCfsQuota: offers('cpu'),
-      CpuCfsPeriod: offers('cpu'),
-    },
-    ...{ IPv4Forwarding: true, Debug: false, NFd: 0, NGoroutines: 0, NEventsListener: 0 },
-    ...{ KernelVersion: release(), OperatingSystem: 'Linux', OSType: 'linux' },
+    MemoryLimit: offers('memory'),
+    SwapLimit: offers('memory'),
+    PidsLimit: offers('pids'),
+    CpuCfsQuota: offers('cpu'),
+    CpuCfsPeriod: offers('cpu'),
+    IPv4Forwarding: true,
+    Debug: false,
+    NFd: 0,
+    NGoroutines: 0,
+    NEventsListener: 0,
+    KernelVersion: release(),
+    OperatingSystem: 'Linux',
+    OSType: 'linux',
     Architecture: process.arch === 'x64' ? 'x86_64' : 'aarch64',
-    ...{ NCPU: cpus().length, MemTotal: totalmem(), Name: hostname(), ServerVersion: agentVersion },
+    NCPU: cpus().length,
+    MemTotal: totalmem(),
+    Name: hostname(),
+    ServerVersion: agentVersion,
     DockerRootDir: images.layersFolder.replace(/\/images\/layers$/, ''),
     Labels: Object.entries(labels).map(([key, value]) => `${key}=${value}`),
-    ...{ ExperimentalBuild: false, LiveRestoreEnabled: true, DefaultRuntime: 'skep' },
-    ...{ Runtimes: { skep: { path: 'skep' } }, InitBinary: 'skep' },
+    ExperimentalBuild: false,
+    LiveRestoreEnabled: true,
+    DefaultRuntime: 'skep',
+    Runtimes: { skep: { path: 'skep' } },
+    InitBinary: 'skep',
     SecurityOptions: ['name=seccomp,profile=builtin', 'name=cgroupns'],
     ...registriesOf(images.registries),
     Warnings: null,
@@ -75,8 +95,10 @@ function registriesOf({ insecure, mirrors, proxies }: RegistryHttpOptions): obje
   const subnets = insecure.filter((each) => each.includes('/'))
   const hosts = insecure.filter((each) => !each.includes('/'))
   const indexOf = (name: string): object => ({
-    ...{ Name: name, Mirrors: name === 'docker.io' ? mirrors : [] },
-    ...{ Secure: name === 'docker.io', Official: name === 'docker.io' },
+    Name: name,
+    Mirrors: name === 'docker.io' ? mirrors : [],
+    Secure: name === 'docker.io',
+    Official: name === 'docker.io',
   })
   return {
     IndexServerAddress: hubAddress,
@@ -125,13 +147,20 @@ export async function streamEvents(call: EngineRequestContext): Promise<void> {
     const timeMs = parts.clock.nowMs()
     const Attributes = {
       ...config.labels,
-      ...{ image: config.image.reference, name: config.name },
+      image: config.image.reference,
+      name: config.name,
       ...more,
     }
     const event = {
-      ...{ status: action, id: config.id, from: config.image.reference },
-      ...{ Type: 'container', Action: action, Actor: { ID: config.id, Attributes } },
-      ...{ scope: 'local', time: Math.floor(timeMs / 1000), timeNano: timeMs * 1_000_000 },
+      status: action,
+      id: config.id,
+      from: config.image.reference,
+      Type: 'container',
+      Action: action,
+      Actor: { ID: config.id, Attributes },
+      scope: 'local',
+      time: Math.floor(timeMs / 1000),
+      timeNano: timeMs * 1_000_000,
     }
     response.write(`${JSON.stringify(event)}\n`)
   }

@@ -52,7 +52,10 @@ export async function createVolume(call: EngineRequestContext): Promise<void> {
   const given = text(body['Name'])
   const name = given || Buffer.from(clock.randomBytes(32)).toString('hex')
   const volume = await runtime.volumes.ensure({
-    ...{ name, options, labels: texts(body['Labels']), createdAtMs: clock.nowMs() },
+    name,
+    options,
+    labels: texts(body['Labels']),
+    createdAtMs: clock.nowMs(),
     isAnonymous: given === '',
   })
   sendJson(call, 201, formatVolume(call, volume))

@@ -212,9 +212,11 @@ async function connectOthers(
   try {
     for (const { network, settings } of others) {
       const { status, body } = await engine.get({
-        ...{ method: 'POST', path: pathOf(`/networks/${encodeURIComponent(network)}/connect`) },
+        method: 'POST',
+        path: pathOf(`/networks/${encodeURIComponent(network)}/connect`),
         body: { Container: id, EndpointConfig: settings ?? {} },
-        ...{ timeoutMs: connectTimeoutMs, signal: call.signal },
+        timeoutMs: connectTimeoutMs,
+        signal: call.signal,
       })
       if (status !== 200) throw refusalOf(status, body)
     }

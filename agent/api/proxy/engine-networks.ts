@@ -40,7 +40,9 @@ export async function engineNetworks(
   return local.map((json) => {
     const labels = texts(json['Labels'])
     return {
-      ...{ id: text(json['Id']), name: text(json['Name']), json },
+      id: text(json['Id']),
+      name: text(json['Name']),
+      json,
       helps: Object.hasOwn(labels, helperLabel) ? labels[helperLabel] : undefined,
     }
   })
@@ -58,7 +60,10 @@ export async function pruneEngine(
   const query = `?filters=${encodeURIComponent(JSON.stringify(spared))}`
   const path = await pathOf(call, `/networks/prune${query}`)
   const answer = await engine.get({
-    ...{ method: 'POST', path, timeoutMs: pruneTimeoutMs, signal: call.signal },
+    method: 'POST',
+    path,
+    timeoutMs: pruneTimeoutMs,
+    signal: call.signal,
   })
   const isReport = (value: unknown): value is { readonly NetworksDeleted?: string[] | null } =>
     typeof value === 'object' && value !== null

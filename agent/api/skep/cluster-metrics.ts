@@ -84,13 +84,15 @@ function conditionMetrics({ conditions, moreCount }: Conditions): readonly Metri
   return [
     single(
       {
-        ...{ name: 'skep_conditions', type: 'gauge' },
+        name: 'skep_conditions',
+        type: 'gauge',
         help: 'Things that are wrong, as agent status counts them.',
       },
       conditions.length + moreCount,
     ),
     {
-      ...{ name: 'skep_condition', type: 'gauge' },
+      name: 'skep_condition',
+      type: 'gauge',
       help: '1 while this is wrong: what agent status lists, with what follows from it.',
       samples: [...distinct.values()].map((labels) => ({ labels, value: 1 })),
     },
@@ -109,7 +111,8 @@ function usageColumns(of: 'node' | 'slot', who: string): readonly Column<Totals>
       value: (row) => row.cpuSeconds,
     },
     {
-      ...{ name: `skep_${of}_memory_bytes`, type: 'gauge' },
+      name: `skep_${of}_memory_bytes`,
+      type: 'gauge',
       help: `Memory that ${who} uses, without what the kernel would give back.`,
       value: (row) => row.memoryBytes,
     },
@@ -157,7 +160,8 @@ function nodeMetrics(
   ]
   return [
     {
-      ...{ name: 'skep_node_info', type: 'gauge' },
+      name: 'skep_node_info',
+      type: 'gauge',
       help: 'Role and availability of the node, as labels.',
       samples: nodes.map(({ labels, row: { spec } }) => ({
         labels: { ...labels, role: spec.role, availability: spec.availability },
@@ -175,7 +179,8 @@ const serviceColumns: readonly Column<ServiceCounts>[] = [
 ]
 
 const restartColumn: Column<Task> = {
-  ...{ name: 'skep_slot_restarts_total', type: 'counter' },
+  name: 'skep_slot_restarts_total',
+  type: 'counter',
   help: 'Times that a task of the slot has ended by itself and was replaced, since its spec last changed.',
   value: ({ restarts }) => restarts?.count ?? 0,
 }
@@ -190,7 +195,8 @@ function serviceMetrics(view: View, labelOf: NodeLabel): readonly Metric[] {
   const slots = services.flatMap((service) =>
     newestTasks(view, service).map((row) => ({
       labels: {
-        ...{ service: service.spec.name, slot: String(shownSlot(row)) },
+        service: service.spec.name,
+        slot: String(shownSlot(row)),
         ...(row.slot === 0 ? { node: labelOf(row.nodeId ?? '') } : {}),
       },
       row,

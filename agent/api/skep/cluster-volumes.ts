@@ -246,14 +246,12 @@ function lostVolumes(
     .filter(({ name }) => !known.has(name))
     .filter(({ name }) => names === undefined || [...names].some((part) => name.includes(part)))
     .map(({ name }) => ({
-      ...{
-        Name: name,
-        Driver: 'local',
-        Scope: 'local',
-        Mountpoint: '',
-        Labels: null,
-        Options: null,
-      },
+      Name: name,
+      Driver: 'local',
+      Scope: 'local',
+      Mountpoint: '',
+      Labels: null,
+      Options: null,
       State: found === undefined ? 'unreachable' : 'missing',
       ...factsOf(view, member, { Name: name }),
     }))

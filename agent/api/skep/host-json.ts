@@ -55,10 +55,17 @@ function formatRoute(view: View, { route, service }: ServiceRoute) {
   const { ports, trouble = '', mayPass = false } = routePorts(view, { route, service })
   const isUnknown = ports.length === 0 && view.tasksOfService(service.id).some(isUp)
   return {
-    ...{ Path: route.path, ServiceID: service.id, ServiceName: service.spec.name, Ports: ports },
-    ...{ Protocol: route.protocol, HTTP: route.http, Strip: route.isStripped, Nodes: route.nodes },
+    Path: route.path,
+    ServiceID: service.id,
+    ServiceName: service.spec.name,
+    Ports: ports,
+    Protocol: route.protocol,
+    HTTP: route.http,
+    Strip: route.isStripped,
+    Nodes: route.nodes,
     BasicAuth: route.basicAuth !== undefined,
-    ...{ Trouble: trouble, Pending: trouble === '' ? isUnknown : mayPass },
+    Trouble: trouble,
+    Pending: trouble === '' ? isUnknown : mayPass,
   }
 }
 
@@ -66,13 +73,23 @@ function formatCertificate(status: CertificateStatus) {
   const { served, failure } = status
   const time = (ms: number | undefined) => (ms === undefined ? undefined : formatTime(ms))
   return {
-    ...{ Status: status.summary, Trouble: status.trouble ?? '', Pending: status.isPending },
-    ...{ Source: status.source, Wildcard: status.wildcard, StandIn: served?.isStandIn },
-    ...{ NotBefore: time(served?.startMs), NotAfter: time(served?.endMs) },
-    ...{ RenewAt: time(status.renewAtMs), Manager: status.manager, Order: status.orderUrl },
+    Status: status.summary,
+    Trouble: status.trouble ?? '',
+    Pending: status.isPending,
+    Source: status.source,
+    Wildcard: status.wildcard,
+    StandIn: served?.isStandIn,
+    NotBefore: time(served?.startMs),
+    NotAfter: time(served?.endMs),
+    RenewAt: time(status.renewAtMs),
+    Manager: status.manager,
+    Order: status.orderUrl,
     Failure: failure && {
-      ...{ Kind: failure.kind, Detail: failure.detail, Tries: failure.tries },
-      ...{ LastTry: formatTime(failure.atMs), NextTry: formatTime(failure.nextTryAtMs) },
+      Kind: failure.kind,
+      Detail: failure.detail,
+      Tries: failure.tries,
+      LastTry: formatTime(failure.atMs),
+      NextTry: formatTime(failure.nextTryAtMs),
     },
   }
 }

@@ -19,8 +19,12 @@ export async function showHostLabels(call: ClusterRequestContext): Promise<void>
     Proxy: proxy,
     Routes: readings.flatMap(({ routes, ServiceName }) =>
       routes.map(({ name, path, port, https, basicAuth }) => ({
-        ...{ Name: name, Path: path, ServiceName, Port: port },
-        ...{ HTTPS: https.type !== 'off', Password: basicAuth !== undefined },
+        Name: name,
+        Path: path,
+        ServiceName,
+        Port: port,
+        HTTPS: https.type !== 'off',
+        Password: basicAuth !== undefined,
       })),
     ),
     Warnings: readings.flatMap(({ sentences, ServiceName }) =>

@@ -36,7 +36,8 @@ export async function listLogins(call: ClusterRequestContext): Promise<void> {
 /** Everything but what proves who one is. */
 function formatLogin({ registry, user, createdAtMs, updatedAtMs }: Login): unknown {
   return {
-    ...{ Registry: registry, Username: user },
+    Registry: registry,
+    Username: user,
     CreatedAt: new Date(createdAtMs).toISOString(),
     UpdatedAt: new Date(updatedAtMs).toISOString(),
   }
@@ -81,9 +82,14 @@ async function checkLogin(
   const { registry, login, signal } = asked
   const { user, password, identityToken } = login
   const { status, body } = await engine.get({
-    ...{ method: 'POST', path: '/auth', timeoutMs: registryTimeoutMs, signal },
+    method: 'POST',
+    path: '/auth',
+    timeoutMs: registryTimeoutMs,
+    signal,
     body: {
-      ...{ username: user, password, serveraddress: addressOf(registry) },
+      username: user,
+      password,
+      serveraddress: addressOf(registry),
       ...(identityToken === '' ? {} : { identitytoken: identityToken }),
     },
   })

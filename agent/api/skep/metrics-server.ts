@@ -32,8 +32,11 @@ export async function openMetricsServer(address: MetricsAddress, log: Log): Prom
   let scrape: (() => Promise<Scraped>) | undefined
   const listener = createHttpListener({
     settings: {
-      ...{ headersTimeout: patienceMs, requestTimeout: patienceMs, keepAliveTimeout: patienceMs },
-      ...{ connectionsCheckingInterval: patienceMs, shouldUpgradeCallback: () => false },
+      headersTimeout: patienceMs,
+      requestTimeout: patienceMs,
+      keepAliveTimeout: patienceMs,
+      connectionsCheckingInterval: patienceMs,
+      shouldUpgradeCallback: () => false,
     },
     connectionsMax: limits.scrapersMax,
     answer: (request, response) => answer({ request, response }, { scrape, log }),
@@ -95,7 +98,8 @@ async function answer(
     const isPacked = /\bgzip\b/.test(request.headers['accept-encoding'] ?? '')
     const body = isPacked ? await gzipped() : plain
     response.setTimeout(patienceMs).writeHead(200, {
-      ...{ 'Content-Type': metricsContentType, 'Content-Length': body.length },
+      'Content-Type': metricsContentType,
+      'Content-Length': body.length,
       ...(isPacked ? { 'Content-Encoding': 'gzip' } : {}),
     })
     response.end(body)

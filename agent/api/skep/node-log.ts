@@ -1,6 +1,7 @@
 // GET /skep/nodes/{id}/logs: what the agent of a node has logged lately, as text, line by line.
 // A manager asks the node; every agent answers for itself, as `self` or by its id.
 
+import { defined } from '../../../core/base/defined.ts'
 import { CodedError } from '../../../core/base/error.ts'
 import type { NodeId } from '../../../core/base/id.ts'
 import type { ClusterRequestContext } from '../cluster-context.ts'
@@ -30,8 +31,7 @@ async function ownLog(call: ClusterRequestContext): Promise<void> {
   const sinceMs = readTime(call, 'since')
   const tail = readTail(call.query.get('tail') ?? '')
   const lines = recentLog.read({
-    ...(sinceMs === undefined ? {} : { sinceMs }),
-    ...(tail === undefined ? {} : { tail }),
+    ...defined({ sinceMs, tail }),
   })
   response.writeHead(200, { 'Content-Type': 'text/plain; charset=utf-8' })
   response.flushHeaders()

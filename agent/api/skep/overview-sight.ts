@@ -84,8 +84,11 @@ function clusterSight(
   const isLed = ageMs === 0 && isLeaderHeard
   return {
     view: isExamined && own !== undefined ? withOwnMachine(view, own, backend) : view,
-    ...{ ownName: own === undefined ? '' : nodeName(own), silentManagers },
-    ...{ nowMs, wallMs, utcOffsetMs: localOffsetMs(nowMs) },
+    ownName: own === undefined ? '' : nodeName(own),
+    silentManagers,
+    nowMs,
+    wallMs,
+    utcOffsetMs: localOffsetMs(nowMs),
     ...(isLed ? {} : { leaderlessSinceMs: since('leaderless', nowMs - ageMs) }),
     ...(isLed && leaderId !== undefined ? { leaderId } : {}),
   }
@@ -106,8 +109,10 @@ function nodeSight(backend: ControlApi, { own, since }: { own: OwnNode; since: S
   const nowMs = backend.nowMs()
   const node = { ...own.node, updatedAtMs: since('node', nowMs) }
   return {
-    ...{ view: ownView(node, own.tasks), ownName: nodeName(node) },
-    ...{ nowMs, utcOffsetMs: localOffsetMs(nowMs) },
+    view: ownView(node, own.tasks),
+    ownName: nodeName(node),
+    nowMs,
+    utcOffsetMs: localOffsetMs(nowMs),
     alone: aloneOf(backend, { own, since }),
   }
 }

@@ -2,6 +2,7 @@
 // `agent service inspect`. Each connection is counted where its client came in, each byte where its
 // task runs, so that sums over nodes are true; a failure across nodes is seen, and counted, by both.
 
+import { defined } from '../../../core/base/defined.ts'
 import type { NodeId, TaskId } from '../../../core/base/id.ts'
 import type { BackendReport, NodePorts, PortReport } from '../../../core/object/port-report.ts'
 import type { PortConfig, Service } from '../../../core/object/service.ts'
@@ -54,15 +55,14 @@ export function formatFigures(
       })
       const reports = seen.map(({ report }) => report)
       return {
-        ...{
-          PublishedPort: port.publishedPort,
-          Protocol: port.protocol,
-          TargetPort: port.targetPort,
-        },
+        PublishedPort: port.publishedPort,
+        Protocol: port.protocol,
+        TargetPort: port.targetPort,
         ...sums(reports),
         Nodes: seen.map(({ nodeId, report }) => ({
-          ...{ ...named(nodeId), State: report.state },
-          ...(report.reason === undefined ? {} : { Reason: report.reason }),
+          ...named(nodeId),
+          State: report.state,
+          ...defined({ Reason: report.reason }),
           ...sums([report]),
         })),
         Tasks: taskFigures(view, reports),
@@ -120,7 +120,9 @@ function formatTask(
     counted.reduce((total, report) => total + figure(report), 0)
   const task = view.get('task', taskId)
   return {
-    ...{ ID: taskId, Slot: task?.slot ?? 0, NodeID: task?.nodeId ?? '' },
+    ID: taskId,
+    Slot: task?.slot ?? 0,
+    NodeID: task?.nodeId ?? '',
     Connections: sum(({ connectionsTotal }) => connectionsTotal),
     Open: sum(({ connections }) => connections),
     BytesIn: sum(({ bytesIn }) => bytesIn),

@@ -36,7 +36,11 @@ const severalContainers = '[OPTIONS] CONTAINER [CONTAINER...]'
 function signalCommand(name: ContainerVerb, row: Pick<CliCommand, 'short' | 'flags'>): CliCommand {
   const usage = row.flags.length === 0 ? 'CONTAINER [CONTAINER...]' : severalContainers
   return {
-    ...{ type: 'command', name, usage, arguments: atLeast(1), ...row },
+    type: 'command',
+    name,
+    usage,
+    arguments: atLeast(1),
+    ...row,
     run: async (context) => (await import('./containers.ts')).signalContainers(context, name),
   }
 }

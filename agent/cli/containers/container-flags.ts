@@ -95,6 +95,8 @@ const rows: readonly Row[] = [
 ]
 
 export const runFlags: readonly Flag[] = rows.map(([name, kind, help, more = {}]) => ({
-  ...{ name, kind, help },
+  name,
+  kind,
+  help,
   ...more,
 }))

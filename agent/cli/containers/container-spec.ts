@@ -174,7 +174,9 @@ function restartPolicy(
 
 function devicesOf(text: string) {
   return hostAccessOf({ [devicesLabel]: text }).devices.map(({ path, target, permissions }) => ({
-    ...{ PathOnHost: path, PathInContainer: target, CgroupPermissions: permissions },
+    PathOnHost: path,
+    PathInContainer: target,
+    CgroupPermissions: permissions,
   }))
 }
 

@@ -30,9 +30,14 @@ export async function showContainerLogs({
   const isOn = (name: string): string | undefined => (flags.isOn(name) ? '1' : undefined)
   const answer = await api.stream('GET', `${path}/logs`, {
     query: {
-      ...{ stdout: '1', stderr: '1', tail: flags.text('tail') },
-      ...{ since: await time('since'), until: await time('until') },
-      ...{ follow: isOn('follow'), timestamps: isOn('timestamps'), details: isOn('details') },
+      stdout: '1',
+      stderr: '1',
+      tail: flags.text('tail'),
+      since: await time('since'),
+      until: await time('until'),
+      follow: isOn('follow'),
+      timestamps: isOn('timestamps'),
+      details: isOn('details'),
     },
   })
   await (Config?.Tty === true ? copyBytes(answer.body, io.stdout) : copyFrames(answer.body, io))

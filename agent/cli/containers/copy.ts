@@ -69,7 +69,9 @@ async function copyOut(
   const place = targetOf(source, { path: there, given: to.path, there: files.find(there, true) })
   const counter = counted(answer.body)
   await files.unpack(counter.bytes, {
-    ...{ ...place, isOwned: flags.isOn('archive'), isRoot: path === '/' },
+    ...place,
+    isOwned: flags.isOn('archive'),
+    isRoot: path === '/',
   })
   report(io, flags.isOn('quiet'), `${formatDecimalBytes(counter.count(), 3)} to ${there}`)
 }
@@ -106,7 +108,9 @@ async function copyIn(
     { path: whole, given: to.path, there: found },
   )
   const packed = files.pack(here, {
-    ...{ name: place.name, isFollowed, isOwned: flags.isOn('archive') },
+    name: place.name,
+    isFollowed,
+    isOwned: flags.isOn('archive'),
   })
   const counter = counted(packed)
   await send(place.folder, counter.bytes)

@@ -134,7 +134,10 @@ async function readRequest({ args, flags, io }: CommandContext): Promise<Contain
     return `seccomp=${Buffer.from(profile).toString()}`
   })
   return buildContainer({
-    ...{ flags, image, command, folder: io.folder },
+    flags,
+    image,
+    command,
+    folder: io.folder,
     env: [...(await readEnvFiles(io, flags.all('env-file'))), ...envOf(flags, 'env', io.env)],
     // A name alone is no variable of ours here.
     labels: [

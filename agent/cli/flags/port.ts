@@ -1,5 +1,6 @@
 // --publish: `8080:80`, `8080-8082:80/udp`, or `published=8080,target=80,protocol=tcp,mode=host`.
 
+import { defined } from '../../../core/base/defined.ts'
 import { parseShortPorts } from '../../../core/compose/port.ts'
 import type { PortJson } from '../api-json.ts'
 import { parseCsv } from './csv.ts'
@@ -59,7 +60,7 @@ function shortForm(text: string): readonly PortJson[] {
   return ports.map(({ protocol, target, published }) => ({
     Protocol: protocol,
     TargetPort: target,
-    ...(published === undefined ? {} : { PublishedPort: published }),
+    ...defined({ PublishedPort: published }),
     PublishMode: 'ingress',
   }))
 }

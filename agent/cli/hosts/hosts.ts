@@ -14,8 +14,13 @@ import { waitOnHosts } from './service-hosts.ts'
 const hostForm: ListForm = {
   typeName: '*host.hostContext',
   headings: {
-    ...{ Host: 'HOST', Name: 'NAME', Path: 'PATH', Service: 'SERVICE' },
-    ...{ Certificate: 'CERTIFICATE', Expires: 'EXPIRES', Trouble: 'TROUBLE' },
+    Host: 'HOST',
+    Name: 'NAME',
+    Path: 'PATH',
+    Service: 'SERVICE',
+    Certificate: 'CERTIFICATE',
+    Expires: 'EXPIRES',
+    Trouble: 'TROUBLE',
   },
   table: 'table {{.Host}}\t{{.Service}}\t{{.Certificate}}',
 }
@@ -39,8 +44,12 @@ function rowsOf(host: HostJson): readonly ListRow[] {
   const { Status, NotAfter = '', Trouble } = host.Certificate
   return host.Routes.map((route) => ({
     fields: {
-      ...{ Host: formatPlace(host, route), Name: host.Name, Path: route.Path },
-      ...{ Service: formatTarget(route), Certificate: asWritten(host, Status), Expires: NotAfter },
+      Host: formatPlace(host, route),
+      Name: host.Name,
+      Path: route.Path,
+      Service: formatTarget(route),
+      Certificate: asWritten(host, Status),
+      Expires: NotAfter,
       Trouble: asWritten(host, [Trouble, route.Trouble].filter((text) => text !== '').join('; ')),
     },
   }))
@@ -49,7 +58,9 @@ function rowsOf(host: HostJson): readonly ListRow[] {
 /** host inspect */
 export async function inspectHosts({ api, args, flags, io }: CommandContext): Promise<undefined> {
   await inspectAll(io.stdout, {
-    ...{ names: args, format: flags.text('format'), type: 'any' },
+    names: args,
+    format: flags.text('format'),
+    type: 'any',
     find: (name) => explainingAge(api.getRaw(`/skep/hosts/${pathPart(name)}`)),
   })
   return undefined

@@ -69,7 +69,8 @@ export async function pullTo(
   try {
     const answer = await api.stream('POST', '/images/create', {
       query: {
-        ...{ fromImage: reference.slice(0, at), tag: reference.slice(at + 1) },
+        fromImage: reference.slice(0, at),
+        tag: reference.slice(at + 1),
         platform: platform || undefined,
       },
       headers: { 'X-Registry-Auth': auth },

@@ -79,7 +79,9 @@ export async function pushImages(context: CommandContext): Promise<undefined> {
   checkRole(info, api.host)
   const write = progressWriter(io.stdout, { isQuiet: flags.isOn('quiet') })
   const target: Target = {
-    ...{ context, archives: await io.imageArchives(), write },
+    context,
+    archives: await io.imageArchives(),
+    write,
     form: api.host.startsWith('unix://') ? undefined : formFor(info),
     machine: info.Architecture,
     isMember: info.Swarm?.LocalNodeState === 'active',
@@ -286,7 +288,9 @@ async function send(target: Target, image: ArchivedImage, known: KnownLayers): P
 function partOf(image: ArchivedImage, layers: readonly ArchivedLayer[]): ArchivedImage {
   const whole = JSON.parse(Buffer.from(image.source).toString('utf8')) as Record<string, unknown>
   const document = {
-    ...{ architecture: whole['architecture'], os: whole['os'], variant: whole['variant'] },
+    architecture: whole['architecture'],
+    os: whole['os'],
+    variant: whole['variant'],
     config: { Labels: { [partLabel]: 'agent image push' } },
     rootfs: { type: 'layers', diff_ids: layers.map(({ diffId }) => diffId) },
   }

@@ -31,7 +31,9 @@ export async function logIn(context: CommandContext): Promise<undefined> {
   const registry = registryOf(args[0] ?? '')
   forbidCoreDumps()
   const login = await askForLogin(io, {
-    ...{ registry, user: flags.text('username'), isPiped: flags.isOn('password-stdin') },
+    registry,
+    user: flags.text('username'),
+    isPiped: flags.isOn('password-stdin'),
     given: flags.text('password'),
   })
   await api.post('/skep/logins/create', { body: { ...login, serveraddress: registry } })

@@ -1,6 +1,7 @@
 // Networks: create, ls, inspect, rm, prune, connect, disconnect.
 
 import { containsIp, parseCidr, parseIp } from '../../../core/base/address.ts'
+import { defined } from '../../../core/base/defined.ts'
 import { hasCode } from '../../../core/base/error.ts'
 import { formatFilters } from '../api.ts'
 import type { NetworkJson } from '../api-json.ts'
@@ -29,8 +30,7 @@ export async function createNetwork({ api, args, flags, io }: CommandContext): P
         Name: args[0] ?? '',
         Driver: flags.text('driver'),
         Scope: flags.text('scope'),
-        ...(ipv4 === undefined ? {} : { EnableIPv4: ipv4 }),
-        ...(ipv6 === undefined ? {} : { EnableIPv6: ipv6 }),
+        ...defined({ EnableIPv4: ipv4, EnableIPv6: ipv6 }),
         IPAM: {
           Driver: flags.text('ipam-driver'),
           Options: recordOf(flags.all('ipam-opt')),

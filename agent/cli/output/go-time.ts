@@ -19,15 +19,31 @@ export function formatTimeAs(time: string, layout: string): string {
   const hour12 = hour % 12 || 12
   const colonless = zone.replace(':', '')
   const texts: Readonly<Record<string, string>> = {
-    ...{ 2006: String(year).padStart(4, '0'), '06': two(year % 100) },
-    ...{ January: months[month - 1] ?? '', Jan: (months[month - 1] ?? '').slice(0, 3) },
-    ...{ '01': two(month), 1: String(month), '02': two(day), 2: String(day) },
-    ...{ _2: String(day).padStart(2), Monday: weekday, Mon: weekday.slice(0, 3) },
-    ...{ 15: two(hour), '03': two(hour12), 3: String(hour12) },
-    ...{ '04': two(minute), 4: String(minute), '05': two(second), 5: String(second) },
-    ...{ PM: hour < 12 ? 'AM' : 'PM', pm: hour < 12 ? 'am' : 'pm' },
-    ...{ MST: zone === '+00:00' ? 'UTC' : colonless, '-07:00': zone, '-0700': colonless },
-    ...{ '-07': zone.slice(0, 3), 'Z07:00': zone === '+00:00' ? 'Z' : zone },
+    2006: String(year).padStart(4, '0'),
+    '06': two(year % 100),
+    January: months[month - 1] ?? '',
+    Jan: (months[month - 1] ?? '').slice(0, 3),
+    '01': two(month),
+    1: String(month),
+    '02': two(day),
+    2: String(day),
+    _2: String(day).padStart(2),
+    Monday: weekday,
+    Mon: weekday.slice(0, 3),
+    15: two(hour),
+    '03': two(hour12),
+    3: String(hour12),
+    '04': two(minute),
+    4: String(minute),
+    '05': two(second),
+    5: String(second),
+    PM: hour < 12 ? 'AM' : 'PM',
+    pm: hour < 12 ? 'am' : 'pm',
+    MST: zone === '+00:00' ? 'UTC' : colonless,
+    '-07:00': zone,
+    '-0700': colonless,
+    '-07': zone.slice(0, 3),
+    'Z07:00': zone === '+00:00' ? 'Z' : zone,
     Z0700: zone === '+00:00' ? 'Z' : colonless,
   }
   return layout.replace(parts, (part) => {
@@ -45,8 +61,12 @@ function partsOf(time: string) {
     /^(\d{4})-(\d\d)-(\d\d)T(\d\d):(\d\d):(\d\d)(?:\.(\d+))?(Z|[-+]\d\d:\d\d)$/.exec(time) ?? []
   const date = new Date(`${year}-${month}-${day}T00:00:00Z`)
   return {
-    ...{ year: Number(year ?? 1), month: Number(month ?? 1), day: Number(day ?? 1) },
-    ...{ hour: Number(hour ?? 0), minute: Number(minute ?? 0), second: Number(second ?? 0) },
+    year: Number(year ?? 1),
+    month: Number(month ?? 1),
+    day: Number(day ?? 1),
+    hour: Number(hour ?? 0),
+    minute: Number(minute ?? 0),
+    second: Number(second ?? 0),
     fraction,
     zone: zone === 'Z' ? '+00:00' : zone,
     weekday: days[date.getUTCDay()] ?? 'Monday',
@@ -58,9 +78,17 @@ export function makeTime(time: string): Struct {
   const { year, month, day, hour, minute, second, weekday } = partsOf(time)
   const ms = Date.parse(time)
   const fields = {
-    ...{ Unix: Math.floor(ms / 1000), UnixMilli: ms, Year: year, Month: months[month - 1] },
-    ...{ Day: day, Hour: hour, Minute: minute, Second: second, Weekday: weekday },
-    ...{ IsZero: time.startsWith('0001-01-01T00:00:00'), String: formatGoTime(time) },
+    Unix: Math.floor(ms / 1000),
+    UnixMilli: ms,
+    Year: year,
+    Month: months[month - 1],
+    Day: day,
+    Hour: hour,
+    Minute: minute,
+    Second: second,
+    Weekday: weekday,
+    IsZero: time.startsWith('0001-01-01T00:00:00'),
+    String: formatGoTime(time),
   }
   const methods = { Format: (layout: string) => formatTimeAs(time, layout) }
   return { ...makeStruct('time.Time', fields, methods), text: formatGoTime(time), json: time }

@@ -161,8 +161,13 @@ function goBytes(value: unknown): Struct {
 function goDuration(value: unknown): Struct {
   const ns = typeof value === 'number' ? value : 0
   const fields = {
-    ...{ Nanoseconds: ns, Microseconds: Math.trunc(ns / 1e3), Milliseconds: Math.trunc(ns / 1e6) },
-    ...{ Seconds: ns / 1e9, Minutes: ns / 60e9, Hours: ns / 3600e9, String: formatDuration(ns) },
+    Nanoseconds: ns,
+    Microseconds: Math.trunc(ns / 1e3),
+    Milliseconds: Math.trunc(ns / 1e6),
+    Seconds: ns / 1e9,
+    Minutes: ns / 60e9,
+    Hours: ns / 3600e9,
+    String: formatDuration(ns),
   }
   return { ...makeStruct('time.Duration', fields), text: formatDuration(ns), json: ns }
 }

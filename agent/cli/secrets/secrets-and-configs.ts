@@ -1,5 +1,6 @@
 // Secrets and configs: create, ls, inspect, rm.
 
+import { defined } from '../../../core/base/defined.ts'
 import type { CodedError } from '../../../core/base/error.ts'
 import { type ApiClient, formatFilters } from '../api.ts'
 import type { ObjectJson } from '../api-json.ts'
@@ -32,7 +33,7 @@ export async function createSecret(context: CommandContext): Promise<undefined> 
   if (driver === '' && args.length < 2) throw exitError('secret file is required', 1)
   const data = driver === '' ? await readData(context, 'secret') : undefined
   await postObject(context, 'secret', {
-    ...(data === undefined ? {} : { Data: data }),
+    ...defined({ Data: data }),
     ...(driver === '' ? {} : { Driver: { Name: driver } }),
   })
   return undefined

@@ -77,7 +77,7 @@ function updateTask(task: TaskSpecJson, sources: UpdateSources): TaskSpecJson {
       ? { RestartPolicy: { ...(task.RestartPolicy ?? restartDefaults), ...restart } }
       : {}),
     ...placementChange(task.Placement, flags),
-    ...(driver === undefined ? {} : { LogDriver: driver }),
+    ...defined({ LogDriver: driver }),
     ...(flags.isOn('force') ? { ForceUpdate: (task.ForceUpdate ?? 0) + 1 } : {}),
   }
 }
@@ -345,7 +345,7 @@ function placementChange(
             ],
           }
         : {}),
-      ...(perNode === undefined ? {} : { MaxReplicas: perNode }),
+      ...defined({ MaxReplicas: perNode }),
     }),
   }
 }

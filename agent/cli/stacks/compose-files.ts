@@ -57,7 +57,9 @@ export async function loadFiles(
   const stackName = (): string | undefined => args[0] ?? project.name
   const named = behind(io.env, { COMPOSE_PROJECT_NAME: stackName })
   const env = await withVariables(io, named, {
-    ...{ path: `${folder}/.env`, isNamed: false, found: project.found },
+    path: `${folder}/.env`,
+    isNamed: false,
+    found: project.found,
   })
   for (const path of paths) await project.add(path, { folder, env })
   const explain = (error: unknown): unknown => explained(error, project.sources)

@@ -1,6 +1,7 @@
 // stack deploy: makes what the files ask for, in docker's order: networks, secrets, configs, services;
 // but only when all of it has been checked (stack-check.ts).
 
+import { defined } from '../../../core/base/defined.ts'
 import { equal } from '../../../core/base/equal.ts'
 import type { ComposeFile } from '../../../core/compose/compose-file.ts'
 import { startOrder } from '../../../core/compose/depends-on.ts'
@@ -58,14 +59,23 @@ export async function deployStack(context: CommandContext): Promise<undefined> {
     await createNetworks(context, { stack, file })
     const files = { stack, file, contents }
     const secrets = await deployFiles(context, {
-      ...{ ...files, kind: 'secret', outside: outside.secrets },
+      ...files,
+      kind: 'secret',
+      outside: outside.secrets,
     })
     const configs = await deployFiles(context, {
-      ...{ ...files, kind: 'config', outside: outside.configs },
+      ...files,
+      kind: 'config',
+      outside: outside.configs,
     })
     const ids = await deployServices(context, {
-      ...{ stack, file, resolveMode, contents, logins },
-      ...{ secrets: secrets.current, configs: configs.current },
+      stack,
+      file,
+      resolveMode,
+      contents,
+      logins,
+      secrets: secrets.current,
+      configs: configs.current,
     })
     await removeVersions(context, stack, [...secrets.superseded, ...configs.superseded])
     await (parseBool(flags.text('detach')) ? warnOfHosts(context, ids) : waitOnStack(context, ids))
@@ -272,7 +282,7 @@ async function pinImage(
     const { Platforms: platforms } = task?.Placement ?? {}
     return {
       image: task?.ContainerSpec?.Image ?? withDefaultTag(image),
-      ...(platforms === undefined ? {} : { platforms }),
+      ...defined({ platforms }),
       warnings: [],
     }
   }

@@ -63,7 +63,11 @@ export async function diffStack(context: CommandContext): Promise<number> {
     const secrets = await diffFiles(context, { stack, file, contents, kind: 'secret' })
     const configs = await diffFiles(context, { stack, file, contents, kind: 'config' })
     const plan = {
-      ...{ stack, file, leftOut, secrets: secrets.current, configs: configs.current },
+      stack,
+      file,
+      leftOut,
+      secrets: secrets.current,
+      configs: configs.current,
       seccompProfile: (path: string) => contents.get(path) ?? '',
     }
     changes = [

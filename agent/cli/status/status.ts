@@ -20,8 +20,15 @@ import { type ListForm, listFormat, writeList } from '../output/list.ts'
 const conditionForm: ListForm = {
   typeName: '*status.conditionContext',
   headings: {
-    ...{ ID: 'ID', Kind: 'KIND', Subject: 'SUBJECT', Message: 'MESSAGE', Since: 'SINCE' },
-    ...{ Urgent: 'URGENT', Follows: 'FOLLOWS', Help: 'HELP', Command: 'COMMAND' },
+    ID: 'ID',
+    Kind: 'KIND',
+    Subject: 'SUBJECT',
+    Message: 'MESSAGE',
+    Since: 'SINCE',
+    Urgent: 'URGENT',
+    Follows: 'FOLLOWS',
+    Help: 'HELP',
+    Command: 'COMMAND',
   },
   table: 'table {{.Kind}}\t{{.Subject}}\t{{.Since}}\t{{.Message}}',
 }
@@ -50,7 +57,8 @@ export async function showStatus(
   if (!isQuiet && format === '') io.stdout.write(formatStatus(overview, io))
   else if (!isQuiet) {
     writeList(io.stdout, {
-      ...{ form: conditionForm, format: listFormat(conditionForm, { format, isQuiet: false }) },
+      form: conditionForm,
+      format: listFormat(conditionForm, { format, isQuiet: false }),
       rows: overview.Conditions.map((row) => ({ fields: conditionFields(row) })),
     })
   }
@@ -76,8 +84,15 @@ async function readConditions(api: ApiClient): Promise<Overview> {
 function conditionFields(row: ConditionRow): Readonly<Record<string, unknown>> {
   const { ID, Kind, Subject, Message, SinceMs, Urgent, Follows, Help = '', Command = '' } = row
   return {
-    ...{ ID, Kind, Subject, Message, Since: new Date(SinceMs).toISOString().replace(/\.\d+/, '') },
-    ...{ Urgent, Follows: Follows.map((each) => each.Message), Help, Command },
+    ID,
+    Kind,
+    Subject,
+    Message,
+    Since: new Date(SinceMs).toISOString().replace(/\.\d+/, ''),
+    Urgent,
+    Follows: Follows.map((each) => each.Message),
+    Help,
+    Command,
   }
 }
 

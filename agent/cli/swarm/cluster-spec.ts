@@ -1,5 +1,6 @@
 // The settings of the cluster: flags laid over the spec that it has, and the update that sends it back.
 
+import { defined } from '../../../core/base/defined.ts'
 import { decodeTextFile } from '../../../core/base/text-file.ts'
 import { nsPerMs, parseDuration } from '../../../core/base/time.ts'
 import { nameLabel } from '../../../core/object/cluster.ts'
@@ -119,7 +120,7 @@ export async function caConfig(
   }
   return {
     ...spec.CAConfig,
-    ...(expiry === undefined ? {} : { NodeCertExpiry: expiry }),
+    ...defined({ NodeCertExpiry: expiry }),
     ...(authorities.length === 0 ? {} : { ExternalCAs: authorities }),
   }
 }

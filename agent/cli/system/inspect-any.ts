@@ -38,7 +38,10 @@ export async function inspectAny({ api, args, flags, io }: CommandContext): Prom
     throw exitError(`${JSON.stringify(wanted)} is not a valid value for --type: use ${known}`, 1)
   }
   await inspectAll(io.stdout, {
-    ...{ names: args, format: flags.text('format'), type: '', isRawToo: true },
+    names: args,
+    format: flags.text('format'),
+    type: '',
+    isRawToo: true,
     find: (name) => (only === undefined ? search(api, name) : get(api, only, name)),
   })
   return undefined

@@ -132,8 +132,15 @@ export function fit(
 const serviceForm: ListForm = {
   typeName: '*top.serviceContext',
   headings: {
-    ...{ ID: 'ID', Name: 'SERVICE', Running: 'RUNNING', CPUPerc: 'CPU', MemUsage: 'MEMORY' },
-    ...{ Connections: 'CONN/S', NetIO: 'NET IN / OUT', BlockIO: 'READ / WRITTEN', Note: 'NOTE' },
+    ID: 'ID',
+    Name: 'SERVICE',
+    Running: 'RUNNING',
+    CPUPerc: 'CPU',
+    MemUsage: 'MEMORY',
+    Connections: 'CONN/S',
+    NetIO: 'NET IN / OUT',
+    BlockIO: 'READ / WRITTEN',
+    Note: 'NOTE',
   },
   table: '',
 }
@@ -147,14 +154,14 @@ export function formatServices(
     .filter(({ isTask }) => !isTask)
     .map(({ id, name, cells, note }) => ({
       fields: {
-        ...{
-          ID: id,
-          Name: name,
-          Running: cells.running,
-          CPUPerc: cells.cpu,
-          MemUsage: cells.memory,
-        },
-        ...{ Connections: cells.connections, NetIO: cells.network, BlockIO: cells.block },
+        ID: id,
+        Name: name,
+        Running: cells.running,
+        CPUPerc: cells.cpu,
+        MemUsage: cells.memory,
+        Connections: cells.connections,
+        NetIO: cells.network,
+        BlockIO: cells.block,
         Note: isWhole ? note : ellipsis(note, noteWidthMax),
       },
     }))

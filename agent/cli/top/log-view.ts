@@ -27,7 +27,9 @@ export class LogView {
     this.#options = options
     const { io } = context
     const output = {
-      ...{ isTty: false, onResize: io.stdout.onResize, drained: () => Promise.resolve() },
+      isTty: false,
+      onResize: io.stdout.onResize,
+      drained: () => Promise.resolve(),
       write: (text: string | Uint8Array) => this.#add(Buffer.from(text).toString()),
     }
     const given = { follow: ['true'], 'no-task-ids': ['true'], tail: [String(linesMax)] }

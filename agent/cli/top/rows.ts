@@ -167,11 +167,12 @@ function taskLine(
   const name = Slot === 0 ? of.service : `${of.service}.${Slot}`
   const place = { name: `  ${name}`, node: shown(of.node ?? none), running: State }
   return {
-    ...{ id: ID, name, isTask: true, cells: { ...place, ...usageCells(of.usage ?? {}) } },
-    ...{
-      note: shown(error),
-      colour: State === 'failed' || State === 'rejected' ? 'red' : undefined,
-    },
+    id: ID,
+    name,
+    isTask: true,
+    cells: { ...place, ...usageCells(of.usage ?? {}) },
+    note: shown(error),
+    colour: State === 'failed' || State === 'rejected' ? 'red' : undefined,
   }
 }
 

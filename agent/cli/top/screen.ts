@@ -43,15 +43,20 @@ const drawDelayMs = 20
 
 /** Key, without its escape -> by how many rows it moves. */
 const moves: Readonly<Record<string, number>> = {
-  ...{ k: -1, '[A': -1, OA: -1, j: 1, '[B': 1, OB: 1, '[5~': -10, '[6~': 10 },
-  ...{
-    '[H': -Infinity,
-    OH: -Infinity,
-    '[1~': -Infinity,
-    '[F': Infinity,
-    OF: Infinity,
-    '[4~': Infinity,
-  },
+  k: -1,
+  '[A': -1,
+  OA: -1,
+  j: 1,
+  '[B': 1,
+  OB: 1,
+  '[5~': -10,
+  '[6~': 10,
+  '[H': -Infinity,
+  OH: -Infinity,
+  '[1~': -Infinity,
+  '[F': Infinity,
+  OF: Infinity,
+  '[4~': Infinity,
 }
 
 /** Resolves when people have had enough. Throws what a stream or a template throws. */
@@ -224,8 +229,12 @@ class Screen {
       return lines.flatMap((line) => fit(line, { ...size, isWhole })).slice(0, size.rows)
     }
     const { lines, first } = layOut(scene, {
-      ...{ nodes: nodeLines(scene), services, ...size, isWhole },
-      ...{ selected: this.#placeIn(services), first: this.#first },
+      nodes: nodeLines(scene),
+      services,
+      ...size,
+      isWhole,
+      selected: this.#placeIn(services),
+      first: this.#first,
     })
     this.#first = first
     return lines

@@ -55,7 +55,8 @@ export async function runAction(words: readonly string[], options: RunOptions): 
   }
   const io: CliIo = {
     ...options.io,
-    ...{ stdout: output, stderr: output },
+    stdout: output,
+    stderr: output,
     onInterrupt: (handler) => {
       if (signal.aborted) handler()
       signal.addEventListener('abort', handler)

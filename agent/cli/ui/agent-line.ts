@@ -33,7 +33,8 @@ export function openAgentLine(host: string): AgentLine {
   const shared = connect()
   let trying: Promise<void> | undefined
   return {
-    ...{ shared, connect },
+    shared,
+    connect,
     reached: () => {
       trying ??= shared
         .stream('GET', '/_ping')

@@ -29,7 +29,11 @@ export async function openLog(
 ): Promise<AsyncIterable<StreamLine>> {
   const service = await api.get<ServiceJson>(`/services/${encodeURIComponent(name)}`, { signal })
   const query = {
-    ...{ follow: '1', stdout: '1', stderr: '1', timestamps: '1', details: '1' },
+    follow: '1',
+    stdout: '1',
+    stderr: '1',
+    timestamps: '1',
+    details: '1',
     tail: String(logLinesMax),
   }
   const { body } = await api.stream('GET', `/services/${service.ID}/logs`, { query, signal })

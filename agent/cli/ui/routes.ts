@@ -1,5 +1,6 @@
 // The routes of agent/ui/protocol.ts. Each asks the agent for one known thing: there is no way through to its API.
 
+import { defined } from '../../../core/base/defined.ts'
 import { CodedError } from '../../../core/base/error.ts'
 import { limits } from '../../../core/base/limits.ts'
 import type { Clock } from '../../base/clock.ts'
@@ -58,8 +59,7 @@ async function stream(call: PageCall, options: RouteOptions): Promise<void> {
   const logs = nameIn(call, 'logs')
   const service = nameIn(call, 'service')
   const query = {
-    ...(logs === undefined ? {} : { logs }),
-    ...(service === undefined ? {} : { service }),
+    ...defined({ logs, service }),
   }
   const message = `agent ui has ended on ${machine}: run it again there`
   const send = call.beginLines<StreamLine>({ type: 'end', message })
@@ -82,7 +82,8 @@ async function ports(call: PageCall, { line }: RouteOptions): Promise<void> {
   if (service === undefined) throw new CodedError('bad-request', 'service: a name is needed')
   // The rest of the answer is the spec, with its environment: it stays here.
   const { Ingress = { Ports: [] } } = await ask<{ readonly Ingress?: PortFigures }>(call, line, {
-    ...{ path: `/services/${service}`, query: { ingress: 'true' } },
+    path: `/services/${service}`,
+    query: { ingress: 'true' },
   })
   call.sendJson(Ingress)
 }

@@ -149,7 +149,8 @@ function sendFile({ request, response }: Exchange, file: PageFile): void {
       ? process.getBuiltinModule('node:zlib').gunzipSync(file.bytes)
       : file.bytes
   response.writeHead(200, {
-    ...{ 'Content-Type': `${file.type}; charset=utf-8`, 'Content-Length': bytes.length },
+    'Content-Type': `${file.type}; charset=utf-8`,
+    'Content-Length': bytes.length,
     ...(isPacked ? { 'Content-Encoding': 'gzip' } : {}),
   })
   response.end(bytes)
@@ -177,7 +178,9 @@ async function enterRoute(
       throw new CodedError('resource-exhausted', message)
     }
     await route.handle({
-      ...{ query: new URLSearchParams(search), socket: request.socket, signal: gone.signal },
+      query: new URLSearchParams(search),
+      socket: request.socket,
+      signal: gone.signal,
       readJson: () => readJson(request),
       sendJson: (value) => sendJson(response, 200, value),
       beginLines: (last) => {

@@ -99,8 +99,13 @@ async function serve({ io, flags }: CommandContext, serving: Serving): Promise<v
     ending.abort()
   })
   const routes = pageRoutes({
-    ...{ io, clock, line, access, machine },
-    ...{ canRun: isLocal, onSeen: unseen.onSeen },
+    io,
+    clock,
+    line,
+    access,
+    machine,
+    canRun: isLocal,
+    onSeen: unseen.onSeen,
   })
   let server: PageServer
   try {

@@ -106,14 +106,17 @@ function rowOf(volume: VolumeJson): ListRow {
   const size = UsageData?.Size
   return {
     fields: {
-      ...{ Name, Driver, Scope, Mountpoint, Labels: formatLabels(Labels), Links: unknown },
+      Name,
+      Driver,
+      Scope,
+      Mountpoint,
+      Labels: formatLabels(Labels),
+      Links: unknown,
       Size: size === undefined ? unknown : formatDecimalBytes(size, 4),
-      ...{
-        Node: nodeOf(volume),
-        Status: formatStatus(volume),
-        Availability: unknown,
-        Group: unknown,
-      },
+      Node: nodeOf(volume),
+      Status: formatStatus(volume),
+      Availability: unknown,
+      Group: unknown,
     },
     methods: { Label: (name: string) => Labels?.[name] ?? '' },
   }

@@ -50,7 +50,7 @@ export function createRequestOf(
   const NetworkMode = context.endpoints[0]?.engineId ?? HostConfig['NetworkMode']
   return {
     name: config.name,
-    ...(version === undefined ? {} : { version }),
+    ...defined({ version }),
     body: { ...request, HostConfig: { ...HostConfig, NetworkMode }, ...networkingOf(context) },
   }
 }

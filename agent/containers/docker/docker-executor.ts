@@ -210,7 +210,7 @@ class DockerExecutor {
           path: '/containers/create',
           query: { name: request.name },
           body: request.body,
-          ...(request.version === undefined ? {} : { version: request.version }),
+          ...defined({ version: request.version }),
         },
         neverAborted,
       )
@@ -387,7 +387,9 @@ class DockerExecutor {
 
   async *#watch(signal: AbortSignal): AsyncIterable<ExecutorEvent> {
     const queue = createAsyncQueue<ExecutorEvent | Promise<ExecutorEvent>>({
-      ...{ signal, itemsMax: watchEventsMax, summary: { type: 'connected' } },
+      signal,
+      itemsMax: watchEventsMax,
+      summary: { type: 'connected' },
     })
     const stop = this.#events.listen((event) => {
       if (event.type === 'died') queue.push(this.#exitedEvent(event.taskId, event, signal))

@@ -4,6 +4,7 @@
 //   2026-01-02T03:04:05.123456789Z k=v,k2=v2 text\n
 
 import { concatBytes } from '../../../core/base/bytes.ts'
+import { defined } from '../../../core/base/defined.ts'
 import { CodedError } from '../../../core/base/error.ts'
 import { FrameDecoder } from '../../base/log-frames.ts'
 import type { LogEntry, LogOptions } from '../executor.ts'
@@ -126,7 +127,7 @@ function parseLine(line: Uint8Array, stream: LogEntry['stream']): LogEntry {
     stream,
     time: text.toString('latin1', 0, timeEnd),
     data: line.subarray(detailsEnd + 1),
-    ...(details === undefined ? {} : { details }),
+    ...defined({ details }),
   }
 }
 

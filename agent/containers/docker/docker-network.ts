@@ -8,6 +8,7 @@
 // holds the gateway alone, so that only an address that was asked for by name is given. Helpers
 // bear the overlay's name where that is free, and two labels, by which they are found and hidden.
 
+import { defined } from '../../../core/base/defined.ts'
 import { CodedError, hasCode } from '../../../core/base/error.ts'
 import { asId, type NetworkId, type NodeId } from '../../../core/base/id.ts'
 import { Netlink } from '../../../net/linux/netlink/netlink.ts'
@@ -108,8 +109,7 @@ export function endpointSettings(plan: EndpointPlan, engineVersion: string): Jso
     ...settings,
     IPAMConfig: {
       ...record(settings['IPAMConfig']),
-      ...(ip4 === undefined ? {} : { IPv4Address: ip4 }),
-      ...(ip6 === undefined ? {} : { IPv6Address: ip6 }),
+      ...defined({ IPv4Address: ip4, IPv6Address: ip6 }),
     },
     // Names of an overlay are the cluster's: the engine would answer its own on this node only.
     ...('Aliases' in settings ? { Aliases: [] } : {}),

@@ -185,7 +185,8 @@ export class ImageIndex {
       if (missing !== undefined) throw new Error(`its layer ${missing} is gone`)
       const { isKept, isNamed, isPushed, usedAtMs } = row
       const rest = {
-        ...{ isKept: isKept === true, isNamed: isNamed === true },
+        isKept: isKept === true,
+        isNamed: isNamed === true,
         ...(typeof isPushed === 'boolean' ? { isPushed } : {}),
         usedAtMs: number(usedAtMs),
       }
@@ -273,7 +274,8 @@ export class ImageIndex {
 
   async #write(): Promise<void> {
     const images = [...this.images.values()].map(({ document, ...row }) => ({
-      ...{ ...row, diffIds: document.diffIds },
+      ...row,
+      diffIds: document.diffIds,
     }))
     const lost = [...this.#lost.values()].map(({ row, references }) => ({ ...row, references }))
     const value = { layers: [...this.layers.values()], images: [...images, ...lost] }

@@ -120,7 +120,11 @@ export class ImageStore {
     this.registries = options.registries ?? noRegistries
     this.#registry = new RegistryClient({ ...this.registries, clock })
     this.#collector = new ImageCollector({
-      ...{ index, layers, clock, log, space: () => spaceOf(folder) },
+      index,
+      layers,
+      clock,
+      log,
+      space: () => spaceOf(folder),
     })
     this.#collector.start()
   }
@@ -387,8 +391,10 @@ export class ImageStore {
 
   #describe(row: ImageRow): StoredImage {
     return {
-      ...{ id: row.id, references: row.references },
-      ...{ config: row.document.config, document: row.document },
+      id: row.id,
+      references: row.references,
+      config: row.document.config,
+      document: row.document,
       layers: this.#layers.filesOf(row),
       sizeBytes: this.#index.layersOf(row).reduce((sum, layer) => sum + layer.sizeBytes, 0),
     }
@@ -422,7 +428,9 @@ export class ImageStore {
     )
     this.#index.takeNames(references)
     const row: ImageRow = {
-      ...{ id, document, references: [...(known?.references ?? []), ...references] },
+      id,
+      document,
+      references: [...(known?.references ?? []), ...references],
       isKept: known?.isKept === true || incoming.isKept,
       isNamed: known?.isNamed === true,
       isPushed: known?.isPushed === true || incoming.isPushed === true,
@@ -441,7 +449,8 @@ export class ImageStore {
     try {
       const images = await Promise.all(
         rows.map(async (row) => ({
-          ...{ id: row.id, names: wanted.get(row) ?? [] },
+          id: row.id,
+          names: wanted.get(row) ?? [],
           source: await this.#index.source(row.id),
           layers: this.#index.layersOf(row).map((layer) => ({
             ...layer,
@@ -498,7 +507,10 @@ function documentOfImport(
 ): object {
   const created = new Date(nowMs).toISOString()
   return {
-    ...{ architecture: architectureName(), os: 'linux', created, config },
+    architecture: architectureName(),
+    os: 'linux',
+    created,
+    config,
     rootfs: { type: 'layers', diff_ids: [diffId] },
     history: [{ created, comment: message }],
   }

@@ -84,8 +84,13 @@ export function choosePlatform(
 
 /** Builders have written the names of their own systems, too: the same ones are known to containerd. */
 const otherNames: Readonly<Record<string, readonly [architecture: string, variant?: string]>> = {
-  ...{ x86_64: ['amd64'], 'x86-64': ['amd64'], i386: ['386'], i686: ['386'] },
-  ...{ aarch64: ['arm64'], armhf: ['arm', 'v7'], armel: ['arm', 'v6'] },
+  x86_64: ['amd64'],
+  'x86-64': ['amd64'],
+  i386: ['386'],
+  i686: ['386'],
+  aarch64: ['arm64'],
+  armhf: ['arm', 'v7'],
+  armel: ['arm', 'v6'],
 }
 
 export function platformOf(row: JsonRecord): ImagePlatform {

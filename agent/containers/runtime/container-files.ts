@@ -41,7 +41,10 @@ export interface StoredContainers {
 
 const namePattern = /^([0-9a-f]{64})(\.gone|\.damaged(?:-\d+)?)?$/
 const fileNames = {
-  ...{ config: 'config.json', request: 'request.json', end: 'end.json', wanted: 'wanted' },
+  config: 'config.json',
+  request: 'request.json',
+  end: 'end.json',
+  wanted: 'wanted',
 } as const
 /** Of the container's files over its image. Whatever the agent's own mask: "/" is as open as `upper`. */
 const parts = ['upper', 'work', 'root'] as const

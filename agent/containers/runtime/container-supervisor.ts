@@ -8,6 +8,7 @@
 
 import { closeSync, constants, openSync, rmSync } from 'node:fs'
 import { join } from 'node:path'
+import { defined } from '../../../core/base/defined.ts'
 import { CodedError, reasonOf } from '../../../core/base/error.ts'
 import type { Log } from '../../../core/base/log-record.ts'
 import { codeOf } from '../../../core/base/system-faults.ts'
@@ -136,7 +137,7 @@ export class ContainerSupervisor {
     }
     try {
       const devices = deviceRulesOf(config)
-      const procsFiles = cgroups.make({ id, limits, ...(devices === undefined ? {} : { devices }) })
+      const procsFiles = cgroups.make({ id, limits, ...defined({ devices }) })
       const nothing = open('/dev/null', constants.O_RDWR)
       const notify = open(join(folder, launchFiles.notify), constants.O_RDWR | constants.O_NONBLOCK)
       const { networkFd, portFds, ports, addresses, resolvConf } = networks.open(config)
@@ -206,9 +207,12 @@ export class ContainerSupervisor {
     const isOomKilled = this.#options.cgroups.oomKills(held.config.id) > 0
     return {
       ...runningState(status),
-      ...{ status: 'ended', pid: 0, exitCode: exitCodeOf(Number(status.wait)), isOomKilled },
+      status: 'ended',
+      pid: 0,
+      exitCode: exitCodeOf(Number(status.wait)),
+      isOomKilled,
       endedAtMs: timeMs(status.endedSeconds, status.endedNs),
-      ...(held.endReason === undefined ? {} : { error: held.endReason }),
+      ...defined({ error: held.endReason }),
     }
   }
 

@@ -129,7 +129,10 @@ export class Containers {
     const folderOf = (id: string): string => this.folderOf(id)
     this.#access = new ContainerAccess({ ...options, folderOf, sourcesOf })
     this.#supervisor = new ContainerSupervisor({
-      ...{ ...options, files: this.#files, hidden: this.#hidden, sourcesOf },
+      ...options,
+      files: this.#files,
+      hidden: this.#hidden,
+      sourcesOf,
       running: () => this.#configs('running'),
       onChange: (type, held) => this.#emit(type, held),
     })

@@ -131,7 +131,8 @@ class EmbeddedExecutor {
     const asked = configOfTask(task, { nodeId, files: await this.#placeFiles(task) })
     signal.throwIfAborted()
     const config = resolveConfig(asked, {
-      ...{ image, nowMs: clock.nowMs() },
+      image,
+      nowMs: clock.nowMs(),
       id: Buffer.from(clock.randomBytes(32)).toString('hex'),
       ownAddress: () => networks.claim(containers.list().map((each) => each.config)),
     })
@@ -256,7 +257,7 @@ function networkOf({
 }
 
 function exitOf({ exitCode, isOomKilled, error }: ContainerState): Exit {
-  return { exitCode, isOomKilled, ...(error === undefined ? {} : { error }) }
+  return { exitCode, isOomKilled, ...defined({ error }) }
 }
 
 function describeNode(
@@ -279,7 +280,10 @@ function describeNode(
 async function* watch(runtime: Runtime, signal: AbortSignal): AsyncIterable<ExecutorEvent> {
   const connected: ExecutorEvent = { type: 'connected' }
   const queue = createAsyncQueue<ExecutorEvent>({
-    ...{ signal, first: [connected], itemsMax: watchEventsMax, summary: connected },
+    signal,
+    first: [connected],
+    itemsMax: watchEventsMax,
+    summary: connected,
   })
   const stopContainers = runtime.containers.listen(({ type, container }) => {
     const taskId = taskOf(container)

@@ -143,7 +143,10 @@ export class HealthChecks {
     const startedAtMs = clock.nowMs()
     const timeoutMs = ms(health.timeoutNs) ?? defaults.timeoutMs
     const end = (exitCode: number, output: string): HealthResult => ({
-      ...{ startedAtMs, endedAtMs: clock.nowMs(), exitCode, output },
+      startedAtMs,
+      endedAtMs: clock.nowMs(),
+      exitCode,
+      output,
     })
     try {
       const run = await containers.exec(config.id, { args: argsOf(health) })

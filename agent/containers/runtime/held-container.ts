@@ -32,15 +32,27 @@ export interface HeldContainer {
 }
 
 export const createdState: ContainerState = {
-  ...{ status: 'created', pid: 0, exitCode: 0, isOomKilled: false },
+  status: 'created',
+  pid: 0,
+  exitCode: 0,
+  isOomKilled: false,
 }
 
 export function holdContainer({ config, request, end, isWanted }: StoredContainer): HeldContainer {
   return {
-    ...{ config, state: end ?? createdState, request, isWanted, hasEnd: end !== undefined },
-    ...{ notifyFifo: undefined, waiting: new Set(), isStarting: false, isEnding: false },
+    config,
+    state: end ?? createdState,
+    request,
+    isWanted,
+    hasEnd: end !== undefined,
+    notifyFifo: undefined,
+    waiting: new Set(),
+    isStarting: false,
+    isEnding: false,
     endReason: undefined,
-    ...{ removing: undefined, begun: undefined, cleared: Promise.resolve() },
+    removing: undefined,
+    begun: undefined,
+    cleared: Promise.resolve(),
   }
 }
 

@@ -11,6 +11,7 @@ import {
   writeFileSync,
 } from 'node:fs'
 import { join, posix } from 'node:path'
+import { defined } from '../../../core/base/defined.ts'
 import { CodedError } from '../../../core/base/error.ts'
 import type { Ulimit } from '../../../core/object/service.ts'
 import type { DeviceRule } from '../../../net/linux/device-filter.ts'
@@ -94,13 +95,11 @@ export function processOf(
     args: request.args ?? commandOf(config),
     env: env.some((each) => each.startsWith('HOME=')) ? env : [...env, `HOME=${home}`],
     folder: request.folder ?? (config.folder === '' ? '/' : config.folder),
-    ...(config.oomScoreAdj === undefined ? {} : { oomScoreAdj: config.oomScoreAdj }),
+    ...defined({ oomScoreAdj: config.oomScoreAdj }),
     ...user,
     limits: resourceLimits(config.ulimits),
     capabilities,
-    ...(filter === undefined ? {} : { filter }),
-    ...(profile === undefined ? {} : { profile }),
-    ...(selinuxContext === undefined ? {} : { selinuxContext }),
+    ...defined({ filter, profile, selinuxContext }),
     hasNoNewPrivileges: config.hasNoNewPrivileges,
   }
 }
@@ -192,7 +191,9 @@ export function planOf(config: ResolvedConfig, context: PlanContext): LaunchPlan
     process,
     procsFiles,
     root: {
-      ...{ folder, layersFolder, layers },
+      folder,
+      layersFolder,
+      layers,
       isDisposable: config.isDisposable === true,
       mounts: inOrder([
         ...ownFiles(config, context),
@@ -213,12 +214,12 @@ export function planOf(config: ResolvedConfig, context: PlanContext): LaunchPlan
       hasMqueue: true,
     },
     hostname: config.hostname,
-    ...(config.domainname === undefined ? {} : { domainname: config.domainname }),
+    ...defined({ domainname: config.domainname }),
     network: config.network === 'host' ? 'host' : 'own',
     isTty: config.isTty,
     input: config.hasInput ? 'held' : 'none',
     hasInit: config.hasInit,
-    ...(log === undefined ? {} : { log }),
+    ...defined({ log }),
   }
 }
 
@@ -276,8 +277,10 @@ function inOrder(mounts: readonly MountPlan[]): readonly MountPlan[] {
 }
 
 const propagations: Readonly<Record<string, number>> = {
-  ...{ private: mountFlags.private, rprivate: mountFlags.private },
-  ...{ slave: mountFlags.slave, rslave: mountFlags.slave },
+  private: mountFlags.private,
+  rprivate: mountFlags.private,
+  slave: mountFlags.slave,
+  rslave: mountFlags.slave,
 }
 
 function mountOf(mount: ContainerMount, context: PlanContext): MountPlan {
@@ -296,8 +299,13 @@ function mountOf(mount: ContainerMount, context: PlanContext): MountPlan {
         throw new CodedError('not-supported', text)
       }
       return {
-        ...{ type: 'bind', source, target, isFile, isReadOnly, isRecursive },
-        ...(flag === undefined ? {} : { propagation: flag }),
+        type: 'bind',
+        source,
+        target,
+        isFile,
+        isReadOnly,
+        isRecursive,
+        ...defined({ propagation: flag }),
       }
     }
     case 'volume': {
@@ -350,11 +358,16 @@ function isFileInside(folder: string, subpath: string): boolean {
 
 /** Options of mount(8) that are flags of mount(2): name -> flag, and whether it is set. */
 const optionFlags: Readonly<Record<string, readonly [number, boolean]>> = {
-  ...{ ro: [mountFlags.readOnly, true], rw: [mountFlags.readOnly, false] },
-  ...{ nosuid: [mountFlags.noSuid, true], suid: [mountFlags.noSuid, false] },
-  ...{ nodev: [mountFlags.noDev, true], dev: [mountFlags.noDev, false] },
-  ...{ noexec: [mountFlags.noExec, true], exec: [mountFlags.noExec, false] },
-  ...{ noatime: [mountFlags.noAccessTimes, true], relatime: [mountFlags.relativeTimes, true] },
+  ro: [mountFlags.readOnly, true],
+  rw: [mountFlags.readOnly, false],
+  nosuid: [mountFlags.noSuid, true],
+  suid: [mountFlags.noSuid, false],
+  nodev: [mountFlags.noDev, true],
+  dev: [mountFlags.noDev, false],
+  noexec: [mountFlags.noExec, true],
+  exec: [mountFlags.noExec, false],
+  noatime: [mountFlags.noAccessTimes, true],
+  relatime: [mountFlags.relativeTimes, true],
 }
 
 function tmpfsOf(target: string, options: readonly string[], isReadOnly: boolean): MountPlan {
@@ -373,8 +386,22 @@ function tmpfsOf(target: string, options: readonly string[], isReadOnly: boolean
 
 /** RLIMIT_* by the names of ulimit. */
 const resources: Readonly<Record<string, number>> = {
-  ...{ cpu: 0, fsize: 1, data: 2, stack: 3, core: 4, rss: 5, nproc: 6, nofile: 7, memlock: 8 },
-  ...{ as: 9, locks: 10, sigpending: 11, msgqueue: 12, nice: 13, rtprio: 14, rttime: 15 },
+  cpu: 0,
+  fsize: 1,
+  data: 2,
+  stack: 3,
+  core: 4,
+  rss: 5,
+  nproc: 6,
+  nofile: 7,
+  memlock: 8,
+  as: 9,
+  locks: 10,
+  sigpending: 11,
+  msgqueue: 12,
+  nice: 13,
+  rtprio: 14,
+  rttime: 15,
 }
 
 /** Those that are asked for. The agent's own number of open files is for the agent. */

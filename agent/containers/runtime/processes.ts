@@ -60,7 +60,9 @@ export function readProcesses(pids: readonly number[], nowMs: number): readonly 
       const tty = number(4)
       return [
         {
-          ...{ pid, parent: number(1), user: names.get(owner) ?? String(owner) },
+          pid,
+          parent: number(1),
+          user: names.get(owner) ?? String(owner),
           cpuSeconds: (number(11) + number(12)) / ticksPerSecond,
           startedAtMs: bootAtMs + (number(19) / ticksPerSecond) * 1_000,
           terminal: tty >> 8 === 136 ? `pts/${tty & 0xff}` : '?',

@@ -2,6 +2,7 @@
 // rules and with its defaults. What this runtime does not have is refused by name.
 
 import { derivedMac } from '../../../core/base/address.ts'
+import { defined } from '../../../core/base/defined.ts'
 import { CodedError } from '../../../core/base/error.ts'
 import { nsPerMs } from '../../../core/base/time.ts'
 import { defaultStopGraceNs } from '../../../core/object/defaults.ts'
@@ -36,7 +37,12 @@ const SIGTERM = 15
 
 /** What a container has where nothing else is asked for. */
 const defaults = {
-  ...{ groups: [], hosts: [], ulimits: [], sysctls: {}, capabilityAdd: [], capabilityDrop: [] },
+  groups: [],
+  hosts: [],
+  ulimits: [],
+  sysctls: {},
+  capabilityAdd: [],
+  capabilityDrop: [],
 }
 const shmBytesDefault = 64 * 1024 * 1024
 
@@ -71,17 +77,21 @@ export function resolveConfig(config: ContainerConfig, context: ResolveContext):
   return {
     ...defaults,
     ...same,
-    ...{ id, createdAtMs: nowMs, image: { id: image.id, reference } },
+    id,
+    createdAtMs: nowMs,
+    image: { id: image.id, reference },
     labels: { ...fromImage.labels, ...config.labels },
     ...invocation({ command, args }, fromImage),
     env: [...fromImage.env, ...(config.env ?? [])],
     folder: dir ?? fromImage.workingDir,
     user: config.user ?? fromImage.user,
     hostname: config.hostname || id.slice(0, 12),
-    ...{ isTty: tty === true, hasInput: openStdin === true, hasInit: init === true },
+    isTty: tty === true,
+    hasInput: openStdin === true,
+    hasInit: init === true,
     stopSignal: parseSignal(stopSignal || fromImage.stopSignal) ?? SIGTERM,
     stopGraceMs: stopGraceNs / nsPerMs,
-    ...(health === undefined ? {} : { health }),
+    ...defined({ health }),
     mounts: [
       ...mounts.map((mount, index) => mountOf(mount, `${id.slice(0, 32)}-${index}`)),
       ...imageVolumes(fromImage.volumes, mounts, id),
@@ -129,18 +139,24 @@ function mountOf(mount: Mount, ownName: string): ContainerMount {
     case 'bind': {
       const { bind = {} } = mount
       return {
-        ...{ type, source, target, isReadOnly },
+        type,
+        source,
+        target,
+        isReadOnly,
         isRecursive: bind.nonRecursive !== true,
         canMakeSource: bind.createMountpoint === true,
-        ...(bind.propagation === undefined ? {} : { propagation: bind.propagation }),
+        ...defined({ propagation: bind.propagation }),
       }
     }
     case 'volume': {
       const { subpath, noCopy } = mount.volume ?? {}
       const name = source === '' ? ownName : source
       return {
-        ...{ type, name, target, isReadOnly },
-        ...(subpath === undefined ? {} : { subpath }),
+        type,
+        name,
+        target,
+        isReadOnly,
+        ...defined({ subpath }),
         ...(noCopy === true ? { noCopy } : {}),
       }
     }

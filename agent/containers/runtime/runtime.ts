@@ -79,13 +79,22 @@ export function openRuntime(options: RuntimeOptions): Runtime {
   const selinux = openSelinux({ folder, clock, log })
   const volumes = openVolumes({ folder: join(folder, 'volumes'), files, clock })
   const networks = new Networks({
-    ...{ path: join(folder, 'networks.json'), files },
+    path: join(folder, 'networks.json'),
+    files,
     forwarding: new Forwarding(join(folder, forwardingFile)),
   })
   const containers = new Containers({
     folder: join(folder, 'containers'),
     memoryFolder: options.memoryFolder ?? join(folder, 'memory'),
-    ...{ files, images, volumes, networks, cgroups, appArmor, selinux, clock, log },
+    files,
+    images,
+    volumes,
+    networks,
+    cgroups,
+    appArmor,
+    selinux,
+    clock,
+    log,
   })
   const listeners = new Set<HealthListener>()
   const health = new HealthChecks({
@@ -104,7 +113,12 @@ export function openRuntime(options: RuntimeOptions): Runtime {
   })
   updateHostsEntries(containers, networks)
   return {
-    ...{ images, volumes, networks, containers, cgroups, health },
+    images,
+    volumes,
+    networks,
+    containers,
+    cgroups,
+    health,
     lacks: () =>
       [...cgroups.lacks, appArmor.lack(), selinux.lack(containers.list())].filter(
         (text) => text !== undefined,

@@ -1,6 +1,7 @@
 // Standalone containers: those of people on overlay networks. Which there are, and how one comes onto a
 // network or leaves it while it runs.
 
+import { defined } from '../../../core/base/defined.ts'
 import { CodedError } from '../../../core/base/error.ts'
 import { asId, type NetworkId } from '../../../core/base/id.ts'
 import type { Log } from '../../../core/base/log-record.ts'
@@ -48,14 +49,17 @@ export function createStandaloneRuntime(
       const network = networks.find(id)
       if (network === undefined) return undefined
       const gateway = network.subnets[0]?.gateway
-      return { engineId: id, ...(gateway === undefined ? {} : { gateway }) }
+      return { engineId: id, ...defined({ gateway }) }
     },
   }
 }
 
 function standaloneOf({ config, state }: Container): StandaloneContainer {
   return {
-    ...{ id: config.id, name: config.name, pid: state.pid, resolvers: config.dns.nameservers },
+    id: config.id,
+    name: config.name,
+    pid: state.pid,
+    resolvers: config.dns.nameservers,
     endpoints: config.endpoints.flatMap(({ networkId, addresses, mac }) =>
       networkId === undefined ? [] : [{ networkId, addresses, mac }],
     ),

@@ -25,24 +25,60 @@ export type Shape<T> = {
 }
 
 const container: Shape<ResolvedConfig> = {
-  ...{ id: 'text', name: 'text', createdAtMs: 'number', labels: 'record', image: 'record' },
-  ...{ entrypoint: 'texts', command: 'texts', env: 'texts', folder: 'text', user: 'text' },
-  ...{ groups: 'texts', hostname: 'text', isTty: 'flag', hasInput: 'flag', hasInit: 'flag' },
-  ...{ stopSignal: 'number', stopGraceMs: 'number', mounts: 'records', isReadOnly: 'flag' },
-  ...{ shmBytes: 'number', devices: 'records', network: 'text', endpoints: 'records' },
-  ...{ ports: 'records', hosts: 'texts', dns: 'record', limits: 'record', ulimits: 'records' },
-  ...{ sysctls: 'record', capabilityAdd: 'texts', capabilityDrop: 'texts' },
-  ...{ isPrivileged: 'flag', hasNoNewPrivileges: 'flag', seccomp: 'text', log: 'record' },
+  id: 'text',
+  name: 'text',
+  createdAtMs: 'number',
+  labels: 'record',
+  image: 'record',
+  entrypoint: 'texts',
+  command: 'texts',
+  env: 'texts',
+  folder: 'text',
+  user: 'text',
+  groups: 'texts',
+  hostname: 'text',
+  isTty: 'flag',
+  hasInput: 'flag',
+  hasInit: 'flag',
+  stopSignal: 'number',
+  stopGraceMs: 'number',
+  mounts: 'records',
+  isReadOnly: 'flag',
+  shmBytes: 'number',
+  devices: 'records',
+  network: 'text',
+  endpoints: 'records',
+  ports: 'records',
+  hosts: 'texts',
+  dns: 'record',
+  limits: 'record',
+  ulimits: 'records',
+  sysctls: 'record',
+  capabilityAdd: 'texts',
+  capabilityDrop: 'texts',
+  isPrivileged: 'flag',
+  hasNoNewPrivileges: 'flag',
+  seccomp: 'text',
+  log: 'record',
 }
 const endpoint: Shape<ResolvedConfig['endpoints'][number]> = { addresses: 'texts', mac: 'text' }
 const mount: Shape<Pick<ContainerMount, 'type' | 'target' | 'isReadOnly'>> = {
-  ...{ type: 'text', target: 'text', isReadOnly: 'flag' },
+  type: 'text',
+  target: 'text',
+  isReadOnly: 'flag',
 }
 const state: Shape<ContainerState> = {
-  ...{ status: 'text', pid: 'number', exitCode: 'number', isOomKilled: 'flag' },
+  status: 'text',
+  pid: 'number',
+  exitCode: 'number',
+  isOomKilled: 'flag',
 }
 const network: Shape<RuntimeNetwork> = {
-  ...{ name: 'text', bridge: 'text', mtu: 'number', isInternal: 'flag', subnets: 'records' },
+  name: 'text',
+  bridge: 'text',
+  mtu: 'number',
+  isInternal: 'flag',
+  subnets: 'records',
 }
 const subnet: Shape<RuntimeNetwork['subnets'][number]> = { subnet: 'text', gateway: 'text' }
 const local: Shape<LocalNetwork> = { createdAtMs: 'number', labels: 'record', options: 'record' }

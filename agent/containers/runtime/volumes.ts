@@ -135,7 +135,10 @@ export function openVolumes({ folder, files, clock }: VolumesOptions): VolumeSto
 }
 
 const shape: Shape<Volume> = {
-  ...{ name: 'text', createdAtMs: 'number', labels: 'record', options: 'record' },
+  name: 'text',
+  createdAtMs: 'number',
+  labels: 'record',
+  options: 'record',
   isAnonymous: 'flag',
 }
 

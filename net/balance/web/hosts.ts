@@ -178,7 +178,9 @@ export class Hosts {
       const tools = relayTools()
       if (tools === undefined) throw new Error('it allows no system calls')
       const thread = new WebThread({
-        ...{ ...this.#options, onFatal, tools },
+        ...this.#options,
+        onFatal,
+        tools,
         upstreamOf: (key) => this.#upstreams.get(key),
         onForeign: (scheme, fd, client) => {
           if (this.#ports.get(scheme)?.port.takeBack(fd, client) !== true) tools.calls.reset(fd)

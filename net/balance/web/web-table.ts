@@ -20,8 +20,10 @@ export function tableChange(before: HostTable, after: HostTable): WebTableChange
   const isSame = [sites, upstreams].every(({ set, removed }) => set.length + removed.length === 0)
   if (isSame && accountThumbprint === before.accountThumbprint) return undefined
   return {
-    ...{ sites: sites.set, removedSites: sites.removed },
-    ...{ upstreams: upstreams.set, removedUpstreams: upstreams.removed },
+    sites: sites.set,
+    removedSites: sites.removed,
+    upstreams: upstreams.set,
+    removedUpstreams: upstreams.removed,
     ...defined({ accountThumbprint }),
   }
 }

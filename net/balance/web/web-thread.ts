@@ -63,7 +63,10 @@ export class WebThread {
   constructor(options: WebThreadOptions) {
     const { onFatal, limits, descriptors } = options
     const workerData: WebSettings = {
-      ...{ wakeFd: this.#wakeFd, limits, descriptors: descriptors.shared, hasAes: hasAes() },
+      wakeFd: this.#wakeFd,
+      limits,
+      descriptors: descriptors.shared,
+      hasAes: hasAes(),
     }
     this.#options = options
     try {
@@ -129,7 +132,11 @@ export class WebThread {
     const lent: Lent = { connector, isRetired: false }
     this.#lent.set(id, lent)
     dialUpstream({
-      ...{ connector, tools: options.tools, options, client, avoided },
+      connector,
+      tools: options.tools,
+      options,
+      client,
+      avoided,
       signal: () => {
         lent.gone ??= new AbortController()
         if (!this.#lent.has(id)) lent.gone.abort('gone')
@@ -157,8 +164,10 @@ export class WebThread {
     }
     // The thread knows where a request ends, and what is silent: here it is always busy.
     const flow: ClientFlow = {
-      ...{ activeAtMs: this.#options.clock.nowMs, isAwaited: () => true },
-      ...{ end: () => undefined, destroy: () => undefined },
+      activeAtMs: this.#options.clock.nowMs,
+      isAwaited: () => true,
+      end: () => undefined,
+      destroy: () => undefined,
     }
     backend.flows.add(flow)
     lent.joined = { ...dialed, flow }

@@ -11,6 +11,7 @@
 //
 // Source: linux/netfilter/nfnetlink_conntrack.h (CTA_*), nf_conntrack_common.h (IPS_*).
 
+import { defined } from '../../../core/base/defined.ts'
 import { CodedError } from '../../../core/base/error.ts'
 import { hasErrno } from '../../native/ffi.ts'
 import { decodeIp, encodeIp, familyOf, versionOf } from '../sockets/ip-bytes.ts'
@@ -218,7 +219,7 @@ function decodeFlow(family: number, attributes: Attributes): ConntrackFlow | und
     protocol: protocol?.[0] ?? 0,
     original: decodeDirection(original),
     reply: decodeDirection(parseNested(attributes.get(CTA_TUPLE_REPLY))),
-    ...(mark === undefined ? {} : { mark }),
+    ...defined({ mark }),
   }
 }
 
@@ -230,8 +231,7 @@ function decodeDirection(tuple: Attributes): FlowDirection {
   return {
     source: decodeIp(ip.get(CTA_IP_V4_SRC) ?? ip.get(CTA_IP_V6_SRC)) ?? '',
     destination: decodeIp(ip.get(CTA_IP_V4_DST) ?? ip.get(CTA_IP_V6_DST)) ?? '',
-    ...(sourcePort === undefined ? {} : { sourcePort }),
-    ...(destinationPort === undefined ? {} : { destinationPort }),
+    ...defined({ sourcePort, destinationPort }),
   }
 }
 

@@ -16,9 +16,14 @@ const SOCK_RAW = 3
 const addressBytes = 12
 
 const routeGroups = {
-  ...{ link: 1, address4: 5, rule4: 8, address6: 9, rule6: 19 },
+  link: 1,
+  address4: 5,
+  rule4: 8,
+  address6: 9,
+  rule6: 19,
   // Whether packets are forwarded.
-  ...{ settings4: 24, settings6: 25 },
+  settings4: 24,
+  settings6: 25,
 }
 const nftablesGroup = 7
 

@@ -4,6 +4,7 @@
 // linux/rtnetlink.h (ifinfomsg: u8 family, u8, u16 type, i32 index, u32 flags, u32 change).
 
 import { formatMac, parseMac } from '../../../core/base/address.ts'
+import { defined } from '../../../core/base/defined.ts'
 import { CodedError } from '../../../core/base/error.ts'
 import { AF_BRIDGE } from '../constants.ts'
 import { encodeIp } from '../sockets/ip-bytes.ts'
@@ -299,8 +300,7 @@ export function decodeLink(body: Buffer): Link {
     isLoopback: (flags & IFF_LOOPBACK) !== 0,
     ...(kind === undefined ? {} : { kind: parseText(kind) }),
     ...(mac?.length === 6 ? { mac: formatMac(mac) } : {}),
-    ...(master === undefined ? {} : { master }),
-    ...(peer === undefined ? {} : { peer }),
+    ...defined({ master, peer }),
     ...(alias === undefined ? {} : { alias: parseText(alias) }),
     ...(isBridgePort ? { bridgePort: decodeBridgePort(info.get(IFLA_INFO_SLAVE_DATA)) } : {}),
   }

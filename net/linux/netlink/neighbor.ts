@@ -9,6 +9,7 @@
 // Source: linux/neighbour.h (NDA_*, NUD_*, NTF_*).
 
 import { formatMac } from '../../../core/base/address.ts'
+import { defined } from '../../../core/base/defined.ts'
 import { AF_BRIDGE } from '../constants.ts'
 import { decodeIp, encodeIp, versionOf } from '../sockets/ip-bytes.ts'
 import { macBytes } from './link.ts'
@@ -147,7 +148,6 @@ export function decodeFdb(body: Buffer): FdbEntry | undefined {
     mac: formatMac(mac),
     isStatic: (state & (NUD_NOARP | NUD_PERMANENT)) !== 0,
     isOwn: (state & NUD_PERMANENT) !== 0 && destination === undefined,
-    ...(master === undefined ? {} : { master }),
-    ...(destination === undefined ? {} : { destination }),
+    ...defined({ master, destination }),
   }
 }

@@ -5,6 +5,7 @@
 // one question to the kernel and takes some 50 us. What fails throws the kernel's error with its own
 // words (systemError) and has changed nothing; hasErrno tells EEXIST and ENOENT.
 
+import { defined } from '../../../core/base/defined.ts'
 import { hasErrno } from '../../native/ffi.ts'
 import {
   type BridgeOptions,
@@ -125,9 +126,7 @@ export class Netlink {
   addBridge(bridge: LinkChange & BridgeOptions & { readonly name: string }): Link {
     const { ageingSeconds, hasMulticastSnooping, hasStp, ...link } = bridge
     const options = {
-      ...(ageingSeconds === undefined ? {} : { ageingSeconds }),
-      ...(hasMulticastSnooping === undefined ? {} : { hasMulticastSnooping }),
-      ...(hasStp === undefined ? {} : { hasStp }),
+      ...defined({ ageingSeconds, hasMulticastSnooping, hasStp }),
     }
     return this.addLink({ ...link, kind: 'bridge', bridge: options })
   }
@@ -144,9 +143,7 @@ export class Netlink {
     const { peer, peerNamespaceFd, peerMac, ...link } = veth
     const peerLink = {
       name: peer,
-      ...(peerNamespaceFd === undefined ? {} : { namespaceFd: peerNamespaceFd }),
-      ...(peerMac === undefined ? {} : { mac: peerMac }),
-      ...(link.mtu === undefined ? {} : { mtu: link.mtu }),
+      ...defined({ namespaceFd: peerNamespaceFd, mac: peerMac, mtu: link.mtu }),
     }
     return this.addLink({ ...link, kind: 'veth', peerLink })
   }

@@ -4,6 +4,7 @@
 //
 // Each loads into slot 0 and compares there, so they may follow each other in any order.
 
+import { defined } from '../../../core/base/defined.ts'
 import { encodeCidr, encodeIp } from '../sockets/ip-bytes.ts'
 import { ctStates, type NftExpression, type NftVerdict } from './nft-expression.ts'
 import { encodeNftValue, type ProtocolName } from './nft-value.ts'
@@ -28,7 +29,7 @@ export function loadAddress(options: {
   const { version, which, to } = options
   const offset = addressOffsets[version][which]
   const length = version === 4 ? 4 : 16
-  return { type: 'payload', base: 'network', offset, length, ...(to === undefined ? {} : { to }) }
+  return { type: 'payload', base: 'network', offset, length, ...defined({ to }) }
 }
 
 /** Loads a port of the packet into a slot; ask for the protocol first. */
@@ -39,7 +40,7 @@ export function loadPort(which: 'source' | 'destination', to?: number): NftExpre
     base: 'transport',
     offset,
     length: 2,
-    ...(to === undefined ? {} : { to }),
+    ...defined({ to }),
   }
 }
 

@@ -11,6 +11,7 @@
 // Source: linux/netfilter/nfnetlink.h (nfgenmsg: u8 family, u8 version, be16 resource),
 // linux/netfilter/nf_tables.h.
 
+import { defined } from '../../../core/base/defined.ts'
 import { memoized } from '../../../core/base/maps.ts'
 import {
   type Attribute,
@@ -540,7 +541,7 @@ export function decodeListedRule(body: Buffer): ListedRule {
     chain: parseText(attributes.get(2) ?? Buffer.alloc(0)),
     handle: readBe64(attributes.get(3)) ?? 0n,
     expressions: named.map((one) => one.name),
-    ...(comment === undefined ? {} : { comment }),
+    ...defined({ comment }),
     ...(counts === undefined
       ? {}
       : { packets: readBe64(counts.get(2)) ?? 0n, bytes: readBe64(counts.get(1)) ?? 0n }),

@@ -7,6 +7,7 @@
 // Source: linux/rtnetlink.h (RTA_*, RTN_*, RT_SCOPE_*, RT_TABLE_*), linux/if_addr.h (IFA_*),
 // linux/fib_rules.h (FRA_*, FR_ACT_*).
 
+import { defined } from '../../../core/base/defined.ts'
 import { CodedError } from '../../../core/base/error.ts'
 import { decodeIp, encodeCidr, encodeIp, familyOf, versionOf } from '../sockets/ip-bytes.ts'
 import { checkedLinkName } from './link.ts'
@@ -249,10 +250,7 @@ export function decodeRoutes(body: Buffer): readonly Route[] {
     table: readU32(attributes.get(RTA_TABLE)) ?? header.readUInt8(4),
     type: routeTypes[header.readUInt8(7)] ?? 'other',
     scope: scopeOf(header.readUInt8(6)),
-    ...(index === undefined ? {} : { index }),
-    ...(gateway === undefined ? {} : { gateway }),
-    ...(source === undefined ? {} : { source }),
-    ...(priority === undefined ? {} : { priority }),
+    ...defined({ index, gateway, source, priority }),
   }
   const hops = nextHops(attributes.get(RTA_MULTIPATH))
   return hops.length === 0 ? [route] : hops.map((hop) => ({ ...route, ...hop }))
@@ -273,7 +271,7 @@ function nextHops(bytes: Buffer | undefined): readonly Pick<Route, 'index' | 'ga
     const { attributes } = splitBody(bytes.subarray(at, at + length), nextHopBytes)
     const gateway = gatewayOf(attributes)
     const index = bytes.readInt32LE(at + 4)
-    hops.push({ index, ...(gateway === undefined ? {} : { gateway }) })
+    hops.push({ index, ...defined({ gateway }) })
     at += (length + 3) & ~3
   }
   return hops
@@ -324,8 +322,7 @@ export function decodeRule(body: Buffer): Rule | undefined {
     priority: readU32(attributes.get(FRA_PRIORITY)) ?? 0,
     ...(source === undefined ? {} : { source: `${source}/${header.readUInt8(2)}` }),
     ...(inputInterface === undefined ? {} : { inputInterface: parseText(inputInterface) }),
-    ...(mark === undefined ? {} : { mark }),
-    ...(markMask === undefined ? {} : { markMask }),
+    ...defined({ mark, markMask }),
   }
 }
 

@@ -157,8 +157,13 @@ const call: {
   /** What a callback has thrown: it must not run through nghttp2's frames. */
   failure: { readonly error: unknown } | undefined
 } = {
-  ...{ user: undefined, session: 0, input: undefined, inputLow: 0 },
-  ...{ outputEnd: outputAt, isOutputFull: false, failure: undefined },
+  user: undefined,
+  session: 0,
+  input: undefined,
+  inputLow: 0,
+  outputEnd: outputAt,
+  isOutputFull: false,
+  failure: undefined,
 }
 const options = makeOptions()
 const callbacks = makeCallbacks()

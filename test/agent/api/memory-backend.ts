@@ -174,7 +174,12 @@ export function createMemoryBackend(): MemoryBackend {
     init: async (request) => init(request),
     join: async () => [],
     recover: async () => ({
-      ...{ epoch: 2, index: 1, uncommitted: 0, forgotten: [], services: 0, nodes: 1 },
+      epoch: 2,
+      index: 1,
+      uncommitted: 0,
+      forgotten: [],
+      services: 0,
+      nodes: 1,
     }),
     leave: async () => {
       store = new Store()

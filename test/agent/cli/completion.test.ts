@@ -143,9 +143,12 @@ for (const [shell, { command, files }] of Object.entries(shells)) {
     const child = spawn('script', ['-qec', `stty rows 40 cols 150; ${command}`, '/dev/null'], {
       cwd: home,
       env: {
-        ...{ PATH: `${home}:${process.env['PATH']}`, HOME: home },
-        ...{ ZDOTDIR: home, XDG_RUNTIME_DIR: home },
-        ...{ TERM: 'xterm', LANG: 'C.UTF-8' },
+        PATH: `${home}:${process.env['PATH']}`,
+        HOME: home,
+        ZDOTDIR: home,
+        XDG_RUNTIME_DIR: home,
+        TERM: 'xterm',
+        LANG: 'C.UTF-8',
       },
     })
     const ended = once(child, 'close')

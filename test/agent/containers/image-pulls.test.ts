@@ -34,7 +34,8 @@ function fixture(): Fixture {
     sleep: () => (made.isLate ? Promise.resolve() : new Promise(() => {})),
   }
   const pulls = createImagePulls({
-    ...{ clock, log: () => {} },
+    clock,
+    log: () => {},
     source: {
       find: async (image) => {
         const name = image.digest ?? formatImage(image)
@@ -56,7 +57,12 @@ function fixture(): Fixture {
     },
   })
   const made: Fixture = {
-    ...{ pulls, here, elsewhere, pulled, nowMs: 1_000, isLate: false },
+    pulls,
+    here,
+    elsewhere,
+    pulled,
+    nowMs: 1_000,
+    isLate: false,
     answer: async () => ({}),
   }
   return made

@@ -61,7 +61,10 @@ async function start(flags: readonly string[]): Promise<Daemon> {
     ...['--runtime', 'docker', '--docker-host', engineSocket, ...flags],
   ])
   return await startDaemon({
-    ...{ config, clock: systemClock, log: () => undefined, recentLog: createRecentLog() },
+    config,
+    clock: systemClock,
+    log: () => undefined,
+    recentLog: createRecentLog(),
     onFatal: (error) => t.fail(String(error)),
   })
 }

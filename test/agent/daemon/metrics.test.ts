@@ -9,7 +9,9 @@ import type { PortReport } from '../../../core/object/port-report.ts'
 t.test('a metric has its help, its type and a line for each figure', async (t) => {
   const text = formatMetrics([
     {
-      ...{ name: 'a_total', help: 'All a\\b.\nReally.', type: 'counter' },
+      name: 'a_total',
+      help: 'All a\\b.\nReally.',
+      type: 'counter',
       samples: [{ value: 3 }, { labels: { name: 'say "hi"\n', x: '1' }, value: 0.5 }],
     },
     { name: 'none', help: 'Nothing.', type: 'gauge', samples: [] },
@@ -22,16 +24,33 @@ t.test('a metric has its help, its type and a line for each figure', async (t) =
 })
 
 const report: PortReport = {
-  ...{ port: 8080, protocol: 'tcp', serviceName: 'web', state: 'listening' },
-  ...{ connections: 2, refused: 1 },
+  port: 8080,
+  protocol: 'tcp',
+  serviceName: 'web',
+  state: 'listening',
+  connections: 2,
+  refused: 1,
   totals: {
-    ...{ connections: 10, carried: 4, bytesIn: 100, bytesOut: 900 },
-    ...{ servedBytesIn: 60, servedBytesOut: 500, failures: 3, retries: 2 },
+    connections: 10,
+    carried: 4,
+    bytesIn: 100,
+    bytesOut: 900,
+    servedBytesIn: 60,
+    servedBytesOut: 500,
+    failures: 3,
+    retries: 2,
   },
   backends: [
     {
-      ...{ taskId: asId<TaskId>('t1'), place: '172.17.0.2', isHere: true, isLeaving: false },
-      ...{ connections: 1, connectionsTotal: 7, carried: 4, bytesIn: 60, bytesOut: 500 },
+      taskId: asId<TaskId>('t1'),
+      place: '172.17.0.2',
+      isHere: true,
+      isLeaving: false,
+      connections: 1,
+      connectionsTotal: 7,
+      carried: 4,
+      bytesIn: 60,
+      bytesOut: 500,
       failures: 3,
     },
   ],

@@ -8,10 +8,22 @@ import { formatFindings } from '../../../agent/local/doctor.ts'
 const GB = 1024 ** 3
 const disk = { path: '/var/lib', freeBytes: 9 * GB, isInMemory: false, isReadOnly: false }
 const well: MachineFacts = {
-  ...{ isRoot: true, kernel: '6.12.48+deb13-amd64', hostname: 'n1', hasModules: true },
-  ...{ missingModules: [], missingControllers: [], isRaspberryPi: false, init: 'systemd' },
-  ...{ isClockSynchronized: true, hasDefaultRoute: true, hasNameserver: true, disk },
-  ...{ closedPorts: [], docker: 'absent', agent: 'absent', agentWarnings: [] },
+  isRoot: true,
+  kernel: '6.12.48+deb13-amd64',
+  hostname: 'n1',
+  hasModules: true,
+  missingModules: [],
+  missingControllers: [],
+  isRaspberryPi: false,
+  init: 'systemd',
+  isClockSynchronized: true,
+  hasDefaultRoute: true,
+  hasNameserver: true,
+  disk,
+  closedPorts: [],
+  docker: 'absent',
+  agent: 'absent',
+  agentWarnings: [],
 }
 
 t.test('each thing that is wrong is named, with the command that helps', async (t) => {
@@ -78,8 +90,12 @@ t.test('faults come before limits', async (t) => {
 
 t.test('this machine can be read, whoever asks', async (t) => {
   const facts = await readMachineFacts({
-    ...{ stateFolder: '/nowhere/skep', agentSocket: '/nowhere/a', dockerSocket: '/nowhere/d' },
-    ...{ port: 1, init: 'none', agentWarnings: [] },
+    stateFolder: '/nowhere/skep',
+    agentSocket: '/nowhere/a',
+    dockerSocket: '/nowhere/d',
+    port: 1,
+    init: 'none',
+    agentWarnings: [],
   })
   t.equal(facts.disk.path, '/', 'the first folder above it that is there')
   t.ok(facts.disk.freeBytes > 0)

@@ -20,7 +20,11 @@ export function testClock(): TestClock {
     return () => void timers.delete(timer)
   }
   return {
-    ...{ ...systemClock, after, nowMs: () => nowMs, steadyMs: () => nowMs, bootMs: () => nowMs },
+    ...systemClock,
+    after,
+    nowMs: () => nowMs,
+    steadyMs: () => nowMs,
+    bootMs: () => nowMs,
     sleep: (ms, signal) =>
       new Promise((resolve, reject) => {
         const cancel = after(ms, resolve)

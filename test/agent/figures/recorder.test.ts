@@ -25,12 +25,18 @@ function open() {
     },
   }
   const options = {
-    ...{ clock, running: () => [...running.values()], ports: () => [], diskFolders: [] },
+    clock,
+    running: () => [...running.values()],
+    ports: () => [],
+    diskFolders: [],
     onFatal: (error: unknown) => t.error(error),
   }
   const recorder = new Recorder(kernel, options)
   return {
-    ...{ clock, recorder, reads, options },
+    clock,
+    recorder,
+    reads,
+    options,
     start: (id: string): void => {
       const container = { id, pid: startedMs.push(clock.steadyMs()) - 1 }
       running.set(id, { task: { id, serviceName: 'web', slot: 1 }, container } as RunningTask)

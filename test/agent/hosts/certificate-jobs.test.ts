@@ -62,7 +62,9 @@ class Manager {
       }
     }
     this.#part = keepHostCertificates({
-      ...{ nodeId: asId<NodeId>('n1'), clock: this.#clock(), certificatesFolder: this.#folder },
+      nodeId: asId<NodeId>('n1'),
+      clock: this.#clock(),
+      certificatesFolder: this.#folder,
       host: {
         watch,
         get view() {

@@ -21,13 +21,11 @@ async function startNode(t: Test, answer: RequestListener) {
     nowMs += ms
   }
   const check: ChallengeCheck = {
-    ...{
-      addresses: () => ['127.0.0.1'],
-      port,
-      name: '2001:db8::9',
-      token: 'abc',
-      thumbprint: 'xyz',
-    },
+    addresses: () => ['127.0.0.1'],
+    port,
+    name: '2001:db8::9',
+    token: 'abc',
+    thumbprint: 'xyz',
     clock: { after: () => () => undefined, sleep, steadyMs: () => nowMs },
     signal: new AbortController().signal,
   }

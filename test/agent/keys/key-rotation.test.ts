@@ -64,8 +64,12 @@ class Registry {
   constructor(role: 'worker' | 'manager', keys: NodePublicKeys) {
     this.#role = role
     this.#cluster.submit({
-      ...{ type: 'node.join', id: this.id, role: 'worker', keys },
-      ...{ address: '10.0.0.9', availability: 'active' },
+      type: 'node.join',
+      id: this.id,
+      role: 'worker',
+      keys,
+      address: '10.0.0.9',
+      availability: 'active',
     })
   }
 
@@ -175,13 +179,11 @@ async function start(place: Place, clock: Clock, powerCut?: PowerCut): Promise<S
   const refuse: Started['refuse'] = { with: undefined }
   disk.onSync = moment
   const rotation = new KeyRotation({
-    ...{
-      nodeKeys,
-      clock,
-      managerKeys: () => managerKeys,
-      certificates: () => held,
-      member: () => row,
-    },
+    nodeKeys,
+    clock,
+    managerKeys: () => managerKeys,
+    certificates: () => held,
+    member: () => row,
     saveCertificates: async (certificates) => {
       const value = { ...held, ...certificates }
       await saveState(disk, `${folder}/node.state`, { value })
@@ -214,7 +216,12 @@ async function start(place: Place, clock: Clock, powerCut?: PowerCut): Promise<S
     return rotation.followTable()
   }
   return {
-    ...{ rotation, nodeKeys, managerKeys, events, followTable, refuse },
+    rotation,
+    nodeKeys,
+    managerKeys,
+    events,
+    followTable,
+    refuse,
     redials: () => redials,
     held: () => held,
     connect: async () => {

@@ -33,12 +33,22 @@ t.test(
     trust.take(encodeTable(tableWith(after, 30), key.privateKey))
     const view = { cluster: () => ({ id: clusterId, key }), get: () => undefined }
     const certificates = new NodeCertificates({
-      ...{ stateFolder: folder, trust, clock, log: () => undefined, renewSession: () => undefined },
+      stateFolder: folder,
+      trust,
+      clock,
+      log: () => undefined,
+      renewSession: () => undefined,
       nodeKeys: await NodeKeys.make({ disk: realDisk, folder }, { nowMs: clock.nowMs() }),
       identity: {
-        ...{ nodeId, clusterId, address: '127.0.0.1', certificate: before.certificate },
-        ...{ listenAddress: '127.0.0.1:0', managerAddress: '127.0.0.1:0' },
-        ...{ clusterKey: key.publicKey, formerKeys: [], successions: [] },
+        nodeId,
+        clusterId,
+        address: '127.0.0.1',
+        certificate: before.certificate,
+        listenAddress: '127.0.0.1:0',
+        managerAddress: '127.0.0.1:0',
+        clusterKey: key.publicKey,
+        formerKeys: [],
+        successions: [],
         manager: { certificate: before.certificate, memberId: nodeId },
       },
       machine: () => ({ view, appliedIndex: 10 }) as never,

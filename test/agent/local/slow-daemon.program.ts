@@ -22,7 +22,10 @@ if (verb === 'daemon') {
   }
   await ensureDaemon({
     flags: { 'state-dir': folder, socket: `${folder}/agent.sock` },
-    ...{ isServiceWanted: false, check: async () => undefined, clock, say: () => undefined },
+    isServiceWanted: false,
+    check: async () => undefined,
+    clock,
+    say: () => undefined,
   })
   console.log('up')
 }

@@ -29,8 +29,12 @@ t.test('nothing without a name, and no HTTPS client for a private one', async (t
     return () => undefined
   }
   const part = keepHostCertificates({
-    ...{ nodeId: asId<NodeId>('n1'), clock: systemClock, host: { view: cluster.view, watch } },
-    ...{ isDiskFull: () => false, log: () => undefined, onFatal: (error) => t.error(error) },
+    nodeId: asId<NodeId>('n1'),
+    clock: systemClock,
+    host: { view: cluster.view, watch },
+    isDiskFull: () => false,
+    log: () => undefined,
+    onFatal: (error) => t.error(error),
     leaderClient: {
       read: async () => undefined,
       submit: async (command) => {

@@ -24,10 +24,20 @@ const digest = `sha256:${'b'.repeat(64)}`
 function viewOf(image: string, state: TaskState = 'preparing', isWanted = true): View {
   const draft = new Store().draft({ index: 1, nowMs: 1 })
   draft.put<Task>({
-    ...{ kind: 'task', id: asId('t'), serviceId: asId('web'), serviceName: 'web', slot: 1 },
-    ...{ serviceLabels: {}, nodeId: asker, specVersion: 1, ports: [], networks: [], imageId: id },
+    kind: 'task',
+    id: asId('t'),
+    serviceId: asId('web'),
+    serviceName: 'web',
+    slot: 1,
+    serviceLabels: {},
+    nodeId: asker,
+    specVersion: 1,
+    ports: [],
+    networks: [],
+    imageId: id,
     spec: { container: { image }, networks: [], forceUpdate: 0 },
-    ...{ status: { state, atMs: 1, message: '' }, desiredState: isWanted ? 'running' : 'shutdown' },
+    status: { state, atMs: 1, message: '' },
+    desiredState: isWanted ? 'running' : 'shutdown',
   })
   return draft
 }
@@ -35,7 +45,8 @@ function viewOf(image: string, state: TaskState = 'preparing', isWanted = true):
 /** A manager that knows this. */
 function deskOf(view: View, newest = view): ImagePermits {
   return createImagePermits({
-    ...{ ownId: manager, managers: () => [manager] },
+    ownId: manager,
+    managers: () => [manager],
     peers: { peer: () => undefined, request: () => Promise.reject(new Error('it asks itself')) },
     leaderClient: () => ({ stale: () => ({ view, ageMs: 0 }), read: async () => newest }),
   })
@@ -67,7 +78,9 @@ t.test('a worker asks the managers; one too old to know gives it away as before'
   const desk = deskOf(viewOf('web'))
   const answers: Record<NodeId, ErrorCode | 'answers'> = {}
   const worker = createImagePermits({
-    ...{ ownId: holder, managers: () => [other, manager], leaderClient: () => undefined },
+    ownId: holder,
+    managers: () => [other, manager],
+    leaderClient: () => undefined,
     peers: {
       peer: (nodeId) => ({ nodeId }) as MemberPeer,
       request: async (nodeId, kind, body) => {

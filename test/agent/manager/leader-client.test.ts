@@ -55,12 +55,19 @@ function openStage(): Stage {
     reachable: () => [],
     clock: {
       ...clock,
-      ...{ nowMs: clock.steadyMs, bootMs: clock.steadyMs, soon: () => {}, nextTurn: () => {} },
+      nowMs: clock.steadyMs,
+      bootMs: clock.steadyMs,
+      soon: () => {},
+      nextTurn: () => {},
       sleep: (ms) => new Promise((resolve) => void clock.after(ms, resolve)),
     },
   })
   const stage: Stage = {
-    ...{ client, requests: [], awaited: [], leader: other, isConnected: true },
+    client,
+    requests: [],
+    awaited: [],
+    leader: other,
+    isConnected: true,
     answer: { id: 'x', warnings: [], index: 9, reachable: [nodeIdOf(2)] },
     pass: clock.advance,
     outcome: async (promise) => {

@@ -54,7 +54,10 @@ function openManager(t: Test) {
     rmSync(stateFolder, { recursive: true })
   })
   const publisher = createMemberTablePublisher({
-    ...{ stateFolder, trust, clock, log: () => undefined },
+    stateFolder,
+    trust,
+    clock,
+    log: () => undefined,
     manager: () => ({ machine, router: { sendToAll } as SessionRouter }),
   })
   trust.watch(publisher.distribute)
@@ -67,7 +70,11 @@ function openManager(t: Test) {
   commit({ type: 'put', object: cluster }, ...all)
   clock.advance(10_000)
   return {
-    ...{ clock, trust, machine, sent, commit },
+    clock,
+    trust,
+    machine,
+    sent,
+    commit,
     /** The trust of a node that is given the table of this moment, as by a join. */
     grant: (): Trust => {
       const own = createTrust([key.publicKey], [])
@@ -136,8 +143,13 @@ t.test('the certificate of one who came and went between two tables is void', as
   commit(node(1_001))
   commit(node(1_002))
   const certificate = {
-    ...{ clusterId, nodeId: nodeIdOf(1_002), key: new Uint8Array(32), role: 'worker' as const },
-    ...{ tableIndex: machine.appliedIndex, generation: 1, issuedAtMs: 0 },
+    clusterId,
+    nodeId: nodeIdOf(1_002),
+    key: new Uint8Array(32),
+    role: 'worker' as const,
+    tableIndex: machine.appliedIndex,
+    generation: 1,
+    issuedAtMs: 0,
   }
   t.equal(trust.roleOf(certificate), 'newcomer')
   commit(removal(1_002))

@@ -120,8 +120,13 @@ t.test(
   async (t) => {
     const { transport, sent, pieces } = openAlone()
     const piece = (offset: number): Message => ({
-      ...{ ...header, type: 'snapshotChunk', snapshotId: 's', snapshot: undefined },
-      ...{ offset, sizeBytes: 10, data: undefined },
+      ...header,
+      type: 'snapshotChunk',
+      snapshotId: 's',
+      snapshot: undefined,
+      offset,
+      sizeBytes: 10,
+      data: undefined,
     })
     const to = nodeIdOf(2)
     for (const offset of [0, 0, 10, 20, 30, 30]) transport.send({ to, message: piece(offset) })
@@ -154,10 +159,19 @@ t.test(
 
 function append(prevIndex: number, prevTerm: number, count: number): Message {
   const entry = (index: number, term: number): Entry => ({
-    ...{ type: 'normal', index, term, sizeBytes: 100, data: index },
+    type: 'normal',
+    index,
+    term,
+    sizeBytes: 100,
+    data: index,
   })
   return {
-    ...{ ...header, term: 3, type: 'append', prevIndex, prevTerm, commit: prevIndex },
+    ...header,
+    term: 3,
+    type: 'append',
+    prevIndex,
+    prevTerm,
+    commit: prevIndex,
     entries: Array.from({ length: count }, (_, at) => entry(prevIndex + 1 + at, 3)),
   }
 }

@@ -27,8 +27,12 @@ function open() {
     const { version, spec } = present(made.leader().machine.view.cluster(), 'a cluster')
     behind.isCut = true
     made.submit('n1', {
-      ...{ type: 'cluster.update', version, spec, rotate: { worker: 'new' } },
-      ...{ freshUnlockKey: new Uint8Array(32), isUnlockKeyRotated: false },
+      type: 'cluster.update',
+      version,
+      spec,
+      rotate: { worker: 'new' },
+      freshUnlockKey: new Uint8Array(32),
+      isUnlockKeyRotated: false,
     })
     t.equal(behind.machine.view.cluster()?.joinSecrets.worker, 'w', 'it lags behind')
   }

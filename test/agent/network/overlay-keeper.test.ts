@@ -21,7 +21,12 @@ const other = asId<NodeId>('other')
 const id = asId<NetworkId>('abcdefghijklmnopqrstuvwxy')
 const subnets = [{ subnet: '10.0.1.0/24', gateway: '10.0.1.1' }]
 const network: OverlayNetwork = {
-  ...{ id, name: 'uber-net', vni: 4097, subnets, isInternal: false, isAttachable: false },
+  id,
+  name: 'uber-net',
+  vni: 4097,
+  subnets,
+  isInternal: false,
+  isAttachable: false,
 }
 const signal = new AbortController().signal
 
@@ -29,7 +34,11 @@ function endpoint(last: number, nodeId: NodeId): OverlayEndpoint {
   const mac = `02:42:0a:00:01:0${last}`
   return {
     id: `task${last}`,
-    ...{ nodeId, addresses: [`10.0.1.${last}`], mac, names: [], isServing: true },
+    nodeId,
+    addresses: [`10.0.1.${last}`],
+    mac,
+    names: [],
+    isServing: true,
   }
 }
 

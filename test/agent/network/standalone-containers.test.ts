@@ -22,7 +22,8 @@ const network = {
   name: 'shop',
   vni: 4097,
   subnets,
-  ...{ isInternal: false, isAttachable: true },
+  isInternal: false,
+  isAttachable: true,
 }
 const noMac = '02:42:00:00:00:00'
 
@@ -51,7 +52,9 @@ function makeMachine(t: Test): Machine {
       networks: new Map([[networkId, { network, endpoints: new Map(given), services: new Map() }]]),
     })
   const containers = createStandaloneContainers({
-    ...{ ownId, clock, log: () => undefined },
+    ownId,
+    clock,
+    log: () => undefined,
     keeper: { ready: async () => {}, started: () => {}, ended: () => {} },
     attachments: {
       attach: async ({ network: name, name: container }) => {

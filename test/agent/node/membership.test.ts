@@ -78,11 +78,23 @@ async function openStage(
   const onFatal = (error: unknown): void => void t.fail('the process would end', { error })
   const renewSession = (): void => void counts.sessions++
   const certificates = new NodeCertificates({
-    ...{ stateFolder: folder, trust, nodeKeys, clock, log, renewSession },
+    stateFolder: folder,
+    trust,
+    nodeKeys,
+    clock,
+    log,
+    renewSession,
     identity: {
-      ...{ nodeId: ownId, clusterId, address: '127.0.0.1', epoch, ...manager },
-      ...{ listenAddress: '127.0.0.1:0', managerAddress: '127.0.0.1:0' },
-      ...{ clusterKey: clusterKey.publicKey, formerKeys: [], successions: [] },
+      nodeId: ownId,
+      clusterId,
+      address: '127.0.0.1',
+      epoch,
+      ...manager,
+      listenAddress: '127.0.0.1:0',
+      managerAddress: '127.0.0.1:0',
+      clusterKey: clusterKey.publicKey,
+      formerKeys: [],
+      successions: [],
       certificate: certify('worker', nodeKeys.inUse.publicKey),
     },
     machine: () => lifecycle.manager?.machine,
@@ -91,13 +103,24 @@ async function openStage(
   const peers = createPeers({
     identity: () => cluster.identity(9),
     admitGuest: () => Promise.reject(unknown),
-    ...{ trust, agentVersion: 'test', clock, log, onFault: onFatal },
+    trust,
+    agentVersion: 'test',
+    clock,
+    log,
+    onFault: onFatal,
     handlers: { ...handlers, guests: {} },
   })
   const isClosing = (): boolean => closing.signal.aborted
   const closing = new AbortController()
   const lifecycle = new ManagerLifecycle({
-    ...{ stateFolder: folder, handlers, peers, trust, clock, log, onFatal, isClosing },
+    stateFolder: folder,
+    handlers,
+    peers,
+    trust,
+    clock,
+    log,
+    onFatal,
+    isClosing,
     keys: made === undefined ? undefined : await ManagerKeys.load(place),
     worker: { assign: () => undefined, moved: () => undefined },
     identity: () => certificates.identity,
@@ -108,7 +131,11 @@ async function openStage(
     isDoubted: () => membership.isDoubted,
   })
   const rotation = new KeyRotation({
-    ...{ nodeKeys, clock, log, onFatal, certificates: () => certificates.current },
+    nodeKeys,
+    clock,
+    log,
+    onFatal,
+    certificates: () => certificates.current,
     managerKeys: () => lifecycle.keys,
     saveCertificates: (next) => certificates.replace(next),
     member: () => trust.member(ownId),
@@ -116,7 +143,15 @@ async function openStage(
     redial: () => undefined,
   })
   const membership = new Membership({
-    ...{ trust, certificates, rotation, lifecycle, peers, renewSession, log, onFatal, isClosing },
+    trust,
+    certificates,
+    rotation,
+    lifecycle,
+    peers,
+    renewSession,
+    log,
+    onFatal,
+    isClosing,
     openManager: (options) => lifecycle.open(options),
     followConnections: () => undefined,
     followLock: async () => undefined,
@@ -136,18 +171,19 @@ async function openStage(
   }
   let index = 1
   const welcome: SessionWelcome = {
-    ...{ heartbeatMs: 1_000, isQuorate: true, table: new Uint8Array(0), epoch },
+    heartbeatMs: 1_000,
+    isQuorate: true,
+    table: new Uint8Array(0),
+    epoch,
   }
   return {
-    ...{
-      membership,
-      lifecycle,
-      folder,
-      identity: () => certificates.identity,
-      counts,
-      events,
-      settle,
-    },
+    membership,
+    lifecycle,
+    folder,
+    identity: () => certificates.identity,
+    counts,
+    events,
+    settle,
     table: async (own) => {
       const key = new Uint8Array(32)
       const others = [1, 2, 3].map((number) => ({
@@ -156,7 +192,8 @@ async function openStage(
           role: 'manager',
           keys: { worker: key, manager: key },
         } as const),
-        ...{ generation: 1, managerAddress: '127.0.0.1:1' },
+        generation: 1,
+        managerAddress: '127.0.0.1:1',
       }))
       const keys = { worker: nodeKeys.inUse.publicKey }
       const row = { id: ownId, role: 'worker', keys, generation: 1, ...own } as const

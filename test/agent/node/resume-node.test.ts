@@ -47,7 +47,9 @@ for (const { name, inUse, now, given = [], want } of cases) {
   t.test(name, async (t) => {
     const [address = ''] = inUse.advertise.split(':')
     const identity = {
-      ...{ address, listenAddress: inUse.listen, managerAddress: inUse.advertise },
+      address,
+      listenAddress: inUse.listen,
+      managerAddress: inUse.advertise,
       configured: machine,
     } as NodeIdentity
     const log = (): void => undefined

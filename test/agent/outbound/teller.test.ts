@@ -17,8 +17,15 @@ import { testAuthority, testServer } from '../../support/web/certificates.ts'
 t.setTimeout(120_000)
 
 const message: AlertMessage = {
-  ...{ id: 'c-1', state: 'begun', cluster: 'Köln', subject: 'n2', sinceMs: 0, isUrgent: true },
-  ...{ title: 'n2 is down\r\nX-Email: a@b.example', text: '節 "is"\ndown', conditions: ['node:2'] },
+  id: 'c-1',
+  state: 'begun',
+  cluster: 'Köln',
+  subject: 'n2',
+  sinceMs: 0,
+  isUrgent: true,
+  title: 'n2 is down\r\nX-Email: a@b.example',
+  text: '節 "is"\ndown',
+  conditions: ['node:2'],
 }
 
 type Handler = (request: IncomingMessage, response: ServerResponse) => void
@@ -48,7 +55,8 @@ t.test('a message arrives with its text as text, and a login as RFC 7617 has it'
   const url = `http://phil:p%40ss@${await listen(t, server)}/topic?a=b\n`
   t.equal(await open(t).tell(url, 'ntfy'), undefined)
   t.match(seen, {
-    ...{ url: '/topic?a=b', body: message.text },
+    url: '/topic?a=b',
+    body: message.text,
     headers: { authorization: `Basic ${btoa('phil:p@ss')}`, 'x-title': /^=\?UTF-8/ },
   })
   t.notMatch(JSON.stringify(seen), 'x-email')

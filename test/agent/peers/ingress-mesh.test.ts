@@ -17,11 +17,18 @@ const nothing = new Uint8Array(0)
 
 function makeMux(link: MemoryLink, isDialer: boolean, onStream: (stream: MuxStream) => void): Mux {
   const mux = new Mux({
-    ...{ link, isDialer, timers: manualClock() },
+    link,
+    isDialer,
+    timers: manualClock(),
     hello: { versionMin: 1, versionMax: 1, agentVersion: 'test', features: [], ...muxLimits },
     handlers: {
-      ...{ onOpen: () => {}, onMessage: () => {}, onRequest: async () => null, onStream },
-      ...{ onLeave: () => {}, onClose: () => {}, onFault: (error) => t.fail(String(error)) },
+      onOpen: () => {},
+      onMessage: () => {},
+      onRequest: async () => null,
+      onStream,
+      onLeave: () => {},
+      onClose: () => {},
+      onFault: (error) => t.fail(String(error)),
     },
   })
   mux.start()

@@ -13,7 +13,9 @@ function executor(logs: Readonly<Record<string, readonly string[]>>): Pick<Execu
     // Two at once, so that lines are taken from the middle of what has come.
     logs: async function* (id: TaskId): AsyncIterable<readonly LogEntry[]> {
       const entries = (logs[id] ?? []).map((time) => ({
-        ...{ stream: 'stdout' as const, time, data: new Uint8Array(0) },
+        stream: 'stdout' as const,
+        time,
+        data: new Uint8Array(0),
       }))
       for (let at = 0; at < entries.length; at += 2) yield entries.slice(at, at + 2)
     },
@@ -78,7 +80,9 @@ t.test('a silent log is asked once, however much the others say', async (t) => {
     },
   }
   const talking = mergeLogs(executor({ a: Array.from({ length: 100 }, (_, at) => `${at}`) }), {
-    ...{ tasks: [asId<TaskId>('a')], nodeId, log: { ...all, follow: true } },
+    tasks: [asId<TaskId>('a')],
+    nodeId,
+    log: { ...all, follow: true },
     signal: new AbortController().signal,
   })
   const logs = [{ [Symbol.asyncIterator]: () => iterator }, talking]
@@ -99,7 +103,10 @@ t.test('the newest lines are held back until the end, unless they are too many',
   const linesOf = async (lengths: readonly number[], count: number): Promise<number[]> => {
     const lines = lengths.map((length, at): readonly TaskLog[] => [
       {
-        ...{ taskId: asId<TaskId>('a'), nodeId, stream: 'stdout', time: `${at}` },
+        taskId: asId<TaskId>('a'),
+        nodeId,
+        stream: 'stdout',
+        time: `${at}`,
         data: new Uint8Array(length),
       },
     ])

@@ -30,7 +30,11 @@ export function makeMemoryNode(number: number, role: 'manager' | 'worker'): Memo
     return mux
   }
   return {
-    ...{ id: nodeIdOf(number), role, connections, requests: {}, streams: {} },
+    id: nodeIdOf(number),
+    role,
+    connections,
+    requests: {},
+    streams: {},
     peers: {
       peer: (nodeId) => (connections.has(nodeId) ? ({ nodeId } as MemberPeer) : undefined),
       isStreamable: (nodeId) => connections.has(nodeId),
@@ -48,7 +52,9 @@ export async function connectNodes(t: Test, dialer: MemoryNode, other: MemoryNod
   const muxes = [dialer, other].map((node, at) => {
     const peer = at === 0 ? other : dialer
     const mux = new Mux({
-      ...{ link: links[at === 0 ? 0 : 1], isDialer: at === 0, timers: manualClock() },
+      link: links[at === 0 ? 0 : 1],
+      isDialer: at === 0,
+      timers: manualClock(),
       hello: { versionMin: 1, versionMax: 1, agentVersion: 'test', features: [], ...muxLimits },
       handlers: {
         onRequest: async (kind, body, served) => {
@@ -56,7 +62,10 @@ export async function connectNodes(t: Test, dialer: MemoryNode, other: MemoryNod
           return await row.handle(memberOf(peer), body, served)
         },
         onStream: (stream) => void answer(node, peer, stream),
-        ...{ onMessage: () => {}, onOpen: () => {}, onLeave: () => {}, onClose: () => {} },
+        onMessage: () => {},
+        onOpen: () => {},
+        onLeave: () => {},
+        onClose: () => {},
         onFault: (error) => t.fail(String(error)),
       },
     })

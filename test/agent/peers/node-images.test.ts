@@ -19,11 +19,18 @@ const { signal } = new AbortController()
 
 function makeMux(link: MemoryLink, isDialer: boolean, onStream: (stream: MuxStream) => void): Mux {
   const mux = new Mux({
-    ...{ link, isDialer, timers: manualClock() },
+    link,
+    isDialer,
+    timers: manualClock(),
     hello: { versionMin: 1, versionMax: 1, agentVersion: 'test', features: [], ...muxLimits },
     handlers: {
-      ...{ onMessage: () => {}, onRequest: async () => null, onStream, onOpen: () => {} },
-      ...{ onLeave: () => {}, onClose: () => {}, onFault: (error) => t.fail(String(error)) },
+      onMessage: () => {},
+      onRequest: async () => null,
+      onStream,
+      onOpen: () => {},
+      onLeave: () => {},
+      onClose: () => {},
+      onFault: (error) => t.fail(String(error)),
     },
   })
   mux.start()
@@ -56,7 +63,10 @@ function makeNode(
 ): NodeImages {
   const { images, others = new Map<NodeId, Handle>(), clock = manualClock() } = parts
   return createNodeImages({
-    ...{ ownId, clock, log: () => {}, permits: { mayHave: async () => true } },
+    ownId,
+    clock,
+    log: () => {},
+    permits: { mayHave: async () => true },
     members: () => [...others.keys()].map((id) => ({ id, role: 'worker' })),
     images: { layers: () => [], open: async () => undefined, take: async () => {}, ...images },
     streams: {
@@ -106,7 +116,8 @@ t.test('who has the image and does not send it is given up, and asked last', asy
   ])
   let taken = 0
   const node = makeNode(asker, {
-    ...{ others, clock },
+    others,
+    clock,
     images: {
       take: async (archive) => {
         for await (const bytes of archive) taken += bytes.length

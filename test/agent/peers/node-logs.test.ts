@@ -67,7 +67,8 @@ t.test("a node's answer is its own tasks' lines, and comes to an end", async (t)
       tasks: [badId, goodId].map((nodeId) => ({ id: taskOf(nodeId), nodeId })),
       log: { stdout: true, stderr: true, follow: false },
       signal: new AbortController().signal,
-      ...{ isAsked: () => true, isAlive: () => true },
+      isAsked: () => true,
+      isAlive: () => true,
       onMissed: ({ nodeId, reason }) => missed.push(`${nodeId}: ${reason}`),
     })
     for await (const some of entries) {
@@ -114,7 +115,8 @@ t.test(
       tasks: [gateway, worker].map(({ id }) => ({ id: taskOf(id), nodeId: id })),
       log: { stdout: true, stderr: true, follow: false },
       signal: new AbortController().signal,
-      ...{ isAsked: () => true, isAlive: () => true },
+      isAsked: () => true,
+      isAlive: () => true,
       onMissed: ({ reason }) => missed.push(reason),
     })
     const seen: string[] = []
@@ -132,7 +134,10 @@ t.test('the newest lines of all tasks are followed without a gap, and none twice
   const written: Record<string, number[]> = { quiet: [1], loud: [2, 3, 4], new: [] }
   const asked: unknown[] = []
   const logs = createNodeLogs({
-    ...{ ownId: node.id, peers: node.peers, managers: () => [node.id], log: () => {} },
+    ownId: node.id,
+    peers: node.peers,
+    managers: () => [node.id],
+    log: () => {},
     executor: {
       logs: async function* (id, { follow, sinceMs = 0, tail = 99 }) {
         if (follow) asked.push([id, sinceMs % 60_000])
@@ -147,8 +152,10 @@ t.test('the newest lines of all tasks are followed without a gap, and none twice
   const entries = logs.read({
     tasks: Object.keys(written).map((id) => ({ id: id as TaskId, nodeId: node.id })),
     log: { stdout: true, stderr: true, follow: true, tail: 2 },
-    ...{ signal: new AbortController().signal, onMissed: () => t.fail('missed') },
-    ...{ isAsked: () => true, isAlive: () => true },
+    signal: new AbortController().signal,
+    onMissed: () => t.fail('missed'),
+    isAsked: () => true,
+    isAlive: () => true,
   })
   const seen: string[] = []
   for await (const some of entries) seen.push(...some.map(({ data }) => `${Buffer.from(data)}`))

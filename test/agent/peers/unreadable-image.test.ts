@@ -26,8 +26,10 @@ t.test('an image that vanishes while it is asked for or sent is unavailable', as
       permits: { mayHave: async () => true },
     })
     const stream = {
-      ...{ header: { image: 'web:1', layers: [] }, signal: new AbortController().signal },
-      ...{ write: async () => undefined, end: () => undefined },
+      header: { image: 'web:1', layers: [] },
+      signal: new AbortController().signal,
+      write: async () => undefined,
+      end: () => undefined,
     }
     const answer = handlers.streams[imageKind]?.handle(
       {} as MemberPeer,

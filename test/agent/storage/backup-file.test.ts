@@ -48,9 +48,15 @@ t.test('where managers lock, a restored one never has its keys open on the disk'
   const nodeId = asId<NodeId>('n'.repeat(25))
   const address = '10.0.0.1:2377'
   const identity: NodeIdentity = {
-    ...{ nodeId, clusterId: asId<ClusterId>('c'.repeat(25)), address: '10.0.0.1' },
-    ...{ listenAddress: address, managerAddress: address, formerKeys: [], successions: [] },
-    ...{ clusterKey: new Uint8Array(32), certificate: new Uint8Array(1) },
+    nodeId,
+    clusterId: asId<ClusterId>('c'.repeat(25)),
+    address: '10.0.0.1',
+    listenAddress: address,
+    managerAddress: address,
+    formerKeys: [],
+    successions: [],
+    clusterKey: new Uint8Array(32),
+    certificate: new Uint8Array(1),
     manager: { certificate: new Uint8Array(1), memberId: nodeId },
   }
   for (const lock of [undefined, unlockKey]) {

@@ -184,7 +184,9 @@ function diskOf(root: Folder, pending: readonly NameChange[]): PowerDisk {
       }
       const copyChange = (entries: NameChange): NameChange =>
         entries.map(({ folder, name, node }) => ({
-          ...{ folder: copy(folder) as Folder, name, node: node && copy(node) },
+          folder: copy(folder) as Folder,
+          name,
+          node: node && copy(node),
         }))
       return diskOf(copy(root) as Folder, changes.map(copyChange))
     },

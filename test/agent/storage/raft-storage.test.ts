@@ -38,7 +38,9 @@ function openOn(
   more: { acceptLossAtTail?: boolean; levels?: LevelKeeper; keys?: DataKeys } = {},
 ): Promise<RaftStorage> {
   return openRaftStorage({
-    ...{ disk, folder, keys },
+    disk,
+    folder,
+    keys,
     levels: { known: 1, mark: async () => undefined },
     ...more,
     log: () => {},

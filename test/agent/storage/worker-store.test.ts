@@ -24,7 +24,8 @@ function memoryOf(random: Random, number: number): StoredWorkerMemory {
   const count = below(random, 4)
   const tasks = Array.from({ length: count }, (_, at) => makeTask({ image: `web:${number}-${at}` }))
   const files = tasks.map((_, at) => ({
-    ...{ id: `file-${number}-${at}` as StoredWorkerMemory['files'][number]['id'], isOffline: true },
+    id: `file-${number}-${at}` as StoredWorkerMemory['files'][number]['id'],
+    isOffline: true,
     data: new Uint8Array(below(random, 2_000)).fill(at),
   }))
   return { tasks, files, overlay: emptyOverlay, mesh: noMeshChange }
@@ -122,11 +123,14 @@ t.test('what finds no room is stored once there is some', async (t) => {
 const packed = packSites({
   sites: [
     {
-      ...{ name: 'shop.lan', routes: [], isOrdered: false },
+      name: 'shop.lan',
+      routes: [],
+      isOrdered: false,
       certificate: { isStandIn: false, isOffline: true, keys: { chain: 'chain', key: 'honey' } },
     },
   ],
-  ...{ removedSites: [], accountThumbprint: undefined },
+  removedSites: [],
+  accountThumbprint: undefined,
 })
 const sites = applySites(noSites, packed)
 const withoutSites = { tasks: [], files: [], overlay: emptyOverlay, mesh: noMeshChange }

@@ -25,16 +25,31 @@ export function standingsFor({
   conditions = [],
 }: Plan): Standings {
   return standingsOf({
-    ...{ NowMs: 0, MoreConditions: 0 },
+    NowMs: 0,
+    MoreConditions: 0,
     Cluster: { Name: 'berlin', Scope: 'cluster', AnsweredBy: 'n1', UtcOffsetMs: 0 },
     Nodes: ['n1', 'n2'].map((Name, at) => ({
-      ...{ ID: `id-${Name}`, Name, Role: 'worker', State: 'ready', Availability: 'active' },
-      ...{ Address: '', Architecture: '', CPUs: 1, MemoryBytes: 0, AgentVersion: '', ...nodes[at] },
+      ID: `id-${Name}`,
+      Name,
+      Role: 'worker',
+      State: 'ready',
+      Availability: 'active',
+      Address: '',
+      Architecture: '',
+      CPUs: 1,
+      MemoryBytes: 0,
+      AgentVersion: '',
+      ...nodes[at],
     })),
     Services: [
       {
-        ...{ ID: 'id-web', Name: 'web', Mode: 'replicated', Image: 'web:2' },
-        ...{ Running: tasks.length, Desired: tasks.length, ...service },
+        ID: 'id-web',
+        Name: 'web',
+        Mode: 'replicated',
+        Image: 'web:2',
+        Running: tasks.length,
+        Desired: tasks.length,
+        ...service,
         Tasks: tasks.map((task, at) => ({
           ID: `t${at}`,
           Slot: at + 1,
@@ -46,8 +61,15 @@ export function standingsFor({
       },
     ],
     Conditions: conditions.map((condition) => ({
-      ...{ ID: 'c', Kind: 'task-fails', Subject: '', Message: '', Title: '', SinceMs: 0 },
-      ...{ Urgent: true, Follows: [], ...condition },
+      ID: 'c',
+      Kind: 'task-fails',
+      Subject: '',
+      Message: '',
+      Title: '',
+      SinceMs: 0,
+      Urgent: true,
+      Follows: [],
+      ...condition,
     })),
   })
 }

@@ -27,8 +27,10 @@ async function play(t: Test, gateways: readonly number[]): Promise<Seen> {
   const manual = manualClock()
   const clock: Clock = {
     ...manual,
-    ...{ nowMs: manual.steadyMs, bootMs: manual.steadyMs },
-    ...{ soon: queueMicrotask, nextTurn: queueMicrotask },
+    nowMs: manual.steadyMs,
+    bootMs: manual.steadyMs,
+    soon: queueMicrotask,
+    nextTurn: queueMicrotask,
     sleep: (ms) => new Promise((resolve) => manual.after(ms, resolve)),
   }
   const leaderId = nodeIdOf(1)
@@ -37,8 +39,11 @@ async function play(t: Test, gateways: readonly number[]): Promise<Seen> {
   const heardAtMs = new Map<NodeId, number>()
   let silentMsMax = 0
   const peersOf = (nodeId: NodeId) => ({
-    ...{ send: () => {}, sendToAll: () => {}, peer: () => undefined },
-    ...{ heard: () => 0, isReceiving: () => false },
+    send: () => {},
+    sendToAll: () => {},
+    peer: () => undefined,
+    heard: () => 0,
+    isReceiving: () => false,
     request: async (to: NodeId, kind: string, body: unknown) => {
       if (to === leaderId) askedAtMs.push(clock.steadyMs())
       const peer = { nodeId, certificate: { role: 'worker' } } as MemberPeer
@@ -49,10 +54,16 @@ async function play(t: Test, gateways: readonly number[]): Promise<Seen> {
   })
   for (const ownId of [1, 2, 3].map(nodeIdOf)) {
     const router = new SessionRouter({
-      ...{ ownId, clock, peers: peersOf(ownId), log: () => {} },
+      ownId,
+      clock,
+      peers: peersOf(ownId),
+      log: () => {},
       leader: () => (ownId === leaderId ? { type: 'self' } : { type: 'other', nodeId: leaderId }),
-      ...{ isKnown: () => true, isManager: () => false, isQuorate: () => true },
-      ...{ heartbeatMs: () => 1_000, slotAtMs: () => slotAtMs },
+      isKnown: () => true,
+      isManager: () => false,
+      isQuorate: () => true,
+      heartbeatMs: () => 1_000,
+      slotAtMs: () => slotAtMs,
       dispatch: (event) => {
         if (event.type !== 'heard') return
         const { nodeId, nowMs } = event
@@ -63,7 +74,8 @@ async function play(t: Test, gateways: readonly number[]): Promise<Seen> {
         table: new Uint8Array(1),
         epoch: { counter: 1, id: 'e', parent: undefined },
       }),
-      ...{ awaitMember: async () => {}, checkEpoch: () => {} },
+      awaitMember: async () => {},
+      checkEpoch: () => {},
       local: { assign: () => {}, moved: () => {} },
     })
     routers.set(ownId, router)
@@ -71,13 +83,25 @@ async function play(t: Test, gateways: readonly number[]): Promise<Seen> {
   for (const [index, gateway] of [1, 2, 3, ...gateways].entries()) {
     const ownId = nodeIdOf(index + 1)
     const client = new SessionClient({
-      ...{ ownId, clock, peers: peersOf(ownId), log: () => {} },
-      ...{ managers: () => [nodeIdOf(gateway)], router: () => routers.get(ownId) },
+      ownId,
+      clock,
+      peers: peersOf(ownId),
+      log: () => {},
+      managers: () => [nodeIdOf(gateway)],
+      router: () => routers.get(ownId),
       openRequest: () => ({
-        ...{ incarnation: 'i', description, address: '127.0.0.1', reports: [], tableIndex: 0 },
+        incarnation: 'i',
+        description,
+        address: '127.0.0.1',
+        reports: [],
+        tableIndex: 0,
       }),
-      ...{ onWelcome: () => {}, onAssign: () => {}, onTable: () => {} },
-      ...{ onReached: () => {}, onLease: () => {}, onRefused: () => {} },
+      onWelcome: () => {},
+      onAssign: () => {},
+      onTable: () => {},
+      onReached: () => {},
+      onLease: () => {},
+      onRefused: () => {},
     })
     t.teardown(() => client.close())
     manual.after((index * 137) % 1_000, () => client.start())

@@ -111,7 +111,10 @@ async function openStage(t: Test): Promise<Stage> {
     Object.assign(rows.requests, router.handlers.requests)
     const address = await peers.listen(nowhere)
     const manager: Manager = {
-      ...{ peers, router, events, address },
+      peers,
+      router,
+      events,
+      address,
       leader: { type: 'none' },
       isKnown: true,
       isQuorate: true,
@@ -163,7 +166,15 @@ async function openStage(t: Test): Promise<Stage> {
   t.teardown(() => client.close())
   Object.assign(rows.messages, client.handlers.messages)
   const stage: Stage = {
-    ...{ managers, client, peers, assigned, reached, leases, tables, expelled, lateMs },
+    managers,
+    client,
+    peers,
+    assigned,
+    reached,
+    leases,
+    tables,
+    expelled,
+    lateMs,
     reports: [],
     isLossy: false,
     lead: (index) => {
@@ -221,7 +232,12 @@ t.test('a member table counts only from the manager that holds the session', asy
   const signature = new Uint8Array(64)
   const tell = ({ peers }: Manager, index: number): void =>
     peers.send(nodeIdOf(9), 'session.table', {
-      ...{ from: 1, index, epoch: 1, put: [], removed: [], signature },
+      from: 1,
+      index,
+      epoch: 1,
+      put: [],
+      removed: [],
+      signature,
     })
   tell(other, 7)
   // Messages of one connection come in order: this one is answered behind it.
@@ -371,15 +387,13 @@ t.test('an earlier start of an agent is told that it runs twice', async (t) => {
   const { router } = stage.managers[0]
   const open = (session: string, incarnation: string): Promise<unknown> =>
     router.open(nodeIdOf(7), {
-      ...{
-        session,
-        incarnation,
-        description,
-        address: '127.0.0.1',
-        reports: [],
-        sentAtMs: 0,
-        tableIndex: 0,
-      },
+      session,
+      incarnation,
+      description,
+      address: '127.0.0.1',
+      reports: [],
+      sentAtMs: 0,
+      tableIndex: 0,
     })
   await open('a', 'first')
   await open('b', 'first')
@@ -433,7 +447,11 @@ t.test('managers that answer late are given more time at each try', async (t) =>
     managers: () => [nodeIdOf(1), nodeIdOf(2)],
     router: () => undefined,
     openRequest: () => ({
-      ...{ incarnation: 'i', description, address: '127.0.0.1', reports: [], tableIndex: 0 },
+      incarnation: 'i',
+      description,
+      address: '127.0.0.1',
+      reports: [],
+      tableIndex: 0,
     }),
     onWelcome: () => undefined,
     onAssign: () => undefined,

@@ -131,8 +131,11 @@ async function measure(subject: Subject, nodes: readonly SizedNode[]): Promise<v
   printCurves(subject.title, subject.sizes, [
     { what: 'all made', unit: 'ms', values: made.map(median), concerns: 'all' },
     {
-      ...{ what: `${part} removed and made again`, unit: 'ms', values: changed.map(median) },
-      ...{ concerns: 'one', ...(floors && { floors }) },
+      what: `${part} removed and made again`,
+      unit: 'ms',
+      values: changed.map(median),
+      concerns: 'one',
+      ...(floors && { floors }),
     },
     // A file is written whole, at most once a second; upkeep looks at all, in at most a fiftieth of the time.
     { what: '  with all that is done meanwhile', unit: 'ms', values: whole, concerns: 'all' },

@@ -16,10 +16,18 @@ let [answered, failed, heardMs] = [0, 0, 0]
 function question(id: number): Buffer {
   return buildMessage(
     {
-      ...{ id, isResponse: false, opcode: 0, isAuthoritative: false, isTruncated: false },
-      ...{ isRecursionDesired: true, isRecursionAvailable: false, rcode: 0 },
+      id,
+      isResponse: false,
+      opcode: 0,
+      isAuthoritative: false,
+      isTruncated: false,
+      isRecursionDesired: true,
+      isRecursionAvailable: false,
+      rcode: 0,
       questions: [{ name, type: recordTypes.a, class: classInternet }],
-      ...{ answers: [], authorities: [], additionals: [] },
+      answers: [],
+      authorities: [],
+      additionals: [],
     },
     512,
   )

@@ -44,7 +44,8 @@ export async function etcdRoot(): Promise<string> {
 /** Starts one on each of the hosts, which may be the same, and waits until they have a leader. */
 export async function startEtcd(hosts: readonly Host[], timing: EtcdTiming): Promise<EtcdCluster> {
   const places = hosts.map((host, at) => ({
-    ...{ host, name: `etcd-${at}` },
+    host,
+    name: `etcd-${at}`,
     peer: `http://${host.address}:${2380 + at}`,
   }))
   const initial = places.map(({ name, peer }) => `${name}=${peer}`).join()

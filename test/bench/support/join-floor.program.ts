@@ -57,15 +57,28 @@ const id = 'a'.repeat(25)
 const note = { session: id, seq: 1, isQuorate: true }
 const row = { id, role: 'worker', keys: { worker: new Uint8Array(32) }, generation: 1 }
 const node = {
-  ...{ ...row, kind: 'node', version: 1, createdAtMs: Date.now(), updatedAtMs: Date.now() },
+  ...row,
+  kind: 'node',
+  version: 1,
+  createdAtMs: Date.now(),
+  updatedAtMs: Date.now(),
   spec: { labels: {}, role: 'worker', availability: 'active' },
   status: { state: 'ready', address: '10.0.0.1' },
 }
 const rowBytes = encode(row).length
 /** What a message of each kind is a list of. Its first byte is the kind's place here, the next two its length. */
 const items = {
-  ...{ follow: note, reply: note, note, beat: note, read: note, news: row },
-  ...{ join: row, session: node, commit: node, append: node, nodes: node },
+  follow: note,
+  reply: note,
+  note,
+  beat: note,
+  read: note,
+  news: row,
+  join: row,
+  session: node,
+  commit: node,
+  append: node,
+  nodes: node,
 }
 type Kind = keyof typeof items
 const kinds = Object.keys(items) as Kind[]

@@ -23,7 +23,8 @@ export function printCurves(
 ): void {
   const figureOf = (what: string, unit: Unit, values: readonly number[]): Figure => ({
     what: `${what}: ${values.map((value) => Number(value.toPrecision(3))).join(', ')}`,
-    ...{ unit, value: values.at(-1) ?? Number.NaN },
+    unit,
+    value: values.at(-1) ?? Number.NaN,
     beside: { name: `at ${sizes[0]}`, value: values[0] ?? Number.NaN },
   })
   printFigures(

@@ -38,8 +38,11 @@ export function bareChangeMs(services: number): number {
 /** The first one's task serves, stops, is gone with its VIP; the VIP is back. */
 function plansOfChange(services: number): readonly VipPlan[] {
   const rowOf = (index: number): VipRow => ({
-    ...{ vip: `10.20.0.${index + 2}`, version: 4, serviceId: asId<ServiceId>(`s${index}`) },
-    ...{ backends: [`10.20.1.${index + 2}`], others: [] },
+    vip: `10.20.0.${index + 2}`,
+    version: 4,
+    serviceId: asId<ServiceId>(`s${index}`),
+    backends: [`10.20.1.${index + 2}`],
+    others: [],
   })
   const rest = Array.from({ length: services - 1 }, (_, index) => rowOf(index + 1))
   const row = rowOf(0)

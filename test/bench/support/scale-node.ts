@@ -62,11 +62,15 @@ export class ScaleNode {
     const { name, replicas = 1, labels = {}, networks = [], ports = [], logOptions } = plan
     const command = plan.command ?? ['httpd', '-f', '-p', '8080', '-h', '/etc']
     await this.client.json('POST', '/services/create', {
-      ...{ Name: name, Labels: labels, Mode: { Replicated: { Replicas: replicas } } },
+      Name: name,
+      Labels: labels,
+      Mode: { Replicated: { Replicas: replicas } },
       EndpointSpec: { Ports: ports.map((port) => ({ TargetPort: 8080, PublishedPort: port })) },
       TaskTemplate: {
         ContainerSpec: {
-          ...{ Image: `${image.name}:${image.tag}`, Command: command, StopSignal: 'SIGKILL' },
+          Image: `${image.name}:${image.tag}`,
+          Command: command,
+          StopSignal: 'SIGKILL',
         },
         Networks: networks.map((Target) => ({ Target })),
         ...(logOptions && { LogDriver: { Name: 'json-file', Options: logOptions } }),

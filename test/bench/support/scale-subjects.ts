@@ -34,8 +34,11 @@ export function serviceOf(part: number): string {
 }
 
 const services: Subject = {
-  ...{ name: 'services', title: 'services, each with a container on this node' },
-  ...{ sizes: [100, 300, 1_000], perPart: 1, listPath: '/services?status=true' },
+  name: 'services',
+  title: 'services, each with a container on this node',
+  sizes: [100, 300, 1_000],
+  perPart: 1,
+  listPath: '/services?status=true',
   plan: async (_node, part) => ({ name: serviceOf(part) }),
   useName: 'one inspected, with its tasks',
   use: async (node, part) => {
@@ -48,8 +51,11 @@ const services: Subject = {
 }
 
 const networks: Subject = {
-  ...{ name: 'networks', title: 'networks, each with a container on this node' },
-  ...{ sizes: [10, 30, 100], perPart: 1, listPath: '/networks' },
+  name: 'networks',
+  title: 'networks, each with a container on this node',
+  sizes: [10, 30, 100],
+  perPart: 1,
+  listPath: '/networks',
   plan: async ({ client }, part) => {
     await client.json('POST', '/networks/create', { Name: `n${part}`, Driver: 'overlay' })
     return { name: serviceOf(part), networks: [`n${part}`] }
@@ -71,8 +77,11 @@ function portOf(part: number, index: number): number {
 }
 
 const ports: Subject = {
-  ...{ name: 'ports', title: `published ports, ${portsEach} to a service` },
-  ...{ sizes: [100, 300, 1_000], perPart: portsEach, listPath: '/services?status=true' },
+  name: 'ports',
+  title: `published ports, ${portsEach} to a service`,
+  sizes: [100, 300, 1_000],
+  perPart: portsEach,
+  listPath: '/services?status=true',
   plan: async (_node, part) => ({
     name: serviceOf(part),
     ports: Array.from({ length: portsEach }, (_, index) => portOf(part, index)),
@@ -88,8 +97,11 @@ function hostOf(part: number, index: number): string {
 }
 
 const hosts: Subject = {
-  ...{ name: 'hosts', title: `host names with certificates, ${namesEach} to a service` },
-  ...{ sizes: [100, 300, 1_000], perPart: namesEach, listPath: '/skep/hosts' },
+  name: 'hosts',
+  title: `host names with certificates, ${namesEach} to a service`,
+  sizes: [100, 300, 1_000],
+  perPart: namesEach,
+  listPath: '/skep/hosts',
   plan: async (_node, part) => {
     const names = Array.from({ length: namesEach }, (_, index) => hostOf(part, index))
     return { name: serviceOf(part), labels: { 'skep.host': names.join() } }
@@ -107,7 +119,9 @@ const askers = 10
 const names: Subject = {
   name: 'names',
   title: `names with VIPs on one overlay, known to ${askers} containers on this node`,
-  ...{ sizes: [100, 300, 1_000], perPart: 1, listPath: '/services?status=true' },
+  sizes: [100, 300, 1_000],
+  perPart: 1,
+  listPath: '/services?status=true',
   prepare: async (node) => {
     await makeLargeNetwork(node)
     await node.create({ name: 'asker', replicas: askers, networks: ['large'] })
@@ -120,8 +134,11 @@ const names: Subject = {
 
 /** Each container has the VIPs in its own namespace, so a change of one service is a change of all containers. */
 const neighbors: Subject = {
-  ...{ name: 'neighbors', title: 'services on one overlay, each with a container on this node' },
-  ...{ sizes: [10, 30, 100], perPart: 1, listPath: '/services?status=true' },
+  name: 'neighbors',
+  title: 'services on one overlay, each with a container on this node',
+  sizes: [10, 30, 100],
+  perPart: 1,
+  listPath: '/services?status=true',
   prepare: makeLargeNetwork,
   floorMs: bareChangeMs,
   plan: async (_node, part) => ({ name: serviceOf(part), networks: ['large'] }),

@@ -139,7 +139,10 @@ async function join(name: string): Promise<Worker> {
     throw new CodedError('internal', 'a newcomer has no identity')
   })
   const ask = {
-    ...{ nodeId, managerKey: keys.publicKey, managerAddress: '', address: '' },
+    nodeId,
+    managerKey: keys.publicKey,
+    managerAddress: '',
+    address: '',
     availability: 'active',
   }
   const { addresses } = parsed
@@ -150,8 +153,12 @@ async function join(name: string): Promise<Worker> {
   trust ??= createTrust([reply.clusterKey], reply.successions)
   if (trust.table() === undefined) trust.take(grant.table)
   const identity: Identity = {
-    ...{ clusterId: reply.certificate.clusterId, nodeId, clusterKey: reply.clusterKey },
-    ...{ successions: reply.successions, keys, certificate: grant.certificate },
+    clusterId: reply.certificate.clusterId,
+    nodeId,
+    clusterKey: reply.clusterKey,
+    successions: reply.successions,
+    keys,
+    certificate: grant.certificate,
     incarnation: Buffer.from(clock.randomBytes(16)).toString('hex'),
   }
   return openWorker(name, { nodeId, identity, trust })

@@ -56,7 +56,10 @@ const table: Readonly<Record<ConditionKind, readonly string[]>> = {
   backup: ['10 x is bad', '900 x is fresh again after 10 min'],
   certificate: ['10 x is bad', '900 x has a certificate that lasts after 10 min'],
   host: ['300 x is bad', '900 x is in order again after 10 min'],
-  ...{ managers: [], machine: [], 'alert-target': [], agent: [] },
+  managers: [],
+  machine: [],
+  'alert-target': [],
+  agent: [],
 }
 
 t.test('each kind has its delay, and its words for the end', async (t) => {

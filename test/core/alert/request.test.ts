@@ -6,8 +6,15 @@ import { requestOf } from '../../../core/alert/request.ts'
 import type { AlertMessage } from '../../../core/object/alert.ts'
 
 const message: AlertMessage = {
-  ...{ id: 'c-1', state: 'begun', cluster: 'berlin', subject: 'edge-3', sinceMs: 0 },
-  ...{ title: 'edge-3 is down', text: 'a "b"\\\n節', isUrgent: true, conditions: ['node:3'] },
+  id: 'c-1',
+  state: 'begun',
+  cluster: 'berlin',
+  subject: 'edge-3',
+  sinceMs: 0,
+  title: 'edge-3 is down',
+  text: 'a "b"\\\n節',
+  isUrgent: true,
+  conditions: ['node:3'],
 }
 
 /** RFC 2047, 6.2: space between encoded words is none. Each is decoded by itself. */
@@ -47,20 +54,24 @@ t.test('a title of any letters is one line of ASCII that ntfy reads back', async
 
 t.test('a webhook gets JSON, a template what it makes, alive a GET', async (t) => {
   t.same(JSON.parse(requestOf('webhook', message).body ?? ''), {
-    ...{ id: 'c-1', state: 'begun', subject: 'edge-3', message: message.text, cluster: 'berlin' },
-    ...{
-      since: '1970-01-01T00:00:00Z',
-      urgent: true,
-      title: 'edge-3 is down',
-      conditions: ['node:3'],
-    },
+    id: 'c-1',
+    state: 'begun',
+    subject: 'edge-3',
+    message: message.text,
+    cluster: 'berlin',
+    since: '1970-01-01T00:00:00Z',
+    urgent: true,
+    title: 'edge-3 is down',
+    conditions: ['node:3'],
   })
   t.same(requestOf('{"text":{{json .Message}}}', message), {
-    ...{ method: 'POST', headers: { 'Content-Type': 'application/json' } },
+    method: 'POST',
+    headers: { 'Content-Type': 'application/json' },
     body: JSON.stringify({ text: message.text }),
   })
   t.match(requestOf('[{{.Cluster}}] {{if .Urgent}}!{{end}}{{.Title}}', message), {
-    ...{ headers: { 'Content-Type': /^text\/plain/ }, body: '[berlin] !edge-3 is down' },
+    headers: { 'Content-Type': /^text\/plain/ },
+    body: '[berlin] !edge-3 is down',
   })
   t.same(requestOf('alive', message), { method: 'GET', headers: {} })
 })

@@ -12,13 +12,16 @@ t.test('a fault is told with what it is about', async (t) => {
   const rows: readonly [Error, string][] = [
     [
       Object.assign(new Error('getaddrinfo EAI_AGAIN reg.example'), {
-        ...{ code: 'EAI_AGAIN', hostname: 'reg.example' },
+        code: 'EAI_AGAIN',
+        hostname: 'reg.example',
       }),
       'no name server answers (reg.example)',
     ],
     [
       Object.assign(new Error('connect ECONNREFUSED 10.0.0.1:5000'), {
-        ...{ code: 'ECONNREFUSED', address: '10.0.0.1', port: 5000 },
+        code: 'ECONNREFUSED',
+        address: '10.0.0.1',
+        port: 5000,
       }),
       'connection refused (10.0.0.1:5000)',
     ],

@@ -21,18 +21,30 @@ function makeDraft(more: Partial<Task> = {}): Draft {
   const draft = store.draft({ index: 1, nowMs: madeMs })
   for (const id of ['w', 'other']) {
     draft.put<Node>({
-      ...{ kind: 'node', id: asId<NodeId>(id), generation: 1, status: { state: 'ready' } },
-      ...{ spec: { labels: {}, role: 'worker', availability: 'active' } },
+      kind: 'node',
+      id: asId<NodeId>(id),
+      generation: 1,
+      status: { state: 'ready' },
+      spec: { labels: {}, role: 'worker', availability: 'active' },
       keys: { worker: new Uint8Array(32) },
     })
   }
   const put = (id: string, nodeId: string, rest: Partial<Task>): void => {
     draft.put<Task>({
-      ...{ kind: 'task', id: asId<TaskId>(id), serviceId: asId('web'), serviceName: 'web' },
-      ...{ serviceLabels: {}, slot: 1, nodeId: asId<NodeId>(nodeId), specVersion: 1 },
+      kind: 'task',
+      id: asId<TaskId>(id),
+      serviceId: asId('web'),
+      serviceName: 'web',
+      serviceLabels: {},
+      slot: 1,
+      nodeId: asId<NodeId>(nodeId),
+      specVersion: 1,
       spec: { container: { image: 'web' }, networks: [], forceUpdate: 0 },
       ports: [{ protocol: 'tcp', targetPort: 80, publishedPort: 8080, publishMode: 'host' }],
-      ...{ status: started, desiredState: 'running', networks: [], ...rest },
+      status: started,
+      desiredState: 'running',
+      networks: [],
+      ...rest,
     })
   }
   const placeOf = (address: string) => ({ networkId, addresses: [`${address}/24`], aliases: [] })

@@ -30,14 +30,21 @@ class Desk {
 
   constructor() {
     this.run({
-      ...{ type: 'cluster.init', clusterId: makeId<ClusterId>(this.#random) },
-      ...{ spec: defaultClusterSpec, key: { publicKey: key(100), privateKey: key(200) } },
+      type: 'cluster.init',
+      clusterId: makeId<ClusterId>(this.#random),
+      spec: defaultClusterSpec,
+      key: { publicKey: key(100), privateKey: key(200) },
       joinSecrets: { worker: 'w', manager: 'm' },
       node: {
-        ...{ id: nodeIdOf(1), keys: { worker: key(1), manager: key(11) }, address: '10.0.0.1' },
-        ...{ managerAddress: '10.0.0.1:2377', availability: 'active' },
+        id: nodeIdOf(1),
+        keys: { worker: key(1), manager: key(11) },
+        address: '10.0.0.1',
+        managerAddress: '10.0.0.1:2377',
+        availability: 'active',
       },
-      ...{ defaultAddressPool: ['10.0.0.0/8'], subnetSize: 24, dataPathPort: 2377 },
+      defaultAddressPool: ['10.0.0.0/8'],
+      subnetSize: 24,
+      dataPathPort: 2377,
     })
   }
 
@@ -59,14 +66,13 @@ class Desk {
     const manager = role === 'manager' ? { manager: key(number + 10) } : {}
     return this.run({
       ...agent,
-      ...{
-        type: 'node.join',
-        id: nodeIdOf(number),
-        role,
-        keys: { worker: key(number), ...manager },
-      },
+      type: 'node.join',
+      id: nodeIdOf(number),
+      role,
+      keys: { worker: key(number), ...manager },
       ...(role === 'manager' ? { managerAddress: `10.0.0.${number}:2377` } : {}),
-      ...{ address: `10.0.0.${number}`, availability: 'active' },
+      address: `10.0.0.${number}`,
+      availability: 'active',
     })
   }
 
@@ -74,12 +80,17 @@ class Desk {
   describe(number: number, agent: { manager?: number; stateLevel?: number } = {}): CommandAnswer {
     const { manager = number + 10, ...known } = agent
     return this.run({
-      ...{ type: 'node.describe', id: nodeIdOf(number), address: `10.0.0.${number}` },
+      type: 'node.describe',
+      id: nodeIdOf(number),
+      address: `10.0.0.${number}`,
       description: {
-        ...{ hostname: `n${number}`, platform: { architecture: 'x86_64', os: 'linux' } },
+        hostname: `n${number}`,
+        platform: { architecture: 'x86_64', os: 'linux' },
         resources: { nanoCpus: 1, memoryBytes: 1, generic: [] },
         engine: { version: '1', labels: {}, plugins: [] },
-        ...{ runtime: 'docker', agentVersion: '0.1.0', ...known },
+        runtime: 'docker',
+        agentVersion: '0.1.0',
+        ...known,
       },
       manager: { key: key(manager), address: `10.0.0.${number}:2377` },
     })
@@ -283,8 +294,13 @@ t.test('the key of the cluster is rotated, and those before it are kept, or not'
       ...(by === undefined ? {} : { signature: by }),
     }
     desk.run({
-      ...{ type: 'cluster.update', version, spec, rotate: {}, nextKey },
-      ...{ freshUnlockKey: key(0), isUnlockKeyRotated: false },
+      type: 'cluster.update',
+      version,
+      spec,
+      rotate: {},
+      nextKey,
+      freshUnlockKey: key(0),
+      isUnlockKeyRotated: false,
     })
   }
   const { joinSecrets } = desk.cluster()

@@ -45,7 +45,10 @@ const rows = [
         extra: { ...healthy, required: false },
         migrate: completed,
       },
-      ...{ cache: undefined, db: undefined, extra: undefined, migrate: { db: healthy } },
+      cache: undefined,
+      db: undefined,
+      extra: undefined,
+      migrate: { db: healthy },
     },
     want: {
       keys: 'cache db extra migrate api',

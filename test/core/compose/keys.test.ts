@@ -60,8 +60,12 @@ for (const [section, known] of Object.entries(composeKeys)) {
 
 /** A value that the key can have, for those that are read. */
 const values: Readonly<Record<string, unknown>> = {
-  ...{ attach: false, expose: ['80'], links: ['db'], external_links: ['db'], cpu_period: 100_000 },
-  ...{ depends_on: ['db'] },
+  attach: false,
+  expose: ['80'],
+  links: ['db'],
+  external_links: ['db'],
+  cpu_period: 100_000,
+  depends_on: ['db'],
 }
 
 t.test('what the page says is passed over or refused, is', async (t) => {

@@ -48,7 +48,10 @@ const forms = [
         { type: 'volume', target: '/data' },
         { type: 'volume', source: 'v', target: '/v' },
         {
-          ...{ type: 'bind', source: './x', target: '/x', read_only: true },
+          type: 'bind',
+          source: './x',
+          target: '/x',
+          read_only: true,
           bind: { propagation: 'rslave' },
         },
         { type: 'volume', source: 'w', target: '/w', volume: { nocopy: true } },
@@ -148,16 +151,29 @@ t.test('paths start at the folder, and empty variables come from outside', async
 
 t.test('a later file goes before an earlier one', async (t) => {
   const old = {
-    ...{ command: 'a b', dns: '1.1.1.1', environment: { A: 1, B: 2 }, init: true },
-    ...{ ports: ['80:80', '53:53/udp', 99, 98], volumes: ['a:/a', 'b:/b'] },
-    ...{ healthcheck: { test: 'a', retries: 3 }, ulimits: { nofile: 5 } },
-    ...{ logging: { driver: 'x', options: { a: '1' } }, deploy: { labels: ['a=1'], replicas: 3 } },
+    command: 'a b',
+    dns: '1.1.1.1',
+    environment: { A: 1, B: 2 },
+    init: true,
+    ports: ['80:80', '53:53/udp', 99, 98],
+    volumes: ['a:/a', 'b:/b'],
+    healthcheck: { test: 'a', retries: 3 },
+    ulimits: { nofile: 5 },
+    logging: { driver: 'x', options: { a: '1' } },
+    deploy: { labels: ['a=1'], replicas: 3 },
   }
   const later = {
-    ...{ command: 'c', dns: '2.2.2.2', environment: { B: 3, C: 4 }, init: false, user: 'me' },
-    ...{ ports: ['80:81', '53:54'], volumes: ['c:/a:ro'] },
-    ...{ healthcheck: { test: 'b' }, ulimits: { nofile: { soft: 1, hard: 2 } } },
-    ...{ logging: { options: { b: '2' } }, deploy: { labels: ['b=2'], replicas: 0 } },
+    command: 'c',
+    dns: '2.2.2.2',
+    environment: { B: 3, C: 4 },
+    init: false,
+    user: 'me',
+    ports: ['80:81', '53:54'],
+    volumes: ['c:/a:ro'],
+    healthcheck: { test: 'b' },
+    ulimits: { nofile: { soft: 1, hard: 2 } },
+    logging: { options: { b: '2' } },
+    deploy: { labels: ['b=2'], replicas: 0 },
   }
   const files = [old, later].map((web) => readComposeFile({ services: { web } }, {}).file)
   const [first, second] = files

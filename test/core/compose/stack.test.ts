@@ -12,7 +12,11 @@ function specOf(service: object, around: { readonly hasShmSize?: boolean } = {})
   t.strictSame(problems, [])
   const none = new Map<string, never>()
   const known = {
-    ...{ stack: 'shop', file, secrets: none, configs: none, image: 'a' },
+    stack: 'shop',
+    file,
+    secrets: none,
+    configs: none,
+    image: 'a',
     seccompProfile: (path: string) => `profile of ${path}`,
   }
   return stackService('web', { ...known, ...around })
@@ -90,8 +94,10 @@ const asked: readonly (readonly [service: object, spec: object])[] = [
     { security_opt: ['no-new-privileges', 'seccomp=unconfined', 'apparmor:unconfined'] },
     contained({
       Privileges: {
-        ...{ NoNewPrivileges: true, Seccomp: { Mode: 'unconfined' } },
-        ...{ AppArmor: { Mode: 'disabled' }, SELinuxContext: null },
+        NoNewPrivileges: true,
+        Seccomp: { Mode: 'unconfined' },
+        AppArmor: { Mode: 'disabled' },
+        SELinuxContext: null,
       },
     }),
   ],
@@ -101,8 +107,9 @@ const asked: readonly (readonly [service: object, spec: object])[] = [
     },
     contained({
       Privileges: {
-        ...{ SELinuxContext: { Disable: true, User: 'u' }, NoNewPrivileges: false },
-        ...{ Seccomp: { Mode: 'custom', Profile: 'profile of /p.json' } },
+        SELinuxContext: { Disable: true, User: 'u' },
+        NoNewPrivileges: false,
+        Seccomp: { Mode: 'custom', Profile: 'profile of /p.json' },
       },
     }),
   ],
@@ -116,7 +123,8 @@ const asked: readonly (readonly [service: object, spec: object])[] = [
         { Type: 'bind', Target: '/d' },
         { Type: 'tmpfs', Target: '/a', TmpfsOptions: undefined },
         {
-          ...{ Type: 'tmpfs', Target: '/b' },
+          Type: 'tmpfs',
+          Target: '/b',
           TmpfsOptions: { SizeBytes: 1_048_576, Mode: 0o755, Options: [['uid', '5']] },
         },
         { Type: 'tmpfs', Target: '/c', TmpfsOptions: { Options: [['size', '50%']] } },
@@ -127,7 +135,9 @@ const asked: readonly (readonly [service: object, spec: object])[] = [
     {
       volumes: [
         {
-          ...{ type: 'bind', source: '/a', target: '/a' },
+          type: 'bind',
+          source: '/a',
+          target: '/a',
           bind: { create_host_path: true, recursive: 'readonly' },
         },
         { type: 'volume', source: 'v', target: '/v', volume: { labels: { a: 1 } } },
@@ -168,8 +178,10 @@ t.test('networks are overlays, whatever they are on one machine', async (t) => {
     services: { web: { image: 'a', networks: ['n'] } },
     networks: {
       n: {
-        ...{ driver: 'bridge', driver_opts: { 'com.docker.network.bridge.name': 'br' } },
-        ...{ enable_ipv6: true, ipam: { config: [{ ...pool, aux_addresses: { a: '10.9.0.8' } }] } },
+        driver: 'bridge',
+        driver_opts: { 'com.docker.network.bridge.name': 'br' },
+        enable_ipv6: true,
+        ipam: { config: [{ ...pool, aux_addresses: { a: '10.9.0.8' } }] },
       },
     },
   }
@@ -178,12 +190,16 @@ t.test('networks are overlays, whatever they are on one machine', async (t) => {
     own.map(({ body }) => body),
     [
       {
-        ...{ Name: 'shop_n', Driver: 'overlay', Labels: { 'com.docker.stack.namespace': 'shop' } },
+        Name: 'shop_n',
+        Driver: 'overlay',
+        Labels: { 'com.docker.stack.namespace': 'shop' },
         EnableIPv6: true,
         IPAM: {
           Config: [
             {
-              ...{ Subnet: '10.9.0.0/24', IPRange: '10.9.0.0/25', Gateway: '10.9.0.9' },
+              Subnet: '10.9.0.0/24',
+              IPRange: '10.9.0.0/25',
+              Gateway: '10.9.0.9',
               AuxiliaryAddresses: { a: '10.9.0.8' },
             },
           ],

@@ -55,35 +55,45 @@ const rows: readonly {
     fault: problemOf('dns', 'DNS problem: NXDOMAIN looking up A for new.example', {
       addresses: [],
     }),
-    ...{ sentence: noDns, minutes: [day, day], watched: [] },
+    sentence: noDns,
+    minutes: [day, day],
+    watched: [],
   },
   {
     name: 'no DNS, by Pebble',
     fault: problemOf('connection', `Get "${url}": could not resolve URL "${url}"`, {
       addresses: [],
     }),
-    ...{ sentence: noDns, minutes: [day], watched: [] },
+    sentence: noDns,
+    minutes: [day],
+    watched: [],
   },
   {
     name: 'a record that only the managers see',
     fault: problemOf('dns', 'no valid A records found for new.example', {
       addresses: ['10.0.0.1'],
     }),
-    ...{ sentence: noDns, minutes: tenfold, watched: ['10.0.0.1'] },
+    sentence: noDns,
+    minutes: tenfold,
+    watched: ['10.0.0.1'],
   },
   {
     name: 'wrong record',
     fault: problemOf('unauthorized', `198.51.100.9: Invalid response from ${url}: 404`, {
       addresses: ['198.51.100.9'],
     }),
-    ...{ sentence: wrongRecord, minutes: tenfold, watched: ['198.51.100.9'] },
+    sentence: wrongRecord,
+    minutes: tenfold,
+    watched: ['198.51.100.9'],
   },
   {
     name: 'wrong record, by Pebble',
     fault: problemOf('unauthorized', `Non-200 status code from HTTP: ${url} returned 404`, {
       addresses: ['198.51.100.9'],
     }),
-    ...{ sentence: wrongRecord, minutes: tenfold, watched: ['198.51.100.9'] },
+    sentence: wrongRecord,
+    minutes: tenfold,
+    watched: ['198.51.100.9'],
   },
   {
     name: 'wrong record of a site that answers everything',
@@ -91,14 +101,17 @@ const rows: readonly {
       addresses: ['198.51.100.9'],
     }),
     sentence: wrongRecord.replace('answered 404', 'gave a wrong answer'),
-    ...{ minutes: tenfold, watched: ['198.51.100.9'] },
+    minutes: tenfold,
+    watched: ['198.51.100.9'],
   },
   {
     name: 'old AAAA record',
     fault: problemOf('unauthorized', `2001:db8::9: Invalid response from ${url}: 404`, {
       addresses: both,
     }),
-    ...{ sentence: oldAaaa, minutes: tenfold, watched: ['2001:db8::9', '203.0.113.7'] },
+    sentence: oldAaaa,
+    minutes: tenfold,
+    watched: ['2001:db8::9', '203.0.113.7'],
   },
   {
     name: 'old AAAA record, by Pebble',
@@ -107,17 +120,21 @@ const rows: readonly {
       `Get "${url}": dial tcp [2001:db8::9]:80: connect: no route to host`,
       { addresses: both },
     ),
-    ...{ sentence: oldAaaa, minutes: tenfold, watched: ['2001:db8::9', '203.0.113.7'] },
+    sentence: oldAaaa,
+    minutes: tenfold,
+    watched: ['2001:db8::9', '203.0.113.7'],
   },
   {
     name: 'port 80 closed',
     fault: problemOf('connection', `203.0.113.7: ${timeout}`, { addresses: ['203.0.113.7'] }),
-    ...{ sentence: closed('203.0.113.7', 'timeout'), minutes: tenfold },
+    sentence: closed('203.0.113.7', 'timeout'),
+    minutes: tenfold,
   },
   {
     name: 'port 80 closed, and the AAAA record is not what the authority has failed at',
     fault: problemOf('connection', `203.0.113.7: ${timeout}`, { addresses: both }),
-    ...{ sentence: closed('203.0.113.7', 'timeout'), minutes: tenfold },
+    sentence: closed('203.0.113.7', 'timeout'),
+    minutes: tenfold,
   },
   {
     name: 'port 80 closed on a router, or the record leads to nobody',
@@ -126,26 +143,28 @@ const rows: readonly {
       `Get "${url}": dial tcp 198.51.100.9:80: connect: connection refused`,
       { addresses: ['198.51.100.9'] },
     ),
-    ...{
-      sentence: closed('198.51.100.9', 'connection refused'),
-      minutes: tenfold,
-      watched: ['198.51.100.9'],
-    },
+    sentence: closed('198.51.100.9', 'connection refused'),
+    minutes: tenfold,
+    watched: ['198.51.100.9'],
   },
   {
     name: 'port 80 closed, and only the authority sees the record',
     fault: problemOf('connection', `During secondary validation: 203.0.113.7: ${timeout}`, {
       addresses: [],
     }),
-    ...{ sentence: closed('203.0.113.7', 'timeout'), minutes: tenfold },
+    sentence: closed('203.0.113.7', 'timeout'),
+    minutes: tenfold,
   },
   {
-    ...{ name: 'port 80 of an address closed', host: '198.51.100.9' },
+    name: 'port 80 of an address closed',
+    host: '198.51.100.9',
     fault: problemOf('connection', timeout, { addresses: [] }),
-    ...{ sentence: closed('198.51.100.9', 'timeout'), minutes: tenfold },
+    sentence: closed('198.51.100.9', 'timeout'),
+    minutes: tenfold,
   },
   {
-    ...{ name: 'rate limit', host: 'shop.example' },
+    name: 'rate limit',
+    host: 'shop.example',
     fault: problemOf(
       'rateLimited',
       'too many certificates (5) already issued for this exact set of identifiers in the last 168h0m0s, retry after 2026-12-22 04:10:00 UTC: see https://letsencrypt.org/docs/rate-limits/',
@@ -182,26 +201,20 @@ const rows: readonly {
   {
     name: 'authority away',
     fault: { type: 'unreachable', reason: 'timeout' },
-    ...{
-      sentence: 'no manager reaches acme-v02.api.letsencrypt.org (n1: timeout)',
-      minutes: doubling,
-    },
+    sentence: 'no manager reaches acme-v02.api.letsencrypt.org (n1: timeout)',
+    minutes: doubling,
   },
   {
     name: 'clock',
     fault: { type: 'clock', aheadMs: -75 * hourMs },
-    ...{
-      sentence: 'the clock of n1 is 3 days behind that of letsencrypt.org: set it',
-      minutes: doubling,
-    },
+    sentence: 'the clock of n1 is 3 days behind that of letsencrypt.org: set it',
+    minutes: doubling,
   },
   {
     name: 'order lost',
     fault: { type: 'order-lost' },
-    ...{
-      sentence: 'letsencrypt.org has dropped the order for new.example',
-      minutes: [0, ...tenfold],
-    },
+    sentence: 'letsencrypt.org has dropped the order for new.example',
+    minutes: [0, ...tenfold],
   },
   {
     name: 'external account',
@@ -211,19 +224,19 @@ const rows: readonly {
     minutes: tenfold,
   },
   {
-    ...{ name: 'an account that is barred is no wrong record', host: '198.51.100.9' },
+    name: 'an account that is barred is no wrong record',
+    host: '198.51.100.9',
     fault: problemOf('unauthorized', 'Account is not valid'),
-    ...{ sentence: 'letsencrypt.org refuses 198.51.100.9: Account is not valid', minutes: tenfold },
+    sentence: 'letsencrypt.org refuses 198.51.100.9: Account is not valid',
+    minutes: tenfold,
   },
   {
     name: 'anything else, in one line that a terminal only shows',
     fault: problemOf('caa', 'CAA record\nprevents\u001b[2J issuance', {
       addresses: ['203.0.113.7'],
     }),
-    ...{
-      sentence: 'letsencrypt.org refuses new.example: CAA record prevents [2J issuance',
-      minutes: tenfold,
-    },
+    sentence: 'letsencrypt.org refuses new.example: CAA record prevents [2J issuance',
+    minutes: tenfold,
   },
 ]
 

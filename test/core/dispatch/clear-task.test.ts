@@ -56,7 +56,11 @@ t.test('what has nothing to hide is whole, but for words that nobody needs', asy
   const secrets = [{ secretId: asId<SecretId>('s'), secretName: 'tls' }]
   const plain = taskWith(
     {
-      ...{ hostname: 'db', env: [], mounts: [volume], secrets, user: '1000' },
+      hostname: 'db',
+      env: [],
+      mounts: [volume],
+      secrets,
+      user: '1000',
       labels: { 'com.docker.stack.namespace': 'x' },
     },
     { logDriver: { name: 'json-file', options: { 'max-size': '1m' } } },

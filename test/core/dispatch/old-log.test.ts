@@ -24,29 +24,49 @@ const port = {
 } as const
 const spec = { container: { image: 'web' }, networks: [{ target: networkId }], forceUpdate: 0 }
 draft.put<Node>({
-  ...{ kind: 'node', id: nodeId, generation: 1, keys: { worker: new Uint8Array(32) } },
+  kind: 'node',
+  id: nodeId,
+  generation: 1,
+  keys: { worker: new Uint8Array(32) },
   spec: { labels: {}, role: 'worker', availability: 'active' },
   status: { state: 'ready', address: '10.0.0.3' },
   description: {
-    ...{ hostname: 'w1', platform: { architecture: 'x86_64', os: 'linux' }, runtime: 'docker' },
+    hostname: 'w1',
+    platform: { architecture: 'x86_64', os: 'linux' },
+    runtime: 'docker',
     resources: { nanoCpus: 1, memoryBytes: 1, generic: [] },
     engine: { version: '1', labels: {}, plugins: [] },
-    ...{ agentVersion: '1', listenPort: 2377 },
+    agentVersion: '1',
+    listenPort: 2377,
     network: {
       addresses: ['x]y:z', '127.0.0.1', 'fd00::3', ''],
-      ...{ routes: [], port: 2377, hasAes: true, missing: [] },
+      routes: [],
+      port: 2377,
+      hasAes: true,
+      missing: [],
     },
   },
 })
 draft.put<Network>({
-  ...{ kind: 'network', id: networkId, vni: 4097, ipam: [{ subnet: '10.0.1.0/24' }] },
+  kind: 'network',
+  id: networkId,
+  vni: 4097,
+  ipam: [{ subnet: '10.0.1.0/24' }],
   spec: {
-    ...{ name: 'net', labels: {}, driver, ipv6: false, internal: false, attachable: false },
-    ...{ ingress: false, ipam: { driver, configs: [] } },
+    name: 'net',
+    labels: {},
+    driver,
+    ipv6: false,
+    internal: false,
+    attachable: false,
+    ingress: false,
+    ipam: { driver, configs: [] },
   },
 })
 draft.put<Service>({
-  ...{ kind: 'service', id: asId('web'), specVersion: 1 },
+  kind: 'service',
+  id: asId('web'),
+  specVersion: 1,
   spec: { name: 'web', labels: {}, mode: { type: 'replicated', replicas: 2 }, task: spec },
   endpoint: { ports: [port], virtualIps: [] },
 })
@@ -55,17 +75,22 @@ for (const [id, last, mac] of [
   ['two', 6, '02:42:0a:00:01:05'],
 ] as const) {
   draft.put<Task>({
-    ...{
-      kind: 'task',
-      id: asId<TaskId>(id),
-      serviceId: asId('web'),
-      serviceName: 'web',
-      slot: last,
-    },
-    ...{ serviceLabels: {}, nodeId, spec, specVersion: 1, ports: [port], desiredState: 'running' },
+    kind: 'task',
+    id: asId<TaskId>(id),
+    serviceId: asId('web'),
+    serviceName: 'web',
+    slot: last,
+    serviceLabels: {},
+    nodeId,
+    spec,
+    specVersion: 1,
+    ports: [port],
+    desiredState: 'running',
     networks: [{ networkId, addresses: [`10.0.1.${last}/24`], aliases: [] }],
     status: {
-      ...{ state: 'running', atMs: 1e300, message: 'started' },
+      state: 'running',
+      atMs: 1e300,
+      message: 'started',
       endpoints: [{ networkId, mac, addresses: [] }],
     },
   })

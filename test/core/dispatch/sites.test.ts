@@ -17,7 +17,8 @@ import { readAssign } from '../../../net/wire/session-messages.ts'
 
 const route = {
   ...({ path: '/', http: 'redirect', isStripped: false, protocol: 'http' } as const),
-  ...{ serviceId: asId<ServiceId>('a'.repeat(25)), serviceName: 'tenant_web' },
+  serviceId: asId<ServiceId>('a'.repeat(25)),
+  serviceName: 'tenant_web',
 } as const
 
 function block(kind: string, text: string, size: number): string {

@@ -72,8 +72,14 @@ t.test('a member of raft leads back to its node', async (t) => {
 
 t.test('what a change of nodes means for the table', async (t) => {
   const node = (more: Partial<Node> = {}): Node => ({
-    ...{ kind: 'node', id: nodeIdOf(5), version: 1, createdAtMs: 0, updatedAtMs: 0 },
-    ...{ generation: 1, keys: { worker: key(5) }, status: { state: 'ready' } },
+    kind: 'node',
+    id: nodeIdOf(5),
+    version: 1,
+    createdAtMs: 0,
+    updatedAtMs: 0,
+    generation: 1,
+    keys: { worker: key(5) },
+    status: { state: 'ready' },
     spec: { labels: {}, role: 'worker', availability: 'active' },
     ...more,
   })

@@ -117,7 +117,8 @@ t.test('rates are by the second, and a new task has none yet', async (t) => {
     3_000,
   )
   t.same(reportBetween(before, now), {
-    ...{ capacity, node: { Sent: 200 } },
+    capacity,
+    node: { Sent: 200 },
     tasks: [
       { id: 'a', usage: { Cpu: 0.5, Memory: 5 } },
       { id: 'b', usage: { Memory: 7 } },

@@ -62,8 +62,10 @@ function plainCurves(list: List, isNode: boolean): Record<string, (number | null
       return values.reduce((sum, one) => sum + one) / over / 60
     })
   return {
-    ...{ hourSent: curve(60, 1, 'Sent'), hourMemory: curve(60, 1, 'Memory') },
-    ...{ daySent: curve(288, 5, 'Sent'), dayMemory: curve(288, 5, 'Memory') },
+    hourSent: curve(60, 1, 'Sent'),
+    hourMemory: curve(60, 1, 'Memory'),
+    daySent: curve(288, 5, 'Sent'),
+    dayMemory: curve(288, 5, 'Memory'),
   }
 }
 
@@ -89,8 +91,11 @@ t.test(
         fc.integer({ min: usual, max }),
       )
     const step = fc.record({
-      ...{ hole: seldom(1_600, 0), minutes: seldom(1_600, 1), times: seldom(400, 1) },
-      ...{ node: amounts, web: fc.option(amounts, { nil: undefined }) },
+      hole: seldom(1_600, 0),
+      minutes: seldom(1_600, 1),
+      times: seldom(400, 1),
+      node: amounts,
+      web: fc.option(amounts, { nil: undefined }),
     })
     const steps = fc.array(step, { minLength: 1, maxLength: 25 })
     const property = fc.property(steps, seldom(1_600, 0), (all, silent) => {
@@ -132,13 +137,11 @@ t.test(
 t.test('curves say since when they are, until they are a day old', async (t) => {
   const ring = new Ring()
   t.same(show(ring.excerpt(0)), {
-    ...{
-      AtMs: atMs,
-      SinceMs: atMs,
-      Hour: { StepMs: minuteMs },
-      Day: { StepMs: 5 * minuteMs },
-      Missed: [],
-    },
+    AtMs: atMs,
+    SinceMs: atMs,
+    Hour: { StepMs: minuteMs },
+    Day: { StepMs: 5 * minuteMs },
+    Missed: [],
   })
   for (let minute = 101; minute <= 110; minute++) record(ring, minute, { web: { Cpu: 30 } })
   t.equal(show(ring.excerpt(110 * minuteMs, 'web')).SinceMs, atMs - 10 * minuteMs)

@@ -28,7 +28,10 @@ function networkSpec(name: string, subnet?: string): NetworkSpec {
     name,
     labels: {},
     driver: { name: 'overlay', options: {} },
-    ...{ ipv6: false, internal: false, attachable: true, ingress: false },
+    ipv6: false,
+    internal: false,
+    attachable: true,
+    ingress: false,
     ipam: {
       driver: { name: 'default', options: {} },
       configs: subnet === undefined ? [] : [{ subnet }],
@@ -104,14 +107,21 @@ class Story {
         status: { state: 'running', atMs, message: 'started' } as const,
       }))
     this.made.tell(leader, (nowMs) => ({
-      ...{ type: 'sessionOpened', nowMs, nodeId, incarnation: id, isLocal: false, reports },
+      type: 'sessionOpened',
+      nowMs,
+      nodeId,
+      incarnation: id,
+      isLocal: false,
+      reports,
       address: '192.168.0.9',
       description: {
         hostname: id,
         platform: { architecture: 'x86_64', os: 'linux' },
         resources: { nanoCpus: 64e9, memoryBytes: 64 * 2 ** 30, generic: [] },
         engine: { version: '1', labels: {}, plugins: [] },
-        ...{ runtime: 'docker', agentVersion: '1', network: plainNetwork },
+        runtime: 'docker',
+        agentVersion: '1',
+        network: plainNetwork,
       },
     }))
   }
@@ -245,7 +255,10 @@ function doOne(story: Story, round: number): void {
       const replicas = below(story.random, 60)
       const forceUpdate = spec.task.forceUpdate + 1
       story.submit({
-        ...{ type: 'service.update', id, version, rollback: false },
+        type: 'service.update',
+        id,
+        version,
+        rollback: false,
         spec: {
           ...spec,
           mode: { type: 'replicated', replicas },
@@ -277,7 +290,12 @@ function doOne(story: Story, round: number): void {
       } else if (networkId !== undefined) {
         const [containerId, name] = [`c${round}`, `c${round}`]
         story.submit({
-          ...{ type: 'attachment.create', nodeId, networkId, containerId, name, aliases: [] },
+          type: 'attachment.create',
+          nodeId,
+          networkId,
+          containerId,
+          name,
+          aliases: [],
         })
       }
       return

@@ -31,7 +31,9 @@ function pass(cluster: Pick<SmallCluster, 'advance'>, minutes: number): void {
 function create(cluster: SmallCluster, name: string, image: string, node?: string): ServiceId {
   const placement = { constraints: node === undefined ? [] : [`node.hostname==${node}`] }
   const spec = {
-    ...{ name, labels: {}, mode: { type: 'replicated', replicas: 1 } },
+    name,
+    labels: {},
+    mode: { type: 'replicated', replicas: 1 },
     task: { container: { image }, networks: [], forceUpdate: 0, placement },
   } as ServiceSpec
   return asId<ServiceId>(cluster.submit({ type: 'service.create', spec }).id)
@@ -56,13 +58,12 @@ function updateLabels(
   version: number,
 ): void {
   cluster.submit({
-    ...{
-      type: 'cluster.update',
-      version,
-      spec: { ...clusterOf(cluster).spec, labels },
-      rotate: {},
-    },
-    ...{ freshUnlockKey: new Uint8Array(32), isUnlockKeyRotated: false },
+    type: 'cluster.update',
+    version,
+    spec: { ...clusterOf(cluster).spec, labels },
+    rotate: {},
+    freshUnlockKey: new Uint8Array(32),
+    isUnlockKeyRotated: false,
   })
 }
 
@@ -81,7 +82,11 @@ t.test(
       [60_000],
     )
     t.match(inbox.messages()[0], {
-      ...{ state: 'begun', cluster: 'berlin', subject: 'n3', title: 'n3 is down', isUrgent: true },
+      state: 'begun',
+      cluster: 'berlin',
+      subject: 'n3',
+      title: 'n3 is down',
+      isUrgent: true,
       text: /^n3 is down since 00:17\. report\.1 waits for it/,
     })
     cluster.mend('n3')
@@ -394,7 +399,9 @@ t.test('only the leader tells, and one whose disk is full does so all the same',
   for (const ids of [['n1', 'n2', 'n3'], ['n1']]) {
     const { managers, inbox } = openManagers(ids)
     const spec = {
-      ...{ name: 'web', labels: {}, mode: { type: 'replicated', replicas: 1 } },
+      name: 'web',
+      labels: {},
+      mode: { type: 'replicated', replicas: 1 },
       task: { container: { image: 'good' }, networks: [], forceUpdate: 0 },
     } as const
     managers.submit('n1', { type: 'service.create', spec })

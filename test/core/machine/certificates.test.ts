@@ -221,7 +221,8 @@ t.test(
       summary: /^none yet: shop\.example has no address in DNS$/,
       trouble: `shop.example has no address in DNS: let it lead to a node (${nodeAddress})`,
       failure: { kind: 'no-dns', tries: 1, detail: 'DNS problem: NXDOMAIN' },
-      ...{ isPending: false, served: { isStandIn: true } },
+      isPending: false,
+      served: { isStandIn: true },
     })
     world.pass(20 * minuteMs)
     const { entryCount } = world

@@ -199,8 +199,12 @@ t.test('the cluster forbids copies of all secrets, and takes it back', async (t)
     if (id === undefined || version === undefined || spec === undefined) throw new Error('none')
     const labels = { 'skep.offline-secrets': allowed }
     cluster.submit({
-      ...{ type: 'cluster.update', version, spec: { ...spec, labels }, rotate: {} },
-      ...{ freshUnlockKey: new Uint8Array(32), isUnlockKeyRotated: false },
+      type: 'cluster.update',
+      version,
+      spec: { ...spec, labels },
+      rotate: {},
+      freshUnlockKey: new Uint8Array(32),
+      isUnlockKeyRotated: false,
     })
     cluster.advance(100)
     t.equal(restart(place).files, files)

@@ -168,7 +168,10 @@ t.test('a failed update ends, however short the history of tasks is', async (t) 
   const cluster = open('n2')
   const { version, spec: now } = present(cluster.view.cluster(), 'the cluster')
   cluster.submit({
-    ...{ type: 'cluster.update', version, rotate: {}, isUnlockKeyRotated: false },
+    type: 'cluster.update',
+    version,
+    rotate: {},
+    isUnlockKeyRotated: false,
     spec: { ...now, orchestration: { taskHistoryLimit: 1 } },
     freshUnlockKey: new Uint8Array(32),
   })

@@ -38,7 +38,8 @@ t.test('every node has the site, its own tasks by address, the others by their n
   cluster.advance(10_000)
   signAll(cluster)
   t.strictSame(siteOn(cluster, 'n3', 'shop.lan'), {
-    ...{ name: 'shop.lan', isOrdered: false },
+    name: 'shop.lan',
+    isOrdered: false,
     routes: [
       { path: '/', http: 'redirect', isStripped: false, protocol: 'http', upstream: `${id}:80` },
     ],

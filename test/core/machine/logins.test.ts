@@ -25,7 +25,9 @@ function create(
   const { id } = cluster.submit({
     type: 'service.create',
     spec: {
-      ...{ name, labels: {}, mode: { type: 'replicated', replicas: 1 } },
+      name,
+      labels: {},
+      mode: { type: 'replicated', replicas: 1 },
       task: { container: { image }, networks: [], forceUpdate: 0 },
     },
     ...sent,
@@ -63,7 +65,8 @@ t.test(
     cluster.submit({ type: 'login.remove', registry: 'reg.example:5000' })
     t.same(sent(cluster), { ...all, private: empty })
     t.throws(() => cluster.submit({ type: 'login.remove', registry: 'reg.example:5000' }), {
-      ...{ code: 'not-found', message: 'the cluster has no login for reg.example:5000' },
+      code: 'not-found',
+      message: 'the cluster has no login for reg.example:5000',
     })
   },
 )
@@ -111,7 +114,8 @@ t.test('nothing of it is written before all managers know it', async (t) => {
   cluster.restart('n1', { isReboot: false })
   cluster.advance(1_000)
   t.throws(() => cluster.submit(set('docker.io', 'ann')), {
-    ...{ code: 'failed-precondition', message: /upgrade the agent of n1/ },
+    code: 'failed-precondition',
+    message: /upgrade the agent of n1/,
   })
   t.equal(cluster.view.cluster()?.stateLevel, undefined)
 })

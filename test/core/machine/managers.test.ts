@@ -18,10 +18,12 @@ function config(name: string): Command {
 }
 
 const description: NodeDescription = {
-  ...{ hostname: 'n3', platform: { architecture: 'x86_64', os: 'linux' } },
+  hostname: 'n3',
+  platform: { architecture: 'x86_64', os: 'linux' },
   resources: { nanoCpus: 1e9, memoryBytes: 1 << 30, generic: [] },
   engine: { version: '1', labels: {}, plugins: [] },
-  ...{ runtime: 'docker', agentVersion: '1' },
+  runtime: 'docker',
+  agentVersion: '1',
 }
 
 function setRole(made: SeveralManagers, id: string, role: NodeRole): Command {
@@ -52,8 +54,15 @@ t.test('promoted again at once, it is not held to the key that it had', async (t
   const old = made.leader().machine.view.get('node', nodeId)?.keys.manager ?? new Uint8Array()
   const openSession = (key: Uint8Array): void => {
     made.tell('n1', (nowMs) => ({
-      ...{ type: 'sessionOpened', nowMs, nodeId, incarnation: 'a', isLocal: false },
-      ...{ description, address: '10.0.0.2', reports: [], sentAtMs: nowMs },
+      type: 'sessionOpened',
+      nowMs,
+      nodeId,
+      incarnation: 'a',
+      isLocal: false,
+      description,
+      address: '10.0.0.2',
+      reports: [],
+      sentAtMs: nowMs,
       manager: { key, address: 'n3.example:2377' },
     }))
     made.advance(1_000)
@@ -204,7 +213,9 @@ t.test('one manager goes on alone in a new epoch, the others are none any more',
   for (const id of ['n2', 'n3']) made.manager(id).isCut = true
   made.advance(5_000)
   const recovered = recoverState(made.stored('n1'), {
-    ...{ id: 'n1', address: 'n1.example:2377', epochId: 'f' },
+    id: 'n1',
+    address: 'n1.example:2377',
+    epochId: 'f',
   })
   made.remove('n1')
   made.add('n1', { restored: recovered })
@@ -325,7 +336,10 @@ t.test("what a worker says is taken by the cluster's clock, not by its own", asy
   made.advance(100)
   const task = { container: { image: 'good' }, networks: [], forceUpdate: 0 }
   const spec: ServiceSpec = {
-    ...{ name: 'web', labels: {}, mode: { type: 'replicated', replicas: 3 }, task },
+    name: 'web',
+    labels: {},
+    mode: { type: 'replicated', replicas: 3 },
+    task,
   }
   const id = asId<ServiceId>(made.submit({ type: 'service.create', spec }).id)
   made.advance(2_000)

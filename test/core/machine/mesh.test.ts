@@ -23,7 +23,9 @@ function start(): SmallCluster {
 
 function spec(replicas: number, ports: readonly (typeof port)[] = [port]): ServiceSpec {
   return {
-    ...{ name: 'web', labels: {}, endpoint: { ports } },
+    name: 'web',
+    labels: {},
+    endpoint: { ports },
     task: { container: { image: 'good' }, networks: [], forceUpdate: 0 },
     mode: { type: 'replicated', replicas },
   }

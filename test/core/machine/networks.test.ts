@@ -388,8 +388,14 @@ t.test('tasks that an older manager has left behind with their node are reaped',
   const common = { kind: 'task', serviceId, serviceName: 'gone', serviceLabels: {} } as const
   const spec = { container: { image: 'good' }, networks: [], forceUpdate: 0 }
   draft.put<Task>({
-    ...{ ...common, id: asId('stuck'), slot: 1, nodeId: asId('removed'), spec, specVersion: 1 },
-    ...{ ports: [], networks: [{ networkId, addresses: ['10.9.0.3/29'], aliases: [] }] },
+    ...common,
+    id: asId('stuck'),
+    slot: 1,
+    nodeId: asId('removed'),
+    spec,
+    specVersion: 1,
+    ports: [],
+    networks: [{ networkId, addresses: ['10.9.0.3/29'], aliases: [] }],
     status: { state: 'running', atMs: 1, message: 'started' },
     desiredState: 'remove',
   })

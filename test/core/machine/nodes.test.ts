@@ -383,7 +383,11 @@ t.test('on a metered link a node is given 20 s', async (t) => {
     dispatcher: { heartbeatPeriodNs: 5_000_000_000 },
   }
   made.submit({
-    ...{ type: 'cluster.update', version, spec, rotate: {}, isUnlockKeyRotated: false },
+    type: 'cluster.update',
+    version,
+    spec,
+    rotate: {},
+    isUnlockKeyRotated: false,
     freshUnlockKey: new Uint8Array(32),
   })
   made.cut('n2')

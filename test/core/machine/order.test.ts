@@ -37,7 +37,9 @@ function named(
   }: Partial<Omit<ServiceSpec, 'task'>> & { dependsOn?: string; task?: TaskChange } = {},
 ): ServiceSpec {
   return {
-    ...{ name, mode: { type: 'replicated', replicas: 1 }, ...rest },
+    name,
+    mode: { type: 'replicated', replicas: 1 },
+    ...rest,
     labels: dependsOn === undefined ? {} : { 'skep.depends-on': dependsOn },
     task: { container: { image }, networks: [], forceUpdate: 0, ...task },
   }

@@ -28,8 +28,14 @@ const networkId = asId<NetworkId>(
   cluster.submit({
     type: 'network.create',
     spec: {
-      ...{ name: 'open', labels: {}, driver, ipv6: false, internal: false, attachable: true },
-      ...{ ingress: false, ipam: { driver: { name: 'default', options: {} }, configs: [] } },
+      name: 'open',
+      labels: {},
+      driver,
+      ipv6: false,
+      internal: false,
+      attachable: true,
+      ingress: false,
+      ipam: { driver: { name: 'default', options: {} }, configs: [] },
     },
   }).id,
 )
@@ -41,14 +47,20 @@ for (const [name, publishedPort] of [
   cluster.submit({
     type: 'service.create',
     spec: {
-      ...{ name, labels: {}, mode: { type: 'global' } },
+      name,
+      labels: {},
+      mode: { type: 'global' },
       task: { container: { image: 'good' }, networks: [{ target: networkId }], forceUpdate: 0 },
       endpoint: { mode: 'vip', ports: [{ ...port, publishedPort }] },
     },
   })
 }
 cluster.submit({
-  ...{ type: 'attachment.create', nodeId: asId('n2'), networkId, containerId: 'c', name: 'tool' },
+  type: 'attachment.create',
+  nodeId: asId('n2'),
+  networkId,
+  containerId: 'c',
+  name: 'tool',
   aliases: [],
 })
 cluster.advance(5_000)
@@ -67,7 +79,10 @@ for (const [at, task] of others().entries()) {
 }
 const attachment = cluster.view.all('attachment')[0]
 cluster.submit({
-  ...{ type: 'attachment.update', nodeId: asId('n2'), id: attachment?.id ?? asId(''), mac: named },
+  type: 'attachment.update',
+  nodeId: asId('n2'),
+  id: attachment?.id ?? asId(''),
+  mac: named,
 })
 // From here on its agent does nothing, and somebody else speaks.
 cluster.worker('n3').isCut = true
@@ -103,7 +118,8 @@ function property(): unknown {
     endpoints: endpoints.filter(({ nodeId }) => nodeId !== stolen),
     services: [...(overlay.networks.get(networkId)?.services.values() ?? [])],
     ports: memory.mesh.services.map(({ name, ports, tasks }) => ({
-      ...{ name, ports },
+      name,
+      ports,
       tasks: tasks.filter(({ nodeId }) => nodeId !== stolen),
     })),
     attachments: cluster.view.all('attachment').filter(({ nodeId }) => nodeId !== stolen),
@@ -137,7 +153,8 @@ const mac = fc.oneof(fc.constantFrom(...macs, ...made, named, named.replaceAll('
 const mostly = <T>(sound: fc.Arbitrary<T>): fc.Arbitrary<unknown> =>
   fc.oneof({ weight: 30, arbitrary: sound }, { weight: 1, arbitrary: fc.jsonValue() })
 const ports = fc.record({
-  ...{ protocol: fc.constant('tcp'), targetPort: mostly(fc.constant(80)) },
+  protocol: fc.constant('tcp'),
+  targetPort: mostly(fc.constant(80)),
   publishedPort: fc.integer({ min: 0, max: 65_535 }),
   publishMode: fc.constantFrom('host', 'ingress'),
 })
@@ -150,14 +167,16 @@ const status = fc.record(
     error: text,
     container: fc.record({
       id: fc.constantFrom(...containerIds, 'a'.repeat(64)),
-      ...{ pid: fc.nat(), exitCode: fc.integer({ min: -1, max: 255 }) },
+      pid: fc.nat(),
+      exitCode: fc.integer({ min: -1, max: 255 }),
     }),
     runningSinceMs: fc.oneof(fc.constant(1), fc.constant(8.64e15), fc.constant(-8.64e15)),
     ports: fc.array(ports, { maxLength: 2 }),
     addresses: fc.array(text, { maxLength: 3 }),
     endpoints: fc.array(
       fc.record({
-        ...{ networkId: fc.constantFrom(networkId, asId<NetworkId>('0'.repeat(25))), mac },
+        networkId: fc.constantFrom(networkId, asId<NetworkId>('0'.repeat(25))),
+        mac,
         addresses: fc.array(text, { maxLength: 2 }),
       }),
       { maxLength: 2 },
@@ -177,7 +196,8 @@ const description = fc.record(
     platform: mostly(fc.record({ architecture: text, os: fc.constant('linux') })),
     resources: mostly(
       fc.record({
-        ...{ nanoCpus: fc.nat(), memoryBytes: fc.maxSafeNat() },
+        nanoCpus: fc.nat(),
+        memoryBytes: fc.maxSafeNat(),
         generic: fc.array(fc.record({ type: fc.constant('named'), kind: text, value: text })),
       }),
     ),
@@ -196,13 +216,16 @@ const description = fc.record(
         }),
         { maxLength: 3 },
       ),
-      ...{ port: fc.integer({ min: 1, max: 65_535 }), hasAes: fc.boolean() },
+      port: fc.integer({ min: 1, max: 65_535 }),
+      hasAes: fc.boolean(),
       missing: fc.array(text, { maxLength: 1 }),
     }),
     deafPorts: fc.array(
       fc.record({
-        ...{ port: fc.constantFrom(8080, 22), protocol: fc.constant('tcp') },
-        ...{ service: fc.constantFrom('web', 'api', 'x'), reason: text },
+        port: fc.constantFrom(8080, 22),
+        protocol: fc.constant('tcp'),
+        service: fc.constantFrom('web', 'api', 'x'),
+        reason: text,
       }),
       { maxLength: 2 },
     ),
@@ -211,9 +234,15 @@ const description = fc.record(
 )
 const opening = fc.record(
   {
-    ...{ session: fc.constant('s'), incarnation: fc.constantFrom('a', 'b'), description, reports },
-    ...{ address: text, tableIndex: fc.nat(), sentAtMs: mostly(fc.nat()) },
-    ...{ fault: text, trustedKey: fc.uint8Array({ minLength: 32, maxLength: 32 }) },
+    session: fc.constant('s'),
+    incarnation: fc.constantFrom('a', 'b'),
+    description,
+    reports,
+    address: text,
+    tableIndex: fc.nat(),
+    sentAtMs: mostly(fc.nat()),
+    fault: text,
+    trustedKey: fc.uint8Array({ minLength: 32, maxLength: 32 }),
     manager: fc.record({
       key: fc.uint8Array({ minLength: 32, maxLength: 32 }),
       address: mostly(fc.constant('10.0.0.1:2377')),
@@ -277,7 +306,11 @@ function say(said: Message): void {
       const container = { containerId: said.name, name: said.name, aliases: [said.name] }
       const { wanted } = said
       return submit({
-        ...{ type: 'attachment.create', nodeId: stolen, networkId, ...container, wanted },
+        type: 'attachment.create',
+        nodeId: stolen,
+        networkId,
+        ...container,
+        wanted,
       })
     }
     case 'attachment': {

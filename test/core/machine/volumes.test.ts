@@ -22,11 +22,15 @@ function spec(given: Given = {}): ServiceSpec {
   const { name = 'pg', source = 'data', constraints = ['node.hostname!=n1'], labels = {} } = given
   const mounts = [{ type: 'volume', source, target: '/data', ...given.mount }] as const
   return {
-    ...{ name, labels, mode: { type: 'replicated', replicas: 1 } },
+    name,
+    labels,
+    mode: { type: 'replicated', replicas: 1 },
     update: { parallelism: 1, order: 'start-first' },
     task: {
-      ...{ container: { image: 'good', mounts }, placement: { constraints } },
-      ...{ networks: [], forceUpdate: 0 },
+      container: { image: 'good', mounts },
+      placement: { constraints },
+      networks: [],
+      forceUpdate: 0,
     },
   }
 }

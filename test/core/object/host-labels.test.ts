@@ -48,13 +48,20 @@ t.test('the other labels hold for each route', async (t) => {
     [{ name: 'a.example', path: '/', ...plain, nodes: [] }],
   )
   const labels = {
-    ...{ 'skep.host': 'a.example,b.example', 'skep.host.https': 'secret:tls' },
-    ...{ 'skep.host.http': 'serve', 'skep.host.strip': 'true', 'skep.host.protocol': 'h2c' },
+    'skep.host': 'a.example,b.example',
+    'skep.host.https': 'secret:tls',
+    'skep.host.http': 'serve',
+    'skep.host.strip': 'true',
+    'skep.host.protocol': 'h2c',
     'skep.host.nodes': 'node.labels.site==berlin, node.role!=manager',
   }
   t.strictSame(hostRoutesOf(labels)[1], {
-    ...{ name: 'b.example', path: '/', https: { type: 'secret', name: 'tls' }, http: 'serve' },
-    ...{ isStripped: true, protocol: 'h2c' },
+    name: 'b.example',
+    path: '/',
+    https: { type: 'secret', name: 'tls' },
+    http: 'serve',
+    isStripped: true,
+    protocol: 'h2c',
     nodes: ['node.labels.site==berlin', 'node.role!=manager'],
   })
   t.same(hostRoutesOf({ ...labels, 'skep.host.https': 'of-a-later-release' }), [], 'not half of it')

@@ -313,7 +313,8 @@ t.test('as many entries stay behind a snapshot as asked for, the usual few at le
     raft.step({ type: 'persisted', operation: idOf(raft.step({ type: 'proposed', entries })) })
     const snapshot = { ...raft.snapshotHead(10), id: 's', sizeBytes: 1 }
     const taken = raft.step({
-      ...{ type: 'snapshotTaken', snapshot },
+      type: 'snapshotTaken',
+      snapshot,
       ...(entriesKept === undefined ? {} : { entriesKept }),
     })
     t.equal(taken.save?.compactTo, compactTo, `${entriesKept}`)

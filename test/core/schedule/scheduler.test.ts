@@ -210,7 +210,8 @@ t.test('a node on which a service fails again and again comes last', async (t) =
     task(id, { nodeId: asId<NodeId>('a'), status: { state: 'failed', atMs, message: '' } })
   const busy = task('x1', {
     serviceId: asId<ServiceId>('x'),
-    ...{ nodeId: asId<NodeId>('b'), status: { state: 'running', atMs: 0, message: '' } },
+    nodeId: asId<NodeId>('b'),
+    status: { state: 'running', atMs: 0, message: '' },
   })
   const nodes = [node('a'), node('b')]
   const some = [failed('f1', 1), failed('f2', 2), busy, task('t1')]

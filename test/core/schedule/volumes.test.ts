@@ -20,7 +20,10 @@ const times = { version: 1, createdAtMs: 0, updatedAtMs: 0 }
 
 function node(id: string, more: Partial<Node> = {}): Node {
   return {
-    ...{ kind: 'node', id: asId<NodeId>(id), ...times, generation: 1 },
+    kind: 'node',
+    id: asId<NodeId>(id),
+    ...times,
+    generation: 1,
     keys: { worker: new Uint8Array(32) },
     spec: { labels: {}, role: 'worker', availability: 'active' },
     status: { state: 'ready' },
@@ -29,7 +32,8 @@ function node(id: string, more: Partial<Node> = {}): Node {
       platform: { architecture: 'x86_64', os: 'linux' },
       resources: { nanoCpus: 2e9, memoryBytes: 8 * 2 ** 30, generic: [] },
       engine: { version: '1', labels: {}, plugins: [] },
-      ...{ runtime: 'docker', agentVersion: '1' },
+      runtime: 'docker',
+      agentVersion: '1',
     },
     ...more,
   }
@@ -46,14 +50,24 @@ interface Given {
 function task(mounts: readonly Mount[], given: Given = {}): Task {
   const { slot = 1, nodeId, service = 'pg', constraints = [], memoryBytes = 0 } = given
   return {
-    ...{ kind: 'task', id: asId<TaskId>(`${service}-${slot}`), ...times },
-    ...{ serviceId: asId<ServiceId>(service), serviceName: service, serviceLabels: {}, slot },
+    kind: 'task',
+    id: asId<TaskId>(`${service}-${slot}`),
+    ...times,
+    serviceId: asId<ServiceId>(service),
+    serviceName: service,
+    serviceLabels: {},
+    slot,
     ...(nodeId === undefined ? {} : { nodeId: asId<NodeId>(nodeId) }),
-    ...{ specVersion: 1, ports: [], networks: [], desiredState: 'running' },
+    specVersion: 1,
+    ports: [],
+    networks: [],
+    desiredState: 'running',
     status: { state: 'pending', atMs: 0, message: '' },
     spec: {
       container: { image: 'i', mounts },
-      ...{ networks: [], forceUpdate: 0, placement: { constraints } },
+      networks: [],
+      forceUpdate: 0,
+      placement: { constraints },
       resources: { reservations: { memoryBytes } },
     },
   }
@@ -63,11 +77,13 @@ function volume(name: string, places: Readonly<Record<string, readonly string[]>
   const all = Object.entries(places).map(
     ([nodeId, slots]): VolumePlace => ({ nodeId: asId<NodeId>(nodeId), slots, isMade: true }),
   )
-  return { ...{ kind: 'volume', id: asId<VolumeId>(name), ...times }, name, places: all }
+  return { kind: 'volume', id: asId<VolumeId>(name), ...times, name, places: all }
 }
 
 const named = (source: string, more: Partial<Mount> = {}): Mount => ({
-  ...{ type: 'volume', source, target: `/${source}` },
+  type: 'volume',
+  source,
+  target: `/${source}`,
   ...more,
 })
 
@@ -75,7 +91,10 @@ const named = (source: string, more: Partial<Mount> = {}): Mount => ({
 function byHand(name: string, ...nodeIds: readonly string[]): Volume {
   const places = nodeIds.map((id, at) => {
     return {
-      ...{ nodeId: asId<NodeId>(id), slots: [], isMade: true, isUnclaimed: true },
+      nodeId: asId<NodeId>(id),
+      slots: [],
+      isMade: true,
+      isUnclaimed: true,
       createdAtMs: at + 1,
     }
   })

@@ -21,7 +21,8 @@ t.test('a login is sent in the form that engines read, whatever its length', asy
     t.equal(header.length % 4, 0, password)
     t.strictSame(parseRegistryAuth(header), login)
     t.strictSame(JSON.parse(Buffer.from(header, 'base64url').toString()), {
-      ...{ username: 'ann', serveraddress: 'reg.example' },
+      username: 'ann',
+      serveraddress: 'reg.example',
       ...(password === '' ? {} : { password }),
     })
     const plain = Buffer.from(header, 'base64url')

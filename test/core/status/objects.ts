@@ -25,10 +25,16 @@ const meta = { version: 1, createdAtMs: minutesAgo(1_000), updatedAtMs: minutesA
 
 export function cluster(more: Partial<Cluster> = {}): Cluster {
   return {
-    ...{ kind: 'cluster', id: asId<ClusterId>('c'), ...meta, spec: defaultClusterSpec },
+    kind: 'cluster',
+    id: asId<ClusterId>('c'),
+    ...meta,
+    spec: defaultClusterSpec,
     joinSecrets: { worker: 'w', manager: 'm' },
     key: { publicKey: new Uint8Array(32), privateKey: new Uint8Array(32) },
-    ...{ defaultAddressPool: [], subnetSize: 24, dataPathPort: 4789, ...more },
+    defaultAddressPool: [],
+    subnetSize: 24,
+    dataPathPort: 4789,
+    ...more,
   }
 }
 
@@ -39,15 +45,21 @@ export interface NodePlan extends Partial<Omit<Node, 'spec' | 'description'>> {
 
 export function worker(name: string, { spec, says, ...more }: NodePlan = {}): Node {
   return {
-    ...{ kind: 'node', id: asId<NodeId>(name), ...meta, generation: 1 },
+    kind: 'node',
+    id: asId<NodeId>(name),
+    ...meta,
+    generation: 1,
     keys: { worker: new Uint8Array(32) },
     spec: { labels: {}, role: 'worker', availability: 'active', ...spec },
     status: { state: 'ready', address: '10.0.0.9' },
     description: {
-      ...{ hostname: name, platform: { architecture: 'x86_64', os: 'linux' } },
+      hostname: name,
+      platform: { architecture: 'x86_64', os: 'linux' },
       resources: { nanoCpus: 4e9, memoryBytes: 8e9, generic: [] },
       engine: { version: '1', labels: {}, plugins: [] },
-      ...{ runtime: 'docker', agentVersion: '1', ...says },
+      runtime: 'docker',
+      agentVersion: '1',
+      ...says,
     },
     ...more,
   }
@@ -67,12 +79,18 @@ export function service(
   more: Partial<Service> = {},
 ): Service {
   return {
-    ...{ kind: 'service', id: asId<ServiceId>(name), ...meta, specVersion: 1 },
+    kind: 'service',
+    id: asId<ServiceId>(name),
+    ...meta,
+    specVersion: 1,
     spec: {
-      ...{ name, labels: {}, mode: { type: 'replicated', replicas: 1 } },
+      name,
+      labels: {},
+      mode: { type: 'replicated', replicas: 1 },
       task: { container: { image: `${name}:1` }, networks: [], forceUpdate: 0, ...task },
     },
-    ...{ endpoint: { ports: [], virtualIps: [] }, ...more },
+    endpoint: { ports: [], virtualIps: [] },
+    ...more,
   }
 }
 
@@ -82,9 +100,18 @@ let taskCount = 0
 export function task(of: Service, status: Partial<TaskStatus>, more: Partial<Task> = {}): Task {
   const createdAtMs = minutesAgo(9) + ++taskCount
   return {
-    ...{ kind: 'task', id: asId<TaskId>(`t${taskCount}`), ...meta, createdAtMs },
-    ...{ serviceId: of.id, serviceName: of.spec.name, serviceLabels: of.spec.labels, slot: 1 },
-    ...{ spec: of.spec.task, specVersion: of.specVersion, ports: [], networks: [] },
+    kind: 'task',
+    id: asId<TaskId>(`t${taskCount}`),
+    ...meta,
+    createdAtMs,
+    serviceId: of.id,
+    serviceName: of.spec.name,
+    serviceLabels: of.spec.labels,
+    slot: 1,
+    spec: of.spec.task,
+    specVersion: of.specVersion,
+    ports: [],
+    networks: [],
     status: { state: 'running', atMs: createdAtMs, message: '', ...status },
     desiredState: ['failed', 'rejected', 'complete', 'shutdown'].includes(status.state ?? '')
       ? 'shutdown'

@@ -5,7 +5,8 @@ import { applyChange, type OverviewChange } from '../../../core/status/overview.
 
 const service = { Mode: 'replicated', Image: 'web:2', Running: 1, Desired: 1 } as const
 const whole: OverviewChange = {
-  ...{ NowMs: 9_000, IsWhole: true },
+  NowMs: 9_000,
+  IsWhole: true,
   Cluster: { Name: 'berlin', Scope: 'cluster', AnsweredBy: 'edge-1', UtcOffsetMs: 0 },
   Services: [
     { ...service, ID: 'b', Name: 'web10' },
@@ -19,7 +20,9 @@ t.test(
   async (t) => {
     const before = applyChange(undefined, whole)
     const after = applyChange(before, {
-      ...{ NowMs: 10_000, GoneTasks: { a: ['t1'] }, Texts: ['no suitable node'] },
+      NowMs: 10_000,
+      GoneTasks: { a: ['t1'] },
+      Texts: ['no suitable node'],
       Tasks: { a: [['t3', 1, '', 10, { State: 'pending', Error: 0 }]] },
     })
     t.same(after.Services[0]?.Tasks, [

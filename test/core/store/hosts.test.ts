@@ -13,7 +13,9 @@ import { named } from '../machine/support/host-story.ts'
 
 function put(draft: Draft, name: string, host: string, https = 'auto'): void {
   draft.put<Service>({
-    ...{ kind: 'service', id: asId<ServiceId>(name), specVersion: draft.index },
+    kind: 'service',
+    id: asId<ServiceId>(name),
+    specVersion: draft.index,
     spec: named(host, { name, options: { https } }),
     endpoint: { ports: [], virtualIps: [] },
   })

@@ -176,13 +176,20 @@ function nodeCalled(
   status: Node['status'] = { state: 'ready' },
 ): Node {
   return {
-    ...{ kind: 'node', id: asId<NodeId>(id), ...times, generation: 1, status },
-    ...{ spec: { labels: {}, role: 'worker', availability: 'active' } },
+    kind: 'node',
+    id: asId<NodeId>(id),
+    ...times,
+    generation: 1,
+    status,
+    spec: { labels: {}, role: 'worker', availability: 'active' },
     keys: { worker: new Uint8Array(32) },
     description: {
-      ...{ hostname, platform: { architecture: 'x86_64', os: 'linux' }, runtime: 'docker' },
+      hostname,
+      platform: { architecture: 'x86_64', os: 'linux' },
+      runtime: 'docker',
       resources: { nanoCpus: 1, memoryBytes: 1, generic: [] },
-      ...{ engine: { version: '1', labels: {}, plugins: [] }, agentVersion: '1' },
+      engine: { version: '1', labels: {}, plugins: [] },
+      agentVersion: '1',
     },
   }
 }

@@ -66,7 +66,9 @@ t.test(
     ])
     t.same(mounts, [
       {
-        ...{ type: 'volume', source: 'v-2', target: '/d/2' },
+        type: 'volume',
+        source: 'v-2',
+        target: '/d/2',
         volume: { labels: { k: 'n1' }, driver: { name: 'local', options: { o: 'tp' } } },
       },
     ])
@@ -114,7 +116,8 @@ t.test('secrets and configs may hold each other, and bytes that are no text', as
   const expand = (text: string): Uint8Array =>
     expandPayload(encodeText(text), {
       task: task({ env: ['X=é'] }, { serviceLabels: { a: 'ü' } }),
-      ...{ node, sources },
+      node,
+      sources,
     })
   t.equal(
     decodeText(expand('ö {{config "/c1"}} {{env "X"}}|{{env "NONE"}} {{.Service.Labels.a}}')),

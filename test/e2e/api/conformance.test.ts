@@ -150,8 +150,10 @@ async function aroundSwarm(api: Client): Promise<void> {
   }
   const { address } = api.node.host
   const body = {
-    ...{ ListenAddr: `${address}:2377`, AdvertiseAddr: address, ForceNewCluster: false },
-    ...{ Spec: { Orchestration: {}, Raft: {}, Dispatcher: {}, CAConfig: {} } },
+    ListenAddr: `${address}:2377`,
+    AdvertiseAddr: address,
+    ForceNewCluster: false,
+    Spec: { Orchestration: {}, Raft: {}, Dispatcher: {}, CAConfig: {} },
   }
   const id = await api.ask('POST /swarm/init', { body })
   await api.ask('POST /swarm/init', { body, status: 503 })

@@ -131,10 +131,13 @@ async function furnish(patient: Patient): Promise<void> {
   const network = { Name: 'net', Driver: 'overlay', Attachable: true }
   await patient.ask('POST', '/networks/create', network)
   await patient.ask('POST', '/services/create', {
-    ...{ Name: 'web', Mode: { Global: {} }, EndpointSpec: { Ports: ports } },
+    Name: 'web',
+    Mode: { Global: {} },
+    EndpointSpec: { Ports: ports },
     TaskTemplate: {
       ContainerSpec: { Image: 'shell:1', Command: ['sh', '-c', script] },
-      ...{ Networks: [{ Target: 'net' }], RestartPolicy: { Delay: 1e8 } },
+      Networks: [{ Target: 'net' }],
+      RestartPolicy: { Delay: 1e8 },
     },
   })
   const HostConfig = { NetworkMode: 'net' }

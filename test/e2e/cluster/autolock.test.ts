@@ -160,7 +160,8 @@ async function plant(name: string): Promise<readonly string[]> {
   }
   const login = { username: 'bee', password: word('login'), serveraddress: 'localhost:1' }
   const answer = await bare.agent.request({
-    ...{ method: 'POST', path: '/services/create' },
+    method: 'POST',
+    path: '/services/create',
     headers: { 'X-Registry-Auth': Buffer.from(JSON.stringify(login)).toString('base64') },
     body: {
       Name: name,

@@ -213,8 +213,12 @@ t.test('managers lock: those that are there, and one that comes to be', async (t
   }
   const info = await dockerAt(2, 'info', '--format', '{{json .Swarm}}')
   t.match(JSON.parse(info), {
-    ...{ NodeID: '', NodeAddr: '10.99.0.13', LocalNodeState: 'locked', ControlAvailable: false },
-    ...{ Error: locked.slice('Error response from daemon: '.length), RemoteManagers: null },
+    NodeID: '',
+    NodeAddr: '10.99.0.13',
+    LocalNodeState: 'locked',
+    ControlAvailable: false,
+    Error: locked.slice('Error response from daemon: '.length),
+    RemoteManagers: null,
   })
   const lines = await cluster.awaitNodes((nodes) =>
     nodes.some(({ hostname, manager }) => hostname === 'n3' && manager === 'Unreachable'),
@@ -330,7 +334,9 @@ async function memoryOf(index: number): ReturnType<ReturnType<typeof createWorke
   const storageKey = (await loadNodeKeys({ disk: realDisk, folder }))?.storageKey
   if (storageKey === undefined) throw new Error(`node ${index} has no keys`)
   return createWorkerStore({
-    ...{ disk: realDisk, folder: join(folder, 'worker'), storageKey },
+    disk: realDisk,
+    folder: join(folder, 'worker'),
+    storageKey,
     clock: systemClock,
     log: () => undefined,
   }).load()

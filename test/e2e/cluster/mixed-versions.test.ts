@@ -199,7 +199,10 @@ for (let count = 0; count < 20; count++) {
 
 await t.test('datagrams cross between released and newer nodes', { skip }, async (t) => {
   const lent = {
-    ...{ '/usr': '/usr', '/lib': '/lib', '/lib64': '/lib64', '/lent': dirname(process.execPath) },
+    '/usr': '/usr',
+    '/lib': '/lib',
+    '/lib64': '/lib64',
+    '/lent': dirname(process.execPath),
     '/support': join(import.meta.dirname, '../../support'),
   }
   const mounts = Object.entries(lent).map(([to, from]) => `--mount=type=bind,src=${from},dst=${to}`)

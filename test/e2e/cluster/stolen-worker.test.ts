@@ -236,7 +236,9 @@ t.test('it gets images that its tasks need, and visits services as whoever it li
   const [there] = (await tasksOf('web')).filter(({ NodeID }) => NodeID === other)
   const visit = (address: string) =>
     stolen.stream(place, 'mesh.connect', {
-      ...{ taskId: there?.ID, port: 8080, client: { address, port: 7 } },
+      taskId: there?.ID,
+      port: 8080,
+      client: { address, port: 7 },
     })
   t.equal((await visit('203.0.113.7'))?.[0], 0, 'the task has answered')
   await t.rejects(visit('0.0.0.0'), { code: 'bad-request' })

@@ -19,7 +19,8 @@ function commandAt(ms: number): readonly string[] {
 }
 
 const cluster = await openCluster(t, {
-  ...{ managers: managers.length, workers: 2 },
+  managers: managers.length,
+  workers: 2,
   agents: (place) => ({ command: commandAt(aheadMs[place] ?? 0) }),
 })
 const patient = ['sh', '-c', 'trap "exit 0" TERM; while :; do sleep 1 & wait $!; done']

@@ -150,7 +150,8 @@ async function checkImages(t: Test, stage: Stage): Promise<void> {
   const awaitWord = (service: string, word: string, count: number): Promise<boolean> =>
     waitFor(
       {
-        ...{ what: `${count} times ${word} of ${service}`, timeoutMs: 60_000 },
+        what: `${count} times ${word} of ${service}`,
+        timeoutMs: 60_000,
         describe: () => must(manager, 'service', 'ps', '--no-trunc', service),
       },
       async () => {
@@ -215,14 +216,17 @@ async function checkContainers(t: Test, { manager, api }: Stage): Promise<void> 
   const { agent } = manager
   const create = (name: string, body: object) =>
     agent.request({
-      ...{ method: 'POST', path: `/v1.44/containers/create?name=${name}` },
+      method: 'POST',
+      path: `/v1.44/containers/create?name=${name}`,
       body: { Image: shell, ...body },
     })
   const names = ['one', 'two', 'net']
   await must(manager, 'network', 'create', 'one')
   await must(manager, 'network', 'create', 'two')
   const again = await agent.request({
-    ...{ method: 'POST', path: '/v1.44/networks/create', body: { Name: 'one' } },
+    method: 'POST',
+    path: '/v1.44/networks/create',
+    body: { Name: 'one' },
   })
   t.equal(again.status, 409, 'a name is not given twice')
 

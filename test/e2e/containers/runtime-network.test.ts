@@ -35,8 +35,12 @@ function networkOf(name: string, number: number, isInternal = false): RuntimeNet
   const [subnet, gateway] = [`10.77.${number}.0/24`, `10.77.${number}.1`]
   const subnet6 = { subnet: `fd77:${number}::/64`, gateway: `fd77:${number}::1` }
   return {
-    ...{ id: asId<NetworkId>(`${name}0000000000000000000000`.slice(0, 25)), name },
-    ...{ bridge: `sk-${name}`, mtu: 1380, isInternal, subnets: [{ subnet, gateway }, subnet6] },
+    id: asId<NetworkId>(`${name}0000000000000000000000`.slice(0, 25)),
+    name,
+    bridge: `sk-${name}`,
+    mtu: 1380,
+    isInternal,
+    subnets: [{ subnet, gateway }, subnet6],
   }
 }
 
@@ -73,7 +77,10 @@ async function ask(address: string, port: number): Promise<string | undefined> {
 
 t.test('ports of this host lead to a container, TCP and UDP', async (t) => {
   const port = (given: Partial<PortConfig>): PortConfig => ({
-    ...{ protocol: 'tcp', targetPort: 80, publishMode: 'host', ...given },
+    protocol: 'tcp',
+    targetPort: 80,
+    publishMode: 'host',
+    ...given,
   })
   const ports = [
     port({ publishedPort: 8081 }),

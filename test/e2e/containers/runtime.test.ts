@@ -157,7 +157,10 @@ t.test('what a spec says is what the program finds', async (t) => {
     df /scratch | tail -1; touch /scratch/z && echo scratch; cat /data/seed; ls -ln /data/seed; ls /named
     cat /proc/self/oom_score_adj; grep CapBnd /proc/self/status; grep NoNew /proc/self/status`,
     {
-      ...{ user: 'bee', groups: ['hive', '77'], dir: '/made/up', hostname: 'comb' },
+      user: 'bee',
+      groups: ['hive', '77'],
+      dir: '/made/up',
+      hostname: 'comb',
       env: ['FROM=task', 'GONE', 'MORE=2'],
       hosts: ['10.1.2.3 queen her-majesty'],
       ulimits: [
@@ -172,12 +175,10 @@ t.test('what a spec says is what the program finds', async (t) => {
         { type: 'volume', source: 'comb-data', target: '/data' },
         { type: 'volume', source: 'named', target: '/named' },
       ],
-      ...{
-        oomScoreAdj: 500,
-        init: true,
-        capabilityAdd: ['NET_ADMIN'],
-        capabilityDrop: ['CAP_KILL'],
-      },
+      oomScoreAdj: 500,
+      init: true,
+      capabilityAdd: ['NET_ADMIN'],
+      capabilityDrop: ['CAP_KILL'],
       privileges: { noNewPrivileges: true },
     },
   )
@@ -359,7 +360,9 @@ t.test('another program runs in it: with pipes, as another user, on a terminal',
   const [first] = runtime.containers.processes(id ?? '')
   t.match(first, { user: 'root', terminal: '?', command: /^sh -c trap exit/ })
   t.match(runtime.containers.usage(id ?? ''), {
-    ...{ cpuNs: Number, memoryBytes: Number, processes: Number },
+    cpuNs: Number,
+    memoryBytes: Number,
+    processes: Number,
     traffic: [{ name: 'eth0', received: { errors: 0 } }],
   })
   t.equal(await run(['cat'], { hasInput: true }), 'typed\nexit 5\n0')
@@ -377,8 +380,10 @@ t.test('a health check decides, and its change is told', async (t) => {
   const stop = runtime.onHealth((_, status) => events.push(status))
   const task = script('touch /ok; sleep 1; rm /ok; sleep 100', {
     health: {
-      ...{ test: ['CMD-SHELL', 'test -e /ok'], retries: 2 },
-      ...{ intervalNs: nsPerSecond / 5, timeoutNs: 5 * nsPerSecond },
+      test: ['CMD-SHELL', 'test -e /ok'],
+      retries: 2,
+      intervalNs: nsPerSecond / 5,
+      timeoutNs: 5 * nsPerSecond,
     },
   })
   await executor.prepare(task, soon())

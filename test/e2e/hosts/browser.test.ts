@@ -17,7 +17,9 @@ const lab = await openLab({ hosts: 5 })
 t.teardown(() => lab.close())
 const pebble = await startPebble(lab)
 const cluster = await formCluster(lab, {
-  ...{ managers: 3, workers: 2, initFlags: ['--acme', pebble.directoryUrl] },
+  managers: 3,
+  workers: 2,
+  initFlags: ['--acme', pebble.directoryUrl],
   agents: () => ({ env: pebble.env }),
 })
 const addresses = lab.hosts.map(({ address }) => address)

@@ -18,7 +18,9 @@ const lab = await openLab({ hosts: 1 })
 t.teardown(() => lab.close())
 const pebble = await startPebble(lab)
 const cluster = await formCluster(lab, {
-  ...{ managers: 1, workers: 0, initFlags: ['--acme', pebble.directoryUrl] },
+  managers: 1,
+  workers: 0,
+  initFlags: ['--acme', pebble.directoryUrl],
   agents: () => ({ env: pebble.env }),
 })
 const [host, agent] = [lab.host(0), cluster.agent(0)]

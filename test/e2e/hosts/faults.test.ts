@@ -87,7 +87,9 @@ async function openShop(t: Test, way: Way, limits: Partial<IngressLimits> = {}):
     )
   }
   return {
-    ...{ ...web, tunnels, openTunnel },
+    ...web,
+    tunnels,
+    openTunnel,
     setTasks: async (tasks, policy) => {
       if (way !== 'here') far.ingress.setHosts({ ...shop(tasks, policy), sites: [] })
       await tell(tasks, policy)

@@ -62,11 +62,9 @@ t.test(
     await web.serve(shop([await echoTask(t, 'one')]))
     const headers = { connection: 'close, X-Forwarded-For, X-Forwarded-Host, X-Real-IP' }
     t.match(echoOf(await web.ask('http://shop.test/', { headers })).headers, {
-      ...{
-        'x-forwarded-for': '127.0.0.1',
-        'x-real-ip': '127.0.0.1',
-        'x-forwarded-host': 'shop.test',
-      },
+      'x-forwarded-for': '127.0.0.1',
+      'x-real-ip': '127.0.0.1',
+      'x-forwarded-host': 'shop.test',
     })
     t.equal((await web.ask(`http://${'a'.repeat(300)}.test/`)).status, 400, 'no name is so long')
   },

@@ -185,26 +185,40 @@ t.test('a task is told who asks, and believes no client but a listed balancer', 
   const web = await openWeb(t)
   await web.serve(shop([await echoTask(t, 'one')], { trustedProxies: ['127.0.0.9/32'] }))
   const headers = {
-    ...{ 'X-Forwarded-For': '1.1.1.1', X_Forwarded_For: '2.2.2.2', 'X-Real-IP': '3.3.3.3' },
-    ...{ Forwarded: 'for=4.4.4.4', 'X-Forwarded-Proto': 'ftp', 'X.Real.Ip': '5.5.5.5', Proxy: 'x' },
-    ...{ Connection: 'X-Forwarded-Host, X-Hop', 'X-Hop': '1', 'X-Own': 'kept' },
+    'X-Forwarded-For': '1.1.1.1',
+    X_Forwarded_For: '2.2.2.2',
+    'X-Real-IP': '3.3.3.3',
+    Forwarded: 'for=4.4.4.4',
+    'X-Forwarded-Proto': 'ftp',
+    'X.Real.Ip': '5.5.5.5',
+    Proxy: 'x',
+    Connection: 'X-Forwarded-Host, X-Hop',
+    'X-Hop': '1',
+    'X-Own': 'kept',
   }
   const told = {
-    ...{ host: 'shop.test', 'x-own': 'kept', 'x-forwarded-host': 'shop.test' },
+    host: 'shop.test',
+    'x-own': 'kept',
+    'x-forwarded-host': 'shop.test',
     'x-forwarded-port': String(web.ports.https),
   }
   t.strictSame(
     { ...echoOf(await web.ask('https://shop.test/', { headers, from: '127.0.0.5' })).headers },
     {
       ...told,
-      ...{ 'x-forwarded-for': '127.0.0.5', 'x-real-ip': '127.0.0.5', 'x-forwarded-proto': 'https' },
+      'x-forwarded-for': '127.0.0.5',
+      'x-real-ip': '127.0.0.5',
+      'x-forwarded-proto': 'https',
     },
   )
   t.strictSame(
     { ...echoOf(await web.ask('https://shop.test/', { headers, from: '127.0.0.9' })).headers },
     {
-      ...{ ...told, forwarded: 'for=4.4.4.4', 'x-forwarded-for': '1.1.1.1, 127.0.0.9' },
-      ...{ 'x-real-ip': '3.3.3.3', 'x-forwarded-proto': 'ftp' },
+      ...told,
+      forwarded: 'for=4.4.4.4',
+      'x-forwarded-for': '1.1.1.1, 127.0.0.9',
+      'x-real-ip': '3.3.3.3',
+      'x-forwarded-proto': 'ftp',
     },
   )
 })

@@ -65,8 +65,13 @@ t.test("a killed node's message arrives at each target, once", async (t) => {
   t.comment(`from the kill to the message: ${((hook.atMs - killedAtMs) / 1000).toFixed(1)} s`)
   const message = /^n2 is down since \d\d:\d\d$/
   t.match(JSON.parse(hook.body), {
-    ...{ id: String, state: 'begun', subject: 'n2', message, since: String },
-    ...{ cluster: 'Köln', urgent: true },
+    id: String,
+    state: 'begun',
+    subject: 'n2',
+    message,
+    since: String,
+    cluster: 'Köln',
+    urgent: true,
   })
   t.match(JSON.parse((await awaitRequest('/s3cr3t-chat')).body), { text: message })
   const phone = await waitFor({ what: 'the message for ntfy', timeoutMs: 60_000 }, async () =>

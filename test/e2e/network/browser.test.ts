@@ -44,7 +44,8 @@ t.test('a browser sees the page on every node, through a rolling update', async 
   const seen = (version: string): Promise<true> =>
     waitFor(
       {
-        ...{ what: `version ${version} on all nodes`, timeoutMs: 120_000 },
+        what: `version ${version} on all nodes`,
+        timeoutMs: 120_000,
         describe: () => browser.log().slice(-2_000),
       },
       () => {

@@ -27,10 +27,18 @@ const byTcp = { transport: 'tcp', asker: 'one' } as const
 
 function query(name: string, id = 1234): Buffer {
   const message: DnsMessage = {
-    ...{ id, isResponse: false, opcode: 0, isAuthoritative: false, isTruncated: false },
-    ...{ isRecursionDesired: true, isRecursionAvailable: false, rcode: 0 },
+    id,
+    isResponse: false,
+    opcode: 0,
+    isAuthoritative: false,
+    isTruncated: false,
+    isRecursionDesired: true,
+    isRecursionAvailable: false,
+    rcode: 0,
     questions: [{ name, type: recordTypes.a, class: classInternet }],
-    ...{ answers: [], authorities: [], additionals: [] },
+    answers: [],
+    authorities: [],
+    additionals: [],
   }
   return buildMessage(message, 512)
 }

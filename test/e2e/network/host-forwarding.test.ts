@@ -61,8 +61,11 @@ t.test('containers come, and the host is no router for others', async (t) => {
   t.teardown(() => host.close())
   const { executor, runtime } = host
   const six: RuntimeNetwork = {
-    ...{ id: asId<NetworkId>('six'.padEnd(25, '0')), name: 'six', bridge: 'sk-six' },
-    ...{ mtu: 1380, isInternal: false },
+    id: asId<NetworkId>('six'.padEnd(25, '0')),
+    name: 'six',
+    bridge: 'sk-six',
+    mtu: 1380,
+    isInternal: false,
     subnets: [
       { subnet: '10.77.1.0/24', gateway: '10.77.1.1' },
       { subnet: 'fd77:1::/64', gateway: 'fd77:1::1' },
@@ -150,7 +153,9 @@ t.test('what other programs take from the kernel is put back, as soon as it says
 
   const mended: string[] = []
   const stop = startUpkeep({
-    ...{ clock: systemClock, log: () => undefined, watch: watchKernelChanges },
+    clock: systemClock,
+    log: () => undefined,
+    watch: watchKernelChanges,
     menders: () => [
       () => {
         const found = runtime.networks.mend()

@@ -49,7 +49,11 @@ async function startNode(
   const requests: Record<string, PeerHandlers['requests'][string]> = {}
   const log = (): void => undefined
   const peers: Peers = createPeers({
-    ...{ identity: () => identity, trust, agentVersion: 'test', clock: systemClock, log },
+    identity: () => identity,
+    trust,
+    agentVersion: 'test',
+    clock: systemClock,
+    log,
     admitGuest: () => {
       throw new CodedError('invalid-argument', 'nobody joins here')
     },
@@ -58,7 +62,10 @@ async function startNode(
     ...(isOld ? {} : { onPortsConnection: (connection) => lines.adopt(connection) }),
   })
   const lines = createIngressConnections({
-    ...{ peers, trust, clock, log },
+    peers,
+    trust,
+    clock,
+    log,
     ingress: () => ({
       carryStream: (line, id, { taskId }) => {
         asked.push(taskId)

@@ -145,7 +145,8 @@ t.test('tasks move to other nodes under load, and no request is lost', async (t)
   })
   const traffic = await startTraffic(client, {
     url: `http://${client.address}:8000/`,
-    ...{ ratePerSecond: 60, kind: 'fresh' },
+    ratePerSecond: 60,
+    kind: 'fresh',
   })
   await cluster.must(manager, 'service', 'update', '--detach', '--image', web2, 'web')
   const isNew = {
@@ -191,7 +192,8 @@ t.test('an agent is killed under load: only what was under way to its task is lo
   await cluster.awaitRunning('all', places.length)
   const traffic = await startTraffic(client, {
     url: `http://${client.address}:8100/`,
-    ...{ ratePerSecond: 60, kind: 'fresh' },
+    ratePerSecond: 60,
+    kind: 'fresh',
   })
   await cluster.agent(worker).kill()
   await cluster.agent(worker).start()

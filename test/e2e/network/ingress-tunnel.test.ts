@@ -94,7 +94,12 @@ async function openPair(t: Test, limits: Partial<IngressLimits> = {}): Promise<P
     for (const tunnel of tunnels) tunnel.close()
   })
   return {
-    ...{ port, near, far, tunnels, ends, viaStreams },
+    port,
+    near,
+    far,
+    tunnels,
+    ends,
+    viaStreams,
     publish: async (tasks, policy) => {
       const common = {
         ...({ protocol: 'tcp', serviceName: 'web' } as const),
@@ -104,13 +109,15 @@ async function openPair(t: Test, limits: Partial<IngressLimits> = {}): Promise<P
         Object.entries(tasks).map(([name, port]) => place(asId<TaskId>(name), port))
       far.setTable([
         {
-          ...{ ...common, port: farPort },
+          ...common,
+          port: farPort,
           backends: rowOf((taskId, port) => ({ taskId, address: '127.0.0.1', port })),
         },
       ])
       near.setTable([
         {
-          ...{ ...common, port },
+          ...common,
+          port,
           backends: rowOf((taskId, port) => ({ taskId, nodeId: farNode, port })),
         },
       ])
@@ -336,8 +343,13 @@ async function openRogue(t: Test, ingress?: Ingress): Promise<Rogue> {
   let ended: CodedError | undefined
   const opened: number[] = []
   const tunnel = new IngressTunnel({
-    ...{ tools, fd: takeDescriptor(ours), rest: nothing, sendKey, receiveKey },
-    ...{ isDialer: false, hasAes: false },
+    tools,
+    fd: takeDescriptor(ours),
+    rest: nothing,
+    sendKey,
+    receiveKey,
+    isDialer: false,
+    hasAes: false,
     onOpen: (from, id, to) => {
       opened.push(id)
       if (ingress !== undefined) ingress.carryStream(from, id, to)
@@ -359,7 +371,10 @@ async function openRogue(t: Test, ingress?: Ingress): Promise<Rogue> {
   t.teardown(() => sealer.free())
   const sendRaw = (bytes: Uint8Array): void => void theirs.write(bytes)
   return {
-    ...{ tunnel, opened, sendRaw, socket: theirs },
+    tunnel,
+    opened,
+    sendRaw,
+    socket: theirs,
     end: () => waitFor({ what: 'end of the tunnel', timeoutMs: 5_000, everyMs: 5 }, () => ended),
     send: (...frames) => {
       const plain = Buffer.concat(frames)

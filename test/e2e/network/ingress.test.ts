@@ -706,7 +706,8 @@ both('a listed balancer says who the client is; without a header it is sent away
   const ingress = open(t)
   const port = await freePort()
   const policy: IngressPolicy = {
-    ...{ ...defaultIngressPolicy, proxyProtocol: 'v1' },
+    ...defaultIngressPolicy,
+    proxyProtocol: 'v1',
     trustedProxies: ['127.0.0.0/8'],
   }
   ingress.setTable([{ ...row(port, backend('a', await serve(t, echo))), policy }])

@@ -87,21 +87,31 @@ t.test('a whole container network, as ip and bridge see it', async (t) => {
   const container = inNewNamespace(openOwnNamespace)
   t.teardown(() => closeNamespace(container))
   const bridge = netlink.addBridge({
-    ...{ name: 'sk-1', mac: '02:00:00:00:00:01', isUp: true },
+    name: 'sk-1',
+    mac: '02:00:00:00:00:01',
+    isUp: true,
     hasMulticastSnooping: false,
   })
   const tap = openTap({ name: 'st-1', mtu: 1380, mac: '02:00:00:00:00:02' })
   netlink.setLink({ index: tap.index, master: bridge.index, isUp: true })
   netlink.setBridgePort({
     index: tap.index,
-    ...{ hasLearning: false, hasFlood: false, hasMulticastFlood: false },
-    ...{ hasBroadcastFlood: false, hasNeighborSuppress: true },
+    hasLearning: false,
+    hasFlood: false,
+    hasMulticastFlood: false,
+    hasBroadcastFlood: false,
+    hasNeighborSuppress: true,
   })
   netlink.addAddress({ index: bridge.index, cidr: '10.0.1.1/24' })
   netlink.addAddress({ index: bridge.index, cidr: 'fd00:1::1/64', hasNoDad: true })
   netlink.addVeth({
-    ...{ name: 'v0', peer: 'eth0', peerNamespaceFd: container, peerMac: '02:42:0a:00:01:05' },
-    ...{ mtu: 1380, master: bridge.index, isUp: true },
+    name: 'v0',
+    peer: 'eth0',
+    peerNamespaceFd: container,
+    peerMac: '02:42:0a:00:01:05',
+    mtu: 1380,
+    master: bridge.index,
+    isUp: true,
   })
   netlink.setNeighbors([
     { index: bridge.index, ip: '10.0.1.9', mac: '02:42:0a:00:01:09' },
@@ -129,15 +139,23 @@ t.test('a whole container network, as ip and bridge see it', async (t) => {
   const links = json('ip', '-j', '-d', 'link')
   const named = (name: string): unknown => links.find((link) => link['ifname'] === name)
   t.match(named('sk-1'), {
-    ...{ address: '02:00:00:00:00:01', mtu: 1380, flags: /UP/ },
+    address: '02:00:00:00:00:01',
+    mtu: 1380,
+    flags: /UP/,
     linkinfo: { info_kind: 'bridge', info_data: { mcast_snooping: 0 } },
   })
   t.match(named('st-1'), {
-    ...{ master: 'sk-1', mtu: 1380, address: '02:00:00:00:00:02' },
+    master: 'sk-1',
+    mtu: 1380,
+    address: '02:00:00:00:00:02',
     linkinfo: {
-      ...{ info_kind: 'tun', info_data: { type: 'tap', vnet_hdr: true } },
+      info_kind: 'tun',
+      info_data: { type: 'tap', vnet_hdr: true },
       info_slave_data: {
-        ...{ learning: false, flood: false, mcast_flood: false, bcast_flood: false },
+        learning: false,
+        flood: false,
+        mcast_flood: false,
+        bcast_flood: false,
         neigh_suppress: true,
       },
     },
@@ -321,13 +339,17 @@ function backendsAre(list: readonly string[]): readonly NftOperation[] {
 const vipTable: readonly NftOperation[] = [
   { type: 'add-table', ...table },
   {
-    ...{ type: 'add-chain', ...table, chain: 'out' },
+    type: 'add-chain',
+    ...table,
+    chain: 'out',
     base: { type: 'nat', hook: 'output', priority: -105 },
   },
   { type: 'add-chain', ...table, chain: 'vip' },
   { type: 'add-set', ...backends },
   {
-    ...{ type: 'add-rule', ...table, chain: 'out' },
+    type: 'add-rule',
+    ...table,
+    chain: 'out',
     expressions: [
       ...destinationIp(vip),
       { type: 'counter' },
@@ -340,7 +362,10 @@ t.test('nft lists what was made without it', { skip: skipWithoutNft() }, async (
   const inet = { family: 'inet', table: 'skep' } as const
   const services = { ...table, set: 'vips', key: ['ipv4'], data: 'verdict' } as const
   const ports = {
-    ...{ ...table, set: 'ports', key: ['protocol', 'port'], data: ['ipv4', 'port'] },
+    ...table,
+    set: 'ports',
+    key: ['protocol', 'port'],
+    data: ['ipv4', 'port'],
   } as const satisfies NftSet
   const dns = [...destinationIp('127.0.0.11'), ...l4Protocol('udp'), ...destinationPort(53)]
   const operations: readonly NftOperation[] = [
@@ -348,17 +373,21 @@ t.test('nft lists what was made without it', { skip: skipWithoutNft() }, async (
     ...backendsAre(tasks),
     { type: 'add-set', ...services },
     {
-      ...{ type: 'add-elements', of: services },
+      type: 'add-elements',
+      of: services,
       elements: [{ key: [vip], data: { type: 'jump', chain: 'vip' } }],
     },
     { type: 'add-set', ...ports },
     {
-      ...{ type: 'add-elements', of: ports },
+      type: 'add-elements',
+      of: ports,
       elements: [{ key: ['tcp', 80], data: ['10.0.1.2', 8080] }],
     },
     { type: 'add-rule', ...table, chain: 'out', expressions: [...dns, ...dnatTo('127.0.0.53')] },
     {
-      ...{ type: 'add-rule', ...table, chain: 'out' },
+      type: 'add-rule',
+      ...table,
+      chain: 'out',
       expressions: [
         loadAddress({ version: 4, which: 'destination' }),
         { type: 'lookup', set: 'vips', to: 'verdict' },
@@ -366,19 +395,27 @@ t.test('nft lists what was made without it', { skip: skipWithoutNft() }, async (
     },
     { type: 'add-table', ...inet },
     {
-      ...{ type: 'add-chain', ...inet, chain: 'pre' },
+      type: 'add-chain',
+      ...inet,
+      chain: 'pre',
       base: { type: 'filter', hook: 'prerouting', priority: -150 },
     },
     {
-      ...{ type: 'add-chain', ...inet, chain: 'post' },
+      type: 'add-chain',
+      ...inet,
+      chain: 'post',
       base: { type: 'nat', hook: 'postrouting', priority: 100 },
     },
     {
-      ...{ type: 'add-rule', ...inet, chain: 'pre' },
+      type: 'add-rule',
+      ...inet,
+      chain: 'pre',
       expressions: [...inputInterface('sk-*'), ...transparentSocket, ...setPacketMark(0x534b)],
     },
     {
-      ...{ type: 'add-rule', ...inet, chain: 'post' },
+      type: 'add-rule',
+      ...inet,
+      chain: 'post',
       expressions: [
         ...[...ipVersion(6), ...sourceIp('fd00:1::/64'), ...notOutputInterface('sk-1')],
         { type: 'masquerade' },

@@ -52,8 +52,13 @@ const asker = lab.host(0)
 function endpoint(host: Host, parts: Partial<OverlayEndpoint> = {}): OverlayEndpoint {
   const id = `task-${host.name}`
   return {
-    ...{ id, nodeId: asId<NodeId>('node'), addresses: [host.address, host.address6] },
-    ...{ mac: '02:42:0a:00:00:02', serviceId: web, names: [`web.${host.name}`], isServing: true },
+    id,
+    nodeId: asId<NodeId>('node'),
+    addresses: [host.address, host.address6],
+    mac: '02:42:0a:00:00:02',
+    serviceId: web,
+    names: [`web.${host.name}`],
+    isServing: true,
     ...parts,
   }
 }
@@ -70,8 +75,12 @@ function stateOf(
   ]
   const network: NetworkState = {
     network: {
-      ...{ id: front, name: 'front', vni: 4096, subnets },
-      ...{ isInternal: false, isAttachable: false },
+      id: front,
+      name: 'front',
+      vni: 4096,
+      subnets,
+      isInternal: false,
+      isAttachable: false,
     },
     endpoints: new Map(endpoints.map((each) => [each.id, each])),
     services: new Map(services.map((each) => [each.id, each])),
@@ -518,8 +527,13 @@ t.test(
     await node.order({
       networks: [
         {
-          ...{ id: front, isComplete: true, network: { ...state?.network, subnets } },
-          ...{ endpoints, removedEndpoints: [], services: [service], removedServices: [] },
+          id: front,
+          isComplete: true,
+          network: { ...state?.network, subnets },
+          endpoints,
+          removedEndpoints: [],
+          services: [service],
+          removedServices: [],
         },
       ],
     })

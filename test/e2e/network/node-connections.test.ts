@@ -254,8 +254,12 @@ t.test("a newcomer's call takes four writes of each side", async (t) => {
     t.capture(fastLibc(), 'write', fastLibc().write),
   ]
   await newcomer.peers.call({
-    ...{ keys: makeExchangeKeys(), kind: 'join', body: new Uint8Array(12_000), timeoutMs },
-    ...{ token: tokenOf(cluster, secret), addresses: [host.address] },
+    keys: makeExchangeKeys(),
+    kind: 'join',
+    body: new Uint8Array(12_000),
+    timeoutMs,
+    token: tokenOf(cluster, secret),
+    addresses: [host.address],
   })
   await waitFor({ what: 'good-bye', timeoutMs }, () => host.peers.counts()['guests'] === 0)
   // Two of the handshake, hello with the request, good-bye; one, verdict with hello, the reply, good-bye.
@@ -268,8 +272,12 @@ t.test('a newcomer learns that its request has left, when the answer is lost', a
   const host = await startNode(t, cluster, { number: 1 })
   const newcomer = await startNode(t, makeClusterKeys('none'), { number: 5, isDeaf: true })
   const asked = newcomer.peers.call({
-    ...{ keys: makeExchangeKeys(), kind: 'never', body: {}, timeoutMs },
-    ...{ token: tokenOf(cluster, secret), addresses: [host.address] },
+    keys: makeExchangeKeys(),
+    kind: 'never',
+    body: {},
+    timeoutMs,
+    token: tokenOf(cluster, secret),
+    addresses: [host.address],
   })
   asked.catch(() => undefined)
   await waitFor({ what: 'guest', timeoutMs }, () => host.peers.counts()['guests'] === 1)
@@ -410,7 +418,9 @@ for (const isRedialed of [true, false]) {
     }
     const host = await startNode(t, cluster, { number: 1, trust })
     const other = await startNode(t, cluster, {
-      ...{ number: 2, isDeaf: true, identity: () => present },
+      number: 2,
+      isDeaf: true,
+      identity: () => present,
     })
     other.peers.setAddresses(host.id, [host.address])
     await other.peers.request(host.id, 'echo', 0, { timeoutMs })

@@ -26,7 +26,9 @@ const dataPort = '7789'
 const ownMac = '02:5a:00:00:00:07'
 
 const cluster = await openCluster(t, {
-  ...{ managers: 1, workers: 3, farHosts: 2 },
+  managers: 1,
+  workers: 3,
+  farHosts: 2,
   initFlags: ['--data-path-port', dataPort],
 })
 // On a busy machine an agent takes its time to start; its node is not to be given up for that.

@@ -207,18 +207,24 @@ async function containerOf(way: Way, isFirst: boolean): Promise<ContainerJson> {
   // Secrets and configs are mounts to the engine here, and come by a way of its own in a Swarm.
   const isFile = (path: string): boolean => /^\/run\/secrets\/|^\/one$|^\/config-two$/.test(path)
   return {
-    ...{ Path, Args },
+    Path,
+    Args,
     Config: {
       ...Config,
-      ...{ Env: Config.Env.toSorted(), Labels: Object.fromEntries(labels), StopTimeout: undefined },
+      Env: Config.Env.toSorted(),
+      Labels: Object.fromEntries(labels),
+      StopTimeout: undefined,
     },
     HostConfig: {
       ...HostConfig,
       Mounts: HostConfig.Mounts.filter(({ Target }) => !isFile(Target)),
       // Said in other words, meaning the same.
-      ...{ RestartPolicy: undefined, NetworkMode: undefined, Isolation: undefined },
+      RestartPolicy: undefined,
+      NetworkMode: undefined,
+      Isolation: undefined,
       // What is reserved is a soft limit here, and nothing to a Swarm's engines.
-      ...{ MemoryReservation: undefined, CgroupParent: undefined },
+      MemoryReservation: undefined,
+      CgroupParent: undefined,
     },
     // In the order of a map of the engine's.
     Mounts: Mounts.filter(({ Destination }) => !isFile(Destination)).toSorted(byDestination),

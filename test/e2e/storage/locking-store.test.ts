@@ -18,8 +18,12 @@ t.test('locked, opened and locked again, it still knows the whole tasks', async 
   let isLocked = true
   const open = (): LockingStore =>
     createLockingStore({
-      ...{ disk: realDisk, folder: root, memoryFolder: join(root, 'run/memory') },
-      ...{ storageKey: new Uint8Array(32).fill(7), clock: systemClock, log: () => {} },
+      disk: realDisk,
+      folder: root,
+      memoryFolder: join(root, 'run/memory'),
+      storageKey: new Uint8Array(32).fill(7),
+      clock: systemClock,
+      log: () => {},
       isLocking: () => isLocked,
     })
   let store = open()

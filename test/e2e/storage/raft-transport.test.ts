@@ -196,7 +196,10 @@ t.test('a member whose disk was wiped comes back as another one of the same node
       const { id, version, spec } = node
       try {
         return await leader.host.submit({
-          ...{ type: 'node.update', id, version, spec: { ...spec, role } },
+          type: 'node.update',
+          id,
+          version,
+          spec: { ...spec, role },
         })
       } catch (error) {
         if (hasCode(error, 'out-of-sequence')) return undefined

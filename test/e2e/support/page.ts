@@ -38,15 +38,14 @@ export async function openDesk(command: readonly string[]): Promise<Desk> {
   ])
   const uis: Daemon[] = []
   return {
-    ...{ browser, folder },
+    browser,
+    folder,
     open: async (host, ...flags) => {
       const ui = new Daemon({
-        ...{
-          name: 'agent ui',
-          enter: [],
-          isForked: false,
-          logPath: join(folder, `ui-${uis.length}.log`),
-        },
+        name: 'agent ui',
+        enter: [],
+        isForked: false,
+        logPath: join(folder, `ui-${uis.length}.log`),
         command: [...command, '--host', host, 'ui', '--port', '0', ...flags],
         env: { DISPLAY: '', WAYLAND_DISPLAY: '', SSH_CONNECTION: '', SSH_TTY: '' },
       })

@@ -81,32 +81,30 @@ export function overviewOf({ nodes, services, replicas }: Size): OverviewChange 
     Message: '',
   } as const
   return {
-    ...{ NowMs: playedNowMs, IsWhole: true, Texts: ['registry.local/shop/app:2.3.1'] },
+    NowMs: playedNowMs,
+    IsWhole: true,
+    Texts: ['registry.local/shop/app:2.3.1'],
     Cluster: { Name: 'berlin', Scope: 'cluster', AnsweredBy: 'edge-1', UtcOffsetMs: hourMs },
     Nodes: numbers(nodes).map((node) => ({
-      ...{
-        ID: `n${node}`,
-        Name: `edge-${node}`,
-        Role: node === 1 ? 'leader' : 'worker',
-        Availability: 'active',
-      },
+      ID: `n${node}`,
+      Name: `edge-${node}`,
+      Role: node === 1 ? 'leader' : 'worker',
+      Availability: 'active',
       ...(node === 3 ? { State: 'down', DownSinceMs } : { State: 'ready' }),
-      ...{
-        Address: `10.8.0.${node}`,
-        Architecture: 'x86_64',
-        CPUs: 4,
-        MemoryBytes: 8.2e9,
-        AgentVersion: '1.4.0',
-      },
+      Address: `10.8.0.${node}`,
+      Architecture: 'x86_64',
+      CPUs: 4,
+      MemoryBytes: 8.2e9,
+      AgentVersion: '1.4.0',
     })),
     Services: numbers(services).map((service) => ({
-      ...{
-        ID: `s${service}`,
-        Name: `app${service}`,
-        Mode: 'replicated',
-        Image: 'registry.local/shop/app:2.4.0',
-      },
-      ...{ Running: replicas, Desired: replicas, MemoryLimitBytes: 5e8 / replicas },
+      ID: `s${service}`,
+      Name: `app${service}`,
+      Mode: 'replicated',
+      Image: 'registry.local/shop/app:2.4.0',
+      Running: replicas,
+      Desired: replicas,
+      MemoryLimitBytes: 5e8 / replicas,
       ...(service === 1
         ? { Running: replicas - 1, PreviousImage: 'registry.local/shop/app:2.3.1', Update }
         : {}),
@@ -119,19 +117,15 @@ export function overviewOf({ nodes, services, replicas }: Size): OverviewChange 
     ),
     Conditions: [
       {
-        ...{
-          ID: 'node:n3',
-          Kind: 'node',
-          Subject: 'edge-3',
-          NodeID: 'n3',
-          Title: 'edge-3 is down',
-        },
-        ...{
-          Message: 'edge-3 is down since 02:58',
-          SinceMs: DownSinceMs,
-          Urgent: true,
-          Follows: [],
-        },
+        ID: 'node:n3',
+        Kind: 'node',
+        Subject: 'edge-3',
+        NodeID: 'n3',
+        Title: 'edge-3 is down',
+        Message: 'edge-3 is down since 02:58',
+        SinceMs: DownSinceMs,
+        Urgent: true,
+        Follows: [],
         Help: 'It comes back by itself, once it has power and a network.',
       },
     ],
@@ -142,7 +136,10 @@ function figuresOf({ nodes, services, replicas }: Size): Figures {
   const usage = { Cpu: 0.46, Memory: 412e6, Received: 4e5, Sent: 16e5, Connections: 38 }
   const machine = { Cpus: 4, MemoryTotal: 8.2e9, Disk: 48e9, DiskTotal: 118e9, Tasks: 0 }
   return {
-    ...{ AtMs: playedNowMs, EveryMs: 2000, Tasks: [], Missed: [] },
+    AtMs: playedNowMs,
+    EveryMs: 2000,
+    Tasks: [],
+    Missed: [],
     Nodes: numbers(nodes).map((node) => ({
       ID: `n${node}`,
       Name: `edge-${node}`,
@@ -208,7 +205,9 @@ const events = [
     Attributes: { name: 'edge-3', 'state.old': 'ready', 'state.new': 'down' },
   },
   {
-    ...{ Type: 'task', Action: 'lose', agoMs: 14 * minuteMs - 1000 },
+    Type: 'task',
+    Action: 'lose',
+    agoMs: 14 * minuteMs - 1000,
     Attributes: {
       name: 'app1.3',
       service: 'app1',

@@ -32,8 +32,12 @@ t.test('a relay that cannot be watched ends, and leaves no descriptor', async (t
   if (backend === undefined) throw new Error('there is one')
   let closed = 0
   const relay = new FastRelay({
-    ...{ tools: new RelayTools(new FullPoller(), new SocketCalls()), backend },
-    ...{ client: client.own, task: task.own, clientAddress: '10.0.0.2', nowMs: () => 0 },
+    tools: new RelayTools(new FullPoller(), new SocketCalls()),
+    backend,
+    client: client.own,
+    task: task.own,
+    clientAddress: '10.0.0.2',
+    nowMs: () => 0,
     onClosed: () => closed++,
   })
   relay.start()

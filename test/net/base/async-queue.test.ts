@@ -6,7 +6,10 @@ import { createAsyncQueue } from '../../../net/base/async-queue.ts'
 t.test('items come out in order, also those that come while somebody waits', async (t) => {
   const ending = new AbortController()
   const queue = createAsyncQueue({
-    ...{ signal: ending.signal, first: ['a'], itemsMax: 3, summary: 'all' },
+    signal: ending.signal,
+    first: ['a'],
+    itemsMax: 3,
+    summary: 'all',
   })
   const seen: string[] = []
   const reader = (async () => {

@@ -17,7 +17,9 @@ function makeConnection(name: string, arrived: string[]): Mux {
   const muxes = links.map(
     (link, index) =>
       new Mux({
-        ...{ link, isDialer: index === 0, timers: clock },
+        link,
+        isDialer: index === 0,
+        timers: clock,
         hello: { versionMin: 1, versionMax: 1, agentVersion: 'test', features: [], ...muxLimits },
         handlers: {
           onOpen: () => {},
@@ -49,7 +51,10 @@ function makeRouting(connectBulk: (bulk: Mux) => Promise<Mux | undefined> | unde
   const sendQueue = createSendQueue()
   control.attachQueue(sendQueue)
   const routing = createBulkRouting({
-    ...{ sendQueue, control: () => control, bulk: () => undefined, isFar: () => true },
+    sendQueue,
+    control: () => control,
+    bulk: () => undefined,
+    isFar: () => true,
     after: clock.after,
     connectBulk: () => connectBulk(bulk),
   })

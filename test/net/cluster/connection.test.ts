@@ -27,7 +27,8 @@ async function connect(t: Test, as: InitiatorOptions, handlers: Partial<PeerHand
   const faults: unknown[] = []
   const [near, far] = memoryPipe()
   const responder = {
-    ...{ identity: cluster.identity(1), trust: cluster.trust },
+    identity: cluster.identity(1),
+    trust: cluster.trust,
     admitGuest: () => 'worker' as const,
   }
   const streams = await Promise.all([
@@ -36,12 +37,19 @@ async function connect(t: Test, as: InitiatorOptions, handlers: Partial<PeerHand
   ])
   const open = (stream: SecureStream, own: Partial<PeerHandlers>): Connection =>
     createConnection({
-      ...{ stream, host: '192.0.2.2', socket: new Socket(), isDialer: own !== handlers, clock },
+      stream,
+      host: '192.0.2.2',
+      socket: new Socket(),
+      isDialer: own !== handlers,
+      clock,
       hello: { versionMin: 1, versionMax: 1, agentVersion: 'test', features: [], ...muxLimits },
       handlers: { ...noHandlers, ...own },
       log: (_level, event, fields) => logged.push(`${event} ${fields?.['kind']}`),
       onFault: (error) => faults.push(error),
-      ...{ onOpen: () => {}, onLargeMessage: () => {}, onLeave: () => {}, onClose: () => {} },
+      onOpen: () => {},
+      onLargeMessage: () => {},
+      onLeave: () => {},
+      onClose: () => {},
     })
   const { mux } = open(streams[0], {})
   const there = open(streams[1], handlers)
@@ -52,8 +60,11 @@ async function connect(t: Test, as: InitiatorOptions, handlers: Partial<PeerHand
 }
 
 const worker: InitiatorOptions = {
-  ...{ type: 'member', identity: cluster.identity(2, { role: 'worker' }) },
-  ...{ trust: cluster.trust, lane: 'control', nodeId: nodeIdOf(1) },
+  type: 'member',
+  identity: cluster.identity(2, { role: 'worker' }),
+  trust: cluster.trust,
+  lane: 'control',
+  nodeId: nodeIdOf(1),
 }
 
 t.test('a handler is for the roles that it names', async (t) => {

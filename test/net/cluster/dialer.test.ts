@@ -21,7 +21,8 @@ function dialAll(...hosts: readonly string[]) {
   const first = dialFirst(
     hosts.map((host) => ({ host, port: 1 })),
     {
-      ...{ timers: clock, signal: giveUp.signal },
+      timers: clock,
+      signal: giveUp.signal,
       attempt: ({ host }: Address, signal) =>
         new Promise<string>((resolve, reject) => {
           attempts.push({ host, signal, succeed: () => resolve(host), fail: reject })

@@ -9,7 +9,9 @@ async function watch(options: Partial<Parameters<typeof connectPeer>[1]> = {}) {
   const clock = manualClock()
   const keepalive = new Keepalive(clock)
   const peer = await connectPeer(clock, {
-    ...{ number: 2, isDialer: true, ...options },
+    number: 2,
+    isDialer: true,
+    ...options,
     onClose: (connection) => keepalive.delete(connection),
   })
   keepalive.add(peer.connection)

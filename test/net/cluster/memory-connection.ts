@@ -36,7 +36,9 @@ export async function connectPeer(
   const [mux, far] = links.map(
     (link, index) =>
       new Mux({
-        ...{ link, isDialer: isDialer === (index === 0), timers: clock },
+        link,
+        isDialer: isDialer === (index === 0),
+        timers: clock,
         hello: { versionMin: 1, versionMax: 1, agentVersion: 'test', features: [], ...muxLimits },
         handlers: {
           onOpen: () => {},
@@ -58,10 +60,19 @@ export async function connectPeer(
   const { certificate: signed, incarnation } = cluster.identity(number, { start })
   const certificate = decodeCertificate(signed, [cluster.key.publicKey])
   const connection: Connection = {
-    ...{ mux, connectionClass, isDialer, openedAtMs: clock.steadyMs(), socket: new Socket() },
+    mux,
+    connectionClass,
+    isDialer,
+    openedAtMs: clock.steadyMs(),
+    socket: new Socket(),
     proof: {
-      ...{ type: 'member', role: 'manager', certificate, incarnation, lane: connectionClass },
-      ...{ clusterKey: cluster.key.publicKey, successions: [] },
+      type: 'member',
+      role: 'manager',
+      certificate,
+      incarnation,
+      lane: connectionClass,
+      clusterKey: cluster.key.publicKey,
+      successions: [],
     },
     peer: () => undefined,
     setRole: () => {},

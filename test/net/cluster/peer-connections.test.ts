@@ -12,7 +12,8 @@ function makePeer(ownNumber: number) {
   const connections = new PeerConnections(nodeIdOf(2))
   const open = async (options: { readonly isDialer: boolean; readonly start?: number }) => {
     const made = await connectPeer(clock, {
-      ...{ number: 2, ...options },
+      number: 2,
+      ...options,
       onClose: (connection) => connections.delete(connection),
     })
     const isKept = connections.add(made.connection, () => nodeIdOf(ownNumber))

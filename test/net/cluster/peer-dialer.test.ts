@@ -27,7 +27,11 @@ function makeDialer() {
     return connection
   }
   const dialer: PeerDialer = new PeerDialer({
-    ...{ nodeId: nodeIdOf(2), connections, sendQueue, clock, signal: closing.signal },
+    nodeId: nodeIdOf(2),
+    connections,
+    sendQueue,
+    clock,
+    signal: closing.signal,
     log: () => {},
     dialMember: (_address, want) => dialMember(want),
   })
@@ -69,7 +73,8 @@ t.test('while messages wait, the pauses between dials grow to 5 s', async (t) =>
   )
   t.equal(pauses.at(-1), 2_500, 'half of it is chance')
   await t.rejects(dialer.connect('control'), {
-    ...{ code: 'unavailable', message: `node ${nodeIdOf(2)}: connection refused` },
+    code: 'unavailable',
+    message: `node ${nodeIdOf(2)}: connection refused`,
     detail: { isUnsent: true },
   })
   const before = dials.length

@@ -26,7 +26,11 @@ const count = 300
 
 const network: NetworkState = {
   network: {
-    ...{ id, name: 'front', vni: 4096, isInternal: false, isAttachable: false },
+    id,
+    name: 'front',
+    vni: 4096,
+    isInternal: false,
+    isAttachable: false,
     subnets: [{ subnet: '10.0.0.0/16', gateway: '10.0.0.1' }],
   },
   services: new Map([[serviceId, { id: serviceId, name: 'web', aliases: [], vips: ['10.0.0.2'] }]]),
@@ -41,10 +45,19 @@ const network: NetworkState = {
 
 function query(name: string, parts: Partial<DnsMessage> = {}): Buffer {
   const message: DnsMessage = {
-    ...{ id: 77, isResponse: false, opcode: 0, isAuthoritative: false, isTruncated: false },
-    ...{ isRecursionDesired: true, isRecursionAvailable: false, rcode: 0 },
+    id: 77,
+    isResponse: false,
+    opcode: 0,
+    isAuthoritative: false,
+    isTruncated: false,
+    isRecursionDesired: true,
+    isRecursionAvailable: false,
+    rcode: 0,
     questions: [{ name, type: recordTypes.a, class: classInternet }],
-    ...{ answers: [], authorities: [], additionals: [], ...parts },
+    answers: [],
+    authorities: [],
+    additionals: [],
+    ...parts,
   }
   return buildMessage(message, 512)
 }

@@ -47,8 +47,14 @@ function endpoint(
   const serviceId = asId<ServiceId>(name.split('.')[0] ?? '')
   const mac = '02:42:0a:00:01:05'
   return {
-    ...{ id: `id-${name}`, nodeId: node, addresses, mac, serviceId },
-    ...{ names: [name], isServing: true, ...parts },
+    id: `id-${name}`,
+    nodeId: node,
+    addresses,
+    mac,
+    serviceId,
+    names: [name],
+    isServing: true,
+    ...parts,
   }
 }
 
@@ -211,7 +217,8 @@ t.test('a change of tasks makes no index of services anew', async (t) => {
   const visits = new Visits()
   const services = new Map([...front.services].map(([id, each]) => [id, visits.watch(each, id)]))
   const [first, second] = [0, 1].map(() => ({
-    ...{ hasVips: true, networks: [{ ...front, services, endpoints: new Map(front.endpoints) }] },
+    hasVips: true,
+    networks: [{ ...front, services, endpoints: new Map(front.endpoints) }],
   }))
   ask(first ?? onFront, 'web')
   visits.take()

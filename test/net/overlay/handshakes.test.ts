@@ -34,13 +34,23 @@ function side(name: string, options: SideOptions = {}): Side {
   const sent: Uint8Array[] = []
   const keys: { peer: string; keys: SessionKeys }[] = []
   const handshakes = new Handshakes({
-    ...{ ownTag: tag, keys: () => own, hasAes, steadyMs: () => now, nowMs },
+    ownTag: tag,
+    keys: () => own,
+    hasAes,
+    steadyMs: () => now,
+    nowMs,
     send: (_peer, bytes) => void sent.push(bytes),
     onKeys: (peer, made) => void keys.push({ peer, keys: made }),
   })
   const node = {
-    ...{ id, tag, key: own.publicKey, hasAes, addresses: [], port: 1 },
-    ...{ isManager: false, isDown: false },
+    id,
+    tag,
+    key: own.publicKey,
+    hasAes,
+    addresses: [],
+    port: 1,
+    isManager: false,
+    isDown: false,
   }
   return { node, handshakes, sent, keys }
 }

@@ -73,9 +73,14 @@ function openNodes(t: Test): Nodes {
   const frameAt = near.memory.take(70_000) + 64
   const nothing = (): undefined => undefined
   const inbound = new Inbound({
-    ...{ memory: far.memory, drops: {}, networks: new Map([[farNetwork.vni, farNetwork]]) },
+    memory: far.memory,
+    drops: {},
+    networks: new Map([[farNetwork.vni, farNetwork]]),
     sessions: new Map([[far.session.localIndex, far]]),
-    ...{ onAuthenticated: nothing, onPing: nothing, onPong: nothing, onRelay: nothing },
+    onAuthenticated: nothing,
+    onPing: nothing,
+    onPong: nothing,
+    onRelay: nothing,
     onHandshake: () => false,
   })
   return {
@@ -113,8 +118,12 @@ function makeSide(
   const [sendKey, receiveKey] = isNear ? [keyForth, keyBack] : [keyBack, keyForth]
   const session = new OverlaySession(
     {
-      ...{ localIndex: 3, remoteIndex: 3, sendKey, receiveKey },
-      ...{ cipher: 'chacha20-poly1305', isInitiator: isNear },
+      localIndex: 3,
+      remoteIndex: 3,
+      sendKey,
+      receiveKey,
+      cipher: 'chacha20-poly1305',
+      isInitiator: isNear,
     },
     { memory, nonceAt: memory.take(16), nowMs: 0 },
   )

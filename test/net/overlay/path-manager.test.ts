@@ -46,16 +46,21 @@ async function openSide(t: Test, isFirst: boolean): Promise<Side> {
   const peer = new OverlayPeer({ index: 1, id: isFirst ? 'b' : 'a', addressAt: memory.take(32) })
   peer.isNeighbor = true
   const batch = new SendBatch({
-    ...{ memory, socket },
+    memory,
+    socket,
     onFault: (fault, addressAt) => paths.onFault(fault, addressAt),
   })
   const outbound = new Outbound({
-    ...{ memory, batch },
+    memory,
+    batch,
     onBulk: (to) => paths.openBulk(to, nowMs),
   })
   const session = new OverlaySession(
     {
-      ...{ localIndex: 7, remoteIndex: 7, cipher: 'aes-256-gcm', isInitiator: isFirst },
+      localIndex: 7,
+      remoteIndex: 7,
+      cipher: 'aes-256-gcm',
+      isInitiator: isFirst,
       ...(isFirst
         ? { sendKey: keyOfA, receiveKey: keyOfB }
         : { sendKey: keyOfB, receiveKey: keyOfA }),
@@ -63,7 +68,10 @@ async function openSide(t: Test, isFirst: boolean): Promise<Side> {
     { memory, nonceAt: memory.take(16), nowMs },
   )
   const paths: PathManager = new PathManager({
-    ...{ memory, socket, outbound, epoll },
+    memory,
+    socket,
+    outbound,
+    epoll,
     rekeyMs: 120_000,
     inbound: () => inbound,
     peers: () => [peer],
@@ -94,7 +102,11 @@ async function openSide(t: Test, isFirst: boolean): Promise<Side> {
   server.listen(0, host)
   await once(server, 'listening')
   const side: Side = {
-    ...{ paths, peer, reports, socket, isDeaf: false },
+    paths,
+    peer,
+    reports,
+    socket,
+    isDeaf: false,
     tcpPort: (server.address() as AddressInfo).port,
     serve: () => {
       for (let count = socket.receive(); count > 0; count = socket.receive()) {
@@ -138,9 +150,14 @@ async function openPair(t: Test): Promise<readonly [Side, Side]> {
     [b, a],
   ] as const) {
     side.peer.node = {
-      ...{ id: side.peer.id as NodeId, addresses: [host], port: other.socket.port },
-      ...{ tcpPort: other.tcpPort, key: new Uint8Array(32), hasAes: true },
-      ...{ isManager: false, isDown: false },
+      id: side.peer.id as NodeId,
+      addresses: [host],
+      port: other.socket.port,
+      tcpPort: other.tcpPort,
+      key: new Uint8Array(32),
+      hasAes: true,
+      isManager: false,
+      isDown: false,
     }
     side.paths.setAddresses(side.peer, nowMs)
   }

@@ -12,7 +12,9 @@ const table = [
   { name: 'an older one is not taken back', session: theirs(0), rival: ours(late), want: true },
   {
     name: 'the same side twice: the newer is taken',
-    ...{ session: ours(100), rival: ours(0), want: false },
+    session: ours(100),
+    rival: ours(0),
+    want: false,
   },
 ] as const
 for (const { name, session, rival, want } of table) {

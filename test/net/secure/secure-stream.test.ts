@@ -99,8 +99,10 @@ for (const features of [[aesFeature], []]) {
     const turns: string[] = []
     const muxes = streams.map((stream, side) => {
       const link: RecordLink = {
-        ...{ send: (record, onSent) => stream.send(record, onSent), close: () => stream.close() },
-        ...{ listen: (listener) => stream.listen(listener), destroy: () => stream.destroy() },
+        send: (record, onSent) => stream.send(record, onSent),
+        close: () => stream.close(),
+        listen: (listener) => stream.listen(listener),
+        destroy: () => stream.destroy(),
         useAes: (direction) => {
           turns.push(`${side} ${direction}`)
           stream.useAes(direction)
@@ -108,10 +110,15 @@ for (const features of [[aesFeature], []]) {
       }
       const own = { versionMin: 1, versionMax: 1, agentVersion: 'test', ...muxLimits }
       const mux = new Mux({
-        ...{ link, isDialer: side === 0, timers: clock },
+        link,
+        isDialer: side === 0,
+        timers: clock,
         hello: { ...own, features: side === 0 ? [aesFeature] : features },
         handlers: {
-          ...{ onOpen: () => {}, onMessage: () => {}, onStream: () => {}, onLeave: () => {} },
+          onOpen: () => {},
+          onMessage: () => {},
+          onStream: () => {},
+          onLeave: () => {},
           onRequest: async (_kind, body) => body,
           onClose: () => {},
           onFault: (error) => t.fail(String(error)),
@@ -255,7 +262,9 @@ t.test(
     const identity = { ...next.identity(1), successions }
     const clusterKeys = () => [next.key.publicKey, cluster.key.publicKey]
     const hostWho = (role: 'worker' | 'newcomer'): HandshakeResponderOptions => ({
-      ...{ ...host, identity, trust: { clusterKeys, roleOf: () => role } },
+      ...host,
+      identity,
+      trust: { clusterKeys, roleOf: () => role },
     })
     const known = await meet(dialer, hostWho('worker')).accepted
     t.match(known.peer, { type: 'member', role: 'worker' })

@@ -27,8 +27,11 @@ const table: MemberTable = {
       managerAddress: '10.0.0.1:2377',
     },
     {
-      ...{ id: nodeIdOf(2), role: 'worker', keys: { worker: new Uint8Array(32) } },
-      ...{ generation: 1, rotation: 3 },
+      id: nodeIdOf(2),
+      role: 'worker',
+      keys: { worker: new Uint8Array(32) },
+      generation: 1,
+      rotation: 3,
     },
   ],
 }

@@ -44,12 +44,18 @@ function stateOf(plan: Plan, gone: readonly string[] = []): NetworkState {
     .filter((name) => !gone.includes(name))
     .map((name) => ({
       id: asId<ServiceId>(name),
-      ...{ name, aliases: [], vips: plan[name]?.vips ?? [] },
+      name,
+      aliases: [],
+      vips: plan[name]?.vips ?? [],
     }))
   const id = asId<NetworkId>('net')
   return {
     network: {
-      ...{ id, name: 'net', vni: 4096, isInternal: false, isAttachable: false },
+      id,
+      name: 'net',
+      vni: 4096,
+      isInternal: false,
+      isAttachable: false,
       subnets: [{ subnet: '10.0.0.0/24', gateway: '10.0.0.1' }],
     },
     endpoints: new Map(endpoints.map((each) => [each.id, each])),
@@ -144,7 +150,8 @@ t.test('flows are forgotten with their task, and endless ones when it stops serv
 t.test('what an earlier agent has left is checked against the plan', async (t) => {
   const state = stateOf({ ...web('11 -12'), old: { vips: [], tasks: '' } })
   const flow = (destination: string, source: string, protocol = 17): ConntrackFlow => ({
-    ...{ version: 4, protocol },
+    version: 4,
+    protocol,
     original: { source: '10.0.0.7', destination },
     reply: { source, destination: '10.0.0.7' },
   })

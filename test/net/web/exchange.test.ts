@@ -21,7 +21,9 @@ function open({ isLinked = true, budget = new HeadBudget() } = {}) {
   const link = { ...marks, stream, connection: openHttp1Task(task) } as TaskLink
   const pool: Pick<LinkPool, 'find' | 'wait' | 'leave'> & { readonly options: object } = {
     options: { protocol: 'http' },
-    ...{ find: () => (isLinked ? link : undefined), wait: () => true, leave: () => undefined },
+    find: () => (isLinked ? link : undefined),
+    wait: () => true,
+    leave: () => undefined,
   }
   const host = { soon: (act: () => void) => client.soon(act), countAnswer: () => undefined }
   const exchanges: Exchange[] = []

@@ -6,12 +6,13 @@ import { formatFields } from '../../../net/web/http1/head.ts'
 
 function told(lines: readonly string[], isTrusted: boolean, prefix?: string): readonly string[] {
   const head = {
-    ...{ method: 'GET', target: '/', authority: 'a.test:8', length: 0 },
-    ...{
-      fields: lines.flatMap((line) => line.split(': ')),
-      takesTrailers: false,
-      upgrade: undefined,
-    },
+    method: 'GET',
+    target: '/',
+    authority: 'a.test:8',
+    length: 0,
+    fields: lines.flatMap((line) => line.split(': ')),
+    takesTrailers: false,
+    upgrade: undefined,
   }
   const origin = { address: '192.0.2.1', isTrusted, scheme: 'https', port: 443 } as const
   return formatFields(forwardedFields(head, origin, prefix))

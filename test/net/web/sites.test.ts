@@ -10,7 +10,8 @@ import { site, upstream } from '../../support/web/web.ts'
 const upstreams = [upstream('shop', [])]
 const basicAuth = { realm: '', users: ['ann:x'], isRemoved: false }
 const prefixed = (text: string, isCaseless = false): Partial<SiteRoute> => ({
-  ...{ path: text.replace(/\/$/, ''), prefix: { text, isCaseless } },
+  path: text.replace(/\/$/, ''),
+  prefix: { text, isCaseless },
 })
 
 /** The route's path and what its task is asked for. */
@@ -24,16 +25,19 @@ function router(...routes: readonly Partial<SiteRoute>[]): (target: string) => s
 
 t.test('a name is spelt one way', async (t) => {
   const table = {
-    ...{ 'Shop.Test': 'shop.test', 'shop.test.:443': 'shop.test', 'shop.test:': 'shop.test' },
-    ...{ '10.0.0.1:80': '10.0.0.1', '[2001:DB8:0::1]:80': '2001:db8::1', '[zz]': '', '[1:2]': '' },
-    ...{
-      '*.shop.test': '',
-      'a@shop.test': '',
-      'shop.test/': '',
-      'shop.test\0': '',
-      'a:b': '',
-      '': '',
-    },
+    'Shop.Test': 'shop.test',
+    'shop.test.:443': 'shop.test',
+    'shop.test:': 'shop.test',
+    '10.0.0.1:80': '10.0.0.1',
+    '[2001:DB8:0::1]:80': '2001:db8::1',
+    '[zz]': '',
+    '[1:2]': '',
+    '*.shop.test': '',
+    'a@shop.test': '',
+    'shop.test/': '',
+    'shop.test\0': '',
+    'a:b': '',
+    '': '',
   }
   for (const [given, want] of Object.entries(table))
     t.equal(nameOf(given), want, JSON.stringify(given))
@@ -76,12 +80,26 @@ t.test('the longest path takes a request, and its task comes to the same place',
     prefixed('/dir/'),
   )
   const table = {
-    ...{ '/apix': '/ /apix', '/api': '/api /api', '/api?/v2': '/api /api?/v2', '/API': '/ /API' },
-    ...{ '/api/v2': '/api/v2 /', '/api/v2?a': '/api/v2 /?a', '/api/v2/a%2Fb': '/api/v2 /a%2Fb' },
-    ...{ '/%61pi/x': '/api /%61pi/x', '/api%2Fv2': '/ /api%2Fv2', '/api/100%': '/api /api/100%' },
-    ...{ '/api/../x?/../y': '/ /x?/../y', '/../api/./x/..': '/api /api/', '/api/%2e%2E/x': '/ /x' },
-    ...{ '/OLDer': '/old /er', '/old../x': '/old /x', '/dir': '/ /dir', '/dir/x': '/dir /dir/x' },
-    ...{ '/api/a..b/...': '/api /api/a..b/...', '/x/..%2Fy': '/ /x/..%2Fy', '*': '/ *' },
+    '/apix': '/ /apix',
+    '/api': '/api /api',
+    '/api?/v2': '/api /api?/v2',
+    '/API': '/ /API',
+    '/api/v2': '/api/v2 /',
+    '/api/v2?a': '/api/v2 /?a',
+    '/api/v2/a%2Fb': '/api/v2 /a%2Fb',
+    '/%61pi/x': '/api /%61pi/x',
+    '/api%2Fv2': '/ /api%2Fv2',
+    '/api/100%': '/api /api/100%',
+    '/api/../x?/../y': '/ /x?/../y',
+    '/../api/./x/..': '/api /api/',
+    '/api/%2e%2E/x': '/ /x',
+    '/OLDer': '/old /er',
+    '/old../x': '/old /x',
+    '/dir': '/ /dir',
+    '/dir/x': '/dir /dir/x',
+    '/api/a..b/...': '/api /api/a..b/...',
+    '/x/..%2Fy': '/ /x/..%2Fy',
+    '*': '/ *',
   }
   for (const [target, want] of Object.entries(table)) t.equal(route(target), want, target)
   t.equal(router({})('/a/../%62'), '/ /a/../%62', 'where all leads to one place nothing is changed')

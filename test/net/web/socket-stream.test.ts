@@ -33,7 +33,9 @@ t.test(
       onData: (bytes) => {
         text += bytes
       },
-      ...{ onEnd: () => undefined, onBreak: () => undefined, onDrain: () => undefined },
+      onEnd: () => undefined,
+      onBreak: () => undefined,
+      onDrain: () => undefined,
     })
     task.secure(new TlsSession(tools.tls, contexts.serverOf({ ...site, isStandIn: false }) ?? 0n))
     ours.secure(new TlsSession(tools.tls, contexts.client(), ''))

@@ -15,7 +15,10 @@ const looked = new Set<number>()
 
 function entriesOf(count: number, data: unknown = 'x'): Entry[] {
   return Array.from({ length: count }, (_, index) => ({
-    ...{ type: 'normal', index, term: 1, sizeBytes: 1 },
+    type: 'normal',
+    index,
+    term: 1,
+    sizeBytes: 1,
     get data() {
       looked.add(index)
       return data
@@ -74,8 +77,12 @@ t.test('few runs are remembered, and few bytes', async (t) => {
 
 t.test('none is remembered when the log is closed', async (t) => {
   const log = await openWal({
-    ...{ disk: realDisk, folder: scratchFolder(t), keys: [{ id: 'k', key: new Uint8Array(32) }] },
-    ...{ log: () => {}, onFatal: t.threw, onSpace: () => {} },
+    disk: realDisk,
+    folder: scratchFolder(t),
+    keys: [{ id: 'k', key: new Uint8Array(32) }],
+    log: () => {},
+    onFatal: t.threw,
+    onSpace: () => {},
   })
   const entries = entriesOf(2)
   await log.save({ entries })

@@ -46,7 +46,8 @@ t.test('reports that go as changes arrive as they were, to 16 bits', async (t) =
     t.same(
       reports.map((one) => read(sent(write(one)))),
       reports.map((one) => ({
-        ...{ capacity: one.capacity, node: coded(one.node) },
+        capacity: one.capacity,
+        node: coded(one.node),
         tasks: one.tasks.map((task) => ({ id: task.id, usage: coded(task.usage) })),
       })),
     )

@@ -6,7 +6,10 @@ import { decodeLogLines, encodeLogLines, type LogLine } from '../../../net/wire/
 
 const taskId = asId<TaskId>('a'.repeat(25))
 const line = (data: string, more: Partial<LogLine> = {}): LogLine => ({
-  ...{ taskId, stream: 'stdout', time: '2026-01-01T00:00:00.000000001Z', data: Buffer.from(data) },
+  taskId,
+  stream: 'stdout',
+  time: '2026-01-01T00:00:00.000000001Z',
+  data: Buffer.from(data),
   ...more,
 })
 

@@ -7,12 +7,22 @@ import { nodeIdOf } from '../../support/cluster-keys.ts'
 
 const counts = { connections: 3, carried: 1, bytesIn: 30, bytesOut: 300, failures: 0 }
 const backend = {
-  ...{ taskId: nodeIdOf(1), place: '172.17.0.2', isHere: true, connectionsTotal: 3 },
-  ...{ ...counts, hidden: { 'the client is on loopback': 2 }, isLeaving: false },
+  taskId: nodeIdOf(1),
+  place: '172.17.0.2',
+  isHere: true,
+  connectionsTotal: 3,
+  ...counts,
+  hidden: { 'the client is on loopback': 2 },
+  isLeaving: false,
 }
 const report = {
-  ...{ port: 8080, protocol: 'tcp', serviceName: 'web', state: 'listening' },
-  ...{ connections: 1, refused: 0, backends: [backend] },
+  port: 8080,
+  protocol: 'tcp',
+  serviceName: 'web',
+  state: 'listening',
+  connections: 1,
+  refused: 0,
+  backends: [backend],
   totals: { ...counts, servedBytesIn: 30, servedBytesOut: 300, retries: 0 },
 } as unknown as PortReport
 

@@ -24,7 +24,14 @@ const entries = [
   { type: 'noop', index: 7, term: 3, sizeBytes: 9, data: seen },
 ] as const
 const snapshot = {
-  ...{ id: 's1', sizeBytes: 10, index: 4, term: 2, membership, membershipIndex: 1, epoch, seen },
+  id: 's1',
+  sizeBytes: 10,
+  index: 4,
+  term: 2,
+  membership,
+  membershipIndex: 1,
+  epoch,
+  seen,
   requests: [{ request: 'r0', index: 1, term: 1 }],
 }
 
@@ -46,13 +53,21 @@ const messages: readonly Message[] = [
     isQuiet: true,
   },
   {
-    ...{ ...header, type: 'snapshotChunk', snapshotId: 's1', snapshot, offset: 0, sizeBytes: 3 },
+    ...header,
+    type: 'snapshotChunk',
+    snapshotId: 's1',
+    snapshot,
+    offset: 0,
+    sizeBytes: 3,
     data: new Uint8Array([1, 2, 3]),
   },
   { ...header, type: 'timeoutNow' },
   { ...header, type: 'introduction', starts: [header.incarnation] },
   {
-    ...{ ...header, type: 'refused', reason: 'removed', about: header.incarnation },
+    ...header,
+    type: 'refused',
+    reason: 'removed',
+    about: header.incarnation,
     epochHere: { ...epoch, parent: 'e0' },
   },
 ]

@@ -160,7 +160,9 @@ t.test('what an honest node might send is cut, cleaned or left out', async (t) =
       addresses: ['172.17.0.2', 'elsewhere'],
       endpoints: ['zz', '01:00:5e:00:00:01', '00:00:00:00:00:00', '02-42-0A-00-01-05'].map(
         (mac) => ({
-          ...{ networkId: nodeIdOf(4), mac, addresses: [] },
+          networkId: nodeIdOf(4),
+          mac,
+          addresses: [],
         }),
       ),
     }),

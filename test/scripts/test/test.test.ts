@@ -11,7 +11,10 @@ t.test('without root it lists what it leaves out, and says what runs that', asyn
   const asOther = ['--import', 'data:text/javascript,process.getuid=()=>1000']
   const { CI: _ci, ...env } = process.env
   const ended = spawnSync(process.execPath, [...asOther, 'scripts/test/test.ts', 'e2e'], {
-    ...{ cwd: root, env, encoding: 'utf8', timeout: 120_000 },
+    cwd: root,
+    env,
+    encoding: 'utf8',
+    timeout: 120_000,
   })
   t.match(ended.stdout, /^skip .* test\/e2e\/machines\.test\.ts \(needs root\)$/m)
   t.match(ended.stdout, 'sudo make test runs them')

@@ -38,8 +38,14 @@ const host: HandshakeResponderOptions = {
   },
 }
 const hello: Hello = {
-  ...{ versionMin: 1, versionMax: 1, agentVersion: 'fuzz', features: [] },
-  ...{ ...muxLimits, streamWindowBytes: 4_096, streamsMax: 8, requestsMax: 8 },
+  versionMin: 1,
+  versionMax: 1,
+  agentVersion: 'fuzz',
+  features: [],
+  ...muxLimits,
+  streamWindowBytes: 4_096,
+  streamsMax: 8,
+  requestsMax: 8,
   messageBytesMax: 200_000,
 }
 

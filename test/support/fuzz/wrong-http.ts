@@ -21,7 +21,11 @@ const rare = new Set(['/swarm/leave', '/skep/restore', '/swarm/join', '/skep/rec
 
 /** What is there from the start, by the first word of its path; the others are what requests have made. */
 const known: Readonly<Record<string, string>> = {
-  ...{ containers: 'talk', services: 'web', networks: 'net', images: 'shell:1', nodes: 'self' },
+  containers: 'talk',
+  services: 'web',
+  networks: 'net',
+  images: 'shell:1',
+  nodes: 'self',
 }
 const madeMax = 20
 

@@ -89,7 +89,10 @@ sleep 1000000 & wait
 export function standInImage(name: string, tag: string): ImagePlan {
   const script = (path: string, content: string): TarMember => ({ path, mode: 0o755, content })
   return {
-    ...{ name, tag, command: [], entrypoint: ['/stand-in'] },
+    name,
+    tag,
+    command: [],
+    entrypoint: ['/stand-in'],
     files: [
       script('stand-in', standIn),
       script('start', standIn),

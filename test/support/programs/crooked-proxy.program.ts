@@ -44,7 +44,9 @@ function passOn(incoming: IncomingMessage, answer: ServerResponse): void {
   const address = addressOf(target)
   const ask = request({
     ...('path' in address ? { socketPath: address.path } : address),
-    ...{ method: incoming.method ?? 'GET', path: incoming.url, headers: incoming.headers },
+    method: incoming.method ?? 'GET',
+    path: incoming.url,
+    headers: incoming.headers,
     agent: false,
   })
   const socket = answer.socket

@@ -40,7 +40,13 @@ const disk: Disk = {
 function statusOf({ raft, machine, roles, events }: Member): MemberStatus {
   const { role, term, leaderId, lastIndex, commit } = raft
   return {
-    ...{ role, term, lastIndex, commit, roles, events, isDiskFull: isFull },
+    role,
+    term,
+    lastIndex,
+    commit,
+    roles,
+    events,
+    isDiskFull: isFull,
     ...(leaderId === undefined ? {} : { leaderId }),
     isReady: machine.isReady,
     voters: raft.committedMembership.members.flatMap((each) => (each.isVoter ? [each.id] : [])),
@@ -51,7 +57,10 @@ function statusOf({ raft, machine, roles, events }: Member): MemberStatus {
 const { number, start, folder, port, tickMs, electionTicks } = given
 const member = await startMember({
   cluster: makeClusterKeys('c', { publicKey, privateKey }),
-  ...{ number, start, folder, disk },
+  number,
+  start,
+  folder,
+  disk,
   ...(tickMs === undefined ? {} : { tickMs }),
   ...(electionTicks === undefined ? {} : { electionTicks }),
   listen: { host: '127.0.0.1', port },

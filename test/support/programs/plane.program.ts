@@ -71,7 +71,8 @@ async function open(order: Extract<PlaneOrder, { type: 'open' }>): Promise<numbe
     hasAes: order.hasAes,
     listen: { port: order.port },
     ...(order.rekeyMs === undefined ? {} : { rekeyMs: order.rekeyMs }),
-    ...{ steadyMs: systemClock.steadyMs, nowMs: systemClock.nowMs },
+    steadyMs: systemClock.steadyMs,
+    nowMs: systemClock.nowMs,
     startWorker,
     onFatal: (error) => {
       throw error

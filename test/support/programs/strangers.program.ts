@@ -66,8 +66,11 @@ const frames: readonly FrameType[] = [
   ...(['data', 'end', 'reset', 'credit', 'ping', 'pong', 'leave'] as const),
 ]
 const join = {
-  ...{ nodeId: 'a'.repeat(25), managerKey: new Uint8Array(32), managerAddress: '10.99.0.99:2377' },
-  ...{ address: '10.99.0.99', availability: 'active' },
+  nodeId: 'a'.repeat(25),
+  managerKey: new Uint8Array(32),
+  managerAddress: '10.99.0.99:2377',
+  address: '10.99.0.99',
+  availability: 'active',
 }
 
 /** Through the handshake as a newcomer, then frames without manners. */
@@ -95,7 +98,9 @@ async function intrude(place: string, token: JoinToken): Promise<void> {
         () => new Uint8Array(below(random, 5_000)),
       ])
       const frame = {
-        ...{ type: pick(random, frames), id: below(random, 8), isPart: chance(random, 4) },
+        type: pick(random, frames),
+        id: below(random, 8),
+        isPart: chance(random, 4),
         payload: payload(),
       }
       stream.send(encodeFrame(frame), () => undefined)

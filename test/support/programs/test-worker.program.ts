@@ -63,7 +63,11 @@ function openPeers(
   messages: Readonly<Record<string, MessageHandler>> = {},
 ): Peers {
   return createPeers({
-    ...{ identity, trust, clock, agentVersion: version, log: () => {} },
+    identity,
+    trust,
+    clock,
+    agentVersion: version,
+    log: () => {},
     admitGuest: () => {
       throw new CodedError('unavailable', 'a worker lets nobody in')
     },
@@ -82,7 +86,10 @@ async function join(text: string): Promise<NodeId> {
     throw new CodedError('internal', 'a newcomer has no identity')
   }, nobody)
   const body = {
-    ...{ nodeId, managerKey: keys.publicKey, managerAddress: '', address: '' },
+    nodeId,
+    managerKey: keys.publicKey,
+    managerAddress: '',
+    address: '',
     availability: 'active',
   }
   const call = { addresses: token.addresses, keys, token, kind: 'join', body, timeoutMs }
@@ -92,8 +99,12 @@ async function join(text: string): Promise<NodeId> {
   const trust = createTrust([reply.clusterKey], reply.successions)
   trust.take(grant.table)
   const identity: Identity = {
-    ...{ clusterId: reply.certificate.clusterId, nodeId, clusterKey: reply.clusterKey, keys },
-    ...{ successions: reply.successions, certificate: grant.certificate },
+    clusterId: reply.certificate.clusterId,
+    nodeId,
+    clusterKey: reply.clusterKey,
+    keys,
+    successions: reply.successions,
+    certificate: grant.certificate,
     incarnation: Buffer.from(clock.randomBytes(16)).toString('hex'),
   }
   const peers = openPeers(() => identity, trust, {

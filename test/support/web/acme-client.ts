@@ -61,8 +61,14 @@ export async function becomeCustomer(client: AcmeClient, key: string): Promise<C
     },
     complete: (name, order, more) =>
       completeOrder({
-        ...{ client, account, order, name, clock: systemClock, signal: never },
-        ...{ prepare: async () => undefined, ...more },
+        client,
+        account,
+        order,
+        name,
+        clock: systemClock,
+        signal: never,
+        prepare: async () => undefined,
+        ...more,
       }),
   }
 }

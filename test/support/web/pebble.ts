@@ -84,7 +84,11 @@ export async function startPebble(
     throw error
   })
   return {
-    ...{ directoryUrl, trustPath, rootPath, stop, env: { NODE_EXTRA_CA_CERTS: trustPath } },
+    directoryUrl,
+    trustPath,
+    rootPath,
+    stop,
+    env: { NODE_EXTRA_CA_CERTS: trustPath },
     setAddresses: async (host, all) => {
       for (const type of ['a', 'aaaa']) {
         const addresses = all.filter((each) => each.includes(':') === (type === 'aaaa'))
@@ -111,8 +115,11 @@ function writeSettings(
   const pebble = {
     listenAddress: `${address}:${ports.acme}`,
     managementListenAddress: `${address}:${ports.management}`,
-    ...{ certificate: write('chain.pem', site.chain), privateKey: write('key.pem', site.key) },
-    ...{ httpPort, tlsPort: ports.tls, certificateValidityPeriod: 90 * 86_400 },
+    certificate: write('chain.pem', site.chain),
+    privateKey: write('key.pem', site.key),
+    httpPort,
+    tlsPort: ports.tls,
+    certificateValidityPeriod: 90 * 86_400,
     externalAccountBindingRequired: bindings !== undefined,
     externalAccountMACKeys: bindings ?? {},
   }

@@ -168,8 +168,10 @@ export class SmallAuthority {
     if (step === 'renewal') return this.#advise(id)
     if (step !== 'directory') return problem(405, 'malformed', 'Method not allowed')
     const body = {
-      ...{ newNonce: this.#url('nonce'), newAccount: this.#url('new-account') },
-      ...{ newOrder: this.#url('new-order'), renewalInfo: this.#url('renewal') },
+      newNonce: this.#url('nonce'),
+      newAccount: this.#url('new-account'),
+      newOrder: this.#url('new-order'),
+      renewalInfo: this.#url('renewal'),
       meta: { profiles: { classic: '90 days', shortlived: '160 hours' } },
     }
     return { status: 200, body }
@@ -236,8 +238,14 @@ export class SmallAuthority {
     const had = this.orders.filter((each) => each.name === name && each.chain !== undefined)
     if (replaces === undefined && had.length >= this.certificatesMax) return this.#limit()
     const order: AuthorityOrder = {
-      ...{ id: randomUUID(), token: randomUUID(), account, name, profile, replaces },
-      ...{ status: 'pending', isChallenged: false },
+      id: randomUUID(),
+      token: randomUUID(),
+      account,
+      name,
+      profile,
+      replaces,
+      status: 'pending',
+      isChallenged: false,
     }
     this.orders.push(order)
     return { ...this.#show(order), status: 201 }
@@ -283,7 +291,8 @@ export class SmallAuthority {
 
   #show({ id, status }: { readonly id: string; readonly status: string }): Reply {
     const body = {
-      ...{ status, finalize: this.#url('finalize', id) },
+      status,
+      finalize: this.#url('finalize', id),
       authorizations: [this.#url('authorization', id)],
       ...(status === 'valid' ? { certificate: this.#url('certificate', id) } : {}),
     }

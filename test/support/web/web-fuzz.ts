@@ -145,9 +145,12 @@ function readOurselves(pieces: readonly string[]): {
     const { method, target, authority: host, fields } = head
     const read: Read = { method, target, host, fields, body: '', trailers: [], isWhole: false }
     const request = connection.send(head, {
-      ...{ head: (one) => response.head(one), data: (bytes) => response.data(bytes) },
-      ...{ end: () => response.end(), abort: () => response.abort() },
-      ...{ resume: () => undefined, refuse: () => undefined },
+      head: (one) => response.head(one),
+      data: (bytes) => response.data(bytes),
+      end: () => response.end(),
+      abort: () => response.abort(),
+      resume: () => undefined,
+      refuse: () => undefined,
     })
     const answer = (): void => {
       read.isWhole = true
@@ -165,7 +168,8 @@ function readOurselves(pieces: readonly string[]): {
         request.end(trailers)
         answer()
       },
-      ...{ resume: () => request.resume(), abort: () => request.abort() },
+      resume: () => request.resume(),
+      abort: () => request.abort(),
     }
   })
   client.receive(...pieces)

@@ -77,14 +77,18 @@ export async function openWeb(
   const [http = 0, https = 0] = await freePorts(2)
   const ports = { http, https }
   const ingress = createIngress({
-    ...{ clock: systemClock, mesh, limits, hostPorts: ports },
+    clock: systemClock,
+    mesh,
+    limits,
+    hostPorts: ports,
     log: (level, event, fields) => {
       if (level === 'error' && event !== expected) t.fail(`${event} ${JSON.stringify(fields)}`)
     },
   })
   t.teardown(() => ingress.close())
   return {
-    ...{ ingress, ports },
+    ingress,
+    ports,
     serve: async (table) => {
       ingress.setHosts(table)
       await until('the ports listen', () =>
@@ -248,9 +252,15 @@ function ask(ports: Web['ports'], url: string, options: AskOptions): Promise<Ans
   const { method = 'GET', body, agent = false, from = '127.0.0.1', servername = name } = options
   return new Promise((resolve, reject) => {
     const plan = {
-      ...{ host: '127.0.0.1', port: isSecure ? ports.https : ports.http, localAddress: from },
-      ...{ method, path, agent, headers: { host: name, ...options.headers } },
-      ...{ servername, ca: testRoot.certificate },
+      host: '127.0.0.1',
+      port: isSecure ? ports.https : ports.http,
+      localAddress: from,
+      method,
+      path,
+      agent,
+      headers: { host: name, ...options.headers },
+      servername,
+      ca: testRoot.certificate,
     }
     const request = (isSecure ? httpsRequest : httpRequest)(plan, (response) => {
       const pieces: Buffer[] = []

@@ -3,6 +3,7 @@
 
 import type { Agent, AgentOptions, ClientRequest, IncomingMessage } from 'node:http'
 import type { LookupFunction } from 'node:net'
+import { defined } from '../../../../core/base/defined.ts'
 import { CodedError } from '../../../../core/base/error.ts'
 import { codeOf } from '../../../../core/base/system-faults.ts'
 import { untilAborted } from '../../../../net/base/semaphore.ts'
@@ -140,7 +141,7 @@ export class RegistryHttp {
       headers: {
         'User-Agent': 'skep',
         ...options.headers,
-        ...(authorization === undefined ? {} : { Authorization: authorization }),
+        ...defined({ Authorization: authorization }),
         ...(body === undefined ? {} : { 'Content-Type': 'application/x-www-form-urlencoded' }),
       },
     })
@@ -198,7 +199,9 @@ export class RegistryHttp {
     const isSocks = proxy?.protocol.startsWith('socks') === true
     const settings = {
       // Idle for longer, a connection may be dead without a word: a router on the way has forgotten it.
-      ...{ keepAlive: true, maxSockets: 8, timeout: silenceMsMax },
+      keepAlive: true,
+      maxSockets: 8,
+      timeout: silenceMsMax,
       ...(trust.addresses === undefined ? {} : { lookup: lookupOf(trust.addresses) }),
       ...(proxy === undefined || isSocks
         ? {}

@@ -138,7 +138,8 @@ async function refusalOf(
   const { scheme, fields } = parseChallenge(answer.headers['www-authenticate']) ?? {}
   const isRefused = scheme === 'basic' || fields?.['error'] === 'invalid_token'
   const error = refusal(from, first.pathname.replace(/^.*\//, ''), {
-    ...{ answer, bytes: await readAll(answer, url.host) },
+    answer,
+    bytes: await readAll(answer, url.host),
     host: url.host === hostOf(from) ? from.domain : url.host,
     login: hasLogin && !isElsewhere ? (isRefused ? 'refused' : 'given') : 'none',
   })

@@ -22,11 +22,23 @@ const chunkBytes = 256 * 1024
  * read. Their f_type by statfs(2), as in linux/magic.h.
  */
 const madeUp = {
-  ...{ proc: 0x9fa0, sysfs: 0x6265_6572, cgroup: 0x27_e0eb, cgroup2: 0x6367_7270 },
-  ...{ devpts: 0x1cd1, mqueue: 0x1980_0202, debugfs: 0x6462_6720, tracefs: 0x7472_6163 },
-  ...{ securityfs: 0x7363_6673, selinuxfs: 0xf97c_ff8c, smackfs: 0x4341_5d53, bpf: 0xcafe_4a11 },
-  ...{ pstore: 0x6165_676c, efivarfs: 0xde5e_81e4, binfmt_misc: 0x4249_4e4d },
-  ...{ configfs: 0x6265_6570, fusectl: 0x6573_5543 },
+  proc: 0x9fa0,
+  sysfs: 0x6265_6572,
+  cgroup: 0x27_e0eb,
+  cgroup2: 0x6367_7270,
+  devpts: 0x1cd1,
+  mqueue: 0x1980_0202,
+  debugfs: 0x6462_6720,
+  tracefs: 0x7472_6163,
+  securityfs: 0x7363_6673,
+  selinuxfs: 0xf97c_ff8c,
+  smackfs: 0x4341_5d53,
+  bpf: 0xcafe_4a11,
+  pstore: 0x6165_676c,
+  efivarfs: 0xde5e_81e4,
+  binfmt_misc: 0x4249_4e4d,
+  configfs: 0x6265_6570,
+  fusectl: 0x6573_5543,
 } as const
 const madeUpTypes: ReadonlySet<number> = new Set(Object.values(madeUp))
 
@@ -55,7 +67,11 @@ export function* packTree(
       : lstatSync(folder.place(name), { throwIfNoEntry: false })
   if (stat === undefined) return
   const head = {
-    ...{ path, mode: stat.mode & 0o7777, uid: stat.uid, gid: stat.gid, ...tree.owner },
+    path,
+    mode: stat.mode & 0o7777,
+    uid: stat.uid,
+    gid: stat.gid,
+    ...tree.owner,
     mtime: stat.mtimeMs / 1000,
   }
   if (stat.isSymbolicLink()) {

@@ -8,6 +8,7 @@
 // keep a path inside: it is walked part by part then, and a link in it is refused.
 
 import { posix } from 'node:path'
+import { defined } from '../../../../core/base/defined.ts'
 import {
   ENOENT,
   EPERM,
@@ -104,7 +105,7 @@ export function openInside(program: ProgramBuilder, path: string, options: OpenO
   program.jump(done)
   program.place(again)
   // While a folder is moved anywhere on the host, the kernel is not sure where ".." leads.
-  program.callPath('openat2', values, { to, what, ...(onError === undefined ? {} : { onError }) })
+  program.callPath('openat2', values, { to, what, ...defined({ onError }) })
   program.place(done)
 }
 
@@ -114,7 +115,7 @@ function openByParts(
   { to, from = root, flags = O_PATH, what, onError }: OpenOptions,
 ): void {
   const { folder, noFollow } = openFlags(program.processor)
-  const options: InstructionOptions = { to, what, ...(onError === undefined ? {} : { onError }) }
+  const options: InstructionOptions = { to, what, ...defined({ onError }) }
   const parts = partsOf(path)
   const before = program.variable()
   program.callPath('openat', [from, program.text('.'), O_PATH | O_CLOEXEC | folder, 0], options)
@@ -265,7 +266,7 @@ export function enterFolder(
   path: string,
   { onError }: { readonly onError?: Label } = {},
 ): void {
-  const options = { what: `chdir to ${path}`, ...(onError === undefined ? {} : { onError }) }
+  const options = { what: `chdir to ${path}`, ...defined({ onError }) }
   const [fd, first, done] = [program.variable(), program.variable(), program.label()]
   // A limit of open files may be set by now, so no numbers of ours.
   const from = openRoot(program, '/')

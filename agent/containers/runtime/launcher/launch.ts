@@ -242,7 +242,8 @@ export function joinCgroup(program: ProgramBuilder, procsFile: string): void {
 /** The agent's own is for the agent. Where nobody asks for one and it cannot be raised, it stays. */
 export function setOomScore(program: ProgramBuilder, { oomScoreAdj }: ProcessPlan): void {
   writeHost(program, '/proc/self/oom_score_adj', {
-    ...{ text: String(oomScoreAdj ?? 0), what: 'oom_score_adj' },
+    text: String(oomScoreAdj ?? 0),
+    what: 'oom_score_adj',
     ...(oomScoreAdj === undefined ? { onError: 'ignore' } : {}),
   })
 }

@@ -32,7 +32,9 @@ const prefixes = { given: 16, asked: 24 } as const
 export function networksOf(users: readonly NetworkUser[]): readonly RuntimeNetwork[] {
   const places = users.flatMap(({ config, network }) =>
     config.endpoints.map((endpoint, at) => ({
-      ...{ ...endpoint, createdAtMs: config.createdAtMs, network: at === 0 ? network : '' },
+      ...endpoint,
+      createdAtMs: config.createdAtMs,
+      network: at === 0 ? network : '',
     })),
   )
   return [...new Set(places.map(({ networkId }) => networkId))].flatMap((id) => {
@@ -44,8 +46,12 @@ export function networksOf(users: readonly NetworkUser[]): readonly RuntimeNetwo
     const createdAtMs = Math.min(...here.map((place) => place.createdAtMs))
     return [
       {
-        ...{ id, name: name ?? id.slice(0, 12), bridge: `br-${id.slice(0, 12)}`, mtu: 1500 },
-        ...{ isInternal: false, subnets: [subnet] },
+        id,
+        name: name ?? id.slice(0, 12),
+        bridge: `br-${id.slice(0, 12)}`,
+        mtu: 1500,
+        isInternal: false,
+        subnets: [subnet],
         local: { createdAtMs, labels: {}, options: {} },
       },
     ]

@@ -76,8 +76,12 @@ function addVethPair({ id, endpoint, number, fd }: VethPlan): void {
     // One of an earlier try whose namespace is not quite gone.
     outside.removeLink(name)
     const { index } = outside.addVeth({
-      ...{ name, master, mtu: mtuOf(endpoint.network, outside) },
-      ...{ peer: `eth${number}`, peerNamespaceFd: fd, peerMac: endpoint.mac },
+      name,
+      master,
+      mtu: mtuOf(endpoint.network, outside),
+      peer: `eth${number}`,
+      peerNamespaceFd: fd,
+      peerMac: endpoint.mac,
     })
     // A port of a bridge needs no address. With one, each would bring three routes, and tell all others of itself.
     setSysctl(`net/ipv6/conf/${name}/disable_ipv6`, '1')

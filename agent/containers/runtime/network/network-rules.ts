@@ -70,12 +70,17 @@ export function writeRules(
   published: readonly ForwardedPort[],
 ): number {
   const nat = (hook: 'prerouting' | 'output' | 'postrouting', priority: number): NftOperation => ({
-    ...{ type: 'add-chain', ...where, chain: hook },
+    type: 'add-chain',
+    ...where,
+    chain: hook,
     base: { type: 'nat', hook, priority },
   })
   const filter = { type: 'filter' } as const
   const rule: AddRule = (chain, ...expressions) => ({
-    ...{ type: 'add-rule', ...(chain === 'apart' ? both : where), chain, expressions },
+    type: 'add-rule',
+    ...(chain === 'apart' ? both : where),
+    chain,
+    expressions,
   })
   runNft([
     ...anew(where),
@@ -84,11 +89,15 @@ export function writeRules(
     { type: 'add-set', ...addressPorts },
     ...[nat('prerouting', -100), nat('output', -100), nat('postrouting', 100)],
     {
-      ...{ type: 'add-chain', ...where, chain: 'guard' },
+      type: 'add-chain',
+      ...where,
+      chain: 'guard',
       base: { ...filter, hook: 'prerouting', priority: -300 },
     },
     {
-      ...{ type: 'add-chain', ...both, chain: 'apart' },
+      type: 'add-chain',
+      ...both,
+      chain: 'apart',
       base: { ...filter, hook: 'forward', priority: 0 },
     },
     ...(['prerouting', 'output'] as const).flatMap((hook) => [
@@ -134,7 +143,9 @@ function networkElements(
   return networks.flatMap((network) => {
     const { bridge, isInternal } = network
     const one = (of: NftSet, ...key: NftElement['key']): NftOperation => ({
-      ...{ type, of, elements: [{ key }] },
+      type,
+      of,
+      elements: [{ key }],
     })
     return [
       ...[one(bridges, bridge), one(bridgesOfBoth, bridge), one(within, bridge, bridge)],
@@ -184,8 +195,11 @@ function portElements(
 }
 
 const natToFound: NftExpression = {
-  ...{ type: 'nat', what: 'destination', version: 4 },
-  ...{ address: 0, port: 1 },
+  type: 'nat',
+  what: 'destination',
+  version: 4,
+  address: 0,
+  port: 1,
 }
 
 /** Protocol and port lead to address and port. */

@@ -120,7 +120,8 @@ function notHere(name: string): CodedError {
 /** Undefined when it is in the kernel; else why not. */
 function load(parser: string): string | undefined {
   const { status, error, stderr } = spawnSync(parser, parserFlags, {
-    ...{ input: profileText({ hasAbi: existsSync(abiFile) }), encoding: 'utf8' },
+    input: profileText({ hasAbi: existsSync(abiFile) }),
+    encoding: 'utf8',
     timeout: parseMsMax,
   })
   return error?.message ?? failureOf(status, stderr)

@@ -276,8 +276,10 @@ const processorOffset = 4
 const argumentsOffset = 16
 /** AUDIT_ARCH_*. */
 const auditNumbers = {
-  ...{ x64: 0xc000_003e, arm64: 0xc000_00b7 },
-  ...{ x86: 0x4000_0003, arm: 0x4000_0028 },
+  x64: 0xc000_003e,
+  arm64: 0xc000_00b7,
+  x86: 0x4000_0003,
+  arm: 0x4000_0028,
 } as const
 /** Calls of the x32 interface, on x86-64. */
 const x32Bit = 0x4000_0000

@@ -63,7 +63,9 @@ const namesMax = 3
 
 function thisHost(): PolicyHost {
   return {
-    ...{ isOn: hasSelinux(), procFolder: '/proc', isValid: isValidContext },
+    isOn: hasSelinux(),
+    procFolder: '/proc',
+    isValid: isValidContext,
     findSemodule: () => ['/usr/sbin/semodule', '/sbin/semodule'].find((path) => existsSync(path)),
   }
 }

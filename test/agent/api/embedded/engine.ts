@@ -46,7 +46,9 @@ export async function startEngine(
     rmSync(folder, { recursive: true })
   })
   return {
-    ...{ socketPath, containers, volumes },
+    socketPath,
+    containers,
+    volumes,
     ask: (method, path, body) =>
       request({ socket: socketPath, method, path, body, timeoutMs: 10_000 }),
   }

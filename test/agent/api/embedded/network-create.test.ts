@@ -6,7 +6,10 @@ import { asId, type NetworkId } from '../../../../core/base/id.ts'
 
 const id = asId<NetworkId>('0123456789abcdef')
 const taken = {
-  ...{ name: 'other', bridge: 'br0', mtu: 1500, isInternal: false },
+  name: 'other',
+  bridge: 'br0',
+  mtu: 1500,
+  isInternal: false,
   subnets: [{ subnet: '10.5.0.0/24', gateway: '10.5.0.1' }],
 }
 
@@ -41,7 +44,8 @@ t.test('what cannot be had is refused by its name', async (t) => {
     { given: withSubnet({ Gateway: '10.6.0.1' }), code: 'bad-request', message: /needs a subnet/ },
     {
       given: withSubnet({ Subnet: '10.6.0.0/24', Gateway: '10.7.0.1' }),
-      ...{ code: 'bad-request', message: /no matching subnet for gateway/ },
+      code: 'bad-request',
+      message: /no matching subnet for gateway/,
     },
   ]
   for (const { given, code, message } of rows) t.throws(() => read(given), { code, message })

@@ -50,11 +50,15 @@ function fixture(policy: object, isWanted = true): Fixture {
     },
   }
   const restarts = new ContainerRestarts({
-    ...{ runtime: { containers }, clock, log: () => undefined },
+    runtime: { containers },
+    clock,
+    log: () => undefined,
   } as unknown as Options)
   restarts.start()
   return {
-    ...{ restarts, started, delays },
+    restarts,
+    started,
+    delays,
     fire: async () => {
       due()
       await new Promise((resolve) => setImmediate(resolve))

@@ -59,7 +59,9 @@ t.test('what cannot be done is refused with its status and in words', async (t) 
       message: "invalid filter 'foo'",
     },
     ...['volumes', 'images/json'].map((what) => ({
-      ...{ method: 'GET', path: filtered(what, 'dangling'), status: 400 },
+      method: 'GET',
+      path: filtered(what, 'dangling'),
+      status: 400,
       message: "invalid filter 'dangling=[x]'",
     })),
     { method: 'POST', path: '/build', status: 501, message: /building images is not offered/ },
@@ -85,6 +87,8 @@ t.test('info says by which rules registries are asked, without passwords', async
       IndexConfigs: { 'reg:80': { Secure: false }, 'docker.io': { Secure: true } },
       Mirrors: ['https://mirror.example/'],
     },
-    ...{ HttpProxy: '', HttpsProxy: 'http://...@proxy:3128', NoProxy: 'corp.example' },
+    HttpProxy: '',
+    HttpsProxy: 'http://...@proxy:3128',
+    NoProxy: 'corp.example',
   })
 })

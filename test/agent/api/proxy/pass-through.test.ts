@@ -320,22 +320,26 @@ t.test('an engine that answers nonsense ends the request alone', async (t) => {
     {
       name: 'an upgrade that nobody has asked for',
       bytes: 'HTTP/1.1 101 Go\r\nConnection: Upgrade\r\nUpgrade: tcp\r\n\r\n',
-      ...{ status: 503, want: /closes the connection without an answer/ },
+      status: 503,
+      want: /closes the connection without an answer/,
     },
     {
       name: 'a status that is none',
       bytes: `HTTP/1.1 099 Low\r\n${sized}\r\n{}`,
-      ...{ status: 500, want: /status 99, which is none/ },
+      status: 500,
+      want: /status 99, which is none/,
     },
     {
       name: 'words that no header may hold',
       bytes: `HTTP/1.1 200 O\x01\x07K\r\n${sized}\r\n{}`,
-      ...{ status: 200, want: /^\{\}$/ },
+      status: 200,
+      want: /^\{\}$/,
     },
     {
       name: 'trailers behind a body of known length',
       bytes: `HTTP/1.1 200 OK\r\nTrailer: X-Sum\r\n${sized}\r\n{}`,
-      ...{ status: 200, want: /^\{\}$/ },
+      status: 200,
+      want: /^\{\}$/,
     },
   ]
   for (const { name, bytes, status, want } of rows) {

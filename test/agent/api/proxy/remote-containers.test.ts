@@ -14,12 +14,22 @@ function viewOf(...containers: readonly string[]): View {
   const draft = new Store().draft({ index: 1, nowMs: 1_000 })
   containers.forEach((id, at) => {
     draft.put<Task>({
-      ...{ kind: 'task', id: taskId(at + 1), serviceId: asId('web'), serviceName: 'web' },
-      ...{ serviceLabels: {}, slot: at + 1, nodeId: nodeIdOf(at + 1), specVersion: 1 },
+      kind: 'task',
+      id: taskId(at + 1),
+      serviceId: asId('web'),
+      serviceName: 'web',
+      serviceLabels: {},
+      slot: at + 1,
+      nodeId: nodeIdOf(at + 1),
+      specVersion: 1,
       spec: { container: { image: 'web' }, networks: [], forceUpdate: 0 },
-      ...{ ports: [], networks: [], desiredState: 'running' },
+      ports: [],
+      networks: [],
+      desiredState: 'running',
       status: {
-        ...{ state: 'running', atMs: 1, message: 'started' },
+        state: 'running',
+        atMs: 1,
+        message: 'started',
         container: { id, pid: 1, exitCode: 0 },
       },
     })

@@ -26,8 +26,14 @@ const view = () => backend.stale().view
 const name = view().get('node', nodeId)?.description?.hostname
 
 const totals = {
-  ...{ cpuSeconds: 1.5, memoryBytes: 2, receivedBytes: 3, sentBytes: 4 },
-  ...{ readBytes: 5, writtenBytes: 6, nodeId, node: name },
+  cpuSeconds: 1.5,
+  memoryBytes: 2,
+  receivedBytes: 3,
+  sentBytes: 4,
+  readBytes: 5,
+  writtenBytes: 6,
+  nodeId,
+  node: name,
 }
 const counters = {
   nodes: [{ ...totals, cpus: 4, memoryTotalBytes: 8, diskUsedBytes: 1, diskTotalBytes: 9 }],

@@ -57,7 +57,10 @@ export class HostCluster {
     await this.order(name)
     const dates = { startMs: Date.now(), endMs: Date.parse(issuedEnd) }
     await this.api.backend.submit({
-      ...{ type: 'certificate.issued', ...this.#attempt(name), chain: chainOf(name), ...dates },
+      type: 'certificate.issued',
+      ...this.#attempt(name),
+      chain: chainOf(name),
+      ...dates,
     })
   }
 
@@ -71,7 +74,8 @@ export class HostCluster {
   async listen(service: string, ports: readonly number[]): Promise<void> {
     const { view } = this.api.backend.stale()
     const reports = view.tasksOfService(findService(view, service).id).map(({ id, status }) => ({
-      ...{ id, status: { ...status, listening: { ports, loopbackPorts: [] } } },
+      id,
+      status: { ...status, listening: { ports, loopbackPorts: [] } },
     }))
     await this.api.backend.submit({ type: 'tasks.report', nodeId: this.nodeId, reports })
   }

@@ -30,7 +30,9 @@ t.test('a name is shown with its routes, and with what has come of its order', a
   t.match(await inspect(), {
     Routes: [{ Ports: [3000], Pending: false }],
     Certificate: {
-      ...{ Trouble: /^shop\.example has no address in DNS: /, Pending: false, StandIn: true },
+      Trouble: /^shop\.example has no address in DNS: /,
+      Pending: false,
+      StandIn: true,
       Failure: { Kind: 'no-dns', Detail: 'NXDOMAIN', Tries: 1, NextTry: /^\d{4}-/ },
     },
   })
@@ -114,7 +116,8 @@ t.test(
     const { ID } = await api.json('POST', '/services/create', serviceBody('shop'))
     const { Version, Spec } = await api.json('GET', `/services/${ID}`)
     const { Warnings } = await api.json('POST', `/services/${ID}/update?version=${Version.Index}`, {
-      ...{ ...Spec, Labels: { 'skep.host': 'shop.example' } },
+      ...Spec,
+      Labels: { 'skep.host': 'shop.example' },
     })
     t.match(Warnings, [/from letsencrypt\.org, .* accepts its terms of service \(https:/])
     t.same(await cluster.create('blog', 'blog.example'), [], 'the second does not')

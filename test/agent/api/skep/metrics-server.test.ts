@@ -22,7 +22,9 @@ t.test('it serves /metrics once the agent has started, and nothing else', async 
   t.equal((await request({ socket, path: '/metrics' })).status, 503)
   server.serve(async () => 'a 1\n')
   t.match(await request({ socket, path: '/metrics' }), {
-    ...{ status: 200, body: 'a 1\n', headers: { 'content-type': 'text/plain; version=0.0.4' } },
+    status: 200,
+    body: 'a 1\n',
+    headers: { 'content-type': 'text/plain; version=0.0.4' },
   })
   for (const path of ['/', '/_ping', '/skep/metrics', '/v1.46/services', '/metrics/../info']) {
     t.equal((await request({ socket, path })).status, 404, path)

@@ -9,24 +9,45 @@ import type { Task } from '../../../../core/object/task.ts'
 import { Store } from '../../../../core/store/store.ts'
 
 const port: PortConfig = {
-  ...{ protocol: 'tcp', targetPort: 80 },
-  ...{ publishedPort: 8080, publishMode: 'ingress' },
+  protocol: 'tcp',
+  targetPort: 80,
+  publishedPort: 8080,
+  publishMode: 'ingress',
 }
 
 function backend(figures: Partial<BackendReport>): BackendReport {
   return {
-    ...{ taskId: asId<TaskId>('t1'), place: '', isHere: false, isLeaving: false },
-    ...{ connections: 0, connectionsTotal: 0, carried: 0, bytesIn: 0, bytesOut: 0, failures: 0 },
+    taskId: asId<TaskId>('t1'),
+    place: '',
+    isHere: false,
+    isLeaving: false,
+    connections: 0,
+    connectionsTotal: 0,
+    carried: 0,
+    bytesIn: 0,
+    bytesOut: 0,
+    failures: 0,
     ...figures,
   }
 }
 
 function report(totals: Partial<PortReport['totals']>, one: BackendReport): PortReport {
   return {
-    ...{ port: 8080, protocol: 'tcp', serviceName: 'web', state: 'listening', connections: 1 },
+    port: 8080,
+    protocol: 'tcp',
+    serviceName: 'web',
+    state: 'listening',
+    connections: 1,
     totals: {
-      ...{ connections: 0, carried: 0, bytesIn: 0, bytesOut: 0, servedBytesIn: 0 },
-      ...{ servedBytesOut: 0, failures: 0, retries: 0, ...totals },
+      connections: 0,
+      carried: 0,
+      bytesIn: 0,
+      bytesOut: 0,
+      servedBytesIn: 0,
+      servedBytesOut: 0,
+      failures: 0,
+      retries: 0,
+      ...totals,
     },
     backends: [one],
   }
@@ -53,7 +74,11 @@ t.test('what crosses nodes is counted once, and who says nothing is named', asyn
   t.match(document, {
     Ports: [
       {
-        ...{ PublishedPort: 8080, Connections: 3, Open: 2, BytesIn: 30, BytesOut: 300 },
+        PublishedPort: 8080,
+        Connections: 3,
+        Open: 2,
+        BytesIn: 30,
+        BytesOut: 300,
         Nodes: [
           { NodeID: 'a', Connections: 2 },
           { NodeID: 'b', Connections: 1 },
@@ -69,11 +94,18 @@ t.test(
   'a node counts for the tasks that it has, and not for those that it says it has',
   async (t) => {
     const draft = new Store().draft({ index: 1, nowMs: 1 })
-    const web = { ...{ serviceId: asId<ServiceId>('web'), serviceName: 'web' }, serviceLabels: {} }
+    const web = { serviceId: asId<ServiceId>('web'), serviceName: 'web', serviceLabels: {} }
     draft.put<Task>({
-      ...{ kind: 'task', id: asId('t1'), ...web, slot: 1, nodeId: asId('a'), specVersion: 1 },
+      kind: 'task',
+      id: asId('t1'),
+      ...web,
+      slot: 1,
+      nodeId: asId('a'),
+      specVersion: 1,
       spec: { container: { image: 'web' }, networks: [], forceUpdate: 0 },
-      ...{ ports: [], networks: [], desiredState: 'running' },
+      ports: [],
+      networks: [],
+      desiredState: 'running',
       status: { state: 'running', atMs: 1, message: 'started' },
     })
     const [a, b] = [2, 1_000_000].map((connectionsTotal) =>

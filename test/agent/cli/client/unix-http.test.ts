@@ -265,7 +265,8 @@ t.test('a file that cannot be read is not taken for a missing agent', async (t) 
   const io = processIo({ now: () => 0, sleep: async () => undefined })
   const missing = join(place, 'missing.tar')
   await t.rejects(load(io.streamFile(missing)), {
-    ...{ code: 'invalid-argument', message: `open ${missing}: no such file or directory` },
+    code: 'invalid-argument',
+    message: `open ${missing}: no such file or directory`,
   })
   await t.rejects(load(createReadStream(place)), {
     code: 'invalid-argument',

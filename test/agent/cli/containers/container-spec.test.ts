@@ -77,8 +77,13 @@ t.test('what is 0, off or empty is said where that means something', async (t) =
     HostConfig: { MemorySwappiness: 0, Init: false, MemorySwap: -1 },
   })
   t.same(build('box'), {
-    ...{ Image: 'box', AttachStdout: true, AttachStderr: true },
-    ...{ Labels: {}, ExposedPorts: {}, Volumes: {}, HostConfig: { NetworkMode: 'default' } },
+    Image: 'box',
+    AttachStdout: true,
+    AttachStderr: true,
+    Labels: {},
+    ExposedPorts: {},
+    Volumes: {},
+    HostConfig: { NetworkMode: 'default' },
   })
 })
 

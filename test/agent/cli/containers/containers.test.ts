@@ -8,7 +8,8 @@ import { type MemoryOptions, run } from '../support/memory-io.ts'
 
 t.test('ports in a row are one, and those that are another outside stand behind', async (t) => {
   const port = (inside: number, outside?: number, ip = '0.0.0.0', type = 'tcp') => ({
-    ...{ PrivatePort: inside, Type: type },
+    PrivatePort: inside,
+    Type: type,
     ...(outside === undefined ? {} : { PublicPort: outside, IP: ip }),
   })
   const rows: readonly (readonly [ports: readonly ReturnType<typeof port>[], want: string])[] = [

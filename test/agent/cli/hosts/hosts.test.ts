@@ -91,7 +91,9 @@ t.test('a node on which another program has port 80 is named once', async (t) =>
     reason,
   }))
   await cluster.api.backend.submit({
-    ...{ type: 'node.describe', id: cluster.nodeId, address: '127.0.0.1' },
+    type: 'node.describe',
+    id: cluster.nodeId,
+    address: '127.0.0.1',
     description: { ...description, deafPorts },
   })
   t.equal((await agent('host ls')).err, `WARNING: node n1: ${reason}\n`)

@@ -28,16 +28,20 @@ t.test('a name is completed and shown as docker does', async (t) => {
     { given: 'nginx', full: 'nginx:latest', shown: 'nginx', registry: 'docker.io/library/nginx' },
     {
       given: 'docker.io/library/nginx:1',
-      ...{ full: 'nginx:1', shown: 'nginx:1', registry: 'docker.io/library/nginx:1' },
+      full: 'nginx:1',
+      shown: 'nginx:1',
+      registry: 'docker.io/library/nginx:1',
     },
     {
       given: 'localhost:5000/shop/web',
-      ...{ full: 'localhost:5000/shop/web:latest', shown: 'localhost:5000/shop/web' },
+      full: 'localhost:5000/shop/web:latest',
+      shown: 'localhost:5000/shop/web',
       registry: 'localhost:5000/shop/web',
     },
     {
       given: `web/api:2@${digest}`,
-      ...{ full: `web/api:2@${digest}`, shown: 'web/api:2' },
+      full: `web/api:2@${digest}`,
+      shown: 'web/api:2',
       registry: `docker.io/web/api:2@${digest}`,
     },
     { given: 'UPPER', full: 'UPPER', shown: 'UPPER', registry: 'UPPER' },

@@ -6,7 +6,9 @@ import { run } from '../support/memory-io.ts'
 
 function node(name: string, Agent?: { readonly Version: string; readonly Commit?: string }) {
   return {
-    ...{ ID: `${name}-id`, Status: { State: 'ready' }, Spec: { Availability: 'active' } },
+    ID: `${name}-id`,
+    Status: { State: 'ready' },
+    Spec: { Availability: 'active' },
     Description: { Hostname: name, Engine: { EngineVersion: '28.0.1' } },
     ...(Agent === undefined ? {} : { Agent }),
   }

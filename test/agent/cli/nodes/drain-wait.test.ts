@@ -5,8 +5,12 @@ import { startApiServer } from '../support/api-server.ts'
 import { run } from '../support/memory-io.ts'
 
 const task = (Slot: number, State: string) => ({
-  ...{ ID: `t${Slot}`, ServiceID: 's-id', NodeID: 'n-id', Slot },
-  ...{ Status: { State }, DesiredState: 'running' },
+  ID: `t${Slot}`,
+  ServiceID: 's-id',
+  NodeID: 'n-id',
+  Slot,
+  Status: { State },
+  DesiredState: 'running',
 })
 
 async function open(answers: readonly (readonly unknown[])[]) {

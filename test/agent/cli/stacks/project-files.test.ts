@@ -11,7 +11,8 @@ type Files = Readonly<Record<string, string>>
 function config(files: Files, env: Files = {}, ...words: readonly string[]) {
   const inside = Object.entries(files).map(([name, text]) => [`/app/${name}`, text])
   return run(['stack', 'config', '-c', '/app/a.yml', ...words], {
-    ...{ files: Object.fromEntries(inside), env },
+    files: Object.fromEntries(inside),
+    env,
   })
 }
 
@@ -180,7 +181,8 @@ t.test('services of profiles are there when somebody asks for them', async (t) =
   t.match(await deployed([], { COMPOSE_PROFILES: 'other,debug' }), { err: '', hasShell: true })
   t.same(await deployed(['--profile', 'other']), {
     err: "WARNING: left out, as their profiles are not asked for: shell (tools, debug); --profile NAME asks for one, --profile '*' for all\n",
-    ...{ hasShell: false, isPruned: false },
+    hasShell: false,
+    isPruned: false,
   })
 })
 

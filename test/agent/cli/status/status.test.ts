@@ -29,7 +29,8 @@ async function openAgent(t: Test, objects: readonly ClusterObject[]) {
 t.test('the night of the manual', async (t) => {
   const agent = await openAgent(t, berlin())
   t.same(await agent('status'), {
-    ...{ exitCode: 1, err: '' },
+    exitCode: 1,
+    err: '',
     out: `berlin: 3 things are wrong
 
 edge-3 is down since 02:58
@@ -43,7 +44,8 @@ edge-4 has a disk 93 % full, 1.9 GB are left
   })
   t.same(await agent('status', '-q'), { exitCode: 1, out: '', err: '' })
   t.same(await agent('status', '--format', '{{.Kind}} {{.Subject}} {{.Urgent}}'), {
-    ...{ exitCode: 1, err: '' },
+    exitCode: 1,
+    err: '',
     out: 'node edge-3 true\ntask-fails iot_collector.1 true\ndisk edge-4 false\n',
   })
   const [first = ''] = (await agent('status', '--format', 'json')).out.split('\n')
@@ -67,7 +69,8 @@ t.test('limits of machines are shown once and are not wrong; names stay text', a
   ]
   const agent = await openAgent(t, [cluster(), ...nodes])
   t.same(await agent('status'), {
-    ...{ exitCode: 0, err: '' },
+    exitCode: 0,
+    err: '',
     out: 'n1: all is well\n\nNot wrong, but a limit:\n  n1, n2 [2J: nobody sets the clock\n    timedatectl set-ntp true\n',
   })
 })

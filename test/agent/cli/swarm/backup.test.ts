@@ -11,7 +11,11 @@ const key = `SWMKEY-1-${'k'.repeat(43)}`
 
 /** `agent restore` without the start of the agent. */
 const restore: CliCommand = {
-  ...{ type: 'command', name: 'restore', usage: '', short: '', arguments: { min: 1 } },
+  type: 'command',
+  name: 'restore',
+  usage: '',
+  short: '',
+  arguments: { min: 1 },
   flags: [keyFileFlag, { name: 'advertise-addr', kind: 'string', help: '' }],
   run: restoreSwarm,
 }

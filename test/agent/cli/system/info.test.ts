@@ -5,12 +5,21 @@ import { startApiServer } from '../support/api-server.ts'
 import { run } from '../support/memory-io.ts'
 
 const info = {
-  ...{ Name: 'n1', ServerVersion: '28.0', NCPU: 4, MemTotal: 8 * 2 ** 30, OSType: 'linux' },
+  Name: 'n1',
+  ServerVersion: '28.0',
+  NCPU: 4,
+  MemTotal: 8 * 2 ** 30,
+  OSType: 'linux',
   SecurityOptions: ['name=seccomp,profile=builtin'],
   Warnings: ['WARNING: two managers tolerate no failure'],
   Swarm: {
-    ...{ NodeID: 'n1id', NodeAddr: '10.0.0.1', LocalNodeState: 'active', ControlAvailable: true },
-    ...{ Managers: 2, Nodes: 3, Cluster: { ID: 'c1', Spec: {} } },
+    NodeID: 'n1id',
+    NodeAddr: '10.0.0.1',
+    LocalNodeState: 'active',
+    ControlAvailable: true,
+    Managers: 2,
+    Nodes: 3,
+    Cluster: { ID: 'c1', Spec: {} },
     RemoteManagers: [{ Addr: '10.0.0.2:2377' }, { Addr: '10.0.0.1:2377' }],
   },
 }

@@ -16,7 +16,9 @@ const agent = (...words: readonly string[]) => run(['-H', server.host, ...words]
 
 t.test('the first kind that has the name is shown, and what nobody has is named', async (t) => {
   t.match(await agent('inspect', '-f', '{{.ID}}', 'web', 'none', 'T1'), {
-    ...{ exitCode: 1, out: 'container\ntask\n', err: 'No such object: none\n' },
+    exitCode: 1,
+    out: 'container\ntask\n',
+    err: 'No such object: none\n',
   })
 })
 

@@ -7,7 +7,9 @@ import { startApiServer } from '../support/api-server.ts'
 import { run } from '../support/memory-io.ts'
 
 const task = (slot: number, state = 'running') => ({
-  ...{ ID: `task${slot}`, Slot: slot, NodeID: 'n1' },
+  ID: `task${slot}`,
+  Slot: slot,
+  NodeID: 'n1',
   Status: { State: state, ContainerStatus: { ContainerID: `container${slot}` } },
 })
 

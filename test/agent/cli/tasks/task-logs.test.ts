@@ -69,7 +69,8 @@ t.test('a slot has the log of its last task that ran', async (t) => {
   const shown = await run(['-H', server.host, 'logs', '--raw', 'web.2'])
   t.match(shown, { exitCode: 0, out: 'why it failed\n' })
   t.match(await run(['-H', server.host, 'logs', 'web.3']), {
-    ...{ exitCode: 1, err: 'no such task or service: web.3\n' },
+    exitCode: 1,
+    err: 'no such task or service: web.3\n',
   })
 })
 

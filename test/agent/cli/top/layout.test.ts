@@ -8,16 +8,29 @@ import { nodeLines, type Order, type Scene, serviceLines } from '../../../../age
 
 const nowMs = Date.UTC(2026, 10, 12, 3, 12, 40)
 const node = (Name: string, more = {}) => ({
-  ...{ ID: Name, Name, State: 'ready', Availability: 'active' },
+  ID: Name,
+  Name,
+  State: 'ready',
+  Availability: 'active',
   ...more,
 })
 const service = (Name: string, Running: number, more = {}) => ({
-  ...{ ID: Name, Name, Running, Desired: 1, Tasks: [] },
+  ID: Name,
+  Name,
+  Running,
+  Desired: 1,
+  Tasks: [],
   ...more,
 })
 const machine = {
-  ...{ Cpus: 4, Cpu: 1.24, Memory: 4.9e9, MemoryTotal: 8.2e9 },
-  ...{ DiskTotal: 100, Received: 1.2e6, Sent: 3.8e6, Tasks: 5 },
+  Cpus: 4,
+  Cpu: 1.24,
+  Memory: 4.9e9,
+  MemoryTotal: 8.2e9,
+  DiskTotal: 100,
+  Received: 1.2e6,
+  Sent: 3.8e6,
+  Tasks: 5,
 }
 const waits = {
   Kind: 'task-waits',
@@ -33,7 +46,8 @@ const fails = {
 }
 
 const night = {
-  ...{ nowMs, named: [] },
+  nowMs,
+  named: [],
   overview: {
     Cluster: { Name: 'berlin', AnsweredBy: 'edge-1', UtcOffsetMs: 0 },
     Nodes: [
@@ -132,8 +146,15 @@ t.test('--format has a row for each service', async (t) => {
     formatServices(linesOf(night, 'name', 'web'), { format, isWhole: false })
   t.equal(formatted('table {{.Name}}\t{{.CPUPerc}}'), 'SERVICE    CPU\nshop_web   46%\n')
   t.same(JSON.parse(formatted('json')), {
-    ...{ ID: 'shop_web', Name: 'shop_web', Running: '4/5', CPUPerc: '46%', MemUsage: '412 MB' },
-    ...{ Connections: '38', NetIO: '-', BlockIO: '-', Note: 'updating, 2 of 5 done' },
+    ID: 'shop_web',
+    Name: 'shop_web',
+    Running: '4/5',
+    CPUPerc: '46%',
+    MemUsage: '412 MB',
+    Connections: '38',
+    NetIO: '-',
+    BlockIO: '-',
+    Note: 'updating, 2 of 5 done',
   })
 })
 
@@ -156,8 +177,11 @@ t.test('--no-trunc cuts nothing', async (t) => {
 
 t.test('whatever the size, all fits, names are text, and the chosen row is seen', async (t) => {
   const frame = fc.record({
-    ...{ columns: fc.integer({ min: 2, max: 200 }), rows: fc.integer({ min: 1, max: 90 }) },
-    ...{ selected: fc.nat(39), first: fc.nat(60), isWhole: fc.boolean() },
+    columns: fc.integer({ min: 2, max: 200 }),
+    rows: fc.integer({ min: 1, max: 90 }),
+    selected: fc.nat(39),
+    first: fc.nat(60),
+    isWhole: fc.boolean(),
   })
   const property = fc.property(frame, (one) => {
     const lines = screenOf(crowded, one)

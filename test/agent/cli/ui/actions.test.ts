@@ -44,7 +44,8 @@ t.test('each of the five does what its line says, and tells what it writes', asy
   }
   const spec = async () => (await api.json('GET', '/services/web')).Spec
   t.match(await run({ type: 'scale', service: 'web', replicas: 3 }), {
-    ...{ code: 0, output: /^web scaled to 3\n.*converged\n$/s },
+    code: 0,
+    output: /^web scaled to 3\n.*converged\n$/s,
   })
   t.equal((await spec()).Mode.Replicated.Replicas, 3)
   t.equal((await run({ type: 'rollback', service: 'web' })).code, 0)

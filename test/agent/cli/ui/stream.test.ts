@@ -82,7 +82,9 @@ t.test('a source that fails says why, and begins when it can; the others go on',
   const { link, api } = await runningUi(t)
   const look = await (await openPage(link)).look('?logs=db')
   t.same(await look.next('break', has('broken', 'logs')), {
-    ...{ type: 'broken', source: 'logs', message: 'service db not found' },
+    type: 'broken',
+    source: 'logs',
+    message: 'service db not found',
   })
   await api.ask('POST', '/services/create', serviceBody('db'))
   await look.next('log', has('begun', 'logs'))
@@ -112,7 +114,9 @@ t.test('an overview that has fallen silent is said to be broken, and asked anew'
   await look.next('overview', has('overview', '"IsWhole"'))
   pass(45_000)
   t.same(await look.next('break', ({ type }) => type === 'broken'), {
-    ...{ type: 'broken', source: 'overview', message: 'the agent has not answered for 45 s' },
+    type: 'broken',
+    source: 'overview',
+    message: 'the agent has not answered for 45 s',
   })
   await look.next('overview', has('overview', '"IsWhole"'))
   t.equal(look.lines.filter(({ type }) => type === 'broken').length, 1)

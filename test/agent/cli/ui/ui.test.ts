@@ -63,7 +63,8 @@ t.test('a taken port is named with the remedy; so is an agent without a page', a
   const { port } = new URL(link)
   const ui = (host: string) => run(['-H', host, 'ui', '--port', port], {}, localCommands)
   t.same(await ui(`unix://${api.socket}`), {
-    ...{ exitCode: 1, out: '' },
+    exitCode: 1,
+    out: '',
     err: `cannot listen on 127.0.0.1:${port}: port ${port} is taken. If that is another agent ui, press Enter there for a link; else choose a port: agent ui --port 7378\n`,
   })
   t.match(await ui(`unix://${api.folder}/none`), { exitCode: 1, err: /Is the agent running/ })
@@ -113,7 +114,8 @@ t.test('as a process', async (t) => {
       const look = await (await openPage(await ui.pressEnter())).look()
       t.equal(await ui.stop('SIGINT'), 0)
       t.same(await look.next('last line', ({ type }) => type === 'end'), {
-        ...{ type: 'end', message: `agent ui has ended on ${hostname()}: run it again there` },
+        type: 'end',
+        message: `agent ui has ended on ${hostname()}: run it again there`,
       })
     },
   )

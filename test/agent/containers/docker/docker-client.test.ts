@@ -218,7 +218,8 @@ t.test('what cannot be sent says nothing of the engine', async (t) => {
     throw Object.assign(new Error('ENOENT: no such file'), { code: 'ENOENT' })
   }
   await t.rejects(client.slowCall({ ...load, source: broken() }, never), {
-    ...{ code: 'invalid-argument', message: /cannot be read: no such file/ },
+    code: 'invalid-argument',
+    message: /cannot be read: no such file/,
   })
   const headers = { 'x-registry-auth': 'a\nb' }
   await t.rejects(client.call({ ...info, headers }, never), { code: 'invalid-argument' })

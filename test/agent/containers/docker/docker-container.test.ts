@@ -404,7 +404,10 @@ t.test('a field that the engine is too old for is refused by name', async (t) =>
 t.test('an older engine is asked for mounts in its own words', async (t) => {
   const mounts = [
     {
-      ...{ type: 'bind', source: '/srv', target: '/a', readOnly: true },
+      type: 'bind',
+      source: '/srv',
+      target: '/a',
+      readOnly: true,
       bind: { createMountpoint: true, propagation: 'rslave' },
     },
     {

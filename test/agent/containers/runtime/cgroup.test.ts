@@ -28,8 +28,11 @@ function openTree(controllers: string): {
 t.test('limits become the files of version 2', async (t) => {
   const { root, cgroups } = openTree('cpuset cpu io memory pids\n')
   const limits = {
-    ...{ nanoCpus: 1_500_000_000, cpuShares: 1024, pids: 100 },
-    ...{ memoryBytes: 64 * megabyte, memoryReservationBytes: 32 * megabyte },
+    nanoCpus: 1_500_000_000,
+    cpuShares: 1024,
+    pids: 100,
+    memoryBytes: 64 * megabyte,
+    memoryReservationBytes: 32 * megabyte,
   }
   t.same(cgroups.make({ id: 'c1', limits }), [join(root, 'skep/c1/cgroup.procs')])
   const folder = join(root, 'skep/c1')

@@ -55,7 +55,8 @@ t.test('what was answered is there after any loss of power', async (t) => {
   for (let seed = first; seed < first + (process.env['SEED'] === undefined ? 3 : 1); seed++) {
     const folder = join(root, `cuts-${seed}`)
     const life = await drive({
-      ...{ seed, operations: 12 },
+      seed,
+      operations: 12,
       open: async (disk, log) => {
         const containers = open(folder, withFolders(disk), log)
         return {
@@ -178,7 +179,10 @@ async function adopt(t: Test, name: string): Promise<Adopted> {
   const events: ContainerEvent[] = []
   containers.listen((event) => events.push(event))
   return {
-    ...{ containers, config, folder, events },
+    containers,
+    config,
+    folder,
+    events,
     notify: () => void writeSync(fifo, '.'),
     end: () => closeSync(fifo),
   }

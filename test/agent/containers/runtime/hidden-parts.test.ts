@@ -25,7 +25,9 @@ t.teardown(() => {
 const word = 'correct-horse'
 const task: ResolvedConfig = {
   ...containerOf(1),
-  ...{ labels: { [taskLabel]: 't1', own: word }, env: [`WORD=${word}`], command: ['run', word] },
+  labels: { [taskLabel]: 't1', own: word },
+  env: [`WORD=${word}`],
+  command: ['run', word],
   health: { test: ['CMD', word] },
 }
 const request = { Env: [`WORD=${word}`], HostConfig: { Memory: 5 } }

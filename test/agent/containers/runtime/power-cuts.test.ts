@@ -143,8 +143,11 @@ async function openNetworks(disk: Disk, log: Log): Promise<Driven> {
       )
       if (known !== undefined && below(random, 2) === 0) return await list.remove(known)
       await list.put({
-        ...{ id: `${number}` as NonNullable<RuntimeNetwork['id']>, name: `n${number}`, mtu: 1500 },
-        ...{ bridge: `br-${number}`, isInternal: false },
+        id: `${number}` as NonNullable<RuntimeNetwork['id']>,
+        name: `n${number}`,
+        mtu: 1500,
+        bridge: `br-${number}`,
+        isInternal: false,
         subnets: [{ subnet: `10.${number}.0.0/16`, gateway: `10.${number}.0.1` }],
       })
     },

@@ -12,8 +12,14 @@ import type { ContainerSpec } from '../../../../core/object/service.ts'
 import { makeTask, testNode } from '../task.ts'
 
 const image: ImageDefaults = {
-  ...{ entrypoint: ['/entry'], cmd: ['serve'], env: ['A=image'], user: 'app', workingDir: '/app' },
-  ...{ volumes: ['/data'], labels: { a: 'image', b: 'image' }, stopSignal: 'SIGQUIT' },
+  entrypoint: ['/entry'],
+  cmd: ['serve'],
+  env: ['A=image'],
+  user: 'app',
+  workingDir: '/app',
+  volumes: ['/data'],
+  labels: { a: 'image', b: 'image' },
+  stopSignal: 'SIGQUIT',
   healthcheck: { test: ['CMD', 'check'], retries: 3 },
 }
 const id = 'ab'.repeat(32)
@@ -37,9 +43,15 @@ const rows: readonly {
     name: 'what is not asked for is as the image says',
     container: {},
     want: {
-      ...{ entrypoint: ['/entry'], command: ['serve'], env: ['A=image'], user: 'app' },
-      ...{ folder: '/app', stopSignal: 3, health: image.healthcheck ?? {} },
-      ...{ hostname: 'abababababab', shmBytes: 64 * 1024 * 1024 },
+      entrypoint: ['/entry'],
+      command: ['serve'],
+      env: ['A=image'],
+      user: 'app',
+      folder: '/app',
+      stopSignal: 3,
+      health: image.healthcheck ?? {},
+      hostname: 'abababababab',
+      shmBytes: 64 * 1024 * 1024,
     },
   },
   {

@@ -39,7 +39,11 @@ async function stage(): Promise<PowerDisk> {
     await addImage({ disk, index: parts.images, folder: '/runtime/images', number, content: layer })
   }
   await parts.networks.put({
-    ...{ id: networkId, name: 'own', bridge: 'br-0', mtu: 1500, isInternal: false },
+    id: networkId,
+    name: 'own',
+    bridge: 'br-0',
+    mtu: 1500,
+    isInternal: false,
     subnets: [{ subnet: '172.18.0.0/16', gateway: '172.18.0.1' }],
     local: { createdAtMs: 5, labels: {}, options: {} },
   })
@@ -177,7 +181,8 @@ t.test('a folder that cannot be listed may have anything in it', async (t) => {
     }
     const { damages, found, images } = await open({
       ...disk,
-      ...{ listNow, list: async (wanted) => listNow(wanted) },
+      listNow,
+      list: async (wanted) => listNow(wanted),
     })
     if (!/images(\/holders)?$/.test(folder)) t.match(damages.texts().join(), folder)
     t.equal(found.isWhole, folder !== '/runtime/containers')

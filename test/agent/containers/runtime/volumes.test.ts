@@ -56,7 +56,10 @@ t.test('a container that is being made has its volumes already', async (t) => {
   }
   const containers = openContainers({
     hold,
-    ...{ folder: join(folder, 'making'), files, memoryFolder: join(folder, 'm'), log },
+    folder: join(folder, 'making'),
+    files,
+    memoryFolder: join(folder, 'm'),
+    log,
     volumes: { fill: async (name) => void seen.push(...containers.usersOf(name)) },
   })
   const mount = { type: 'volume', name: 'db', target: '/db', isReadOnly: false } as const
@@ -75,7 +78,9 @@ t.test('a container goes, and all hear of it, though its volume cannot', async (
   const name = `${id.slice(0, 32)}-0`
   const logged: string[] = []
   const containers = openContainers({
-    ...{ folder: join(folder, 'going'), files, memoryFolder: join(folder, 'm') },
+    folder: join(folder, 'going'),
+    files,
+    memoryFolder: join(folder, 'm'),
     log: (_level, event) => void logged.push(event),
     volumes: {
       fill: async () => undefined,

@@ -82,9 +82,13 @@ export class CertificateWorld {
 
   describe(id: string, stateLevel: number): void {
     const description = {
-      ...{ hostname: id, platform: { architecture: 'x86_64', os: 'linux' }, stateLevel },
-      ...{ resources: { nanoCpus: 1e9, memoryBytes: 2 ** 30, generic: [] }, agentVersion: '1' },
-      ...{ engine: { version: '1', labels: {}, plugins: [] }, runtime: 'docker' as const },
+      hostname: id,
+      platform: { architecture: 'x86_64', os: 'linux' },
+      stateLevel,
+      resources: { nanoCpus: 1e9, memoryBytes: 2 ** 30, generic: [] },
+      agentVersion: '1',
+      engine: { version: '1', labels: {}, plugins: [] },
+      runtime: 'docker' as const,
       network: { ...plainNetwork, addresses: [nodeAddress] },
     }
     this.submit({ type: 'node.describe', id: asId<NodeId>(id), address: nodeAddress, description })

@@ -13,7 +13,10 @@ export function spec(
   rest: Partial<ServiceSpec> = {},
 ): ServiceSpec {
   return {
-    ...{ name: 'web', labels: {}, mode: { type: 'replicated', replicas: 1 }, ...rest },
+    name: 'web',
+    labels: {},
+    mode: { type: 'replicated', replicas: 1 },
+    ...rest,
     task: { container: { image }, networks: [], forceUpdate: 0, ...more },
   }
 }

@@ -33,7 +33,10 @@ type Name = keyof typeof images
 
 const once: ServiceMode = { type: 'replicated-job', maxConcurrent: 1, totalCompletions: 1 }
 const dependencies: Readonly<Record<Name, string>> = {
-  ...{ db: '', cache: '', migrate: 'db:healthy', web: 'db:healthy,migrate:completed,cache' },
+  db: '',
+  cache: '',
+  migrate: 'db:healthy',
+  web: 'db:healthy,migrate:completed,cache',
 }
 
 function specOf(name: Name, image: string, forceUpdate = 0): ServiceSpec {

@@ -124,19 +124,19 @@ export class SeveralManagers {
       random: this.#random,
     })
     const manager: Manager = {
-      ...{
-        id,
-        machine,
-        aheadMs,
-        isCut: false,
-        isFull: false,
-        isTimeless: false,
-        stopReason: undefined,
-      },
+      id,
+      machine,
+      aheadMs,
+      isCut: false,
+      isFull: false,
+      isTimeless: false,
+      stopReason: undefined,
       tickedAtMs: this.nowMs,
       hardState: restored.hardState,
       entries: [...restored.entries],
-      ...{ answers: new Map(), writes: [], readers: new Map() },
+      answers: new Map(),
+      writes: [],
+      readers: new Map(),
     }
     this.#managers.set(id, manager)
     this.#inbox?.attach(machine)
@@ -164,7 +164,10 @@ export class SeveralManagers {
     const requestId = ++this.#requestId
     const manager = this.manager(id)
     this.#step(manager, {
-      ...{ type: 'submitted', nowMs: this.#timeOf(manager), requestId, command },
+      type: 'submitted',
+      nowMs: this.#timeOf(manager),
+      requestId,
+      command,
     })
     return requestId
   }

@@ -67,7 +67,10 @@ export const plainNetwork: NetworkDescription = {
 }
 
 const emptyMemory: WorkerMemory = {
-  ...{ tasks: [], files: [], overlay: emptyOverlay, mesh: noMeshChange },
+  tasks: [],
+  files: [],
+  overlay: emptyOverlay,
+  mesh: noMeshChange,
 }
 /** What an agent has to remember is on its disk so long after. */
 const storeMs = 1_000
@@ -236,8 +239,12 @@ export class SmallCluster {
       containers: before?.containers ?? new Map(),
       disk: before?.disk ?? options.disk ?? new VolumeDisk(),
       isOver: false,
-      ...{ rows: [], hosts: emptyHostTable, watched: [] },
-      ...{ memory: emptyMemory, olderMemory: emptyMemory, storedAtMs: this.nowMs },
+      rows: [],
+      hosts: emptyHostTable,
+      watched: [],
+      memory: emptyMemory,
+      olderMemory: emptyMemory,
+      storedAtMs: this.nowMs,
       overlay: emptyOverlay,
       startCount: before?.startCount ?? 0,
       isCut: false,
@@ -289,9 +296,13 @@ export class SmallCluster {
       }
     }
     const worker: Worker = {
-      ...{ ...before, machine: new WorkerMachine(), isOver: false, timerAtMs: undefined },
+      ...before,
+      machine: new WorkerMachine(),
+      isOver: false,
+      timerAtMs: undefined,
       incarnation: `${++this.#incarnation}`,
-      ...{ hosts: emptyHostTable, watched: [] },
+      hosts: emptyHostTable,
+      watched: [],
     }
     if (this.nowMs - before.storedAtMs < storeMs) worker.memory = before.olderMemory
     this.#workers.set(worker.id, worker)
@@ -524,7 +535,10 @@ export class SmallCluster {
         if (worker.isCut) return
         this.#at(this.nowMs + (effect.isUrgent ? 0 : 250), () =>
           this.#step({
-            ...{ type: 'reported', nowMs: this.nowMs, nodeId: worker.id, reports },
+            type: 'reported',
+            nowMs: this.nowMs,
+            nodeId: worker.id,
+            reports,
             ...(volumes === undefined ? {} : { volumes }),
             sentAtMs: this.nowMs + worker.aheadMs,
           }),
@@ -537,8 +551,10 @@ export class SmallCluster {
           worker.storedAtMs = this.nowMs
         }
         worker.memory = {
-          ...{ tasks: effect.tasks, files: effect.files },
-          ...{ overlay: effect.overlay, mesh: effect.mesh },
+          tasks: effect.tasks,
+          files: effect.files,
+          overlay: effect.overlay,
+          mesh: effect.mesh,
           ...(effect.sites && { sites: effect.sites }),
         }
         return
@@ -656,7 +672,10 @@ export class SmallCluster {
     if (behaviour === 'well') {
       later(() =>
         this.#work(worker, {
-          ...{ type: 'healthChanged', nowMs: this.nowMs, taskId: task.id, health: 'healthy' },
+          type: 'healthChanged',
+          nowMs: this.nowMs,
+          taskId: task.id,
+          health: 'healthy',
         }),
       )
     }

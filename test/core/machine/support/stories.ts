@@ -117,12 +117,12 @@ function begin(random: Random): Teller {
 
 function drawConfig({ pick }: Pick<Teller, 'chance' | 'pick'>): UpdateConfig {
   return {
-    ...{ order: pick('start-first', 'stop-first'), parallelism: pick(0, 1, 2) },
-    ...{ delayNs: pick(0, 0, 2e9, 8e9), monitorNs: pick(1e9, 5e9, 5e9, 15e9) },
-    ...{
-      failureAction: pick('pause', 'rollback', 'continue'),
-      maxFailureRatio: pick(0, 0, 0.3, 1),
-    },
+    order: pick('start-first', 'stop-first'),
+    parallelism: pick(0, 1, 2),
+    delayNs: pick(0, 0, 2e9, 8e9),
+    monitorNs: pick(1e9, 5e9, 5e9, 15e9),
+    failureAction: pick('pause', 'rollback', 'continue'),
+    maxFailureRatio: pick(0, 0, 0.3, 1),
   }
 }
 

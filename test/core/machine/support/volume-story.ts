@@ -124,7 +124,9 @@ class VolumeStory {
     })
     const container = { image: `busy:${this.#image}`, mounts }
     return {
-      ...{ name: 'pg', labels: {}, mode: { type: 'replicated', replicas: this.#replicas } },
+      name: 'pg',
+      labels: {},
+      mode: { type: 'replicated', replicas: this.#replicas },
       update: { parallelism: 1, order: this.#order },
       task: { container, networks: [], forceUpdate: 0 },
     }

@@ -50,21 +50,31 @@ const values: readonly {
   { name: 'a number of this machine', types: ['number'], values: [1], want: '01000000', number: 4 },
   {
     name: 'an address and a port, each in registers of its own',
-    ...{ types: ['ipv4', 'port'], values: ['10.0.1.5', 80], want: '0a00010500500000' },
+    types: ['ipv4', 'port'],
+    values: ['10.0.1.5', 80],
+    want: '0a00010500500000',
     number: (7 << 6) | 13,
   },
   {
     name: 'a protocol beside an IPv6 address',
-    ...{ types: ['protocol', 'ipv6'], values: [17, 'fd00::1'] },
-    ...{ want: `11000000fd00${'0'.repeat(26)}01`, number: (12 << 6) | 8 },
+    types: ['protocol', 'ipv6'],
+    values: [17, 'fd00::1'],
+    want: `11000000fd00${'0'.repeat(26)}01`,
+    number: (12 << 6) | 8,
   },
   {
     name: 'a MAC',
-    ...{ types: ['mac'], values: ['02:42:0a:00:01:05'], want: '02420a000105', number: 9 },
+    types: ['mac'],
+    values: ['02:42:0a:00:01:05'],
+    want: '02420a000105',
+    number: 9,
   },
   {
     name: 'a name of an interface',
-    ...{ types: ['interface'], values: ['sk-1'], want: `736b2d31${'0'.repeat(24)}`, number: 41 },
+    types: ['interface'],
+    values: ['sk-1'],
+    want: `736b2d31${'0'.repeat(24)}`,
+    number: 41,
   },
 ]
 

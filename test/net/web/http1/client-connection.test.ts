@@ -18,7 +18,8 @@ function open() {
     responses.push(response)
     return {
       data: (bytes) => events.push(String(bytes)) > 0,
-      ...{ end: () => events.push('end'), abort: () => events.push('abort') },
+      end: () => events.push('end'),
+      abort: () => events.push('abort'),
       resume: () => undefined,
     }
   })

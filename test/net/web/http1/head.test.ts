@@ -11,8 +11,13 @@ import { HeadCollector } from '../../../../net/web/http1/head-collector.ts'
 import { headBytesMax, type RequestHead, unknownLength } from '../../../../net/web/message.ts'
 
 const plain: RequestHead = {
-  ...{ method: 'GET', target: '/', authority: 'a.test', fields: [], length: 0 },
-  ...{ takesTrailers: false, upgrade: undefined },
+  method: 'GET',
+  target: '/',
+  authority: 'a.test',
+  fields: [],
+  length: 0,
+  takesTrailers: false,
+  upgrade: undefined,
 }
 /** Lines are parted by "|". */
 const headOf = (lines: string): string => `${lines.replaceAll('|', '\r\n')}\r\n\r\n`

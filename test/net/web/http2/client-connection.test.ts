@@ -58,9 +58,13 @@ t.test('a request is told as message.ts says, however its bytes are cut', async 
     for (let at = 0; at < all.length; at += size) bytes.receive(all.subarray(at, at + size))
     const { head, request: body } = exchange(0)
     t.strictSame(head, {
-      ...{ method: 'POST', target: '/a?b=c', authority: 'shop.example:8443', length: 5 },
+      method: 'POST',
+      target: '/a?b=c',
+      authority: 'shop.example:8443',
+      length: 5,
       fields: ['cookie', 'a=1; b=2', 'accept', '*/*', 'empty', ''],
-      ...{ takesTrailers: true, upgrade: undefined },
+      takesTrailers: true,
+      upgrade: undefined,
     })
     t.strictSame([body.text, body.trailers, body.endings], ['hello', ['sum', '1'], ['end']])
   }
@@ -92,27 +96,33 @@ const many = (count: number): string[] =>
 const refused: readonly { name: string; fields: readonly string[]; words?: string }[] = [
   { name: 'transfer-encoding', fields: [...post, 'transfer-encoding', 'chunked'] },
   ...['connection', 'keep-alive', 'proxy-connection', 'upgrade', 'te'].map((name) => ({
-    ...{ name, fields: [...post, name, 'close'] },
+    name,
+    fields: [...post, name, 'close'],
   })),
   { name: 'a length without its body', fields: [...post, 'content-length', '5'] },
   { name: 'two lengths', fields: [...post, 'content-length', '0', 'content-length', '0'] },
   ...['', '+0', '-0', '0x0', '0, 0', '0 '].map((value) => ({
-    ...{ name: `the length "${value}"`, fields: [...post, 'content-length', value] },
+    name: `the length "${value}"`,
+    fields: [...post, 'content-length', value],
   })),
   ...['a\r\nb: c', 'a\nb', 'a\rb', 'a\0b', ' a', 'a\t', 'a\x7f'].map((value) => ({
-    ...{ name: `the value ${JSON.stringify(value)}`, fields: [...post, 'x', value] },
+    name: `the value ${JSON.stringify(value)}`,
+    fields: [...post, 'x', value],
   })),
   ...['', 'a b', 'a:b', 'a\r\nb', 'Upper', 'transfer-encoding ', 'a\0', '\xe9'].map((name) => ({
-    ...{ name: `the name ${JSON.stringify(name)}`, fields: [...post, name, 'x'] },
+    name: `the name ${JSON.stringify(name)}`,
+    fields: [...post, name, 'x'],
   })),
   ...['GET /admin HTTP/1.1', 'GET\r\n', '', undefined].map((method) => ({
-    ...{ name: `the method ${JSON.stringify(method)}`, fields: request({ method }) },
+    name: `the method ${JSON.stringify(method)}`,
+    fields: request({ method }),
   })),
   ...['/ HTTP/1.1\r\n', '/a b', '/\t', 'a', '', '*', 'http://other/', '@other', undefined].map(
     (path) => ({ name: `the path ${JSON.stringify(path)}`, fields: request({ path }) }),
   ),
   ...['a b', 'a\r\nb', 'user@shop.example', 'shop.example/a', '', undefined].map((authority) => ({
-    ...{ name: `the authority ${JSON.stringify(authority)}`, fields: request({ authority }) },
+    name: `the authority ${JSON.stringify(authority)}`,
+    fields: request({ authority }),
   })),
   { name: 'a scheme with more in it', fields: request({ scheme: 'https://other/?' }) },
   { name: 'two paths', fields: [...post, ':path', '/admin'] },

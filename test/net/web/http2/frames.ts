@@ -1,8 +1,16 @@
 // Frames of HTTP/2 made and read by hand (RFC 9113, 4.1 and 6), for what no client would send.
 
 export const types = {
-  ...{ data: 0, headers: 1, priority: 2, reset: 3, settings: 4 },
-  ...{ pushPromise: 5, ping: 6, goaway: 7, windowUpdate: 8, continuation: 9 },
+  data: 0,
+  headers: 1,
+  priority: 2,
+  reset: 3,
+  settings: 4,
+  pushPromise: 5,
+  ping: 6,
+  goaway: 7,
+  windowUpdate: 8,
+  continuation: 9,
 } as const
 export const END_STREAM = 1
 export const ACK = 1

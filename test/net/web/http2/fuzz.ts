@@ -228,7 +228,8 @@ function proxied(random: Random): number {
     const toTask = exchange.isBroken
       ? undefined
       : task.send(head, {
-          ...{ ...toClient, refuse: breakOff },
+          ...toClient,
+          refuse: breakOff,
           head: (answer) => {
             down.length = answer.length
             response.head(answer)

@@ -128,7 +128,9 @@ export function socketBytes(socket: Socket): ByteStream {
     },
     write: (bytes) => socket.write(Buffer.from(bytes)),
     writeText: (text) => socket.write(text, 'latin1'),
-    ...{ pause: notExpected, resume: notExpected, end: notExpected },
+    pause: notExpected,
+    resume: notExpected,
+    end: notExpected,
     close: () => {
       last()
       socket.end()
@@ -238,6 +240,11 @@ export function until<T>(what: string, ask: () => T | undefined | false): Promis
 }
 
 export const get: RequestHead = {
-  ...{ method: 'GET', target: '/', authority: 'shop.example', fields: [] },
-  ...{ length: 0, takesTrailers: false, upgrade: undefined },
+  method: 'GET',
+  target: '/',
+  authority: 'shop.example',
+  fields: [],
+  length: 0,
+  takesTrailers: false,
+  upgrade: undefined,
 }

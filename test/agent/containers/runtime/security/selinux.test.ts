@@ -35,7 +35,9 @@ function openHost(t: Test, words: string, other: Partial<PolicyHost> = {}) {
   }
   addProcess('self', agents)
   const host: PolicyHost = {
-    ...{ isOn: true, procFolder: folder, findSemodule: () => at('semodule') },
+    isOn: true,
+    procFolder: folder,
+    findSemodule: () => at('semodule'),
     isValid: (context) => readTextIfAny(at('kernel')).includes(` ${context.split(':')[2]})`),
     ...other,
   }
@@ -48,7 +50,9 @@ function openHost(t: Test, words: string, other: Partial<PolicyHost> = {}) {
   const clock = { after, sleep: systemClock.sleep, steadyMs: () => nowMs }
   const said: string[] = []
   return {
-    ...{ at, addProcess, said },
+    at,
+    addProcess,
+    said,
     open: () => openSelinux({ folder, clock, log: (_level, event) => void said.push(event) }, host),
     remove: () => removeSelinuxModule({ folder, clock, say: (line) => said.push(line) }, host),
     tries: () => readTextIfAny(at('tried')).length,
