@@ -24,6 +24,21 @@ function house(files: Readonly<Record<string, string>>): ReadonlyMap<string, str
 
 const planted = [
   {
+    name: 'a directory with too many files',
+    files: Object.fromEntries(
+      Array.from({ length: 35 }, (_, n) => [`core/base/x${n}.ts`, '// X.\n']),
+    ),
+    want: 'core/base: 35 files, and at most 34 are allowed: add subdirectories',
+  },
+  {
+    name: 'a worker that imports the manager',
+    files: {
+      'agent/worker/x.ts': "// X.\nimport type { Y } from '../manager/y.ts'\n",
+      'agent/manager/y.ts': '// Y.\n',
+    },
+    want: 'agent/worker/x.ts:2: agent/worker may not import agent/manager',
+  },
+  {
     name: 'fields that are grouped in a spread',
     files: { 'core/base/x.ts': '// X.\nconst x = { ...{ a, b }, c }\n' },
     want: 'core/base/x.ts:2: ...{: write the fields one by one: the compiler does not check a spread for excess properties',

@@ -9,15 +9,16 @@ import { hostMac } from '../../core/base/address.ts'
 import { defined } from '../../core/base/defined.ts'
 import { CodedError } from '../../core/base/error.ts'
 import { type AttachmentId, asId, type NetworkId, type NodeId } from '../../core/base/id.ts'
+import type { Command, CommandAnswer } from '../../core/command/command.ts'
 import type { OverlayNetwork } from '../../core/dispatch/overlay.ts'
 import { overlayNetworkOf } from '../../core/dispatch/overlay-objects.ts'
 import { findNetworkId } from '../../core/store/query.ts'
+import type { View } from '../../core/store/view.ts'
 import type { PeerHandlers, RequestHandler } from '../../net/cluster/connection.ts'
 import type { Peers } from '../../net/cluster/peers.ts'
 import { readFields, readList, readOptional, readShown, readText } from '../../net/wire/check.ts'
 import { createLimit } from '../base/allowance.ts'
 import type { Clock } from '../base/clock.ts'
-import type { LeaderClient } from '../manager/leader-client.ts'
 import { askManagers } from '../peers/ask-managers.ts'
 
 export interface AttachRequest {
@@ -52,7 +53,7 @@ export interface AttachmentsOptions {
   readonly peers: Pick<Peers, 'request' | 'peer'>
   readonly managers: () => readonly NodeId[]
   /** This node's own client of the leader, while it is a manager. */
-  readonly leaderClient: () => Pick<LeaderClient, 'submit' | 'read'> | undefined
+  readonly leaderClient: () => Leader | undefined
   readonly clock: Pick<Clock, 'steadyMs'>
 }
 
@@ -121,7 +122,11 @@ export function createAttachments(options: AttachmentsOptions): Attachments {
   }
 }
 
-type Leader = Pick<LeaderClient, 'submit' | 'read'>
+/** A manager's access to the leader. */
+interface Leader {
+  submit(command: Command): Promise<CommandAnswer>
+  read(): Promise<View>
+}
 
 function leaderOf({ leaderClient }: AttachmentsOptions): Leader {
   const leader = leaderClient()

@@ -23,10 +23,18 @@ import {
   readWelcome,
   type SessionAssign,
   type SessionOpen,
+  type SessionReport,
   type SessionWelcome,
 } from '../../net/wire/session-messages.ts'
 import type { Clock } from '../base/clock.ts'
-import type { LocalWorker, SessionRouter } from '../manager/session-router.ts'
+
+/** The manager in this process. On a manager, the worker holds its session without a connection. */
+interface LocalRouter {
+  open(nodeId: NodeId, open: SessionOpen): Promise<SessionWelcome>
+  heartbeat(nodeId: NodeId, session: string): HeartbeatReply | Promise<HeartbeatReply>
+  report(nodeId: NodeId, report: SessionReport): void
+  leave(nodeId: NodeId, isShutDown: boolean): Promise<void>
+}
 
 export interface SessionClientOptions {
   readonly ownId: NodeId
@@ -34,7 +42,7 @@ export interface SessionClientOptions {
   /** The managers, in any order. */
   readonly managers: () => readonly NodeId[]
   /** This node's own router while it is a manager. */
-  readonly router: () => SessionRouter | undefined
+  readonly router: () => LocalRouter | undefined
   /** What to open with; undefined while it is not known yet. */
   readonly openRequest: () => Omit<SessionOpen, 'session' | 'sentAtMs'> | undefined
   readonly onWelcome: (welcome: SessionWelcome) => void
@@ -86,7 +94,7 @@ const lateMsMin = 500
 /** Without any assignment for so many heartbeats, those that are missing are lost. */
 const gapHeartbeats = 10
 
-export class SessionClient implements LocalWorker {
+export class SessionClient {
   readonly #options: SessionClientOptions
   #isClosed = false
   #session: Session | undefined
@@ -255,7 +263,7 @@ export class SessionClient implements LocalWorker {
     return from[(clock.randomBytes(1)[0] ?? 0) % from.length]
   }
 
-  #ownRouter(gateway: NodeId): SessionRouter | undefined {
+  #ownRouter(gateway: NodeId): LocalRouter | undefined {
     return gateway === this.#options.ownId ? this.#options.router() : undefined
   }
 

@@ -1,7 +1,7 @@
 // The shape of the house, as rules over the sources: who may import whom, which file is the door to
 // which outside thing, what the pure part may not name. test/tidy.test.ts runs them.
 //
-// Sizes are not among them: split where a reader looks for a second noun, not at a line count.
+// The sizes of files are not among them: split where a reader looks for a second noun, not at a line count.
 
 import { existsSync, readdirSync, readFileSync } from 'node:fs'
 import { dirname, join, normalize } from 'node:path'
@@ -182,21 +182,13 @@ export const mayImport: Readonly<Record<string, readonly string[]>> = {
     'agent/hosts',
     'agent/outbound',
   ],
-  'agent/network': [
-    'core/*',
-    'net/*',
-    'agent/base',
-    'agent/containers',
-    'agent/peers',
-    'agent/manager',
-  ],
+  'agent/network': ['core/*', 'net/*', 'agent/base', 'agent/containers', 'agent/peers'],
   'agent/worker': [
     'core/*',
     'net/*',
     'agent/base',
     'agent/storage',
     'agent/containers',
-    'agent/manager',
     'agent/network',
   ],
   'agent/node': [
@@ -440,10 +432,23 @@ export function tidy(sources: Sources): string[] {
   const paths = [...texts.keys()].sort()
   return [
     ...paths.flatMap((path) => checkFile(path, present(texts, path))),
+    ...crowdedDirectories(paths),
     ...cycles(texts),
     ...unreached(texts),
     ...lostImports(texts),
   ]
+}
+
+/** A reader can no longer take in a longer listing. */
+const directoryFilesMax = 34
+
+function crowdedDirectories(paths: readonly string[]): string[] {
+  return [...Map.groupBy(paths, (path) => dirname(path))]
+    .filter(([, files]) => files.length > directoryFilesMax)
+    .map(
+      ([directory, files]) =>
+        `${directory}: ${files.length} files, and at most ${directoryFilesMax} are allowed: add subdirectories`,
+    )
 }
 
 function present(texts: ReadonlyMap<string, SourceText>, path: string): SourceText {
