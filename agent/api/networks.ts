@@ -7,12 +7,12 @@
 
 import { CodedError, hasCode } from '../../core/base/error.ts'
 import { asId } from '../../core/base/id.ts'
+import { record, text } from '../../core/base/loose-json.ts'
 import type { NetworkState } from '../../core/dispatch/overlay.ts'
 import { isNodeNetwork } from '../../core/object/network.ts'
 import { isClusterNetwork, parseNetworkSpec } from '../../core/spec/network-json.ts'
 import { parseFilters, type QueryFilters } from '../../core/store/query.ts'
 import { isOlder } from '../base/api-version.ts'
-import { record, text } from '../containers/engine-json.ts'
 import { swarmTexts } from '../node/swarm-texts.ts'
 import type { ClusterRequestContext } from './cluster-context.ts'
 import { type ClusterNetwork, clusterNetworks, fromView, noViewCodes } from './cluster-networks.ts'

@@ -2,6 +2,7 @@
 
 import type { IncomingMessage } from 'node:http'
 import { CodedError } from '../../core/base/error.ts'
+import { record } from '../../core/base/loose-json.ts'
 import type { JoinSecrets } from '../../core/object/cluster.ts'
 import { defaultClusterSpec } from '../../core/object/defaults.ts'
 import {
@@ -13,7 +14,6 @@ import {
   parseSwarmUnlock,
 } from '../../core/spec/cluster-json.ts'
 import type { View } from '../../core/store/view.ts'
-import { record } from '../containers/engine-json.ts'
 import { swarmTexts } from '../node/swarm-texts.ts'
 import type { ClusterRequestContext } from './cluster-context.ts'
 import {

@@ -4,6 +4,7 @@
 // One table of fields would hide what belongs together, so there is a function for each part of the request.
 
 import { defined } from '../../core/base/defined.ts'
+import type { JsonRecord } from '../../core/base/loose-json.ts'
 import { nsPerSecond } from '../../core/base/time.ts'
 import { defaultStopGraceNs } from '../../core/object/defaults.ts'
 import type { Privileges } from '../../core/object/service.ts'
@@ -14,7 +15,6 @@ import type {
   PlacedFile,
   PublishedHostPort,
 } from './container-config.ts'
-import type { JsonRecord } from './engine-json.ts'
 
 /** All but the networks that it is on, which are named by each engine's own ids. */
 export function formatCreateRequest(config: ContainerConfig): JsonRecord {

@@ -3,7 +3,7 @@
 
 import type { NetworkId } from '../../core/base/id.ts'
 import type { Log } from '../../core/base/log-record.ts'
-import { list, number, record, text } from './engine-json.ts'
+import { list, number, record, text } from '../../core/base/loose-json.ts'
 
 /** What is asked for a container that is to be made. */
 export interface EndpointRequest {

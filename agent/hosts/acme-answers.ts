@@ -1,9 +1,9 @@
 // What an ACME authority answers (RFC 8555, 7.1; RFC 9773), read as a stranger's words: each field is checked, and
 // what is not ACME counts as no answer.
 
+import { type JsonRecord, list, parseJson, record, text } from '../../core/base/loose-json.ts'
 import { parseTime } from '../../core/base/time.ts'
 import type { Validity } from '../../core/object/certificate.ts'
-import { type JsonRecord, list, parseJson, record, text } from '../containers/engine-json.ts'
 import type { AuthorityAnswer } from './authority-http.ts'
 import { makeProblem, OrderFailure, type Problem, unanswered } from './order-failure.ts'
 

@@ -7,13 +7,13 @@ import { readFileSync } from 'node:fs'
 import { reasonOf } from '../../core/base/error.ts'
 import { readJson } from '../../core/base/json.ts'
 import type { Log } from '../../core/base/log-record.ts'
+import { type JsonRecord, list, record, text } from '../../core/base/loose-json.ts'
 import {
   parseInsecureRegistry,
   parseMirror,
   type RegistrySettings,
   withoutLogin,
 } from '../base/registry-settings.ts'
-import { type JsonRecord, list, record, text } from '../containers/engine-json.ts'
 import type { RegistryHttpOptions } from '../containers/images/registry/registry-http.ts'
 import { proxySettingsOf } from './proxy-rules.ts'
 

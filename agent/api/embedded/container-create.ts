@@ -9,6 +9,14 @@ import { defined } from '../../../core/base/defined.ts'
 import { CodedError } from '../../../core/base/error.ts'
 import { asId, type NetworkId } from '../../../core/base/id.ts'
 import { limits } from '../../../core/base/limits.ts'
+import {
+  type JsonRecord,
+  list,
+  number,
+  record,
+  text,
+  texts,
+} from '../../../core/base/loose-json.ts'
 import { array, parseAs } from '../../../core/base/schema.ts'
 import { nsPerSecond } from '../../../core/base/time.ts'
 import type { Mount, Privileges, TaskSpec } from '../../../core/object/service.ts'
@@ -20,7 +28,6 @@ import type {
   ContainerLimits,
   PublishedHostPort,
 } from '../../containers/container-config.ts'
-import { type JsonRecord, list, number, record, text, texts } from '../../containers/engine-json.ts'
 import { limitsOf } from '../../containers/task-container.ts'
 import { readRestartPolicy } from './restarts.ts'
 

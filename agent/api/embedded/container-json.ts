@@ -2,8 +2,8 @@
 // runtime knows.
 
 import { join } from 'node:path'
+import { record } from '../../../core/base/loose-json.ts'
 import { formatHumanDuration, formatTime } from '../../../core/base/time.ts'
-import { record } from '../../containers/engine-json.ts'
 import { swapAndMemory } from '../../containers/runtime/cgroup.ts'
 import {
   type ContainerMount,

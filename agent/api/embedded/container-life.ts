@@ -1,7 +1,7 @@
 // Containers that go by themselves: `run --rm`. One whose end no agent has seen goes at the next start.
 
 import { reasonOf } from '../../../core/base/error.ts'
-import { record } from '../../containers/engine-json.ts'
+import { record } from '../../../core/base/loose-json.ts'
 import type { Container } from '../../containers/runtime/containers.ts'
 import { loadCreateRequest } from '../../containers/runtime/create-request.ts'
 import type { EngineParts } from './request-context.ts'

@@ -2,10 +2,10 @@
 
 import { defined } from '../../../core/base/defined.ts'
 import { CodedError } from '../../../core/base/error.ts'
+import { record, text } from '../../../core/base/loose-json.ts'
 import { parseFilters } from '../../../core/store/query.ts'
 import { SIGKILL } from '../../../net/linux/constants.ts'
 import { encodeFrame } from '../../base/log-frames.ts'
-import { record, text } from '../../containers/engine-json.ts'
 import {
   architectureName,
   checkPlatform,

@@ -3,8 +3,8 @@
 
 import { defined } from '../../../core/base/defined.ts'
 import { CodedError, hasCode, reasonOf } from '../../../core/base/error.ts'
+import { list, number, record, text } from '../../../core/base/loose-json.ts'
 import { encodeFrame } from '../../base/log-frames.ts'
-import { list, number, record, text } from '../../containers/engine-json.ts'
 import type { Execution } from '../../containers/runtime/exec.ts'
 import { param, readJson, sendJson, sendNothing } from '../http/request-context.ts'
 import { pipeTerminalInput } from './attach.ts'

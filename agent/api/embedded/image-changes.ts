@@ -3,7 +3,7 @@
 //   CMD ["sh"]   ENV A=b C="d e"   EXPOSE 80 53/udp
 
 import { CodedError } from '../../../core/base/error.ts'
-import { list, parseJson, record, text } from '../../containers/engine-json.ts'
+import { list, parseJson, record, text } from '../../../core/base/loose-json.ts'
 
 type Config = Readonly<Record<string, unknown>>
 type Change = (config: Config, rest: string) => Config

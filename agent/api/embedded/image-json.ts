@@ -1,7 +1,7 @@
 // Images in the JSON of Docker's API.
 
+import { type JsonRecord, list, record, text } from '../../../core/base/loose-json.ts'
 import { parseTime } from '../../../core/base/time.ts'
-import { type JsonRecord, list, record, text } from '../../containers/engine-json.ts'
 import type { StoredImage } from '../../containers/images/image-store.ts'
 
 /** A row of GET /images/json. */

@@ -2,6 +2,7 @@
 
 import { defined } from '../../../core/base/defined.ts'
 import { CodedError } from '../../../core/base/error.ts'
+import { record, text, texts } from '../../../core/base/loose-json.ts'
 import { parseDuration, parseTime } from '../../../core/base/time.ts'
 import { formatImage, imageFault, parseImage } from '../../../core/spec/image.ts'
 import {
@@ -13,7 +14,6 @@ import {
 } from '../../../core/store/query.ts'
 import { drained } from '../../base/drained.ts'
 import { clientPattern } from '../../base/pattern.ts'
-import { record, text, texts } from '../../containers/engine-json.ts'
 import type { StoredImage } from '../../containers/images/image-store.ts'
 import type { PullProgress } from '../../containers/images/incoming-image.ts'
 import { parsePlatform } from '../../containers/images/platform.ts'

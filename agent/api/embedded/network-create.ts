@@ -11,7 +11,7 @@ import {
 } from '../../../core/base/address.ts'
 import { CodedError } from '../../../core/base/error.ts'
 import type { NetworkId } from '../../../core/base/id.ts'
-import { type JsonRecord, list, record, text, texts } from '../../containers/engine-json.ts'
+import { type JsonRecord, list, record, text, texts } from '../../../core/base/loose-json.ts'
 import {
   chooseSubnet,
   mtuOption,

@@ -9,8 +9,8 @@
 
 import { CodedError, reasonOf } from '../../../core/base/error.ts'
 import type { Log } from '../../../core/base/log-record.ts'
+import { type JsonRecord, number, record, text } from '../../../core/base/loose-json.ts'
 import type { Clock } from '../../base/clock.ts'
-import { type JsonRecord, number, record, text } from '../../containers/engine-json.ts'
 import type { Container, Containers } from '../../containers/runtime/containers.ts'
 import { loadCreateRequest } from '../../containers/runtime/create-request.ts'
 import type { Runtime } from '../../containers/runtime/runtime.ts'

@@ -1,6 +1,7 @@
 // Routes of volumes, as Docker's engine answers them.
 
 import { CodedError } from '../../../core/base/error.ts'
+import { record, text, texts } from '../../../core/base/loose-json.ts'
 import { formatTime } from '../../../core/base/time.ts'
 import type { Labels } from '../../../core/object/meta.ts'
 import {
@@ -10,7 +11,6 @@ import {
   parseFilters,
   readSwitch,
 } from '../../../core/store/query.ts'
-import { record, text, texts } from '../../containers/engine-json.ts'
 import type { Volume } from '../../containers/runtime/volumes.ts'
 import { isOn, param, readJson, sendJson, sendNothing } from '../http/request-context.ts'
 import { readVolumePrune } from '../proxy/volumes.ts'

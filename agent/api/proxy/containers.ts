@@ -5,11 +5,11 @@
 //   {"NetworkMode": "uber-net"}  ->  {"NetworkMode": ID, "EndpointsConfig": {ID: {address}}}
 
 import { CodedError, errorCodes, formatError, hasCode } from '../../../core/base/error.ts'
+import { list, record, text } from '../../../core/base/loose-json.ts'
 import { parseFilters } from '../../../core/store/query.ts'
 import { isOlder } from '../../base/api-version.ts'
 import { endpointMacVersion, endpointSettings } from '../../containers/docker/docker-network.ts'
 import { requireFields } from '../../containers/docker/field-versions.ts'
-import { list, record, text } from '../../containers/engine-json.ts'
 import { taskLabel } from '../../containers/labels.ts'
 import { type ConnectedEndpoint, readEndpointConfig } from '../../containers/standalone-endpoint.ts'
 import type { ClusterRequestContext } from '../cluster-context.ts'

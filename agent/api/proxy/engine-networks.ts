@@ -2,7 +2,7 @@
 // cluster on this node: those bear a label, and no client is to see them.
 
 import { CodedError } from '../../../core/base/error.ts'
-import { record, text, texts } from '../../containers/engine-json.ts'
+import { record, text, texts } from '../../../core/base/loose-json.ts'
 import type { ClusterRequestContext } from '../cluster-context.ts'
 import { pathForEngine, splitVersion } from '../http/version.ts'
 import { engineTimeoutMs, parseObject } from './engine.ts'

@@ -9,6 +9,7 @@
 //   client 1.42, older engine         unnamed   listed, and removed one by one; `all`: passed on without
 
 import { CodedError } from '../../../core/base/error.ts'
+import { list, number, record, text, texts } from '../../../core/base/loose-json.ts'
 import type { Labels } from '../../../core/object/meta.ts'
 import { unnamedPattern } from '../../../core/object/volume.ts'
 import {
@@ -18,7 +19,6 @@ import {
   type QueryFilters,
 } from '../../../core/store/query.ts'
 import { isOlder } from '../../base/api-version.ts'
-import { list, number, record, text, texts } from '../../containers/engine-json.ts'
 import type { ClusterRequestContext } from '../cluster-context.ts'
 import { param, sendJson, sendJsonText, sendNothing } from '../http/request-context.ts'
 import { pathForEngine } from '../http/version.ts'

@@ -2,13 +2,13 @@
 // are accepted. The key of an external account binding comes in, and never goes out.
 
 import { CodedError } from '../../../core/base/error.ts'
+import { record } from '../../../core/base/loose-json.ts'
 import type { Command, CommandAnswer } from '../../../core/command/command.ts'
 import { sourceOf } from '../../../core/control/certificate-source.ts'
 import { authorityName } from '../../../core/control/certificate-trouble.ts'
 import { type AcmeSettings, acmeOf } from '../../../core/object/cluster.ts'
 import { hostsOf } from '../../../core/store/hosts.ts'
 import type { View } from '../../../core/store/view.ts'
-import { record } from '../../containers/engine-json.ts'
 import type { ControlApi } from '../backend.ts'
 import type { ClusterRequestContext } from '../cluster-context.ts'
 import { readJson, sendJson, sendWarnings } from '../http/request-context.ts'

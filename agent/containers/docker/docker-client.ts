@@ -10,9 +10,9 @@
 import { Readable } from 'node:stream'
 import type { Dispatcher, Pool } from 'undici'
 import { CodedError, type ErrorCode, reasonOf } from '../../../core/base/error.ts'
+import { type JsonRecord, parseJson, record, text } from '../../../core/base/loose-json.ts'
 import { systemWords } from '../../../core/base/system-faults.ts'
 import { apiVersionMin, dockerVersionMax, isOlder } from '../../base/api-version.ts'
-import { type JsonRecord, parseJson, record, text } from '../engine-json.ts'
 
 export interface EngineRequest {
   readonly method: 'GET' | 'POST' | 'DELETE'

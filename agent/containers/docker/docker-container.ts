@@ -6,10 +6,10 @@
 // others are connected before it is started. One without any is on Docker's own bridge.
 
 import { defined } from '../../../core/base/defined.ts'
+import { type JsonRecord, record } from '../../../core/base/loose-json.ts'
 import { dockerVersionMax } from '../../base/api-version.ts'
 import type { ContainerConfig } from '../container-config.ts'
 import { formatCreateRequest } from '../create-json.ts'
-import { type JsonRecord, record } from '../engine-json.ts'
 import {
   type EndpointPlan,
   endpointSettings,

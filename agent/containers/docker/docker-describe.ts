@@ -1,7 +1,7 @@
 // What a node says of itself, from the engine's /info. Pure.
 
+import { list, number, record, text } from '../../../core/base/loose-json.ts'
 import type { EnginePlugin, GenericResource, NodeDescription } from '../../../core/object/node.ts'
-import { list, number, record, text } from '../engine-json.ts'
 import type { ContainerRoot } from '../task-container.ts'
 
 const nanoPerCpu = 1_000_000_000

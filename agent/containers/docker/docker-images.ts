@@ -1,9 +1,10 @@
 // Images of a Docker engine, for image-pulls.ts.
 
 import { CodedError, hasCode } from '../../../core/base/error.ts'
+import { type JsonRecord, record, text } from '../../../core/base/loose-json.ts'
 import { explainEngine } from '../../../core/spec/pull-faults.ts'
 import { padAuth } from '../../../core/spec/registry-login.ts'
-import { type JsonRecord, parseJsonLines, record, text } from '../engine-json.ts'
+import { parseJsonLines } from '../json-lines.ts'
 import type { PullSource, WantedImage } from '../pull-source.ts'
 import { imageOf } from '../task-container.ts'
 import type { DockerClient } from './docker-client.ts'

@@ -1,8 +1,8 @@
 // What the engine says of a container, read into the port's words. Pure.
 
 import { asId, type NetworkId, type TaskId } from '../../../core/base/id.ts'
+import { list, number, record, text, texts } from '../../../core/base/loose-json.ts'
 import type { PortConfig, PortProtocol } from '../../../core/object/service.ts'
-import { list, number, record, text, texts } from '../engine-json.ts'
 import type { ContainerHealth, ExistingContainer, Exit, Started } from '../executor.ts'
 import { nodeLabel, taskLabel } from '../labels.ts'
 

@@ -3,17 +3,17 @@
 // says which address it was given, also while it does not run.
 
 import { hasCode } from '../../../core/base/error.ts'
-import type { TaskEndpoint } from '../../../core/object/task.ts'
 import {
   list as array,
   type JsonRecord,
   number,
-  parseJsonLines,
   record,
   text,
   texts,
-} from '../engine-json.ts'
+} from '../../../core/base/loose-json.ts'
+import type { TaskEndpoint } from '../../../core/object/task.ts'
 import type { StandaloneContainer, StandaloneRuntime } from '../executor.ts'
+import { parseJsonLines } from '../json-lines.ts'
 import { networkLabel, taskLabel } from '../labels.ts'
 import type { DockerClient } from './docker-client.ts'
 import type { Helper, HelperNetworks } from './docker-network.ts'

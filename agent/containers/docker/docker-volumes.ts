@@ -2,8 +2,9 @@
 
 import { dirname } from 'node:path'
 import { CodedError, hasCode } from '../../../core/base/error.ts'
+import { list as array, record, text, texts } from '../../../core/base/loose-json.ts'
 import { isRemoteVolume, unnamedPattern } from '../../../core/object/volume.ts'
-import { list as array, parseJsonLines, record, text, texts } from '../engine-json.ts'
+import { parseJsonLines } from '../json-lines.ts'
 import type { FoundVolume, VolumeSource } from '../volume-keeper.ts'
 import type { DockerClient } from './docker-client.ts'
 

@@ -3,8 +3,8 @@
 // field is refused by name.
 
 import { CodedError } from '../../../core/base/error.ts'
+import { type JsonRecord, list, number, record, text } from '../../../core/base/loose-json.ts'
 import { isOlder } from '../../base/api-version.ts'
-import { type JsonRecord, list, number, record, text } from '../engine-json.ts'
 
 interface FieldVersion {
   readonly field: string

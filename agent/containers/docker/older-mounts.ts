@@ -2,8 +2,8 @@
 // long before: a folder of the host that is made if it is missing (a bind has it since ever), and options of a tmpfs.
 // Of those the newer form still takes no more than exec and noexec; with any other the engine refuses the container.
 
+import { type JsonRecord, list, record, text } from '../../../core/base/loose-json.ts'
 import { isOlder } from '../../base/api-version.ts'
-import { type JsonRecord, list, record, text } from '../engine-json.ts'
 
 /** HostConfig with Mounts as this engine takes them; what has no older words is left for requireFields to refuse. */
 export function withOlderMounts(hostConfig: JsonRecord, engine: string): JsonRecord {

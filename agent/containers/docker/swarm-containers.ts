@@ -3,9 +3,9 @@
 // never write to one volume, and the port of the host is free when ours begins.
 
 import { CodedError } from '../../../core/base/error.ts'
+import { list, number, record, text, texts } from '../../../core/base/loose-json.ts'
 import type { Task } from '../../../core/object/task.ts'
 import type { Clock } from '../../base/clock.ts'
-import { list, number, record, text, texts } from '../engine-json.ts'
 import { nodeLabel, taskLabel } from '../labels.ts'
 import type { DockerClient } from './docker-client.ts'
 

@@ -10,8 +10,8 @@ import { type FileHandle, open } from 'node:fs/promises'
 import { posix } from 'node:path'
 import { buffer } from 'node:stream/consumers'
 import { CodedError } from '../../../core/base/error.ts'
+import { type JsonRecord, list, parseJson, record, text } from '../../../core/base/loose-json.ts'
 import { formatImage, parseImage } from '../../../core/spec/image.ts'
-import { type JsonRecord, list, parseJson, record, text } from '../engine-json.ts'
 import { digestOf } from './image-index.ts'
 import {
   architectureName,

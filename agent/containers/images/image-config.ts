@@ -8,8 +8,16 @@
 // counts as empty; what cannot be right is refused.
 
 import { CodedError } from '../../../core/base/error.ts'
+import {
+  type JsonRecord,
+  list,
+  number,
+  parseJson,
+  record,
+  text,
+  texts,
+} from '../../../core/base/loose-json.ts'
 import type { HealthConfig } from '../../../core/object/service.ts'
-import { type JsonRecord, list, number, parseJson, record, text, texts } from '../engine-json.ts'
 
 /** What containers of an image get unless their configuration differs. */
 export interface ImageConfig {

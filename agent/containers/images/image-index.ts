@@ -15,6 +15,7 @@
 
 import { rmSync } from 'node:fs'
 import { CodedError, hasCode, reasonOf } from '../../../core/base/error.ts'
+import { type JsonRecord, list, number, record, text } from '../../../core/base/loose-json.ts'
 import { sha256 } from '../../../net/secure/crypto.ts'
 import { writeVolatile } from '../../base/volatile-file.ts'
 import { type Damages, faultOf } from '../../storage/damage.ts'
@@ -27,7 +28,6 @@ import {
   replaceFile,
   type StateFile,
 } from '../../storage/files.ts'
-import { type JsonRecord, list, number, record, text } from '../engine-json.ts'
 import { type ImageDocument, parseImageDocument } from './image-config.ts'
 
 export interface LayerRow {

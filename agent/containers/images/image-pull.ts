@@ -4,9 +4,9 @@
 
 import { rm } from 'node:fs/promises'
 import { CodedError, hasCode } from '../../../core/base/error.ts'
+import { list, number, parseJson, record, text } from '../../../core/base/loose-json.ts'
 import { formatImage, type ImageReference } from '../../../core/spec/image.ts'
 import { parseRegistryAuth, registryOf } from '../../../core/spec/registry-login.ts'
-import { list, number, parseJson, record, text } from '../engine-json.ts'
 import type { IncomingImage, LayerSource, ProgressOptions } from './incoming-image.ts'
 import {
   checkPlatform,

@@ -17,8 +17,8 @@ import {
   rmSync,
   type Stats,
 } from 'node:fs'
+import { list, parseJson, text } from '../../../core/base/loose-json.ts'
 import { syncFileSystem } from '../../../net/linux/file.ts'
-import { list, parseJson, text } from '../engine-json.ts'
 import { LayerFolder, partsOf } from './layer-folder.ts'
 import { layerParts } from './layer-record.ts'
 

@@ -2,7 +2,7 @@
 // chosen that runs on this machine.
 
 import { CodedError } from '../../../core/base/error.ts'
-import { type JsonRecord, list, record, text } from '../engine-json.ts'
+import { type JsonRecord, list, record, text } from '../../../core/base/loose-json.ts'
 
 export interface ImagePlatform {
   readonly os: string

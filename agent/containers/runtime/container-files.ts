@@ -8,10 +8,10 @@
 // A folder whose name ends in `.gone` is being removed. One whose config.json is damaged goes to
 // containers.damaged/, with all that is in it.
 
+import type { JsonRecord } from '../../../core/base/loose-json.ts'
 import { isAbsent } from '../../storage/disk.ts'
 import type { DurableFiles, Found } from '../../storage/durable-files.ts'
 import { parentOf } from '../../storage/files.ts'
-import type { JsonRecord } from '../engine-json.ts'
 import type { ContainerState, ResolvedConfig } from './container.ts'
 import type { HiddenParts, OpenConfig } from './hidden-parts.ts'
 import { launchFiles } from './launcher/launch-status.ts'

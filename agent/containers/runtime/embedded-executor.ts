@@ -8,6 +8,7 @@ import { defined } from '../../../core/base/defined.ts'
 import { CodedError } from '../../../core/base/error.ts'
 import { asId, type NetworkId, type NodeId, type TaskId } from '../../../core/base/id.ts'
 import type { Log } from '../../../core/base/log-record.ts'
+import { record } from '../../../core/base/loose-json.ts'
 import { nsPerMs } from '../../../core/base/time.ts'
 import type { NodeDescription } from '../../../core/object/node.ts'
 import type { Task } from '../../../core/object/task.ts'
@@ -18,7 +19,6 @@ import type { NodeTraits } from '../../base/node-traits.ts'
 import { version } from '../../base/version.ts'
 import type { PlacedFile } from '../container-config.ts'
 import { formatCreateRequest } from '../create-json.ts'
-import { record } from '../engine-json.ts'
 import type {
   Executor,
   ExecutorEvent,

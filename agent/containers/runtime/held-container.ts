@@ -1,7 +1,7 @@
 // A container as this process holds it: what is stored of it, and what happens to it now.
 
 import { CodedError } from '../../../core/base/error.ts'
-import type { JsonRecord } from '../engine-json.ts'
+import type { JsonRecord } from '../../../core/base/loose-json.ts'
 import type { ContainerState, ResolvedConfig } from './container.ts'
 import type { StoredContainer } from './container-files.ts'
 import type { NotifyFifo } from './launcher/launcher.ts'

@@ -2,10 +2,10 @@
 
 import type { IncomingMessage } from 'node:http'
 import { CodedError, reasonOf } from '../../../../core/base/error.ts'
+import { list, parseJson, record, text } from '../../../../core/base/loose-json.ts'
 import { shownText } from '../../../../core/base/text.ts'
 import { formatDuration, nsPerSecond } from '../../../../core/base/time.ts'
 import type { ImageReference } from '../../../../core/spec/image.ts'
-import { list, parseJson, record, text } from '../../engine-json.ts'
 
 /** Where in a registry: its host, and the image's path there. */
 export type Repository = Pick<ImageReference, 'domain' | 'path'>

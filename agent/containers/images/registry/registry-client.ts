@@ -9,9 +9,9 @@ import { createReadStream } from 'node:fs'
 import { type FileHandle, open, rm, stat } from 'node:fs/promises'
 import type { IncomingMessage } from 'node:http'
 import { CodedError, hasCode } from '../../../../core/base/error.ts'
+import { type JsonRecord, parseJson, record, text } from '../../../../core/base/loose-json.ts'
 import { createSha256 } from '../../../../net/secure/crypto.ts'
 import type { Clock } from '../../../base/clock.ts'
-import { type JsonRecord, parseJson, record, text } from '../../engine-json.ts'
 import { digestOf } from '../image-index.ts'
 import {
   type Descriptor,

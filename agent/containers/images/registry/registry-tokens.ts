@@ -3,9 +3,9 @@
 
 import type { IncomingMessage } from 'node:http'
 import { CodedError } from '../../../../core/base/error.ts'
+import { number, parseJson, record, text } from '../../../../core/base/loose-json.ts'
 import type { RegistryLogin } from '../../../../core/spec/registry-login.ts'
 import type { Clock } from '../../../base/clock.ts'
-import { number, parseJson, record, text } from '../../engine-json.ts'
 import { type Repository, readAll, refusal } from './registry-answers.ts'
 import { basicHeader, parseChallenge } from './registry-challenge.ts'
 import { isSameRegistry, type RegistryAnswer, type RegistryHttp } from './registry-http.ts'

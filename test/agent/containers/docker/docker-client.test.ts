@@ -6,7 +6,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import t, { type Test } from 'tap'
 import { DockerClient } from '../../../../agent/containers/docker/docker-client.ts'
-import { parseJsonLines } from '../../../../agent/containers/engine-json.ts'
+import { parseJsonLines } from '../../../../agent/containers/json-lines.ts'
 
 const never = new AbortController().signal
 

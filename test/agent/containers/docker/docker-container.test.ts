@@ -7,8 +7,8 @@ import {
   type ContainerRequest,
   createRequestOf,
 } from '../../../../agent/containers/docker/docker-container.ts'
-import { type JsonRecord, record } from '../../../../agent/containers/engine-json.ts'
 import { configOfTask, imageOf } from '../../../../agent/containers/task-container.ts'
+import { type JsonRecord, record } from '../../../../core/base/loose-json.ts'
 import { nsPerSecond } from '../../../../core/base/time.ts'
 import type { ContainerSpec, PortConfig, TaskSpec } from '../../../../core/object/service.ts'
 import type { Task } from '../../../../core/object/task.ts'

@@ -1,8 +1,7 @@
-// The engine's JSON, read with care: it comes from outside, so each field is `unknown` until one
-// of these says what it is. A field that is missing, null or of another type reads as empty.
+// Lenient readers for JSON from other programs, such as the Docker engine or an ACME server. A field
+// that is missing, null or of another type is read as an empty value.
 
-import { CodedError } from '../../core/base/error.ts'
-import { readJson } from '../../core/base/json.ts'
+import { readJson } from './json.ts'
 
 export type JsonRecord = Readonly<Record<string, unknown>>
 
@@ -46,25 +45,4 @@ export function parseJson(source: string): unknown {
   } catch {
     return undefined
   }
-}
-
-/** An event has some 500 bytes, and the labels of its container. */
-const lineLengthMax = 4 * 1024 * 1024
-
-/**
- * One JSON value a line, as the engine streams events and the progress of a pull. Throws damaged-data for
- * a line that does not end.
- */
-export async function* parseJsonLines(body: AsyncIterable<Uint8Array>): AsyncIterable<JsonRecord> {
-  const decoder = new TextDecoder()
-  let rest = ''
-  for await (const chunk of body) {
-    const lines = (rest + decoder.decode(chunk, { stream: true })).split('\n')
-    rest = lines.pop() ?? ''
-    for (const line of lines) if (line.trim() !== '') yield record(parseJson(line))
-    if (rest.length <= lineLengthMax) continue
-    const text = `the engine sends a line of JSON over ${lineLengthMax} letters long`
-    throw new CodedError('damaged-data', text)
-  }
-  if (rest.trim() !== '') yield record(parseJson(rest))
 }
