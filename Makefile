@@ -11,11 +11,11 @@ FILES ?=
 KINDS ?= all
 VERSION ?=
 
-.PHONY: help setup check unit test sim soak e2e machines mutants bench build package demo node clean
+.PHONY: help setup check unit test test-rest test-full sim soak e2e machines mutants bench build package demo node clean
 .DEFAULT_GOAL := help
 
 help: ## this list
-	@awk -F ':.*## ' '/^[a-z0-9]+:.*## / { printf "make %-8s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
+	@awk -F ':.*## ' '/^[a-z0-9-]+:.*## / { printf "make %-9s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
 
 setup: ## packages of the lock file (installs npm first on a bare Debian, as root)
 	@bash scripts/setup.sh
@@ -26,8 +26,14 @@ check: setup ## types, lint, format, and the shape of the house (test/tidy)
 unit: setup ## tests of core, net and agent that need no root, in about a minute
 	@$(NODE) scripts/test/test.ts unit
 
-test: setup ## check, unit, a short simulation, the built binary, and e2e on real engines (FILES=... for some files)
-	@$(NODE) scripts/test/test.ts $(if $(FILES),$(FILES),check unit sim build e2e)
+test: setup ## checks, unit tests, a short simulation, the build and the core end-to-end tests (FILES=... runs only those files)
+	@$(NODE) scripts/test/test.ts $(or $(FILES),--suite short)
+
+test-rest: setup ## every test of test-full that `make test` does not run (root)
+	@$(NODE) scripts/test/test.ts --suite rest
+
+test-full: setup ## all tests except those of `make soak` (root)
+	@$(NODE) scripts/test/test.ts
 
 e2e: setup ## only the tests on real engines in network namespaces (root)
 	@$(NODE) scripts/test/test.ts e2e
@@ -58,7 +64,7 @@ package: build ## dist/skep_*.deb, for apt (ARCH=arm64: for that one)
 demo: setup ## the main story on this machine, from nothing to a rolling update (root; CLUSTER=1: on five)
 	@CLUSTER=$(CLUSTER) $(NODE) scripts/demo.ts
 
-node: setup ## pin another Node, and with it OpenSSL and nghttp2 (VERSION=26.11.0); then make test
+node: setup ## pin another Node, and with it OpenSSL and nghttp2 (VERSION=26.11.0); then make test-full
 	@$(NODE) scripts/build/pin-node.ts $(VERSION)
 
 clean: ## remove what was built, and the machines and root folders of Debian releases (root)

@@ -35,3 +35,9 @@ if ! problem=$("$node" --version 2>&1); then
   fi
   "$node" --version >/dev/null # Whatever else it is, it says itself.
 fi
+
+# `npx tap FILE` fails the first time unless tap was built for the plugins in .taprc.
+if ! cmp -s .taprc node_modules/.installed-taprc; then
+  PATH=$PWD/node_modules/.bin:$PATH tap build >/dev/null
+  cp .taprc node_modules/.installed-taprc
+fi

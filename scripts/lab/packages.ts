@@ -58,9 +58,20 @@ export const arm64MachineNeeds: readonly Need[] = [
 
 const arm64Libraries = '/usr/aarch64-linux-gnu/lib'
 
-/** What `make test` needs, on a developer's machine and in continuous integration. */
-export const testNeeds: readonly Need[] = [
+/** The programs that `make test` needs. */
+export const shortNeeds: readonly Need[] = [
   ...engineNeeds,
+  { program: 'strip', debianPackage: 'binutils' },
+  { program: 'docker-registry', debianPackage: 'docker-registry' },
+  // Checks the certificates that Skep creates.
+  { program: 'openssl', debianPackage: 'openssl' },
+  { program: 'script', debianPackage: 'bsdutils' },
+  { program: '/usr/share/zoneinfo/Europe/Berlin', debianPackage: 'tzdata' },
+]
+
+/** The programs that `make test-full` needs. */
+export const testNeeds: readonly Need[] = [
+  ...shortNeeds,
   ...machineNeeds,
   { program: 'git', debianPackage: 'git' },
   // Archives of images come packed by these, too.
@@ -74,10 +85,8 @@ export const testNeeds: readonly Need[] = [
   { program: 'certutil', debianPackage: 'libnss3-tools' },
   // A client of HTTP/2 that keeps many streams busy.
   { program: 'h2load', debianPackage: 'nghttp2-client' },
-  { program: 'docker-registry', debianPackage: 'docker-registry' },
-  // An ACME authority with a name server for it, and the judge of our certificates.
+  // An ACME server with its own DNS server.
   { program: 'pebble', debianPackage: 'pebble' },
-  { program: 'openssl', debianPackage: 'openssl' },
   // Scrapes the metrics; its promtool judges their text.
   { program: 'prometheus', debianPackage: 'prometheus' },
   // Answers --host ssh://...
@@ -85,10 +94,8 @@ export const testNeeds: readonly Need[] = [
   // These two read the completions that we print for them.
   { program: 'zsh', debianPackage: 'zsh' },
   { program: 'fish', debianPackage: 'fish' },
-  { program: 'script', debianPackage: 'bsdutils' },
   // Says what a terminal shows of agent top.
   { program: 'tmux', debianPackage: 'tmux' },
-  { program: 'strip', debianPackage: 'binutils' },
   // Gives the agent wrong answers of the kernel.
   { program: 'strace', debianPackage: 'strace' },
   // Builds the root folders of other releases, with their engines.

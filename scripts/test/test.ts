@@ -1,31 +1,44 @@
-// Runs tests: `node scripts/test/test.ts check unit sim build e2e`, or single files by their paths.
+// Runs tests. The arguments are phases (see suites.ts), test files or directories:
 //
-// Each file is a program of its own that prints TAP; nothing is shared between files but the
-// machine. Those of the unit phase are so small that starting each costs more than running it: they
-// share a few processes (test-batch.ts), and one that does not come to its end there is run alone.
+//   node scripts/test/test.ts [--suite short|rest] [--list] [NAME...]
 //
-// A file fails by a failed test, and also when it crashes, runs too long or ends before its plan.
-// Files of the e2e phase start engines and clusters of their own and mostly wait for them, so two run
-// at once. One that fails is run once more at the end, alone on the machine. If it passes then, it has
-// failed all the same: a test without luck is a bug, here or in the product. With CI=true the second run
-// decides, for nobody is there to look; the end of the log names the file as loudly as a failure.
+// Without a name, it runs the phases of `make test-full`. With --list, it only prints what would run.
 //
-// Prints one line a file, the output of those that failed, and at the end, where one looks first,
-// what failed in short and the counts alone on a line. With CI=true a skipped test is a failed one:
-// a green CI must have run everything.
+// Each test file is a program that prints TAP. Unit tests are so small that starting a process costs
+// more than running them, so they share a few processes (test-batch.ts). A file that does not finish
+// in its batch is run alone.
+//
+// A file fails if one of its tests fails, or if it crashes, times out or exits before its plan is
+// complete. An end-to-end file that fails is run once more at the end, alone. It counts as failed even
+// if it then passes, because a flaky test is a bug. With CI=true the second run decides, the log still
+// names the file, and a skipped test counts as a failure.
+//
+// The runner prints one line for each file and the output of each failed file. The log ends with a
+// summary of the failures and with the totals on their own line.
 
-import { existsSync, readdirSync } from 'node:fs'
-import { join, relative } from 'node:path'
+import { join, relative, resolve } from 'node:path'
+import { parseArgs } from 'node:util'
 import { reasonOf } from '../../core/base/error.ts'
+import { freshAgent } from '../build/fresh-agent.ts'
 import { bringRecentClient } from '../lab/engines.ts'
 import {
   installMissing,
   isInPath,
   missingPackages,
+  shortNeeds,
   testNeeds,
   useOwnPrograms,
 } from '../lab/packages.ts'
 import { type Ended, endGroupsOnSignal, run } from '../process.ts'
+import {
+  findTestFiles,
+  type Phase,
+  phases,
+  type Suite,
+  suiteOf,
+  suitePhases,
+  type Tool,
+} from './suites.ts'
 import { type Failure, readBatch, readFailures, readTap, type TapResult } from './tap.ts'
 
 interface Job {
@@ -37,19 +50,12 @@ interface Job {
   readonly timeoutMs: number
 }
 
-interface Phase {
-  readonly folders: readonly string[]
-  readonly jobsAtOnce: number
-  readonly timeoutMs: number
-  readonly needsRoot: boolean
-  /** A program that none of them can do without. */
-  readonly program?: string
-  /** Files that fail are run once more, alone, when all others have ended. */
-  readonly isRetried?: boolean
-  /** Absent: a process for each file. Otherwise that many processes share them. */
-  readonly batches?: number
-  /** Programs other than test files. */
-  readonly programs?: readonly Job[]
+/** A phase, or a path from the command line, with the files and tools that were selected. */
+interface Step {
+  readonly name: string
+  readonly phase: Phase
+  readonly files: readonly string[]
+  readonly tools: readonly Tool[]
 }
 
 interface Outcome {
@@ -87,65 +93,9 @@ const shakyFiles: FailedFile[] = []
 /** Node keeps here what it has made of sources: types stripped, code compiled. */
 const compileCache = join(root, 'node_modules/.cache/skep/compile')
 
-const phases: Readonly<Record<string, Phase>> = {
-  check: {
-    folders: ['test/tidy.test.ts'],
-    jobsAtOnce: 2,
-    timeoutMs: minuteMs,
-    needsRoot: false,
-    programs: [
-      program('tsc --noEmit', 'typescript/bin/tsc', ['--noEmit']),
-      program('tsc -p agent/ui', 'typescript/bin/tsc', ['-p', 'agent/ui']),
-      program('biome check', '@biomejs/biome/bin/biome', ['check', '--error-on-warnings', '.']),
-    ],
-  },
-  unit: {
-    folders: ['test/core', 'test/net', 'test/agent', 'test/scripts'],
-    jobsAtOnce: 2,
-    timeoutMs: 10 * minuteMs,
-    needsRoot: false,
-    batches: 4, // For two cores: some tests wait for a socket or a child.
-  },
-  sim: { folders: ['test/sim'], jobsAtOnce: 2, timeoutMs: 5 * minuteMs, needsRoot: false },
-  build: {
-    folders: ['test/build'],
-    jobsAtOnce: 1,
-    timeoutMs: 15 * minuteMs,
-    needsRoot: false,
-    program: 'strip',
-  },
-  e2e: {
-    folders: ['test/e2e'],
-    jobsAtOnce: 2,
-    timeoutMs: 25 * minuteMs, // The first run builds machines and root folders of other releases.
-    needsRoot: true,
-    isRetried: true,
-  },
-  // Of clusters whose links and machines fail for minutes: part of `make soak`.
-  long: { folders: ['test/long'], jobsAtOnce: 1, timeoutMs: 15 * minuteMs, needsRoot: true },
-  // MACHINES names the kinds: `make machines`. The e2e phase has one of them.
-  machines: {
-    folders: ['test/e2e/machines.test.ts', 'test/machines'],
-    jobsAtOnce: 1,
-    timeoutMs: 180 * minuteMs,
-    needsRoot: true,
-  },
-}
-
-function program(name: string, script: string, args: readonly string[]): Job {
+function toolJob({ name, command: [script, ...args] }: Tool, timeoutMs: number): Job {
   const path = join(root, 'node_modules', script)
-  const command = process.execPath
-  return { name, command, args: [path, ...args], isTap: false, timeoutMs: 5 * minuteMs }
-}
-
-function testFilesIn(path: string): string[] {
-  const full = join(root, path)
-  if (!existsSync(full)) return []
-  if (path.endsWith('.test.ts')) return [path]
-  return readdirSync(full, { recursive: true, encoding: 'utf8' })
-    .filter((name) => name.endsWith('.test.ts'))
-    .map((name) => join(path, name))
-    .sort()
+  return { name, command: process.execPath, args: [path, ...args], isTap: false, timeoutMs }
 }
 
 function jobOf(file: string, timeoutMs: number): Job {
@@ -153,11 +103,10 @@ function jobOf(file: string, timeoutMs: number): Job {
   return { name: file, command: process.execPath, args, isTap: true, timeoutMs }
 }
 
-async function runPhase(name: string, phase: Phase): Promise<Outcome> {
-  const files = phase.folders.flatMap(testFilesIn)
+async function runStep({ name, phase, files, tools }: Step): Promise<Outcome> {
   if (phase.needsRoot && process.getuid?.() !== 0) {
     for (const file of files) printLine({ mark: 'skip', ms: 0, text: 'needs root', name: file })
-    console.log(`     ${name}: skipped, for it starts engines in namespaces. As root it runs.`)
+    console.log(`     ${name}: skipped, because creating network namespaces requires root.`)
     return { passed: 0, failed: 0, skipped: files.length }
   }
   if (phase.program !== undefined && !isInPath(phase.program)) {
@@ -167,8 +116,10 @@ async function runPhase(name: string, phase: Phase): Promise<Outcome> {
   }
   const inBatches = phase.batches === undefined ? undefined : await runBatches(files, phase)
   const alone = inBatches?.unfinished ?? files
-  const jobs = [...(phase.programs ?? []), ...alone.map((file) => jobOf(file, phase.timeoutMs))]
-  if (jobs.length === 0 && files.length === 0) console.log(`     ${name}: no tests yet`)
+  const jobs = [
+    ...tools.map((tool) => toolJob(tool, phase.timeoutMs)),
+    ...alone.map((file) => jobOf(file, phase.timeoutMs)),
+  ]
   return total([...(inBatches?.outcomes ?? []), await runJobs(jobs, phase)])
 }
 
@@ -202,7 +153,7 @@ async function runBatches(
 
 async function runJobs(
   jobs: readonly Job[],
-  how: { readonly jobsAtOnce: number; readonly isRetried?: boolean },
+  how: { readonly concurrency: number; readonly isRetried?: boolean },
 ): Promise<Outcome> {
   const waiting = [...jobs]
   const outcomes: Outcome[] = []
@@ -215,7 +166,7 @@ async function runJobs(
       else retried.push({ job, first })
     }
   }
-  await Promise.all(Array.from({ length: how.jobsAtOnce }, worker))
+  await Promise.all(Array.from({ length: how.concurrency }, worker))
   for (const { job, first } of retried) {
     console.log(`     ${job.name} is run again`)
     const again = report(job.name, await endOf(job))
@@ -306,48 +257,70 @@ function indent(text: string): string {
 }
 
 /**
- * Installs what these tests need, as root, where they need root anyway. Returns what is missing all the same, in
- * words for the end of the log.
+ * Installs the programs that the selected tests need. Returns a message for the end of the log if
+ * that was not possible. A run of checks, unit tests and simulations installs nothing.
  */
-async function bringNeeds(names: readonly string[]): Promise<string | undefined> {
-  const needy = ['build', 'e2e', 'long', 'machines']
-  const isNeedy = names.some((name) =>
-    needy.some((one) => name === one || name.includes(`${one}/`)),
-  )
-  if (!isNeedy) return undefined
+async function installNeeds(steps: readonly Step[]): Promise<string | undefined> {
+  const files = steps.flatMap((step) => step.files)
+  if (!files.some((file) => /^test\/(build|e2e|long|machines)\//.test(file))) return undefined
+  const isShort = files.every((file) => suiteOf(file) === 'short')
+  const needs = isShort ? shortNeeds : testNeeds
   if (process.getuid?.() !== 0) {
-    const missing = await missingPackages(testNeeds)
-    const packages = missing.length === 0 ? '' : `, which also installs ${missing.join(', ')}`
-    return `some tests were left out, for they need root: sudo make test runs them${packages}`
+    const missing = await missingPackages(needs)
+    const packages = missing.length === 0 ? '' : ` and installs ${missing.join(', ')}`
+    const command = isShort ? 'sudo make test' : 'sudo make test-full'
+    return `Some tests need root and were skipped. "${command}" runs them${packages}.`
   }
   try {
-    await installMissing((line) => console.log(`     ${line}`), testNeeds)
-    await bringRecentClient()
+    await installMissing((line) => console.log(`     ${line}`), needs)
+    if (!isShort) await bringRecentClient()
     return undefined
   } catch (error) {
-    return `some tests failed or were left out for what is missing here: ${reasonOf(error)}`
+    return `Some tests failed or were skipped because a program is missing: ${reasonOf(error)}`
   }
 }
 
-async function main(names: readonly string[]): Promise<void> {
+/** Resolves a name from the command line. Throws if it is not a phase and has no test files. */
+function selectStep(name: string, suite: Suite | undefined): Step {
+  const phase = phases[name] ?? {
+    paths: [relative(root, resolve(name))],
+    concurrency: 1,
+    timeoutMs: 25 * minuteMs,
+    needsRoot: false,
+  }
+  const all = phase.paths.flatMap(findTestFiles)
+  if (all.length === 0) {
+    const known = Object.keys(phases).join(', ')
+    throw new Error(`${name} is not a test file, a directory of test files or a phase (${known})`)
+  }
+  const files = all.filter((file) => suite === undefined || suiteOf(file) === suite)
+  return { name, phase, files, tools: suite === 'rest' ? [] : (phase.tools ?? []) }
+}
+
+function readArguments(): { readonly steps: readonly Step[]; readonly isListing: boolean } {
+  const { values, positionals } = parseArgs({
+    options: { suite: { type: 'string' }, list: { type: 'boolean', default: false } },
+    allowPositionals: true,
+  })
+  const { suite } = values
+  if (suite !== undefined && suite !== 'short' && suite !== 'rest') {
+    throw new Error(`--suite is "${suite}", but it must be "short" or "rest"`)
+  }
+  const names = positionals.length > 0 ? positionals : suitePhases
+  return { steps: names.map((name) => selectStep(name, suite)), isListing: values.list }
+}
+
+async function runSteps(steps: readonly Step[]): Promise<void> {
   endGroupsOnSignal()
   useOwnPrograms()
   const started = performance.now()
-  const lacking = await bringNeeds(names)
+  const lacking = await installNeeds(steps)
   const outcomes: Outcome[] = []
-  for (const name of names) {
-    const phase = phases[name]
-    if (phase !== undefined) outcomes.push(await runPhase(name, phase))
-    else if (testFilesIn(relative(root, name)).length > 0 || testFilesIn(name).length > 0) {
-      const files = testFilesIn(name)
-      const jobs = files.map((file) => jobOf(file, 15 * minuteMs))
-      outcomes.push(await runJobs(jobs, { jobsAtOnce: 1 }))
-    } else {
-      const known = Object.keys(phases).join(', ')
-      console.error(`test: ${name} is neither a test file, a folder of such, nor one of ${known}`)
-      process.exitCode = 2
-      return
-    }
+  for (const step of steps) {
+    // Build before the files start, so that two of them never build at the same time.
+    if (step.phase.needsRoot && process.getuid?.() === 0)
+      process.env['AGENT_BIN'] ||= await freshAgent()
+    outcomes.push(await runStep(step))
   }
   printFiles('FAILED', failedFiles)
   // Last, where one looks first, for nothing else tells of them where the second run decides.
@@ -357,9 +330,17 @@ async function main(names: readonly string[]): Promise<void> {
   if (lacking !== undefined) console.log(lacking)
   console.log(`${((performance.now() - started) / secondMs).toFixed(1)} s in all`)
   console.log(formatCounts(sum))
-  if (sum.passed + sum.failed === 0) console.log('nothing has run, and that is no success')
+  if (sum.passed + sum.failed === 0) console.log('No test ran, so the run has failed.')
   const isGreen = sum.failed === 0 && (!isCi || sum.skipped === 0)
   if (!isGreen || sum.passed === 0) process.exitCode = 1
 }
 
-await main(process.argv.slice(2))
+try {
+  const { steps, isListing } = readArguments()
+  const names = steps.flatMap(({ tools, files }) => [...tools.map(({ name }) => name), ...files])
+  if (isListing) console.log(names.join('\n'))
+  else await runSteps(steps)
+} catch (error) {
+  console.error(`test: ${reasonOf(error)}`)
+  process.exitCode = 2
+}

@@ -4,9 +4,10 @@
 import { join } from 'node:path'
 import { gzipSync } from 'node:zlib'
 import { bundlePage } from '../../scripts/build/bundle.ts'
-import { builtAgent, openDesk } from '../e2e/support/page.ts'
+import { openDesk } from '../e2e/support/page.ts'
 import { playAgent, playedNowMs } from '../e2e/support/played-agent.ts'
 import type { Tab } from '../e2e/support/tab.ts'
+import { agentCommand } from '../support/agent.ts'
 import { type Figure, printFigures } from './support/figures.ts'
 
 const changes = 20
@@ -49,7 +50,7 @@ const figures: Figure[] = [
   },
 ]
 
-const desk = await openDesk([await builtAgent()])
+const desk = await openDesk(agentCommand())
 try {
   for (const nodes of [50, 12]) {
     const agent = await playAgent(join(desk.folder, `${nodes}.sock`), {

@@ -1,13 +1,19 @@
-// The agent under test on a host of the lab: from source, or the executable that AGENT_BIN names.
+// Runs the agent under test on a lab host. End-to-end tests run the built executable, because that is
+// what users run; AGENT_BIN selects another executable. Unit tests run the source and need no build.
 
 import { mkdirSync, rmSync } from 'node:fs'
 import { join, resolve } from 'node:path'
+import { freshAgent } from '../../scripts/build/fresh-agent.ts'
 import { type Ended, run } from '../../scripts/process.ts'
 import { type Daemon, type DaemonEnd, tail } from './daemon.ts'
 import type { Engine } from './engine.ts'
 import type { Host } from './lab.ts'
 import { type Answer, type Ask, request, requestJson } from './unix-http.ts'
 import { waitFor } from './wait.ts'
+
+if (/(^|\/)test\/(e2e|long|machines)\//.test(process.argv[1] ?? '')) {
+  process.env['AGENT_BIN'] ||= await freshAgent()
+}
 
 const defaultStartTimeoutMs = 60_000
 

@@ -3,12 +3,10 @@
 
 import { existsSync } from 'node:fs'
 import t from 'tap'
-import { freshAgent } from '../../../scripts/build/fresh-agent.ts'
 import type { Daemon } from '../../support/daemon.ts'
 import { waitFor } from '../../support/wait.ts'
 import { openOneNode, shell, type TaskJson, web1 } from '../support/one-node.ts'
 
-process.env['AGENT_BIN'] ??= await freshAgent()
 const node = await openOneNode(t)
 const url = `http://${node.host.address}:8080/`
 

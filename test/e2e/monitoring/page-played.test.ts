@@ -4,13 +4,14 @@
 import { readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import t, { type Test } from 'tap'
+import { agentCommand } from '../../support/agent.ts'
 import { waitFor } from '../../support/wait.ts'
 import { findIllegible } from '../support/legibility.ts'
-import { builtAgent, lookOver, openDesk } from '../support/page.ts'
+import { lookOver, openDesk } from '../support/page.ts'
 import { playAgent, playedNowMs, type Size } from '../support/played-agent.ts'
 
 t.setTimeout(1_200_000)
-const desk = await openDesk([await builtAgent()])
+const desk = await openDesk(agentCommand())
 t.teardown(desk.close)
 let played = 0
 

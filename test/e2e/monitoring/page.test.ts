@@ -5,15 +5,15 @@
 import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import t, { type Test } from 'tap'
-import { type Agent, startAgent } from '../../support/agent.ts'
+import { type Agent, agentCommand, startAgent } from '../../support/agent.ts'
 import { importImage, shellImage, webImage } from '../../support/images/images.ts'
 import { openLab } from '../../support/lab.ts'
 import { waitFor } from '../../support/wait.ts'
-import { builtAgent, lookOver, openDesk } from '../support/page.ts'
+import { lookOver, openDesk } from '../support/page.ts'
 import { openTab, type Screen, type Tab } from '../support/tab.ts'
 
 t.setTimeout(1_500_000)
-const command = [await builtAgent()]
+const command = agentCommand()
 const lab = await openLab({ hosts: 4 })
 t.teardown(() => lab.close())
 const desk = await openDesk(command)

@@ -3,7 +3,6 @@
 import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
-import { freshAgent } from '../../../scripts/build/fresh-agent.ts'
 import { Daemon } from '../../support/daemon.ts'
 import { waitFor } from '../../support/wait.ts'
 import { type Browser, openBrowser } from './devtools.ts'
@@ -24,11 +23,6 @@ export interface Desk {
   /** Runs `agent ui` for the agent at that address, and opens its link in a new tab. */
   readonly open: (host: string, ...flags: readonly string[]) => Promise<OpenPage>
   readonly close: () => Promise<void>
-}
-
-/** The executable that AGENT_BIN names, or one that is built now. */
-export async function builtAgent(): Promise<string> {
-  return process.env['AGENT_BIN'] || freshAgent()
 }
 
 export async function openDesk(command: readonly string[]): Promise<Desk> {

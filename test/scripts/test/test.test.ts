@@ -1,8 +1,9 @@
-// The runner of tests, for somebody who is not root.
+// Tests the test runner: its two suites, and a run without root.
 
 import { spawnSync } from 'node:child_process'
 import { join } from 'node:path'
 import t from 'tap'
+import { coreTests, findTestFiles, unitTestsWithPrograms } from '../../../scripts/test/suites.ts'
 
 const root = join(import.meta.dirname, '../../..')
 
@@ -17,6 +18,25 @@ t.test('without root it lists what it leaves out, and says what runs that', asyn
     timeout: 120_000,
   })
   t.match(ended.stdout, /^skip .* test\/e2e\/machines\.test\.ts \(needs root\)$/m)
-  t.match(ended.stdout, 'sudo make test runs them')
+  t.match(ended.stdout, '"sudo make test-full" runs them')
   t.not(ended.status, 0, 'nothing has run, and that is no success')
+})
+
+function list(...args: readonly string[]): string[] {
+  const words = ['scripts/test/test.ts', '--list', ...args]
+  return spawnSync(process.execPath, words, { cwd: root, encoding: 'utf8' })
+    .stdout.trim()
+    .split('\n')
+}
+
+t.test('the two suites together run every test exactly once', async (t) => {
+  const both = [...list('--suite', 'short'), ...list('--suite', 'rest')]
+  t.same(both.toSorted(), list().toSorted())
+  const notInSoak = findTestFiles('test').filter((file) => !/^test\/(long|machines)\//.test(file))
+  t.same(both.filter((name) => name.endsWith('.test.ts')).sort(), notInSoak)
+})
+
+t.test('every file that a suite lists by name exists', async (t) => {
+  const named = [...coreTests, ...unitTestsWithPrograms]
+  t.same(named.flatMap(findTestFiles), named)
 })

@@ -1,0 +1,137 @@
+// Defines the phases of a test run and divides their files into two suites.
+//
+// The short suite (`make test`) must finish within 10 minutes on a fresh machine with two cores, and
+// needs only `shortNeeds` of scripts/lab/packages.ts. The remaining files (`make test-rest`) are slow
+// or need more programs. Each file belongs to exactly one suite, and `make test-full` runs both.
+
+import { existsSync, readdirSync } from 'node:fs'
+import { join } from 'node:path'
+
+export type Suite = 'short' | 'rest'
+
+export interface Phase {
+  /** Test files, or directories that are searched for them. */
+  readonly paths: readonly string[]
+  readonly concurrency: number
+  readonly timeoutMs: number
+  readonly needsRoot: boolean
+  /** The phase is skipped if this program is missing. */
+  readonly program?: string
+  /** A file that fails is run once more, alone, after all other files. */
+  readonly isRetried?: boolean
+  /** The files share this many processes. By default, each file has its own process. */
+  readonly batches?: number
+  /** Checks that are not test files. They belong to the short suite. */
+  readonly tools?: readonly Tool[]
+}
+
+export interface Tool {
+  readonly name: string
+  /** The path of its script in node_modules, followed by its arguments. */
+  readonly command: readonly [string, ...string[]]
+}
+
+const root = join(import.meta.dirname, '../..')
+const minuteMs = 60_000
+
+export const phases: Readonly<Record<string, Phase>> = {
+  check: {
+    paths: ['test/tidy.test.ts'],
+    concurrency: 2,
+    timeoutMs: 5 * minuteMs,
+    needsRoot: false,
+    tools: [
+      { name: 'tsc --noEmit', command: ['typescript/bin/tsc', '--noEmit'] },
+      { name: 'tsc -p agent/ui', command: ['typescript/bin/tsc', '-p', 'agent/ui'] },
+      {
+        name: 'biome check',
+        command: ['@biomejs/biome/bin/biome', 'check', '--error-on-warnings', '.'],
+      },
+    ],
+  },
+  unit: {
+    paths: ['test/core', 'test/net', 'test/agent', 'test/scripts'],
+    concurrency: 2,
+    timeoutMs: 10 * minuteMs,
+    needsRoot: false,
+    batches: 4, // This is more than two cores, because some tests wait for a socket or a child.
+  },
+  sim: { paths: ['test/sim'], concurrency: 2, timeoutMs: 5 * minuteMs, needsRoot: false },
+  build: {
+    paths: ['test/build'],
+    concurrency: 1,
+    timeoutMs: 15 * minuteMs,
+    needsRoot: false,
+    program: 'strip',
+  },
+  e2e: {
+    paths: ['test/e2e'],
+    concurrency: 2,
+    timeoutMs: 25 * minuteMs, // The first run builds virtual machines and root file systems.
+    needsRoot: true,
+    isRetried: true,
+  },
+  // `make soak` runs these tests, in which links and machines fail for minutes.
+  long: { paths: ['test/long'], concurrency: 1, timeoutMs: 15 * minuteMs, needsRoot: true },
+  // `make machines` selects the kinds of machine with MACHINES. The e2e phase runs only one kind.
+  machines: {
+    paths: ['test/e2e/machines.test.ts', 'test/machines'],
+    concurrency: 1,
+    timeoutMs: 180 * minuteMs,
+    needsRoot: true,
+  },
+}
+
+/** The phases that `make test-full` runs, in order. */
+export const suitePhases: readonly string[] = ['check', 'unit', 'sim', 'build', 'e2e']
+
+/** Unit tests that check Skep against a program that the short suite does not install. */
+export const unitTestsWithPrograms: readonly string[] = [
+  'test/agent/api/skep/cluster-metrics.test.ts', // promtool
+  'test/agent/cli/completion.test.ts', // zsh and fish
+  'test/agent/cli/ssh.test.ts', // sshd and a recent Docker client
+  'test/agent/cli/ui/ui.test.ts', // sshd
+  'test/agent/containers/runtime/launcher/syscall-program.test.ts', // qemu
+  'test/net/web/http2/proxied.test.ts', // h2load
+]
+
+/** The files of the slow phases that belong to the short suite. They cover the README's story. */
+export const coreTests: readonly string[] = [
+  'test/sim/history.test.ts',
+  'test/sim/sim.test.ts',
+  'test/build/build.test.ts',
+  'test/e2e/cluster/managers.test.ts',
+  'test/e2e/cluster/several-nodes.test.ts',
+  'test/e2e/cluster/stolen-worker.test.ts',
+  'test/e2e/containers/image-pull.test.ts',
+  'test/e2e/containers/nodes-without-docker.test.ts',
+  'test/e2e/containers/runtime.test.ts',
+  'test/e2e/hosts/requests.test.ts',
+  'test/e2e/network/ingress-tunnel.test.ts',
+  'test/e2e/network/ingress.test.ts',
+  'test/e2e/network/names-and-vips.test.ts',
+  'test/e2e/network/published-ports.test.ts',
+  'test/e2e/services/self-healing.test.ts',
+  'test/e2e/services/services.test.ts',
+  'test/e2e/services/updates.test.ts',
+  'test/e2e/storage/wal-power-loss.test.ts',
+]
+
+/** Returns the suite that runs the test file. */
+export function suiteOf(file: string): Suite {
+  if (/^test\/(sim|build|e2e|long|machines)\//.test(file)) {
+    return coreTests.includes(file) ? 'short' : 'rest'
+  }
+  return unitTestsWithPrograms.includes(file) ? 'rest' : 'short'
+}
+
+/** Lists the test files at a path that is relative to the repository's root. */
+export function findTestFiles(path: string): string[] {
+  const full = join(root, path)
+  if (!existsSync(full)) return []
+  if (path.endsWith('.ts')) return path.endsWith('.test.ts') ? [path] : []
+  return readdirSync(full, { recursive: true, encoding: 'utf8' })
+    .filter((name) => name.endsWith('.test.ts'))
+    .map((name) => join(path, name))
+    .sort()
+}
