@@ -1,9 +1,8 @@
-// Identity: what a node's folder says that it is. The file is small and written whole; keys stand
-// beside it in files of their own (agent/storage/keystore.ts).
+// The file in the state directory that records which node this is. It is small and is replaced atomically. Private
+// keys are stored in separate files (agent/storage/keystore.ts).
 
 import { existsSync, readdirSync, rmSync, statSync } from 'node:fs'
 import { join } from 'node:path'
-import { defined } from '../../core/base/defined.ts'
 import { CodedError, reasonOf } from '../../core/base/error.ts'
 import { asId, type ClusterId, type NodeId } from '../../core/base/id.ts'
 import type { Epoch } from '../../core/raft/types.ts'
@@ -14,7 +13,7 @@ import {
 } from '../../net/secure/certificate.ts'
 import { keyBytes } from '../../net/secure/crypto.ts'
 import { successionsMax } from '../../net/secure/handshake.ts'
-import { readBytes, readFields, readList, readOptional, readText } from '../../net/wire/check.ts'
+import { bytes, list, optional, refine, struct, text, withDefault } from '../../net/wire/check.ts'
 import { readEpoch } from '../../net/wire/raft-messages.ts'
 import { type Damages, isUnreadable } from '../storage/damage.ts'
 import { realDisk } from '../storage/disk.ts'
@@ -27,43 +26,64 @@ import { markStateFolder } from '../storage/state-folder.ts'
 export interface NodeIdentity {
   readonly nodeId: NodeId
   readonly clusterId: ClusterId
-  /** Address without port. */
+  /** The node's address, without a port. */
   readonly address: string
-  /** host:port that this node listens on while it is a manager. */
+  /** The host:port that this node listens on while it is a manager. */
   readonly listenAddress: string
-  /** host:port for other nodes, while it is a manager. */
+  /** The host:port that other nodes dial while this node is a manager. */
   readonly managerAddress: string
-  /** Where other nodes send overlay traffic; absent: to any of its addresses. */
+  /** The address for overlay traffic. If absent, other nodes may use any address of this node. */
   readonly dataPathAddress?: string
   /** The newest public key of the cluster that this node knows. */
   readonly clusterKey: Uint8Array
-  /** Those before it, which certificates may still be signed with; the newest first. */
+  /** Earlier cluster keys, newest first. Certificates may still be signed with them. */
   readonly formerKeys: readonly Uint8Array[]
-  /** How the cluster came to that key from those before it. */
+  /** The chain from the earlier cluster keys to the current one. */
   readonly successions: readonly Succession[]
-  /** For this node's key as a worker; encoded. */
+  /** The encoded certificate for this node's worker key. */
   readonly certificate: Uint8Array
-  /** The line of descent that it follows. */
+  /** The cluster epoch that this node follows. */
   readonly epoch?: Epoch
-  /** What the daemon was configured with when it joined: an address that differs later is news. */
+  /** The daemon's addresses when the node joined, which are used to detect a later change. */
   readonly configured?: Addresses
-  /** While it is a manager: the same for that key, and its id in Raft. */
+  /** The manager certificate and the Raft member ID, while this node is a manager. */
   readonly manager?: { readonly certificate: Uint8Array; readonly memberId: string }
 }
 
-/** Addresses as the daemon has them from its flags, or from this machine; host:port each. */
+/** The daemon's addresses as host:port, taken from its flags or from the machine. */
 export interface Addresses {
   readonly listen: string
   readonly advertise: string
 }
 
-const textMax = 300
+const shortText = text(300)
+const certificate = bytes({ max: certificateBytesMax })
+
+const readIdentity = struct<NodeIdentity>('identity', {
+  nodeId: refine(shortText, asId<NodeId>),
+  clusterId: refine(shortText, asId<ClusterId>),
+  address: shortText,
+  listenAddress: shortText,
+  managerAddress: shortText,
+  dataPathAddress: optional(shortText),
+  clusterKey: bytes(keyBytes),
+  formerKeys: withDefault(list(bytes(keyBytes), successionsMax, 'value'), []),
+  successions: list(readSuccession, successionsMax),
+  certificate,
+  epoch: optional(readEpoch),
+  configured: optional(
+    struct<Addresses>('configured', { listen: shortText, advertise: shortText }),
+  ),
+  manager: optional(
+    struct<NonNullable<NodeIdentity['manager']>>('manager', { certificate, memberId: shortText }),
+  ),
+})
 
 function pathOf(folder: string): string {
   return `${folder}/node.state`
 }
 
-/** Undefined for a node of no cluster. Throws damaged-data. */
+/** Returns undefined if the node is not in a cluster. Throws damaged-data. */
 export async function loadIdentity(folder: string): Promise<NodeIdentity | undefined> {
   const file = await loadState(realDisk, pathOf(folder))
   if (file.type === 'absent') return undefined
@@ -75,57 +95,12 @@ export async function loadIdentity(folder: string): Promise<NodeIdentity | undef
   }
 }
 
-function readIdentity(value: unknown): NodeIdentity {
-  const fields = readFields(value, 'identity')
-  const text = (name: string): string => readText(fields, name, textMax)
-  const manager = readOptional(fields, 'manager', () => readFields(fields['manager'], 'manager'))
-  const epoch = readOptional(fields, 'epoch', () => readEpoch(fields['epoch']))
-  const dataPathAddress = readOptional(fields, 'dataPathAddress', () => text('dataPathAddress'))
-  const configured = readOptional(fields, 'configured', () => readAddresses(fields['configured']))
-  return {
-    nodeId: asId<NodeId>(text('nodeId')),
-    clusterId: asId<ClusterId>(text('clusterId')),
-    address: text('address'),
-    listenAddress: text('listenAddress'),
-    managerAddress: text('managerAddress'),
-    ...defined({ dataPathAddress }),
-    clusterKey: readBytes(fields, 'clusterKey', keyBytes),
-    formerKeys:
-      readOptional(fields, 'formerKeys', () =>
-        readList(fields, 'formerKeys', { max: successionsMax, item: readKey }),
-      ) ?? [],
-    successions: readList(fields, 'successions', { max: successionsMax, item: readSuccession }),
-    certificate: readBytes(fields, 'certificate', { max: certificateBytesMax }),
-    ...defined({ epoch, configured }),
-    ...(manager === undefined
-      ? {}
-      : {
-          manager: {
-            certificate: readBytes(manager, 'certificate', { max: certificateBytesMax }),
-            memberId: readText(manager, 'memberId', textMax),
-          },
-        }),
-  }
-}
-
-function readKey(value: unknown): Uint8Array {
-  return readBytes({ value }, 'value', keyBytes)
-}
-
-function readAddresses(value: unknown): Addresses {
-  const fields = readFields(value, 'configured')
-  return {
-    listen: readText(fields, 'listen', textMax),
-    advertise: readText(fields, 'advertise', textMax),
-  }
-}
-
-/** True for the folder of a node, whether or not it can be read. */
+/** Reports whether the directory has an identity file, even an unreadable one. */
 export function hasIdentity(folder: string): boolean {
   return existsSync(pathOf(folder))
 }
 
-/** Writes it down, whole or not at all. Throws disk-full. */
+/** Saves the identity atomically. Throws disk-full. */
 export async function saveIdentity(folder: string, identity: NodeIdentity): Promise<void> {
   await saveState(realDisk, pathOf(folder), { value: identity })
 }
@@ -135,8 +110,8 @@ const workerFiles = ['assignments', 'files', 'overlay', 'mesh', 'volumes.json'].
 )
 
 /**
- * The same for a node that cannot be opened. What could not be read is set aside; the containers of its
- * tasks stay, for nobody knows which they are.
+ * Erases the state of a node that cannot be opened. Unreadable files are set aside. The containers of its tasks
+ * remain, because they can no longer be identified.
  */
 export async function giveUpState(folder: string, damages: Damages): Promise<void> {
   const remedy = 'this node was given up by agent leave: remove it when nothing of it is needed'
@@ -155,7 +130,7 @@ export async function giveUpState(folder: string, damages: Damages): Promise<voi
   await eraseState(folder)
 }
 
-/** There while init, join or restore make a node: until that is done, the folder is no node's. */
+/** This marker exists while init, join or restore is creating a node, and the state is not yet valid. */
 function unfinishedPathOf(folder: string): string {
   return `${folder}/unfinished`
 }
@@ -169,10 +144,10 @@ export async function markFinished(folder: string): Promise<void> {
   await realDisk.syncFolder(folder)
 }
 
-/** None of them lasts so long. */
+/** Init, join and restore all finish within this time. */
 const initMsMax = 10 * 60_000
 
-/** Erases a node that an agent was making when it was killed; true if there was one. */
+/** Erases a node whose creation was interrupted, and reports whether there was one. */
 export async function eraseUnfinished(folder: string): Promise<boolean> {
   if (!existsSync(unfinishedPathOf(folder))) return false
   if (hasGoneOn(folder)) {
@@ -183,7 +158,7 @@ export async function eraseUnfinished(folder: string): Promise<boolean> {
   return true
 }
 
-/** Agents of the first release know no such mark: whoever went back to one may have a cluster by now. */
+/** The first release ignores the marker, so a user who downgraded may have created a cluster since. */
 function hasGoneOn(folder: string): boolean {
   const begunMs = statSync(unfinishedPathOf(folder)).mtimeMs
   const log = join(folder, 'raft')
@@ -193,7 +168,7 @@ function hasGoneOn(folder: string): boolean {
   return written.some((path) => existsSync(path) && statSync(path).mtimeMs > begunMs + initMsMax)
 }
 
-/** Makes the state folder that of a node of no cluster. */
+/** Resets the state directory to that of a node outside any cluster. */
 export async function eraseState(folder: string): Promise<void> {
   for (const name of ['raft', 'manager.key', 'node.key', ...workerFiles]) {
     rmSync(join(folder, name), { recursive: true, force: true })

@@ -15,7 +15,7 @@ import type { MemberPeer, PeerHandlers } from '../../net/cluster/connection.ts'
 import type { Peers } from '../../net/cluster/peers.ts'
 import { certificateBytesMax } from '../../net/secure/certificate.ts'
 import { keyBytes } from '../../net/secure/crypto.ts'
-import { type Fields, readBytes, readFields, readOptional } from '../../net/wire/check.ts'
+import { anything, bytes, field, optional, struct } from '../../net/wire/check.ts'
 import { createLimit } from '../base/allowance.ts'
 import type { Clock } from '../base/clock.ts'
 import { certify } from '../keys/certify.ts'
@@ -29,6 +29,17 @@ const certifyMsMax = 5_000
 const recordMsMax = 15_000
 /** Each goes to all nodes: it changes the member table. */
 const changesOfNode = { what: 'changes its keys', most: 20, perMinute: 2 }
+
+const readKeys = struct<NodePublicKeys>('keys', {
+  worker: bytes(keyBytes),
+  manager: optional(bytes(keyBytes)),
+})
+const readCertify = field('node.certify', 'keys', readKeys)
+const readRekey = struct('node.rekey', { from: anything, keys: readKeys })
+const readCertificates = struct<KeyCertificates>('certificates', {
+  worker: bytes({ max: certificateBytesMax }),
+  manager: optional(bytes({ max: certificateBytesMax })),
+})
 
 /** A manager turns to itself, any other node to the manager that holds its session. */
 export function createCertificateService(options: {
@@ -73,7 +84,7 @@ export function certificateHandlers(
       'node.certify': {
         from: ['manager', 'worker'],
         handle: async (peer, body) => {
-          const keys = readKeys(readFields(body, 'node.certify')['keys'])
+          const keys = readCertify(body)
           checkReach(peer, keys)
           return certifyNext(manager(), { id: peer.nodeId, keys, nowMs: clock.nowMs() })
         },
@@ -82,15 +93,12 @@ export function certificateHandlers(
         from: ['manager', 'worker'],
         handle: async (peer, body) => {
           checkChanges(peer.nodeId)
-          const fields = readFields(body, 'node.rekey')
-          const keys = readKeys(fields['keys'])
+          const { keys, from: claimed } = readRekey(body)
           checkReach(peer, keys)
           const { key } = peer.certificate
           // The key that has opened this connection, whatever is said of it.
           const from =
-            peer.role === 'manager'
-              ? { ...readKeys(fields['from']), manager: key }
-              : { worker: key }
+            peer.role === 'manager' ? { ...readKeys(claimed), manager: key } : { worker: key }
           await manager().leaderClient.submit({ type: 'node.rekey', id: peer.nodeId, from, keys })
           return {}
         },
@@ -118,21 +126,4 @@ function certifyNext(
   return keys.manager === undefined
     ? { worker }
     : { worker, manager: sign('manager', keys.manager) }
-}
-
-function readKeys(value: unknown): NodePublicKeys {
-  return readPair(readFields(value, 'keys'), keyBytes)
-}
-
-function readCertificates(value: unknown): KeyCertificates {
-  return readPair(readFields(value, 'certificates'), { max: certificateBytesMax })
-}
-
-function readPair(
-  fields: Fields,
-  size: number | { readonly max: number },
-): { readonly worker: Uint8Array; readonly manager?: Uint8Array } {
-  const worker = readBytes(fields, 'worker', size)
-  const manager = readOptional(fields, 'manager', () => readBytes(fields, 'manager', size))
-  return manager === undefined ? { worker } : { worker, manager }
 }

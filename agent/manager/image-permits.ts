@@ -12,8 +12,7 @@ import type { NodeId } from '../../core/base/id.ts'
 import { isEnded, isWanted, type Task } from '../../core/object/task.ts'
 import { type ImageReference, parseImage } from '../../core/spec/image.ts'
 import type { View } from '../../core/store/view.ts'
-import { readFields, readFlag, readText } from '../../net/wire/check.ts'
-import { readNodeId } from '../../net/wire/session-messages.ts'
+import { field, flag, id, struct, text } from '../../net/wire/check.ts'
 import { askManagers, type ManagerAsk } from '../peers/ask-managers.ts'
 import type { ImagePermits } from '../peers/node-images.ts'
 import type { LeaderClient } from './leader-client.ts'
@@ -22,6 +21,9 @@ const kind = 'image.permit'
 const nameTextMax = 512
 /** Whoever asks for an image gives up after 4 s, and asks another node. */
 const askMsMax = 2_000
+
+const readRequest = struct(kind, { nodeId: id<NodeId>, image: text(nameTextMax) })
+const readIsGiven = field('permit', 'isGiven', flag)
 
 export function createImagePermits(
   options: Omit<ManagerAsk, 'timeoutMs'> & {
@@ -41,10 +43,7 @@ export function createImagePermits(
         )
       }
       const ask = { ...options, timeoutMs: askMsMax }
-      return readFlag(
-        readFields(await askManagers(ask, kind, { nodeId, image }), 'permit'),
-        'isGiven',
-      )
+      return readIsGiven(await askManagers(ask, kind, { nodeId, image }))
     } catch (error) {
       if (hasCode(error, 'unimplemented')) return true
       if (hasCode(error, 'unavailable', 'timeout', 'no-leader', 'locked')) return false
@@ -58,9 +57,8 @@ export function createImagePermits(
         [kind]: {
           from: ['manager', 'worker'],
           handle: async (_peer, body) => {
-            const fields = readFields(body, kind)
-            const image = readText(fields, 'image', nameTextMax)
-            return { isGiven: await mayHave(readNodeId(fields, 'nodeId'), image) }
+            const { nodeId, image } = readRequest(body)
+            return { isGiven: await mayHave(nodeId, image) }
           },
         },
       },

@@ -14,16 +14,9 @@ import type { Newcomer, PeerHandlers } from '../../net/cluster/connection.ts'
 import type { Peers } from '../../net/cluster/peers.ts'
 import type { CertificateRole } from '../../net/secure/certificate.ts'
 import { keyBytes } from '../../net/secure/crypto.ts'
-import {
-  readBytes,
-  readFields,
-  readOptional,
-  readShown,
-  readText,
-  readWord,
-} from '../../net/wire/check.ts'
+import { bytes, id, oneOf, optional, shown, struct, text } from '../../net/wire/check.ts'
 import { readEpoch } from '../../net/wire/raft-messages.ts'
-import { readLevel, readNodeId } from '../../net/wire/session-messages.ts'
+import { stateLevel } from '../../net/wire/session-messages.ts'
 import type { Clock } from '../base/clock.ts'
 import { certify } from '../keys/certify.ts'
 import type { LeaderClient } from './leader-client.ts'
@@ -55,6 +48,25 @@ export interface JoinGrant {
   /** Remarks for the administrator. */
   readonly warnings: readonly string[]
 }
+
+const readJoinRequest = struct<JoinRequestMessage>('join', {
+  nodeId: id,
+  managerKey: bytes(keyBytes),
+  managerAddress: text(300),
+  address: shown(256),
+  availability: oneOf('active', 'pause', 'drain'),
+  stateLevel: optional(stateLevel),
+})
+
+/** Reads a manager's response to a join request. Throws bad-request. */
+export const readGrant = struct<JoinGrant>('grant', {
+  role: oneOf('worker', 'manager'),
+  certificate: bytes({ max: 1024 }),
+  managerCertificate: bytes({ max: 1024 }),
+  table: bytes({ max: 8 * 1024 * 1024 }),
+  epoch: readEpoch,
+  warnings: (value) => (Array.isArray(value) ? value.map(String) : []),
+})
 
 export interface JoinService {
   /** The role that a token's secret gives. Throws no-leader, else in Swarm's words. */
@@ -145,31 +157,4 @@ function inTime<T>(clock: Clock, answer: Promise<T>): Promise<T> {
     const cancel = clock.after(answerMsMax, () => reject(noLeader()))
     answer.then(resolve, reject).finally(cancel)
   })
-}
-
-function readJoinRequest(value: unknown): JoinRequestMessage {
-  const fields = readFields(value, 'join')
-  const stateLevel = readOptional(fields, 'stateLevel', () => readLevel(fields))
-  return {
-    nodeId: readNodeId(fields, 'nodeId'),
-    managerKey: readBytes(fields, 'managerKey', keyBytes),
-    managerAddress: readText(fields, 'managerAddress', 300),
-    address: readShown(fields, 'address', 256),
-    availability: readWord(fields, 'availability', ['active', 'pause', 'drain']),
-    ...defined({ stateLevel }),
-  }
-}
-
-/** Reads what a manager has granted. Throws bad-request. */
-export function readGrant(value: unknown): JoinGrant {
-  const fields = readFields(value, 'grant')
-  const warnings = fields['warnings']
-  return {
-    role: readWord(fields, 'role', ['worker', 'manager']),
-    certificate: readBytes(fields, 'certificate', { max: 1024 }),
-    managerCertificate: readBytes(fields, 'managerCertificate', { max: 1024 }),
-    table: readBytes(fields, 'table', { max: 8 * 1024 * 1024 }),
-    epoch: readEpoch(fields['epoch']),
-    warnings: Array.isArray(warnings) ? warnings.map(String) : [],
-  }
 }

@@ -16,7 +16,7 @@ import type { Command, CommandAnswer } from '../../core/command/command.ts'
 import type { View } from '../../core/store/view.ts'
 import type { RequestHandler } from '../../net/cluster/connection.ts'
 import type { Peers } from '../../net/cluster/peers.ts'
-import { type Fields, readCount, readFields, readList, readText } from '../../net/wire/check.ts'
+import { anything, count, field, list, struct, text, trusted } from '../../net/wire/check.ts'
 import type { Clock } from '../base/clock.ts'
 import type { ManagerHost } from './manager-host.ts'
 import type { Leader } from './session-router.ts'
@@ -45,6 +45,32 @@ const answerMsMax = 10_000
 const indexMsMax = 3_000
 const pauseMs = 20
 
+const readCommand = field(
+  'body',
+  'command',
+  trusted<Command>(struct('command', { type: text(64) })),
+)
+const readAnswer = struct<CommandAnswer & { readonly index: number }>('answer', {
+  id: text(64),
+  warnings: list(String, 100),
+  index: count(),
+})
+
+interface IndexReply {
+  readonly reachable: readonly string[]
+  readonly index: number
+  /** The leader's clocks. They are ignored unless both are numbers. */
+  readonly nowMs: unknown
+  readonly wallMs: unknown
+}
+
+const readIndexReply = struct<IndexReply>('reply', {
+  reachable: list(String, 100),
+  index: count(),
+  nowMs: anything,
+  wallMs: anything,
+})
+
 const lostCodes: readonly string[] = ['unavailable', 'timeout']
 
 export class LeaderClient {
@@ -70,13 +96,9 @@ export class LeaderClient {
       async (leaderId) => {
         const request = { body: { command }, timeoutMs: answerMsMax }
         const reply = await this.#request(leaderId, 'command', request)
-        const fields = readFields(reply, 'answer')
-        const answer = {
-          id: readText(fields, 'id', 64),
-          warnings: readList(fields, 'warnings', { max: 100, item: String }),
-        }
+        const { index, ...answer } = readAnswer(reply)
         // Whoever gets the answer finds it done here too.
-        await host.applied(readCount(fields, 'index'))
+        await host.applied(index)
         return answer
       },
       () => beganMs,
@@ -98,9 +120,9 @@ export class LeaderClient {
       },
       async (leaderId) => {
         const reply = await this.#requestIndex(leaderId)
-        this.#reachable = readList(reply, 'reachable', { max: 100, item: String })
+        this.#reachable = reply.reachable
         this.#takeTime(reply)
-        await host.applied(readCount(reply, 'index'))
+        await host.applied(reply.index)
         return host.view
       },
       () => (isPatient ? beganMs : (this.#lostAtMs ?? beganMs)),
@@ -147,10 +169,9 @@ export class LeaderClient {
         handle: async (_peer, body) => {
           this.#checkLeads()
           const { host } = this.#options
-          const command = readFields(readFields(body, 'body')['command'], 'command')
-          readText(command, 'type', 64)
+          const command = readCommand(body)
           // A manager has read it from its client and holds the same keys as we do.
-          const answer = await host.submit(command as unknown as Command)
+          const answer = await host.submit(command)
           return { ...answer, index: host.appliedIndex }
         },
       },
@@ -165,7 +186,7 @@ export class LeaderClient {
     },
   }
 
-  #takeTime({ nowMs, wallMs }: Fields): void {
+  #takeTime({ nowMs, wallMs }: IndexReply): void {
     const steadyMs = Math.round(this.#options.clock.steadyMs())
     const isTold = typeof nowMs === 'number' && typeof wallMs === 'number'
     this.#ahead = isTold ? { nowMs: nowMs - steadyMs, wallMs: wallMs - steadyMs } : undefined
@@ -212,10 +233,10 @@ export class LeaderClient {
   }
 
   /** Asking again how far the log is does no harm. */
-  async #requestIndex(leaderId: NodeId): Promise<Fields> {
+  async #requestIndex(leaderId: NodeId): Promise<IndexReply> {
     try {
       const options = { body: {}, timeoutMs: indexMsMax }
-      return readFields(await this.#request(leaderId, 'read-index', options), 'reply')
+      return readIndexReply(await this.#request(leaderId, 'read-index', options))
     } catch (error) {
       if (!(error instanceof CodedError) || !lostCodes.includes(error.code)) throw error
       throw new CodedError('no-leader', error.message, { detail: { isUntried: true } })

@@ -15,19 +15,11 @@ import type { MessageHandler, RequestHandler } from '../../net/cluster/connectio
 import type { Peers } from '../../net/cluster/peers.ts'
 import type { CertificateRole } from '../../net/secure/certificate.ts'
 import type { PeerRole } from '../../net/secure/handshake.ts'
-import {
-  type Fields,
-  readCount,
-  readFields,
-  readFlag,
-  readOptional,
-  readText,
-} from '../../net/wire/check.ts'
+import { count, field, flag, id, struct, text, withDefault } from '../../net/wire/check.ts'
 import {
   type HeartbeatReply,
   type RelayedHeartbeats,
   readAssign,
-  readNodeId,
   readRelayedHeartbeats,
   readSessionOpen,
   readSessionReport,
@@ -85,6 +77,15 @@ const members: readonly PeerRole[] = ['manager', 'worker']
 const anybody: readonly PeerRole[] = ['manager', 'worker', 'newcomer']
 const managers: readonly PeerRole[] = ['manager']
 
+/** Older agents omit this field, because they can only leave permanently. */
+const isShutDown = withDefault(flag, false)
+const readIsShutDown = field('leave', 'isShutDown', isShutDown)
+const readBeatSession = field('beat', 'session', text(64))
+const readAdmission = struct<Admission>('reply', { heartbeatMs: count(), isQuorate: flag })
+const readRelayedNodeId = field('relay', 'nodeId', id<NodeId>)
+const readRelayedOpen = struct('relay', { nodeId: id<NodeId>, isLocked: withDefault(flag, false) })
+const readRelayedLeave = struct('relay', { nodeId: id<NodeId>, isShutDown })
+
 export class SessionRouter {
   readonly #options: SessionRouterOptions
   /** Sessions whose gateway is this manager. */
@@ -130,11 +131,7 @@ export class SessionRouter {
       () => this.#leaderSessions.accept(nodeId, open, { gateway: ownId, isLocked }),
       async (leaderId) => {
         const body = { nodeId, ...open, isLocked }
-        const reply = readFields(await this.#relay(leaderId, 'relay.open', body), 'reply')
-        return {
-          heartbeatMs: readCount(reply, 'heartbeatMs'),
-          isQuorate: readFlag(reply, 'isQuorate'),
-        }
+        return readAdmission(await this.#relay(leaderId, 'relay.open', body))
       },
     )
     return { ...admission, ...welcome(nodeId, open) }
@@ -241,13 +238,13 @@ export class SessionRouter {
       'session.beat': {
         from: members,
         handle: (peer, body) => {
-          const session = readText(readFields(body, 'beat'), 'session', 64)
+          const session = readBeatSession(body)
           return this.heartbeat(peer.nodeId, session)
         },
       },
       'session.leave': {
         from: members,
-        handle: (peer, body) => this.leave(peer.nodeId, isShutDown(readFields(body, 'leave'))),
+        handle: (peer, body) => this.leave(peer.nodeId, readIsShutDown(body)),
       },
     }
   }
@@ -260,14 +257,9 @@ export class SessionRouter {
         handle: async (peer, body) => {
           await this.#waitToOpen()
           this.#checkLeads()
-          const fields = readFields(body, 'relay')
-          const isLocked = readOptional(fields, 'isLocked', () => readFlag(fields, 'isLocked'))
-          const by = { gateway: peer.nodeId, isLocked: isLocked ?? false }
-          return this.#leaderSessions.accept(
-            readNodeId(fields, 'nodeId'),
-            readSessionOpen(body),
-            by,
-          )
+          const { nodeId, isLocked } = readRelayedOpen(body)
+          const by = { gateway: peer.nodeId, isLocked }
+          return this.#leaderSessions.accept(nodeId, readSessionOpen(body), by)
         },
       },
       'relay.beats': {
@@ -281,8 +273,8 @@ export class SessionRouter {
         from: managers,
         handle: async (_peer, body) => {
           this.#checkLeads()
-          const fields = readFields(body, 'relay')
-          this.#leaderSessions.leave(readNodeId(fields, 'nodeId'), isShutDown(fields))
+          const leave = readRelayedLeave(body)
+          this.#leaderSessions.leave(leave.nodeId, leave.isShutDown)
         },
       },
     }
@@ -307,22 +299,17 @@ export class SessionRouter {
         from: managers,
         handle: (_peer, body) => {
           this.#checkLeads()
-          const nodeId = readNodeId(readFields(body, 'relay'), 'nodeId')
+          const nodeId = readRelayedNodeId(body)
           this.#leaderSessions.report(nodeId, readSessionReport(body))
         },
       },
       'relay.assign': {
         from: managers,
         handle: (_peer, body) => {
-          const nodeId = readNodeId(readFields(body, 'relay'), 'nodeId')
+          const nodeId = readRelayedNodeId(body)
           this.#deliver(nodeId, readAssign(body))
         },
       },
     }
   }
-}
-
-/** Absent: an older agent, which knows only how to leave for good. */
-function isShutDown(fields: Fields): boolean {
-  return readOptional(fields, 'isShutDown', () => readFlag(fields, 'isShutDown')) ?? false
 }

@@ -8,7 +8,7 @@ import { CodedError } from '../../core/base/error.ts'
 import type { NodeId } from '../../core/base/id.ts'
 import type { PeerHandlers } from '../../net/cluster/connection.ts'
 import type { Peers } from '../../net/cluster/peers.ts'
-import { readFields, readText } from '../../net/wire/check.ts'
+import { field, text } from '../../net/wire/check.ts'
 import { createLimit } from '../base/allowance.ts'
 import type { Clock } from '../base/clock.ts'
 import { askManagers } from '../peers/ask-managers.ts'
@@ -35,6 +35,8 @@ const nameMax = 256
 /** Of one node: each is an entry in the log. */
 const removalsOfNode = { what: 'removes volumes', most: 1_000, perMinute: 600 }
 
+const readVolumeName = field('volume.remove', 'name', text(nameMax))
+
 export function createVolumeRemovals(options: VolumeRemovalsOptions): VolumeRemovals {
   const { ownId, leaderClient, clock } = options
   const checkRemovals = createLimit(clock, removalsOfNode)
@@ -51,7 +53,7 @@ export function createVolumeRemovals(options: VolumeRemovalsOptions): VolumeRemo
           from: ['manager', 'worker'],
           handle: async ({ nodeId }, body) => {
             checkRemovals(nodeId)
-            const name = readText(readFields(body, 'volume.remove'), 'name', nameMax)
+            const name = readVolumeName(body)
             const leader = leaderClient()
             if (leader === undefined) {
               throw new CodedError('unavailable', 'this node is no manager any more')

@@ -1,12 +1,11 @@
-// Attachments: how a node gets an address for a standalone container on a network of the cluster. The
-// node asks any manager, that one the leader; the answer has all that is needed to join. Asking
-// again for the same container gives the same address, so that a lost answer does no harm.
+// A node gets an address for a standalone container on a cluster network by asking any manager, which forwards the
+// request to the leader. The response has everything needed to join the network. A repeated request for the same
+// container returns the same address, so a lost response is harmless.
 //
 //   node --network.attach--> manager --command--> leader
 //        <-- id, addresses, facts of the network --'
 
 import { hostMac } from '../../core/base/address.ts'
-import { defined } from '../../core/base/defined.ts'
 import { CodedError } from '../../core/base/error.ts'
 import { type AttachmentId, asId, type NetworkId, type NodeId } from '../../core/base/id.ts'
 import type { Command, CommandAnswer } from '../../core/command/command.ts'
@@ -16,7 +15,17 @@ import { findNetworkId } from '../../core/store/query.ts'
 import type { View } from '../../core/store/view.ts'
 import type { PeerHandlers, RequestHandler } from '../../net/cluster/connection.ts'
 import type { Peers } from '../../net/cluster/peers.ts'
-import { readFields, readList, readOptional, readShown, readText } from '../../net/wire/check.ts'
+import {
+  field,
+  list,
+  optional,
+  readFields,
+  refine,
+  shown,
+  struct,
+  text,
+  trusted,
+} from '../../net/wire/check.ts'
 import { createLimit } from '../base/allowance.ts'
 import type { Clock } from '../base/clock.ts'
 import { askManagers } from '../peers/ask-managers.ts'
@@ -24,9 +33,9 @@ import { askManagers } from '../peers/ask-managers.ts'
 export interface AttachRequest {
   /** Id or name of the network. */
   readonly network: string
-  /** The engine's id; before there is a container any text that stays the same. */
+  /** The engine's container ID, or any stable string if the container does not exist yet. */
   readonly containerId: string
-  /** Name of the container, as others look it up; '' if it has none yet. */
+  /** The name by which other containers resolve this one, or '' if it has none yet. */
   readonly name: string
   readonly aliases: readonly string[]
   /** Addresses that the user asks for, without prefix length. */
@@ -40,7 +49,7 @@ export interface Attached {
   readonly network: OverlayNetwork
 }
 
-/** What has become of the container. */
+/** An update to the container of an attachment. */
 export interface AttachmentChange {
   readonly id: AttachmentId
   readonly containerId?: string
@@ -64,17 +73,42 @@ export interface Attachments {
    */
   readonly attach: (request: AttachRequest) => Promise<Attached>
   readonly update: (change: AttachmentChange) => Promise<void>
-  /** Gives the addresses back; one that is not known any more is no error. */
+  /** Releases the addresses. An unknown attachment is not an error. */
   readonly detach: (id: AttachmentId) => Promise<void>
-  /** What a manager answers nodes. */
+  /** The requests that a manager handles for other nodes. */
   readonly managerHandlers: Pick<PeerHandlers, 'requests'>
 }
 
 const timeoutMs = 10_000
-/** Of one node: each is an entry in the log. */
+/** Changes are rate-limited for each node, because each one adds a log entry. */
 const changesOfNode = { what: 'changes containers on networks', most: 500, perMinute: 1_200 }
 const textMax = 256
 const listMax = 64
+
+const attachmentId = refine(text(25), asId<AttachmentId>)
+
+const readRequest = struct<AttachRequest>('network.attach', {
+  network: text(textMax),
+  containerId: shown(textMax),
+  name: shown(textMax),
+  aliases: list(shown(textMax), listMax, 'each'),
+  wanted: list(shown(textMax), 2, 'each'),
+})
+
+const readChange = struct<AttachmentChange>('network.attachment', {
+  id: attachmentId,
+  containerId: optional(shown(textMax)),
+  name: optional(shown(textMax)),
+  mac: optional(refine(shown(textMax), hostMac)),
+})
+
+const readDetachedId = field('network.detach', 'id', attachmentId)
+
+const readAttached = struct<Attached>('attached', {
+  id: attachmentId,
+  addresses: list(text(64), 4, 'each'),
+  network: trusted(readFields),
+})
 
 export function createAttachments(options: AttachmentsOptions): Attachments {
   const { ownId, clock } = options
@@ -114,7 +148,7 @@ export function createAttachments(options: AttachmentsOptions): Attachments {
           await leaderOf(options).submit({ type: 'attachment.update', nodeId, ...change })
         }),
         'network.detach': answer(async (nodeId, body) => {
-          const id = asId<AttachmentId>(readText(readFields(body, 'network.detach'), 'id', 25))
+          const id = readDetachedId(body)
           await leaderOf(options).submit({ type: 'attachment.remove', nodeId, id })
         }),
       },
@@ -134,7 +168,7 @@ function leaderOf({ leaderClient }: AttachmentsOptions): Leader {
   return leader
 }
 
-/** As a manager, for itself or for another node. */
+/** Creates an attachment for this manager or for another node. */
 async function attachFor(
   leader: Leader,
   nodeId: NodeId,
@@ -159,42 +193,4 @@ async function attachFor(
   }
   const { addresses } = attachment
   return { id: attachment.id, addresses, network: overlayNetworkOf(network) }
-}
-
-function readRequest(value: unknown): AttachRequest {
-  const fields = readFields(value, 'network.attach')
-  const item = (each: unknown): string => readShown({ each }, 'each', textMax)
-  return {
-    network: readText(fields, 'network', textMax),
-    containerId: readShown(fields, 'containerId', textMax),
-    name: readShown(fields, 'name', textMax),
-    aliases: readList(fields, 'aliases', { max: listMax, item }),
-    wanted: readList(fields, 'wanted', { max: 2, item }),
-  }
-}
-
-function readChange(value: unknown): AttachmentChange {
-  const fields = readFields(value, 'network.attachment')
-  const optional = (name: string): string | undefined =>
-    readOptional(fields, name, () => readShown(fields, name, textMax))
-  const [containerId, name] = [optional('containerId'), optional('name')]
-  const mac = hostMac(optional('mac') ?? '')
-  return {
-    id: asId(readText(fields, 'id', 25)),
-    ...defined({ containerId, name, mac }),
-  }
-}
-
-/** A manager has made it: the outer form only. */
-function readAttached(value: unknown): Attached {
-  const fields = readFields(value, 'attached')
-  readFields(fields['network'], 'network')
-  return {
-    id: asId(readText(fields, 'id', 25)),
-    addresses: readList(fields, 'addresses', {
-      max: 4,
-      item: (each) => readText({ each }, 'each', 64),
-    }),
-    network: fields['network'] as OverlayNetwork,
-  }
 }

@@ -12,7 +12,7 @@ import type { NodeId } from '../../core/base/id.ts'
 import type { Log } from '../../core/base/log-record.ts'
 import type { PeerHandlers } from '../../net/cluster/connection.ts'
 import type { Peers } from '../../net/cluster/peers.ts'
-import { readBytes, readFields, readText } from '../../net/wire/check.ts'
+import { bytes, field, text } from '../../net/wire/check.ts'
 import { signedTableBytesMax } from '../../net/wire/session-messages.ts'
 import type { Trust } from '../keys/trust.ts'
 
@@ -35,6 +35,9 @@ export interface TableCatchUp {
 const tableKind = 'members.table'
 const timeoutMs = 10_000
 
+const readEpochId = field(tableKind, 'epochId', text(64))
+const readTable = field(tableKind, 'table', bytes({ max: signedTableBytesMax }))
+
 export function createTableCatchUp(options: TableCatchUpOptions): TableCatchUp {
   const { trust, peers, raft, log, onFatal } = options
   const asking = new Set<NodeId>()
@@ -42,7 +45,7 @@ export function createTableCatchUp(options: TableCatchUpOptions): TableCatchUp {
     asking.add(node)
     try {
       const reply = await peers.request(node, tableKind, { epochId }, { timeoutMs })
-      const table = readBytes(readFields(reply, tableKind), 'table', { max: signedTableBytesMax })
+      const table = readTable(reply)
       if (trust.take(table)) log('info', 'members.caught-up', { node })
     } catch (error) {
       if (!(error instanceof CodedError)) return onFatal(error)
@@ -65,7 +68,7 @@ export function createTableCatchUp(options: TableCatchUpOptions): TableCatchUp {
         [tableKind]: {
           from: ['manager'],
           handle: async (_peer, body) => {
-            const epochId = readText(readFields(body, tableKind), 'epochId', 64)
+            const epochId = readEpochId(body)
             const table = trust.signedTable()
             if (table !== undefined && raft()?.epochId === epochId) return { table }
             throw new CodedError('conflict', `this node is no manager of epoch ${epochId}`)

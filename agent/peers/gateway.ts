@@ -4,8 +4,7 @@
 import type { NodeId } from '../../core/base/id.ts'
 import type { RequestHandler } from '../../net/cluster/connection.ts'
 import type { Peers } from '../../net/cluster/peers.ts'
-import { readFields } from '../../net/wire/check.ts'
-import { readNodeId } from '../../net/wire/session-messages.ts'
+import { field, id } from '../../net/wire/check.ts'
 
 export interface GatewaySearch {
   readonly peers: Pick<Peers, 'request'>
@@ -17,6 +16,9 @@ export interface GatewaySearch {
   readonly signal: AbortSignal
 }
 
+const readNodeId = field('where', 'nodeId', id<NodeId>)
+const readIsHere = field('reply', 'isHere', (value) => value === true)
+
 /** Undefined where no manager is connected with the node, or none answers in time. */
 export async function findGateway(
   nodeId: NodeId,
@@ -25,7 +27,7 @@ export async function findGateway(
   const { peers, managers, kind, timeoutMs, signal } = search
   const ask = async (id: NodeId): Promise<NodeId> => {
     const reply = await peers.request(id, kind, { nodeId }, { timeoutMs, signal })
-    if (readFields(reply, 'reply')['isHere'] === true) return id
+    if (readIsHere(reply)) return id
     throw new Error('not this one')
   }
   return await Promise.any(managers.map(ask)).catch(() => undefined)
@@ -34,7 +36,7 @@ export async function findGateway(
 /** Says whether this manager is connected with a node. */
 export function answerGatewaySearch(peers: Pick<Peers, 'peer'>): RequestHandler['handle'] {
   return async (_peer, body) => {
-    const nodeId = readNodeId(readFields(body, 'where'), 'nodeId')
+    const nodeId = readNodeId(body)
     return { isHere: peers.peer(nodeId) !== undefined }
   }
 }

@@ -6,7 +6,7 @@ import type { NodeId } from '../../core/base/id.ts'
 import type { Log } from '../../core/base/log-record.ts'
 import type { RequestHandler } from '../../net/cluster/connection.ts'
 import type { Peers } from '../../net/cluster/peers.ts'
-import { readFields, readText } from '../../net/wire/check.ts'
+import { field, text } from '../../net/wire/check.ts'
 import {
   encodeLogLines,
   logBundleBytes,
@@ -30,15 +30,16 @@ const ticketTextMax = 64
 /** What a line costs beside its text. */
 const lineBytes = 64
 
+const readTicket = field('logs', 'ticket', text(ticketTextMax))
+
 /** Answers the request for logs, once the stream is open. */
 export function createLogSender(options: LogSenderOptions): RequestHandler {
   const { ownId, peers, executor, clock, log } = options
   return {
     from: ['manager'],
     handle: async (peer, body, { signal }) => {
-      const fields = readFields(body, 'logs')
-      const request = readLogRequestMessage(fields)
-      const header = { ticket: readText(fields, 'ticket', ticketTextMax) }
+      const request = readLogRequestMessage(body)
+      const header = { ticket: readTicket(body) }
       const stream = await peers.openStream(peer.nodeId, logKinds.stream, header, { signal })
       const lines = mergeLogs(executor, { ...request, nodeId: ownId, signal: stream.signal })
       sendLines(lines, { stream, clock }).catch((error: unknown) => {

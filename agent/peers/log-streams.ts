@@ -12,10 +12,9 @@ import { CodedError } from '../../core/base/error.ts'
 import type { NodeId, TaskId } from '../../core/base/id.ts'
 import type { RequestHandler, StreamHandler } from '../../net/cluster/connection.ts'
 import type { Peers } from '../../net/cluster/peers.ts'
-import { readFields, readText } from '../../net/wire/check.ts'
+import { field, id, text } from '../../net/wire/check.ts'
 import { type LogSelection, logKinds, readLogRequestMessage } from '../../net/wire/log-messages.ts'
 import type { MuxStream } from '../../net/wire/mux-stream.ts'
-import { readNodeId } from '../../net/wire/session-messages.ts'
 import type { Clock } from '../base/clock.ts'
 import { answerGatewaySearch, findGateway } from './gateway.ts'
 
@@ -37,6 +36,9 @@ export interface NodeLogRequest {
 const answerMsMax = 3_000
 const gatewayMsMax = 1_500
 const ticketTextMax = 64
+
+const readTicket = field('header', 'ticket', text(ticketTextMax))
+const readNodeId = field('header', 'nodeId', id<NodeId>)
 
 export class LogStreams {
   readonly #options: LogStreamsOptions
@@ -110,7 +112,7 @@ export class LogStreams {
   }
 
   #take(nodeId: NodeId, stream: MuxStream): void {
-    const ticket = readText(readFields(stream.header, 'header'), 'ticket', ticketTextMax)
+    const ticket = readTicket(stream.header)
     const awaited = this.#awaited.get(ticket)
     if (awaited?.nodeId !== nodeId) {
       throw new CodedError('not-found', 'nobody waits for these logs any more')
@@ -122,10 +124,10 @@ export class LogStreams {
 
   /** Copies a node's logs to the manager that has asked for them here. */
   async #relay(stream: MuxStream): Promise<void> {
-    const fields = readFields(stream.header, 'header')
+    const nodeId = readNodeId(stream.header)
     const { signal } = stream
-    const request = { ...readLogRequestMessage(fields), signal }
-    const source = await this.#openDirect(readNodeId(fields, 'nodeId'), request)
+    const request = { ...readLogRequestMessage(stream.header), signal }
+    const source = await this.#openDirect(nodeId, request)
     const stop = (): void => source.reset()
     signal.addEventListener('abort', stop, { once: true })
     for await (const bytes of source) await stream.write(bytes)

@@ -20,7 +20,7 @@ import type { Log } from '../../core/base/log-record.ts'
 import { formatImage, type ImageReference, parseImage } from '../../core/spec/image.ts'
 import { createSemaphore, type Semaphore } from '../../net/base/semaphore.ts'
 import type { MemberPeer, PeerHandlers, StreamHandler } from '../../net/cluster/connection.ts'
-import { readFields, readText } from '../../net/wire/check.ts'
+import { struct, text } from '../../net/wire/check.ts'
 import type { MuxStream } from '../../net/wire/mux-stream.ts'
 import type { Clock } from '../base/clock.ts'
 import type { LocalImages, Neighbors } from '../containers/neighbor-images.ts'
@@ -66,6 +66,8 @@ const layersMax = 2_000
 const digestPattern = /^sha256:[a-f0-9]{64}$/
 /** Quick above all: the network between nodes is often as fast as this. */
 const compression = { params: { [constants.ZSTD_c_compressionLevel]: 1 } }
+
+const readHeader = struct('header', { image: text(nameTextMax), layers: layersIn })
 
 export function createNodeImages(options: NodeImagesOptions): NodeImages {
   const fetcher = new ImageFetcher(options)
@@ -206,7 +208,7 @@ class ImageSender {
   }
 
   async check({ nodeId, role }: MemberPeer, header: unknown): Promise<void> {
-    const image = readText(readFields(header, 'header'), 'image', nameTextMax)
+    const { image } = readHeader(header)
     if (role === 'manager' || (await this.#options.permits.mayHave(nodeId, image))) return
     const text = `node ${nodeId} has no task that needs image ${image}`
     throw new CodedError('permission-denied', text)
@@ -215,10 +217,10 @@ class ImageSender {
   async answer(peer: MemberPeer, stream: MuxStream): Promise<void> {
     const { ownId, images } = this.#options
     await this.check(peer, stream.header)
-    const fields = readFields(stream.header, 'header')
-    const image = parseImage(readText(fields, 'image', nameTextMax))
+    const header = readHeader(stream.header)
+    const image = parseImage(header.image)
     const { signal } = stream
-    const without = layersIn(fields['layers'])
+    const without = header.layers
     try {
       const archive =
         image === undefined ? undefined : await images.open(image, { without, signal })

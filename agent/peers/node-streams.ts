@@ -14,9 +14,8 @@ import type { NodeId } from '../../core/base/id.ts'
 import type { MemberPeer, RequestHandler, StreamHandler } from '../../net/cluster/connection.ts'
 import type { Peers } from '../../net/cluster/peers.ts'
 import type { Address } from '../../net/cluster/tcp.ts'
-import { readFields, readText } from '../../net/wire/check.ts'
+import { anything, id, struct, text } from '../../net/wire/check.ts'
 import type { MuxStream } from '../../net/wire/mux-stream.ts'
-import { readNodeId } from '../../net/wire/session-messages.ts'
 import type { Clock } from '../base/clock.ts'
 import { answerGatewaySearch, findGateway } from './gateway.ts'
 
@@ -64,6 +63,12 @@ const kindTextMax = 64
 const answerMsMax = 3_000
 /** A node that was not reached directly is not dialed again for so long. */
 const indirectMs = 15_000
+
+const readRelayHeader = struct('header', {
+  nodeId: id<NodeId>,
+  kind: text(kindTextMax),
+  header: anything,
+})
 
 export function createNodeStreams(
   options: NodeStreamsOptions,
@@ -168,15 +173,12 @@ async function relay(
   },
 ): Promise<void> {
   const { peer, stream, relayable } = asked
-  const fields = readFields(stream.header, 'header')
-  const nodeId = readNodeId(fields, 'nodeId')
-  const kind = readText(fields, 'kind', kindTextMax)
+  const { nodeId, kind, header } = readRelayHeader(stream.header)
   // The node at the end sees a manager: who is none must not come by what is for them.
   const row = relayable.get(kind)
   if (row?.from.includes(peer.role) !== true) {
     throw new CodedError('permission-denied', `${kind} is not relayed for a ${peer.role}`)
   }
-  const header = fields['header']
   await row.check?.(peer, header)
   const onward = await opener.openOnward(nodeId, { kind, header, signal: stream.signal })
   await Promise.all([copy(stream, onward), copy(onward, stream)])

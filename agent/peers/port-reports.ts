@@ -6,7 +6,7 @@ import { reasonOf } from '../../core/base/error.ts'
 import type { NodeId } from '../../core/base/id.ts'
 import type { NodePorts, PortReport } from '../../core/object/port-report.ts'
 import type { StreamHandler } from '../../net/cluster/connection.ts'
-import { readFields, readText } from '../../net/wire/check.ts'
+import { field, text } from '../../net/wire/check.ts'
 import type { MuxStream } from '../../net/wire/mux-stream.ts'
 import { readPortReports } from '../../net/wire/port-report.ts'
 import type { Clock } from '../base/clock.ts'
@@ -17,6 +17,8 @@ export const portReportKind = 'mesh.report'
 const askMsMax = 5_000
 const answerBytesMax = 4 * 1024 * 1024
 const nameMax = 256
+
+const readService = field('header', 'service', text(nameMax))
 
 export interface PortReportsOptions {
   readonly ownId: NodeId
@@ -69,7 +71,7 @@ export function createPortReports(options: PortReportsOptions): PortReports {
       [portReportKind]: {
         from: ['manager'],
         handle: async (_peer, stream) => {
-          const service = readText(readFields(stream.header, 'header'), 'service', nameMax)
+          const service = readService(stream.header)
           await stream.write(Buffer.from(JSON.stringify(ownOf(service))))
           stream.end()
         },

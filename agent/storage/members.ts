@@ -1,7 +1,7 @@
 // The signed table of members on the disk: by it a node that starts knows whom to dial and whom to
 // trust, also when no manager is there, or its own keys are locked.
 
-import { readBytes, readFields } from '../../net/wire/check.ts'
+import { bytes, field } from '../../net/wire/check.ts'
 import { type Damages, faultOf } from './damage.ts'
 import { realDisk } from './disk.ts'
 import { encodeState, LatestFile, loadState } from './files.ts'
@@ -9,6 +9,8 @@ import { encodeState, LatestFile, loadState } from './files.ts'
 const bytesMax = 8 * 1024 * 1024
 /** By their folder. */
 const files = new Map<string, LatestFile>()
+
+const readSigned = field('members', 'signed', bytes({ max: bytesMax }))
 
 function pathOf(folder: string): string {
   return `${folder}/members.state`
@@ -30,7 +32,7 @@ export async function loadMembers(
     const file = await loadState(realDisk, path)
     if (file.type === 'absent') return undefined
     const value = file.type === 'value' ? file.value : undefined
-    return readBytes(readFields(value, 'members'), 'signed', { max: bytesMax })
+    return readSigned(value)
   } catch (error) {
     const remedy =
       'a manager has it in its log, and calls workers that it reaches; one that does not come back has to leave and join again'

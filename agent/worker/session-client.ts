@@ -15,7 +15,7 @@ import type { NodeVolumes } from '../../core/object/volume.ts'
 import type { MessageHandler } from '../../net/cluster/connection.ts'
 import type { Peers } from '../../net/cluster/peers.ts'
 import { readTableChange, type TableChange } from '../../net/secure/signed-table.ts'
-import { readFields, readText } from '../../net/wire/check.ts'
+import { field, text } from '../../net/wire/check.ts'
 import {
   type HeartbeatReply,
   readAssign,
@@ -94,6 +94,8 @@ const lateMsMin = 500
 /** Without any assignment for so many heartbeats, those that are missing are lost. */
 const gapHeartbeats = 10
 
+const readMovedSession = field('moved', 'session', text(64))
+
 export class SessionClient {
   readonly #options: SessionClientOptions
   #isClosed = false
@@ -124,7 +126,7 @@ export class SessionClient {
       'session.moved': {
         from: ['manager', 'newcomer'],
         handle: (peer, body) => {
-          const id = readText(readFields(body, 'moved'), 'session', 64)
+          const id = readMovedSession(body)
           if (this.#session?.gateway === peer.nodeId && this.#session.id === id) this.moved()
         },
       },

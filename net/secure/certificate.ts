@@ -1,19 +1,18 @@
-// A node's certificate: signed by the cluster, it proves that this key belongs to this node. It admits a node that is
-// not yet in the reader's table of members. Whether the node was removed since, only that table knows.
+// A node's certificate is signed by the cluster and proves that a key belongs to the node. It admits a node that is not
+// yet in the reader's member table. Only that table shows whether the node has since been removed.
 //
 //   certificate  [ body, signature, 64 ]    MessagePack
 //   body         { version, clusterId, nodeId, role, key, generation, tableIndex, issuedAtMs }
 //   signed       "skep certificate\n" + body, with the cluster's Ed25519 key
 //
-// Nothing here expires: `issuedAtMs` is for people, and a node whose clock is years off can join.
-// When the cluster changes its key, the old key signs the new one (a succession); a node that was
-// away follows the chain from the key it knows.
+// Certificates do not expire, so a node whose clock is wrong by years can still join. When the cluster rotates its
+// key, the old key signs the new one (a succession). A node that was offline follows that chain from the key it knows.
 
 import { concatBytes } from '../../core/base/bytes.ts'
 import { CodedError } from '../../core/base/error.ts'
 import type { ClusterId, NodeId } from '../../core/base/id.ts'
 import { encodeText } from '../../core/base/text.ts'
-import { readBytes, readCount, readFields, readId, readWord } from '../wire/check.ts'
+import { bytes, count, id, oneOf, refine, struct } from '../wire/check.ts'
 import { decode, encode } from '../wire/codec.ts'
 import { keyBytes, sign, signatureBytes, verify } from './crypto.ts'
 
@@ -23,32 +22,49 @@ export interface Certificate {
   readonly clusterId: ClusterId
   readonly nodeId: NodeId
   readonly role: CertificateRole
-  /** The node's X25519 public key, 32 bytes: its static key in every handshake. */
+  /** The node's X25519 public key (32 bytes), which is its static key in every handshake. */
   readonly key: Uint8Array
-  /** Counts the node's keys; a higher one replaces those before it. */
+  /** Increases with each new key of the node. A higher generation replaces all lower ones. */
   readonly generation: number
-  /** Index of the log at which it was given: newer than a reader's table, or not. */
+  /** The log index at which the certificate was issued. It shows whether a member table is older. */
   readonly tableIndex: number
-  /** Milliseconds since 1970, by the signer's clock. Shown to people, never compared. */
+  /** Milliseconds since 1970 on the signer's clock. The value is displayed but never compared. */
   readonly issuedAtMs: number
 }
 
-/** An encoded certificate is never longer. */
+/** The size limit of an encoded certificate. */
 export const certificateBytesMax = 1024
 const limits = { bytesMax: certificateBytesMax, depthMax: 2, itemsMax: 64 }
 const purpose = encodeText('skep certificate\n')
 const successionPurpose = encodeText('skep cluster key succession\n')
 const formatVersion = 1
 
-/** The certificate as bytes, signed with the cluster's private key. */
+const bodyBytes = bytes({ max: certificateBytesMax })
+const signatureSchema = bytes(signatureBytes)
+
+const readBody = refine(
+  struct<Certificate & { readonly version: number }>('certificate', {
+    version: count(formatVersion, formatVersion),
+    clusterId: id,
+    nodeId: id,
+    role: oneOf('worker', 'manager'),
+    key: bytes(keyBytes),
+    generation: count(),
+    tableIndex: count(),
+    issuedAtMs: count(),
+  }),
+  ({ version: _, ...certificate }): Certificate => certificate,
+)
+
+/** Encodes the certificate and signs it with the cluster's private key. */
 export function encodeCertificate(certificate: Certificate, clusterKey: Uint8Array): Uint8Array {
   const body = encode({ version: formatVersion, ...certificate })
   return encode([body, sign(clusterKey, concatBytes([purpose, body]))])
 }
 
 /**
- * Reads a certificate that one of these cluster keys has signed. Throws bad-request for bytes that
- * are none, permission-denied for a signature of another cluster.
+ * Decodes a certificate that one of the cluster keys has signed. Throws bad-request if it is malformed, and
+ * permission-denied if another cluster has signed it.
  */
 export function decodeCertificate(
   bytes: Uint8Array,
@@ -57,7 +73,7 @@ export function decodeCertificate(
   const parts = decode(bytes, limits)
   if (!Array.isArray(parts)) throw new CodedError('bad-request', 'a certificate must be a list')
   const [body, signature] = parts.map((part, index) =>
-    readBytes({ part }, 'part', index === 1 ? signatureBytes : { max: certificateBytesMax }),
+    (index === 1 ? signatureSchema : bodyBytes)(part, 'part'),
   )
   if (body === undefined || signature === undefined) {
     throw new CodedError('bad-request', 'a certificate must have a body and a signature')
@@ -69,7 +85,7 @@ export function decodeCertificate(
   return readBody(decode(body, limits))
 }
 
-/** True if one of these cluster keys has signed the certificate. */
+/** Reports whether one of the cluster keys has signed the certificate. */
 export function isSignedBy(certificate: Uint8Array, clusterKeys: readonly Uint8Array[]): boolean {
   try {
     decodeCertificate(certificate, clusterKeys)
@@ -80,40 +96,25 @@ export function isSignedBy(certificate: Uint8Array, clusterKeys: readonly Uint8A
   }
 }
 
-/** The key in a certificate of one's own: its signature is not checked. */
+/** Returns the key in one of this node's own certificates, without verifying the signature. */
 export function keyInCertificate(bytes: Uint8Array): Uint8Array {
   const parts = decode(bytes, limits)
   const [body] = Array.isArray(parts) ? parts : []
-  return readBody(decode(readBytes({ body }, 'body', { max: certificateBytesMax }), limits)).key
-}
-
-function readBody(value: unknown): Certificate {
-  const fields = readFields(value, 'certificate')
-  readCount(fields, 'version', { min: formatVersion, max: formatVersion })
-  return {
-    clusterId: readId<ClusterId>(fields, 'clusterId'),
-    nodeId: readId<NodeId>(fields, 'nodeId'),
-    role: readWord(fields, 'role', ['worker', 'manager']),
-    key: readBytes(fields, 'key', keyBytes),
-    generation: readCount(fields, 'generation'),
-    tableIndex: readCount(fields, 'tableIndex'),
-    issuedAtMs: readCount(fields, 'issuedAtMs'),
-  }
+  return readBody(decode(bodyBytes(body, 'body'), limits)).key
 }
 
 /** The next cluster key, signed by the one before it. */
 export interface Succession {
   readonly nextKey: Uint8Array
-  /** Of the key before, over the next one. */
+  /** The previous key's signature of `nextKey`. */
   readonly signature: Uint8Array
 }
 
 /** Reads a link of a chain. Throws bad-request. */
-export function readSuccession(value: unknown): Succession {
-  const link = readFields(value, 'succession')
-  const nextKey = readBytes(link, 'nextKey', keyBytes)
-  return { nextKey, signature: readBytes(link, 'signature', signatureBytes) }
-}
+export const readSuccession = struct<Succession>('succession', {
+  nextKey: bytes(keyBytes),
+  signature: signatureSchema,
+})
 
 /** Signs the next cluster key with the one in use. */
 export function signSuccession(clusterKey: Uint8Array, nextKey: Uint8Array): Succession {
@@ -121,8 +122,8 @@ export function signSuccession(clusterKey: Uint8Array, nextKey: Uint8Array): Suc
 }
 
 /**
- * The newest key that the chain leads to from a known key; the known key itself if no link of the
- * chain was signed by it. Links before the known key are passed over.
+ * Returns the newest key that the chain leads to from a known key, or the known key if it has signed no link.
+ * Links that precede the known key are ignored.
  */
 export function followSuccessions(known: Uint8Array, chain: readonly Succession[]): Uint8Array {
   let key = known

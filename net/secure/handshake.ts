@@ -16,16 +16,18 @@ import type { ClusterId, NodeId } from '../../core/base/id.ts'
 import { limits as coreLimits } from '../../core/base/limits.ts'
 import { encodeText } from '../../core/base/text.ts'
 import {
-  type Fields,
-  readBytes,
-  readFields,
-  readList,
-  readOptional,
-  readText,
-  readWord,
+  bytes,
+  field,
+  list,
+  oneOf,
+  type Shape,
+  struct,
+  text,
+  union,
+  withDefault,
 } from '../wire/check.ts'
 import { decode, encode } from '../wire/codec.ts'
-import { readErrorCode } from '../wire/messages.ts'
+import { errorCode } from '../wire/messages.ts'
 import {
   type Certificate,
   type CertificateRole,
@@ -218,17 +220,25 @@ function thirdPayload(options: InitiatorOptions): Uint8Array {
     : encode({ type: 'guest', secret: options.token.secret })
 }
 
-function readIntroduction(payload: Uint8Array): Introduction {
-  return introductionFrom(readFields(decode(payload, limits), 'introduction'))
+const introductionShape: Shape<Introduction> = {
+  certificate: bytes({ max: certificateBytesMax }),
+  clusterKey: bytes(keyBytes),
+  successions: list(readSuccession, successionsMax),
+  incarnation: text(64),
 }
 
-function introductionFrom(fields: Fields): Introduction {
-  return {
-    certificate: readBytes(fields, 'certificate', { max: certificateBytesMax }),
-    clusterKey: readBytes(fields, 'clusterKey', keyBytes),
-    successions: readList(fields, 'successions', { max: successionsMax, item: readSuccession }),
-    incarnation: readText(fields, 'incarnation', 64),
-  }
+type InitiatorIntroduction =
+  | ({ readonly type: 'member'; readonly lane: ConnectionClass } & Introduction)
+  | { readonly type: 'guest'; readonly secret: string }
+
+const readResponder = struct<Introduction>('introduction', introductionShape)
+const readInitiator = union<InitiatorIntroduction>('introduction', {
+  member: { lane: oneOf(...connectionClasses), ...introductionShape },
+  guest: { secret: text(64) },
+})
+
+function readIntroduction(payload: Uint8Array): Introduction {
+  return readResponder(decode(payload, limits))
 }
 
 interface CheckedPeer {
@@ -276,17 +286,16 @@ async function checkInitiator(
   noise: Noise,
   options: HandshakeResponderOptions,
 ): Promise<PeerProof> {
-  const fields = readFields(decode(payload, limits), 'introduction')
+  const introduction = readInitiator(decode(payload, limits))
   const key = noise.peersKey() ?? nothing
-  if (readWord(fields, 'type', ['member', 'guest']) === 'guest') {
-    const secret = readText(fields, 'secret', 64)
+  if (introduction.type === 'guest') {
+    const { secret } = introduction
     return { type: 'guest', key, role: await options.admitGuest(secret), secret }
   }
-  const lane = readWord(fields, 'lane', connectionClasses)
-  const introduction = introductionFrom(fields)
+  const { incarnation, lane } = introduction
   const peer = checkMember(introduction, { ...options, refusal: 'not-a-member' })
   if (!isEqual(peer.certificate.key, key)) throw foreignCertificate()
-  return { type: 'member', ...peer, incarnation: introduction.incarnation, lane }
+  return { type: 'member', ...peer, incarnation, lane }
 }
 
 /**
@@ -338,12 +347,16 @@ export function encodeVerdict(refusal: CodedError | undefined): Uint8Array {
   return encode({ isAccepted: false, code: refusal.code, message: message.toWellFormed() })
 }
 
+const readIsAccepted = field('verdict', 'isAccepted', (value) => value === true)
+const readRefusal = struct('verdict', {
+  code: errorCode,
+  message: withDefault(text(verdictBytesMax), ''),
+})
+
 /** Returns if accepted. Throws the refusal, as the other side has worded it. */
 export function checkVerdict(record: Uint8Array): void {
-  const fields = readFields(decode(record, { ...limits, bytesMax: verdictBytesMax }), 'verdict')
-  if (fields['isAccepted'] === true) return
-  throw new CodedError(
-    readErrorCode(fields),
-    readOptional(fields, 'message', () => readText(fields, 'message', verdictBytesMax)) ?? '',
-  )
+  const verdict = decode(record, { ...limits, bytesMax: verdictBytesMax })
+  if (readIsAccepted(verdict)) return
+  const { code, message } = readRefusal(verdict)
+  throw new CodedError(code, message)
 }

@@ -1,16 +1,16 @@
-// The table of members as bytes, with the cluster's signature. A node keeps it on its disk, and knows from it whom to
-// trust when it can ask no manager.
+// The member table, encoded and signed by the cluster. A node stores it on disk, and uses it to decide which peers to
+// trust when no manager is reachable.
 //
-//   signed table  [ body, signature, chain ]  MessagePack; rows in order of their ids
-//   chain         how the cluster came to the key that has signed, from those before it
+//   signed table  [ body, signature, chain ]  MessagePack; rows are sorted by ID
+//   chain         the successions from earlier cluster keys to the signing key
 //   signed        "skep members\n" + body, with the cluster's Ed25519 key
-//   change        what differs from an older table, and the signature of the whole newer one: who
-//                 has the older one makes the newer from it, byte for byte
+//   change        the differences from an older table, and the signature of the whole newer table, which a node
+//                 reconstructs byte for byte from the older one
 
 import { concatBytes } from '../../core/base/bytes.ts'
 import { defined } from '../../core/base/defined.ts'
 import { CodedError } from '../../core/base/error.ts'
-import type { ClusterId, NodeId } from '../../core/base/id.ts'
+import type { NodeId } from '../../core/base/id.ts'
 import { limits as coreLimits } from '../../core/base/limits.ts'
 import { memoized } from '../../core/base/maps.ts'
 import { encodeText } from '../../core/base/text.ts'
@@ -20,16 +20,7 @@ import {
   type MemberTable,
   tableDifference,
 } from '../../core/dispatch/table.ts'
-import {
-  readBytes,
-  readCount,
-  readFields,
-  readId,
-  readList,
-  readOptional,
-  readText,
-  readWord,
-} from '../wire/check.ts'
+import { bytes, count, id, list, oneOf, optional, refine, struct, text } from '../wire/check.ts'
 import { decode, decodeViews, encode } from '../wire/codec.ts'
 import { listOfEncoded, recordOfEncoded } from '../wire/encoded.ts'
 import { followSuccessions, readSuccession, type Succession } from './certificate.ts'
@@ -38,11 +29,43 @@ import { keyBytes, sign, signatureBytes, verify } from './crypto.ts'
 const purpose = encodeText('skep members\n')
 const formatVersion = 1
 const bytesMax = 8 * 1024 * 1024
-/** Each is some 150 bytes. */
+/** A row takes about 150 bytes. */
 const membersMax = coreLimits.nodesMax
 const limits = { bytesMax, depthMax: 6, itemsMax: membersMax * 16 }
 
-/** How the cluster came to its key from those before it, the oldest first. */
+const memberRows = list(
+  struct<MemberRow>('member', {
+    id,
+    role: oneOf('worker', 'manager'),
+    keys: struct<MemberRow['keys']>('keys', {
+      worker: bytes(keyBytes),
+      manager: optional(bytes(keyBytes)),
+    }),
+    generation: count(),
+    rotation: optional(count()),
+    managerAddress: optional(text(300)),
+  }),
+  membersMax,
+)
+
+const readBody = refine(
+  struct<MemberTable & { readonly version: number }>('table', {
+    version: count(formatVersion, formatVersion),
+    clusterId: id,
+    epoch: optional(count()),
+    index: count(),
+    rows: memberRows,
+  }),
+  ({ version: _, ...table }): MemberTable => table,
+)
+
+const readParts = struct('signed table', {
+  body: bytes({ max: bytesMax }),
+  signature: bytes(signatureBytes),
+  links: list(readSuccession, coreLimits.formerKeysMax),
+})
+
+/** Returns the successions that lead to the cluster's current key, oldest first. */
 export function successionsOf({
   key,
   formerKeys = [],
@@ -66,20 +89,20 @@ export interface SignedTable {
   readonly chain: readonly Succession[]
 }
 
-/** What makes a newer table of an older one. */
+/** The differences between an older table and a newer one. */
 export interface TableChange {
-  /** Of both; absent: 1. */
+  /** The epoch of both tables. The default is 1. */
   readonly epoch?: number
-  /** Index of the older one. */
+  /** The index of the older table. */
   readonly from: number
   readonly index: number
   readonly put: readonly MemberRow[]
   readonly removed: readonly NodeId[]
-  /** Of the newer one as a whole. */
+  /** The signature of the whole newer table. */
   readonly signature: Uint8Array
 }
 
-/** The table, signed with the cluster's private key; the chain leads to that key. */
+/** Encodes the table and signs it with the cluster's private key. The chain leads to that key. */
 export function encodeTable(
   table: MemberTable,
   clusterKey: Uint8Array,
@@ -89,7 +112,7 @@ export function encodeTable(
   return encode([body, sign(clusterKey, signedPart(body)), chain.slice(-coreLimits.formerKeysMax)])
 }
 
-/** The same bytes for the same table, whoever makes them. */
+/** The encoding is deterministic, so every node produces the same bytes for the same table. */
 function bodyOf({ clusterId, epoch, index, rows }: MemberTable): Uint8Array {
   return recordOfEncoded({
     version: encode(formatVersion),
@@ -107,7 +130,7 @@ const encodeRow = memoized((row: MemberRow): Uint8Array => {
   return encode({ id, role, keys, generation, rotation, managerAddress })
 })
 
-/** What the newer table, as signed, has that the older one has not. */
+/** Returns the change that turns the older table into the newer one. */
 export function tableChange(
   older: MemberTable,
   newer: { readonly table: MemberTable; readonly signed: Uint8Array },
@@ -122,14 +145,14 @@ export function tableChange(
   }
 }
 
-/** Of a signed table; it is not checked. */
+/** Returns the signature of a signed table without verifying it. */
 export function signatureOf(signed: Uint8Array): Uint8Array {
   return partsOf(signed).signature
 }
 
 /**
- * The newer table and its signed bytes. Throws permission-denied if that is not what the cluster has
- * signed: it was made for another older one, or one of another epoch.
+ * Returns the newer table and its signed encoding. Throws permission-denied if the signature does not match, which
+ * happens if the change was made for a different table or epoch.
  */
 export function applyTableChange(
   older: MemberTable,
@@ -150,26 +173,18 @@ export function applyTableChange(
 }
 
 /** Reads a change. Throws bad-request. */
-export function readTableChange(value: unknown): TableChange {
-  const fields = readFields(value, 'table change')
-  const epoch = readOptional(fields, 'epoch', () => readCount(fields, 'epoch'))
-  return {
-    from: readCount(fields, 'from'),
-    ...defined({ epoch }),
-    index: readCount(fields, 'index'),
-    put: readList(fields, 'put', { max: membersMax, item: readRow }),
-    removed: readList(fields, 'removed', {
-      max: membersMax,
-      item: (id) => readId<NodeId>({ id }, 'id'),
-    }),
-    signature: readBytes(fields, 'signature', signatureBytes),
-  }
-}
+export const readTableChange = struct<TableChange>('table change', {
+  from: count(),
+  epoch: optional(count()),
+  index: count(),
+  put: memberRows,
+  removed: list(id<NodeId>, membersMax, 'id'),
+  signature: bytes(signatureBytes),
+})
 
 /**
- * Reads a table that the newest cluster key has signed, or one of the known ones if `isOld` ones
- * will do. Throws bad-request for bytes that are none, permission-denied for a signature of another
- * cluster.
+ * Decodes a table signed by the newest cluster key or, with `isOld`, by any known key. Throws bad-request if it is
+ * malformed, and permission-denied if another cluster has signed it.
  */
 export function decodeTable(
   bytes: Uint8Array,
@@ -178,19 +193,7 @@ export function decodeTable(
 ): SignedTable {
   const parts = partsOf(bytes)
   const clusterKey = checkSignature(parts, known, { isOld })
-  const table = readFields(decode(parts.body, limits), 'table')
-  readCount(table, 'version', { min: formatVersion, max: formatVersion })
-  const epoch = readOptional(table, 'epoch', () => readCount(table, 'epoch'))
-  return {
-    table: {
-      clusterId: readId<ClusterId>(table, 'clusterId'),
-      ...defined({ epoch }),
-      index: readCount(table, 'index'),
-      rows: readList(table, 'rows', { max: membersMax, item: readRow }),
-    },
-    clusterKey,
-    chain: parts.chain,
-  }
+  return { table: readBody(decode(parts.body, limits)), clusterKey, chain: parts.chain }
 }
 
 interface Parts {
@@ -214,37 +217,18 @@ function checkSignature(
   throw new CodedError('permission-denied', 'the table of members is signed by another cluster')
 }
 
-/** Body and signature are views of the bytes; the chain, which is kept, is a copy. */
+/** The body and the signature are views of the input. The chain is copied, because callers keep it. */
 function partsOf(bytes: Uint8Array): Parts {
   const parts = decodeViews(bytes, limits)
   const [body, signature, links = []] = Array.isArray(parts) ? parts : []
-  const fields = { body, signature, links }
+  const read = readParts({ body, signature, links })
   return {
-    body: readBytes(fields, 'body', { max: bytesMax }),
-    signature: readBytes(fields, 'signature', signatureBytes),
-    chain: readList(fields, 'links', { max: coreLimits.formerKeysMax, item: readSuccession }).map(
-      (link) => ({ nextKey: link.nextKey.slice(), signature: link.signature.slice() }),
-    ),
-  }
-}
-
-function readRow(value: unknown): MemberRow {
-  const fields = readFields(value, 'member')
-  const keys = readFields(fields['keys'], 'keys')
-  const manager = readOptional(keys, 'manager', () => readBytes(keys, 'manager', keyBytes))
-  const rotation = readOptional(fields, 'rotation', () => readCount(fields, 'rotation'))
-  const managerAddress = readOptional(fields, 'managerAddress', () =>
-    readText(fields, 'managerAddress', 300),
-  )
-  return {
-    id: readId<NodeId>(fields, 'id'),
-    role: readWord(fields, 'role', ['worker', 'manager']),
-    keys: {
-      worker: readBytes(keys, 'worker', keyBytes),
-      ...defined({ manager }),
-    },
-    generation: readCount(fields, 'generation'),
-    ...defined({ rotation, managerAddress }),
+    body: read.body,
+    signature: read.signature,
+    chain: read.links.map((link) => ({
+      nextKey: link.nextKey.slice(),
+      signature: link.signature.slice(),
+    })),
   }
 }
 

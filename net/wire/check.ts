@@ -1,133 +1,242 @@
-// Checks of what came off the wire: from unknown to a typed value, field by field. A field that is
-// not known is passed over, so that a newer peer may say more; a field that is missing or of
-// another kind is refused by its name.
+// Schemas that turn a decoded message of type `unknown` into a typed value. Unknown fields are ignored, so that a newer
+// peer can add fields. A field that is missing or invalid causes a bad-request error that names the field.
+//
+//   const readPort = struct<Port>('port', {
+//     name: optional(shown(256)),
+//     number: count(1, 65_535),
+//   })
 
 import { CodedError } from '../../core/base/error.ts'
 import { asId, idLength, isId } from '../../core/base/id.ts'
 import { shownText } from '../../core/base/text.ts'
 
-/** ECMA-262, 21.4.1.1: 100 million days from 1970, either way. */
-const timeMsMax = 8.64e15
+/** Validates a value and returns it with its type. Errors call the value `name`. */
+export type Schema<T> = (value: unknown, name: string) => T
 
-/** A record of unknown values, read by the functions below. */
+/** A schema that has its own name, so that it can be called with a whole message. */
+export type Reader<T> = (value: unknown) => T
+
+/**
+ * One schema for every key of `T`. The compiler rejects a shape that omits a key, even an optional one, and a shape
+ * that disagrees with `T` about which keys are optional.
+ */
+export type Shape<T> = { readonly [K in keyof T]-?: Schema<T[K]> } & {
+  readonly [K in keyof T as object extends Pick<T, K> ? K : never]-?: OptionalMark
+}
+
+interface OptionalMark {
+  readonly isOptional: true
+}
+
+/** A record whose values have not been validated. */
 export type Fields = Readonly<Record<string, unknown>>
 
-/** The value as a record. `what` names it in errors: "certificate". Throws bad-request. */
-export function readFields(value: unknown, what: string): Fields {
+/** ECMA-262, 21.4.1.1: 100 million days before or after 1970. */
+const timeMsMax = 8.64e15
+
+/**
+ * A record with the fields of the shape. The result has its keys in the order of the shape, and omits those whose
+ * schema returns undefined.
+ */
+export function struct<T>(name: string, shape: Shape<T>): Reader<T> {
+  const rows = Object.entries<Schema<unknown>>(shape)
+  return (value) => {
+    const fields = readFields(value, name)
+    const result: Record<string, unknown> = {}
+    for (const [key, schema] of rows) {
+      const item = schema(fields[key], key)
+      if (item !== undefined) result[key] = item
+    }
+    return result as T
+  }
+}
+
+/** A record whose field `type` selects one of the shapes. */
+export function union<T extends { readonly type: string }>(
+  name: string,
+  shapes: { readonly [Variant in T as Variant['type']]: Shape<Omit<Variant, 'type'>> },
+): Reader<T> {
+  const variants = Object.entries<Shape<Fields>>(shapes)
+  const type = oneOf(...variants.map(([word]) => word))
+  const readers = new Map(variants.map(([word, shape]) => [word, struct(name, { type, ...shape })]))
+  const readType = field(name, 'type', type)
+  return (value) => readers.get(readType(value))?.(value) as T
+}
+
+/** A record of which only one field is needed. The result is the value of that field. */
+export function field<T>(name: string, key: string, schema: Schema<T>): Reader<T> {
+  return (value) => schema(readFields(value, name)[key], key)
+}
+
+/** A field that may be absent. Null does not count as absent. */
+export function optional<T>(schema: Schema<T>): Schema<T | undefined> & OptionalMark {
+  return Object.assign(withDefault<T | undefined>(schema, undefined), { isOptional: true } as const)
+}
+
+/** A field that has the value `fallback` if it is absent. */
+export function withDefault<T>(schema: Schema<T>, fallback: T): Schema<T> {
+  return (value, name) => (value === undefined ? fallback : schema(value, name))
+}
+
+/** A list of at most `max` items. Errors call an item `itemName`, or else by the name of the list. */
+export function list<T>(item: Schema<T>, max: number, itemName?: string): Schema<readonly T[]> {
+  return (value, name) => {
+    if (!Array.isArray(value)) throw wrongType(name, 'a list', value)
+    if (value.length > max) {
+      throw invalid(name, `has ${value.length} items, at most ${max} are allowed`)
+    }
+    return value.map((each) => item(each, itemName ?? name))
+  }
+}
+
+/** Passes a validated value to `convert`, which may transform it or throw. Refining a reader gives a reader. */
+export function refine<Arguments extends readonly unknown[], T, U>(
+  schema: (...input: Arguments) => T,
+  convert: (value: T) => U,
+): (...input: Arguments) => U {
+  return (...input) => convert(schema(...input))
+}
+
+/**
+ * Validates with the schema, but returns the original value including its unknown fields. The schema need not cover
+ * all of `T`, so use this only for data that a manager has produced.
+ */
+export function trusted<T>(schema: Schema<unknown>): Schema<T> {
+  return (value, name) => {
+    schema(value, name)
+    return value as T
+  }
+}
+
+/** Any value. The caller validates it later or passes it on. */
+export function anything(value: unknown): unknown {
+  return value
+}
+
+/** Any record. */
+export function readFields(value: unknown, name: string): Fields {
   const isRecord = typeof value === 'object' && value !== null && !Array.isArray(value)
-  if (!isRecord || value instanceof Uint8Array) throw wrong(what, 'a record', value)
+  if (!isRecord || value instanceof Uint8Array) throw wrongType(name, 'a record', value)
   return value as Fields
 }
 
-/** A text of at most so many characters. */
-export function readText(fields: Fields, name: string, charactersMax: number): string {
-  const value = fields[name]
-  if (typeof value !== 'string') throw wrong(name, 'a text', value)
-  if (value.length > charactersMax) {
-    throw new CodedError(
-      'bad-request',
-      `field ${name} has ${value.length} characters, at most ${charactersMax} are allowed`,
-    )
+/** A string of at most `charactersMax` characters. */
+export function text(charactersMax: number): Schema<string> {
+  return (value, name) => {
+    if (typeof value !== 'string') throw wrongType(name, 'a text', value)
+    if (value.length <= charactersMax) return value
+    throw invalid(name, `has ${value.length} characters, at most ${charactersMax} are allowed`)
   }
-  return value
 }
 
-/** A text that people are shown: one line, and no more of it than so many characters. */
-export function readShown(fields: Fields, name: string, charactersMax: number): string {
-  return shownText(readText(fields, name, Number.MAX_SAFE_INTEGER), charactersMax)
+/** A string for display. It is truncated instead of rejected, and control characters become spaces. */
+export function shown(charactersMax: number): Schema<string> {
+  return refine(text(Number.MAX_SAFE_INTEGER), (value) => shownText(value, charactersMax))
 }
 
-/** An id, of the kind that the caller names: `readId<TaskId>(fields, 'id')`. */
-export function readId<Id extends string>(fields: Fields, name: string): Id {
-  const id = readText(fields, name, idLength)
-  if (!isId(id)) throw new CodedError('bad-request', `field ${name} is no id`)
-  return asId<Id>(id)
+const idText = text(idLength)
+
+/** The ID of an object, such as a node or a task. */
+export function id<Id extends string>(value: unknown, name: string): Id {
+  const found = idText(value, name)
+  if (!isId(found)) throw invalid(name, 'is no id')
+  return asId<Id>(found)
 }
 
-/** A whole number in bounds. */
-export function readCount(
-  fields: Fields,
-  name: string,
-  bounds: { readonly min: number; readonly max: number } = { min: 0, max: 2 ** 53 - 1 },
-): number {
-  const value = fields[name]
-  if (typeof value !== 'number' || !Number.isSafeInteger(value)) {
-    throw wrong(name, 'a whole number', value)
+/** An integer from `min` to `max`, inclusive. */
+export function count(min = 0, max = Number.MAX_SAFE_INTEGER): Schema<number> {
+  return (value, name) => {
+    if (typeof value !== 'number' || !Number.isSafeInteger(value)) {
+      throw wrongType(name, 'a whole number', value)
+    }
+    if (value < min || value > max) throw invalid(name, `is ${value}, must be ${min} to ${max}`)
+    return value
   }
-  if (value < bounds.min || value > bounds.max) {
-    throw new CodedError(
-      'bad-request',
-      `field ${name} is ${value}, must be ${bounds.min} to ${bounds.max}`,
-    )
-  }
-  return value
 }
 
-/** Milliseconds since 1970, by whatever clock: a time that a date can be made of. */
-export function readTimeMs(fields: Fields, name: string): number {
-  const value = fields[name]
+/** Milliseconds since 1970, within the range of a `Date`. */
+export function timeMs(value: unknown, name: string): number {
   if (typeof value === 'number' && Math.abs(value) <= timeMsMax) return value
-  throw wrong(name, 'a time in milliseconds', value)
+  throw wrongType(name, 'a time in milliseconds', value)
 }
 
-/** True or false. */
-export function readFlag(fields: Fields, name: string): boolean {
-  const value = fields[name]
-  if (typeof value !== 'boolean') throw wrong(name, 'true or false', value)
+/** A boolean. */
+export function flag(value: unknown, name: string): boolean {
+  if (typeof value !== 'boolean') throw wrongType(name, 'true or false', value)
   return value
 }
 
-/** Bytes, exactly so many or at most so many. */
+/** A byte string with an exact or a maximum length. */
+export function bytes(length: number | { readonly max: number }): Schema<Uint8Array> {
+  return (value, name) => {
+    if (!(value instanceof Uint8Array)) throw wrongType(name, 'bytes', value)
+    const isExact = typeof length === 'number'
+    if (isExact ? value.length === length : value.length <= length.max) return value
+    const expected = isExact ? length : `at most ${length.max}`
+    throw invalid(name, `has ${value.length} bytes, must be ${expected}`)
+  }
+}
+
+/** One of the given strings. */
+export function oneOf<const T extends string>(...words: readonly T[]): Schema<T> {
+  return (value, name) => {
+    const found = words.find((word) => word === value)
+    if (found === undefined) throw wrongType(name, `one of ${words.join(', ')}`, value)
+    return found
+  }
+}
+
+/** The error for an invalid field. `problem` continues the sentence "field NAME". */
+export function invalid(name: string, problem: string): CodedError {
+  return new CodedError('bad-request', `field ${name} ${problem}`)
+}
+
+function wrongType(name: string, expected: string, value: unknown): CodedError {
+  const actual = Array.isArray(value) ? 'a list' : value === null ? 'null' : typeof value
+  return invalid(name, `must be ${expected}, is ${actual}`)
+}
+
+// The functions below read one field at a time. They exist for raft-messages.ts, which is on the path of every write
+// and builds its results as object literals. Use `struct` for other messages.
+
+export function readText(fields: Fields, name: string, charactersMax: number): string {
+  return text(charactersMax)(fields[name], name)
+}
+
+const anyCount = count()
+
+export function readCount(fields: Fields, name: string): number {
+  return anyCount(fields[name], name)
+}
+
+export function readFlag(fields: Fields, name: string): boolean {
+  return flag(fields[name], name)
+}
+
 export function readBytes(
   fields: Fields,
   name: string,
-  length: number | { readonly max: number },
+  length: { readonly max: number },
 ): Uint8Array {
-  const value = fields[name]
-  if (!(value instanceof Uint8Array)) throw wrong(name, 'bytes', value)
-  const isFit = typeof length === 'number' ? value.length === length : value.length <= length.max
-  if (!isFit) {
-    const want = typeof length === 'number' ? `${length}` : `at most ${length.max}`
-    throw new CodedError('bad-request', `field ${name} has ${value.length} bytes, must be ${want}`)
-  }
-  return value
+  return bytes(length)(fields[name], name)
 }
 
-/** One of some words. */
 export function readWord<const T extends string>(
   fields: Fields,
   name: string,
   words: readonly T[],
 ): T {
-  const value = fields[name]
-  const found = words.find((word) => word === value)
-  if (found === undefined) throw wrong(name, `one of ${words.join(', ')}`, value)
-  return found
+  return oneOf(...words)(fields[name], name)
 }
 
-/** A list of at most so many, each read by `item`. */
 export function readList<T>(
   fields: Fields,
   name: string,
-  options: { readonly max: number; readonly item: (value: unknown) => T },
+  options: { readonly max: number; readonly item: Reader<T> },
 ): readonly T[] {
-  const value = fields[name]
-  if (!Array.isArray(value)) throw wrong(name, 'a list', value)
-  if (value.length > options.max) {
-    throw new CodedError(
-      'bad-request',
-      `field ${name} has ${value.length} items, at most ${options.max} are allowed`,
-    )
-  }
-  return value.map(options.item)
+  return list(options.item, options.max)(fields[name], name)
 }
 
-/** The field by its reader, or undefined if it is not there. */
 export function readOptional<T>(fields: Fields, name: string, read: () => T): T | undefined {
   return fields[name] === undefined ? undefined : read()
-}
-
-function wrong(name: string, want: string, value: unknown): CodedError {
-  const is = Array.isArray(value) ? 'a list' : value === null ? 'null' : typeof value
-  return new CodedError('bad-request', `field ${name} must be ${want}, is ${is}`)
 }

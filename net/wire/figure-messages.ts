@@ -1,66 +1,82 @@
-// Figure messages: what a manager asks a node of its figures, and the answers, each one frame of a stream. They are
-// checked field by field and bounded: a faulty node must not spoil the figures of all others.
+// A manager's requests for a node's metrics, and the responses, each of which is one frame of a stream. Every field
+// is validated and bounded, so that one faulty node cannot corrupt the metrics of all the others.
 //
-// Reports that follow each other go as changes, for links where each byte is paid for:
+// Consecutive usage reports are sent as differences, to save traffic on metered links:
 //
-//   { capacity?, ids?, rows }      the first two when they are new; after new ids all codes are absent
-//   rows, the node's and one for each id:   which measures have changed u8 | their codes, u16 BE each
+//   { capacity?, ids?, rows }   `capacity` and `ids` are sent when they change; new ids reset all codes to absent
+//   rows                        one for the node and one for each id: mask of changed measures u8 | codes, u16 BE each
 
-import { defined } from '../../core/base/defined.ts'
 import { equal } from '../../core/base/equal.ts'
-import { CodedError } from '../../core/base/error.ts'
 import type { TaskId } from '../../core/base/id.ts'
 import { limits } from '../../core/base/limits.ts'
 import { type Trend, trendPoints } from '../../core/figures/curves.ts'
-import type { TotalsReport } from '../../core/figures/ledger.ts'
+import type { SlotTotals, TotalsReport } from '../../core/figures/ledger.ts'
 import {
   type Amounts,
   absentCode,
   amountsBy,
   decodeAmount,
   encodeAmount,
-  type Measure,
   measures,
 } from '../../core/figures/measure.ts'
 import type { Capacity, UsageReport } from '../../core/figures/reading.ts'
 import { dayPoints, type Excerpt, hourPoints, minutesPerDayPoint } from '../../core/figures/ring.ts'
 import {
-  type Fields,
-  readBytes,
-  readCount,
+  bytes,
+  count,
+  field,
+  flag,
+  id,
+  invalid,
+  list,
+  optional,
   readFields,
-  readFlag,
-  readId,
-  readList,
-  readOptional,
-  readText,
-  readWord,
+  refine,
+  type Schema,
+  struct,
+  text,
+  union,
 } from './check.ts'
 
 export type FiguresQuestion =
   | { readonly type: 'usage'; readonly isMetered: boolean }
   | { readonly type: 'totals' }
-  /** Without a service: of the node. */
+  /** Without a service, this asks for the history of the node. */
   | { readonly type: 'history'; readonly service?: string }
   | { readonly type: 'trends' }
 
-/** The totals of as many slots as a node may tell of fit twice. */
+/** This is twice the size of the totals of the most slots that a node may report. */
 export const figuresFrameBytesMax = 2 * 1024 * 1024
 const nameMax = 256
-/** Sums over all nodes stay finite. */
+/** The limit keeps sums over all nodes finite. */
 const amountMax = 1e24
 
-/** The header of a stream. Throws bad-request. */
-export function readFiguresQuestion(header: unknown): FiguresQuestion {
-  const fields = readFields(header, 'header')
-  const type = readWord(fields, 'type', ['usage', 'totals', 'history', 'trends'])
-  if (type === 'usage') return { type, isMetered: readFlag(fields, 'isMetered') }
-  if (type !== 'history') return { type }
-  const service = readOptional(fields, 'service', () => readText(fields, 'service', nameMax))
-  return { type, ...defined({ service }) }
+const capacitySchema = struct<Capacity>('capacity', {
+  cpus: count(1),
+  memoryBytes: amount,
+  diskBytes: optional(amount),
+})
+const taskIds = list(id<TaskId>, limits.measuredTasksMax, 'id')
+const readUsage = struct('report', {
+  capacity: optional(capacitySchema),
+  ids: optional(taskIds),
+  rows: bytes({ max: figuresFrameBytesMax }),
+})
+const optionalAmount = optional(amount)
+const amounts = (value: unknown, name: string): Amounts => {
+  const fields = readFields(value, name)
+  return amountsBy((measure) => optionalAmount(fields[measure], measure))
 }
 
-/** For the reports of one stream, in their order. */
+/** Reads the header of a stream. Throws bad-request. */
+export const readFiguresQuestion = union<FiguresQuestion>('header', {
+  usage: { isMetered: flag },
+  totals: {},
+  history: { service: optional(text(nameMax)) },
+  trends: {},
+})
+
+/** Returns an encoder for the consecutive reports of one stream. */
 export function createUsageWriter(): (report: UsageReport) => unknown {
   let last: { readonly capacity: Capacity; readonly ids: readonly TaskId[] } | undefined
   let codes = new Uint16Array(0)
@@ -89,20 +105,20 @@ export function createUsageWriter(): (report: UsageReport) => unknown {
   }
 }
 
-/** The other end of it. Throws bad-request, and is of no use after that. */
+/** Returns the matching decoder. It throws bad-request, and must not be used after an error. */
 export function createUsageReader(): (message: unknown) => UsageReport {
   let capacity: Capacity | undefined
   let ids: readonly TaskId[] | undefined
   let codes = new Uint16Array(0)
   return (message) => {
-    const fields = readFields(message, 'report')
-    if (capacity === undefined || fields['capacity'] !== undefined) capacity = readCapacity(fields)
-    if (ids === undefined || fields['ids'] !== undefined) {
-      const item = (id: unknown): TaskId => readId<TaskId>({ id }, 'id')
-      ids = readList(fields, 'ids', { max: limits.measuredTasksMax, item })
+    const sent = readUsage(message)
+    // The first report must have both fields, so their absence is then passed to the schemas, which reject it.
+    capacity = sent.capacity ?? capacity ?? capacitySchema(undefined)
+    if (ids === undefined || sent.ids !== undefined) {
+      ids = sent.ids ?? taskIds(undefined, 'ids')
       codes = new Uint16Array((1 + ids.length) * measures.length)
     }
-    applyRows(readBytes(fields, 'rows', { max: figuresFrameBytesMax }), codes)
+    applyRows(sent.rows, codes)
     const usageOf = (row: number): Amounts =>
       amountsBy((measure) => {
         const code = codes[row * measures.length + measures.indexOf(measure)]
@@ -123,25 +139,21 @@ function applyRows(bytes: Uint8Array, codes: Uint16Array): void {
     }
   }
   if (at === bytes.length) return
-  throw new CodedError('bad-request', `field rows has ${bytes.length} bytes, must have ${at}`)
+  throw invalid('rows', `has ${bytes.length} bytes, must have ${at}`)
 }
 
-/** They are sent as they are. Throws bad-request. */
-export function readTotals(message: unknown): TotalsReport {
-  const fields = readFields(message, 'totals')
-  return {
-    capacity: readCapacity(fields),
-    node: readAmounts(fields, 'node'),
-    slots: readList(fields, 'slots', {
-      max: limits.measuredTasksMax,
-      item: (value) => {
-        const slot = readFields(value, 'slot')
-        const service = readText(slot, 'service', nameMax)
-        return { service, slot: readCount(slot, 'slot'), totals: readAmounts(slot, 'totals') }
-      },
-    }),
-  }
-}
+const slotTotals = struct<SlotTotals>('slot', {
+  service: text(nameMax),
+  slot: count(),
+  totals: amounts,
+})
+
+/** Reads the totals, which are sent without further encoding. Throws bad-request. */
+export const readTotals = struct<TotalsReport>('totals', {
+  capacity: capacitySchema,
+  node: amounts,
+  slots: list(slotTotals, limits.measuredTasksMax),
+})
 
 export function writeExcerpt(excerpt: Excerpt | undefined): unknown {
   if (excerpt === undefined) return {}
@@ -149,38 +161,32 @@ export function writeExcerpt(excerpt: Excerpt | undefined): unknown {
   return { ...excerpt, codes: Object.fromEntries(codes) }
 }
 
-/** Undefined: the node has no history. Throws bad-request. */
+const historyCodes = packedCodes(hourPoints + dayPoints)
+
+const excerptSchema = struct<Excerpt>('history', {
+  ageMs: count(),
+  newestMinutes: count(1, minutesPerDayPoint),
+  codes: refine(readFields, (sent) => {
+    const present = measures.filter((measure) => sent[measure] !== undefined)
+    return Object.fromEntries(
+      present.map((measure) => [measure, historyCodes(sent[measure], measure)]),
+    )
+  }),
+})
+
+/** Returns undefined if the node has no history. Throws bad-request. */
 export function readExcerpt(message: unknown): Excerpt | undefined {
-  const fields = readFields(message, 'history')
-  if (fields['codes'] === undefined) return undefined
-  const sent = readFields(fields['codes'], 'codes')
-  const codes: Partial<Record<Measure, Uint16Array>> = {}
-  for (const measure of measures) {
-    if (sent[measure] !== undefined)
-      codes[measure] = readCodes(sent, measure, hourPoints + dayPoints)
-  }
-  return {
-    ageMs: readCount(fields, 'ageMs'),
-    newestMinutes: readCount(fields, 'newestMinutes', { min: 1, max: minutesPerDayPoint }),
-    codes,
-  }
+  return readFields(message, 'history')['codes'] === undefined ? undefined : excerptSchema(message)
 }
 
 export function writeTrends(trends: readonly Trend[]): unknown {
   return { trends: trends.map(({ service, codes }) => ({ service, codes: writeCodes(codes) })) }
 }
 
-/** Throws bad-request. */
-export function readTrends(message: unknown): readonly Trend[] {
-  return readList(readFields(message, 'trends'), 'trends', {
-    max: limits.historyServicesMax,
-    item: (value) => {
-      const fields = readFields(value, 'trend')
-      const service = readText(fields, 'service', nameMax)
-      return { service, codes: readCodes(fields, 'codes', trendPoints) }
-    },
-  })
-}
+const trend = struct<Trend>('trend', { service: text(nameMax), codes: packedCodes(trendPoints) })
+
+/** Reads the result of `writeTrends`. Throws bad-request. */
+export const readTrends = field('trends', 'trends', list(trend, limits.historyServicesMax))
 
 function writeCodes(codes: Uint16Array): Uint8Array {
   const view = new DataView(new ArrayBuffer(codes.byteLength))
@@ -188,30 +194,15 @@ function writeCodes(codes: Uint16Array): Uint8Array {
   return new Uint8Array(view.buffer)
 }
 
-function readCodes(fields: Fields, name: string, count: number): Uint16Array {
-  const bytes = readBytes(fields, name, count * 2)
-  const view = new DataView(bytes.buffer, bytes.byteOffset, bytes.length)
-  return Uint16Array.from({ length: count }, (_, at) => view.getUint16(at * 2))
+/** Exactly `length` codes, as `writeCodes` encodes them. */
+function packedCodes(length: number): Schema<Uint16Array> {
+  return refine(bytes(length * 2), (packed) => {
+    const view = new DataView(packed.buffer, packed.byteOffset, packed.length)
+    return Uint16Array.from({ length }, (_, at) => view.getUint16(at * 2))
+  })
 }
 
-function readCapacity(message: Fields): Capacity {
-  const fields = readFields(message['capacity'], 'capacity')
-  return {
-    cpus: readCount(fields, 'cpus', { min: 1, max: Number.MAX_SAFE_INTEGER }),
-    memoryBytes: readAmount(fields, 'memoryBytes'),
-    ...defined({
-      diskBytes: readOptional(fields, 'diskBytes', () => readAmount(fields, 'diskBytes')),
-    }),
-  }
-}
-
-function readAmounts(message: Fields, name: string): Amounts {
-  const fields = readFields(message[name], name)
-  return amountsBy((measure) => readOptional(fields, measure, () => readAmount(fields, measure)))
-}
-
-function readAmount(fields: Fields, name: string): number {
-  const value = fields[name]
+function amount(value: unknown, name: string): number {
   if (typeof value === 'number' && value >= 0 && value <= amountMax) return value
-  throw new CodedError('bad-request', `field ${name} must be a number from 0 to ${amountMax}`)
+  throw invalid(name, `must be a number from 0 to ${amountMax}`)
 }

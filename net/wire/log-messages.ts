@@ -1,5 +1,5 @@
-// Logs of tasks on the wire, between a manager that wants them and the node that has them. The node opens the
-// stream: it may be behind a NAT that lets nobody in.
+// The messages that carry task logs from a node to a manager. The node opens the stream, because it may be behind a
+// NAT that accepts no incoming connections.
 //
 //   manager                                          node
 //     | -- logs.read: ticket, tasks, selection ----> |   request, from managers only
@@ -14,10 +14,9 @@
 //   entry   [ task, 1 stdout | 2 stderr, time, bytes, details ]
 
 import { concatBytes } from '../../core/base/bytes.ts'
-import { defined } from '../../core/base/defined.ts'
 import { CodedError } from '../../core/base/error.ts'
 import { isId, type TaskId } from '../../core/base/id.ts'
-import { type Fields, readCount, readFields, readFlag, readList, readOptional } from './check.ts'
+import { count, flag, invalid, list, optional, readFields, refine, struct } from './check.ts'
 import { decodeViews, encode } from './codec.ts'
 import { createFrameParser, encodeFrame } from './length-frames.ts'
 
@@ -28,7 +27,7 @@ export const logKinds = {
   relay: 'logs.relay',
 } as const
 
-/** Which lines of a log are wanted. */
+/** Selects the lines of a log. */
 export interface LogSelection {
   readonly stdout: boolean
   readonly stderr: boolean
@@ -36,9 +35,9 @@ export interface LogSelection {
   /** Milliseconds since 1970. */
   readonly sinceMs?: number
   readonly untilMs?: number
-  /** Of these tasks only what is later; the first release sends all since `sinceMs`. */
+  /** A later start time for individual tasks. The first release ignores it and uses `sinceMs`. */
   readonly sinceMsByTask?: Readonly<Record<string, number>>
-  /** Last lines per task; absent: all. */
+  /** The number of most recent lines for each task. If absent, all lines are sent. */
   readonly tail?: number
 }
 
@@ -58,47 +57,37 @@ export interface LogLine {
 }
 
 const tasksMax = 20_000
-/** Data of one frame; longer lines go as several. */
+/** The most data in one entry. Longer lines are split. */
 const pieceBytesMax = 256 * 1024
 const detailsBytesMax = 64 * 1024
-/** Lines from which on a frame is closed: as much as a record of the channel holds. */
+/** A frame is closed when it reaches this size, which is the capacity of one record of the channel. */
 export const logBundleBytes = 16 * 1024
-/** An entry without its data: two ids' worth of text. */
+/** The approximate size of an entry without its data. */
 const entryBytes = 64
 const frameBytesMax = logBundleBytes + pieceBytesMax + detailsBytesMax + 1024
 const frameLimits = { bytesMax: frameBytesMax, depthMax: 3, itemsMax: 8_192 }
 
-/** Reads what is asked for. Throws bad-request. */
-export function readLogRequestMessage(fields: Fields): LogRequestMessage {
-  const log = readFields(fields['log'], 'log')
-  const time = (name: 'sinceMs' | 'untilMs'): { readonly [key: string]: number } => {
-    const found = readOptional(log, name, () => readNumber(log, name))
-    return found === undefined ? {} : { [name]: found }
-  }
-  const sinceMsByTask = readOptional(log, 'sinceMsByTask', () => readTimes(log['sinceMsByTask']))
-  const tail = readOptional(log, 'tail', () => readCount(log, 'tail'))
-  return {
-    tasks: readList(fields, 'tasks', { max: tasksMax, item: readTaskId }),
-    log: {
-      stdout: readFlag(log, 'stdout'),
-      stderr: readFlag(log, 'stderr'),
-      follow: readFlag(log, 'follow'),
-      ...time('sinceMs'),
-      ...time('untilMs'),
-      ...defined({ sinceMsByTask, tail }),
-    },
-  }
-}
+const timesByTask = refine(readFields, (times) =>
+  Object.fromEntries(Object.entries(times).map(([id, time]) => [id, finiteNumber(time, id)])),
+)
 
-function readTimes(value: unknown): Readonly<Record<string, number>> {
-  const times = readFields(value, 'sinceMsByTask')
-  return Object.fromEntries(Object.keys(times).map((id) => [id, readNumber(times, id)]))
-}
+/** Reads the fields that `logs.read` and `logs.relay` have in common. Throws bad-request. */
+export const readLogRequestMessage = struct<LogRequestMessage>('logs', {
+  tasks: list(readTaskId, tasksMax),
+  log: struct<LogSelection>('log', {
+    stdout: flag,
+    stderr: flag,
+    follow: flag,
+    sinceMs: optional(finiteNumber),
+    untilMs: optional(finiteNumber),
+    sinceMsByTask: optional(timesByTask),
+    tail: optional(count()),
+  }),
+})
 
-function readNumber(fields: Fields, name: string): number {
-  const value = fields[name]
+function finiteNumber(value: unknown, name: string): number {
   if (typeof value === 'number' && Number.isFinite(value)) return value
-  throw new CodedError('bad-request', `field ${name} must be a number`)
+  throw invalid(name, 'must be a number')
 }
 
 function readTaskId(value: unknown): TaskId {
@@ -106,7 +95,7 @@ function readTaskId(value: unknown): TaskId {
   throw new CodedError('bad-request', 'a list of tasks holds something that is no id')
 }
 
-/** The bytes of lines on the stream: each frame has as many of them as come to 16 KiB or so. */
+/** Encodes lines as frames of about 16 KiB each. */
 export function encodeLogLines(lines: readonly LogLine[]): Uint8Array {
   const frames: Uint8Array[] = []
   let entries: unknown[] = []
@@ -117,7 +106,7 @@ export function encodeLogLines(lines: readonly LogLine[]): Uint8Array {
     bytes = 0
   }
   for (const { taskId, stream, time, data, ...line } of lines) {
-    // Details that do not fit are left out: the line matters more.
+    // Oversized details are omitted, so that the line itself can still be sent.
     const details = isShort(line.details) ? line.details : undefined
     for (let at = 0; at === 0 || at < data.length; at += pieceBytesMax) {
       const piece = data.subarray(at, at + pieceBytesMax)
@@ -136,7 +125,7 @@ function isShort(details: LogLine['details']): boolean {
   return texts.reduce((sum, text) => sum + text.length * 3 + 5, 0) <= detailsBytesMax
 }
 
-/** The lines of a stream, frame by frame, to its end. Throws bad-request, and what the stream throws. */
+/** Yields the lines of each frame until the stream ends. Throws bad-request or the stream's error. */
 export async function* decodeLogLines(
   stream: AsyncIterable<Uint8Array>,
 ): AsyncIterable<readonly LogLine[]> {

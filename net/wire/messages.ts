@@ -1,12 +1,11 @@
-// The messages of the multiplexer itself: the hello with its versions, errors as data, and the envelope that all
-// messages between nodes have. Their kinds are named by those who handle them.
+// The multiplexer's own messages: the hello, errors, and the envelope around every message between nodes. The
+// modules that handle messages define their kinds.
 //
-// Two agents of different versions work together as long as the ranges of protocol versions that
-// they speak overlap; the highest common one is used. What is optional within a version is a
-// feature, used only if both have named it.
+// Two agents can communicate if their ranges of protocol versions overlap, and they use the highest common version.
+// An optional feature is used only if both agents announce it.
 
 import { CodedError, type ErrorCode, errorCodes } from '../../core/base/error.ts'
-import { type Fields, readCount, readFields, readList, readText } from './check.ts'
+import { count, list, optional, readFields, refine, struct, text } from './check.ts'
 import { decode, encode } from './codec.ts'
 import type { DecodeLimits } from './validation.ts'
 
@@ -14,32 +13,32 @@ import type { DecodeLimits } from './validation.ts'
 export const protocolVersions = { min: 1, max: 1 } as const
 
 /**
- * The feature of an agent whose processor speaks AES: there it costs a quarter of what ChaCha20 does, and
- * elsewhere four times as much. Records are encrypted by it if both agents name it.
+ * Announces that the processor has AES instructions. With them AES costs a quarter as much as ChaCha20, and without
+ * them four times as much. Records are encrypted with AES if both agents announce the feature.
  */
 export const aesFeature = 'aes'
 
 export interface Hello {
   readonly versionMin: number
   readonly versionMax: number
-  /** Version of the agent, for people. */
+  /** The agent's version, for display only. */
   readonly agentVersion: string
   readonly features: readonly string[]
-  /** What this side takes at most; the other side keeps to it. */
+  /** The limits of the sender, which the peer must respect. */
   readonly requestsMax: number
   readonly streamsMax: number
   readonly streamWindowBytes: number
   readonly messageBytesMax: number
 }
 
-/** What both sides have agreed on. */
+/** The result of the negotiation. */
 export interface Agreement {
   readonly version: number
   readonly features: ReadonlySet<string>
   readonly peer: Hello
 }
 
-/** Bounds of the small messages that are read here. */
+/** The limits for hellos and errors. */
 const smallLimits: DecodeLimits = { bytesMax: 16 * 1024, depthMax: 6, itemsMax: 512 }
 const errorTextMax = 4_096
 
@@ -47,23 +46,21 @@ export function encodeHello(hello: Hello): Uint8Array {
   return encode(hello)
 }
 
+const uint32Max = 2 ** 32 - 1
+
+const readHello = struct<Hello>('hello', {
+  versionMin: count(0, uint32Max),
+  versionMax: count(0, uint32Max),
+  agentVersion: text(128),
+  features: list(text(64), 64, 'value'),
+  requestsMax: count(1, uint32Max),
+  streamsMax: count(0, uint32Max),
+  streamWindowBytes: count(1, uint32Max),
+  messageBytesMax: count(1, uint32Max),
+})
+
 export function decodeHello(payload: Uint8Array): Hello {
-  const fields = readFields(decode(payload, smallLimits), 'hello')
-  const count = (name: string, min: number): number =>
-    readCount(fields, name, { min, max: 2 ** 32 - 1 })
-  return {
-    versionMin: count('versionMin', 0),
-    versionMax: count('versionMax', 0),
-    agentVersion: readText(fields, 'agentVersion', 128),
-    features: readList(fields, 'features', {
-      max: 64,
-      item: (value) => readText({ value }, 'value', 64),
-    }),
-    requestsMax: count('requestsMax', 1),
-    streamsMax: count('streamsMax', 0),
-    streamWindowBytes: count('streamWindowBytes', 1),
-    messageBytesMax: count('messageBytesMax', 1),
-  }
+  return readHello(decode(payload, smallLimits))
 }
 
 /** Throws unavailable, naming both ranges, if the two have no version in common. */
@@ -81,7 +78,7 @@ export function agree(ours: Hello, peer: Hello): Agreement {
   return { version, features, peer }
 }
 
-/** An error as it travels: code, text, and its detail if that is small plain data. */
+/** Encodes the code and the message of an error, and its detail if that is small plain data. */
 export function encodeError(error: CodedError): Uint8Array {
   const { code, message, detail } = error
   const text = message.slice(0, errorTextMax).toWellFormed()
@@ -89,27 +86,29 @@ export function encodeError(error: CodedError): Uint8Array {
     const whole = encode({ code, message: text, detail })
     if (whole.length <= smallLimits.bytesMax) return whole
   } catch {
-    // A detail that is not plain data stays here; the message says what matters.
+    // A detail that is not plain data cannot be encoded, so only the code and the message are sent.
   }
   return encode({ code, message: text })
 }
 
-/** The error that the other side has met. */
+/** An error code. A code that only a newer agent knows becomes `unavailable`. */
+export const errorCode = refine(text(64), (code) =>
+  Object.hasOwn(errorCodes, code) ? (code as ErrorCode) : 'unavailable',
+)
+
+const readError = struct('error', {
+  code: errorCode,
+  message: text(errorTextMax),
+  detail: optional(readFields),
+})
+
+/** Decodes an error that the peer has sent. */
 export function decodeError(payload: Uint8Array): CodedError {
-  const fields = readFields(decode(payload, smallLimits), 'error')
-  const detail = fields['detail'] === undefined ? {} : readFields(fields['detail'], 'detail')
-  return new CodedError(readErrorCode(fields), readText(fields, 'message', errorTextMax), {
-    detail: { ...detail },
-  })
+  const { code, message, detail } = readError(decode(payload, smallLimits))
+  return new CodedError(code, message, { detail: { ...detail } })
 }
 
-/** The field `code`; one that only a newer agent knows becomes unavailable. */
-export function readErrorCode(fields: Fields): ErrorCode {
-  const code = readText(fields, 'code', 64)
-  return Object.hasOwn(errorCodes, code) ? (code as ErrorCode) : 'unavailable'
-}
-
-/** [kind, body] and what may follow, as a message, request or stream begins. */
+/** The list `[kind, body, timeoutMs]` that starts every message, request and stream. */
 export interface Envelope {
   readonly kind: string
   readonly body: unknown
@@ -120,13 +119,15 @@ export function encodeEnvelope(kind: string, body: unknown, timeoutMs = 0): Uint
   return encode([kind, body ?? null, timeoutMs])
 }
 
+const envelopeKind = text(64)
+const envelopeTimeoutMs = count(0, 2 ** 31 - 1)
+
 export function decodeEnvelope(payload: Uint8Array, limits: DecodeLimits): Envelope {
-  const list = decode(payload, limits)
-  if (!Array.isArray(list)) throw new CodedError('bad-request', 'a message must be a list')
-  const fields = { kind: list[0], timeoutMs: list[2] ?? 0 }
+  const parts = decode(payload, limits)
+  if (!Array.isArray(parts)) throw new CodedError('bad-request', 'a message must be a list')
   return {
-    kind: readText(fields, 'kind', 64),
-    body: list[1],
-    timeoutMs: readCount(fields, 'timeoutMs', { min: 0, max: 2 ** 31 - 1 }),
+    kind: envelopeKind(parts[0], 'kind'),
+    body: parts[1],
+    timeoutMs: envelopeTimeoutMs(parts[2] ?? 0, 'timeoutMs'),
   }
 }

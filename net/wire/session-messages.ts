@@ -1,35 +1,37 @@
-// A worker's session with the managers, on the wire: its opening with what the node is and the state of its tasks,
-// reports, and what the managers answer. A worker may be anybody who had a token once: each field is checked here,
-// before core sees it. What of it counts is decided in core/command/node-restriction.ts.
+// The messages of a worker's session with the managers. Any machine that once had a join token can be a worker, so
+// every field is validated here before core sees it. core/command/node-restriction.ts decides what a node may change.
 //
-// What no agent ever sends is refused by the name of its field. What an honest one may have found on its machine
-// (texts of an engine, addresses) is cut, cleaned or left out.
+// A value that no agent would send is rejected. A value that an honest agent may have found on its machine, such as
+// an engine's message or an address, is truncated, cleaned or omitted.
 //
 //   worker                                     manager
-//     | -- session.open: description, tasks --> |   request; the answer is the welcome
+//     | -- session.open: description, tasks --> |   request; the response is the welcome
 //     | <- session.assign: seq 1, everything -- |   message; then differences, seq 2, 3, ...
-//     | -- session.beat ----------------------> |   request; the answer has the last seq
+//     | -- session.beat ----------------------> |   request; the response has the last seq
 //     | -- session.report --------------------> |   message
-//     | <- session.table ---------------------- |   message: whom to trust
+//     | <- session.table ---------------------- |   message: the member table
 //     | <- session.moved ---------------------- |   message: the leader has changed, open again
-//     | -- session.leave ---------------------> |   request: for good
+//     | -- session.leave ---------------------> |   request: the node leaves
 
 import { formatIp, hostMac, parseIp, parseNodeAddress } from '../../core/base/address.ts'
-import { defined } from '../../core/base/defined.ts'
 import { CodedError } from '../../core/base/error.ts'
-import type { NetworkId, NodeId, TaskId } from '../../core/base/id.ts'
+import type { NodeId } from '../../core/base/id.ts'
 import { limits } from '../../core/base/limits.ts'
 import { estimateSize } from '../../core/base/size.ts'
 import { shownText } from '../../core/base/text.ts'
-import { type MeshChange, noMeshChange } from '../../core/dispatch/mesh.ts'
-import { noOverlayChange, type OverlayChange } from '../../core/dispatch/overlay.ts'
+import { noMeshChange } from '../../core/dispatch/mesh.ts'
+import { noOverlayChange } from '../../core/dispatch/overlay.ts'
 import type { Assignments } from '../../core/dispatch/protocol.ts'
 import {
+  type EnginePlugin,
   type Finding,
   type FullDisk,
   type GenericResource,
   type NetworkDescription,
   type NodeDescription,
+  type NodeResources,
+  type NodeRoute,
+  type Platform,
   type UnavailablePort,
   unavailablePortsMax,
 } from '../../core/object/node.ts'
@@ -45,513 +47,388 @@ import {
 import type { NodeVolumes, PresentVolume } from '../../core/object/volume.ts'
 import type { Epoch } from '../../core/raft/types.ts'
 import {
-  type Fields,
-  readBytes,
-  readCount,
+  anything,
+  bytes,
+  count,
+  field,
+  flag,
+  id,
+  invalid,
+  list,
+  oneOf,
+  optional,
   readFields,
-  readFlag,
-  readId,
-  readList,
-  readOptional,
-  readShown,
-  readText,
-  readTimeMs,
-  readWord,
+  refine,
+  type Schema,
+  shown,
+  struct,
+  text,
+  timeMs,
+  trusted,
+  union,
 } from './check.ts'
 import { readEpoch } from './raft-messages.ts'
 
-/** A table of members, with its signature. */
+/** The size limit of a member table, including its signature. */
 export const signedTableBytesMax = 8 * 1024 * 1024
 
-/** Sent by a node when its session opens. */
+/** A node sends this message to open its session. */
 export interface SessionOpen {
-  /** Of this session alone, drawn by the node. */
+  /** The node chooses a random ID for each session. */
   readonly session: string
-  /** Of this start of the agent. */
+  /** Identifies this run of the agent. */
   readonly incarnation: string
   readonly description: NodeDescription
-  /** Without port. */
+  /** The node's address, without a port. */
   readonly address: string
   readonly reports: readonly TaskReport[]
-  /** The named volumes that it has; absent: it does not know them yet, or is an older agent. */
+  /** The node's named volumes. Absent if the agent is older or has not listed them yet. */
   readonly volumes?: NodeVolumes
-  /** The cluster's key that its certificate is signed with: an old one brings a new certificate. */
+  /** The cluster key that signed the node's certificate. If it is old, the node gets a new certificate. */
   readonly trustedKey?: Uint8Array
-  /** Index of the table of members that it has. */
+  /** The index of the node's member table. */
   readonly tableIndex: number
-  /** Why it can run nothing at present; absent on a node that is well. */
+  /** The reason why the node cannot run tasks. Absent on a healthy node. */
   readonly fault?: string
-  /** By the node's clock, which may be years off. */
+  /** The time on the node's clock, which may be wrong by years. */
   readonly sentAtMs: number
-  /** The cluster's epoch that the node has followed so far, if it knows one. */
+  /** The cluster epoch that the node has followed so far, if any. */
   readonly epoch?: Epoch
-  /** Given by a node that is, or is to be, a manager. */
-  readonly manager?: { readonly key: Uint8Array; readonly address: string }
-  /** CPU time that the agent has needed to start: how slow the machine is, whatever else it does. */
+  /** Present if the node is a manager or is about to become one. */
+  readonly manager?: SessionManager
+  /** The CPU time that the agent needed to start. It measures the machine's speed regardless of load. */
   readonly startCpuMs?: number
 }
 
-/** What became of its tasks since. */
+interface SessionManager {
+  readonly key: Uint8Array
+  readonly address: string
+}
+
+/** The changes to a node's tasks since its last report. */
 export interface SessionReport {
   readonly session: string
   readonly reports: readonly TaskReport[]
-  /** All that it has, where that has changed. */
+  /** All of the node's volumes. Present only if they have changed. */
   readonly volumes?: NodeVolumes
-  /** By the node's clock. */
+  /** The time on the node's clock. */
   readonly sentAtMs: number
 }
 
-/** The answer to an opening. */
+/** The response to `SessionOpen`. */
 export interface SessionWelcome {
-  /** How often to send a heartbeat. */
+  /** The interval between heartbeats. */
   readonly heartbeatMs: number
-  /** The leader speaks for the cluster: what may run on a lease may do so from now on. */
+  /** Reports whether the leader has a quorum. If so, tasks that need a lease may run. */
   readonly isQuorate: boolean
-  /** The signed table of members; empty if the node has it. */
+  /** The signed member table. Empty if the node already has it. */
   readonly table: Uint8Array
   readonly epoch: Epoch
-  /** A node changes its keys before they are so old; absent: it keeps them. */
+  /** A node rotates its keys before they reach this age. If absent, it keeps them. */
   readonly keyMsMax?: number
-  /** The certificate for the manager's key that was named. */
+  /** The certificate for the manager key in `SessionOpen`. */
   readonly managerCertificate?: Uint8Array
-  /** The same for its key as a worker, if the one that it has is signed with an old key. */
+  /** A new worker certificate, if the current one was signed with an old cluster key. */
   readonly certificate?: Uint8Array
 }
 
-/** The answer to a heartbeat. */
+/** The response to a heartbeat. */
 export interface HeartbeatReply {
-  /** Of the last assignment that was sent. */
+  /** The sequence number of the last assignment that was sent. */
   readonly seq: number
-  /** As in the welcome. */
+  /** See `SessionWelcome`. */
   readonly isQuorate: boolean
-  /** How long after its slot it came (core/dispatch/heartbeat-slot.ts); older managers have none. */
+  /** The heartbeat's delay after its slot (core/dispatch/heartbeat-slot.ts). Older managers omit it. */
   readonly lateMs?: number | undefined
 }
 
-/** Numbered from 1 in each session, so that a lost one is noticed. */
+/** Assignments are numbered from 1 in each session, so that the node notices a lost message. */
 export interface SessionAssign {
   readonly session: string
   readonly seq: number
   readonly assignments: Assignments
 }
 
-/** Of a session, and of a start of an agent: random digits. */
+/** The heartbeats of several nodes, which a gateway relays to the leader. */
+export interface RelayedHeartbeats {
+  readonly beats: readonly { readonly nodeId: NodeId; readonly session: string }[]
+}
+
+/** The leader's response has one seq for each heartbeat, in order. It is -1 for an unknown session. */
+export interface RelayedHeartbeatReplies extends Omit<HeartbeatReply, 'seq'> {
+  readonly seqs: readonly number[]
+}
+
+/** The limit for short names, such as the random IDs of sessions and incarnations. */
 const nameMax = 64
 const textMax = 256
-/** A sentence of ours, with a path or a text of the kernel in it. */
+/** The limit for one of our messages, which may include a path or an error from the kernel. */
 const sentenceMax = 1_024
-/** What an engine says when a container cannot start. */
+/** The limit for an engine's message about a container that cannot start. */
 const longTextMax = 8 * 1024
 const certificateBytesMax = 8 * 1024
 const reportsMax = 20_000
 const itemsMax = 1_000
 const labelKeyMax = 1_024
-/** Where a node is: more would not make it easier to find. */
+/** More addresses than this would not make a node easier to reach. */
 const hostsMax = 16
-/** The description of a node is kept by every manager: some kB on most. */
+/** Every manager stores each node's description, which is usually a few kB. */
 const descriptionBytesMax = 256 * 1024
 const pidMax = 2 ** 31 - 1
-const exitCodes = { min: -(2 ** 31), max: 2 ** 32 - 1 }
-/** The managers keep the widest; a node that is a router is not turned away. */
+/** The limit is high so that a router can join. The managers store only the widest routes. */
 const routesMax = 50_000
-/** There is one for each release that stores something new, at most. */
+/** Each release adds at most one state level. */
 const levelMax = 10_000
-/** Heartbeats that a gateway relays at once. */
+/** The most heartbeats that a gateway relays in one message. */
 export const heartbeatsMax = 20_000
 
-/** Reads an opening. Throws bad-request. */
-export function readSessionOpen(value: unknown): SessionOpen {
-  const fields = readFields(value, 'session.open')
-  const manager = readOptional(fields, 'manager', () => readManager(fields['manager']))
-  const trustedKey = readOptional(fields, 'trustedKey', () => readBytes(fields, 'trustedKey', 32))
-  const fault = readOptional(fields, 'fault', () => readShown(fields, 'fault', sentenceMax))
-  const epoch = readOptional(fields, 'epoch', () => readEpoch(fields['epoch']))
-  const startCpuMs = readOptional(fields, 'startCpuMs', () => readCount(fields, 'startCpuMs'))
-  return {
-    session: readText(fields, 'session', nameMax),
-    incarnation: readText(fields, 'incarnation', nameMax),
-    description: readDescription(fields['description']),
-    address: readShown(fields, 'address', textMax),
-    reports: readReports(fields),
-    ...readVolumes(fields),
-    ...defined({ trustedKey }),
-    tableIndex: readCount(fields, 'tableIndex'),
-    ...defined({ fault }),
-    sentAtMs: readTimeMs(fields, 'sentAtMs'),
-    ...defined({ epoch, manager, startCpuMs }),
-  }
-}
+const portNumber = count(1, 65_535)
+const protocol = oneOf('tcp', 'udp', 'sctp')
 
-function readReports(fields: Fields): readonly TaskReport[] {
-  return readList(fields, 'reports', { max: reportsMax, item: readReport })
-}
+/** The highest state level that an agent supports. */
+export const stateLevel = count(1, levelMax)
 
-function readVolumes(fields: Fields): { readonly volumes?: NodeVolumes } {
-  if (fields['volumes'] === undefined) return {}
-  const volumes = readFields(fields['volumes'], 'volumes')
-  const item = (name: unknown): string => readText({ name }, 'name', limits.volumeNameCharactersMax)
-  const read = (field: string): readonly string[] =>
-    readList(volumes, field, { max: limits.volumesPerNodeMax, item })
-  const remote = readOptional(volumes, 'remote', () => read('remote'))
-  const present = readOptional(volumes, 'present', () =>
-    readList(volumes, 'present', { max: limits.volumesPerNodeMax, item: readPresentVolume }),
-  )
-  return {
-    volumes: {
-      names: read('names'),
-      ...defined({ present, remote }),
-    },
-  }
-}
-
-function readPresentVolume(value: unknown): PresentVolume {
-  const fields = readFields(value, 'present')
-  const createdAtMs = readOptional(fields, 'createdAtMs', () => readTimeMs(fields, 'createdAtMs'))
-  return {
-    name: readText(fields, 'name', limits.volumeNameCharactersMax),
-    ...defined({ createdAtMs }),
-  }
-}
-
-/** Reads a report. Throws bad-request. */
-export function readSessionReport(value: unknown): SessionReport {
-  const fields = readFields(value, 'session.report')
-  return {
-    session: readText(fields, 'session', nameMax),
-    reports: readReports(fields),
-    ...readVolumes(fields),
-    sentAtMs: readTimeMs(fields, 'sentAtMs'),
-  }
-}
-
-/** Reads a welcome. */
-export function readWelcome(value: unknown): SessionWelcome {
-  const fields = readFields(value, 'welcome')
-  const managerCertificate = readOptional(fields, 'managerCertificate', () =>
-    readBytes(fields, 'managerCertificate', { max: certificateBytesMax }),
-  )
-  const certificate = readOptional(fields, 'certificate', () =>
-    readBytes(fields, 'certificate', { max: certificateBytesMax }),
-  )
-  const keyMsMax = readOptional(fields, 'keyMsMax', () => readCount(fields, 'keyMsMax'))
-  return {
-    heartbeatMs: readCount(fields, 'heartbeatMs', { min: 1, max: 3_600_000 }),
-    isQuorate: readFlag(fields, 'isQuorate'),
-    table: readBytes(fields, 'table', { max: signedTableBytesMax }),
-    epoch: readEpoch(fields['epoch']),
-    ...defined({ keyMsMax, managerCertificate, certificate }),
-  }
-}
-
-/** Reads the answer to a heartbeat. */
-export function readHeartbeatReply(value: unknown): HeartbeatReply {
-  const fields = readFields(value, 'pulse')
-  return {
-    seq: readCount(fields, 'seq'),
-    isQuorate: readFlag(fields, 'isQuorate'),
-    lateMs: readLateMs(fields),
-  }
-}
-
-/** Less than 0 for one that has waited at its gateway. */
-function readLateMs(fields: Fields): number | undefined {
-  if (fields['lateMs'] === undefined) return undefined
-  return readCount(fields, 'lateMs', { min: -(2 ** 53 - 1), max: 2 ** 53 - 1 })
-}
-
-/** A gateway's heartbeats of several nodes, with each one's session. */
-export interface RelayedHeartbeats {
-  readonly beats: readonly { readonly nodeId: NodeId; readonly session: string }[]
-}
-
-export function readRelayedHeartbeats(value: unknown): RelayedHeartbeats['beats'] {
-  return readList(readFields(value, 'relay.beats'), 'beats', {
-    max: heartbeatsMax,
-    item: (item) => {
-      const fields = readFields(item, 'beat')
-      return { nodeId: readNodeId(fields, 'nodeId'), session: readText(fields, 'session', nameMax) }
-    },
-  })
-}
-
-/** The leader's answer: a seq for each of them, in order; -1 for a session that it does not know. */
-export interface RelayedHeartbeatReplies extends Omit<HeartbeatReply, 'seq'> {
-  readonly seqs: readonly number[]
-}
-
-export function readRelayedHeartbeatReplies(value: unknown): RelayedHeartbeatReplies {
-  const fields = readFields(value, 'relay.beats')
-  const item = (seq: unknown): number => readCount({ seq }, 'seq', { min: -1, max: 2 ** 53 - 1 })
-  return {
-    seqs: readList(fields, 'seqs', { max: heartbeatsMax, item }),
-    isQuorate: readFlag(fields, 'isQuorate'),
-    lateMs: readLateMs(fields),
-  }
-}
-
-/** Reads assignments: the outer form only, for a manager has made them. */
-export function readAssign(value: unknown): SessionAssign {
-  const fields = readFields(value, 'session.assign')
-  const assignments = readFields(fields['assignments'], 'assignments')
-  readFlag(assignments, 'isComplete')
-  for (const name of ['tasks', 'removed', 'files', 'removedFiles']) {
-    readList(assignments, name, { max: 100_000, item: (item) => item })
-  }
-  const overlay = readOptional(assignments, 'overlay', () => {
-    const change = readFields(assignments['overlay'], 'overlay')
-    for (const name of ['networks', 'removedNetworks', 'nodes', 'removedNodes']) {
-      readList(change, name, { max: 100_000, item: (item) => item })
-    }
-    return change as unknown as OverlayChange
-  })
-  const mesh = readOptional(assignments, 'mesh', () => {
-    const change = readFields(assignments['mesh'], 'mesh')
-    for (const name of ['services', 'removedServices', 'nodes']) {
-      readList(change, name, { max: 100_000, item: (item) => item })
-    }
-    return change as unknown as MeshChange
-  })
-  readOptional(assignments, 'sites', () => {
-    const change = readFields(assignments['sites'], 'sites')
-    for (const name of ['sites', 'removedSites', 'blocks']) {
-      readList(change, name, { max: 100_000, item: (item) => item })
-    }
-  })
-  return {
-    session: readText(fields, 'session', textMax),
-    seq: readCount(fields, 'seq'),
-    assignments: {
-      ...(assignments as unknown as Assignments),
-      overlay: overlay ?? noOverlayChange,
-      mesh: mesh ?? noMeshChange,
-    },
-  }
-}
-
-/** Reads a node's id. */
-export function readNodeId(fields: Fields, name: string): NodeId {
-  return readId<NodeId>(fields, name)
-}
-
-function readManager(value: unknown): { readonly key: Uint8Array; readonly address: string } {
-  const fields = readFields(value, 'manager')
-  const [key, address] = [readBytes(fields, 'key', 32), readText(fields, 'address', 300)]
-  if (parseNodeAddress(address) !== undefined) return { key, address }
-  throw new CodedError('bad-request', `field address is ${address}, must be HOST:PORT`)
-}
-
-function readDescription(value: unknown): NodeDescription {
-  const fields = readFields(value, 'description')
-  const platform = readFields(fields['platform'], 'platform')
-  const resources = readFields(fields['resources'], 'resources')
-  const engine = readFields(fields['engine'], 'engine')
-  const network = readOptional(fields, 'network', () => readNodeNetwork(fields['network']))
-  const listenPort = readOptional(fields, 'listenPort', () =>
-    readCount(fields, 'listenPort', { min: 1, max: 65_535 }),
-  )
-  const deafPorts = readOptional(fields, 'deafPorts', () =>
-    readList(fields, 'deafPorts', { max: unavailablePortsMax, item: readDeafPort }),
-  )
-  const fullDisk = readOptional(fields, 'fullDisk', () => readFullDisk(fields['fullDisk']))
-  const findings = readOptional(fields, 'findings', () =>
-    readList(fields, 'findings', { max: limits.findingsMax, item: readFinding }),
-  )
-  const agentCommit = readOptional(fields, 'agentCommit', () =>
-    readShown(fields, 'agentCommit', textMax),
-  )
-  const stateLevel = readOptional(fields, 'stateLevel', () => readLevel(fields))
-  const description: NodeDescription = {
-    hostname: readShown(fields, 'hostname', textMax),
-    platform: {
-      architecture: readShown(platform, 'architecture', nameMax),
-      os: readShown(platform, 'os', nameMax),
-    },
-    resources: {
-      nanoCpus: readCount(resources, 'nanoCpus'),
-      memoryBytes: readCount(resources, 'memoryBytes'),
-      generic: readList(resources, 'generic', { max: itemsMax, item: readGeneric }),
-    },
-    engine: {
-      version: readShown(engine, 'version', textMax),
-      labels: readLabels(engine['labels']),
-      plugins: readList(engine, 'plugins', {
-        max: itemsMax,
-        item: (item) => {
-          const plugin = readFields(item, 'plugin')
-          return {
-            type: readShown(plugin, 'type', textMax),
-            name: readShown(plugin, 'name', textMax),
-          }
-        },
-      }),
-    },
-    runtime: readWord(fields, 'runtime', ['docker', 'embedded']),
-    agentVersion: readShown(fields, 'agentVersion', textMax),
-    ...defined({ agentCommit, stateLevel, listenPort, deafPorts, fullDisk, findings }),
-  }
-  const sizeBytes = estimateSize(description)
-  if (sizeBytes > descriptionBytesMax) {
-    const text = `the description of the node has ${sizeBytes} bytes, at most ${descriptionBytesMax} are allowed: give its engine fewer or shorter labels`
-    throw new CodedError('bad-request', text)
-  }
-  // Routes may be many, and are few when they are kept.
-  return network === undefined ? description : { ...description, network }
-}
-
-/** Reads the highest state level that an agent knows. */
-export function readLevel(fields: Fields): number {
-  return readCount(fields, 'stateLevel', { min: 1, max: levelMax })
-}
-
-function readFullDisk(value: unknown): FullDisk {
-  const fields = readFields(value, 'fullDisk')
-  const percent = readCount(fields, 'percent', { min: 0, max: 100 })
-  return { percent, freeBytes: readCount(fields, 'freeBytes') }
-}
-
-function readFinding(value: unknown): Finding {
-  const fields = readFields(value, 'finding')
-  return {
-    level: readWord(fields, 'level', ['fault', 'limit']),
-    text: readShown(fields, 'text', sentenceMax),
-    remedy: readShown(fields, 'remedy', sentenceMax),
-  }
-}
-
-function readDeafPort(value: unknown): UnavailablePort {
-  const fields = readFields(value, 'port')
-  return {
-    port: readCount(fields, 'port', { min: 1, max: 65_535 }),
-    protocol: readWord(fields, 'protocol', ['tcp', 'udp', 'sctp']),
-    service: readShown(fields, 'service', textMax),
-    reason: readShown(fields, 'reason', sentenceMax),
-  }
-}
-
-function readNodeNetwork(value: unknown): NetworkDescription {
-  const fields = readFields(value, 'network')
-  const dataPathAddress = readOptional(fields, 'dataPathAddress', () =>
-    readShown(fields, 'dataPathAddress', textMax),
-  )
-  return {
-    addresses: readIps(fields, 'addresses', 64).slice(0, hostsMax),
-    ...defined({ dataPathAddress }),
-    routes: readList(fields, 'routes', {
-      max: routesMax,
-      item: (item) => {
-        const route = readFields(item, 'route')
-        return {
-          destination: readShown(route, 'destination', nameMax),
-          interface: readShown(route, 'interface', nameMax),
-        }
-      },
+/** IP addresses in canonical form. Strings that are not addresses are omitted. */
+function ipAddresses(max: number): Schema<readonly string[]> {
+  return refine(list(text(textMax), max, 'each'), (texts) =>
+    texts.flatMap((each) => {
+      const ip = parseIp(each)
+      return ip === undefined ? [] : [formatIp(ip)]
     }),
-    port: readCount(fields, 'port', { min: 1, max: 65_535 }),
-    hasAes: readFlag(fields, 'hasAes'),
-    missing: readList(fields, 'missing', {
-      max: 64,
-      item: (item) => readShown({ item }, 'item', sentenceMax),
-    }),
-  }
+  )
 }
 
-/** IP addresses, written as all others are. */
-function readIps(fields: Fields, name: string, countMax: number): readonly string[] {
-  const item = (each: unknown): string => readText({ each }, 'each', textMax)
-  return readList(fields, name, { max: countMax, item }).flatMap((text) => {
-    const ip = parseIp(text)
-    return ip === undefined ? [] : [formatIp(ip)]
-  })
-}
+const labelValue = shown(longTextMax)
 
-function readGeneric(value: unknown): GenericResource {
-  const fields = readFields(value, 'generic resource')
-  const kind = readShown(fields, 'kind', textMax)
-  return readWord(fields, 'type', ['discrete', 'named']) === 'discrete'
-    ? { type: 'discrete', kind, value: readCount(fields, 'value') }
-    : { type: 'named', kind, value: readShown(fields, 'value', textMax) }
-}
-
-function readLabels(value: unknown): Readonly<Record<string, string>> {
-  const fields = readFields(value, 'labels')
-  const names = Object.keys(fields)
-  if (names.length > itemsMax) {
-    throw new CodedError('bad-request', `${names.length} labels, at most ${itemsMax} are allowed`)
+const labels = refine(readFields, (fields) => {
+  const entries = Object.entries(fields)
+  if (entries.length > itemsMax) {
+    throw new CodedError('bad-request', `${entries.length} labels, at most ${itemsMax} are allowed`)
   }
   return Object.fromEntries(
-    names.map((name) => [shownText(name, labelKeyMax), readShown(fields, name, longTextMax)]),
+    entries.map(([key, value]) => [shownText(key, labelKeyMax), labelValue(value, key)]),
   )
+})
+
+const genericResource = union<GenericResource>('generic resource', {
+  discrete: { kind: shown(textMax), value: count() },
+  named: { kind: shown(textMax), value: shown(textMax) },
+})
+
+const plugin = struct<EnginePlugin>('plugin', { type: shown(textMax), name: shown(textMax) })
+
+const unavailablePort = struct<UnavailablePort>('port', {
+  port: portNumber,
+  protocol,
+  service: shown(textMax),
+  reason: shown(sentenceMax),
+})
+
+const finding = struct<Finding>('finding', {
+  level: oneOf('fault', 'limit'),
+  text: shown(sentenceMax),
+  remedy: shown(sentenceMax),
+})
+
+const route = struct<NodeRoute>('route', { destination: shown(nameMax), interface: shown(nameMax) })
+
+const nodeNetwork = struct<NetworkDescription>('network', {
+  addresses: refine(ipAddresses(64), (addresses) => addresses.slice(0, hostsMax)),
+  dataPathAddress: optional(shown(textMax)),
+  routes: list(route, routesMax),
+  port: portNumber,
+  hasAes: flag,
+  missing: list(shown(sentenceMax), 64, 'item'),
+})
+
+const nodeDescription = struct<NodeDescription>('description', {
+  hostname: shown(textMax),
+  platform: struct<Platform>('platform', { architecture: shown(nameMax), os: shown(nameMax) }),
+  resources: struct<NodeResources>('resources', {
+    nanoCpus: count(),
+    memoryBytes: count(),
+    generic: list(genericResource, itemsMax),
+  }),
+  engine: struct<NodeDescription['engine']>('engine', {
+    version: shown(textMax),
+    labels,
+    plugins: list(plugin, itemsMax),
+  }),
+  runtime: oneOf('docker', 'embedded'),
+  agentVersion: shown(textMax),
+  agentCommit: optional(shown(textMax)),
+  stateLevel: optional(stateLevel),
+  listenPort: optional(portNumber),
+  deafPorts: optional(list(unavailablePort, unavailablePortsMax)),
+  fullDisk: optional(struct<FullDisk>('fullDisk', { percent: count(0, 100), freeBytes: count() })),
+  findings: optional(list(finding, limits.findingsMax)),
+  network: optional(nodeNetwork),
+})
+
+/** The network does not count towards the limit, because the managers store only a few of its routes. */
+function checkSize(description: NodeDescription): NodeDescription {
+  const { network: _, ...counted } = description
+  const sizeBytes = estimateSize(counted)
+  if (sizeBytes <= descriptionBytesMax) return description
+  const message = `the description of the node has ${sizeBytes} bytes, at most ${descriptionBytesMax} are allowed: give its engine fewer or shorter labels`
+  throw new CodedError('bad-request', message)
 }
 
-function readReport(value: unknown): TaskReport {
-  const fields = readFields(value, 'report')
-  return { id: readId<TaskId>(fields, 'id'), status: readStatus(fields['status']) }
-}
+/** A container with a malformed ID is omitted, because an engine would treat the ID as another container's name. */
+const container = refine(
+  struct<ContainerStatus>('container', {
+    id: text(textMax),
+    pid: count(0, pidMax),
+    exitCode: count(-(2 ** 31), 2 ** 32 - 1),
+  }),
+  (status) => (/^[0-9a-f]{64}$/.test(status.id) ? status : undefined),
+)
 
-function readStatus(value: unknown): TaskStatus {
-  const fields = readFields(value, 'status')
-  const optional = <K extends string, V>(
-    name: K,
-    read: () => V | undefined,
-  ): { readonly [Key in K]?: V } => {
-    const found = readOptional(fields, name, read)
-    return (found === undefined ? {} : { [name]: found }) as { readonly [Key in K]?: V }
-  }
-  return {
-    state: readWord(fields, 'state', taskStates),
-    atMs: readTimeMs(fields, 'atMs'),
-    message: readShown(fields, 'message', longTextMax),
-    ...optional('error', () => readShown(fields, 'error', longTextMax)),
-    ...optional('container', () => readContainer(fields['container'])),
-    ...optional('runningSinceMs', () => readTimeMs(fields, 'runningSinceMs')),
-    ...optional('ports', () => readList(fields, 'ports', { max: itemsMax, item: readPort })),
-    ...optional('addresses', () => readIps(fields, 'addresses', 64)),
-    ...optional('endpoints', () =>
-      readList(fields, 'endpoints', { max: itemsMax, item: readEndpoint }).flat(),
+const portConfig = struct<PortConfig>('port', {
+  name: optional(shown(textMax)),
+  protocol,
+  targetPort: count(0, 65_535),
+  publishedPort: optional(count(0, 65_535)),
+  publishMode: oneOf('ingress', 'host'),
+})
+
+const endpointAddresses = ipAddresses(16)
+
+/** An endpoint without a valid unicast MAC is omitted, whatever its addresses are. The task keeps its assigned MAC. */
+const endpoint = refine(
+  struct<Omit<TaskEndpoint, 'addresses'> & { readonly addresses: unknown }>('endpoint', {
+    networkId: id,
+    mac: text(textMax),
+    addresses: anything,
+  }),
+  (sent): readonly TaskEndpoint[] => {
+    const mac = hostMac(sent.mac)
+    if (mac === undefined) return []
+    return [{ ...sent, mac, addresses: endpointAddresses(sent.addresses, 'addresses') }]
+  },
+)
+
+const listeningPorts = list(portNumber, limits.listeningPortsMax, 'port')
+
+const taskStatus = struct<TaskStatus>('status', {
+  state: oneOf(...taskStates),
+  atMs: timeMs,
+  message: shown(longTextMax),
+  error: optional(shown(longTextMax)),
+  container: optional(container),
+  runningSinceMs: optional(timeMs),
+  ports: optional(list(portConfig, itemsMax)),
+  addresses: optional(ipAddresses(64)),
+  endpoints: optional(refine(list(endpoint, itemsMax), (endpoints) => endpoints.flat())),
+  listening: optional(
+    struct<Listening>('listening', { ports: listeningPorts, loopbackPorts: listeningPorts }),
+  ),
+})
+
+const taskReports = list(struct<TaskReport>('report', { id, status: taskStatus }), reportsMax)
+
+const volumeName = text(limits.volumeNameCharactersMax)
+const volumeNames = list(volumeName, limits.volumesPerNodeMax, 'name')
+const presentVolume = struct<PresentVolume>('present', {
+  name: volumeName,
+  createdAtMs: optional(timeMs),
+})
+
+const nodeVolumes = struct<NodeVolumes>('volumes', {
+  names: volumeNames,
+  present: optional(list(presentVolume, limits.volumesPerNodeMax)),
+  remote: optional(volumeNames),
+})
+
+const managerAddress = refine(text(300), (address) => {
+  if (parseNodeAddress(address) !== undefined) return address
+  throw invalid('address', `is ${address}, must be HOST:PORT`)
+})
+
+export const readSessionOpen = struct<SessionOpen>('session.open', {
+  session: text(nameMax),
+  incarnation: text(nameMax),
+  description: refine(nodeDescription, checkSize),
+  address: shown(textMax),
+  reports: taskReports,
+  volumes: optional(nodeVolumes),
+  trustedKey: optional(bytes(32)),
+  tableIndex: count(),
+  fault: optional(shown(sentenceMax)),
+  sentAtMs: timeMs,
+  epoch: optional(readEpoch),
+  manager: optional(struct<SessionManager>('manager', { key: bytes(32), address: managerAddress })),
+  startCpuMs: optional(count()),
+})
+
+export const readSessionReport = struct<SessionReport>('session.report', {
+  session: text(nameMax),
+  reports: taskReports,
+  volumes: optional(nodeVolumes),
+  sentAtMs: timeMs,
+})
+
+export const readWelcome = struct<SessionWelcome>('welcome', {
+  heartbeatMs: count(1, 3_600_000),
+  isQuorate: flag,
+  table: bytes({ max: signedTableBytesMax }),
+  epoch: readEpoch,
+  keyMsMax: optional(count()),
+  managerCertificate: optional(bytes({ max: certificateBytesMax })),
+  certificate: optional(bytes({ max: certificateBytesMax })),
+})
+
+/** The delay is negative for a heartbeat that has waited at its gateway. */
+const lateMs = optional(count(Number.MIN_SAFE_INTEGER))
+
+export const readHeartbeatReply = struct<HeartbeatReply>('pulse', {
+  seq: count(),
+  isQuorate: flag,
+  lateMs,
+})
+
+const beat = struct<RelayedHeartbeats['beats'][number]>('beat', {
+  nodeId: id,
+  session: text(nameMax),
+})
+
+export const readRelayedHeartbeats = field('relay.beats', 'beats', list(beat, heartbeatsMax))
+
+export const readRelayedHeartbeatReplies = struct<RelayedHeartbeatReplies>('relay.beats', {
+  seqs: list(count(-1), heartbeatsMax, 'seq'),
+  isQuorate: flag,
+  lateMs,
+})
+
+const items = list(anything, 100_000)
+
+/** Only the outer structure is validated, because a manager has produced the assignments. */
+const assignments = trusted<Omit<Assignments, 'overlay' | 'mesh'> & Partial<Assignments>>(
+  struct('assignments', {
+    isComplete: flag,
+    tasks: items,
+    removed: items,
+    files: items,
+    removedFiles: items,
+    overlay: optional(
+      struct('overlay', {
+        networks: items,
+        removedNetworks: items,
+        nodes: items,
+        removedNodes: items,
+      }),
     ),
-    ...optional('listening', () => readListening(fields['listening'])),
-  }
-}
+    mesh: optional(struct('mesh', { services: items, removedServices: items, nodes: items })),
+    sites: optional(struct('sites', { sites: items, removedSites: items, blocks: items })),
+  }),
+)
 
-function readListening(value: unknown): Listening {
-  const fields = readFields(value, 'listening')
-  const item = (port: unknown): number => readCount({ port }, 'port', { min: 1, max: 65_535 })
-  const read = (name: string): readonly number[] =>
-    readList(fields, name, { max: limits.listeningPortsMax, item })
-  return { ports: read('ports'), loopbackPorts: read('loopbackPorts') }
-}
-
-/** Undefined for an id that no engine gives: who looks for a container by another's name would find it. */
-function readContainer(value: unknown): ContainerStatus | undefined {
-  const fields = readFields(value, 'container')
-  const container = {
-    id: readText(fields, 'id', textMax),
-    pid: readCount(fields, 'pid', { min: 0, max: pidMax }),
-    exitCode: readCount(fields, 'exitCode', exitCodes),
-  }
-  return /^[0-9a-f]{64}$/.test(container.id) ? container : undefined
-}
-
-/** None for an endpoint without a MAC that a host can have: it goes by the one that it was given. */
-function readEndpoint(value: unknown): readonly TaskEndpoint[] {
-  const fields = readFields(value, 'endpoint')
-  const networkId = readId<NetworkId>(fields, 'networkId')
-  const mac = hostMac(readText(fields, 'mac', textMax))
-  return mac === undefined ? [] : [{ networkId, mac, addresses: readIps(fields, 'addresses', 16) }]
-}
-
-function readPort(value: unknown): PortConfig {
-  const fields = readFields(value, 'port')
-  const bounds = { min: 0, max: 65_535 }
-  const name = readOptional(fields, 'name', () => readShown(fields, 'name', textMax))
-  const publishedPort = readOptional(fields, 'publishedPort', () =>
-    readCount(fields, 'publishedPort', bounds),
-  )
-  return {
-    ...defined({ name }),
-    protocol: readWord(fields, 'protocol', ['tcp', 'udp', 'sctp']),
-    targetPort: readCount(fields, 'targetPort', bounds),
-    ...defined({ publishedPort }),
-    publishMode: readWord(fields, 'publishMode', ['ingress', 'host']),
-  }
-}
+export const readAssign = struct<SessionAssign>('session.assign', {
+  session: text(textMax),
+  seq: count(),
+  assignments: refine(assignments, (sent) => ({
+    ...sent,
+    overlay: sent.overlay ?? noOverlayChange,
+    mesh: sent.mesh ?? noMeshChange,
+  })),
+})
