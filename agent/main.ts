@@ -1,5 +1,5 @@
-// Entry. The daemon is loaded alone, so that it does not carry the client's code in its memory; everything else is a
-// command of the table.
+// The entry point. The daemon and the commands are loaded separately, so that the daemon does not keep the code of the
+// commands in memory.
 
 async function main(args: readonly string[]): Promise<number> {
   const [word, ...rest] = args
@@ -14,7 +14,7 @@ async function main(args: readonly string[]): Promise<number> {
 main(process.argv.slice(2)).then(
   (code) => {
     process.exitCode = code
-    // When all is written: Node would take its heap apart first, for a millisecond or two.
+    // Exiting as soon as all output is written saves the 1 to 2 ms in which Node tears down its heap.
     process.once('beforeExit', () => process.exit())
   },
   (error: unknown) => {

@@ -1,15 +1,14 @@
-// Bundles the agent's code: files of JavaScript for its programs, one for each worker thread, and pages.
+// Bundles the agent's code into one JavaScript file for each program and worker thread, and packs the web pages.
 //
-//   agent/executable.ts        -> executable.cjs   finds and starts the others
-//   agent/main.ts              -> main.cjs         chooses one of these two
-//   agent/run-command.ts       -> agent.cjs, ...   the quick commands, in parts (split-program.ts)
-//                              -> commands.cjs     the other commands
-//   agent/daemon/run-daemon.ts -> daemon.cjs.zst   the rest, compressed
-//   agent/ui/page.{html,css,ts} -> the same, .gz   for browsers: minified, and sent as they are stored
-//   LICENSE                    with those of all that is inside (licenses.ts)
+//   agent/executable.ts         -> executable.cjs   loads the other programs
+//   agent/main.ts               -> main.cjs         chooses between the commands and the daemon
+//   agent/run-command.ts        -> commands.cjs     every command except `agent daemon`
+//   agent/daemon/run-daemon.ts  -> daemon.cjs.zst   the daemon, compressed
+//   agent/ui/page.{html,css,ts} -> the same, .gz    minified, and sent to browsers as they are stored
+//   LICENSE                     includes the licences of all bundled packages (licenses.ts)
 //
-// `await import()` stays lazy: esbuild wraps such modules in functions that run when asked for, so
-// that `agent version` does not pay for what other commands need.
+// `await import()` stays lazy, because esbuild wraps such modules in functions that run on first use. A command
+// therefore does not initialize the modules of other commands.
 
 import { readdirSync, readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
@@ -17,22 +16,9 @@ import { constants, gzipSync, zstdCompressSync } from 'node:zlib'
 import { type BuildOptions, build, buildSync } from 'esbuild'
 import { licenseFile, licenseText } from './licenses.ts'
 import { must } from './node-binary.ts'
-import { splitProgram } from './split-program.ts'
 
 const root = join(import.meta.dirname, '../..')
 const zstdParams = { [constants.ZSTD_c_compressionLevel]: 19 }
-
-/** What is typed most often, and answered at once: nothing but the start is waited for. All run the first part. */
-const quickCommands = {
-  agent: [
-    'agent/run-command.ts',
-    'agent/cli/nodes/node-commands.ts',
-    'agent/cli/nodes/node-list.ts',
-  ],
-  services: ['agent/cli/services/service-commands.ts', 'agent/cli/services/service-list.ts'],
-  version: ['agent/cli/system/version.ts'],
-  plain: ['agent/local/local-commands.ts', 'agent/cli/plain-commands.ts'],
-} as const
 
 export interface Bundle {
   readonly main: string
@@ -40,11 +26,11 @@ export interface Bundle {
   readonly assets: Readonly<Record<string, string>>
 }
 
-/** A program of agent/executable.ts. */
+/** A program that agent/executable.ts loads. */
 export interface Program {
   readonly name: string
   readonly path: string
-  /** People wait for its start. A cache of the daemon would be 0.6 MB that save it some 20 ms. */
+  /** The daemon has no code cache, which would take 0.6 MB and save only about 20 ms. */
   readonly hasCache: boolean
 }
 
@@ -52,7 +38,7 @@ export async function bundle(work: string): Promise<Bundle> {
   const define = {
     SKEP_VERSION: JSON.stringify(packageVersion()),
     SKEP_COMMIT: JSON.stringify(await gitCommit()),
-    // What undici looks for in a bundle of itself: it then leaves out a second parser, which is on trial.
+    // This definition makes undici omit its second, experimental parser.
     esbuildDetection: JSON.stringify('bundled'),
   }
   const packages = new Set<string>()
@@ -81,11 +67,8 @@ export async function bundle(work: string): Promise<Bundle> {
   }
   const external = ['*/run-daemon.ts', '*/run-command.ts']
   await addProgram('main', { entryPoints: ['agent/main.ts'], external })
-  const split = { root, entry: 'agent/run-command.ts', parts: quickCommands, restName: 'commands' }
-  for (const [name, own] of await splitProgram(split, options)) {
-    // Short names load sooner. The daemon keeps its own, for the stack in a log of a machine that is far away.
-    await addProgram(name, { ...own, minifyIdentifiers: true })
-  }
+  // Short identifiers load faster. The daemon keeps its names, so that stack traces in its log are readable.
+  await addProgram('commands', { entryPoints: ['agent/run-command.ts'], minifyIdentifiers: true })
   const daemon = await bundleTo('daemon.cjs', {
     entryPoints: ['agent/daemon/run-daemon.ts'],
     ...programWrap,
@@ -103,7 +86,7 @@ export async function bundle(work: string): Promise<Bundle> {
   }
 }
 
-/** A page with the style and the script that lie beside it, each by the path of its source. */
+/** Returns a page and its minified style sheet and script, each with the path of its source. */
 export function bundlePage(html: string): (readonly [source: string, bytes: Uint8Array])[] {
   const minified = (source: string): readonly [string, Uint8Array] => {
     const { outputFiles } = buildSync({
@@ -125,12 +108,12 @@ export function bundlePage(html: string): (readonly [source: string, bytes: Uint
   return [[html, readFileSync(join(root, html))], ...beside]
 }
 
-/** The package of a source file, wherever node_modules lies; '' for our own. */
+/** Returns the npm package that a source file belongs to, or '' for a file of this project. */
 function packageOf(path: string): string {
   return /.*\bnode_modules\/((?:@[^/]+\/)?[^/]+)/.exec(path)?.[1] ?? ''
 }
 
-/** The function that agent/executable.ts calls. */
+/** Wraps a program in the function that agent/executable.ts calls. */
 const programWrap = {
   banner: { js: '(function (exports, require, module) {' },
   footer: { js: '})' },
@@ -145,14 +128,14 @@ const buildOptions: BuildOptions = {
   minifySyntax: true,
   minifyWhitespace: true,
   charset: 'ascii',
-  // The code cache of a single executable forbids import(); of Node's own modules too.
+  // A single executable with a code cache cannot use import(), even for built-in modules.
   supported: { 'dynamic-import': false },
   legalComments: 'none',
   external: [
-    'msgpackr-extract', // A native helper of msgpackr, which does without.
-    '*/run-daemon.ts', // A program of its own: agent/executable.ts loads it.
+    'msgpackr-extract', // This native add-on of msgpackr is optional.
+    '*/run-daemon.ts', // The daemon is a separate program, which agent/executable.ts loads.
   ],
-  // In the executable there is no folder of sources to ask for; net/base/assets.ts knows.
+  // The executable has no source directory, and net/base/assets.ts does not use import.meta there.
   logOverride: { 'empty-import-meta': 'silent' },
   logLevel: 'warning',
 }
@@ -170,7 +153,7 @@ function packageVersion(): string {
   return read.version
 }
 
-/** The commit that is built, or "unknown" in a folder that is no git checkout. */
+/** Returns the commit that is being built, or "unknown" outside a git checkout. */
 async function gitCommit(): Promise<string> {
   const git = ['-C', root, '-c', `safe.directory=${root}`]
   try {

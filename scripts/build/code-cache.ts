@@ -1,10 +1,9 @@
-// Makes the code caches of the programs of agent/executable.ts, run by the very Node that will use them:
+// Creates the code caches for the programs of agent/executable.ts. It must run on the Node that will use them:
 //
-//   node FLAGS scripts/build/code-cache.ts PROGRAM.cjs...       writes PROGRAM.cache beside each
+//   node FLAGS scripts/build/code-cache.ts PROGRAM.cjs...       writes PROGRAM.cache beside each program
 //
-// V8 compiles a function when it is first called, so the cache of a program that did not run holds
-// little. So the commands that people wait for are run, against a small server that answers as a
-// daemon does, and the cache holds what they needed: less to compile by half at each start.
+// V8 compiles a function on its first call, so the cache of a program that has not run contains little. This script
+// therefore runs the most common commands against a stub of the daemon before it writes the caches.
 
 import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { createServer } from 'node:http'
@@ -16,14 +15,7 @@ type Require = (name: string) => unknown
 type Wrapped = (exports: unknown, require: Require, module: { readonly exports: unknown }) => void
 type Entry = typeof import('../../agent/run-command.ts')
 
-/** A part of the commands: split-program.ts. */
-interface Part {
-  readonly files: Readonly<Record<string, () => unknown>>
-}
-
-const entry = 'agent/run-command.ts'
-
-/** What the server says; its header Skep-Version makes the client take the API's version from it. */
+/** The responses of the stub, by path. Its Skep-Version header makes the client adopt the stub's API version. */
 const answers: Readonly<Record<string, unknown>> = {
   '/version': {
     Version: '20.10.24',
@@ -62,12 +54,12 @@ const answers: Readonly<Record<string, unknown>> = {
   ],
 }
 
-/** Commands that most people wait for most often; each says a word of `expected`, and loads no other `parts`. */
+/** The most common commands, each with a text that its output must contain. */
 const commands = [
-  { words: ['--version'], expected: 'Skep agent version', parts: ['version'] },
-  { words: ['version'], expected: 'Server:', parts: ['version', 'plain'] },
-  { words: ['node', 'ls'], expected: 'Leader', parts: [] },
-  { words: ['service', 'ls'], expected: 'web:1.0', parts: ['services'] },
+  { words: ['--version'], expected: 'Skep agent version' },
+  { words: ['version'], expected: 'Server:' },
+  { words: ['node', 'ls'], expected: 'Leader' },
+  { words: ['service', 'ls'], expected: 'web:1.0' },
 ] as const
 
 async function warm(): Promise<void> {
@@ -83,8 +75,8 @@ async function warm(): Promise<void> {
   })
   await new Promise<void>((resolve) => server.listen(socket, resolve))
   try {
-    for (const { words, expected, parts } of commands) {
-      const printed = await runCommand(['-H', `unix://${socket}`, ...words], parts)
+    for (const { words, expected } of commands) {
+      const printed = await runCommand(['-H', `unix://${socket}`, ...words])
       if (!printed.includes(expected)) {
         throw new Error(`code-cache: "${words.join(' ')}" printed no "${expected}": ${printed}`)
       }
@@ -95,13 +87,12 @@ async function warm(): Promise<void> {
   }
 }
 
-/** Runs the programs as one process would, and returns what it prints. */
-async function runCommand(words: readonly string[], allowed: readonly string[]): Promise<string> {
+/** Runs a command in fresh instances of the programs, and returns its output. */
+async function runCommand(words: readonly string[]): Promise<string> {
   const files: { writeSync: unknown } = process.getBuiltinModule('node:fs')
   const { writeSync } = files
   const { promise, resolve } = Promise.withResolvers<number>()
-  const require = createRequire(allowed)
-  const { runCommand } = require(`agent:${entry}`) as Entry
+  const { runCommand } = run('commands', process.getBuiltinModule) as Entry
   const watched: Entry = {
     runCommand: (args) => {
       resolve(runCommand(args))
@@ -123,22 +114,7 @@ async function runCommand(words: readonly string[], allowed: readonly string[]):
   }
 }
 
-/** A quick command does with its own parts, and with what Node has loaded anyway. */
-function createRequire(allowed: readonly string[]): Require {
-  const parts: Record<string, Part> = {}
-  const require: Require = (name) => {
-    if (['node:fs', 'node:path', 'node:util'].includes(name)) return process.getBuiltinModule(name)
-    const [part = '', path = ''] = name.split(':')
-    if (part !== 'agent' && !allowed.includes(part)) {
-      throw new Error(`code-cache: a quick command loads ${name}; import it where it is needed`)
-    }
-    parts[part] ??= run(part, require) as Part
-    return parts[part].files[path]?.()
-  }
-  return require
-}
-
-/** Returns what the program exports. */
+/** Runs a program and returns its exports. */
 function run(name: string, require: Require): unknown {
   const module = { exports: {} }
   const wrapped = scripts.get(name)?.script.runInThisContext() as Wrapped
@@ -152,8 +128,6 @@ const scripts = new Map(
     return [basename(path, '.cjs'), { path, script }]
   }),
 )
-// The part that no quick command needs makes its functions, at least.
-run('commands', createRequire([]))
 await warm()
 for (const { path, script } of scripts.values()) {
   writeFileSync(path.replace(/\.cjs$/, '.cache'), script.createCachedData())

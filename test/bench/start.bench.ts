@@ -109,7 +109,7 @@ try {
     printStarts([
       { ours: version, beside: hello, max: 1.15 },
       { ours: ourVersion, beside: hello, max: 1.5 },
-      { ours: ourNodes, beside: hello, max: 1.15 },
+      { ours: ourNodes, beside: hello, max: 1.3 },
       { ours: ourNodes, beside: swarmNodes, max: 1 },
     ])
   })

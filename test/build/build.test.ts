@@ -38,7 +38,11 @@ t.test('dist/agent is one file of at most 125 MB that tells its version', async 
   t.equal(ended.stderr, '', 'no warning: of experiments, or of a rejected code cache')
   t.equal(ended.status, 0)
   const help = spawnSync(path, ['stack', 'deploy', '--help'], { encoding: 'utf8', cwd: '/' })
-  t.match(help, { status: 0, stdout: '--compose-file' }, 'a command of the last part')
+  t.match(
+    help,
+    { status: 0, stdout: '--compose-file' },
+    'a command that the cache was not warmed with',
+  )
   t.equal(help.stderr, '')
   const common = ['dl', 'm', 'stdc++', 'gcc_s', 'pthread', 'c']
   const wanted = new Image(readFileSync(path)).needed.map(
@@ -61,20 +65,15 @@ t.test('it tells the licences of all that it was bundled from', async (t) => {
   for (const part of ['Apache License', 'OpenSSL', 'ICU']) t.match(ended.stdout, part)
 })
 
-t.test(
-  'a daemon has little more in memory than its own program, nor has a quick command',
-  async (t) => {
-    const work = mkdtempSync(`${tmpdir()}/skep-bundle-`)
-    t.teardown(() => rmSync(work, { recursive: true, force: true }))
-    const { programs } = await bundle(work)
-    const sizes = new Map(programs.map(({ name, path }) => [name, statSync(path).size]))
-    t.ok((sizes.get('main') ?? Infinity) < 5_000, `what starts it has ${sizes.get('main')} bytes`)
-    t.ok(
-      (sizes.get('agent') ?? Infinity) < 110_000,
-      `all commands load ${sizes.get('agent')} bytes`,
-    )
-  },
-)
+t.test('the daemon and the commands are separate programs behind a small entry', async (t) => {
+  const work = mkdtempSync(`${tmpdir()}/skep-bundle-`)
+  t.teardown(() => rmSync(work, { recursive: true, force: true }))
+  const { programs } = await bundle(work)
+  const sizes = new Map(programs.map(({ name, path }) => [name, statSync(path).size]))
+  t.same([...sizes.keys()], ['main', 'commands', 'daemon'])
+  t.ok(sizes.get('main') < 5_000, `the entry has ${sizes.get('main')} bytes`)
+  t.ok(sizes.get('commands') < 1_250_000, `the commands have ${sizes.get('commands')} bytes`)
+})
 
 const isRoot = process.getuid?.() === 0
 
