@@ -8,7 +8,7 @@
 import type { Duplex } from 'node:stream'
 import { CodedError, reasonOf } from '../../core/base/error.ts'
 import type { Timers } from '../base/clock.ts'
-import { readAtOnce, writeAtOnce } from '../linux/sockets/stream-handle.ts'
+import { writeAtOnce } from '../linux/sockets/stream-handle.ts'
 import { isTcp } from '../linux/sockets/tcp-socket.ts'
 import { noteBuffer } from '../native/gc-pressure.ts'
 import {
@@ -296,7 +296,6 @@ class UnitSocket {
     this.#listener = listener
     this.#deliver()
     if (this.#isEnded) return
-    if (isTcp(this.#socket)) readAtOnce(this.#socket, (bytes) => this.#received(bytes))
     this.#socket.resume()
   }
 

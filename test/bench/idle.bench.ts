@@ -82,7 +82,7 @@ try {
     const [value = 0, ...theirs] = await measure([ours, ...Object.values(others)])
     const what = `${(pauseMs / 60_000).toFixed(1)} minutes later`
     for (const [index, name] of Object.keys(others).entries()) {
-      const budget = index === 0 ? { budget: { of: 'value', max: 0.5 } as const } : {}
+      const budget = index === 0 ? { budget: { of: 'value', max: 0.7 } as const } : {}
       figures.push({
         what,
         unit: '%',

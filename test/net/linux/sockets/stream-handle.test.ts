@@ -1,11 +1,11 @@
-// Bytes that pass by Node's streams, over TCP on loopback: they keep their order with those that do not.
+// Direct writes to a TCP socket on loopback keep their order with writes through the stream.
 
 import { randomBytes } from 'node:crypto'
 import { once } from 'node:events'
 import { type AddressInfo, connect, createServer, type Socket } from 'node:net'
 import t, { type Test } from 'tap'
 import { descriptorOf } from '../../../../net/linux/sockets/socket.ts'
-import { readAtOnce, writeAtOnce } from '../../../../net/linux/sockets/stream-handle.ts'
+import { writeAtOnce } from '../../../../net/linux/sockets/stream-handle.ts'
 import { fastLibc } from '../../../../net/native/ffi.ts'
 import { waitFor } from '../../../support/wait.ts'
 
@@ -21,20 +21,13 @@ async function openPair(t: Test): Promise<readonly [Socket, Socket]> {
   return [one, two]
 }
 
-t.test('what the stream holds is read first, then bytes pass it by; its end is told', async (t) => {
+t.test('a direct write arrives after earlier bytes and before the end of the stream', async (t) => {
   const [one, two] = await openPair(t)
-  const came: string[] = []
   one.write('held')
   await waitFor({ what: 'bytes in the stream', timeoutMs }, () => two.readableLength === 4)
-  readAtOnce(two, (bytes) => came.push(`at once ${Buffer.from(bytes)}`))
-  one.write(', too')
-  await waitFor({ what: 'more of them', timeoutMs }, () => two.readableLength === 9)
-  came.push(`stream ${two.read(9)}`)
-  two.resume()
-  t.equal(writeAtOnce(one, Buffer.from('next')), 4)
+  t.equal(writeAtOnce(one, Buffer.from(', next')), 6)
   one.end()
-  await once(two, 'end')
-  t.same(came, ['stream held, too', 'at once next'])
+  t.equal(Buffer.concat(await two.toArray()).toString(), 'held, next')
 })
 
 t.test(
@@ -56,23 +49,25 @@ t.test(
   },
 )
 
-t.test('a reset is an error of the stream', async (t) => {
+t.test('a write after a reset is left to the stream, which reports the error', async (t) => {
   const [one, two] = await openPair(t)
-  readAtOnce(two.resume(), () => t.fail('nothing was sent'))
   one.resetAndDestroy()
-  t.match(await once(two, 'error'), [{ code: 'ECONNRESET' }])
+  const byte = Buffer.of(1)
+  while (writeAtOnce(two, byte) > 0);
+  two.write(byte)
+  t.match(await once(two, 'error'), [{ code: /^(ECONNRESET|EPIPE)$/ }])
 })
 
-t.test('reads of any size are the bytes that were sent, and stay so', async (t) => {
+t.test('writes of any size arrive intact when the stream sends the remainder', async (t) => {
   const [one, two] = await openPair(t)
   const came: Uint8Array[] = []
-  readAtOnce(two.resume(), (bytes) => came.push(bytes))
+  two.on('data', (bytes) => came.push(bytes))
   const sent = [1, 100, 5_000, 33_000, 60_000, 65_535, 65_536, 300_000, 7].map((size) =>
     randomBytes(size),
   )
   let total = 0
   for (const bytes of sent) {
-    one.write(bytes)
+    one.write(bytes.subarray(writeAtOnce(one, bytes)))
     total += bytes.length
     const isAll = (): boolean => came.reduce((sum, { length }) => sum + length, 0) >= total
     await waitFor({ what: `${total} bytes`, timeoutMs, everyMs: 1 }, isAll)
