@@ -1,24 +1,24 @@
-// A client's connection to a unix socket on libuv's own handle, as node:net makes it inside. That module and the
-// streams under it take a fifth of all the time of `agent node ls`, to load and to run for the first time.
+// A client connection to a Unix socket that uses libuv's pipe handle directly, as node:net does internally. Loading
+// node:net and its streams and running them for the first time takes about a fifth of the time of `agent node ls`.
 //
-// The handle is no public part of Node (DEP0111). The executable has one Node, and test/agent/cli/client/unix-http.test.ts
-// tells whether another still fits. Source: lib/net.js and lib/internal/stream_base_commons.js of Node 26.
+// The handle comes from private bindings (DEP0111; see README.md). Callers use node:net if `missingBindings` reports any.
+// The code follows lib/net.js and lib/internal/stream_base_commons.js of Node 26.
 
 import { getSystemErrorName } from 'node:util'
 
-/** What a connection tells its user. */
+/** The callbacks of a connection. */
 export interface ByteEvents {
   readonly onData: (bytes: Buffer) => void
-  /** The other side has sent all. */
+  /** Called when the peer has finished sending. */
   readonly onEnd: () => void
-  /** Once, and last; with the error if that was the reason. */
+  /** Called once, after all other callbacks, with the error that closed the connection, if any. */
   readonly onClosed: (error?: Error) => void
 }
 
-/** Bytes both ways. What is written before it is connected waits; nothing is read before `resume`. */
+/** A byte stream. Writes are queued until it is connected, and nothing is read before `resume`. */
 export interface ByteConnection {
   readonly write: (bytes: string | Uint8Array) => void
-  /** Resolves when more is wanted, or nobody reads. */
+  /** Resolves when the connection can take more bytes or has closed. */
   readonly drained: () => Promise<void>
   readonly pause: () => void
   readonly resume: () => void
@@ -26,10 +26,10 @@ export interface ByteConnection {
   readonly isClosed: boolean
 }
 
-/** An operation under way; libuv's results are 0 or an errno with a minus. */
+/** A pending libuv operation. Its result is 0 or a negative errno. */
 interface Request {
   oncomplete?: (result: number) => void
-  /** Keeps what is being written from being collected. */
+  /** Protects the bytes from garbage collection during the write. */
   buffer?: Uint8Array
 }
 
@@ -43,43 +43,91 @@ interface Handle {
 }
 
 interface Bindings {
-  binding(name: 'pipe_wrap'): {
-    readonly Pipe: new (type: number) => Handle
-    readonly PipeConnectWrap: new () => Request
-    readonly constants: { readonly SOCKET: number }
+  readonly Pipe: new (type: number) => Handle
+  readonly PipeConnectWrap: new () => Request
+  readonly constants: { readonly SOCKET: number }
+  readonly WriteWrap: new () => Request
+  /** Holds the results of the last call, at the three indexes below. */
+  readonly streamBaseState: Int32Array
+  readonly kReadBytesOrError: number
+  readonly kArrayBufferOffset: number
+  readonly kLastWriteWasAsync: number
+}
+
+/** The members that this file uses, by the name of their binding. */
+const required = {
+  pipe_wrap: [
+    'PipeConnectWrap',
+    'constants.SOCKET',
+    'Pipe.prototype.connect',
+    'Pipe.prototype.writeBuffer',
+    'Pipe.prototype.readStart',
+    'Pipe.prototype.readStop',
+    'Pipe.prototype.close',
+  ],
+  stream_wrap: [
+    'WriteWrap',
+    'streamBaseState',
+    'kReadBytesOrError',
+    'kArrayBufferOffset',
+    'kLastWriteWasAsync',
+  ],
+} as const
+
+const UV_EOF = -4095
+
+let loaded: { readonly bindings: Bindings; readonly missing: readonly string[] } | undefined
+
+/** Returns the names of the private bindings that this Node lacks. `UnixClient` works only if there are none. */
+export function missingBindings(): readonly string[] {
+  return load().missing
+}
+
+function load(): NonNullable<typeof loaded> {
+  if (loaded !== undefined) return loaded
+  const bindings = {}
+  const missing: string[] = []
+  for (const [name, paths] of Object.entries(required)) {
+    const binding = findBinding(name)
+    Object.assign(bindings, binding)
+    if (binding === undefined) missing.push(name)
+    else for (const path of paths) if (!hasMember(binding, path)) missing.push(`${name}.${path}`)
   }
-  binding(name: 'stream_wrap'): {
-    readonly WriteWrap: new () => Request
-    /** Results of the last call, at the three indexes. */
-    readonly streamBaseState: Int32Array
-    readonly kReadBytesOrError: number
-    readonly kArrayBufferOffset: number
-    readonly kLastWriteWasAsync: number
+  loaded = { bindings: bindings as Bindings, missing }
+  return loaded
+}
+
+function findBinding(name: string): unknown {
+  try {
+    return (process as { binding?: (name: string) => unknown }).binding?.(name)
+  } catch {
+    // Node throws for a binding that it no longer exposes.
+    return undefined
   }
 }
 
-const bindings = process as typeof process & Bindings
-const pipes = bindings.binding('pipe_wrap')
-const streams = bindings.binding('stream_wrap')
-const UV_EOF = -4095
+function hasMember(binding: unknown, path: string): boolean {
+  return path.split('.').reduce((value, key) => Object(value)[key], binding) !== undefined
+}
 
 export class UnixClient implements ByteConnection {
-  readonly #handle = new pipes.Pipe(pipes.constants.SOCKET)
+  readonly #bindings = load().bindings
+  readonly #handle = new this.#bindings.Pipe(this.#bindings.constants.SOCKET)
   readonly #path: string
   readonly #events: ByteEvents
-  /** Until it is connected. */
+  /** The queued writes, or undefined once the socket is connected. */
   #unsent: Uint8Array[] | undefined = []
   #writing = 0
   #onDrained: (() => void) | undefined
   #wantsBytes = false
   #isClosed = false
 
-  /** Begins to connect. */
+  /** Starts connecting. */
   constructor(path: string, events: ByteEvents) {
     this.#path = path
     this.#events = events
     this.#handle.onread = (memory) => this.#read(memory)
-    const request = new pipes.PipeConnectWrap()
+    const request = new this.#bindings.PipeConnectWrap()
     request.oncomplete = (result) => this.#connected(result)
     this.#succeeded('connect', this.#handle.connect(request, path))
   }
@@ -95,14 +143,14 @@ export class UnixClient implements ByteConnection {
       this.#unsent.push(bytes)
       return
     }
-    const request = new streams.WriteWrap()
+    const request = new this.#bindings.WriteWrap()
     request.buffer = bytes
     request.oncomplete = (result) => {
       this.#writing--
       if (this.#succeeded('write', result)) this.#tellDrained()
     }
     const isTaken = this.#succeeded('write', this.#handle.writeBuffer(request, bytes))
-    if (isTaken && stateOf(streams.kLastWriteWasAsync) !== 0) this.#writing++
+    if (isTaken && this.#state('kLastWriteWasAsync') !== 0) this.#writing++
   }
 
   drained(): Promise<void> {
@@ -144,20 +192,24 @@ export class UnixClient implements ByteConnection {
   }
 
   #read(memory: ArrayBuffer | undefined): void {
-    const size = stateOf(streams.kReadBytesOrError)
+    const size = this.#state('kReadBytesOrError')
     if (size === UV_EOF) {
       this.#events.onEnd()
       this.close()
     } else if (this.#succeeded('read', Math.min(size, 0)) && size > 0 && memory !== undefined) {
-      this.#events.onData(Buffer.from(memory, stateOf(streams.kArrayBufferOffset), size))
+      this.#events.onData(Buffer.from(memory, this.#state('kArrayBufferOffset'), size))
     }
+  }
+
+  #state(index: Extract<keyof Bindings, `k${string}`>): number {
+    return this.#bindings.streamBaseState[this.#bindings[index]] ?? 0
   }
 
   #tellDrained(): void {
     if (this.#isClosed || (this.#unsent === undefined && this.#writing === 0)) this.#onDrained?.()
   }
 
-  /** False if it is closed, or is closed now with an error like those of node:net. */
+  /** Closes the connection on failure, with an error like that of node:net. Reports whether it is still open. */
   #succeeded(syscall: 'connect' | 'read' | 'write', errno: number): boolean {
     if (errno !== 0 && !this.#isClosed) {
       const code = getSystemErrorName(errno)
@@ -167,15 +219,4 @@ export class UnixClient implements ByteConnection {
     }
     return !this.#isClosed
   }
-}
-
-/** The bytes that a handle's `onread` is called for; the memory may hold more. Undefined for an end or an error. */
-export function bytesRead(memory: ArrayBuffer | undefined): Uint8Array | undefined {
-  const size = stateOf(streams.kReadBytesOrError)
-  if (memory === undefined || size <= 0) return undefined
-  return new Uint8Array(memory, stateOf(streams.kArrayBufferOffset), size)
-}
-
-function stateOf(index: number): number {
-  return streams.streamBaseState[index] ?? 0
 }

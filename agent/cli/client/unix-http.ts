@@ -9,6 +9,7 @@ import { CodedError, reasonOf } from '../../../core/base/error.ts'
 import {
   type ByteConnection,
   type ByteEvents,
+  missingBindings,
   UnixClient,
 } from '../../../net/native/unix-client.ts'
 import { drained } from '../../base/drained.ts'
@@ -102,7 +103,9 @@ export async function openTarget(
 type Opener = (events: ByteEvents) => ByteConnection
 
 async function openerOf(target: HttpTarget): Promise<Opener> {
-  if (target.type === 'unix') return (events) => new UnixClient(target.path, events)
+  if (target.type === 'unix' && missingBindings().length === 0) {
+    return (events) => new UnixClient(target.path, events)
+  }
   const stream = await openTarget(target)
   return ({ onData, onEnd, onClosed }) => {
     let failure: Error | undefined
