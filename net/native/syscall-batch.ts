@@ -23,19 +23,8 @@ const nodeSlots = 8
 const callSlots = 8
 const slotsMax = nodeSlots + callsMax * callSlots
 
-/**
- * As an assembler made it, for x86-64 of:
- *
- *   push rbx; lea rbx, [rdi + 64]
- *   1: cvttsd2si rax, [rbx]; test rax, rax; je 2f
- *   cvttsd2si rdi, [rbx + 8]; cvttsd2si rsi, [rbx + 16]; cvttsd2si rdx, [rbx + 24]
- *   cvttsd2si rcx, [rbx + 32]; cvttsd2si r8, [rbx + 40]; cvttsd2si r9, [rbx + 48]
- *   call rax; mov [rbx + 56], rax; add rbx, 64; jmp 1b
- *   2: pop rbx; ret
- *
- * and the same for arm64: x19 goes through the calls; fcvtzs makes x9, the function, of d0, and x0 to x5 of d1 to d6.
- */
-const codes: Readonly<Record<string, string>> = {
+/** The machine code in hexadecimal, assembled from syscall-batch.x64.s and syscall-batch.arm64.s. */
+export const batchCode: Readonly<Record<string, string>> = {
   x64:
     '53488d5f40f2480f2c034885c07430f2480f2c7b08f2480f2c7310f2480f2c5318f2480f2c4b20f24c0f2c4328f24c' +
     '0f2c4b30ffd0488943384883c340ebc65bc3',
@@ -59,7 +48,7 @@ export class SyscallBatch {
 
   /** Throws unavailable on a processor that we have no code for, or where none may be loaded. */
   constructor() {
-    const code = codes[process.arch]
+    const code = batchCode[process.arch]
     if (code === undefined) {
       throw new CodedError(
         'unavailable',

@@ -21,32 +21,20 @@ const globalVersion = 1
 interface Machine {
   /** R_X86_64_RELATIVE, R_AARCH64_RELATIVE. */
   readonly relative: number
-  /** bool f(size, object, expected, desired, success, failure), of eight bytes; else it traps. */
+  /** The function in hexadecimal, assembled from own-atomics.x64.s or own-atomics.arm64.s. */
   readonly code: string
 }
 
-const machines: Readonly<Record<'x64' | 'arm64', Machine>> = {
+export const machines: Readonly<Record<'x64' | 'arm64', Machine>> = {
   x64: {
     relative: 8,
-    code: [
-      '4883ff08 7517', // cmp rdi, 8; jne trap
-      '4c8b01 488b02', // mov r8, [rcx]; mov rax, [rdx]
-      'f04c0fb106 0f94c1', // lock cmpxchg [rsi], r8; sete cl
-      '7403 488902', // je done; mov [rdx], rax
-      '0fb6c1 c3 0f0b', // done: movzx eax, cl; ret; trap: ud2
-    ].join(' '),
+    code: '4883ff0875174c8b01488b02f04c0fb1060f94c174034889020fb6c1c30f0b',
   },
   arm64: {
     relative: 1027,
-    code: [
-      '1f2000f1 c1010054', // cmp x0, 8; b.ne trap
-      '630040f9 440040f9', // ldr x3, [x3]; ldr x4, [x2]
-      '25fc5fc8 bf0004eb a1000054', // retry: ldaxr x5, [x1]; cmp x5, x4; b.ne differs
-      '23fc06c8 86ffff35', // stlxr w6, x3, [x1]; cbnz w6, retry
-      '20008052 c0035fd6', // mov w0, 1; ret
-      '5f3f03d5 450000f9', // differs: clrex; str x5, [x2]
-      '00008052 c0035fd6 200020d4', // mov w0, 0; ret; trap: brk 1
-    ].join(' '),
+    code:
+      '1f2000f1c1010054630040f9440040f925fc5fc8bf0004eba100005423fc06c886ffff3520008052c0035fd6' +
+      '5f3f03d5450000f900008052c0035fd6200020d4',
   },
 }
 
@@ -58,7 +46,7 @@ export function freeOfLibatomic(elf: Buffer, arch: keyof typeof machines): void 
   )
   if (position < 0) return
   const versions = skipVersions(image)
-  const address = putIn(image, Buffer.from(machines[arch].code.replaceAll(' ', ''), 'hex'))
+  const address = putIn(image, Buffer.from(machines[arch].code, 'hex'))
   const slots = redirect(image, { versions, address, relative: machines[arch].relative })
   if (slots === 0) throw new Error(`build: this Node wants ${library}, and nothing of it is used`)
   const { offset } = image.dynamicSegment

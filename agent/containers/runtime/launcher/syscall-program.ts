@@ -120,6 +120,7 @@ export interface Program {
   readonly stepAt: (address: number) => string
 }
 
+// The assembler sources repeat instructionsBase, dataBase, instructionBytes and the operations.
 const codeBase = 0x400000
 const instructionsBase = 0x501000
 const dataBase = 0x1000_0000
@@ -142,11 +143,8 @@ interface Target {
   readonly code: string
 }
 
-/**
- * The interpreter, as an assembler made it: load the instruction, call, store, choose the next one.
- * The README of this folder has its source.
- */
-const targets: Readonly<Record<Processor, Target>> = {
+/** `code` is the interpreter in hexadecimal, assembled from syscall-program.x64.s and syscall-program.arm64.s. */
+export const targets: Readonly<Record<Processor, Target>> = {
   x64: {
     machine: 62,
     pageBytes: 4_096,
