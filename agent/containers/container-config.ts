@@ -2,7 +2,7 @@
 //
 //   task of a service         --task-container.ts----------------------+                    +--> docker/
 //                                                                      +-> ContainerConfig -+
-//   POST /containers/create   --agent/api/containers/container-create--+                    +--> runtime/
+//   POST /containers/create   --agent/api/embedded/container-create----+                    +--> runtime/
 //
 // What the container spec of a service can say is a field here by itself. What the image says is not in it:
 // each runtime joins that by Docker's rules.
@@ -24,7 +24,7 @@ export interface ContainerConfig extends Omit<ContainerSpec, 'secrets' | 'config
 
   readonly devices: readonly ContainerDevice[]
   readonly isPrivileged: boolean
-  /** AppArmor's, by its name on the host; 'unconfined'. Absent: the runtime's own, and none if privileged. */
+  /** A profile of the host, or 'unconfined'. The default is the runtime's profile, or none if privileged. */
   readonly appArmorProfile?: string
   readonly limits: ContainerLimits
 

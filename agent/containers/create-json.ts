@@ -1,13 +1,10 @@
-// Container config -> the JSON of POST /containers/create in Docker's API: what its engine is asked for, and
-// what `docker inspect` shows of a task where there is none. agent/api/embedded/container-create.ts reads it.
-//
-// One table of fields would hide what belongs together, so there is a function for each part of the request.
+// Formats a container config as the JSON of Docker's POST /containers/create. The request is sent to Docker's engine, and
+// without Docker it is what `docker inspect` shows for a task. agent/api/embedded/container-create.ts parses it.
 
 import { defined } from '../../core/base/defined.ts'
 import type { JsonRecord } from '../../core/base/loose-json.ts'
 import { nsPerSecond } from '../../core/base/time.ts'
 import { defaultStopGraceNs } from '../../core/object/defaults.ts'
-import type { Privileges } from '../../core/object/service.ts'
 import { healthJson, mountJson, ulimitJson } from '../../core/spec/container-json.ts'
 import type {
   ContainerConfig,
@@ -16,7 +13,56 @@ import type {
   PublishedHostPort,
 } from './container-config.ts'
 
-/** All but the networks that it is on, which are named by each engine's own ids. */
+/**
+ * States how the request carries each field, so that a new field of `ContainerConfig` does not compile until it has a row.
+ * create-json.test.ts checks the rows: a `round-trip` field must survive formatting and parsing, a `one-way` field must
+ * change the request, and an `omitted` field must not.
+ */
+export const requestFields: Readonly<
+  Record<keyof ContainerConfig, 'round-trip' | 'one-way' | 'omitted'>
+> = {
+  image: 'round-trip',
+  labels: 'round-trip',
+  command: 'round-trip',
+  args: 'round-trip',
+  env: 'round-trip',
+  dir: 'round-trip',
+  user: 'round-trip',
+  groups: 'round-trip',
+  hostname: 'round-trip',
+  domainname: 'round-trip',
+  tty: 'round-trip',
+  openStdin: 'round-trip',
+  init: 'round-trip',
+  stopSignal: 'round-trip',
+  stopGraceNs: 'round-trip',
+  health: 'round-trip',
+  mounts: 'round-trip',
+  readOnly: 'round-trip',
+  shmBytes: 'round-trip',
+  devices: 'round-trip',
+  isPrivileged: 'round-trip',
+  privileges: 'round-trip',
+  appArmorProfile: 'round-trip',
+  capabilityAdd: 'round-trip',
+  capabilityDrop: 'round-trip',
+  sysctls: 'round-trip',
+  ulimits: 'round-trip',
+  oomScoreAdj: 'round-trip',
+  limits: 'round-trip',
+  network: 'round-trip',
+  ports: 'round-trip',
+  hosts: 'round-trip',
+  dns: 'round-trip',
+  logDriver: 'round-trip',
+  files: 'one-way', // They become bind mounts.
+  isolation: 'one-way', // Only Docker's engine uses it.
+  name: 'omitted', // It is a query parameter.
+  endpoints: 'omitted', // The caller adds them, because each engine has its own network IDs.
+  isDisposable: 'omitted', // Only the embedded runtime uses it.
+}
+
+/** Returns the body of the request, without the network endpoints. */
 export function formatCreateRequest(config: ContainerConfig): JsonRecord {
   const { health, ports } = config
   return defined({
@@ -44,7 +90,7 @@ export function formatCreateRequest(config: ContainerConfig): JsonRecord {
 function hostConfigOf(config: ContainerConfig): JsonRecord {
   const { devices, dns, logDriver, mounts = [], network } = config
   return defined({
-    // The worker restarts tasks; an engine that did so too would run two.
+    // The worker restarts tasks. If the engine did so too, two copies would run.
     RestartPolicy: { Name: 'no' },
     NetworkMode: network === 'own' ? 'bridge' : network,
     PortBindings: portBindings(config.ports),
@@ -55,7 +101,7 @@ function hostConfigOf(config: ContainerConfig): JsonRecord {
     Isolation: config.isolation === 'default' ? undefined : config.isolation,
     Init: config.init,
     Sysctls: config.sysctls,
-    // Only what was asked for: the engine takes no device twice.
+    // Only the requested devices are listed, because the engine rejects duplicates.
     Privileged: config.isPrivileged || undefined,
     Devices: filled(
       devices.map(({ source, target, permissions }) => ({
@@ -72,7 +118,7 @@ function hostConfigOf(config: ContainerConfig): JsonRecord {
     DnsSearch: filled(dns?.search),
     DnsOptions: filled(dns?.options),
     ExtraHosts: filled(config.hosts?.flatMap(extraHosts)),
-    SecurityOpt: filled(securityOf(config.privileges ?? {})),
+    SecurityOpt: filled(securityOf(config)),
     LogConfig:
       logDriver === undefined ? undefined : { Type: logDriver.name, Config: logDriver.options },
     ...resourcesOf(config.limits),
@@ -89,7 +135,7 @@ function resourcesOf(limits: ContainerLimits): JsonRecord {
     CpuShares: limits.cpuShares,
     Memory: memory,
     MemoryReservation: reserved < reservationBytesMin ? undefined : reserved,
-    // The engine's figure is memory and swap together; -1 is swap without end.
+    // The engine expects the sum of memory and swap, or -1 for unlimited swap.
     MemorySwap:
       memory === undefined || swapBytes === undefined
         ? undefined
@@ -105,13 +151,13 @@ function fileMount(file: PlacedFile): JsonRecord {
   return { Type: 'bind', Source: file.source, Target: file.target, ReadOnly: true }
 }
 
-/** "IP canonical alias..." of a hosts file to "name:IP" for each of its names. */
+/** Converts the hosts file line "IP canonical alias..." to "name:IP" for each name. */
 function extraHosts(line: string): readonly string[] {
   const [address, ...names] = line.trim().split(/\s+/)
   return names.map((name) => `${name}:${address}`)
 }
 
-function securityOf(privileges: Privileges): readonly string[] {
+function securityOf({ privileges = {}, appArmorProfile }: ContainerConfig): readonly string[] {
   const { credentialSpec = {}, seLinux, seccomp, appArmor } = privileges
   const options: string[] = []
   for (const [source, value] of Object.entries(credentialSpec)) {
@@ -125,6 +171,7 @@ function securityOf(privileges: Privileges): readonly string[] {
   if (seccomp?.mode === 'unconfined') options.push('seccomp=unconfined')
   if (seccomp?.mode === 'custom') options.push(`seccomp=${seccomp.profile ?? ''}`)
   if (appArmor?.mode === 'disabled') options.push('apparmor=unconfined')
+  else if (appArmorProfile !== undefined) options.push(`apparmor=${appArmorProfile}`)
   if (privileges.noNewPrivileges === true) options.push('no-new-privileges=true')
   return options
 }
@@ -144,7 +191,7 @@ function portKey({ targetPort, protocol }: PublishedHostPort): string {
   return `${targetPort}/${protocol}`
 }
 
-/** Seconds, rounded up: a task never gets less time than it was promised. */
+/** Converts to seconds and rounds up, so that a task never gets less time than it was promised. */
 export function wholeSeconds(ns: number): number {
   return Math.ceil(Math.max(ns, 0) / nsPerSecond)
 }

@@ -1,12 +1,13 @@
 // Container config -> Docker's create request -> container config: both translations know the same fields.
 
+import { isDeepStrictEqual } from 'node:util'
 import t from 'tap'
 import { parseCreateRequest } from '../../../agent/api/embedded/container-create.ts'
 import type { ContainerConfig } from '../../../agent/containers/container-config.ts'
-import { formatCreateRequest } from '../../../agent/containers/create-json.ts'
+import { formatCreateRequest, requestFields } from '../../../agent/containers/create-json.ts'
 
-/** Each field that both can say; those left out are for one of the two runtimes, or for tasks alone. */
-const config: Required<Omit<ContainerConfig, 'files' | 'isDisposable' | 'isolation'>> = {
+/** Has a value for every field that the request carries in both directions. */
+const config: Omit<ContainerConfig, 'files'> = {
   name: 'web',
   image: 'nginx:1.27',
   labels: { a: 'b' },
@@ -36,6 +37,7 @@ const config: Required<Omit<ContainerConfig, 'files' | 'isDisposable' | 'isolati
   capabilityDrop: ['CHOWN'],
   isPrivileged: true,
   privileges: { noNewPrivileges: true, seccomp: { mode: 'unconfined' } },
+  appArmorProfile: 'mine',
   devices: [{ source: '/dev/null', target: '/dev/nothing', permissions: 'r' }],
   ulimits: [{ name: 'nofile', soft: 10, hard: 20 }],
   limits: {
@@ -69,4 +71,24 @@ t.test('what a container is asked to be comes back from the create request', asy
   const request = formatCreateRequest({ ...config, files: [] })
   const context = { name: 'web', exposedPorts: [], placeOn: () => undefined }
   t.strictSame(parseCreateRequest(request, context), { ...config, files: [] })
+})
+
+t.test('the request carries each field as the table of fields states', async (t) => {
+  const others = {
+    files: [{ source: '/secret', target: '/run/secrets/a' }],
+    isolation: 'process',
+    name: 'other',
+    endpoints: [{ addresses: ['10.0.0.2'], mac: '' }],
+    isDisposable: true,
+  }
+  const base = { ...config, files: [] }
+  for (const [key, kind] of Object.entries(requestFields)) {
+    if (kind === 'round-trip') {
+      t.not(config[key], undefined, `the round trip above covers ${key}`)
+      continue
+    }
+    t.not(others[key], undefined, `this test has a value for ${key}`)
+    const requests = [base, { ...base, [key]: others[key] }].map(formatCreateRequest)
+    t.equal(isDeepStrictEqual(...requests), kind === 'omitted', `${key} is ${kind}`)
+  }
 })
