@@ -63,6 +63,7 @@ export const shortNeeds: readonly Need[] = [
   ...engineNeeds,
   { program: 'strip', debianPackage: 'binutils' },
   { program: 'docker-registry', debianPackage: 'docker-registry' },
+  { program: 'zstd', debianPackage: 'zstd' },
   // Checks the certificates that Skep creates.
   { program: 'openssl', debianPackage: 'openssl' },
   { program: 'script', debianPackage: 'bsdutils' },
@@ -129,7 +130,7 @@ export async function missingPackages(more: readonly Need[] = []): Promise<reado
     .filter((need) => !isInPath(need.program))
     .map((need) => need.debianPackage)
   if (!(await isStaticBusybox())) missing.push(staticBusybox)
-  return missing
+  return [...new Set(missing)]
 }
 
 /**

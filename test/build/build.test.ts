@@ -6,26 +6,11 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import t from 'tap'
 import { bundle } from '../../scripts/build/bundle.ts'
-import { checkArm64 } from '../../scripts/build/check-arm64.ts'
-import { hiddenWrites, Image } from '../../scripts/build/elf.ts'
+import { Image } from '../../scripts/build/elf.ts'
+import { build, bytesMax, root } from './run-build.ts'
 
-const root = join(import.meta.dirname, '../..')
-const bytesMax = 125_000_000
-
-// Building twice and an emulated daemon take longer than tap's own limit of 30 s.
+// The build can take longer than tap's default limit of 30 seconds.
 t.setTimeout(600_000)
-
-function build(arch: string): { status: number | null; output: string } {
-  const args = [
-    '--disable-warning=ExperimentalWarning',
-    'scripts/build/build.ts',
-    '--arch',
-    arch,
-    '--archive',
-  ]
-  const ended = spawnSync(process.execPath, args, { cwd: root, encoding: 'utf8' })
-  return { status: ended.status, output: ended.stdout + ended.stderr }
-}
 
 t.test('dist/agent is one file of at most 125 MB that tells its version', async (t) => {
   const built = build(process.arch)
@@ -89,24 +74,4 @@ t.test('out of its archive it runs where no library is', { skip: !isRoot }, asyn
   const licences = readFileSync(join(folder, 'opt/skep/LICENSE'), 'utf8')
   t.ok(licences.startsWith(own), "it has the executable's licences")
   t.ok(/^libc6\b/m.test(licences.slice(own.length)), 'and those of its libraries')
-})
-
-/** Why the other architecture cannot be run here, or false. */
-function reasonToSkip(): string | false {
-  if (process.arch !== 'x64') return 'this machine is the other one: see dist/agent'
-  if (process.getuid?.() !== 0) return 'needs root for a host of its own'
-  const qemu = spawnSync('qemu-aarch64-static', ['--version'])
-  return qemu.status === 0 ? false : 'needs the package qemu-user-static'
-}
-
-t.test('dist/agent-arm64 runs under emulation', { skip: reasonToSkip() }, async (t) => {
-  const built = build('arm64')
-  t.equal(built.status, 0, built.output)
-  t.ok(statSync(join(root, 'dist/agent-arm64')).size <= bytesMax)
-  const elf = new Image(readFileSync(join(root, 'dist/agent-arm64')))
-  t.same(hiddenWrites(elf), [], 'it runs on pages of 16 and 64 kB, too')
-  const check = await checkArm64()
-  t.match(check.version, /^\S+/)
-  if (check.absent.length === 0) t.match(check.nodes, 'Leader')
-  else t.comment(`not in this build: ${check.absent.join(', ')}`)
 })
