@@ -9,6 +9,7 @@
 
 import { CodedError } from '../../core/base/error.ts'
 import { parseFilters, type QueryFilters } from '../../core/store/query.ts'
+import { readLines } from '../../net/base/streams.ts'
 import type { ClusterRequestContext } from './cluster-context.ts'
 import { type ClusterEvent, type EventKinds, formatEvent, isWanted } from './event-log.ts'
 import { readFlag } from './http/request-context.ts'
@@ -180,6 +181,11 @@ function pause(ms: number): Promise<void> {
   return new Promise((resolve) => setTimeout(resolve, ms))
 }
 
+async function copyLines(body: AsyncIterable<Uint8Array>, merge: Merge): Promise<void> {
+  const error = (): Error => new CodedError('too-large', 'an event of the engine is too long')
+  for await (const line of readLines(body, { sizeMax: lineBytesMax, error })) merge.line(line)
+}
+
 async function copyOnce(
   call: ClusterRequestContext,
   merge: Merge,
@@ -197,7 +203,6 @@ async function copyOnce(
   const { promise, resolve } = Promise.withResolvers<'ended' | 'broken' | 'absent'>()
   const giveUp = (): void => void request.destroy()
   call.signal.addEventListener('abort', giveUp, { once: true })
-  let rest = ''
   request.on('error', () => resolve('absent'))
   request.on('response', (answer) => {
     if (answer.statusCode !== 200) {
@@ -206,19 +211,11 @@ async function copyOnce(
       resolve('ended')
       return
     }
-    answer.setEncoding('utf8')
-    answer.on('data', (text: string) => {
-      const lines = (rest + text).split('\n')
-      rest = lines.pop() ?? ''
-      for (const line of lines) if (line !== '') merge.line(line)
-      if (rest.length > lineBytesMax) request.destroy()
-    })
-    answer.on('error', () => resolve('broken'))
-    answer.on('end', () => {
-      if (rest !== '') merge.line(rest)
-      // Without `until` the engine never ends its stream: it was stopped.
-      resolve(call.query.get('until') ? 'ended' : 'broken')
-    })
+    copyLines(answer, merge).then(
+      // Without `until`, the stream ends only when the engine stops.
+      () => resolve(call.query.get('until') ? 'ended' : 'broken'),
+      () => resolve('broken'),
+    )
   })
   request.end()
   const result = await promise

@@ -7,9 +7,10 @@
 
 import { defined } from '../../core/base/defined.ts'
 import { CodedError, type ErrorCode, hasCode } from '../../core/base/error.ts'
+import { readText } from '../../net/base/streams.ts'
 import { apiVersionMin, commandVersionMax, compareVersions } from '../base/api-version.ts'
 import type { Conversation } from './client/http-upgrade.ts'
-import { HttpClient, type HttpResponse, type HttpTarget, readText } from './client/unix-http.ts'
+import { HttpClient, type HttpResponse, type HttpTarget } from './client/unix-http.ts'
 import { connectFailure, parseHost } from './daemon-host.ts'
 
 /** Names and values behind a `?`; a value left out is not sent. */

@@ -1,6 +1,7 @@
 // A stream of JSON values, one a line: events, the progress of an image.
 
 import { CodedError } from '../../core/base/error.ts'
+import { readLines } from '../../net/base/streams.ts'
 
 /** A value and the text that it was read from. */
 export interface JsonLine<T> {
@@ -12,14 +13,7 @@ export interface JsonLine<T> {
 export async function* readJsonLines<T>(
   body: AsyncIterable<Uint8Array>,
 ): AsyncGenerator<JsonLine<T>> {
-  const decoder = new TextDecoder()
-  let pending = ''
-  for await (const chunk of body) {
-    const lines = (pending + decoder.decode(chunk, { stream: true })).split('\n')
-    pending = lines.pop() ?? ''
-    for (const line of lines) if (line.trim() !== '') yield parseLine(line.trim())
-  }
-  if (pending.trim() !== '') yield parseLine(pending.trim())
+  for await (const line of readLines(body)) yield parseLine(line.trim())
 }
 
 function parseLine<T>(text: string): JsonLine<T> {

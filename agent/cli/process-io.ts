@@ -3,6 +3,7 @@
 
 import { rmSync, writeSync } from 'node:fs'
 import { CodedError, shortReasonOf } from '../../core/base/error.ts'
+import { readPrefix } from '../../net/base/streams.ts'
 import type { CliInput, CliIo, CliOutput } from './cli-io.ts'
 import { invalid } from './flags/invalid.ts'
 
@@ -105,7 +106,7 @@ async function readFile(path: string, sizeBytesMax?: number): Promise<Uint8Array
   try {
     const file = await files.open(path)
     try {
-      return await readStream(file.createReadStream({ autoClose: false }), sizeBytesMax)
+      return await readPrefix(file.createReadStream({ autoClose: false }), sizeBytesMax)
     } finally {
       await file.close()
     }
@@ -198,28 +199,13 @@ function fileError(cause: unknown): string {
   return shortReasonOf(cause)
 }
 
-async function readStream(
-  stream: AsyncIterable<Uint8Array>,
-  sizeBytesMax = Number.POSITIVE_INFINITY,
-): Promise<Uint8Array> {
-  const chunks: Uint8Array[] = []
-  let size = 0
-  for await (const chunk of stream) {
-    chunks.push(chunk)
-    size += chunk.length
-    if (size >= sizeBytesMax) break
-  }
-  const all = Buffer.concat(chunks)
-  return all.subarray(0, Math.min(all.length, sizeBytesMax))
-}
-
 function processInput(): CliInput {
   return {
     // A getter, for looking at stdin opens it, and most commands have no use for it.
     get isTty() {
       return process.stdin.isTTY === true
     },
-    readAll: (sizeBytesMax) => readStream(process.stdin, sizeBytesMax),
+    readAll: (sizeBytesMax) => readPrefix(process.stdin, sizeBytesMax),
     readLine: () => readInputLine({ isEchoed: true }),
     readSecretLine: () => readInputLine({ isEchoed: false }),
     pipe: (target) => {

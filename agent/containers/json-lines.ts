@@ -2,24 +2,19 @@
 
 import { CodedError } from '../../core/base/error.ts'
 import { type JsonRecord, parseJson, record } from '../../core/base/loose-json.ts'
+import { readLines } from '../../net/base/streams.ts'
 
 /** An event has some 500 bytes, and the labels of its container. */
 const lineLengthMax = 4 * 1024 * 1024
 
-/**
- * One JSON value a line, as the engine streams events and the progress of a pull. Throws damaged-data for
- * a line that does not end.
- */
+/** Yields the JSON object on each line. Throws damaged-data for a line that is too long. */
 export async function* parseJsonLines(body: AsyncIterable<Uint8Array>): AsyncIterable<JsonRecord> {
-  const decoder = new TextDecoder()
-  let rest = ''
-  for await (const chunk of body) {
-    const lines = (rest + decoder.decode(chunk, { stream: true })).split('\n')
-    rest = lines.pop() ?? ''
-    for (const line of lines) if (line.trim() !== '') yield record(parseJson(line))
-    if (rest.length <= lineLengthMax) continue
-    const text = `the engine sends a line of JSON over ${lineLengthMax} letters long`
-    throw new CodedError('damaged-data', text)
+  const error = (): Error =>
+    new CodedError(
+      'damaged-data',
+      `the engine sends a line of JSON over ${lineLengthMax} letters long`,
+    )
+  for await (const line of readLines(body, { sizeMax: lineLengthMax, error })) {
+    yield record(parseJson(line))
   }
-  if (rest.trim() !== '') yield record(parseJson(rest))
 }

@@ -4,7 +4,8 @@
 
 import { CodedError } from '../../core/base/error.ts'
 import type { Log } from '../../core/base/log-record.ts'
-import { createSemaphore, untilAborted } from '../../net/base/semaphore.ts'
+import { untilAborted } from '../../net/base/abort.ts'
+import { createSemaphore } from '../../net/base/semaphore.ts'
 import type { Clock } from '../base/clock.ts'
 import type { PullResult, PullSource, WantedImage } from './pull-source.ts'
 

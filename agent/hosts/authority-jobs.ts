@@ -8,6 +8,7 @@ import type { CertificateCommand } from '../../core/command/command.ts'
 import { type CertificateJob, stepTimeoutMs } from '../../core/control/certificate-work.ts'
 import type { OrderFault } from '../../core/object/certificate.ts'
 import type { View } from '../../core/store/view.ts'
+import { withDeadline } from '../../net/base/abort.ts'
 import { createSemaphore } from '../../net/base/semaphore.ts'
 import { makeP256Key } from '../../net/secure/crypto.ts'
 import type { Clock } from '../base/clock.ts'
@@ -59,26 +60,29 @@ export class AuthorityJobs {
   async step(job: StepJob, stopped: AbortSignal): Promise<CertificateCommand> {
     const { clock, log } = this.#options
     const { name, turn } = job
-    const late = new AbortController()
-    const cancel = clock.after(stepTimeoutMs, () => late.abort(unanswered('timeout')))
-    const signal = AbortSignal.any([stopped, late.signal])
-    try {
-      if (isExampleForDefault(job)) {
-        const detail = `${name} is kept for examples; use a name of your own, or skep.host.https=local`
-        throw new OrderFailure(makeProblem({ problem: 'rejectedIdentifier', detail }))
-      }
-      return await this.#withClient(job.directoryUrl, (client) => this.#step(job, client, signal))
-    } catch (error) {
-      stopped.throwIfAborted()
-      const reason = reasonOf(error)
-      const isExpected = error instanceof OrderFailure
-      log(isExpected ? 'warn' : 'error', 'acme.failed', { name, step: job.type, reason })
-      // Whatever it was, the log has to count it: else the authority would be asked again at once.
-      const fault = await explain(isExpected ? error : unanswered(reason), name, stopped)
-      return { type: 'certificate.failed', name, turn, fault }
-    } finally {
-      cancel()
-    }
+    return await withDeadline(
+      { clock, timeoutMs: stepTimeoutMs, reason: unanswered('timeout') },
+      async (deadline) => {
+        const signal = AbortSignal.any([stopped, deadline])
+        try {
+          if (isExampleForDefault(job)) {
+            const detail = `${name} is kept for examples; use a name of your own, or skep.host.https=local`
+            throw new OrderFailure(makeProblem({ problem: 'rejectedIdentifier', detail }))
+          }
+          return await this.#withClient(job.directoryUrl, (client) =>
+            this.#step(job, client, signal),
+          )
+        } catch (error) {
+          stopped.throwIfAborted()
+          const reason = reasonOf(error)
+          const isExpected = error instanceof OrderFailure
+          log(isExpected ? 'warn' : 'error', 'acme.failed', { name, step: job.type, reason })
+          // Whatever it was, the log has to count it: else the authority would be asked again at once.
+          const fault = await explain(isExpected ? error : unanswered(reason), name, stopped)
+          return { type: 'certificate.failed', name, turn, fault }
+        }
+      },
+    )
   }
 
   /** The command that tells what is new, if anything is. Throws OrderFailure, or the signal's reason. */

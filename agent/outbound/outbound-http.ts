@@ -11,7 +11,8 @@ import { Agent, type IncomingHttpHeaders, type IncomingMessage, request } from '
 import { CodedError, shortReasonOf } from '../../core/base/error.ts'
 import { codeOf } from '../../core/base/system-faults.ts'
 import { formatTime } from '../../core/base/time.ts'
-import { untilAborted } from '../../net/base/semaphore.ts'
+import { untilAborted, withDeadline } from '../../net/base/abort.ts'
+import { readText } from '../../net/base/streams.ts'
 import { heeded } from '../../net/linux/sockets/tcp-socket.ts'
 import type { Clock } from '../base/clock.ts'
 import { version } from '../base/version.ts'
@@ -62,21 +63,22 @@ export class OutboundHttp {
   /** Any answer, whatever its status. Throws unavailable, with a few words, without one; or the signal's reason. */
   async send(url: URL, asked: OutboundRequest): Promise<OutboundAnswer> {
     const { answerMsMax, answerBytesMax } = this.#limits
-    const late = new AbortController()
-    const cancel = this.#options.clock.after(answerMsMax, () => late.abort())
-    const signal = AbortSignal.any([asked.signal, late.signal])
-    try {
-      const agent = await untilAborted(this.#agentFor(url), signal)
-      return await readAnswer(await exchange(url, agent, { ...asked, signal }), answerBytesMax)
-    } catch (cause) {
-      asked.signal.throwIfAborted()
-      // What was read of files may be why. Its other connections end when they are idle.
-      this.#agents.delete(url.origin)
-      const reason = late.signal.aborted ? 'timeout' : this.#reasonOf(cause, url)
-      throw new CodedError('unavailable', reason)
-    } finally {
-      cancel()
-    }
+    return await withDeadline(
+      { clock: this.#options.clock, timeoutMs: answerMsMax },
+      async (deadline) => {
+        const signal = AbortSignal.any([asked.signal, deadline])
+        try {
+          const agent = await untilAborted(this.#agentFor(url), signal)
+          return await readAnswer(await exchange(url, agent, { ...asked, signal }), answerBytesMax)
+        } catch (cause) {
+          asked.signal.throwIfAborted()
+          // What was read of files may be why. Its other connections end when they are idle.
+          this.#agents.delete(url.origin)
+          const reason = deadline.aborted ? 'timeout' : this.#reasonOf(cause, url)
+          throw new CodedError('unavailable', reason)
+        }
+      },
+    )
   }
 
   close(): void {
@@ -173,14 +175,9 @@ async function readAnswer(
     answer.destroy()
     return { status, headers, body: '' }
   }
-  const pieces: Buffer[] = []
-  let size = 0
-  for await (const piece of answer as AsyncIterable<Buffer>) {
-    size += piece.length
-    if (size > answerBytesMax) {
-      throw new CodedError('too-large', `it answers with over ${answerBytesMax / 1024} kB`)
-    }
-    pieces.push(piece)
-  }
-  return { status, headers, body: Buffer.concat(pieces).toString() }
+  const body = await readText(answer, {
+    sizeMax: answerBytesMax,
+    error: () => new CodedError('too-large', `it answers with over ${answerBytesMax / 1024} kB`),
+  })
+  return { status, headers, body }
 }

@@ -18,6 +18,7 @@ import { CodedError, reasonOf } from '../../core/base/error.ts'
 import type { NodeId } from '../../core/base/id.ts'
 import type { Log } from '../../core/base/log-record.ts'
 import { formatImage, type ImageReference, parseImage } from '../../core/spec/image.ts'
+import { withDeadline } from '../../net/base/abort.ts'
 import { createSemaphore, type Semaphore } from '../../net/base/semaphore.ts'
 import type { MemberPeer, PeerHandlers, StreamHandler } from '../../net/cluster/connection.ts'
 import { readFields, readText } from '../../net/wire/check.ts'
@@ -150,10 +151,8 @@ class ImageFetcher {
   /** Rejects if the node has not got the image, or does not answer in time. */
   async #ask({ id: nodeId, role }: Member, { header, signal }: ImageSearch): Promise<ImageOffer> {
     const { streams, clock } = this.#options
-    const late = new AbortController()
-    const cancel = clock.after(answerMsMax, () => late.abort())
-    const either = AbortSignal.any([signal, late.signal])
-    try {
+    return await withDeadline({ clock, timeoutMs: answerMsMax }, async (deadline) => {
+      const either = AbortSignal.any([signal, deadline])
       const stream = await streams.open(nodeId, { kind: imageKind, header, signal: either })
       const giveUp = (): void => stream.reset()
       either.addEventListener('abort', giveUp, { once: true })
@@ -162,9 +161,7 @@ class ImageFetcher {
       if (first?.[0] === 1) return { nodeId, role, stream, head: first.subarray(1) }
       stream.reset()
       throw new CodedError('not-found', `node ${nodeId} has no such image`)
-    } finally {
-      cancel()
-    }
+    })
   }
 
   /** False if the node did not send it after all. */

@@ -5,9 +5,10 @@
 import { reasonOf } from '../../core/base/error.ts'
 import type { NodeId } from '../../core/base/id.ts'
 import type { NodePorts, PortReport } from '../../core/object/port-report.ts'
+import { withDeadline } from '../../net/base/abort.ts'
+import { readBytes } from '../../net/base/streams.ts'
 import type { StreamHandler } from '../../net/cluster/connection.ts'
 import { readFields, readText } from '../../net/wire/check.ts'
-import type { MuxStream } from '../../net/wire/mux-stream.ts'
 import { readPortReports } from '../../net/wire/port-report.ts'
 import type { Clock } from '../base/clock.ts'
 import type { NodeStreams } from './node-streams.ts'
@@ -36,22 +37,19 @@ export function createPortReports(options: PortReportsOptions): PortReports {
   const ownOf = (serviceName: string): readonly PortReport[] =>
     own().filter((report) => report.serviceName === serviceName)
 
-  const ask = async (nodeId: NodeId, service: string): Promise<readonly PortReport[]> => {
-    const late = new AbortController()
-    let stream: MuxStream | undefined
-    const cancel = clock.after(askMsMax, () => {
-      late.abort()
-      stream?.reset()
-    })
-    try {
-      const { signal } = late
-      stream = await streams.open(nodeId, { kind: portReportKind, header: { service }, signal })
+  const ask = (nodeId: NodeId, service: string): Promise<readonly PortReport[]> =>
+    withDeadline({ clock, timeoutMs: askMsMax }, async (signal) => {
+      const stream = await streams.open(nodeId, {
+        kind: portReportKind,
+        header: { service },
+        signal,
+      })
+      signal.addEventListener('abort', () => stream.reset(), { once: true })
       stream.end()
-      return readPortReports(await readAll(stream))
-    } finally {
-      cancel()
-    }
-  }
+      const error = (): Error => new Error(`more than ${answerBytesMax} bytes`)
+      const bytes = await readBytes(stream, { sizeMax: answerBytesMax, error })
+      return readPortReports(bytes.toString())
+    })
 
   return {
     gather: (serviceName, nodes) =>
@@ -76,15 +74,4 @@ export function createPortReports(options: PortReportsOptions): PortReports {
       },
     },
   }
-}
-
-async function readAll(stream: MuxStream): Promise<string> {
-  const chunks: Uint8Array[] = []
-  let sizeBytes = 0
-  for await (const bytes of stream) {
-    sizeBytes += bytes.length
-    if (sizeBytes > answerBytesMax) throw new Error(`more than ${answerBytesMax} bytes`)
-    chunks.push(Uint8Array.from(bytes))
-  }
-  return Buffer.concat(chunks).toString()
 }

@@ -1,4 +1,4 @@
-// Waiting in order: a gate for a bounded number at a time, and a promise one may stop waiting for.
+// A counting semaphore, which limits how many operations run concurrently.
 
 /** A gate that lets a bounded number through at a time, first come first served. */
 export interface Semaphore {
@@ -45,14 +45,4 @@ export function createSemaphore(count: number): Semaphore {
       }
     },
   }
-}
-
-/** The promise's outcome, or the signal's reason if that comes first. */
-export async function untilAborted<T>(promise: Promise<T>, signal: AbortSignal): Promise<T> {
-  signal.throwIfAborted()
-  return await new Promise<T>((resolve, reject) => {
-    const stop = (): void => reject(signal.reason)
-    signal.addEventListener('abort', stop, { once: true })
-    promise.then(resolve, reject).finally(() => signal.removeEventListener('abort', stop))
-  })
 }

@@ -4,6 +4,7 @@
 import type { Socket } from 'node:net'
 import { assert } from '../../core/base/assert.ts'
 import { CodedError } from '../../core/base/error.ts'
+import { withDeadline } from '../base/abort.ts'
 import type { Timers } from '../base/clock.ts'
 import type { InitiatorOptions } from '../secure/handshake.ts'
 import { dialSecure, type SecureStream } from '../secure/secure-stream.ts'
@@ -96,19 +97,17 @@ export async function probeAddress(
   options: DialOptions & { readonly timeoutMs: number },
 ): Promise<void> {
   const { timers, timeoutMs } = options
-  const late = new AbortController()
-  const cancel = timers.after(timeoutMs, () => late.abort())
-  try {
-    const signal = AbortSignal.any([options.signal, late.signal])
-    const socket = await dial(address, { timers, signal })
-    socket.destroy()
-  } catch (error) {
-    if (!late.signal.aborted || !(error instanceof CodedError)) throw error
-    const text = `${formatAddress(address)} does not answer within ${timeoutMs / 1_000} s`
-    throw new CodedError('timeout', text)
-  } finally {
-    cancel()
-  }
+  await withDeadline({ clock: timers, timeoutMs }, async (deadline) => {
+    try {
+      const signal = AbortSignal.any([options.signal, deadline])
+      const socket = await dial(address, { timers, signal })
+      socket.destroy()
+    } catch (error) {
+      if (!deadline.aborted || !(error instanceof CodedError)) throw error
+      const text = `${formatAddress(address)} does not answer within ${timeoutMs / 1_000} s`
+      throw new CodedError('timeout', text)
+    }
+  })
 }
 
 export function dialAborted(): CodedError {

@@ -3,6 +3,7 @@
 
 import { assert } from '../../core/base/assert.ts'
 import { CodedError } from '../../core/base/error.ts'
+import { withDeadline } from '../base/abort.ts'
 import type { SteadyClock } from '../base/clock.ts'
 import type { Certificate, Succession } from '../secure/certificate.ts'
 import type { KeyPair } from '../secure/crypto.ts'
@@ -47,28 +48,26 @@ const noHandlers = { messages: {}, requests: {}, streams: {}, guests: {} }
 export async function callAsNewcomer(call: CallOptions, context: CallContext): Promise<CallReply> {
   const { addresses, keys, token, timeoutMs } = call
   const { clock } = context
-  const late = new AbortController()
-  const cancel = clock.after(timeoutMs, () => late.abort())
-  const callers = call.signal === undefined ? [] : [call.signal]
-  const signal = AbortSignal.any([context.signal, late.signal, ...callers])
-  const startedAtMs = clock.steadyMs()
-  try {
-    const dialed = await dialFirst(addresses, {
-      timers: clock,
-      signal,
-      attempt: (address, signal) =>
-        dialStream(address, { type: 'guest', keys, token }, { timers: clock, signal }),
-      dispose: ({ stream }) => stream.destroy(),
-    })
-    const leftMs = (): number => Math.max(1, timeoutMs - (clock.steadyMs() - startedAtMs))
-    return await request(dialed, { ...call, signal }, { ...context, leftMs })
-  } catch (error) {
-    if (!late.signal.aborted || !(error instanceof CodedError)) throw error
-    const all = addresses.map(formatAddress).join(', ')
-    throw new CodedError('timeout', `no answer from ${all} within ${timeoutMs / 1_000} s`)
-  } finally {
-    cancel()
-  }
+  return await withDeadline({ clock, timeoutMs }, async (deadline) => {
+    const callers = call.signal === undefined ? [] : [call.signal]
+    const signal = AbortSignal.any([context.signal, deadline, ...callers])
+    const startedAtMs = clock.steadyMs()
+    try {
+      const dialed = await dialFirst(addresses, {
+        timers: clock,
+        signal,
+        attempt: (address, signal) =>
+          dialStream(address, { type: 'guest', keys, token }, { timers: clock, signal }),
+        dispose: ({ stream }) => stream.destroy(),
+      })
+      const leftMs = (): number => Math.max(1, timeoutMs - (clock.steadyMs() - startedAtMs))
+      return await request(dialed, { ...call, signal }, { ...context, leftMs })
+    } catch (error) {
+      if (!deadline.aborted || !(error instanceof CodedError)) throw error
+      const all = addresses.map(formatAddress).join(', ')
+      throw new CodedError('timeout', `no answer from ${all} within ${timeoutMs / 1_000} s`)
+    }
+  })
 }
 
 async function request(

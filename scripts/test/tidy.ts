@@ -217,7 +217,7 @@ export const mayImport: Readonly<Record<string, readonly string[]>> = {
     'agent/outbound',
   ],
   'agent/ui': ['core/*', 'agent/base'],
-  'agent/cli': ['core/*', 'net/native', 'agent/base', 'agent/ui'],
+  'agent/cli': ['core/*', 'net/base', 'net/native', 'agent/base', 'agent/ui'],
   'agent/doctor': [
     'agent/firewall',
     'core/base',

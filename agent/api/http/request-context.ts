@@ -3,8 +3,11 @@
 
 import type { IncomingMessage, ServerResponse } from 'node:http'
 import type { Duplex } from 'node:stream'
-import { CodedError } from '../../../core/base/error.ts'
+import { CodedError, hasCode } from '../../../core/base/error.ts'
 import { readJson as readJsonText } from '../../../core/base/json.ts'
+import { untilAborted, withDeadline } from '../../../net/base/abort.ts'
+import { readBytes } from '../../../net/base/streams.ts'
+import { systemClock } from '../../base/clock.ts'
 
 export interface RequestContext {
   readonly request: IncomingMessage
@@ -114,32 +117,18 @@ export function readBody(
   if (isHere && request.readableLength <= bytesMax) {
     return Promise.resolve(request.read() ?? Buffer.alloc(0))
   }
-  return new Promise((resolve, reject) => {
-    const chunks: Buffer[] = []
-    let sizeBytes = 0
-    const late = (): void =>
-      fail('bad-request', `the request body did not arrive within ${bodyTimeoutMs} ms`)
-    const timer = setTimeout(late, bodyTimeoutMs)
-    const stop = (): void => {
-      clearTimeout(timer)
-      request.off('data', take).off('end', finish).off('error', broken).off('close', broken)
+  const tooLarge = (): Error =>
+    new CodedError('too-large', `the request body is over the limit of ${bytesMax} bytes`)
+  return withDeadline({ clock: systemClock, timeoutMs: bodyTimeoutMs }, async (deadline) => {
+    // The connection must stay open after a failure, so that the client receives the error.
+    const chunks = request.iterator({ destroyOnReturn: false })
+    try {
+      return await untilAborted(readBytes(chunks, { sizeMax: bytesMax, error: tooLarge }), deadline)
+    } catch (error) {
+      if (hasCode(error, 'too-large')) throw error
+      const problem = deadline.aborted ? `did not arrive within ${bodyTimeoutMs} ms` : 'broke off'
+      throw new CodedError('bad-request', `the request body ${problem}`)
     }
-    const fail = (code: 'bad-request' | 'too-large', message: string): void => {
-      stop()
-      request.pause()
-      reject(new CodedError(code, message))
-    }
-    const take = (chunk: Buffer): void => {
-      sizeBytes += chunk.length
-      if (sizeBytes <= bytesMax) chunks.push(chunk)
-      else fail('too-large', `the request body is over the limit of ${bytesMax} bytes`)
-    }
-    const finish = (): void => {
-      stop()
-      resolve(Buffer.concat(chunks))
-    }
-    const broken = (): void => fail('bad-request', 'the request body broke off')
-    request.on('data', take).on('end', finish).on('error', broken).on('close', broken)
   })
 }
 

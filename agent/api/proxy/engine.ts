@@ -13,6 +13,7 @@ import { type ClientRequest, type IncomingMessage, request } from 'node:http'
 import type { Duplex } from 'node:stream'
 import { CodedError, reasonOf } from '../../../core/base/error.ts'
 import { readJson } from '../../../core/base/json.ts'
+import { readBytes, type SizeLimit } from '../../../net/base/streams.ts'
 import { dial } from '../../base/sockets.ts'
 
 /** What an engine says of itself. */
@@ -54,6 +55,10 @@ export const engineTimeoutMs = 5_000
 
 /** Largest answer that we read ourselves; /info of a large engine is some 10 kB. */
 const answerBytesMax = 8 * 1024 * 1024
+const answerLimit: SizeLimit = {
+  sizeMax: answerBytesMax,
+  error: () => new CodedError('too-large', `the engine's answer is over ${answerBytesMax} bytes`),
+}
 
 /** What speaks the same API and has no socket here: the agent of another node. */
 export interface RemoteEngine {
@@ -207,18 +212,7 @@ export function readAnswer(
     call.on('close', () => isBegun || reject(noAnswer()))
     call.on('response', (answer) => {
       isBegun = true
-      const chunks: Buffer[] = []
-      let sizeBytes = 0
-      answer.on('error', reject)
-      answer.on('data', (chunk: Buffer) => {
-        sizeBytes += chunk.length
-        chunks.push(chunk)
-        if (sizeBytes > answerBytesMax) {
-          reject(new CodedError('too-large', `the engine's answer is over ${answerBytesMax} bytes`))
-          call.destroy()
-        }
-      })
-      answer.on('end', () => resolve({ answer, body: Buffer.concat(chunks) }))
+      readBytes(answer, answerLimit).then((body) => resolve({ answer, body }), reject)
     })
     call.end(body)
   })

@@ -275,13 +275,6 @@ class Exchange {
   }
 }
 
-/** The whole body as text. */
-export async function readText(body: AsyncIterable<Uint8Array>): Promise<string> {
-  const chunks: Uint8Array[] = []
-  for await (const chunk of body) chunks.push(chunk)
-  return Buffer.concat(chunks).toString('utf8')
-}
-
 function hostOf(target: HttpTarget): string {
   return target.type === 'tcp' ? target.host : 'agent'
 }

@@ -1,8 +1,8 @@
 // Containers of the node that answers: logs, inspect, and what is done with several of them.
 
 import { hasCode } from '../../../core/base/error.ts'
+import { readText } from '../../../net/base/streams.ts'
 import { formatFilters, type Query } from '../api.ts'
-import { readText } from '../client/unix-http.ts'
 import { attempt, type CommandContext, exitError, forEachName, messageOf } from '../command.ts'
 import { filtersOf } from '../flags/key-value.ts'
 import { parseTimestamp } from '../flags/timestamp.ts'

@@ -8,8 +8,8 @@
 
 import { hasCode } from '../../../core/base/error.ts'
 import { imageFault, parseImage } from '../../../core/spec/image.ts'
+import { readText } from '../../../net/base/streams.ts'
 import type { ApiClient } from '../api.ts'
-import { readText } from '../client/unix-http.ts'
 import { attempt, type CommandContext, exitError, messageOf } from '../command.ts'
 import { readEnvFiles } from '../flags/env-file.ts'
 import { invalid } from '../flags/invalid.ts'

@@ -1,6 +1,7 @@
 // backup and restore: the whole state of the cluster in one encrypted file, and a manager from it.
 
 import { decodeTextFile } from '../../../core/base/text-file.ts'
+import { readBytes } from '../../../net/base/streams.ts'
 import type { ApiClient } from '../api.ts'
 import type { InfoJson } from '../api-json.ts'
 import type { CliIo } from '../cli-io.ts'
@@ -19,10 +20,8 @@ export async function backupSwarm({ api, args, flags, io }: CommandContext): Pro
   let made: string | undefined
   await io.writeFile(path, async () => {
     const answer = await api.stream('POST', '/skep/backup', { headers: keyHeaders(key) })
-    const chunks: Uint8Array[] = []
-    for await (const chunk of answer.body) chunks.push(chunk)
+    const bytes = await readBytes(answer.body)
     made = answer.headers[keyHeader]
-    const bytes = Buffer.concat(chunks)
     size = bytes.length
     return bytes
   })

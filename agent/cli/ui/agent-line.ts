@@ -6,9 +6,9 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import type { CodedError } from '../../../core/base/error.ts'
 import { limits } from '../../../core/base/limits.ts'
+import { readText } from '../../../net/base/streams.ts'
 import { runProgram } from '../../base/child.ts'
 import { ApiClient, daemonPrefix } from '../api.ts'
-import { readText } from '../client/unix-http.ts'
 import { parseHost } from '../daemon-host.ts'
 
 export interface AgentLine {

@@ -12,6 +12,7 @@ import type { Dispatcher, Pool } from 'undici'
 import { CodedError, type ErrorCode, reasonOf } from '../../../core/base/error.ts'
 import { type JsonRecord, parseJson, record, text } from '../../../core/base/loose-json.ts'
 import { systemWords } from '../../../core/base/system-faults.ts'
+import { readPrefix } from '../../../net/base/streams.ts'
 import { apiVersionMin, dockerVersionMax, isOlder } from '../../base/api-version.ts'
 
 export interface EngineRequest {
@@ -175,13 +176,14 @@ export class DockerClient {
     { method, path }: EngineRequest,
     signal: AbortSignal,
   ): Promise<unknown> {
-    const body = await readText(answer.body, answerBytesMax).catch((error: unknown) => {
+    const bytes = await readPrefix(answer.body, answerBytesMax + 1).catch((error: unknown) => {
       throw this.#failure(error, signal)
     })
-    if (body === undefined) {
+    if (bytes.length > answerBytesMax) {
       const text = `${method} ${path}: the engine's answer is over ${answerBytesMax} bytes`
       throw new CodedError('engine', text)
     }
+    const body = bytes.toString('utf8')
     const value = parseJson(body)
     if (body === '' || value !== undefined) return value
     const start = body.slice(0, 80).toWellFormed()
@@ -222,8 +224,8 @@ export class DockerClient {
 
   async #refusal(answer: Dispatcher.ResponseData, request: EngineRequest): Promise<CodedError> {
     // A refusal whose message is cut off is still one.
-    const body = await readText(answer.body, errorBytesMax).catch(() => '')
-    const message = text(record(parseJson(body ?? ''))['message'])
+    const body = await readPrefix(answer.body, errorBytesMax).then(String, () => '')
+    const message = text(record(parseJson(body))['message'])
     return new CodedError(
       codeOf(answer.statusCode),
       message || `${request.method} ${request.path}: the engine answered ${answer.statusCode}`,
@@ -274,21 +276,6 @@ async function open(socketPath: string): Promise<Opened> {
     }),
     request: (pool, options) => request.call(pool, options),
   }
-}
-
-/** Undefined for more than so many bytes; the rest is not read. */
-async function readText(
-  body: AsyncIterable<Uint8Array>,
-  bytesMax: number,
-): Promise<string | undefined> {
-  const chunks: Uint8Array[] = []
-  let sizeBytes = 0
-  for await (const chunk of body) {
-    sizeBytes += chunk.length
-    if (sizeBytes > bytesMax) return undefined
-    chunks.push(chunk)
-  }
-  return Buffer.concat(chunks).toString('utf8')
 }
 
 const codes: Readonly<Record<number, ErrorCode>> = {

@@ -5,7 +5,8 @@
 
 import { CodedError, hasCode, reasonOf } from '../../../core/base/error.ts'
 import type { Log } from '../../../core/base/log-record.ts'
-import { createSemaphore, untilAborted } from '../../../net/base/semaphore.ts'
+import { untilAborted } from '../../../net/base/abort.ts'
+import { createSemaphore } from '../../../net/base/semaphore.ts'
 import type { Clock } from '../../base/clock.ts'
 import { type Disk, isNoSpace } from '../../storage/disk.ts'
 import type { ImageIndex, ImageRow, LayerRow } from './image-index.ts'

@@ -13,6 +13,7 @@ import { CodedError, reasonOf } from '../../../core/base/error.ts'
 import type { Log } from '../../../core/base/log-record.ts'
 import { parseJson } from '../../../core/base/loose-json.ts'
 import { codeOf } from '../../../core/base/system-faults.ts'
+import { withDeadline } from '../../../net/base/abort.ts'
 import { SIGKILL } from '../../../net/linux/constants.ts'
 import { waitForEnd } from '../../../net/linux/spawn.ts'
 import { readTextIfAny } from '../../../net/linux/text-file.ts'
@@ -295,17 +296,15 @@ export class ContainerSupervisor {
     const { clock } = this.#options
     const { signal, graceMs, stopSignal = held.config.stopSignal } = options
     this.kill(held, stopSignal)
-    const late = new AbortController()
-    const cancel = clock.after(graceMs, () => late.abort())
-    try {
-      await waitForExit(held, AbortSignal.any([late.signal, signal]))
-    } catch (error) {
-      if (!late.signal.aborted) throw error
-      if (isRunning(held)) this.kill(held, SIGKILL)
-      await waitForExit(held, AbortSignal.any([signal, AbortSignal.timeout(killMsMax)]))
-    } finally {
-      cancel()
-    }
+    await withDeadline({ clock, timeoutMs: graceMs }, async (deadline) => {
+      try {
+        await waitForExit(held, AbortSignal.any([deadline, signal]))
+      } catch (error) {
+        if (!deadline.aborted) throw error
+        if (isRunning(held)) this.kill(held, SIGKILL)
+        await waitForExit(held, AbortSignal.any([signal, AbortSignal.timeout(killMsMax)]))
+      }
+    })
   }
 
   /** The same with its own grace, for one that ends because the machine does: not by itself, whatever its code. */

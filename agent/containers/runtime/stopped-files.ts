@@ -4,6 +4,7 @@
 
 import { closeSync, constants, openSync } from 'node:fs'
 import { CodedError } from '../../../core/base/error.ts'
+import { readPrefix } from '../../../net/base/streams.ts'
 import { CLONE_NEWNS, SIGCHLD } from '../../../net/linux/constants.ts'
 import { openPipe, waitForEnd } from '../../../net/linux/spawn.ts'
 import { readPipe } from '../../base/sockets.ts'
@@ -68,12 +69,7 @@ export async function viewFiles(plan: ImageMountPlan, spawn: SpawnInMemory): Pro
     closeSync(hold.read)
     closeSync(reports.write)
   }
-  const chunks: Buffer[] = []
-  for await (const bytes of readPipe(reports.read)) {
-    chunks.push(bytes as Buffer)
-    if (Buffer.concat(chunks).length >= reportBytes) break
-  }
-  const report = Buffer.concat(chunks)
+  const report = await readPrefix(readPipe(reports.read), reportBytes)
   const [instruction = 0, result = 0] =
     report.length < reportBytes ? [-1] : [0, 8].map((at) => Number(report.readBigInt64LE(at)))
   if (instruction === 0) {

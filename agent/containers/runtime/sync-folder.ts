@@ -3,6 +3,7 @@
 
 import { closeSync, constants, openSync, rmSync } from 'node:fs'
 import { join } from 'node:path'
+import { readBytes } from '../../../net/base/streams.ts'
 import { EINTR } from '../../../net/linux/constants.ts'
 import { openPipe, waitForEnd } from '../../../net/linux/spawn.ts'
 import { systemError } from '../../../net/native/ffi.ts'
@@ -26,12 +27,8 @@ export async function syncFileSystem(path: string): Promise<void> {
     closeSync(reports.write)
     rmSync(join(path, launchFiles.program), { force: true })
   }
-  const chunks: Buffer[] = []
-  for await (const bytes of readPipe(reports.read)) {
-    chunks.push(bytes as Buffer)
-  }
+  const report = await readBytes(readPipe(reports.read))
   waitForEnd(pid)
-  const report = Buffer.concat(chunks)
   const result = report.length < 8 ? -EINTR : Number(report.readBigInt64LE())
   if (result < 0) throw systemError(`sync of ${path}`, -result)
 }

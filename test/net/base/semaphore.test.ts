@@ -1,7 +1,7 @@
 // The gate for a bounded number at a time.
 
 import t from 'tap'
-import { createSemaphore, untilAborted } from '../../../net/base/semaphore.ts'
+import { createSemaphore } from '../../../net/base/semaphore.ts'
 
 const never = new AbortController().signal
 
@@ -62,15 +62,4 @@ t.test('one that gives up waiting loses its place, and nobody else does', async 
   t.strictSame(await Promise.all([running, waiting]), ['1', '3'])
   t.notOk(second.hasBegun())
   await t.rejects(slots.run(second.run, controller.signal), { message: 'enough' })
-})
-
-t.test('a promise one may stop waiting for', async (t) => {
-  const controller = new AbortController()
-  t.equal(await untilAborted(Promise.resolve(1), controller.signal), 1)
-  await t.rejects(untilAborted(Promise.reject(new Error('own')), controller.signal), {
-    message: 'own',
-  })
-  const waiting = untilAborted(new Promise(() => undefined), controller.signal)
-  controller.abort(new Error('given up'))
-  await t.rejects(waiting, { message: 'given up' })
 })

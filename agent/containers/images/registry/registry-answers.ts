@@ -6,6 +6,7 @@ import { list, parseJson, record, text } from '../../../../core/base/loose-json.
 import { shownText } from '../../../../core/base/text.ts'
 import { formatDuration, nsPerSecond } from '../../../../core/base/time.ts'
 import type { ImageReference } from '../../../../core/spec/image.ts'
+import { readBytes } from '../../../../net/base/streams.ts'
 
 /** Where in a registry: its host, and the image's path there. */
 export type Repository = Pick<ImageReference, 'domain' | 'path'>
@@ -42,16 +43,12 @@ export async function readAll(
   domain: string,
   bytesMax: number = documentBytesMax,
 ): Promise<Buffer> {
-  const chunks: Uint8Array[] = []
-  let size = 0
   if (answer.destroyed) return Buffer.alloc(0)
-  for await (const chunk of readChunks(answer, domain)) {
-    chunks.push(chunk)
-    size += chunk.length
-    if (size <= bytesMax) continue
-    throw new CodedError('too-large', `a registry sends over ${bytesMax} bytes where fewer belong`)
-  }
-  return Buffer.concat(chunks)
+  return await readBytes(readChunks(answer, domain), {
+    sizeMax: bytesMax,
+    error: () =>
+      new CodedError('too-large', `a registry sends over ${bytesMax} bytes where fewer belong`),
+  })
 }
 
 /** An answer that is none of those that were hoped for. */

@@ -9,8 +9,9 @@ import { join } from 'node:path'
 import t from 'tap'
 import { ApiClient } from '../../../../agent/cli/api.ts'
 import { type HttpPart, HttpReader } from '../../../../agent/cli/client/http-reader.ts'
-import { HttpClient, readText } from '../../../../agent/cli/client/unix-http.ts'
+import { HttpClient } from '../../../../agent/cli/client/unix-http.ts'
 import { processIo } from '../../../../agent/cli/process-io.ts'
+import { readText } from '../../../../net/base/streams.ts'
 
 const place = mkdtempSync(join(tmpdir(), 'skep-client-'))
 t.teardown(() => rmSync(place, { recursive: true }))

@@ -1,0 +1,37 @@
+// Helpers that limit how long a caller waits.
+
+import type { Timers } from './clock.ts'
+
+export interface Deadline {
+  readonly clock: Pick<Timers, 'after'>
+  readonly timeoutMs: number
+  /** The reason with which the signal aborts. The default is an AbortError. */
+  readonly reason?: unknown
+}
+
+/**
+ * Runs `work` with a signal that aborts at the deadline, and cancels the timer when `work` settles. The function
+ * `work` must observe the signal itself.
+ */
+export async function withDeadline<T>(
+  { clock, timeoutMs, reason }: Deadline,
+  work: (deadline: AbortSignal) => Promise<T>,
+): Promise<T> {
+  const controller = new AbortController()
+  const cancel = clock.after(timeoutMs, () => controller.abort(reason))
+  try {
+    return await work(controller.signal)
+  } finally {
+    cancel()
+  }
+}
+
+/** Settles as the promise does, or rejects with the signal's reason if the signal aborts first. */
+export async function untilAborted<T>(promise: Promise<T>, signal: AbortSignal): Promise<T> {
+  signal.throwIfAborted()
+  return await new Promise<T>((resolve, reject) => {
+    const stop = (): void => reject(signal.reason)
+    signal.addEventListener('abort', stop, { once: true })
+    promise.then(resolve, reject).finally(() => signal.removeEventListener('abort', stop))
+  })
+}
