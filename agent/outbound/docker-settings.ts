@@ -14,8 +14,10 @@ import {
   type RegistrySettings,
   withoutLogin,
 } from '../base/registry-settings.ts'
-import type { RegistryHttpOptions } from '../containers/images/registry/registry-http.ts'
+import type { ConnectionSettings } from './connections.ts'
 import { proxySettingsOf } from './proxy-rules.ts'
+
+export interface RegistryHttpOptions extends RegistrySettings, ConnectionSettings {}
 
 export const dockerSettingsPath = '/etc/docker/daemon.json'
 

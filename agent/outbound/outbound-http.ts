@@ -1,25 +1,24 @@
-// HTTP and HTTPS to a server outside of the cluster, with the trust and the proxies that pulls of images have, but
-// never without checking its certificate. Answers of bounded size, in bounded time; no redirects.
+// HTTP and HTTPS requests to ACME servers and the targets of alerts. They use the same authorities and proxies as image
+// pulls, but the certificate is always verified. Responses are limited in size and time, and redirects are not followed.
 //
-// A private authority is trusted on each manager in one of the usual ways:
-//   - its root among the machine's (update-ca-certificates, update-ca-trust, SSL_CERT_FILE), or in the file that
-//     NODE_EXTRA_CA_CERTS names; both are read once, so the agent is restarted then
-//   - its root in /etc/docker/certs.d/HOST[:PORT]/ca.crt, which counts from the next try on
-// Proxies: HTTPS_PROXY, HTTP_PROXY and NO_PROXY of the agent, or "proxies" in /etc/docker/daemon.json.
+// To trust a private authority, install its root certificate on each manager in one of these places:
+//   - the machine's trust store (update-ca-certificates, update-ca-trust, SSL_CERT_FILE) or the file that
+//     NODE_EXTRA_CA_CERTS names. Both are read once, so the agent must be restarted.
+//   - /etc/docker/certs.d/HOST[:PORT]/ca.crt, which takes effect at the next attempt.
+// Proxies come from the agent's HTTPS_PROXY, HTTP_PROXY and NO_PROXY, or from "proxies" in /etc/docker/daemon.json.
 
-import { Agent, type IncomingHttpHeaders, type IncomingMessage, request } from 'node:http'
+import type { IncomingHttpHeaders, IncomingMessage } from 'node:http'
 import { CodedError, shortReasonOf } from '../../core/base/error.ts'
 import { codeOf } from '../../core/base/system-faults.ts'
 import { formatTime } from '../../core/base/time.ts'
-import { untilAborted, withDeadline } from '../../net/base/abort.ts'
+import { withDeadline } from '../../net/base/abort.ts'
 import { readText } from '../../net/base/streams.ts'
-import { heeded } from '../../net/linux/sockets/tcp-socket.ts'
 import type { Clock } from '../base/clock.ts'
 import { version } from '../base/version.ts'
-import { type ProxySettings, proxyFor } from './proxy-rules.ts'
+import { ConnectionPool, type ConnectionSettings, sendRequest } from './connections.ts'
+import { proxyFor } from './proxy-rules.ts'
 import { isUnknownSigner } from './registry-faults.ts'
-import { certificatesFolder, secureContextFor } from './registry-hosts.ts'
-import { connectBySocks } from './socks.ts'
+import { certificatesFolder } from './registry-hosts.ts'
 
 export interface OutboundRequest {
   readonly method: 'GET' | 'HEAD' | 'POST'
@@ -34,95 +33,66 @@ export interface OutboundAnswer {
   readonly body: string
 }
 
-export interface OutboundHttpOptions {
-  readonly proxies: ProxySettings
+export interface OutboundHttpOptions extends ConnectionSettings {
   readonly clock: Pick<Clock, 'after' | 'nowMs'>
-  /** Absent: Docker's. */
-  readonly certificatesFolder?: string
 }
 
 export interface OutboundLimits {
-  /** From the first look at the name to the last byte. */
+  /** The time from the DNS lookup to the last byte of the response. */
   readonly answerMsMax: number
-  /** 0: only the head is waited for, and the connection is closed behind it. */
+  /** With 0, only the headers are read, and then the connection is closed. */
   readonly answerBytesMax: number
-  /** Each host costs a list of trusted roots. */
+  /** The number of hosts is limited because each holds its own copy of the trusted roots. */
   readonly hostsMax: number
 }
 
 export class OutboundHttp {
   readonly #options: OutboundHttpOptions
   readonly #limits: OutboundLimits
-  readonly #agents = new Map<string, Promise<Agent>>()
+  readonly #connections: ConnectionPool
 
   constructor(options: OutboundHttpOptions, limits: OutboundLimits) {
     this.#limits = limits
     this.#options = options
+    this.#connections = new ConnectionPool(options, {
+      isKeptAlive: limits.answerBytesMax > 0,
+      idleMsMax: limits.answerMsMax,
+      originsMax: limits.hostsMax,
+    })
   }
 
-  /** Any answer, whatever its status. Throws unavailable, with a few words, without one; or the signal's reason. */
-  async send(url: URL, asked: OutboundRequest): Promise<OutboundAnswer> {
+  /**
+   * Returns the response, whatever its status. Throws unavailable with a short reason if there is no response, or the
+   * signal's reason.
+   */
+  async send(url: URL, request: OutboundRequest): Promise<OutboundAnswer> {
     const { answerMsMax, answerBytesMax } = this.#limits
-    return await withDeadline(
-      { clock: this.#options.clock, timeoutMs: answerMsMax },
-      async (deadline) => {
-        const signal = AbortSignal.any([asked.signal, deadline])
-        try {
-          const agent = await untilAborted(this.#agentFor(url), signal)
-          return await readAnswer(await exchange(url, agent, { ...asked, signal }), answerBytesMax)
-        } catch (cause) {
-          asked.signal.throwIfAborted()
-          // What was read of files may be why. Its other connections end when they are idle.
-          this.#agents.delete(url.origin)
-          const reason = deadline.aborted ? 'timeout' : this.#reasonOf(cause, url)
-          throw new CodedError('unavailable', reason)
-        }
-      },
-    )
+    const { clock } = this.#options
+    // ACME requires a User-Agent (RFC 8555, 6.1).
+    const headers = { 'User-Agent': `skep/${version}`, ...request.headers }
+    return await withDeadline({ clock, timeoutMs: answerMsMax }, async (deadline) => {
+      const signal = AbortSignal.any([request.signal, deadline])
+      try {
+        const connection = await this.#connections.get(url, signal)
+        const response = await sendRequest(connection, url, { ...request, headers, signal })
+        return await readAnswer(response, answerBytesMax)
+      } catch (cause) {
+        request.signal.throwIfAborted()
+        // The cached certificates may have caused the failure.
+        this.#connections.forget(url)
+        throw new CodedError(
+          'unavailable',
+          deadline.aborted ? 'timeout' : this.#reasonOf(cause, url),
+        )
+      }
+    })
   }
 
   close(): void {
-    for (const making of this.#agents.values()) {
-      making.then((agent) => agent.destroy()).catch(() => undefined)
-    }
-    this.#agents.clear()
+    this.#connections.close()
   }
 
-  #agentFor(url: URL): Promise<Agent> {
-    const known = this.#agents.get(url.origin)
-    if (known !== undefined) return known
-    if (this.#agents.size >= this.#limits.hostsMax) this.#agents.clear()
-    const making = this.#makeAgent(url)
-    this.#agents.set(url.origin, making)
-    return making
-  }
-
-  async #makeAgent(url: URL): Promise<Agent> {
-    const { proxies, certificatesFolder: folder = certificatesFolder } = this.#options
-    const proxy = proxyFor(url, proxies)
-    const isSocks = proxy?.protocol.startsWith('socks') === true
-    const { answerMsMax, answerBytesMax } = this.#limits
-    const settings = {
-      keepAlive: answerBytesMax > 0,
-      maxSockets: 8,
-      timeout: answerMsMax,
-      ...(proxy === undefined || isSocks
-        ? {}
-        : { proxyEnv: { HTTP_PROXY: proxy.href, HTTPS_PROXY: proxy.href } }),
-    }
-    const agent =
-      url.protocol === 'http:'
-        ? new Agent(settings)
-        : new (await import('node:https')).Agent({
-            ...settings,
-            rejectUnauthorized: true,
-            secureContext: await secureContextFor(url, { folder, isInsecure: false }),
-          })
-    if (proxy !== undefined && isSocks) connectBySocks(agent, proxy)
-    return agent
-  }
-
-  /** A few words, for a sentence that has named the server and this manager. */
+  /** Returns a short reason, for a message that has already named the server and this manager. */
   #reasonOf(error: unknown, url: URL): string {
     if (error instanceof CodedError) return error.message
     const code = codeOf(error)
@@ -139,30 +109,6 @@ export class OutboundHttp {
     if (code === 'ERR_PROXY_TUNNEL') return `the proxy ${proxy?.host} does not lead there`
     const reason = code === 'ETIMEDOUT' ? 'timeout' : shortReasonOf(error)
     return proxy === undefined ? reason : `proxy ${proxy.host}: ${reason}`
-  }
-}
-
-async function exchange(url: URL, agent: Agent, asked: OutboundRequest): Promise<IncomingMessage> {
-  const { method, body, signal } = asked
-  const call = request(url, {
-    method,
-    agent,
-    signal,
-    // ACME asks for it (RFC 8555, 6.1).
-    headers: { 'User-Agent': `skep/${version}`, ...asked.headers },
-  })
-  const answered = new Promise<IncomingMessage>((resolve, reject) => {
-    call.on('socket', heeded).on('response', resolve).on('error', reject).end(body)
-  })
-  try {
-    // A request that waits for its connection does not hear the signal.
-    return await untilAborted(answered, signal)
-  } catch (error) {
-    answered.catch(() => undefined)
-    // It was closed while it lay idle, which says nothing of the server.
-    if (call.reusedSocket && codeOf(error) === 'ECONNRESET')
-      return await exchange(url, agent, asked)
-    throw error
   }
 }
 

@@ -163,15 +163,8 @@ export const mayImport: Readonly<Record<string, readonly string[]>> = {
   ],
   'agent/peers': ['core/*', 'net/*', 'agent/base', 'agent/containers'],
   'agent/figures': ['core/*', 'net/*', 'agent/base', 'agent/containers', 'agent/peers'],
-  'agent/outbound': [
-    'core/*',
-    'net/base',
-    'net/native',
-    'net/linux',
-    'agent/base',
-    'agent/containers',
-  ],
-  'agent/hosts': ['core/*', 'net/*', 'agent/base', 'agent/containers', 'agent/outbound'],
+  'agent/outbound': ['core/*', 'net/base', 'net/native', 'net/linux', 'agent/base'],
+  'agent/hosts': ['core/*', 'net/*', 'agent/base', 'agent/outbound'],
   'agent/manager': [
     'core/*',
     'net/*',
@@ -245,18 +238,13 @@ const moduleDoors: Readonly<Record<string, readonly string[]>> = {
   // An error that nobody listens for ends the process: these see to it that somebody does.
   'node:net': ['net/linux/sockets/tcp-socket.ts'],
   'node:http': [
-    ...[
-      'agent/api/http/http-listener.ts',
-      'agent/api/proxy/engine.ts',
-      'agent/api/embedded/server.ts',
-    ],
-    ...['agent/containers/images/registry/registry-http.ts', 'agent/cli/ui/server.ts'],
-    'agent/outbound/outbound-http.ts',
+    'agent/api/http/http-listener.ts',
+    'agent/api/proxy/engine.ts',
+    'agent/api/embedded/server.ts',
+    'agent/cli/ui/server.ts',
+    'agent/outbound/connections.ts',
   ],
-  'node:https': [
-    'agent/containers/images/registry/registry-http.ts',
-    'agent/outbound/outbound-http.ts',
-  ],
+  'node:https': ['agent/outbound/connections.ts'],
   'node:sea': ['net/base/assets.ts', 'agent/executable.ts'],
   'node:child_process': [
     ...['agent/base/child.ts', 'agent/daemon/service-unit.ts', 'agent/daemon/init-script.ts'],

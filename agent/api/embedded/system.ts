@@ -6,8 +6,8 @@ import { matchesExactly, matchesLabels, parseFilters } from '../../../core/store
 import { apiVersionMin, ownEngineVersion } from '../../base/api-version.ts'
 import { withoutLogin } from '../../base/registry-settings.ts'
 import { version as agentVersion } from '../../base/version.ts'
-import type { RegistryHttpOptions } from '../../containers/images/registry/registry-http.ts'
 import type { Container, ContainerEvent } from '../../containers/runtime/containers.ts'
+import type { RegistryHttpOptions } from '../../outbound/docker-settings.ts'
 import { sendJson } from '../http/request-context.ts'
 import type { EngineRequestContext } from './request-context.ts'
 

@@ -15,6 +15,7 @@ import {
   parseImage,
 } from '../../../core/spec/image.ts'
 import type { Clock } from '../../base/clock.ts'
+import type { RegistryHttpOptions } from '../../outbound/docker-settings.ts'
 import { Damages } from '../../storage/damage.ts'
 import type { Disk } from '../../storage/disk.ts'
 import { readArchive } from './image-archive.ts'
@@ -34,7 +35,6 @@ import type { IncomingImage, ProgressOptions } from './incoming-image.ts'
 import { isDiskFull, type LayerLimits, LayerStore } from './layer-store.ts'
 import { architectureName, type ImagePlatform, isOwnPlatform, platformOf } from './platform.ts'
 import { RegistryClient } from './registry/registry-client.ts'
-import type { RegistryHttpOptions } from './registry/registry-http.ts'
 import { makeRoom, spool } from './spool.ts'
 import type { FileRange } from './unpack.ts'
 

@@ -12,6 +12,7 @@ import { CodedError, hasCode } from '../../../../core/base/error.ts'
 import { type JsonRecord, parseJson, record, text } from '../../../../core/base/loose-json.ts'
 import { createSha256 } from '../../../../net/secure/crypto.ts'
 import type { Clock } from '../../../base/clock.ts'
+import type { RegistryHttpOptions } from '../../../outbound/docker-settings.ts'
 import { digestOf } from '../image-index.ts'
 import {
   type Descriptor,
@@ -23,7 +24,6 @@ import {
   tooMuch,
   wrongDigest,
 } from './registry-answers.ts'
-import type { RegistryHttpOptions } from './registry-http.ts'
 import { RegistryRequests } from './registry-requests.ts'
 import type { Access } from './registry-tokens.ts'
 

@@ -1,98 +1,85 @@
-// HTTP to registries, with the care that strangers need: which hosts may be asked without encryption, and that
-// each host is told only what was meant for it.
+// HTTP requests to registries, which are not trusted. This file follows redirects, decides which hosts may be used
+// without TLS, and makes sure that each host receives only its own credentials.
 
-import type { Agent, AgentOptions, ClientRequest, IncomingMessage } from 'node:http'
-import type { LookupFunction } from 'node:net'
+import type { IncomingMessage } from 'node:http'
 import { defined } from '../../../../core/base/defined.ts'
 import { CodedError } from '../../../../core/base/error.ts'
-import { codeOf } from '../../../../core/base/system-faults.ts'
-import { untilAborted } from '../../../../net/base/abort.ts'
-import { heeded } from '../../../../net/linux/sockets/tcp-socket.ts'
-import type { RegistrySettings } from '../../../base/registry-settings.ts'
-import { type ProxySettings, proxyFor } from '../../../outbound/proxy-rules.ts'
+import { type Connection, ConnectionPool, sendRequest } from '../../../outbound/connections.ts'
+import type { RegistryHttpOptions } from '../../../outbound/docker-settings.ts'
 import { faultOf, type Way } from '../../../outbound/registry-faults.ts'
-import { certificatesFolder, secureContextFor, trustOf } from '../../../outbound/registry-hosts.ts'
-import { connectBySocks } from '../../../outbound/socks.ts'
+import { type HostTrust, trustOf } from '../../../outbound/registry-hosts.ts'
 
 export interface RegistryRequest {
-  /** Only the head of the answer is wanted. */
+  /** Sends HEAD instead of GET. */
   readonly isHead?: boolean
   readonly headers?: Readonly<Record<string, string>>
-  /** What this place is told in `Authorization`: asked anew for each that a redirect leads to. */
+  /** Returns the `Authorization` header for a URL. It is called again for the target of each redirect. */
   readonly authorizationFor?: (url: URL) => string | undefined
-  /** Makes it a POST with a form, for the first host alone. */
+  /** Sends a POST with this form, which only the first host may receive. */
   readonly form?: URLSearchParams | undefined
   readonly signal: AbortSignal
 }
 
 export interface RegistryAnswer {
   readonly answer: IncomingMessage
-  /** Who has given it. */
+  /** The URL that responded, after all redirects. */
   readonly url: URL
 }
 
-export interface RegistryHttpOptions extends RegistrySettings {
-  readonly proxies: ProxySettings
-  /** Absent: Docker's. */
-  readonly certificatesFolder?: string
-}
-
-/** How a host is reached, as long as that goes well. */
-interface Line extends Way {
-  readonly agent: Agent
-  readonly isInsecure: boolean
-}
-
-/** Where a registry's API begins. `fault`: why it is not spoken to with TLS. */
+/** The base URL of a registry's API. If the URL is plain HTTP, `fault` says why TLS failed. */
 interface Root {
   readonly url: URL
   readonly fault?: string
 }
 
 export const redirectsMax = 5
-/** No byte for so long, and the connection counts as dead. */
+/** A connection counts as dead when no byte has arrived for this long. */
 const silenceMsMax = 30_000
-/** A registry without TLS may lie behind something that drops what comes for its port. */
+/** The TLS probe needs a limit, because a firewall may drop packets to the HTTPS port of a plain registry. */
 const probeMsMax = 10_000
 const redirects = new Set([301, 302, 303, 307, 308])
-/** Those that want the same request again, with its form. */
+/** These redirects preserve the method and the body. */
 const repeated = new Set([307, 308])
 
 export class RegistryHttp {
-  readonly #options: RegistryHttpOptions
-  readonly #lines = new Map<string, Promise<Line>>()
+  readonly #connections: ConnectionPool
   readonly #roots = new Map<string, Root>()
 
   constructor(options: RegistryHttpOptions) {
-    this.#options = options
+    this.#connections = new ConnectionPool(options, {
+      isKeptAlive: true,
+      idleMsMax: silenceMsMax,
+      trustOf: (way) => registryTrustOf(way, options),
+    })
   }
 
   /**
-   * Asks, following redirects. Throws unavailable when there is no answer, forbidden where it leads to a
-   * host that may not be asked, invalid-argument for a proxy or certificates that cannot be used.
+   * Sends a request and follows redirects. Throws unavailable if there is no response, forbidden if a redirect leads
+   * to a host that is not allowed, and invalid-argument for an unusable proxy or certificate.
    */
   async get(first: URL, request: RegistryRequest): Promise<RegistryAnswer> {
     let { form } = request
     let url = first
     for (let hops = 0; hops <= redirectsMax; hops++) {
-      const line = await this.#lineTo(url, request.signal)
-      checkTarget(line, { first, hasForm: form !== undefined && !isSameRegistry(url, first) })
-      const answer = await this.#send(line, url, { ...request, form })
+      const connection = await this.#connections.get(url, request.signal)
+      checkTarget(connection, { first, hasForm: form !== undefined && !isSameRegistry(url, first) })
+      const answer = await this.#send(connection, url, { ...request, form })
       const status = answer.statusCode ?? 0
-      // TLS may have failed only for a moment: its port answers plain text by 400, a proxy by 5xx, port 80 by anything.
+      // The TLS failure may have been temporary, so probe again. A TLS port responds to plain HTTP with 400, a proxy
+      // with 5xx, and port 80 with any status.
       if (url.protocol === 'http:' && status >= 400 && status !== 401) this.#forgetRoots(url)
       if (!redirects.has(status)) return { answer, url }
       answer.destroy()
       url = targetOf(answer, url)
-      // RFC 9110, 15.4: the new place is asked by a GET, without the form.
+      // RFC 9110, 15.4: the other redirects are followed with a GET, without the form.
       if (!repeated.has(status)) form = undefined
     }
     throw tooManyRedirects(first)
   }
 
   /**
-   * Where a registry's API begins: https, or http for one that is listed and does not speak TLS. Throws bad-request
-   * for what is no host.
+   * Returns the base URL of a registry's API. It uses HTTPS unless the registry is listed as insecure and does not
+   * support TLS. Throws bad-request for an invalid host.
    */
   async rootOf(host: string, signal: AbortSignal): Promise<URL> {
     const known = this.#roots.get(host)
@@ -102,24 +89,24 @@ export class RegistryHttp {
       const text = `${JSON.stringify(host)} is no registry: HOST or HOST:PORT is expected, the port at most 65535`
       throw new CodedError('bad-request', text)
     }
-    const line = await this.#lineTo(url, signal)
-    const fault = line.isInsecure ? await this.#probe(line, signal) : undefined
+    const connection = await this.#connections.get(url, signal)
+    const fault = connection.isInsecure ? await this.#probe(connection, signal) : undefined
     const root = fault === undefined ? { url } : { url: new URL(`http://${host}/v2/`), fault }
     this.#roots.set(host, root)
     return root.url
   }
 
   close(): void {
-    for (const making of this.#lines.values()) {
-      making.then(({ agent }) => agent.destroy()).catch(() => undefined)
-    }
+    this.#connections.close()
   }
 
-  /** Why a host does not speak TLS; undefined if it does. */
-  async #probe(line: Line, signal: AbortSignal): Promise<string | undefined> {
+  /** Returns the reason why a TLS request to the host fails, or undefined if it succeeds. */
+  async #probe(connection: Connection, signal: AbortSignal): Promise<string | undefined> {
     const limit = AbortSignal.timeout(probeMsMax)
     try {
-      const answer = await this.#send(line, line.url, { signal: AbortSignal.any([signal, limit]) })
+      const answer = await this.#send(connection, connection.url, {
+        signal: AbortSignal.any([signal, limit]),
+      })
       answer.destroy()
       return undefined
     } catch (error) {
@@ -128,38 +115,33 @@ export class RegistryHttp {
     }
   }
 
-  async #send(line: Line, url: URL, options: RegistryRequest): Promise<IncomingMessage> {
-    const { request } = await (url.protocol === 'http:'
-      ? import('node:http')
-      : import('node:https'))
-    const body = options.form?.toString()
-    const authorization = options.authorizationFor?.(url)
-    const call = request(url, {
-      method: body === undefined ? (options.isHead === true ? 'HEAD' : 'GET') : 'POST',
-      agent: line.agent,
-      signal: options.signal,
-      headers: {
-        'User-Agent': 'skep',
-        ...options.headers,
-        ...defined({ Authorization: authorization }),
-        ...(body === undefined ? {} : { 'Content-Type': 'application/x-www-form-urlencoded' }),
-      },
-    })
+  async #send(
+    connection: Connection,
+    url: URL,
+    options: RegistryRequest,
+  ): Promise<IncomingMessage> {
+    const { form, isHead, signal } = options
+    const body = form?.toString()
+    const method = body === undefined ? (isHead === true ? 'HEAD' : 'GET') : 'POST'
+    const headers = {
+      'User-Agent': 'skep',
+      ...options.headers,
+      ...defined({
+        Authorization: options.authorizationFor?.(url),
+        'Content-Type': form && 'application/x-www-form-urlencoded',
+      }),
+    }
     try {
-      return await answerOf(call, body)
+      return await sendRequest(connection, url, { method, headers, body, silenceMsMax, signal })
     } catch (cause) {
-      options.signal.throwIfAborted()
-      // It was closed while it lay idle, which says nothing of the host.
-      if (call.reusedSocket && codeOf(cause) === 'ECONNRESET') {
-        return await this.#send(line, url, options)
-      }
-      throw this.#forget({ ...line, url }, cause)
+      signal.throwIfAborted()
+      throw this.#forget({ ...connection, url }, cause)
     }
   }
 
-  /** What was known of the host may be why: its address, its certificates, that it speaks no TLS. */
+  /** Drops the host's cached address, certificates and scheme, which may have caused the failure, and describes it. */
   #forget({ url, proxy }: Way, cause: unknown): CodedError {
-    this.#lines.delete(url.origin)
+    this.#connections.forget(url)
     const roots = this.#forgetRoots(url)
     const fault = faultOf(cause, { url, proxy })
     const others = roots.flatMap((root) => root.fault ?? []).filter((each) => each !== fault)
@@ -172,91 +154,43 @@ export class RegistryHttp {
     for (const [host] of found) this.#roots.delete(host)
     return found.map(([, root]) => root)
   }
-
-  async #lineTo(url: URL, signal: AbortSignal): Promise<Line> {
-    const known = this.#lines.get(url.origin)
-    const making = known ?? this.#openLine(url)
-    if (known === undefined) {
-      this.#lines.set(url.origin, making)
-      making.catch(() => this.#lines.delete(url.origin))
-    }
-    return await untilAborted(making, signal)
-  }
-
-  async #openLine(url: URL): Promise<Line> {
-    const { insecure, mirrors, proxies, certificatesFolder: folder } = this.#options
-    const proxy = proxyFor(url, proxies)
-    // Who names a mirror by http:// means that.
-    const listed = mirrors
-      .filter((mirror) => mirror.startsWith('http:'))
-      .map((each) => new URL(each))
-    const trust = await trustOf(url, {
-      insecure: [...insecure, ...listed.map(({ host }) => host)],
-      isDialled: proxy === undefined,
-    }).catch((cause: unknown) => {
-      throw new CodedError('unavailable', faultOf(cause, { url, proxy }), { cause })
-    })
-    const isSocks = proxy?.protocol.startsWith('socks') === true
-    const settings = {
-      // Idle for longer, a connection may be dead without a word: a router on the way has forgotten it.
-      keepAlive: true,
-      maxSockets: 8,
-      timeout: silenceMsMax,
-      ...(trust.addresses === undefined ? {} : { lookup: lookupOf(trust.addresses) }),
-      ...(proxy === undefined || isSocks
-        ? {}
-        : { proxyEnv: { HTTP_PROXY: proxy.href, HTTPS_PROXY: proxy.href } }),
-    }
-    const agent = await makeAgent(url, settings, {
-      isInsecure: trust.isInsecure,
-      folder: folder ?? certificatesFolder,
-    })
-    if (proxy !== undefined && isSocks) connectBySocks(agent, proxy)
-    return { url, proxy, agent, isInsecure: trust.isInsecure }
-  }
 }
 
 export function tooManyRedirects({ host }: URL): CodedError {
   return new CodedError('unavailable', `${host} redirects over ${redirectsMax} times`)
 }
 
-async function makeAgent(
-  url: URL,
-  settings: AgentOptions,
-  { isInsecure, folder }: { readonly isInsecure: boolean; readonly folder: string },
-): Promise<Agent> {
-  if (url.protocol === 'http:') return new (await import('node:http')).Agent(settings)
-  const { Agent: SecureAgent } = await import('node:https')
-  return new SecureAgent({
-    ...settings,
-    rejectUnauthorized: !isInsecure,
-    // Made once: from a list of authorities each connection would make its own, and hold up all else.
-    secureContext: await secureContextFor(url, { folder, isInsecure }),
-  })
-}
-
-/** A look-up that has been made already. */
-function lookupOf(addresses: readonly string[]): LookupFunction {
-  const all = addresses.map((address) => ({ address, family: address.includes(':') ? 6 : 4 }))
-  return (_host, options, done) => {
-    const [first = { address: '', family: 4 }] = all
-    if (options.all === true) done(null, all)
-    else done(null, first.address, first.family)
+/** Applies the list of insecure registries to a host. Throws unavailable if its name cannot be resolved. */
+async function registryTrustOf(
+  way: Way,
+  { insecure, mirrors }: RegistryHttpOptions,
+): Promise<HostTrust> {
+  // A mirror that is configured with http:// counts as an insecure registry.
+  const plainMirrors = mirrors
+    .filter((mirror) => mirror.startsWith('http:'))
+    .map((mirror) => new URL(mirror).host)
+  try {
+    return await trustOf(way.url, {
+      insecure: [...insecure, ...plainMirrors],
+      isDialled: way.proxy === undefined,
+    })
+  } catch (cause) {
+    throw new CodedError('unavailable', faultOf(cause, way), { cause })
   }
 }
 
-/** The same host, or the same by TLS: what was meant for the one is safe with the other. */
+/** Reports whether `url` may receive the credentials of `first`: the host is the same, and TLS is not given up. */
 export function isSameRegistry(url: URL, first: URL): boolean {
   return url.host === first.host && (url.protocol === first.protocol || url.protocol === 'https:')
 }
 
-/** Throws forbidden for a host without encryption, and for one that would get another's login. */
+/** Throws forbidden for an unencrypted host that is not listed, or if a host would receive another host's login. */
 function checkTarget(
-  { url: { protocol, host }, isInsecure }: Line,
+  { url: { protocol, host }, isInsecure }: Connection,
   { first, hasForm }: { readonly first: URL; readonly hasForm: boolean },
 ): void {
   if (protocol !== 'https:' && !isInsecure) {
-    // A registry may name a token service so, too.
+    // The URL may also be that of a token service that the registry has named.
     const what =
       host === first.host
         ? `${protocol}//${host} is not encrypted`
@@ -274,21 +208,7 @@ function checkTarget(
   }
 }
 
-function answerOf(call: ClientRequest, body: string | undefined): Promise<IncomingMessage> {
-  return new Promise((resolve, reject) => {
-    // Counts again with each byte, also of the body.
-    call.setTimeout(silenceMsMax, () =>
-      call.destroy(new Error(`no byte for ${silenceMsMax / 1000} s`)),
-    )
-    // One that is kept for the next call has a moment in which Node itself does not listen.
-    call.on('socket', heeded)
-    call.on('response', resolve)
-    call.on('error', reject)
-    call.end(body)
-  })
-}
-
-/** Where a redirect leads. Throws unavailable for one that leads nowhere. */
+/** Returns the target of a redirect. Throws unavailable if it is not an HTTP or HTTPS URL. */
 function targetOf({ headers, statusCode }: IncomingMessage, from: URL): URL {
   const { location = '' } = headers
   const place = location === '' ? null : URL.parse(location, from)

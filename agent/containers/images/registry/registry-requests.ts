@@ -6,13 +6,13 @@
 import { CodedError, hasCode } from '../../../../core/base/error.ts'
 import type { RegistryLogin } from '../../../../core/spec/registry-login.ts'
 import type { Clock } from '../../../base/clock.ts'
+import type { RegistryHttpOptions } from '../../../outbound/docker-settings.ts'
 import { type Repository, readAll, refusal } from './registry-answers.ts'
 import { parseChallenge } from './registry-challenge.ts'
 import {
   isSameRegistry,
   type RegistryAnswer,
   RegistryHttp,
-  type RegistryHttpOptions,
   type RegistryRequest,
   redirectsMax,
   tooManyRedirects,

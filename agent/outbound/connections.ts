@@ -1,0 +1,159 @@
+// HTTP and HTTPS connections to servers outside the cluster: registries, ACME servers and the targets of alerts. This
+// file keeps one HTTP agent for each origin, chooses the proxy and builds the TLS context. Redirects, limits on the
+// response and the wording of errors are left to the callers.
+
+import type { Agent, IncomingMessage, OutgoingHttpHeaders } from 'node:http'
+import type { LookupFunction } from 'node:net'
+import { defined } from '../../core/base/defined.ts'
+import { codeOf } from '../../core/base/system-faults.ts'
+import { untilAborted } from '../../net/base/abort.ts'
+import { heeded } from '../../net/linux/sockets/tcp-socket.ts'
+import { type ProxySettings, proxyFor } from './proxy-rules.ts'
+import type { Way } from './registry-faults.ts'
+import { certificatesFolder, type HostTrust, secureContextFor } from './registry-hosts.ts'
+import { connectBySocks } from './socks.ts'
+
+/** The settings of this machine that apply to all outbound connections. */
+export interface ConnectionSettings {
+  readonly proxies: ProxySettings
+  /** The default is Docker's directory. */
+  readonly certificatesFolder?: string
+}
+
+/** The rules that differ between the users of a pool. */
+export interface ConnectionPolicy {
+  readonly isKeptAlive: boolean
+  /** A socket is closed after it has been idle for this long, because a router may have silently dropped it. */
+  readonly idleMsMax: number
+  /** The pool is emptied before it would exceed this number of origins. */
+  readonly originsMax?: number
+  /** Decides whether a host may be used without a valid certificate. By default, no host may. */
+  readonly trustOf?: (way: Way) => Promise<HostTrust>
+}
+
+/** The way to one origin. Its agent opens and reuses the sockets. */
+export interface Connection extends Way {
+  readonly agent: Agent
+  readonly isInsecure: boolean
+}
+
+export interface ConnectionRequest {
+  readonly method: 'GET' | 'HEAD' | 'POST'
+  readonly headers: OutgoingHttpHeaders
+  readonly body?: string | undefined
+  /** The request fails if no byte arrives for this long, in the headers or in the body. */
+  readonly silenceMsMax?: number
+  readonly signal: AbortSignal
+}
+
+const socketsPerOriginMax = 8
+
+export class ConnectionPool {
+  readonly #settings: ConnectionSettings
+  readonly #policy: ConnectionPolicy
+  readonly #byOrigin = new Map<string, Promise<Connection>>()
+
+  constructor(settings: ConnectionSettings, policy: ConnectionPolicy) {
+    this.#settings = settings
+    this.#policy = policy
+  }
+
+  /**
+   * Returns the connection to the URL's origin. Throws invalid-argument for an unusable proxy or certificate, the error
+   * of `trustOf`, or the signal's reason.
+   */
+  async get(url: URL, signal: AbortSignal): Promise<Connection> {
+    let opening = this.#byOrigin.get(url.origin)
+    if (opening === undefined) {
+      const { originsMax = Number.POSITIVE_INFINITY } = this.#policy
+      if (this.#byOrigin.size >= originsMax) this.#byOrigin.clear()
+      opening = this.#open(url)
+      this.#byOrigin.set(url.origin, opening)
+      opening.catch(() => this.forget(url))
+    }
+    return await untilAborted(opening, signal)
+  }
+
+  /**
+   * Makes the next request to this origin resolve the address and read the certificates again. The existing sockets
+   * close when they have been idle.
+   */
+  forget(url: URL): void {
+    this.#byOrigin.delete(url.origin)
+  }
+
+  close(): void {
+    for (const opening of this.#byOrigin.values()) {
+      opening.then(({ agent }) => agent.destroy()).catch(() => undefined)
+    }
+    this.#byOrigin.clear()
+  }
+
+  async #open(url: URL): Promise<Connection> {
+    const { proxies, certificatesFolder: folder = certificatesFolder } = this.#settings
+    const { isKeptAlive, idleMsMax, trustOf } = this.#policy
+    const proxy = proxyFor(url, proxies)
+    const { isInsecure, addresses } = (await trustOf?.({ url, proxy })) ?? { isInsecure: false }
+    const isSocks = proxy?.protocol.startsWith('socks') === true
+    const options = {
+      keepAlive: isKeptAlive,
+      maxSockets: socketsPerOriginMax,
+      timeout: idleMsMax,
+      ...defined({ lookup: addresses && lookupOf(addresses) }),
+      ...(proxy === undefined || isSocks
+        ? {}
+        : { proxyEnv: { HTTP_PROXY: proxy.href, HTTPS_PROXY: proxy.href } }),
+    }
+    const agent =
+      url.protocol === 'http:'
+        ? new (await import('node:http')).Agent(options)
+        : new (await import('node:https')).Agent({
+            ...options,
+            rejectUnauthorized: !isInsecure,
+            // Given a list of authorities instead, each socket would build its own context and block the event loop.
+            secureContext: await secureContextFor(url, { folder, isInsecure }),
+          })
+    if (proxy !== undefined && isSocks) connectBySocks(agent, proxy)
+    return { url, proxy, agent, isInsecure }
+  }
+}
+
+/** Sends a request, and resolves when the response's headers arrive. Throws Node's error or the signal's reason. */
+export async function sendRequest(
+  connection: Connection,
+  url: URL,
+  options: ConnectionRequest,
+): Promise<IncomingMessage> {
+  const { method, headers, body, silenceMsMax, signal } = options
+  const { request } = await (url.protocol === 'http:' ? import('node:http') : import('node:https'))
+  signal.throwIfAborted()
+  const call = request(url, { method, headers, agent: connection.agent, signal })
+  if (silenceMsMax !== undefined) {
+    call.setTimeout(silenceMsMax, () =>
+      call.destroy(new Error(`no byte for ${silenceMsMax / 1000} s`)),
+    )
+  }
+  const response = new Promise<IncomingMessage>((resolve, reject) => {
+    // While a socket returns to the agent, Node briefly has no listener for its errors.
+    call.on('socket', heeded).on('response', resolve).on('error', reject).end(body)
+  })
+  try {
+    // Node ignores the signal while the request is waiting for a socket.
+    return await untilAborted(response, signal)
+  } catch (error) {
+    // A server may close an idle socket at any time, so this reset does not indicate a fault.
+    if (call.reusedSocket && codeOf(error) === 'ECONNRESET')
+      return await sendRequest(connection, url, options)
+    throw error
+  }
+}
+
+/** Returns a DNS lookup function that always yields these addresses. */
+function lookupOf(addresses: readonly string[]): LookupFunction {
+  const all = addresses.map((address) => ({ address, family: address.includes(':') ? 6 : 4 }))
+  return (_host, options, done) => {
+    const [first = { address: '', family: 4 }] = all
+    if (options.all === true) done(null, all)
+    else done(null, first.address, first.family)
+  }
+}
