@@ -13,7 +13,6 @@ import { readLines } from '../../net/base/streams.ts'
 import type { ClusterRequestContext } from './cluster-context.ts'
 import { type ClusterEvent, type EventKinds, formatEvent, isWanted } from './event-log.ts'
 import { readFlag } from './http/request-context.ts'
-import { pathForEngine } from './http/version.ts'
 
 /** Longest line of the engine; its events are some 500 bytes, labels and all. */
 const lineBytesMax = 1024 * 1024
@@ -190,11 +189,7 @@ async function copyOnce(
   call: ClusterRequestContext,
   merge: Merge,
 ): Promise<'ended' | 'broken' | 'absent'> {
-  const facts = await call.api.engine.facts()
-  const url = pathForEngine(
-    call.request.url ?? '/events',
-    facts && { min: facts.minApiVersion, max: facts.apiVersion },
-  )
+  const url = await call.api.engine.adaptVersion(call.request.url ?? '/events')
   const request = call.api.engine.open({
     method: 'GET',
     path: url,

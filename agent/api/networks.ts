@@ -18,7 +18,6 @@ import type { ClusterRequestContext } from './cluster-context.ts'
 import { type ClusterNetwork, clusterNetworks, fromView, noViewCodes } from './cluster-networks.ts'
 import { param, readBodyJson, readFlag, sendJson, sendNothing } from './http/request-context.ts'
 import { checkNetworkFilters, matchesNetwork, matchesPrune } from './network-filters.ts'
-import { parseObject } from './proxy/engine.ts'
 import { type EngineNetwork, engineNetworks, pruneEngine } from './proxy/engine-networks.ts'
 import { passThrough } from './proxy/pass-through.ts'
 
@@ -263,9 +262,9 @@ async function reachableNetworks(
 /** The containers of this node on the bridge, as the engine lists them. */
 async function containersOf(call: ClusterRequestContext, helper: EngineNetwork): Promise<unknown> {
   const { engine } = call.api
-  const answer = await engine.get({ path: `/networks/${helper.id}`, timeoutMs: 5_000 })
+  const answer = await engine.json({}, { path: `/networks/${helper.id}` })
   if (answer.status !== 200) return {}
-  return record(parseObject(answer.body)?.['Containers'])
+  return record(record(answer.json)['Containers'])
 }
 
 /** The nodes on the network, by address, as far as this node knows. */

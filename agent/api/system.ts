@@ -14,8 +14,8 @@ import { commit, libraryVersions } from '../base/version.ts'
 import type { ControlApi, LocalState } from './backend.ts'
 import type { ClusterRequestContext } from './cluster-context.ts'
 import { sendJson } from './http/request-context.ts'
-import { offeredVersion, pathForEngine } from './http/version.ts'
-import { engineTimeoutMs, parseObject } from './proxy/engine.ts'
+import { offeredVersion } from './http/version.ts'
+import { isObject } from './proxy/engine.ts'
 import { clusterTls, isRotating } from './tls.ts'
 
 type Document = Readonly<Record<string, unknown>>
@@ -54,7 +54,10 @@ async function pingEngine(call: ClusterRequestContext): Promise<EnginePing> {
   if (engine.socketPath === undefined) return {}
   try {
     // HEAD has no body to wait for, and engines from 18.09 on know it.
-    const answer = await engine.get({ method: 'HEAD', path: '/_ping', timeoutMs: pingTimeoutMs })
+    const answer = await engine.json(
+      {},
+      { method: 'HEAD', path: '/_ping', timeoutMs: pingTimeoutMs },
+    )
     const text = (name: string): string | undefined => {
       const value = answer.headers[name]
       return typeof value === 'string' && value !== '' ? value : undefined
@@ -154,10 +157,8 @@ export async function engineInfo(call: ClusterRequestContext): Promise<Document 
   const facts = await engine.facts()
   if (facts === undefined) return undefined
   try {
-    const limits = { min: facts.minApiVersion, max: facts.apiVersion }
-    const path = pathForEngine(`/v${call.version}/info`, limits)
-    const answer = await engine.get({ path, timeoutMs: engineTimeoutMs, signal: call.signal })
-    return answer.status === 200 ? parseObject(answer.body) : undefined
+    const { status, json } = await engine.json(call, { path: '/info' })
+    return status === 200 && isObject(json) ? json : undefined
   } catch (error) {
     if (error instanceof CodedError) return undefined
     throw error

@@ -14,9 +14,7 @@ import { taskLabel } from '../../containers/labels.ts'
 import { type ConnectedEndpoint, readEndpointConfig } from '../../containers/standalone-endpoint.ts'
 import type { ClusterRequestContext } from '../cluster-context.ts'
 import { readBody, sendJson, sendJsonText } from '../http/request-context.ts'
-import { pathForEngine } from '../http/version.ts'
-import { parseObject } from './engine.ts'
-import { refusalOf } from './engine-networks.ts'
+import { parseObject, refusalOf } from './engine.ts'
 import { type Passed, passBody, passThrough } from './pass-through.ts'
 
 type Json = Readonly<Record<string, unknown>>
@@ -59,11 +57,11 @@ export async function listContainers(call: ClusterRequestContext): Promise<void>
   const limit = Number(query.get('limit') ?? 0)
   if (limit > 0) query.set('all', '1')
   query.delete('limit')
-  const limits = { min: facts.minApiVersion, max: facts.apiVersion }
-  const path = pathForEngine(`/v${call.version}/containers/json?${query}`, limits)
-  const answer = await engine.get({ path, timeoutMs: listTimeoutMs, signal: call.signal })
+  const path = `/containers/json?${query}`
+  const answer = await engine.json(call, { path, timeoutMs: listTimeoutMs })
   if (answer.status !== 200) return sendJsonText(call, answer.status, answer.body.trimEnd())
-  const rows = list(JSON.parse(answer.body)).filter((row) => {
+  // Invalid JSON must fail the request, and not look like an empty list.
+  const rows = list(answer.json ?? JSON.parse(answer.body)).filter((row) => {
     return taskLabel in record(record(row)['Labels']) === wantsTasks
   })
   sendJson(call, 200, limit > 0 ? rows.slice(0, limit) : rows)
@@ -206,23 +204,22 @@ async function connectOthers(
   if (others.length === 0) return
   const { engine } = call.api
   const id = text(parseObject(made.body)?.['Id'])
-  const facts = await engine.facts()
-  const limits = facts && { min: facts.minApiVersion, max: facts.apiVersion }
-  const pathOf = (rest: string): string => pathForEngine(`/v${call.version}${rest}`, limits)
   try {
     for (const { network, settings } of others) {
-      const { status, body } = await engine.get({
+      const answer = await engine.json(call, {
         method: 'POST',
-        path: pathOf(`/networks/${encodeURIComponent(network)}/connect`),
+        path: `/networks/${encodeURIComponent(network)}/connect`,
         body: { Container: id, EndpointConfig: settings ?? {} },
         timeoutMs: connectTimeoutMs,
-        signal: call.signal,
       })
-      if (status !== 200) throw refusalOf(status, body)
+      if (answer.status !== 200) throw refusalOf(answer)
     }
   } catch (error) {
-    const path = pathOf(`/containers/${id}?force=1&v=1`)
-    await engine.get({ method: 'DELETE', path, timeoutMs: connectTimeoutMs }).catch(() => undefined)
+    const path = `/containers/${id}?force=1&v=1`
+    // The signal is omitted because the container must be removed even if the client has disconnected.
+    await engine
+      .json({ version: call.version }, { method: 'DELETE', path, timeoutMs: connectTimeoutMs })
+      .catch(() => undefined)
     throw error
   }
 }

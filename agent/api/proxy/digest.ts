@@ -2,8 +2,9 @@
 // 1.30 on do it themselves (GET /distribution, which is passed through); for older ones we ask.
 
 import { CodedError } from '../../../core/base/error.ts'
+import { record } from '../../../core/base/loose-json.ts'
 import { padAuth } from '../../../core/spec/registry-login.ts'
-import { type EngineProxy, parseObject } from './engine.ts'
+import type { EngineProxy } from './engine.ts'
 
 export interface Pinned {
   /** `name:tag@sha256:...`, or the image as it came if its digest could not be learned. */
@@ -43,15 +44,15 @@ async function askDigest(
 ): Promise<string | undefined> {
   const { registryAuth: auth } = asked
   try {
-    const answer = await engine.get({
-      path: `/distribution/${encodeURI(asked.image)}/json`,
-      headers: auth === undefined ? {} : { 'X-Registry-Auth': padAuth(auth) },
-      timeoutMs: registryTimeoutMs,
-      signal: asked.signal,
-    })
-    const descriptor = parseObject(answer.body)?.['Descriptor']
-    if (typeof descriptor !== 'object' || descriptor === null) return undefined
-    const { digest } = descriptor as { readonly digest?: unknown }
+    const answer = await engine.json(
+      { signal: asked.signal },
+      {
+        path: `/distribution/${encodeURI(asked.image)}/json`,
+        headers: auth === undefined ? {} : { 'X-Registry-Auth': padAuth(auth) },
+        timeoutMs: registryTimeoutMs,
+      },
+    )
+    const { digest } = record(record(answer.json)['Descriptor'])
     return typeof digest === 'string' ? digest : undefined
   } catch (error) {
     if (error instanceof CodedError) return undefined
@@ -66,12 +67,14 @@ export async function findImageId(
 ): Promise<string | undefined> {
   if (engine.socketPath === undefined) return undefined
   try {
-    const answer = await engine.get({
-      path: `/images/${encodeURIComponent(asked.image)}/json`,
-      timeoutMs: localTimeoutMs,
-      signal: asked.signal,
-    })
-    const id = answer.status === 200 ? parseObject(answer.body)?.['Id'] : undefined
+    const answer = await engine.json(
+      { signal: asked.signal },
+      {
+        path: `/images/${encodeURIComponent(asked.image)}/json`,
+        timeoutMs: localTimeoutMs,
+      },
+    )
+    const id = answer.status === 200 ? record(answer.json)['Id'] : undefined
     return typeof id === 'string' && /^sha256:[a-f0-9]{64}$/.test(id) ? id : undefined
   } catch (error) {
     if (error instanceof CodedError) return undefined

@@ -4,8 +4,7 @@
 import { CodedError } from '../../../core/base/error.ts'
 import { record, text, texts } from '../../../core/base/loose-json.ts'
 import type { ClusterRequestContext } from '../cluster-context.ts'
-import { pathForEngine, splitVersion } from '../http/version.ts'
-import { engineTimeoutMs, parseObject } from './engine.ts'
+import { type EngineAnswer, refusalOf } from './engine.ts'
 
 /** Label of the engine's network below one of the cluster's; its value is that one's id. */
 export const helperLabel = 'skep.network'
@@ -32,10 +31,8 @@ export async function engineNetworks(
 ): Promise<readonly EngineNetwork[]> {
   const { engine } = call.api
   if (engine.socketPath === undefined) return []
-  const query = filters === '' ? '' : `?filters=${encodeURIComponent(filters)}`
-  const path = await pathOf(call, `/networks${query}`)
-  const answer = await engine.get({ path, timeoutMs: engineTimeoutMs, signal: call.signal })
-  const all = checked(answer.status, answer.body, Array.isArray).map(record)
+  const answer = await engine.json(call, { path: '/networks', filters })
+  const all = checked(answer, Array.isArray).map(record)
   const local = all.filter((json) => json['Scope'] !== 'swarm')
   return local.map((json) => {
     const labels = texts(json['Labels'])
@@ -57,17 +54,15 @@ export async function pruneEngine(
   if (engine.socketPath === undefined) return []
   const asked = (filters === '' ? {} : JSON.parse(filters)) as Record<string, unknown>
   const spared = { ...listsOf(asked), 'label!': [...listOf(asked['label!']), helperLabel] }
-  const query = `?filters=${encodeURIComponent(JSON.stringify(spared))}`
-  const path = await pathOf(call, `/networks/prune${query}`)
-  const answer = await engine.get({
+  const answer = await engine.json(call, {
     method: 'POST',
-    path,
+    path: '/networks/prune',
+    filters: JSON.stringify(spared),
     timeoutMs: pruneTimeoutMs,
-    signal: call.signal,
   })
   const isReport = (value: unknown): value is { readonly NetworksDeleted?: string[] | null } =>
     typeof value === 'object' && value !== null
-  return checked(answer.status, answer.body, isReport).NetworksDeleted ?? []
+  return checked(answer, isReport).NetworksDeleted ?? []
 }
 
 /** Filters in the form that all engines read: lists. */
@@ -80,36 +75,12 @@ function listOf(value: unknown): readonly string[] {
   return typeof value === 'object' && value !== null ? Object.keys(value) : []
 }
 
-async function pathOf(call: ClusterRequestContext, path: string): Promise<string> {
-  const facts = await call.api.engine.facts()
-  const version = splitVersion(call.request.url ?? '/').version ?? call.version
-  return pathForEngine(
-    `/v${version}${path}`,
-    facts && { min: facts.minApiVersion, max: facts.apiVersion },
-  )
-}
-
-/** The engine's answer; its refusals are passed on with their words and a code that fits. */
-function checked<T>(status: number, body: string, isFit: (value: unknown) => value is T): T {
-  let value: unknown
-  try {
-    value = JSON.parse(body)
-  } catch {
+/** Returns the JSON of a successful response that has the expected shape. Otherwise throws the engine's error. */
+function checked<T>(answer: EngineAnswer, isExpected: (value: unknown) => value is T): T {
+  const { status, body, json } = answer
+  if (json === undefined) {
     throw new CodedError('engine', `the engine's answer is no JSON: ${body.slice(0, 200)}`)
   }
-  if (status >= 200 && status < 300 && isFit(value)) return value
-  throw refusalOf(status, body)
-}
-
-/** An engine's refusal in its own words, with a code that fits. */
-export function refusalOf(status: number, body: string): CodedError {
-  const message = text(parseObject(body)?.['message']) || body.trim()
-  return new CodedError(refusals[status] ?? 'engine', message)
-}
-
-const refusals: Readonly<Record<number, 'bad-request' | 'forbidden' | 'not-found' | 'conflict'>> = {
-  400: 'bad-request',
-  403: 'forbidden',
-  404: 'not-found',
-  409: 'conflict',
+  if (status >= 200 && status < 300 && isExpected(json)) return json
+  throw refusalOf(answer)
 }

@@ -1,66 +1,80 @@
-// The local container engine as the API sees it: a unix socket that speaks HTTP. Holds what is known of it
-// (versions), asked once and forgotten when the engine goes or changes.
+// The API's client for a container engine, which speaks HTTP on a unix socket. It caches the engine's versions until
+// the engine fails or reports another version.
 //
-// By node:http, not by undici as in the executor (agent/containers/docker/docker-client.ts): undici refuses
-// `Expect`, ends a connection that answers 100 Continue, and writes the headers of an upgrade itself, so that
-// requests cannot pass through it as they came. The agent's own questions go the same way: the server needs
-// node:http anyway, and undici would take 2 to 3 MB more on nodes without Docker, which never load it.
+// This file uses node:http, whereas the executor uses undici (agent/containers/docker/docker-client.ts). Requests could
+// not pass through undici unchanged: it rejects `Expect`, closes a connection that responds with 100 Continue, and
+// writes the headers of an upgrade itself. The agent's own requests use node:http too, because the server needs it
+// anyway and undici would add 2 to 3 MB on nodes without Docker.
 //
-// Each request takes a connection of its own: connecting to a unix socket costs some 50 us, and a
-// connection that is never shared cannot be stale after a restart of the engine.
+// Each request opens its own connection. That costs about 50 us on a unix socket, and no connection can be stale after
+// the engine restarts.
 
 import { type ClientRequest, type IncomingMessage, request } from 'node:http'
 import type { Duplex } from 'node:stream'
-import { CodedError, reasonOf } from '../../../core/base/error.ts'
-import { readJson } from '../../../core/base/json.ts'
+import { CodedError, type ErrorCode, reasonOf } from '../../../core/base/error.ts'
+import { type JsonRecord, parseJson, record, text } from '../../../core/base/loose-json.ts'
 import { readBytes, type SizeLimit } from '../../../net/base/streams.ts'
 import { dial } from '../../base/sockets.ts'
+import { pathForEngine } from '../http/version.ts'
 
-/** What an engine says of itself. */
+/** The versions that an engine reports. */
 export interface EngineFacts {
   readonly version: string
   readonly apiVersion: string
   readonly minApiVersion: string
-  /** Its whole answer to GET /version. */
+  /** The complete response to GET /version. */
   readonly document: Readonly<Record<string, unknown>>
 }
 
-/** An answer that was read to its end. */
+/** A response that has been read completely. */
 export interface EngineAnswer {
   readonly status: number
   readonly headers: IncomingMessage['headers']
   readonly body: string
+  /** The parsed body, or undefined if the body is not JSON. */
+  readonly json: unknown
 }
 
 export interface EngineProxyRequest {
   readonly method: string
-  /** With its version and query. */
+  /** The path includes the version prefix and the query. */
   readonly path: string
-  /** Name, value, name, value. */
+  /** Names and values alternate. */
   readonly headers: readonly string[]
 }
 
-export interface EngineGet {
-  readonly method?: 'GET' | 'HEAD' | 'POST' | 'DELETE'
-  readonly path: string
-  readonly headers?: Readonly<Record<string, string>>
-  /** Sent as JSON. */
-  readonly body?: unknown
-  readonly timeoutMs: number
+/** The client on whose behalf a request is sent. A route passes its request context. */
+export interface EngineCaller {
+  /** The client's API version. Without it, the path gets no version prefix. */
+  readonly version?: string
   readonly signal?: AbortSignal
 }
 
-/** How long a question of ours may take. A healthy engine answers within a few milliseconds. */
+export interface EngineJsonRequest {
+  /** The default is GET. */
+  readonly method?: 'GET' | 'HEAD' | 'POST' | 'DELETE'
+  /** The path without a version prefix. It may contain a query only if `filters` is absent. */
+  readonly path: string
+  /** Docker's `filters` parameter as JSON text. An empty text is omitted. */
+  readonly filters?: string
+  readonly headers?: Readonly<Record<string, string>>
+  /** This value is sent as JSON. */
+  readonly body?: unknown
+  /** The default is `engineTimeoutMs`. */
+  readonly timeoutMs?: number
+}
+
+/** The default timeout of the agent's own requests. A healthy engine responds within a few milliseconds. */
 export const engineTimeoutMs = 5_000
 
-/** Largest answer that we read ourselves; /info of a large engine is some 10 kB. */
+/** The limit for a buffered response. The /info of a large engine has about 10 kB. */
 const answerBytesMax = 8 * 1024 * 1024
 const answerLimit: SizeLimit = {
   sizeMax: answerBytesMax,
   error: () => new CodedError('too-large', `the engine's answer is over ${answerBytesMax} bytes`),
 }
 
-/** What speaks the same API and has no socket here: the agent of another node. */
+/** The agent of another node, which offers the same API but has no local socket. */
 export interface RemoteEngine {
   readonly name: string
   readonly connect: (signal: AbortSignal) => Promise<Duplex>
@@ -70,20 +84,20 @@ export class EngineProxy {
   readonly #target: string | RemoteEngine | undefined
   #known: EngineFacts | undefined
   #asking: Promise<EngineFacts | undefined> | undefined
-  /** Why the last question for them had no answer. */
+  /** The reason why the last request for the facts failed. */
   #failure: unknown
 
-  /** The engine at that socket, or on another node; with undefined, an engine that is never there. */
+  /** The target is a socket path, another node, or undefined if this node has no engine. */
   constructor(target: string | RemoteEngine | undefined) {
     this.#target = target
   }
 
-  /** Undefined without an engine, and for one that is on another node. */
+  /** The path is undefined if there is no engine or if the engine is on another node. */
   get socketPath(): string | undefined {
     return typeof this.#target === 'string' ? this.#target : undefined
   }
 
-  /** The error of a request that could not reach it. */
+  /** Returns the error for a request that could not reach the engine. */
   unreachable(cause: unknown): CodedError {
     const reason = reasonOf(cause)
     const message =
@@ -93,26 +107,32 @@ export class EngineProxy {
     return new CodedError('unavailable', message, { cause })
   }
 
-  /** What is known now, without asking. */
+  /** Returns the cached facts without sending a request. */
   known(): EngineFacts | undefined {
     return this.#known
   }
 
-  /** Known facts, asked for if need be; undefined when the engine does not answer. */
+  /** Returns the facts, and fetches them if necessary. Returns undefined if the engine does not respond. */
   async facts(): Promise<EngineFacts | undefined> {
     if (this.#known !== undefined || this.#target === undefined) return this.#known
     this.#asking ??= this.#ask()
     return this.#asking
   }
 
-  /** The same; throws unavailable, with the reason. */
+  /** Returns the facts, or throws unavailable with the reason why they could not be fetched. */
   async requireFacts(): Promise<EngineFacts> {
     const facts = await this.facts()
     if (facts !== undefined) return facts
     throw this.unreachable(this.#failure ?? new Error('it names no version of its API'))
   }
 
-  /** Forgets the facts if the engine has just named another API version than theirs. */
+  /** Replaces the version prefix of a URL with the nearest version that the engine supports. */
+  async adaptVersion(url: string): Promise<string> {
+    const facts = await this.facts()
+    return pathForEngine(url, facts && { min: facts.minApiVersion, max: facts.apiVersion })
+  }
+
+  /** Drops the cached facts if a response has reported a different API version. */
   noteVersion(apiVersion: string | undefined): void {
     if (apiVersion !== undefined && this.#known?.apiVersion !== apiVersion) this.#known = undefined
   }
@@ -144,24 +164,36 @@ export class EngineProxy {
     })
   }
 
-  /** Sends a request of ours, reads the answer. Throws unavailable, timeout, too-large. */
-  async get(options: EngineGet): Promise<EngineAnswer> {
+  /**
+   * Sends a request in the engine's API version that is nearest to the caller's, and returns the response, whatever its
+   * status. Throws unavailable, timeout or too-large.
+   */
+  async json(caller: EngineCaller, options: EngineJsonRequest): Promise<EngineAnswer> {
+    const { method = 'GET', filters = '', timeoutMs = engineTimeoutMs } = options
+    const query = filters === '' ? '' : `?filters=${encodeURIComponent(filters)}`
+    let path = `${options.path}${query}`
+    if (caller.version !== undefined) path = await this.adaptVersion(`/v${caller.version}${path}`)
     const sent = options.body === undefined ? undefined : Buffer.from(JSON.stringify(options.body))
     const about = sent && {
       'Content-Type': 'application/json',
       'Content-Length': String(sent.length),
     }
     const headers = Object.entries({ Host: 'docker', ...about, ...options.headers }).flat()
-    const call = this.open({ method: options.method ?? 'GET', path: options.path, headers })
-    const timeout = AbortSignal.timeout(options.timeoutMs)
-    const signal = options.signal ? AbortSignal.any([timeout, options.signal]) : timeout
-    const stop = (): void => void call.destroy(stopReason(timeout, options))
+    const call = this.open({ method, path, headers })
+    const timeout = AbortSignal.timeout(timeoutMs)
+    const signal = caller.signal ? AbortSignal.any([timeout, caller.signal]) : timeout
+    const stop = (): void => void call.destroy(stopReason(timeout, `${method} ${path}`, timeoutMs))
     signal.addEventListener('abort', stop, { once: true })
     if (signal.aborted) stop()
     try {
-      const { answer, body } = await readAnswer(call, sent)
-      const { statusCode: status = 0, headers } = answer
-      return { status, headers, body: body.toString('utf8') }
+      const { answer, body: bytes } = await readAnswer(call, sent)
+      const body = bytes.toString('utf8')
+      return {
+        status: answer.statusCode ?? 0,
+        headers: answer.headers,
+        body,
+        json: parseJson(body),
+      }
     } catch (error) {
       if (error instanceof CodedError) throw error
       this.#known = undefined
@@ -174,8 +206,8 @@ export class EngineProxy {
   async #ask(): Promise<EngineFacts | undefined> {
     this.#failure = undefined
     try {
-      const answer = await this.get({ path: '/version', timeoutMs: engineTimeoutMs })
-      this.#known = answer.status === 200 ? parseFacts(answer.body) : undefined
+      const answer = await this.json({}, { path: '/version' })
+      this.#known = answer.status === 200 ? parseFacts(record(answer.json)) : undefined
     } catch (error) {
       if (!(error instanceof CodedError)) throw error
       this.#known = undefined
@@ -187,20 +219,31 @@ export class EngineProxy {
   }
 }
 
-function stopReason(timeout: AbortSignal, options: EngineGet): CodedError {
-  const what = `${options.method ?? 'GET'} ${options.path}`
+function stopReason(timeout: AbortSignal, requestLine: string, timeoutMs: number): CodedError {
   return timeout.aborted
     ? new CodedError(
         'timeout',
-        `the container engine did not answer ${what} within ${options.timeoutMs} ms`,
+        `the container engine did not answer ${requestLine} within ${timeoutMs} ms`,
       )
-    : new CodedError('unavailable', `${what} was cancelled by its caller`)
+    : new CodedError('unavailable', `${requestLine} was cancelled by its caller`)
 }
 
-/**
- * Sends a request and reads its answer, which has to be short, to the end. Throws too-large, and what
- * the connection has died of.
- */
+const refusalCodes: Readonly<Record<number, ErrorCode>> = {
+  400: 'bad-request',
+  403: 'forbidden',
+  404: 'not-found',
+  409: 'conflict',
+}
+
+/** Converts an error response to an error with the engine's message, or with `fallback` if it has no message. */
+export function refusalOf(
+  { status, body, json }: EngineAnswer,
+  fallback = body.trim(),
+): CodedError {
+  return new CodedError(refusalCodes[status] ?? 'engine', text(record(json)['message']) || fallback)
+}
+
+/** Sends a request and buffers its response. Throws too-large or the error of the connection. */
 export function readAnswer(
   call: ClientRequest,
   body?: Buffer,
@@ -208,7 +251,7 @@ export function readAnswer(
   return new Promise((resolve, reject) => {
     let isBegun = false
     call.on('error', reject)
-    // It may end without a word and without an error: after a 101 that nobody has asked for.
+    // After an unsolicited 101, the request closes without a response or an error.
     call.on('close', () => isBegun || reject(noAnswer()))
     call.on('response', (answer) => {
       isBegun = true
@@ -218,38 +261,36 @@ export function readAnswer(
   })
 }
 
-/** Why a request failed whose connection has ended in good order. */
+/** Returns the error for a connection that was closed cleanly before the response. */
 export function noAnswer(): Error {
   return new Error('it closes the connection without an answer')
 }
 
-/** What an engine says of its versions goes into headers of ours. */
+/** The versions are validated because the agent copies them into its response headers. */
 const versionPattern = /^[\x21-\x7e]{1,100}$/
 const apiVersionPattern = /^\d{1,4}\.\d{1,4}$/
 
-function parseFacts(body: string): EngineFacts | undefined {
-  const document = parseObject(body)
-  const text = (name: string, pattern: RegExp): string | undefined => {
-    const value = document?.[name]
+function parseFacts(document: EngineFacts['document']): EngineFacts | undefined {
+  const field = (name: string, pattern: RegExp): string | undefined => {
+    const value = document[name]
     return typeof value === 'string' && pattern.test(value) ? value : undefined
   }
-  const apiVersion = text('ApiVersion', apiVersionPattern)
-  if (document === undefined || apiVersion === undefined) return undefined
+  const apiVersion = field('ApiVersion', apiVersionPattern)
+  if (apiVersion === undefined) return undefined
   return {
-    version: text('Version', versionPattern) ?? 'unknown',
+    version: field('Version', versionPattern) ?? 'unknown',
     apiVersion,
-    minApiVersion: text('MinAPIVersion', apiVersionPattern) ?? apiVersion,
+    minApiVersion: field('MinAPIVersion', apiVersionPattern) ?? apiVersion,
     document,
   }
 }
 
-/** A JSON object, or undefined for anything else. */
-export function parseObject(text: string): Readonly<Record<string, unknown>> | undefined {
-  try {
-    const value = readJson(text)
-    if (typeof value !== 'object' || value === null || Array.isArray(value)) return undefined
-    return value as Readonly<Record<string, unknown>>
-  } catch {
-    return undefined
-  }
+/** Parses a JSON object. Returns undefined for any other text. */
+export function parseObject(source: string): JsonRecord | undefined {
+  const value = parseJson(source)
+  return isObject(value) ? value : undefined
+}
+
+export function isObject(value: unknown): value is JsonRecord {
+  return typeof value === 'object' && value !== null && !Array.isArray(value)
 }

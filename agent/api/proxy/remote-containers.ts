@@ -119,6 +119,6 @@ export function taskOfContainer(view: View, reference: string): Task | undefined
 async function isKnown(engine: EngineProxy, reference: string): Promise<boolean> {
   if (engine.socketPath === undefined) return false
   const path = `/containers/${encodeURIComponent(reference)}/json`
-  const answer = await engine.get({ path, timeoutMs: 5_000 }).catch(() => undefined)
+  const answer = await engine.json({}, { path }).catch(() => undefined)
   return answer?.status === 200
 }

@@ -21,20 +21,13 @@ import {
 import { isOlder } from '../../base/api-version.ts'
 import type { ClusterRequestContext } from '../cluster-context.ts'
 import { param, sendJson, sendJsonText, sendNothing } from '../http/request-context.ts'
-import { pathForEngine } from '../http/version.ts'
-import {
-  type EngineAnswer,
-  type EngineFacts,
-  type EngineProxy,
-  engineTimeoutMs,
-  parseObject,
-} from './engine.ts'
+import { type EngineAnswer, type EngineJsonRequest, engineTimeoutMs, isObject } from './engine.ts'
 import { passThrough } from './pass-through.ts'
 
 /** From here on names are spared. */
 const sparingVersion = '1.42'
 /** Pruning waits for all files that go, and sizes are counted file by file. */
-const pruneTimeoutMs = 600_000
+export const volumeTimeoutMs = 600_000
 
 /** The mark that engines from 1.42 on give a volume that nobody has named. */
 const unnamedLabel = 'com.docker.volume.anonymous'
@@ -82,7 +75,7 @@ export async function removeVolume(call: ClusterRequestContext): Promise<void> {
   if (facts === undefined) return passThrough(engine, call.request, call.response)
   const name = param(call)
   const path = `/volumes/${encodeURIComponent(name)}?${call.query}`
-  const answer = await askEngine(call, { engine, facts }, { method: 'DELETE', path })
+  const answer = await engine.json(call, { method: 'DELETE', path, timeoutMs: volumeTimeoutMs })
   if (answer.status !== 204) return relay(call, answer)
   await giveUpVolumes(call, [name])
   sendNothing(call, 204)
@@ -94,7 +87,7 @@ export async function pruneVolumes(call: ClusterRequestContext): Promise<void> {
   const facts = await engine.facts()
   // It says what is wrong with the engine.
   if (facts === undefined) return passThrough(engine, call.request, call.response)
-  const ask: Ask = (question) => askEngine(call, { engine, facts }, question)
+  const ask: Ask = (request) => engine.json(call, { timeoutMs: volumeTimeoutMs, ...request })
   const given = call.query.get('filters') ?? ''
   if (!isOlder(facts.apiVersion, sparingVersion) || isOlder(call.version, sparingVersion)) {
     // Never without a version: what an engine makes of that is its own affair.
@@ -115,35 +108,12 @@ export async function pruneVolumes(call: ClusterRequestContext): Promise<void> {
 }
 
 async function relayPruned(call: ClusterRequestContext, answer: EngineAnswer): Promise<void> {
-  const deleted = list(parseObject(answer.body)?.['VolumesDeleted']).map(text)
+  const deleted = list(record(answer.json)['VolumesDeleted']).map(text)
   await giveUpVolumes(call, deleted)
   relay(call, answer)
 }
 
-/** What is asked of an engine about its volumes. */
-export interface VolumeQuestion {
-  readonly method: 'GET' | 'POST' | 'DELETE'
-  readonly path: string
-  readonly filters?: string
-  /** JSON. */
-  readonly body?: unknown
-  readonly timeoutMs?: number
-}
-
-type Ask = (question: VolumeQuestion) => Promise<EngineAnswer>
-
-/** In the version that the client speaks, or the nearest that the engine does. */
-export async function askEngine(
-  call: Pick<ClusterRequestContext, 'version' | 'signal'>,
-  { engine, facts }: { readonly engine: EngineProxy; readonly facts: EngineFacts },
-  question: VolumeQuestion,
-): Promise<EngineAnswer> {
-  const { path, filters = '', timeoutMs = pruneTimeoutMs, ...rest } = question
-  const query = filters === '' ? '' : `?filters=${encodeURIComponent(filters)}`
-  const limits = { min: facts.minApiVersion, max: facts.apiVersion }
-  const url = pathForEngine(`/v${call.version}${path}${query}`, limits)
-  return await engine.get({ ...rest, path: url, timeoutMs, signal: call.signal })
-}
+type Ask = (request: EngineJsonRequest) => Promise<EngineAnswer>
 
 function relay(call: ClusterRequestContext, { status, body }: EngineAnswer): void {
   sendJsonText(call, status, body.trimEnd())
@@ -182,8 +152,8 @@ export async function pruneEach(
   const filters = JSON.stringify({ dangling: ['true'], driver: ['local'] })
   const timeoutMs = engineTimeoutMs
   const listed = await ask({ method: 'GET', path: '/volumes', filters, timeoutMs })
-  const answer = parseObject(listed.body)
-  if (listed.status !== 200 || answer === undefined) {
+  const answer = listed.json
+  if (listed.status !== 200 || !isObject(answer)) {
     throw new CodedError('engine', `the engine does not list its volumes: ${listed.body.trim()}`)
   }
   const going = list(answer['Volumes'])
@@ -205,9 +175,9 @@ export async function pruneEach(
 
 /** Counted file by file. */
 export async function sizesOf(ask: Ask): Promise<ReadonlyMap<string, number>> {
-  const { body } = await ask({ method: 'GET', path: '/system/df?type=volume' })
+  const { json } = await ask({ method: 'GET', path: '/system/df?type=volume' })
   return new Map(
-    list(parseObject(body)?.['Volumes'])
+    list(record(json)['Volumes'])
       .map(record)
       .map((volume) => [text(volume['Name']), number(record(volume['UsageData'])['Size'])]),
   )

@@ -7,7 +7,7 @@
 // Without a cluster this machine is all there is.
 
 import { hostname } from 'node:os'
-import { CodedError, type ErrorCode, hasCode, reasonOf } from '../../../core/base/error.ts'
+import { CodedError, hasCode, reasonOf } from '../../../core/base/error.ts'
 import type { NodeId } from '../../../core/base/id.ts'
 import { type JsonRecord, list, record, text, texts } from '../../../core/base/loose-json.ts'
 import { mayTrackVolumes } from '../../../core/control/volumes.ts'
@@ -23,19 +23,19 @@ import type { ClusterRequestContext } from '../cluster-context.ts'
 import { isOn, param, readJson, sendJson, sendNothing } from '../http/request-context.ts'
 import {
   type EngineAnswer,
+  type EngineJsonRequest,
   type EngineProxy,
   engineTimeoutMs,
-  parseObject,
+  refusalOf,
 } from '../proxy/engine.ts'
 import {
-  askEngine,
   giveUpVolumes,
   isUnnamed,
   type PrunedVolume,
   pruneEach,
   readVolumePrune,
   sizesOf,
-  type VolumeQuestion,
+  volumeTimeoutMs,
 } from '../proxy/volumes.ts'
 import { readView } from '../read-view.ts'
 
@@ -103,7 +103,7 @@ function notThere(id: NodeId): never {
 async function ask(
   call: ClusterRequestContext,
   member: Member,
-  question: VolumeQuestion,
+  question: EngineJsonRequest,
 ): Promise<JsonRecord> {
   return resultOf(await askAny(call, member, question))
 }
@@ -111,23 +111,18 @@ async function ask(
 async function askAny(
   call: ClusterRequestContext,
   member: Member,
-  question: VolumeQuestion,
+  question: EngineJsonRequest,
 ): Promise<EngineAnswer> {
   const engine = member.engine()
-  const facts = await engine.requireFacts()
-  return await askEngine(call, { engine, facts }, question)
+  await engine.requireFacts()
+  return await engine.json(call, { timeoutMs: volumeTimeoutMs, ...question })
 }
 
-const codes: Readonly<Record<number, ErrorCode>> = {
-  400: 'bad-request',
-  404: 'not-found',
-  409: 'conflict',
-}
-
-function resultOf({ status, body }: EngineAnswer): JsonRecord {
-  const answer = parseObject(body) ?? {}
-  if (status < 400) return answer
-  throw new CodedError(codes[status] ?? 'engine', text(answer['message']) || `status ${status}`)
+function resultOf(answer: EngineAnswer): JsonRecord {
+  if (answer.status < 400) return record(answer.json)
+  const refusal = refusalOf(answer, `status ${answer.status}`)
+  // These routes report a node's 403 as a failure of its engine.
+  throw refusal.code === 'forbidden' ? new CodedError('engine', refusal.message) : refusal
 }
 
 /** The same of all; who cannot answer now is named. Throws what is wrong with the question itself. */
@@ -340,7 +335,7 @@ export async function removeClusterVolume(call: ClusterRequestContext): Promise<
   for (const member of [...here, ...lost.filter((each) => answers.has(each))]) {
     const question = { method: 'DELETE', path: `${path}?force=${isForced ? 1 : 0}` } as const
     try {
-      resultOf(await askAny(call, member, question))
+      await ask(call, member, question)
       if (member.isOwn) await giveUpVolumes(call, [name])
     } catch (error) {
       if (!(error instanceof CodedError) || all.length === 1) throw error

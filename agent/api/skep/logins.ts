@@ -4,6 +4,7 @@
 
 import type { IncomingMessage } from 'node:http'
 import { CodedError } from '../../../core/base/error.ts'
+import { record } from '../../../core/base/loose-json.ts'
 import type { Login } from '../../../core/object/login.ts'
 import { isRegistry, noRegistry, parseImage } from '../../../core/spec/image.ts'
 import { explainEngine } from '../../../core/spec/pull-faults.ts'
@@ -20,7 +21,7 @@ import type { ControlApi } from '../backend.ts'
 import type { ClusterRequestContext } from '../cluster-context.ts'
 import { param, readJson, sendJson, sendNothing } from '../http/request-context.ts'
 import { pathOf, splitVersion } from '../http/version.ts'
-import { type EngineProxy, parseObject } from '../proxy/engine.ts'
+import type { EngineProxy } from '../proxy/engine.ts'
 import { hasBody } from '../proxy/pass-through.ts'
 import { readView } from '../read-view.ts'
 
@@ -81,20 +82,22 @@ async function checkLogin(
 ): Promise<void> {
   const { registry, login, signal } = asked
   const { user, password, identityToken } = login
-  const { status, body } = await engine.get({
-    method: 'POST',
-    path: '/auth',
-    timeoutMs: registryTimeoutMs,
-    signal,
-    body: {
-      username: user,
-      password,
-      serveraddress: addressOf(registry),
-      ...(identityToken === '' ? {} : { identitytoken: identityToken }),
+  const { status, json } = await engine.json(
+    { signal },
+    {
+      method: 'POST',
+      path: '/auth',
+      timeoutMs: registryTimeoutMs,
+      body: {
+        username: user,
+        password,
+        serveraddress: addressOf(registry),
+        ...(identityToken === '' ? {} : { identitytoken: identityToken }),
+      },
     },
-  })
+  )
   if (status < 400) return
-  const { message } = parseObject(body) ?? {}
+  const { message } = record(json)
   const said = typeof message === 'string' ? message : `status ${status}`
   if (status === 401 || /\b401\b|unauthorized|incorrect username/i.test(said)) {
     const text = `${registry} refuses the login of ${user || 'that token'}: check user and password`
