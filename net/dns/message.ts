@@ -417,26 +417,9 @@ export function decodeAddress(data: Uint8Array): Ip | undefined {
   return { version: data.length === 4 ? 4 : 6, value }
 }
 
-/** The name that is the data of a PTR, CNAME or NS as parseMessage leaves it. */
-export function decodeName(data: Uint8Array): string {
-  const view = new DataView(data.buffer, data.byteOffset, data.byteLength)
-  return readName({ bytes: data, view, at: 0 })
-}
-
 const reverseSuffixes = { 4: '.in-addr.arpa', 6: '.ip6.arpa' } as const
 
-/** The name under which the name of an address is asked for (RFC 1035 section 3.5, RFC 3596). */
-export function reverseName({ version, value }: Ip): string {
-  const width = version === 4 ? 8n : 4n
-  const radix = version === 4 ? 10 : 16
-  const count = ipBits(version) / Number(width)
-  const parts = Array.from({ length: count }, (_, index) =>
-    Number((value >> (BigInt(index) * width)) & ((1n << width) - 1n)).toString(radix),
-  )
-  return `${parts.join('.')}${reverseSuffixes[version]}`
-}
-
-/** The address of such a name, in lower case; undefined for any other. */
+/** Returns the address of a lower-case reverse name (RFC 1035 section 3.5, RFC 3596), or undefined for other names. */
 export function parseReverseName(name: string): Ip | undefined {
   if (name.endsWith(reverseSuffixes[4])) {
     const parts = name.slice(0, -reverseSuffixes[4].length).split('.')

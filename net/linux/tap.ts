@@ -38,9 +38,6 @@ const TUNSETOFFLOAD = 0x400454d0n
 const offloads = 0x01 | 0x02 | 0x04 | 0x08
 const offloadsWithUdp = offloads | 0x20 | 0x40
 
-/** Bytes of the header in front of each frame (struct virtio_net_hdr). */
-export const virtioHeaderBytes = 10
-
 /**
  * Makes a TAP in the thread's present network namespace, or attaches to the persistent one of that
  * name, and sets MTU and MAC; it is not switched on. Non-blocking. Throws unavailable where the
@@ -112,9 +109,4 @@ function setUp(name: string, options: { readonly mtu: number; readonly mac?: str
 /** Closes it; one that is not persistent is gone then. */
 export function closeTap(tap: Tap): void {
   closeFd(tap.fd)
-}
-
-/** Makes a persistent TAP go away when it is closed. */
-export function forgetTap(tap: Tap): void {
-  checked(`release of TAP ${tap.name}`, libc().ioctl(tap.fd, TUNSETPERSIST, 0n))
 }

@@ -202,13 +202,8 @@ function encodeDirection(tuple: {
   return { attributes, flags }
 }
 
-/** Reads the body of a flow's message; undefined for another family. Throws damaged-data. */
-export function parseFlow(body: Buffer): ConntrackFlow | undefined {
-  const { header, attributes } = splitBody(body, nfgenBytes)
-  return decodeFlow(header.readUInt8(0), attributes)
-}
-
-function decodeFlow(family: number, attributes: Attributes): ConntrackFlow | undefined {
+/** Decodes the attributes of a flow. Returns undefined for a family other than IPv4 and IPv6. */
+export function decodeFlow(family: number, attributes: Attributes): ConntrackFlow | undefined {
   const version = versionOf(family)
   const original = parseNested(attributes.get(CTA_TUPLE_ORIG))
   if (version === undefined || original.size === 0) return undefined

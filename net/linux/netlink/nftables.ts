@@ -218,7 +218,7 @@ export class Nftables {
    */
   run(operations: readonly NftOperation[]): void {
     if (operations.length === 0) return
-    const { requests, owners } = batchOf(operations)
+    const { requests, owners } = encodeNftBatch(operations)
     const nameOf = (index: number): string => {
       // The batch begins with a mark.
       const operation = owners[index - 1]
@@ -356,13 +356,11 @@ export function filledSet(
   return keys.length === 0 ? [made] : [made, { type: 'add-elements', of: set, elements }]
 }
 
-/** The messages of a batch, begin and end included. Throws invalid-argument for a bad value. */
-export function encodeNftBatch(operations: readonly NftOperation[]): readonly NetlinkRequest[] {
-  return batchOf(operations).requests
-}
-
-/** With the operation of each message, for the words of an error. Kept, for the same may go to many namespaces. */
-const batchOf = memoized((operations: readonly NftOperation[]) => {
+/**
+ * Encodes a batch, including its begin and end messages. `owners` maps each inner message to its operation, for error
+ * messages. The result is cached because one batch may go to many namespaces. Throws invalid-argument for a bad value.
+ */
+export const encodeNftBatch = memoized((operations: readonly NftOperation[]) => {
   const messages = operations.map((operation, index) => encodeOperation(operation, index + 1))
   const owners = messages.flatMap((list, index) => list.map(() => operations[index]))
   return { requests: encloseBatch(messages.flat()), owners }

@@ -11,7 +11,7 @@ import { EPOLLIN, Epoll } from '../../../net/linux/sockets/epoll.ts'
 import { listen, openTcpListener, openUdpSocket } from '../../../net/linux/sockets/socket.ts'
 import { encodeSocketAddress } from '../../../net/linux/sockets/socket-address.ts'
 import { tuneStream } from '../../../net/linux/sockets/stream-socket.ts'
-import { openTap, virtioHeaderBytes } from '../../../net/linux/tap.ts'
+import { openTap } from '../../../net/linux/tap.ts'
 import { preferThisThread } from '../../../net/linux/thread-priority.ts'
 import { cipherKeyBytes, Opener, Sealer, tagBytes } from '../../../net/native/aead.ts'
 import { checked, closeFd, libc } from '../../../net/native/ffi.ts'
@@ -19,15 +19,15 @@ import { Memory } from '../../../net/native/memory.ts'
 import { syscallBatch } from '../../../net/native/syscall-batch.ts'
 import { ipProtocol } from '../../../net/overlay/ethernet.ts'
 import { queueBytesMax } from '../../../net/overlay/tcp-link.ts'
-import { frameBytesMax } from '../../../net/overlay/wire.ts'
+import { frameBytesMax, vnetBytes } from '../../../net/overlay/wire.ts'
 
 const [name = '', own = '', other = '', portText = '', cipher = ''] = process.argv.slice(2)
 const port = Number(portText)
 const isSealed = cipher === 'sealed'
 const F_SETFL = 4
 const headBytes = 16
-const protocolAt = headBytes + virtioHeaderBytes + 23
-const readBytes = virtioHeaderBytes + frameBytesMax
+const protocolAt = headBytes + vnetBytes + 23
+const readBytes = vnetBytes + frameBytesMax
 const bufferBytes = queueBytesMax + 2 * readBytes
 
 const memory = new Memory(3 * bufferBytes + 256)

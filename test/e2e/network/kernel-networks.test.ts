@@ -51,9 +51,10 @@ import {
   encodeSocketAddress,
   type SocketAddress,
 } from '../../../net/linux/sockets/socket-address.ts'
-import { closeTap, forgetTap, openTap, virtioHeaderBytes } from '../../../net/linux/tap.ts'
+import { closeTap, openTap } from '../../../net/linux/tap.ts'
 import { checked, closeFd, fastLibc, hasErrno, libc } from '../../../net/native/ffi.ts'
 import { Memory } from '../../../net/native/memory.ts'
+import { vnetBytes } from '../../../net/overlay/wire.ts'
 import { isInPath } from '../../../scripts/lab/packages.ts'
 import { waitFor } from '../../support/wait.ts'
 
@@ -295,12 +296,12 @@ t.test('a TAP: frames come out and go in, and a persistent one waits for the nex
     const bytes = buffer.subarray(0, length)
     return bytes.includes('out') ? bytes : undefined
   })
-  const ethernet = frame.subarray(virtioHeaderBytes)
+  const ethernet = frame.subarray(vnetBytes)
   t.equal(ethernet.toString('hex', 0, 6), '02420a050002', 'to the neighbour')
   t.equal(ethernet.readUInt16BE(12), 0x0800)
   // Turned round, it is the answer: addresses and ports change places, checksums hold.
   const answer = Buffer.from(frame)
-  const at = virtioHeaderBytes
+  const at = vnetBytes
   answer.fill(0, 0, at)
   ethernet.copy(answer, at, 6, 12)
   ethernet.copy(answer, at + 6, 0, 6)
@@ -314,7 +315,8 @@ t.test('a TAP: frames come out and go in, and a persistent one waits for the nex
   writeSync(tap.fd, answer)
   t.equal(String((await received)[0]), 'in!')
   socket.close()
-  forgetTap(tap)
+  const TUNSETPERSIST = 0x400454cbn
+  checked('release of the TAP', libc().ioctl(tap.fd, TUNSETPERSIST, 0n))
   closeTap(tap)
   t.equal(netlink.link('st-2'), undefined, 'released, it goes with its descriptor')
 })

@@ -12,7 +12,6 @@ import {
   classInternet,
   type DnsMessage,
   decodeAddress,
-  decodeName,
   ednsRecord,
   encodeAddress,
   encodeName,
@@ -26,8 +25,8 @@ import {
   type ResourceRecord,
   readEdns,
   recordTypes,
-  reverseName,
 } from '../../../net/dns/message.ts'
+import { decodeName, reverseName } from './names.ts'
 
 const numRuns = Number(process.env['SEEDS'] ?? 2_000)
 

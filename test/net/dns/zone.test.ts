@@ -9,9 +9,10 @@ import type {
   OverlayEndpoint,
   OverlayService,
 } from '../../../core/dispatch/overlay.ts'
-import { decodeAddress, decodeName, recordTypes, reverseName } from '../../../net/dns/message.ts'
+import { decodeAddress, recordTypes } from '../../../net/dns/message.ts'
 import { answerQuestion, type ZoneView } from '../../../net/dns/zone.ts'
 import { Visits } from '../../support/visits.ts'
+import { decodeName, reverseName } from './names.ts'
 
 const node = asId<NodeId>('node1')
 

@@ -8,9 +8,10 @@
 import { numberedRandom } from '../../../core/base/random.ts'
 import { inNamespace, openNamespace } from '../../../net/linux/namespace.ts'
 import { EPOLLIN, Epoll } from '../../../net/linux/sockets/epoll.ts'
-import { openTap, virtioHeaderBytes } from '../../../net/linux/tap.ts'
+import { openTap } from '../../../net/linux/tap.ts'
 import { checked, fastLibc, libc } from '../../../net/native/ffi.ts'
 import { Memory } from '../../../net/native/memory.ts'
+import { vnetBytes } from '../../../net/overlay/wire.ts'
 import type { WireOptions } from '../wire.ts'
 
 const TUNSETOFFLOAD = 0x400454d0n
@@ -40,8 +41,8 @@ const {
 const parent = process.ppid
 const random = numberedRandom(seed)
 const calls = fastLibc()
-const memory = new Memory(frameBytesMax + virtioHeaderBytes + 64)
-const at = memory.take(frameBytesMax + virtioHeaderBytes)
+const memory = new Memory(frameBytesMax + vnetBytes + 64)
+const at = memory.take(frameBytesMax + vnetBytes)
 const address = memory.address(at)
 
 const fds = ends.map(({ namespace, name, mac }) => {
@@ -83,11 +84,11 @@ function take(index: number): void {
   const fd = fds[index]
   if (way === undefined || fd === undefined) return
   for (let turn = 0; turn < 64; turn++) {
-    const got = calls.read(fd, address, frameBytesMax + virtioHeaderBytes)
+    const got = calls.read(fd, address, frameBytesMax + vnetBytes)
     if (got <= 0) return
     if (random.uint32() / 2 ** 32 < loss || way.queue.length >= queuePackets + inFlight()) continue
     const nowMs = performance.now()
-    const bits = (got - virtioHeaderBytes) * 8
+    const bits = (got - vnetBytes) * 8
     const tookMs = megabitsPerSecond === undefined ? 0 : bits / (megabitsPerSecond * 1_000)
     way.freeMs = Math.max(nowMs, way.freeMs) + tookMs
     way.queue.push({ dueMs: way.freeMs + delayMs, bytes: memory.bytes.slice(at, at + got) })

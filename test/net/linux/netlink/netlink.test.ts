@@ -2,7 +2,6 @@
 
 import t from 'tap'
 import { hasCode } from '../../../../core/base/error.ts'
-import { parseFlow } from '../../../../net/linux/netlink/conntrack.ts'
 import {
   decodeLink,
   encodeBridgePort,
@@ -34,7 +33,7 @@ import {
   encodeNewRule,
   encodeRoute,
 } from '../../../../net/linux/netlink/route.ts'
-import { allRecorded, damage, recorded } from './recorded.ts'
+import { allRecorded, damage, parseFlow, recorded } from './recorded.ts'
 
 t.test('a message is a header, a fixed part and padded attributes', async (t) => {
   const message = encodeRequest(

@@ -6,7 +6,6 @@ import {
   encodeFlowDump,
   type FlowFilter,
   fitsFilter,
-  parseFlow,
 } from '../../../../net/linux/netlink/conntrack.ts'
 import { encodeAttributes, encodeRequest } from '../../../../net/linux/netlink/netlink-message.ts'
 import { encodeExpressions } from '../../../../net/linux/netlink/nft-expression.ts'
@@ -33,7 +32,7 @@ import {
   encodeNftBatch,
   type NftSet,
 } from '../../../../net/linux/netlink/nftables.ts'
-import { recorded } from './recorded.ts'
+import { parseFlow, recorded } from './recorded.ts'
 
 const table = { family: 'ip', table: 'skep' } as const
 const backends = { ...table, set: 'b', key: ['number'], data: ['ipv4'] } as const satisfies NftSet
@@ -157,7 +156,7 @@ t.test('elements of a map come back as they were given', async (t) => {
 })
 
 t.test('a batch begins and ends with a mark, and asks for one acknowledgement', async (t) => {
-  const batch = encodeNftBatch([
+  const { requests: batch } = encodeNftBatch([
     { type: 'add-table', ...table },
     { type: 'add-set', ...backends },
     { type: 'flush-set', ...table, set: 'b' },
@@ -187,7 +186,7 @@ t.test('a thousand elements are cut into messages that fit', async (t) => {
     key: [index],
     data: [`10.0.${index >> 8}.${index & 255}`],
   }))
-  const batch = encodeNftBatch([{ type: 'add-elements', of: backends, elements }])
+  const { requests: batch } = encodeNftBatch([{ type: 'add-elements', of: backends, elements }])
   t.equal(batch.length, 2 + 3)
   t.ok(batch.every((request) => encodeRequest(request, 1).length < 0xffff))
 })

@@ -3,6 +3,8 @@
 import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { present } from '../../../../core/base/assert.ts'
+import { type ConntrackFlow, decodeFlow } from '../../../../net/linux/netlink/conntrack.ts'
+import { splitBody } from '../../../../net/linux/netlink/netlink-message.ts'
 
 const path = join(import.meta.dirname, 'fixtures', 'replies.json')
 const replies = new Map(Object.entries(JSON.parse(readFileSync(path, 'utf8'))))
@@ -30,4 +32,10 @@ export function damage(bytes: Buffer, seed: number): Buffer {
   }
   for (let count = 0; count < 3; count += 1) result[next(result.length)] = next(256)
   return result.subarray(0, next(result.length + 1))
+}
+
+/** Decodes the body of a conntrack message, which starts with the four bytes of struct nfgenmsg. */
+export function parseFlow(body: Buffer): ConntrackFlow | undefined {
+  const { header, attributes } = splitBody(body, 4)
+  return decodeFlow(header.readUInt8(0), attributes)
 }
