@@ -4,7 +4,7 @@ import type { ServerResponse } from 'node:http'
 import t, { type Test } from 'tap'
 import { systemClock } from '../../../../../agent/base/clock.ts'
 import { RegistryClient } from '../../../../../agent/containers/images/registry/registry-client.ts'
-import type { RegistryHttpOptions } from '../../../../../agent/containers/images/registry/registry-http.ts'
+import type { RegistryHttpOptions } from '../../../../../agent/outbound/docker-settings.ts'
 import { digestOf } from '../../../../support/images/image-store.ts'
 import { startRegistry, type TestRegistry } from '../../../../support/images/local-registry.ts'
 
