@@ -1,0 +1,31 @@
+// Builds the executable for arm64 and runs it under an emulator.
+
+import { spawnSync } from 'node:child_process'
+import { readFileSync, statSync } from 'node:fs'
+import { join } from 'node:path'
+import t from 'tap'
+import { checkArm64 } from '../../scripts/build/check-arm64.ts'
+import { hiddenWrites, Image } from '../../scripts/build/elf.ts'
+import { build, bytesMax, root } from './run-build.ts'
+
+t.setTimeout(600_000)
+
+/** Why the other architecture cannot be run here, or false. */
+function reasonToSkip(): string | false {
+  if (process.arch !== 'x64') return 'this machine is the other one: see dist/agent'
+  if (process.getuid?.() !== 0) return 'needs root for a host of its own'
+  const qemu = spawnSync('qemu-aarch64-static', ['--version'])
+  return qemu.status === 0 ? false : 'needs the package qemu-user-static'
+}
+
+t.test('dist/agent-arm64 runs under emulation', { skip: reasonToSkip() }, async (t) => {
+  const built = build('arm64')
+  t.equal(built.status, 0, built.output)
+  t.ok(statSync(join(root, 'dist/agent-arm64')).size <= bytesMax)
+  const elf = new Image(readFileSync(join(root, 'dist/agent-arm64')))
+  t.same(hiddenWrites(elf), [], 'it runs on pages of 16 and 64 kB, too')
+  const check = await checkArm64()
+  t.match(check.version, /^\S+/)
+  if (check.absent.length === 0) t.match(check.nodes, 'Leader')
+  else t.comment(`not in this build: ${check.absent.join(', ')}`)
+})
