@@ -113,7 +113,7 @@ export class PeerServices {
     const { streams, connections } = this
     return {
       ...createMeshDialer({ streams, clock: this.#options.clock }),
-      lineTo: connections.lineTo,
+      tunnelTo: connections.tunnelTo,
     }
   }
 

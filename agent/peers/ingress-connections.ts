@@ -13,10 +13,9 @@
 import { CodedError, hasCode, reasonOf } from '../../core/base/error.ts'
 import type { NodeId } from '../../core/base/id.ts'
 import type { Log } from '../../core/base/log-record.ts'
-import { relayTools } from '../../net/balance/fast-path.ts'
-import type { RelayTools } from '../../net/balance/fast-relay.ts'
 import type { Ingress } from '../../net/balance/ingress.ts'
 import { IngressTunnel } from '../../net/balance/mesh/tunnel.ts'
+import { type RelayTools, tryRelayTools } from '../../net/balance/relay-tools.ts'
 import type { RequestHandler } from '../../net/cluster/connection.ts'
 import type { Peers, PortsConnection } from '../../net/cluster/peers.ts'
 import { hasAes } from '../../net/linux/features.ts'
@@ -26,7 +25,7 @@ import type { Clock } from '../base/clock.ts'
 
 export interface IngressConnections {
   /** The tunnel to the node, if one stands; if none does, one is dialed. */
-  readonly lineTo: (nodeId: NodeId) => IngressTunnel | undefined
+  readonly tunnelTo: (nodeId: NodeId) => IngressTunnel | undefined
   /** Another node has dialed one. */
   readonly adopt: (connection: PortsConnection) => void
   /** The member table has changed. */
@@ -69,7 +68,7 @@ export function createIngressConnections(options: IngressConnectionsOptions): In
     pool.adopt(await peers.dialPorts(nodeId))
   })
   return {
-    lineTo: (nodeId) => {
+    tunnelTo: (nodeId) => {
       const tunnel = pool.tunnelTo(nodeId)
       if (tunnel === undefined && !pool.isClosed) dialer.want(nodeId)
       return tunnel
@@ -106,7 +105,7 @@ class TunnelDialer {
   want(nodeId: NodeId): void {
     const { clock, log } = this.#options
     if (this.#dialing.has(nodeId) || clock.steadyMs() < (this.#retryAtMs.get(nodeId) ?? 0)) return
-    if (relayTools() === undefined) return
+    if (tryRelayTools() === undefined) return
     this.#dialing.add(nodeId)
     this.#dialOrCall(nodeId)
       .then(() => this.#retryAtMs.delete(nodeId))
@@ -167,7 +166,7 @@ class TunnelPool {
 
   adopt(connection: PortsConnection): void {
     const { stream, proof, isDialer } = connection
-    const tools = relayTools()
+    const tools = tryRelayTools()
     // The table may be another than at the handshake. A newcomer's clients wait until all tables have it.
     const role = this.#options.trust.roleOf(proof.certificate)
     const isMember = role === 'manager' || role === 'worker'

@@ -1,72 +1,69 @@
-// Backends of one published port, and the choice among them:
+// The backends of one published port, their counters, and the choice among them:
 //
-//   all of the table -> not tried yet -> not resting -> on this node, if wished -> least connections,
-//                                                                                ties by rotation;
-//                                                                                or by the client
+//   in the table -> not tried yet -> not backing off -> on this node, if preferred -> fewest connections, with ties
+//                                                                                     in rotation, or client affinity
 //
-// One that just failed to answer has no connections and would be chosen first each time; so it
-// rests for a while, growing from 1 s to 10 s, unless there is no other. One that takes connections
-// and breaks them off rests as well, but never more than half of them: a client can bring that
-// about with what it sends.
+// A backend that has just failed has no connections and would always be chosen first. It therefore backs off for 1 s,
+// growing to 10 s, unless it is the only one. A backend that accepts connections and then breaks them is avoided too,
+// but never more than half of all backends, because a client can provoke breaks with the data that it sends.
 //
-// Where a client is to stay with its task, both names are mixed to a number and the highest wins
-// (rendezvous hashing). Every node comes to the same choice without asking, and a task that comes
-// or goes moves only its own share of the clients.
+// Client affinity uses rendezvous hashing. Every node makes the same choice without coordination, and a task that
+// joins or leaves moves only its own share of the clients.
 
 import type { NodeId, TaskId } from '../../core/base/id.ts'
 import { defaultIngressPolicy, type IngressPolicy } from '../../core/object/ingress-policy.ts'
 import type { PortTotals } from '../../core/object/port-report.ts'
 import type { HiddenReason } from './client-address.ts'
 
-/** Where a task answers: its target port at an address of its container, or on another node. */
+/** A task's target port, either at its container's address on this node or on another node. */
 export type BackendAddress = LocalBackend | RemoteBackend
 
 export interface LocalBackend {
   readonly taskId: TaskId
   readonly address: string
-  /** Its IPv6 address, if it has one beside that. */
+  /** The container's additional IPv6 address. */
   readonly address6?: string
   readonly port: number
 }
 
-/** The node that the task runs on knows its address. */
+/** Only the node that runs the task knows the container's address. */
 export interface RemoteBackend {
   readonly taskId: TaskId
   readonly nodeId: NodeId
   readonly port: number
 }
 
-/** Something open to a backend: a TCP connection, or the datagrams of one client. */
+/** A TCP connection to a backend, or the datagrams of one client. */
 export interface ClientFlow {
-  /** When bytes last went either way. */
+  /** Returns the time of the last transfer in either direction. */
   readonly activeAtMs: () => number
-  /** The client spoke last, so that it may still wait for its answer, however long that takes. */
+  /** Reports whether the client sent the most recent data, and so may still be waiting for a response. */
   readonly isAwaited: () => boolean
-  /** Ends it in good order; called again until it has ended. */
+  /** Closes the flow gracefully. The caller repeats this until the flow has ended. */
   readonly end: () => void
-  /** Ends it at once. */
+  /** Resets the flow immediately. */
   readonly destroy: () => void
 }
 
-/** A backend and what was counted of it. Mutable; it lives in its pool until nothing is open. */
+/** A backend with its counters. It stays in its pool as long as it is in the table or in use. */
 export interface TaskBackend {
   readonly key: string
-  /** Of its task: the same on every node. */
+  /** The hash of the task's ID, which is the same on every node. */
   readonly hash: number
   readonly place: BackendAddress
   readonly flows: Set<ClientFlow>
-  /** Connections for which it did not see the client's address. */
+  /** Counts the connections in which the task did not see the client's address. */
   readonly hidden: Map<HiddenReason, number>
-  /** Attempts to connect that are under way; they count as connections in the choice. */
+  /** Attempts in progress, which count as connections in the choice. Only `TaskConnector` changes this. */
   connecting: number
-  /** True while it may get new connections. */
+  /** True while the backend may receive new connections. */
   isChosen: boolean
   flowCount: number
-  /** Of these, for clients of other nodes. */
+  /** The part of `flowCount` that came from other nodes. */
   carriedCount: number
   bytesIn: number
   bytesOut: number
-  /** Connections that it did not take, or broke off before it had answered. */
+  /** Connections that the task did not accept, or broke before its first response. */
   failures: number
   failuresInRow: number
   backoffUntilMs: number
@@ -74,9 +71,67 @@ export interface TaskBackend {
   avoidedUntilMs: number
 }
 
+/**
+ * Measures one flow: it counts the bytes for the backend, tracks activity, and decides whether the task has broken the
+ * connection. The TCP relays extend this class, so that a connection needs no additional object.
+ */
+export class FlowMeter {
+  readonly backend: TaskBackend
+  protected readonly nowMs: () => number
+  #activeAtMs: number
+  #isAwaited = false
+  /** True once the task has responded or has gone. A break is counted only before that. */
+  #isJudged = false
+
+  constructor(backend: TaskBackend, nowMs: () => number) {
+    this.backend = backend
+    this.nowMs = nowMs
+    this.#activeAtMs = nowMs()
+  }
+
+  /** True until either side has sent a byte or the task has gone. */
+  get isSilent(): boolean {
+    return !this.#isAwaited && !this.#isJudged
+  }
+
+  activeAtMs(): number {
+    return this.#activeAtMs
+  }
+
+  isAwaited(): boolean {
+    return this.#isAwaited
+  }
+
+  noteActivity(): void {
+    this.#activeAtMs = this.nowMs()
+  }
+
+  noteBytes(count: number, isFromClient: boolean): void {
+    this.#activeAtMs = this.nowMs()
+    this.#isAwaited = isFromClient
+    if (isFromClient) {
+      this.backend.bytesIn += count
+      return
+    }
+    this.backend.bytesOut += count
+    if (this.#isJudged) return
+    this.#isJudged = true
+    noteAnswer(this.backend)
+  }
+
+  /**
+   * Records that the task has closed or reset the connection. This is a break if the client is still waiting for its
+   * first response. A client that has already half-closed may not expect a response.
+   */
+  noteTaskGone(hasClientEnded: boolean): void {
+    if (this.#isAwaited && !this.#isJudged && !hasClientEnded) noteBreak(this.backend, this.nowMs())
+    this.#isJudged = true
+  }
+}
+
 const backoffMsMin = 1_000
 const backoffMsMax = 10_000
-/** So many broken connections in a row are no accident of one request. */
+/** This many consecutive breaks are unlikely to be caused by a single bad request. */
 const breaksInRowMin = 3
 
 export class BackendPool {
@@ -84,10 +139,10 @@ export class BackendPool {
   #policy: Pick<IngressPolicy, 'prefer' | 'affinity'> = defaultIngressPolicy
   #turn = 0
   #retries = 0
-  /** Of those that are forgotten. */
+  /** The totals of the backends that have been removed. */
   #past: PortTotals = noTotals
 
-  /** Replaces those that may be chosen. The rest stay as long as something is open to them. */
+  /** Replaces the backends that may be chosen. The others remain as long as they are in use. */
   set(
     addresses: readonly BackendAddress[],
     policy: Pick<IngressPolicy, 'prefer' | 'affinity'> = defaultIngressPolicy,
@@ -103,7 +158,7 @@ export class BackendPool {
     this.sweep()
   }
 
-  /** Forgets those that are neither chosen nor in use. */
+  /** Removes the backends that are neither in the table nor in use. */
   sweep(): void {
     for (const backend of this.#backends.values()) {
       if (backend.isChosen || !isUnused(backend)) continue
@@ -112,7 +167,7 @@ export class BackendPool {
     }
   }
 
-  /** Of all that there have been. */
+  /** Returns the totals of all current and former backends. */
   totals(): PortTotals {
     return { ...this.all().reduce(withBackend, this.#past), retries: this.#retries }
   }
@@ -121,10 +176,7 @@ export class BackendPool {
     return [...this.#backends.values()]
   }
 
-  /**
-   * The one for a new connection of the client with this address, none of `tried`; undefined if
-   * there is no other.
-   */
+  /** Chooses a backend outside `tried` for a new connection from the client's address. Returns undefined if none is left. */
   pick(nowMs: number, tried: ReadonlySet<TaskBackend>, client = ''): TaskBackend | undefined {
     const candidates = fittest(
       this.all().filter((backend) => backend.isChosen && !tried.has(backend)),
@@ -141,7 +193,7 @@ export class BackendPool {
   }
 }
 
-/** Books a connection that could not be made. */
+/** Records a failed attempt to connect. */
 export function noteFailure(backend: TaskBackend, nowMs: number): void {
   const waitMs = Math.min(backoffMsMin * 2 ** backend.failuresInRow, backoffMsMax)
   backend.failures += 1
@@ -149,20 +201,20 @@ export function noteFailure(backend: TaskBackend, nowMs: number): void {
   backend.backoffUntilMs = nowMs + waitMs
 }
 
-/** Books one that was made. */
+/** Records an established connection. */
 export function noteSuccess(backend: TaskBackend): void {
   backend.flowCount += 1
   backend.failuresInRow = 0
   backend.backoffUntilMs = 0
 }
 
-/** Books that it has answered on a connection: to be called with the first bytes. */
+/** Records the task's first response on a connection. */
 export function noteAnswer(backend: TaskBackend): void {
   backend.breaksInRow = 0
   backend.avoidedUntilMs = 0
 }
 
-/** Books a connection that it ended or reset while the client waited for its first answer. */
+/** Records a connection that the task closed or reset while the client was waiting for its first response. */
 export function noteBreak(backend: TaskBackend, nowMs: number): void {
   backend.failures += 1
   backend.breaksInRow += 1
@@ -171,12 +223,12 @@ export function noteBreak(backend: TaskBackend, nowMs: number): void {
   backend.avoidedUntilMs = nowMs + Math.min(backoffMsMin * 2 ** beyond, backoffMsMax)
 }
 
-/** True if nothing is open to it and nothing is about to be. */
+/** Reports whether the backend has neither flows nor attempts in progress. */
 export function isUnused(backend: TaskBackend): boolean {
   return backend.flows.size === 0 && backend.connecting === 0
 }
 
-/** Those that take connections, without the ones that break them; if none does, all. */
+/** Leaves out the backends that refuse or break connections. If all of them refuse, returns them all. */
 function fittest(candidates: readonly TaskBackend[], nowMs: number): readonly TaskBackend[] {
   const taking = candidates.filter((backend) => backend.backoffUntilMs <= nowMs)
   if (taking.length === 0) return candidates
@@ -184,9 +236,9 @@ function fittest(candidates: readonly TaskBackend[], nowMs: number): readonly Ta
   return fit.length * 2 >= taking.length ? fit : taking
 }
 
-/** The one that is this client's, as long as it is among them. */
+/** Returns the candidate with the highest rendezvous weight for the client. */
 function highest(candidates: readonly TaskBackend[], client: string): TaskBackend | undefined {
-  // The same client comes as ::ffff:1.2.3.4 where a socket listens for both versions.
+  // A dual-stack socket reports an IPv4 client as ::ffff:1.2.3.4.
   const seed = hash(client.replace(/^::ffff:(?=\d+\.)/, ''))
   let best: TaskBackend | undefined
   let bestWeight = -1
@@ -208,7 +260,7 @@ function hash(text: string): number {
   return value >>> 0
 }
 
-/** Spreads each bit over all 32 (the end of MurmurHash3). */
+/** The finalizer of MurmurHash3, which spreads each input bit over all 32 output bits. */
 function mix(value: number): number {
   const first = Math.imul(value ^ (value >>> 16), 0x85ebca6b)
   const second = Math.imul(first ^ (first >>> 13), 0xc2b2ae35)
@@ -222,7 +274,7 @@ function leastLoaded(candidates: readonly TaskBackend[], turn: number): TaskBack
   return ties[turn % ties.length]
 }
 
-/** The container's address, or the node's id. */
+/** Returns the container's address, or the node's ID for a remote backend. */
 export function placeOf(backend: BackendAddress): string {
   return 'address' in backend ? backend.address : backend.nodeId
 }

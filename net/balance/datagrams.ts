@@ -1,41 +1,40 @@
-// One published UDP port. A client's address and port name its flow: all its datagrams go to the
-// backend that got the first, until it is silent for a minute (or 10 s if it never spoke twice, as
-// DNS clients do, who use a new port for each question). When there are too many flows, the one
-// that was silent the longest makes room.
+// One published UDP port. A client's address and port identify its flow. All datagrams of a flow go to the backend that
+// received the first one, until the flow has been idle for a minute. A flow with a single datagram expires after 10 s,
+// because DNS clients use a new port for each query. When there are too many flows, the longest idle one is evicted.
 //
-// Each flow has a socket of its own towards the backend, connected, so that answers are told apart
-// by the kernel and it reports a port that nobody listens on. Between a client and a task of this
-// node they go by system calls alone where the system allows it (fast-datagrams.ts); so they do to a
-// task of another node, where a tunnel stands (tunnel-datagrams.ts).
+// Each flow to a task on this node has its own connected socket, so the kernel tells the responses apart and reports
+// a closed port. A flow to a task on another node uses the tunnel (mesh/tunnel-datagrams.ts) or the multiplexer.
 
 import { assert } from '../../core/base/assert.ts'
-import { CodedError, hasCode } from '../../core/base/error.ts'
-import { DatagramSocket } from '../linux/sockets/datagram-socket.ts'
+import { CodedError } from '../../core/base/error.ts'
+import { EAGAIN } from '../linux/constants.ts'
+import { EPOLLIN } from '../linux/sockets/epoll.ts'
+import type { PolledDescriptor } from '../linux/sockets/poller.ts'
 import { openUdpSocket } from '../linux/sockets/socket.ts'
 import { decodeDualStackAddress, socketAddressKey } from '../linux/sockets/socket-address.ts'
 import { systemError } from '../native/ffi.ts'
 import {
   BackendPool,
   type ClientFlow,
+  FlowMeter,
   type LocalBackend,
   noteFailure,
   noteSuccess,
   type RemoteBackend,
   type TaskBackend,
 } from './backend.ts'
-import { FastDatagrams } from './fast-datagrams.ts'
-import { relayTools } from './fast-path.ts'
-import type { RelayTools } from './fast-relay.ts'
-import { explainListen, openForBoth } from './listen.ts'
+import { listenWithRetries, openForBoth } from './listen.ts'
 import { noteHidden, openTaskDescriptor } from './local-delivery.ts'
 import type { DatagramEvents, DatagramPipe } from './mesh/mesh.ts'
 import type { ClientAddress } from './mesh/mesh-target.ts'
 import { TunnelDatagrams } from './mesh/tunnel-datagrams.ts'
 import type { PortOptions, PortState, ProtocolPort } from './published-port.ts'
+import { type RelayTools, relayTools } from './relay-tools.ts'
 
-const listenRetryMs = 1_000
+/** The number of batches that one socket receives before other descriptors are served. */
+const batchesPerTurn = 8
 
-/** Of a client's address and port. */
+/** Identifies a client's address and port. */
 type FlowKey = number | string
 
 interface Client extends ClientAddress {
@@ -44,29 +43,40 @@ interface Client extends ClientAddress {
 }
 
 interface DatagramFlow extends ClientFlow {
-  readonly backend: TaskBackend
-  /** Datagrams that came from the client. */
+  /** Returns the number of datagrams that the client has sent. */
   readonly received: () => number
-  /** Its datagrams may be sent in a turn of the poller. */
-  readonly isFast: boolean
+  /** True if `send` may be called in a callback of the poller, which the multiplexer does not allow. */
+  readonly isPolled: boolean
   readonly send: (data: Uint8Array) => void
+}
+
+interface TaskPipe extends DatagramEvents {
+  readonly place: LocalBackend
+  readonly from: ClientAddress
 }
 
 export class UdpPort implements ProtocolPort {
   readonly pool = new BackendPool()
   readonly #options: PortOptions
   readonly #closing = new AbortController()
-  /** In the order of their last datagram from the client. */
+  /** Ordered by the time of each client's last datagram. */
   readonly #flows = new Map<FlowKey, DatagramFlow>()
-  readonly #tools: RelayTools | undefined
-  #socket: { readonly close: () => void } | undefined
+  #socket: PolledDatagrams | undefined
   #state: PortState = { state: 'starting' }
   #refused = 0
 
   constructor(options: PortOptions) {
     this.#options = options
-    this.#tools = options.hasFastPath === false ? undefined : relayTools()
-    this.#open().catch((error) => this.#fail(error))
+    listenWithRetries(options, {
+      protocol: 'udp',
+      signal: this.#closing.signal,
+      listen: () => {
+        this.#socket = this.#openListener(relayTools())
+      },
+      onState: (state) => {
+        this.#state = state
+      },
+    })
   }
 
   state(): PortState {
@@ -74,18 +84,18 @@ export class UdpPort implements ProtocolPort {
   }
 
   /**
-   * After a change of the pool: datagrams know no end, so the flows of a task that left the table
-   * without being drained move on to another with their next datagram.
+   * Ends the flows of tasks that have left the table without being drained, so that each client moves to another task
+   * with its next datagram. Call this after every change to the pool.
    */
   wake(isDraining: (backend: TaskBackend) => boolean): void {
     for (const backend of this.pool.all()) {
       if (backend.isChosen || isDraining(backend)) continue
-      // Those that other nodes carry here are among them.
+      // This includes the flows that other nodes carry here.
       for (const flow of [...backend.flows]) flow.destroy()
     }
   }
 
-  /** Ends the flows that have been silent for too long. */
+  /** Ends the flows that have been idle for too long. */
   expire(nowMs: number): void {
     const { udpIdleMs, udpOneShotIdleMs } = this.#options.limits
     for (const flow of this.#flows.values()) {
@@ -101,62 +111,82 @@ export class UdpPort implements ProtocolPort {
     this.#socket = undefined
   }
 
-  async #open(): Promise<void> {
-    const { clock, port, log } = this.#options
-    const signal = this.#closing.signal
-    while (!signal.aborted) {
-      try {
-        this.#socket = this.#tools === undefined ? this.#listen() : this.#listenFast(this.#tools)
-        this.#state = { state: 'listening' }
-        return
-      } catch (error) {
-        const reason = explainListen(port, 'udp', error)
-        if (this.#state.reason !== reason) log('warn', 'ingress.listen-failed', { port, reason })
-        this.#state = { state: 'failed', reason }
-      }
-      await clock.sleep(listenRetryMs, signal).catch(() => undefined)
+  /**
+   * Carries the datagrams of another node's client to a task on this node, until the returned pipe is closed. If
+   * `isPolled` is true, the events may be called in callbacks of the poller. Throws with the errno if the task is
+   * unreachable.
+   */
+  carry(
+    backend: TaskBackend,
+    events: DatagramEvents & { readonly from: ClientAddress },
+    isPolled: boolean,
+  ): DatagramPipe {
+    const { place } = backend
+    assert('address' in place, 'a task of this node')
+    const { poller } = relayTools()
+    const meter = new FlowMeter(backend, this.#options.clock.nowMs)
+    let isOpen = true
+    const close = (): void => {
+      if (!isOpen) return
+      isOpen = false
+      pipe.close()
+      backend.flows.delete(flow)
+      this.pool.sweep()
     }
+    const fail = (): void => {
+      if (!isOpen) return
+      close()
+      events.onFailed()
+    }
+    const respond = (data: Uint8Array): void => {
+      if (!isOpen) return
+      meter.noteBytes(data.length, false)
+      events.onMessage(data)
+    }
+    const respondLater = (data: Uint8Array): void => {
+      const copy = Buffer.from(data)
+      poller.again(() => respond(copy))
+    }
+    const pipe = this.#openTask(backend, {
+      place,
+      from: events.from,
+      onMessage: isPolled ? respond : respondLater,
+      onFailed: isPolled ? fail : () => poller.again(fail),
+    })
+    const flow: ClientFlow = {
+      activeAtMs: () => meter.activeAtMs(),
+      isAwaited: () => false,
+      end: fail,
+      destroy: fail,
+    }
+    noteSuccess(backend)
+    backend.flows.add(flow)
+    const send = (data: Uint8Array): void => {
+      meter.noteBytes(data.length, true)
+      pipe.send(data)
+    }
+    return { send, close }
   }
 
-  #listenFast(tools: RelayTools): FastDatagrams {
-    const socket = new FastDatagrams({
+  #openListener(tools: RelayTools): PolledDatagrams {
+    const socket = new PolledDatagrams({
       tools,
       fd: openForBoth(this.#options.port, openUdpSocket),
       onMessage: (data, index) => {
         const { datagrams, poller } = tools
         const key = socketAddressKey(datagrams.memory.view, datagrams.addressAt(index))
         const flow = this.#flows.get(key)
-        if (flow?.isFast === true) return this.#pass(key, flow, data)
+        if (flow?.isPolled === true) return this.#pass(key, flow, data)
         const name = datagrams.addressOf(index)
         const { host, port } = decodeDualStackAddress(name)
         const answer = (answer: Uint8Array): void => socket.sendTo(answer, name)
-        const kept = Buffer.from(data)
-        poller.again(() => this.#receive(kept, { key, address: host, port, answer }))
+        const copy = Buffer.from(data)
+        poller.again(() => this.#receive(copy, { key, address: host, port, answer }))
       },
-      // Of one client's datagram; the next is another's.
+      // An error concerns one client's datagram, not the port.
       onFailed: () => undefined,
     })
     return socket
-  }
-
-  #listen(): DatagramSocket {
-    const socket: DatagramSocket = new DatagramSocket({
-      fd: openForBoth(this.#options.port, openUdpSocket),
-      onMessage: (data, from) => {
-        const answer = (answer: Uint8Array): void => socket.send(answer, from)
-        const { host, port } = from
-        this.#receive(data, { key: `${host} ${port}`, address: host, port, answer })
-      },
-      // A client that cannot be reached is no fault of the port.
-      onError: () => undefined,
-    })
-    return socket
-  }
-
-  #fail(error: unknown): void {
-    const reason = explainListen(this.#options.port, 'udp', error)
-    this.#state = { state: 'failed', reason }
-    this.#options.log('error', 'ingress.failed', { port: this.#options.port, reason })
   }
 
   #receive(data: Uint8Array, from: Client): void {
@@ -192,7 +222,7 @@ export class UdpPort implements ProtocolPort {
         this.#flows.set(from.key, flow)
         return flow
       } catch (error) {
-        // Its network is gone, or there are no descriptors.
+        // The task's network is gone, or no descriptor is free.
         if (!(error instanceof CodedError)) throw error
         noteFailure(backend, clock.nowMs())
       }
@@ -201,7 +231,7 @@ export class UdpPort implements ProtocolPort {
 
   #makeFlow(from: Client, backend: TaskBackend): DatagramFlow {
     const { clock } = this.#options
-    let activeAtMs = clock.nowMs()
+    const meter = new FlowMeter(backend, clock.nowMs)
     let received = 0
     let isOpen = true
     const destroy = (): void => {
@@ -218,8 +248,7 @@ export class UdpPort implements ProtocolPort {
         destroy()
       },
       onMessage: (data) => {
-        activeAtMs = clock.nowMs()
-        backend.bytesOut += data.length
+        meter.noteBytes(data.length, false)
         if (this.#socket !== undefined) from.answer(data)
       },
     }
@@ -229,19 +258,17 @@ export class UdpPort implements ProtocolPort {
       'address' in place
         ? this.#openTask(backend, { place, from: client, ...events })
         : this.#openRemote(place, client, events)
-    const send = (data: Uint8Array): void => {
-      activeAtMs = clock.nowMs()
-      received += 1
-      backend.bytesIn += data.length
-      upstream.send(data)
-    }
     const flow: DatagramFlow = {
-      backend,
-      activeAtMs: () => activeAtMs,
-      isAwaited: () => false, // A datagram need not be answered.
+      activeAtMs: () => meter.activeAtMs(),
+      // A datagram does not have to be answered.
+      isAwaited: () => false,
       received: () => received,
-      isFast: upstream instanceof FastDatagrams || upstream instanceof TunnelDatagrams,
-      send,
+      isPolled: upstream instanceof PolledDatagrams || upstream instanceof TunnelDatagrams,
+      send: (data) => {
+        received += 1
+        meter.noteBytes(data.length, true)
+        upstream.send(data)
+      },
       end: destroy,
       destroy,
     }
@@ -250,81 +277,16 @@ export class UdpPort implements ProtocolPort {
 
   #openRemote(place: RemoteBackend, client: ClientAddress, events: DatagramEvents): DatagramPipe {
     const { mesh } = this.#options
-    // What a tunnel brings comes in turns of the poller, and is passed on by system calls.
-    const tunnel = this.#tools === undefined ? undefined : mesh.lineTo?.(place.nodeId)
+    const tunnel = mesh.tunnelTo?.(place.nodeId)
     if (tunnel?.takesFlows !== true) return mesh.datagrams(place, { client, ...events })
     const pipe = new TunnelDatagrams(tunnel, events)
     pipe.open({ taskId: place.taskId, port: place.port, client })
     return pipe
   }
 
-  /**
-   * Carries the datagrams of a client that another node has; `close` of the pipe ends it. With `tools` all of it
-   * happens in turns of the poller. Throws with the errno where the task cannot be reached.
-   */
-  carry(
-    backend: TaskBackend,
-    events: DatagramEvents & { readonly from: ClientAddress },
-    tools?: RelayTools,
-  ): DatagramPipe {
-    const { clock } = this.#options
-    const { place } = backend
-    assert('address' in place, 'a task of this node')
-    let activeAtMs = clock.nowMs()
-    let isOpen = true
-    const end = (): void => {
-      if (!isOpen) return
-      isOpen = false
-      pipe.close()
-      backend.flows.delete(flow)
-      this.pool.sweep()
-    }
-    const fail = (): void => {
-      end()
-      events.onFailed()
-    }
-    const to: TaskPipe = {
-      place,
-      from: events.from,
-      onMessage: (data) => {
-        activeAtMs = clock.nowMs()
-        backend.bytesOut += data.length
-        events.onMessage(data)
-      },
-      onFailed: fail,
-    }
-    const pipe = tools ? this.#openFast(tools, backend, to) : this.#openPipe(backend, to)
-    const flow: ClientFlow = {
-      activeAtMs: () => activeAtMs,
-      isAwaited: () => false,
-      end: fail,
-      destroy: fail,
-    }
-    noteSuccess(backend)
-    backend.flows.add(flow)
-    return {
-      send: (data) => {
-        activeAtMs = clock.nowMs()
-        backend.bytesIn += data.length
-        pipe.send(data)
-      },
-      close: end,
-    }
-  }
-
-  /** Throws with the errno. */
-  #openTask(backend: TaskBackend, to: TaskPipe): DatagramPipe {
-    try {
-      if (this.#tools !== undefined) return this.#openFast(this.#tools, backend, to)
-    } catch (error) {
-      if (!hasCode(error, 'unavailable', 'internal')) throw error
-    }
-    // What is missing here may not be missing there: the other kind of socket reports what it is.
-    return this.#openPipe(backend, to)
-  }
-
-  #openFast(tools: RelayTools, backend: TaskBackend, to: TaskPipe): FastDatagrams {
-    const { place, from, onMessage, onFailed } = to
+  /** Opens a socket that is connected to a task on this node. Throws with the errno. */
+  #openTask(backend: TaskBackend, { place, from, onMessage, onFailed }: TaskPipe): DatagramPipe {
+    const tools = relayTools()
     const opened = openTaskDescriptor(this.#options, { place, client: from.address })
     const { fd, target, hidden } = opened
     const result = tools.calls.connect(fd, { host: target, port: place.port })
@@ -332,23 +294,67 @@ export class UdpPort implements ProtocolPort {
       tools.calls.close(fd)
       throw systemError(`UDP to ${target} port ${place.port}`, -result)
     }
-    const socket = new FastDatagrams({ tools, fd, onMessage, onFailed })
-    noteHidden(backend, hidden)
-    return socket
-  }
-
-  #openPipe(backend: TaskBackend, to: TaskPipe): DatagramPipe {
-    const { place, from, onMessage, onFailed } = to
-    const client = from.address
-    const { fd, target, hidden } = openTaskDescriptor(this.#options, { place, client })
-    const peer = { host: target, port: place.port }
-    const socket = new DatagramSocket({ fd, peer, onMessage, onError: onFailed })
+    const socket = new PolledDatagrams({ tools, fd, onMessage, onFailed })
     noteHidden(backend, hidden)
     return socket
   }
 }
 
-interface TaskPipe extends DatagramEvents {
-  readonly place: LocalBackend
-  readonly from: ClientAddress
+export interface PolledDatagramsPlan {
+  readonly tools: RelayTools
+  /** The socket takes ownership of this descriptor. */
+  readonly fd: number
+  /** `index` locates the sender's address in `tools.datagrams`. The address and the data are valid until this returns. */
+  readonly onMessage: (data: Uint8Array, index: number) => void
+  /** Reports that the peer's port is closed or unreachable. The owner should then close the socket. */
+  readonly onFailed: () => void
+}
+
+/** A UDP socket that is served by the poller. */
+export class PolledDatagrams implements PolledDescriptor {
+  readonly #plan: PolledDatagramsPlan
+  #isOpen = true
+
+  /** Closes the descriptor and throws `unavailable` if the poller cannot watch it. */
+  constructor(plan: PolledDatagramsPlan) {
+    this.#plan = plan
+    const { calls, poller } = plan.tools
+    if (poller.add(plan.fd, EPOLLIN, this)) return
+    calls.close(plan.fd)
+    throw new CodedError('unavailable', 'the kernel can watch no more sockets')
+  }
+
+  /** Sends to the connected peer. The datagram is dropped if the kernel has no room for it. */
+  send(data: Uint8Array): void {
+    if (this.#isOpen) this.#check(this.#plan.tools.calls.send(this.#plan.fd, data))
+  }
+
+  /** Sends to an encoded socket address. Errors are ignored, because they concern only that recipient. */
+  sendTo(data: Uint8Array, name: Uint8Array): void {
+    if (this.#isOpen) this.#plan.tools.calls.sendTo(this.#plan.fd, data, name)
+  }
+
+  close(): void {
+    if (!this.#isOpen) return
+    this.#isOpen = false
+    this.#plan.tools.poller.forget(this.#plan.fd)
+    this.#plan.tools.calls.close(this.#plan.fd)
+  }
+
+  onReady(): void {
+    const { fd, tools, onMessage } = this.#plan
+    const { datagrams } = tools
+    for (let batch = 0; batch < batchesPerTurn && this.#isOpen; batch++) {
+      const count = datagrams.receive(fd)
+      if (count < 0) return this.#check(count)
+      for (let index = 0; index < count && this.#isOpen; index++) {
+        onMessage(datagrams.bytesOf(index), index)
+      }
+      if (datagrams.isDrained) return
+    }
+  }
+
+  #check(result: number): void {
+    if (result < 0 && result !== -EAGAIN) this.#plan.onFailed()
+  }
 }

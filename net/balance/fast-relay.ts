@@ -1,14 +1,11 @@
-// The fast relay: bytes between a client and a task of this node, by system calls.
+// The relay between a client and a task on this node. It uses system calls directly.
 //
-//   client ==read==> buffer ==send==> task        small: two calls, and nothing is made for them
-//   client ==splice==> pipe ==splice==> task      large streams: the bytes stay in the kernel
+//   client ==read==> buffer ==send==> task        Small transfers take two calls and allocate nothing.
+//   client ==splice==> pipe ==splice==> task      The bytes of large transfers stay in the kernel.
 //
-// It keeps what TCP says, as the other relay does (proxy.ts): an end of one direction goes through
-// as such, a reset as a reset, and who does not read is not read for. The descriptors report
-// changes only (edge-triggered), so each direction remembers why it stands still:
-//
-//   reading --nothing there--> until it can be read     --the receiver is full--> until it can be
-//   written     --the other has ended--> all is written, then the end is passed on
+// The relay preserves TCP semantics: it forwards a half-close as a half-close and a reset as a reset, and it stops
+// reading from one side while the other side is full. Epoll is edge-triggered here, so each direction remembers whether
+// it is waiting for data, waiting for room, or has ended.
 
 import { EAGAIN } from '../linux/constants.ts'
 import {
@@ -19,78 +16,36 @@ import {
   EPOLLOUT,
   EPOLLRDHUP,
 } from '../linux/sockets/epoll.ts'
-import type { PolledDescriptor, Poller } from '../linux/sockets/poller.ts'
-import { ReceiveBatch, receiveBatchBytes } from '../linux/sockets/receive-batch.ts'
-import { bufferBytes, pipeBytes, type SocketCalls } from '../linux/sockets/socket-calls.ts'
-import { Memory } from '../native/memory.ts'
-import { type ClientFlow, noteAnswer, noteBreak, type TaskBackend } from './backend.ts'
+import type { PolledDescriptor } from '../linux/sockets/poller.ts'
+import { bufferBytes, pipeBytes } from '../linux/sockets/socket-calls.ts'
+import { type ClientFlow, FlowMeter, type TaskBackend } from './backend.ts'
+import type { Pipe, RelayTools } from './relay-tools.ts'
 
 const allEvents = EPOLLIN | EPOLLOUT | EPOLLRDHUP | EPOLLET
 const endEvents = EPOLLRDHUP | EPOLLHUP | EPOLLERR
-/** Bytes of one direction, some 0.2 ms, before the others have their turn. */
+/** One direction moves this much, which takes about 0.2 ms, before other descriptors are served. */
 const turnBytesMax = 512 * 1024
-/** A stream of which so much was read so often in a row is a large one, until little comes. */
+/** After several consecutive reads of this size, a direction uses splice until its reads become small again. */
 const largeReadBytes = 16 * 1024
 const largeReadsMin = 4
-/** Pipes kept for large streams; a stream holds one only while its receiver is full. */
-const sparePipesMax = 32
 
-/** What all relays of the thread share. */
-export class RelayTools {
-  readonly poller: Poller
-  readonly calls: SocketCalls
-  readonly #pipes: Pipe[] = []
-  #datagrams: ReceiveBatch | undefined
-
-  constructor(poller: Poller, calls: SocketCalls) {
-    this.poller = poller
-    this.calls = calls
-  }
-
-  /** Made for the first that comes. */
-  get datagrams(): ReceiveBatch {
-    this.#datagrams ??= new ReceiveBatch(new Memory(receiveBatchBytes))
-    return this.#datagrams
-  }
-
-  takePipe(): Pipe | undefined {
-    return this.#pipes.pop() ?? this.calls.pipe()
-  }
-
-  /** It must be empty. */
-  returnPipe(pipe: Pipe): void {
-    if (this.#pipes.length < sparePipesMax) this.#pipes.push(pipe)
-    else this.dropPipe(pipe)
-  }
-
-  dropPipe(pipe: Pipe): void {
-    this.calls.close(pipe.out)
-    this.calls.close(pipe.into)
-  }
-}
-
-interface Pipe {
-  readonly out: number
-  readonly into: number
-}
-
-/** One direction. */
+/** The state of one direction of a connection. */
 class Direction {
   readonly from: number
   readonly to: number
-  /** Read and not taken by the receiver yet: bytes of ours, or so many in a pipe. */
+  /** Data that the receiver has not accepted yet is either in `rest` or in `pipe`, which holds `piped` bytes. */
   rest: Uint8Array | undefined
   pipe: Pipe | undefined
   piped = 0
   largeReads = 0
-  /** In this turn. */
+  /** The bytes moved during the current turn. */
   movedBytes = 0
-  /** The receiver is full: epoll reports when it can be written. */
+  /** The receiver is full. Epoll reports when it becomes writable. */
   isBlocked = false
-  /** The end is near: reading goes on until it has come, also after a short read. */
+  /** Epoll has reported the end of the stream, so reading continues even after a short read. */
   isEnding = false
   hasEnded = false
-  /** The end was passed on. */
+  /** The half-close has been forwarded. */
   isShut = false
 
   constructor(from: number, to: number) {
@@ -101,67 +56,47 @@ class Direction {
 
 export interface RelayPlan {
   readonly tools: RelayTools
-  /** Descriptors; they are the relay's from now on. */
+  /** The relay takes ownership of both descriptors. */
   readonly client: number
   readonly task: number
   readonly clientAddress: string
   readonly backend: TaskBackend
   readonly nowMs: () => number
-  /** Both descriptors are closed. */
+  /** Called after both descriptors have been closed. */
   readonly onClosed: (relay: FastRelay) => void
 }
 
-export class FastRelay implements ClientFlow, PolledDescriptor {
+export class FastRelay extends FlowMeter implements ClientFlow, PolledDescriptor {
   readonly clientAddress: string
-  readonly backend: TaskBackend
   readonly #tools: RelayTools
   readonly #onClosed: RelayPlan['onClosed']
-  readonly #nowMs: () => number
   readonly #up: Direction
   readonly #down: Direction
-  #activeAtMs: number
-  #isAwaited = false
-  #hasAnswered = false
   #isOpen = true
 
   constructor(plan: RelayPlan) {
+    super(plan.backend, plan.nowMs)
     const { client, task } = plan
     this.clientAddress = plan.clientAddress
-    this.backend = plan.backend
     this.#tools = plan.tools
     this.#onClosed = plan.onClosed
-    this.#nowMs = plan.nowMs
-    this.#activeAtMs = plan.nowMs()
     this.#up = new Direction(client, task)
     this.#down = new Direction(task, client)
   }
 
-  /** Begins; what is there already is read at once. Resets both where they cannot be watched. */
+  /** Starts relaying. Resets both sides if the poller cannot watch them. */
   start(): void {
     const { poller } = this.#tools
     const ends = [this.#up.from, this.#up.to]
     if (!ends.every((fd) => poller.add(fd, allEvents, this))) this.destroy()
   }
 
-  /** True until the first byte of either side. */
-  get isSilent(): boolean {
-    return !this.#isAwaited && !this.#hasAnswered
-  }
-
-  activeAtMs(): number {
-    return this.#activeAtMs
-  }
-
-  isAwaited(): boolean {
-    return this.#isAwaited
-  }
-
   end(): void {
-    const wasAwaited = this.#isAwaited
-    // On a busy machine the client may have spoken long ago, and nobody has read it yet.
+    const wasAwaited = this.isAwaited()
+    // On a busy node, the client may have sent data that has not been read yet.
     if (!this.#up.isBlocked) this.#pump(this.#up)
-    if (!this.#isOpen || (this.#isAwaited && !wasAwaited)) return
-    // Who has not read all yet is waited for; the caller will ask again.
+    if (!this.#isOpen || (this.isAwaited() && !wasAwaited)) return
+    // The relay stays open while data is undelivered. The caller will try again.
     if (!this.#up.isBlocked && !this.#down.isBlocked) this.#close(false)
   }
 
@@ -173,7 +108,7 @@ export class FastRelay implements ClientFlow, PolledDescriptor {
     const isClient = fd === this.#up.from
     const out = isClient ? this.#up : this.#down
     const into = isClient ? this.#down : this.#up
-    // After its end nothing is read from a side that would tell of its break.
+    // A side that has half-closed is no longer read, so only this event reveals its reset.
     if ((events & EPOLLERR) !== 0 && out.hasEnded) return this.#close(true)
     if ((events & endEvents) !== 0) out.isEnding = true
     if ((events & EPOLLOUT) !== 0 && into.isBlocked) {
@@ -183,7 +118,7 @@ export class FastRelay implements ClientFlow, PolledDescriptor {
     if ((events & (EPOLLIN | endEvents)) !== 0 && !out.isBlocked) this.#pump(out)
   }
 
-  /** Carries until there is nothing, the receiver is full, or others must have their turn. */
+  /** Moves data until none is left, the receiver is full, or the turn is over. */
   #pump(direction: Direction): void {
     direction.movedBytes = 0
     while (direction.movedBytes < turnBytesMax && this.#isOpen) {
@@ -198,7 +133,7 @@ export class FastRelay implements ClientFlow, PolledDescriptor {
     if (this.#isOpen) this.#tools.poller.again(() => this.#pump(direction))
   }
 
-  /** Gives the receiver what it has not taken yet; false while that is not all. */
+  /** Sends the pending data, and returns true if the receiver has accepted all of it. */
   #flush(direction: Direction): boolean {
     const { calls } = this.#tools
     if (direction.rest !== undefined) {
@@ -226,7 +161,7 @@ export class FastRelay implements ClientFlow, PolledDescriptor {
     return false
   }
 
-  /** False when there is no more for now, or the receiver is full. */
+  /** Returns false if no more data is available or the receiver is full. */
   #copyOnce(direction: Direction): boolean {
     const { calls } = this.#tools
     const read = calls.read(direction.from)
@@ -243,7 +178,7 @@ export class FastRelay implements ClientFlow, PolledDescriptor {
       direction.rest = calls.bytes(read).slice(Math.max(0, sent))
       return this.#block(direction)
     }
-    // A short read has taken all there was, unless it was the last one.
+    // A short read has emptied the socket, but the end of the stream may still have to be read.
     return read === bufferBytes || direction.isEnding
   }
 
@@ -271,39 +206,24 @@ export class FastRelay implements ClientFlow, PolledDescriptor {
   }
 
   #note(direction: Direction, bytes: number): void {
-    this.#activeAtMs = this.#nowMs()
-    this.#isAwaited = direction === this.#up
     direction.movedBytes += bytes
-    if (!this.#isAwaited && !this.#hasAnswered) {
-      this.#hasAnswered = true
-      noteAnswer(this.backend)
-    }
-    if (this.#isAwaited) this.backend.bytesIn += bytes
-    else this.backend.bytesOut += bytes
+    this.noteBytes(bytes, direction === this.#up)
   }
 
-  /** Passes the end on; when both have ended, all is over. */
+  /** Forwards a half-close, and closes the relay when both directions have ended. */
   #shut(direction: Direction): void {
     if (direction.isShut) return
-    if (direction === this.#down) this.#noteTaskGone(this.#up.isEnding)
+    if (direction === this.#down) this.noteTaskGone(this.#up.isEnding)
     direction.isShut = true
     if (this.#up.isShut && this.#down.isShut) this.#close(false)
     else this.#tools.calls.end(direction.to)
   }
 
-  /** A side that broke breaks the other: to its peer it must not look like a good end. */
+  /** Resets both sides, because a failure must not look like an orderly close to the other side. */
   #break(side: number): false {
-    if (side === this.#down.from) this.#noteTaskGone(false)
+    if (side === this.#down.from) this.noteTaskGone(false)
     this.#close(true)
     return false
-  }
-
-  /** A task that takes connections and breaks them off is to be left alone for a while. */
-  #noteTaskGone(hasClientEnded: boolean): void {
-    // Who has ended too may have wanted no answer.
-    const isBreak = this.#isAwaited && !this.#hasAnswered && !hasClientEnded
-    if (isBreak) noteBreak(this.backend, this.#nowMs())
-    this.#hasAnswered = true
   }
 
   #close(isBroken: boolean): void {

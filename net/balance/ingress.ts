@@ -28,8 +28,6 @@ import {
 import { createClientAddresses, hiddenReasons } from './client-address.ts'
 import { UdpPort } from './datagrams.ts'
 import { Descriptors } from './descriptors.ts'
-import { relayTools } from './fast-path.ts'
-import type { RelayTools } from './fast-relay.ts'
 import { orAnotherPort } from './listen.ts'
 import type { DatagramEvents, DatagramPipe, MeshDialer } from './mesh/mesh.ts'
 import type { MeshTarget } from './mesh/mesh-target.ts'
@@ -119,8 +117,6 @@ export function createIngress(
     readonly limits?: Partial<IngressLimits>
     /** Of packets on their way back to clients: a single bit of their marks. */
     readonly markBit?: number
-    /** False: all by Node's sockets, as where the system does not allow more. */
-    readonly hasFastPath?: boolean
   } & Pick<HostsOptions, 'onFatal' | 'hostPorts'>,
 ): Ingress {
   const { log, clock, markBit } = options
@@ -182,27 +178,22 @@ class NodeIngress {
         await owner.carry(backend, { from: to.client, client, onConnected: connected })
       },
       carryStream: (tunnel, id, to) => {
-        const tools = relayTools()
         const found = findBackend(to, this.#carriersOf(to).streams)
-        if (found === undefined || tools === undefined) return tunnel.send(frame.refused, id)
-        const { owner, backend } = found
-        const onConnected = (): void => {
-          backend.carriedCount += 1
-        }
-        owner.carryStream(backend, { tools, tunnel, id, from: to.client, onConnected })
+        if (found === undefined) tunnel.send(frame.refused, id)
+        else found.owner.carryStream(found.backend, { tunnel, id, from: to.client })
       },
-      carryDatagrams: (to, events) => this.#carryDatagrams(to, events),
+      carryDatagrams: (to, events) => this.#carryDatagrams(to, events, false),
       carryFlow: (tunnel, id, to) =>
-        acceptFlow(tunnel, id, (events) => this.#carryDatagrams(to, events, relayTools())),
+        acceptFlow(tunnel, id, (events) => this.#carryDatagrams(to, events, true)),
       mend: () => (this.#options.clients.mend() ? ['rules for answers to clients'] : []),
       close: () => this.#close(),
     }
   }
 
-  #carryDatagrams(to: MeshTarget, events: DatagramEvents, tools?: RelayTools): DatagramPipe {
+  #carryDatagrams(to: MeshTarget, events: DatagramEvents, isPolled: boolean): DatagramPipe {
     const { owner, backend } = backendOf(to, this.#carriersOf(to).datagrams)
     backend.carriedCount += 1
-    return owner.carry(backend, { from: to.client, ...events }, tools)
+    return owner.carry(backend, { from: to.client, ...events }, isPolled)
   }
 
   /** Makes ports and pools what both tables say. */

@@ -1,13 +1,49 @@
-// Listening on a published port: for both versions of IP, and what an error means to users.
+// Listening on a published TCP or UDP port: both IP versions, retries, and error messages for users.
 
-import type { Server } from 'node:net'
 import { formatIp, parseIp } from '../../core/base/address.ts'
 import { CodedError, reasonOf } from '../../core/base/error.ts'
 import { codeOf } from '../../core/base/system-faults.ts'
 import { localAddress, type openTcpListener } from '../linux/sockets/socket.ts'
 import type { ClientAddress } from './mesh/mesh-target.ts'
+import type { PortOptions, PortState } from './published-port.ts'
 
-/** Opens a socket for IPv6 and IPv4, or for IPv4 where there is no IPv6. Throws with the errno. */
+/** How often listening is retried, for example while another program holds the port. */
+const listenRetryMs = 1_000
+
+/** Calls `listen` until it no longer throws or the signal is aborted. The first call is synchronous. */
+export function listenWithRetries(
+  { port, clock, log }: Pick<PortOptions, 'port' | 'clock' | 'log'>,
+  plan: {
+    readonly protocol: 'tcp' | 'udp'
+    readonly signal: AbortSignal
+    readonly listen: () => void
+    readonly onState: (state: PortState) => void
+  },
+): void {
+  const { protocol, signal, listen, onState } = plan
+  const retry = async (): Promise<void> => {
+    let lastReason: string | undefined
+    while (!signal.aborted) {
+      try {
+        listen()
+        return onState({ state: 'listening' })
+      } catch (error) {
+        const reason = explainListen(port, protocol, error)
+        if (reason !== lastReason) log('warn', 'ingress.listen-failed', { port, reason })
+        lastReason = reason
+        onState({ state: 'failed', reason })
+      }
+      await clock.sleep(listenRetryMs, signal).catch(() => undefined)
+    }
+  }
+  retry().catch((error: unknown) => {
+    const reason = explainListen(port, protocol, error)
+    onState({ state: 'failed', reason })
+    log('error', 'ingress.failed', { port, reason })
+  })
+}
+
+/** Opens a dual-stack socket, or an IPv4 socket on a host without IPv6. Throws with the errno. */
 export function openForBoth(port: number, open: typeof openTcpListener): number {
   try {
     return open({ host: '::', port, hasBothVersions: true })
@@ -17,49 +53,21 @@ export function openForBoth(port: number, open: typeof openTcpListener): number 
   }
 }
 
-/** The same for a server of Node's. */
-export async function listenForBoth(
-  server: Server,
-  where: { readonly port: number; readonly backlog: number },
-): Promise<void> {
-  try {
-    await listenOn(server, { ...where, host: '::' })
-  } catch (error) {
-    if (!isWithoutIpv6(error)) throw error
-    await listenOn(server, { ...where, host: '0.0.0.0' })
-  }
-}
-
-async function listenOn(
-  server: Server,
-  where: { readonly port: number; readonly host: string; readonly backlog: number },
-): Promise<void> {
-  await new Promise<void>((resolve, reject) => {
-    const failed = (error: Error): void => reject(error)
-    server.once('error', failed)
-    server.listen(where, () => {
-      server.off('error', failed)
-      resolve()
-    })
-  })
-}
-
-/** The address of this node that an accepted client has asked for. */
+/** Returns the local address to which an accepted client has connected. */
 export function destinationOf(fd: number): ClientAddress {
   const { host, port } = localAddress(fd)
   const ip = parseIp(host)
   return { address: ip === undefined ? host : formatIp(ip), port }
 }
 
-/** True if the host has no IPv6 to listen on. */
 function isWithoutIpv6(error: unknown): boolean {
   return ['EAFNOSUPPORT', 'EADDRNOTAVAIL', 'EINVAL', 'EPROTONOSUPPORT'].includes(errnoNameOf(error))
 }
 
-/** Of no help where host names need the port. */
+/** This advice is removed from the message if host names need the port. */
 export const orAnotherPort = ', or publish another port'
 
-/** Why a port cannot be listened on, and what to do. */
+/** Explains why listening on a port has failed, and how to fix it. */
 export function explainListen(port: number, protocol: 'tcp' | 'udp', error: unknown): string {
   const name = `port ${port}/${protocol}`
   const code = errnoNameOf(error)

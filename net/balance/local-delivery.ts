@@ -1,159 +1,90 @@
-// Local delivery, the last hop: from this node to a container on it, by TCP or UDP, and from the client's own
-// address where that can be (client-address.ts says when).
-//
-// A return route that exists on paper may still be missing: a container with routes of its own, an
-// engine that gives internal networks no gateway. So a connection from the client's address that
-// gets no answer at all, not even a refusal, is tried again from the node's.
+// Local delivery is the last hop, from this node to a container on it, over TCP or UDP. Packets carry the client's own
+// source address where that is possible; client-address.ts decides when it is.
 
-import type { Socket, SocketConstructorOpts } from 'node:net'
 import { hasCode } from '../../core/base/error.ts'
-import { openTcpSocket, openUdpSocket } from '../linux/sockets/socket.ts'
-import { openSocket } from '../linux/sockets/tcp-socket.ts'
-import { closeFd } from '../native/ffi.ts'
+import { EAGAIN } from '../linux/constants.ts'
+import { EPOLLERR, EPOLLET, EPOLLOUT } from '../linux/sockets/epoll.ts'
+import { openUdpSocket } from '../linux/sockets/socket.ts'
+import type { SocketAddress } from '../linux/sockets/socket-address.ts'
 import type { LocalBackend, TaskBackend } from './backend.ts'
 import type { ClientAddresses, HiddenReason, SourceChoice } from './client-address.ts'
-import type { BalanceClock } from './published-port.ts'
+import { tryRelayTools } from './relay-tools.ts'
 
-/** A container on the same machine answers within a millisecond, or has a full queue. */
-export const answerMs = 500
-
-export interface LocalDelivery {
+interface LocalDelivery {
   readonly clients: ClientAddresses
-  readonly clock: BalanceClock
 }
 
 interface TaskClient {
   readonly place: LocalBackend
-  /** Undefined where nobody knows it. */
-  readonly client: string | undefined
+  /** The client's IP address. */
+  readonly client: string
 }
 
-/** Which address of the task is asked for this client, and from where. */
+/** Chooses the task's address and the source address for a client. */
 export function deliveryRouteOf(
   { clients }: LocalDelivery,
-  { place, client = '' }: TaskClient,
-): DeliveryRoute {
+  { place, client }: TaskClient,
+): { readonly target: string; readonly source: SourceChoice } {
   const isIp6 = client.includes(':') && !client.startsWith('::ffff:')
   const target = isIp6 ? (place.address6 ?? place.address) : place.address
   return { target, source: clients.sourceFor(client, target) }
 }
 
-interface DeliveryRoute {
-  readonly target: string
-  readonly source: SourceChoice
-}
+/** A connected descriptor, or the reason for a failure. `not-started` means that the kernel sent no SYN. */
+type DialResult = number | 'refused' | 'silent' | 'not-started'
 
-/** Connected within the time; undefined when it was refused or took too long. */
-export async function connectTask(
-  delivery: LocalDelivery,
-  to: TaskClient & { readonly timeoutMs: number },
-): Promise<{ readonly socket: Socket; readonly hidden?: HiddenReason } | undefined> {
-  const { target, source } = deliveryRouteOf(delivery, to)
-  const { port } = to.place
-  const { timeoutMs } = to
-  const plain = async (ms: number): Promise<Socket | 'refused' | 'silent'> =>
-    await connected(delivery, openSocket({ allowHalfOpen: true }), { target, port, timeoutMs: ms })
-  if ('hidden' in source) {
-    const socket = await plain(timeoutMs)
-    return typeof socket === 'string' ? undefined : { socket, hidden: source.hidden }
+/** Opens one TCP connection. Calls `settle` exactly once, and usually before returning. */
+export function dialSocket(
+  dial: { readonly to: SocketAddress; readonly from?: string; readonly timeoutMs: number },
+  settle: (result: DialResult) => void,
+): void {
+  const tools = tryRelayTools()
+  if (tools === undefined) return settle('not-started')
+  const { calls, poller } = tools
+  const fd = calls.dial(dial.to, dial.from)
+  if (fd < 0) return settle('not-started')
+  const finish = (state: number): void => {
+    if (state === 0) return settle(fd)
+    calls.close(fd)
+    settle(state === -EAGAIN ? 'silent' : 'refused')
   }
-  const own = openFrom(source.from)
-  if (own === undefined) {
-    const socket = await plain(timeoutMs)
-    return typeof socket === 'string' ? undefined : { socket, hidden: 'unsupported' }
+  const firstState = calls.dialState(fd)
+  if (firstState !== -EAGAIN) return finish(firstState)
+  const stopWaiting = (state: number): void => {
+    clearTimeout(timer)
+    poller.remove(fd)
+    finish(state)
   }
-  const firstMs = Math.min(answerMs, timeoutMs)
-  const first = await connected(delivery, own, { target, port, timeoutMs: firstMs })
-  if (typeof first !== 'string') return { socket: first }
-  if (first === 'refused') return undefined
-  const second = await plain(Math.max(1, timeoutMs - firstMs))
-  if (typeof second === 'string') return undefined
-  delivery.clients.noteNoReturnRoute(target)
-  return { socket: second, hidden: 'no-way-back' }
-}
-
-/** A socket of Node's for a descriptor that is not to be read yet. It is closed if that fails. */
-export function adoptSocket(fd: number): Socket {
-  // net's own option for that is not in its types.
-  const options: SocketConstructorOpts & { readonly manualStart: boolean } = {
-    fd,
-    allowHalfOpen: true,
-    manualStart: true,
+  const onReady = (): void => {
+    const state = calls.dialState(fd)
+    if (state !== -EAGAIN) stopWaiting(state)
   }
-  try {
-    return openSocket(options)
-  } catch (error) {
-    closeFd(fd)
-    throw error
+  if (!poller.add(fd, EPOLLOUT | EPOLLERR | EPOLLET, { onReady })) {
+    calls.close(fd)
+    return settle('refused')
   }
+  // On a busy node the timer can fire before the poller has reported a connection that is already established.
+  const timer = setTimeout(() => stopWaiting(calls.dialState(fd)), dial.timeoutMs)
 }
 
-/** A socket that will connect from the address; undefined where the kernel refuses it. */
-function openFrom(from: string): Socket | undefined {
-  try {
-    const version = from.includes(':') ? 6 : 4
-    return adoptSocket(
-      openTcpSocket({ version, isTransparent: true, from: { host: from, port: 0 } }),
-    )
-  } catch (error) {
-    if (hasCode(error, 'unavailable', 'internal')) return undefined
-    throw error
-  }
-}
-
-async function connected(
-  { clock }: LocalDelivery,
-  socket: Socket,
-  to: { readonly target: string; readonly port: number; readonly timeoutMs: number },
-): Promise<Socket | 'refused' | 'silent'> {
-  const settled = new AbortController()
-  const outcome = new Promise<Socket | 'refused' | 'silent'>((resolve) => {
-    socket.once('connect', () => resolve(socket))
-    socket.on('error', () => resolve('refused'))
-    clock.sleep(to.timeoutMs, settled.signal).then(
-      () => resolve('silent'),
-      () => undefined,
-    )
-  })
-  socket.setNoDelay(true)
-  socket.connect({ host: to.target, port: to.port })
-  const result = await outcome
-  settled.abort()
-  if (typeof result === 'string') socket.destroy()
-  return result
-}
-
-interface TaskRoute {
-  readonly target: string
-  readonly hidden?: HiddenReason
-}
-
-/** A UDP descriptor for the datagrams of one client, not connected yet. Throws with the errno. */
+/** Opens an unconnected UDP socket for the datagrams of one client. Throws with the errno. */
 export function openTaskDescriptor(
   delivery: LocalDelivery,
   to: TaskClient,
-): TaskRoute & { readonly fd: number } {
-  const { fd, ...route } = openAsClient(delivery, to)
-  const host = route.target.includes(':') ? '::' : '0.0.0.0'
-  return { ...route, fd: fd ?? openUdpSocket({ host, port: 0 }) }
-}
-
-/** A descriptor that sends under the client's address; none, and why, where that cannot be. */
-function openAsClient(
-  delivery: LocalDelivery,
-  to: TaskClient,
-): TaskRoute & { readonly fd?: number } {
+): { readonly fd: number; readonly target: string; readonly hidden?: HiddenReason } {
   const { target, source } = deliveryRouteOf(delivery, to)
-  if ('hidden' in source) return { target, hidden: source.hidden }
-  try {
-    return { target, fd: openUdpSocket({ host: source.from, port: 0, isTransparent: true }) }
-  } catch (error) {
-    if (!hasCode(error, 'unavailable', 'internal')) throw error
-    return { target, hidden: 'unsupported' }
+  if ('from' in source) {
+    try {
+      return { target, fd: openUdpSocket({ host: source.from, port: 0, isTransparent: true }) }
+    } catch (error) {
+      if (!hasCode(error, 'unavailable', 'internal')) throw error
+    }
   }
+  const fd = openUdpSocket({ host: target.includes(':') ? '::' : '0.0.0.0', port: 0 })
+  return { target, fd, hidden: 'hidden' in source ? source.hidden : 'unsupported' }
 }
 
-/** Counts a connection whose task does not see its client's address. */
+/** Counts a connection whose task does not see the client's address. */
 export function noteHidden(backend: TaskBackend, reason: HiddenReason | undefined): void {
   if (reason === undefined) return
   backend.hidden.set(reason, (backend.hidden.get(reason) ?? 0) + 1)

@@ -1,44 +1,67 @@
-// Reading a PROXY header from a balancer's connection before anything else is read of it.
+// Reads the PROXY header from a load balancer's connection. The bytes are peeked at until the header is complete, and
+// then only the header is consumed, so the client's own data stays in the socket for the relay.
 
-import type { Socket } from 'node:net'
-import { CodedError } from '../../core/base/error.ts'
-import { type ProxyHeader, parseProxyHeader } from './proxy-protocol.ts'
+import { reasonOf } from '../../core/base/error.ts'
+import { EAGAIN } from '../linux/constants.ts'
+import { EPOLLERR, EPOLLET, EPOLLHUP, EPOLLIN, EPOLLRDHUP } from '../linux/sockets/epoll.ts'
+import type { SocketCalls } from '../linux/sockets/socket-calls.ts'
+import { type ProxiedPair, parseProxyHeader } from './proxy-protocol.ts'
+import type { RelayTools } from './relay-tools.ts'
 
-/**
- * The header; what stands behind it can be read from the socket as if it were the first. Rejects
- * with invalid-argument for other bytes, an end, or none within the time: the socket is to be closed
- * then.
- */
-export async function readProxyHeader(client: Socket, timeoutMs: number): Promise<ProxyHeader> {
-  return await new Promise((resolve, reject) => {
-    let bytes = Buffer.alloc(0)
-    const finish = (act: () => void): void => {
+/** A valid header has no pair if the load balancer speaks for itself, as in a health check. */
+export type HeaderResult =
+  | { readonly type: 'header'; readonly pair: ProxiedPair | undefined }
+  | { readonly type: 'invalid'; readonly reason: string }
+
+const endEvents = EPOLLRDHUP | EPOLLHUP | EPOLLERR
+
+/** Calls `settle` exactly once. At that point the descriptor is still open, and is no longer in the poller. */
+export function readProxyHeader(
+  { calls, poller }: RelayTools,
+  { fd, timeoutMs }: { readonly fd: number; readonly timeoutMs: number },
+  settle: (result: HeaderResult) => void,
+): void {
+  // The poller's current batch may still contain an end event for a closed descriptor with the same number.
+  poller.soon(() => {
+    const finish = (result: HeaderResult): void => {
       clearTimeout(timer)
-      client.off('readable', look)
-      client.off('close', ended)
-      client.off('end', ended)
-      act()
+      poller.remove(fd)
+      settle(result)
     }
-    const fail = (reason: string): void =>
-      finish(() => reject(new CodedError('invalid-argument', reason)))
-    const ended = (): void => fail('the connection ended before its PROXY header')
-    const look = (): void => {
-      for (let chunk = client.read(); chunk !== null; chunk = client.read()) {
-        bytes = Buffer.concat([bytes, chunk as Buffer])
-        try {
-          const header = parseProxyHeader(bytes)
-          if (header === undefined) continue
-          const rest = bytes.subarray(header.length)
-          if (rest.length > 0) client.unshift(rest)
-          return finish(() => resolve(header))
-        } catch (error) {
-          return finish(() => reject(error))
-        }
-      }
+    const onReady = (_fd: number, events: number): void => {
+      const result = takeHeader(calls, fd, (events & endEvents) !== 0)
+      if (result !== undefined) finish(result)
     }
-    const timer = setTimeout(() => fail(`no PROXY header within ${timeoutMs} ms`), timeoutMs)
-    client.on('readable', look)
-    client.once('close', ended)
-    client.once('end', ended)
+    if (!poller.add(fd, EPOLLIN | EPOLLRDHUP | EPOLLET, { onReady })) {
+      return settle(invalid('the kernel can watch no more sockets'))
+    }
+    const timer = setTimeout(
+      () => finish(invalid(`no PROXY header within ${timeoutMs} ms`)),
+      timeoutMs,
+    )
   })
+}
+
+/** Returns undefined if more bytes are needed and can still arrive. */
+function takeHeader(calls: SocketCalls, fd: number, hasEnded: boolean): HeaderResult | undefined {
+  const count = calls.peek(fd)
+  if (count === -EAGAIN) return undefined
+  if (count > 0) {
+    try {
+      const { buffer, byteOffset } = calls.bytes(count)
+      const header = parseProxyHeader(Buffer.from(buffer, byteOffset, count))
+      if (header !== undefined) {
+        calls.skip(fd, header.length)
+        return { type: 'header', pair: header.pair }
+      }
+    } catch (error) {
+      return invalid(reasonOf(error))
+    }
+    if (!hasEnded) return undefined
+  }
+  return invalid('the connection ended before its PROXY header')
+}
+
+function invalid(reason: string): HeaderResult {
+  return { type: 'invalid', reason }
 }

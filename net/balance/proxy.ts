@@ -1,37 +1,51 @@
-// One published TCP port: it accepts, finds a backend that answers, and carries bytes both ways.
+// One published TCP port. It admits a client, asks the connector for a task, and starts the relay that fits the
+// connection which it gets.
 //
-//   client --accept--> [held, not read] --connect--> backend A refused
-//                            |          --connect--> backend B ok --> relay
-//                            +--- no backend for 10 s ---> reset
+//   accept --> admit --> [read the PROXY header] --> connect --> socket                fast-relay.ts
+//                                                           |--> tunnel stream         mesh/tunnel-relay.ts
+//                                                           |--> multiplexer stream    stream-relay.ts
+//                                                           '--> nothing               reset
 //
-// Until a backend has answered not one byte is read from the client, so an attempt that fails
-// costs nothing and the next backend gets the same connection. The relay keeps what TCP says: a
-// half-close goes through as one, a reset as a reset, and who does not read is not written to.
+// The port owns the client's descriptor until it either starts a relay or resets the client.
 
-import type { Server, Socket } from 'node:net'
-import { defined } from '../../core/base/defined.ts'
+import type { Duplex } from 'node:stream'
+import { unreachable } from '../../core/base/assert.ts'
 import { reasonOf } from '../../core/base/error.ts'
 import type { IngressPolicy } from '../../core/object/ingress-policy.ts'
+import { EPOLLET } from '../linux/sockets/epoll.ts'
 import type { SocketAddress } from '../linux/sockets/socket-address.ts'
-import { makeTcpServer } from '../linux/sockets/tcp-socket.ts'
-import type { BackendPool, ClientFlow, TaskBackend } from './backend.ts'
+import type { BackendPool, TaskBackend } from './backend.ts'
 import { ClientAdmission } from './client-admission.ts'
-import { FastPath, relayTools } from './fast-path.ts'
-import { destinationOf, explainListen, listenForBoth } from './listen.ts'
-import { adoptSocket } from './local-delivery.ts'
+import { FastRelay } from './fast-relay.ts'
+import { destinationOf, listenWithRetries } from './listen.ts'
+import { TcpListener } from './listener.ts'
+import { reset } from './mesh/mesh.ts'
+import type { ClientAddress } from './mesh/mesh-target.ts'
+import { TunnelRelay } from './mesh/tunnel-relay.ts'
 import { readProxyHeader } from './proxy-header.ts'
-import { encodeProxyHeader, type ProxiedPair } from './proxy-protocol.ts'
+import { encodeProxyHeader } from './proxy-protocol.ts'
 import type { PortOptions, PortState, ProtocolPort } from './published-port.ts'
-import { TaskConnector } from './task-connector.ts'
+import { relayTools } from './relay-tools.ts'
+import { adoptSocket, StreamRelay } from './stream-relay.ts'
+import { type ConnectRequest, TaskConnector, type Upstream } from './task-connector.ts'
 
-/** How often a port that another program holds is tried again. */
-const listenRetryMs = 1_000
-const backlog = 4_096
-/** How long a balancer may take to send its PROXY header. */
+/** How long a load balancer may take to send its PROXY header. */
 const headerMs = 5_000
 
-/** Takes a descriptor of the listener, to accept by and to close. */
+const exhausted =
+  'no free descriptors: clients wait until others are gone; raise the limit of open files (LimitNOFILE of the service)'
+
+/** Receives a duplicate of the listening descriptor, accepts on it, and eventually closes it. */
 type Borrower = (fd: number) => void
+
+/** An admitted client that has no relay yet. */
+interface Arrival extends ConnectRequest {
+  readonly fd: number
+  /** The address under which the client was admitted. Behind a load balancer, this is the balancer's address. */
+  readonly peerAddress: string
+  /** The address that the client connected to, if a load balancer has reported it. */
+  readonly destination?: ClientAddress
+}
 
 export class TcpPort implements ProtocolPort {
   readonly connector: TaskConnector
@@ -39,11 +53,10 @@ export class TcpPort implements ProtocolPort {
   readonly #options: PortOptions
   readonly #closing = new AbortController()
   readonly #admission: ClientAdmission
-  /** Of those that Node's sockets serve, the ones on whose connection nothing was sent yet. */
-  readonly #silent = new Set<ClientFlow>()
-  #fast: FastPath | undefined
+  /** The relays of this port's own clients, without those that other nodes carry here. */
+  readonly #relays = new Set<FastRelay | TunnelRelay | StreamRelay>()
+  #listener: TcpListener | undefined
   #borrower: Borrower | undefined
-  #server: Server | undefined
   #state: PortState = { state: 'starting' }
   #badHeaders = 0
   #isExhausted = false
@@ -52,8 +65,17 @@ export class TcpPort implements ProtocolPort {
     this.#options = options
     this.connector = new TaskConnector(options)
     this.pool = this.connector.pool
-    this.#admission = new ClientAdmission(options, () => this.#silentFlows())
-    this.#open().catch((error) => this.#fail(error))
+    this.#admission = new ClientAdmission(options, () =>
+      [...this.#relays].filter(({ isSilent }) => isSilent),
+    )
+    listenWithRetries(options, {
+      protocol: 'tcp',
+      signal: this.#closing.signal,
+      listen: () => this.#listen(),
+      onState: (state) => {
+        this.#state = state
+      },
+    })
   }
 
   state(): PortState {
@@ -74,218 +96,172 @@ export class TcpPort implements ProtocolPort {
 
   expire(nowMs: number): void {
     this.connector.expire(nowMs)
-    // There may have been no descriptor for it.
+    // An earlier attempt to lend the listener may have failed for lack of a descriptor.
     if (this.#borrower !== undefined) this.lend(this.#borrower)
   }
 
-  /** To be called after a change of the pool. */
+  /** Call this after every change to the pool. */
   wake(): void {
     this.connector.wake()
   }
 
-  /** Leaves accepting to somebody else, as soon as it listens; undefined: it accepts by itself again. */
+  /** Leaves accepting to the borrower as soon as the port listens. With undefined, the port accepts by itself again. */
   lend(borrower: Borrower | undefined): void {
     this.#borrower = borrower
-    if (borrower === undefined) return this.#fast?.reclaim()
-    const fd = this.#fast?.lend()
+    if (borrower === undefined) return this.#listener?.reclaim()
+    const fd = this.#listener?.lend()
     if (fd !== undefined) borrower(fd)
   }
 
-  /** Serves a client that the borrower has accepted and not read; false, and it is the caller's still, if it cannot. */
-  takeBack(fd: number, client: SocketAddress): boolean {
-    this.#fast?.take(fd, client)
-    return this.#fast !== undefined
-  }
-
-  /** Stops listening at once. What is relayed goes on; what still waits for a backend is reset. */
-  close(): void {
-    this.#closing.abort()
-    this.#server?.close()
-    this.#server = undefined
-    this.#fast?.close()
-    this.connector.close()
-  }
-
-  // listening
-
-  async #open(): Promise<void> {
-    const { clock, port, log } = this.#options
-    const signal = this.#closing.signal
-    while (!signal.aborted) {
-      try {
-        if (!this.#listenFast()) this.#server = await this.#listen(signal)
-        this.#state = { state: 'listening' }
-        return
-      } catch (error) {
-        const reason = explainListen(port, 'tcp', error)
-        if (this.#state.reason !== reason) log('warn', 'ingress.listen-failed', { port, reason })
-        this.#state = { state: 'failed', reason }
-      }
-      await clock.sleep(listenRetryMs, signal).catch(() => undefined)
-    }
-  }
-
-  /** False where the system does not allow it. */
-  #listenFast(): boolean {
-    const { port, hasFastPath } = this.#options
-    const tools = hasFastPath === false ? undefined : relayTools()
-    if (tools === undefined) return false
-    const fast = new FastPath({
-      tools,
-      delivery: this.#options,
-      host: {
-        admit: (address) => this.#admission.admit(address),
-        dismiss: (address) => this.#dismiss(address),
-        choose: (client, fd) => {
-          if (this.#admission.isProxy(client.host)) return undefined
-          const { clock } = this.#options
-          const backend = this.pool.pick(clock.nowMs(), new Set(), client.host)
-          if (backend === undefined) return undefined
-          const source = { address: client.host, port: client.port }
-          const head = this.#headFor(() => ({ source, destination: destinationOf(fd) }))
-          return { backend, ...defined({ head }) }
-        },
-        connectTimeoutMs: () => this.connector.connectTimeoutMs,
-        // Node's sockets live by promises, which a turn of the fast path does not run.
-        serve: (fd, client, first) =>
-          void setImmediate(() => this.#adopt({ fd, address: client.host, first })),
-        onExhausted: (isExhausted) => this.#noteExhausted(isExhausted),
-      },
-    })
-    fast.listen(port, backlog)
-    this.#fast = fast
-    if (this.#borrower !== undefined) this.lend(this.#borrower)
+  /** Serves a client that the borrower has accepted but not read. If this returns false, the caller keeps the descriptor. */
+  takeBack(fd: number, peer: SocketAddress): boolean {
+    if (this.#listener === undefined) return false
+    this.#serve(fd, peer)
     return true
   }
 
-  async #listen(signal: AbortSignal): Promise<Server> {
-    const { port } = this.#options
-    const server = makeTcpServer({
-      allowHalfOpen: true,
-      pauseOnConnect: true,
-      noDelay: true,
-      onConnection: (client) => {
-        this.#noteExhausted(false)
-        this.#accept(client)
-      },
-      // An error of listening is handled below.
-      onError: ({ syscall }) => {
-        if (syscall === 'accept') this.#noteExhausted(true)
+  /** Stops listening immediately. Established connections continue, and held clients are reset. */
+  close(): void {
+    this.#closing.abort()
+    this.#listener?.close()
+    this.connector.close()
+  }
+
+  #listen(): void {
+    const { port, log } = this.#options
+    this.#listener = new TcpListener({
+      tools: relayTools(),
+      port,
+      onClient: (fd, peer) => this.#serve(fd, peer),
+      onExhausted: (isExhausted) => {
+        if (isExhausted && !this.#isExhausted) {
+          log('warn', 'ingress.exhausted', { port, reason: exhausted })
+        }
+        this.#isExhausted = isExhausted
       },
     })
-    await listenForBoth(server, { port, backlog })
-    if (signal.aborted) server.close()
-    return server
+    if (this.#borrower !== undefined) this.lend(this.#borrower)
   }
 
-  #noteExhausted(isExhausted: boolean): void {
-    const { port, log } = this.#options
-    if (isExhausted && !this.#isExhausted) {
-      log('warn', 'ingress.exhausted', { port, reason: exhausted })
+  #serve(fd: number, { host, port }: SocketAddress): void {
+    if (!this.#admission.admit(host)) return relayTools().calls.reset(fd)
+    const arrival: Arrival = { fd, peerAddress: host, client: { address: host, port } }
+    if (this.#admission.isProxy(host)) this.#serveProxied(arrival)
+    else this.connector.connect(arrival, (upstream) => this.#join(arrival, upstream))
+  }
+
+  #serveProxied(balancer: Arrival): void {
+    const { fd, peerAddress } = balancer
+    const tools = relayTools()
+    readProxyHeader(tools, { fd, timeoutMs: headerMs }, (result) => {
+      if (result.type === 'invalid') {
+        const { reason } = result
+        this.#options.log('debug', 'ingress.bad-header', { balancer: peerAddress, reason })
+        this.#badHeaders += 1
+        return this.#reject(balancer)
+      }
+      const { pair } = result
+      const arrival =
+        pair === undefined
+          ? balancer
+          : { fd, peerAddress, client: pair.source, destination: pair.destination }
+      // Health checks often reset right after the header, and must not be held. Epoll always reports a reset.
+      const isWatched = tools.poller.add(fd, EPOLLET, { onReady: () => pending.cancel() })
+      const pending = this.connector.connect(arrival, (upstream) => {
+        if (isWatched) tools.poller.remove(fd)
+        this.#join(arrival, upstream)
+      })
+    })
+  }
+
+  /** Hands the client's descriptor to a relay, or resets the client if no task has answered. */
+  #join(arrival: Arrival, upstream: Upstream | undefined): void {
+    if (upstream === undefined) {
+      this.#admission.refused += 1
+      return this.#reject(arrival)
     }
-    this.#isExhausted = isExhausted
+    const { fd, peerAddress: clientAddress } = arrival
+    const { backend } = upstream
+    const tools = relayTools()
+    const { nowMs } = this.#options.clock
+    const onClosed = this.#forget
+    const head = this.#headFor(arrival)
+    switch (upstream.type) {
+      case 'socket': {
+        const task = upstream.fd
+        const plan = { tools, client: fd, task, backend, clientAddress, nowMs, onClosed }
+        // The first bytes of a connection always fit into the kernel's send buffer.
+        if (head !== undefined) tools.calls.send(task, head)
+        return this.#remember(new FastRelay(plan)).start()
+      }
+      case 'tunnel': {
+        const relay = new TunnelRelay({
+          tools,
+          tunnel: upstream.tunnel,
+          id: upstream.id,
+          fd,
+          isClient: true,
+          backend,
+          clientAddress,
+          nowMs,
+          onClosed,
+        })
+        return this.#remember(relay).start(head)
+      }
+      case 'stream':
+        if (head !== undefined) upstream.stream.write(head)
+        return this.#joinStream(arrival, backend, upstream.stream)
+      default:
+        unreachable(upstream)
+    }
   }
 
-  #fail(error: unknown): void {
-    const reason = explainListen(this.#options.port, 'tcp', error)
-    this.#state = { state: 'failed', reason }
-    this.#options.log('error', 'ingress.failed', { port: this.#options.port, reason })
+  #joinStream({ fd, peerAddress }: Arrival, backend: TaskBackend, upstream: Duplex): void {
+    const { clock, log } = this.#options
+    let client: Duplex
+    try {
+      client = adoptSocket(fd)
+    } catch (error) {
+      log('warn', 'ingress.connection-failed', { reason: reasonOf(error) })
+      reset(upstream)
+      return this.#dismiss(peerAddress)
+    }
+    const relay = new StreamRelay({ client, backend, upstream, nowMs: clock.nowMs })
+    this.#relays.add(relay)
+    this.connector.track(relay, upstream)
+    client.once('close', () => {
+      this.#relays.delete(relay)
+      this.#dismiss(peerAddress)
+    })
   }
 
-  // one client
+  /** Returns the PROXY header for the task, if the service has asked for one. */
+  #headFor({ fd, client, destination }: Arrival): Buffer | undefined {
+    const version = this.connector.policy?.proxyProtocol ?? 'none'
+    if (version === 'none') return undefined
+    const pair = { source: client, destination: destination ?? destinationOf(fd) }
+    return encodeProxyHeader(version, pair)
+  }
 
-  #silentFlows(): readonly ClientFlow[] {
-    const fast = [...(this.#fast?.relays ?? [])].filter(({ isSilent }) => isSilent)
-    return [...fast, ...this.#silent]
+  #remember<Relay extends FastRelay | TunnelRelay>(relay: Relay): Relay {
+    relay.backend.flows.add(relay)
+    this.#relays.add(relay)
+    return relay
+  }
+
+  readonly #forget = (relay: FastRelay | TunnelRelay): void => {
+    relay.backend.flows.delete(relay)
+    this.#relays.delete(relay)
+    this.#dismiss(relay.clientAddress)
+  }
+
+  #reject({ fd, peerAddress }: Arrival): void {
+    relayTools().calls.reset(fd)
+    this.#dismiss(peerAddress)
   }
 
   #dismiss(address: string): void {
     this.#admission.dismiss(address)
     this.pool.sweep()
   }
-
-  /** The PROXY header for a task, if it wants one. */
-  #headFor(pair: () => ProxiedPair): Buffer | undefined {
-    const version = this.connector.policy?.proxyProtocol ?? 'none'
-    return version === 'none' ? undefined : encodeProxyHeader(version, pair())
-  }
-
-  #accept(client: Socket): void {
-    const address = plainAddress(client.remoteAddress)
-    if (this.#admission.admit(address)) this.#take(client, { address })
-    else client.resetAndDestroy()
-  }
-
-  /** A client that the fast path has handed over. */
-  #adopt(from: { fd: number; address: string; first: TaskBackend | undefined }): void {
-    try {
-      this.#take(adoptSocket(from.fd), from)
-    } catch (error) {
-      this.#options.log('warn', 'ingress.connection-failed', { reason: reasonOf(error) })
-      this.#dismiss(from.address)
-    }
-  }
-
-  #take(client: Socket, from: { address: string; first?: TaskBackend | undefined }): void {
-    // The relay handles a reset; here it must only not end the process.
-    client.on('error', () => undefined)
-    client.once('close', () => this.#dismiss(from.address))
-    this.#serve(client, from.first).catch((error) => {
-      this.#options.log('error', 'ingress.connection-failed', { reason: reasonOf(error) })
-      client.resetAndDestroy()
-    })
-  }
-
-  async #serve(client: Socket, first: TaskBackend | undefined): Promise<void> {
-    const pair = await this.#pairOf(client)
-    if (pair === undefined) {
-      this.#badHeaders += 1
-      client.resetAndDestroy()
-      return
-    }
-    const gone = new AbortController()
-    if (client.destroyed) gone.abort('gone')
-    client.once('close', () => gone.abort('gone'))
-    const found = await this.connector.find({ from: pair.source, first, signal: gone.signal })
-    if (found === undefined) {
-      this.#admission.refused += 1
-      client.resetAndDestroy()
-      return
-    }
-    const head = this.#headFor(() => pair)
-    if (head !== undefined) found.upstream.write(head)
-    const flow = this.connector.join({ client, ...found })
-    if (!found.backend.flows.has(flow)) return
-    const onData = (): void => void this.#silent.delete(flow)
-    this.#silent.add(flow)
-    client.once('data', onData)
-    found.upstream.once('data', onData)
-    found.upstream.once('close', onData)
-  }
-
-  /** Who asks, and for what; undefined if a balancer has sent no good header. */
-  async #pairOf(client: Socket): Promise<ProxiedPair | undefined> {
-    const address = plainAddress(client.remoteAddress)
-    const own = {
-      source: { address, port: client.remotePort ?? 0 },
-      destination: { address: plainAddress(client.localAddress), port: this.#options.port },
-    }
-    if (!this.#admission.isProxy(address)) return own
-    try {
-      const { pair } = await readProxyHeader(client, headerMs)
-      return pair ?? own
-    } catch (error) {
-      const reason = reasonOf(error)
-      this.#options.log('debug', 'ingress.bad-header', { balancer: address, reason })
-      return undefined
-    }
-  }
-}
-
-const exhausted =
-  'no free descriptors: clients wait until others are gone; raise the limit of open files (LimitNOFILE of the service)'
-
-/** An IPv4 client of a socket for both versions is an IPv4 client. */
-function plainAddress(address = ''): string {
-  return address.startsWith('::ffff:') ? address.slice(7) : address
 }

@@ -75,5 +75,4 @@ export interface PortOptions {
   readonly clients: ClientAddresses
   /** Of the process: all ports take from the same. */
   readonly descriptors: Descriptors
-  readonly hasFastPath?: boolean
 }

@@ -1,98 +1,94 @@
-// The relay between a client and a task by Node's streams: for connections that the fast path leaves to it, and
-// for those that come from, or go to, another node without a tunnel.
+// The relay for connections that cross the multiplexer, whose streams are Node streams. The multiplexer is used for older
+// agents, for nodes that only a manager can reach, and until a tunnel is established.
 //
-// It keeps what TCP says: a half-close goes through as one, a reset as a reset, and who does not read is not
-// written to.
+// The relay preserves TCP semantics: it forwards a half-close as a half-close and a reset as a reset, and it stops
+// reading from one side while the other side is full.
 
+import type { Socket, SocketConstructorOpts } from 'node:net'
 import type { Duplex } from 'node:stream'
-import { isTcp } from '../linux/sockets/tcp-socket.ts'
+import { isTcp, openSocket } from '../linux/sockets/tcp-socket.ts'
+import { closeFd } from '../native/ffi.ts'
 import { noteBuffer } from '../native/gc-pressure.ts'
-import { type ClientFlow, noteAnswer, noteBreak, type TaskBackend } from './backend.ts'
+import { type ClientFlow, FlowMeter, type TaskBackend } from './backend.ts'
 import { reset } from './mesh/mesh.ts'
-import type { BalanceClock } from './published-port.ts'
 
 const keepAliveMs = 60_000
-/** How long the other side may take to answer our end of a connection with its own. */
+/** How long the peers may take to close their sides after `end`. */
 const endMs = 1_000
 
-/** A client and the backend that answered it, still counted as connecting. */
-export interface JoinedClient {
+export interface StreamRelayPlan {
   readonly client: Duplex
-  readonly backend: TaskBackend
   readonly upstream: Duplex
+  readonly backend: TaskBackend
+  readonly nowMs: () => number
 }
 
-/** Carries bytes between two connections until both have ended. */
-export function relayStreams(joined: JoinedClient, clock: BalanceClock): ClientFlow {
-  const { client, upstream, backend } = joined
-  watchFirstAnswer(joined, clock)
-  let activeAtMs = clock.nowMs()
-  let isAwaited = false
-  const carry = (from: Duplex, to: Duplex, count: (bytes: number) => void): void => {
+export class StreamRelay extends FlowMeter implements ClientFlow {
+  readonly #sides: readonly Duplex[]
+  #endedAtMs: number | undefined
+
+  /** Starts relaying, and continues until both sides have ended. */
+  constructor({ client, upstream, backend, nowMs }: StreamRelayPlan) {
+    super(backend, nowMs)
+    this.#sides = [client, upstream]
+    // These listeners come first, because those of `#forward` destroy the client.
+    upstream.once('end', () => this.noteTaskGone(client.destroyed || client.readableEnded))
+    upstream.once('error', () => this.noteTaskGone(client.destroyed))
+    this.#forward(client, upstream, true)
+    this.#forward(upstream, client, false)
+    for (const side of this.#sides) {
+      if (isTcp(side)) side.setKeepAlive(true, keepAliveMs)
+    }
+    client.resume()
+    if (client.destroyed) reset(upstream)
+  }
+
+  end(): void {
+    const nowMs = this.nowMs()
+    if (this.#endedAtMs === undefined) {
+      this.#endedAtMs = nowMs
+      for (const side of this.#sides) side.end()
+    } else if (nowMs - this.#endedAtMs >= endMs) {
+      // Connection pools often do not notice the end of a connection until they use it again.
+      for (const side of this.#sides) side.destroy()
+    }
+  }
+
+  destroy(): void {
+    for (const side of this.#sides) reset(side)
+  }
+
+  #forward(from: Duplex, to: Duplex, isFromClient: boolean): void {
     from.on('data', (chunk: Buffer) => {
-      activeAtMs = clock.nowMs()
       if (isTcp(from)) noteBuffer(chunk.length)
-      count(chunk.length)
+      this.noteBytes(chunk.length, isFromClient)
       if (!to.write(chunk)) from.pause()
     })
     to.on('drain', () => {
-      activeAtMs = clock.nowMs()
+      this.noteActivity()
       from.resume()
     })
     from.on('end', () => to.end())
-    // A side that broke breaks the other: to its peer it must not look like a good end.
+    // A failure on one side must not look like an orderly close to the other side.
     from.on('error', () => reset(to))
     from.on('close', () => {
       if (!from.readableEnded) to.destroy()
     })
   }
-  carry(client, upstream, (bytes) => {
-    isAwaited = true
-    backend.bytesIn += bytes
-  })
-  carry(upstream, client, (bytes) => {
-    isAwaited = false
-    backend.bytesOut += bytes
-  })
-  for (const side of [client, upstream]) {
-    if (isTcp(side)) side.setKeepAlive(true, keepAliveMs)
-  }
-  client.resume()
-  const both = (act: (side: Duplex) => void): void => {
-    act(client)
-    act(upstream)
-  }
-  if (client.destroyed) reset(upstream)
-  let endedAtMs: number | undefined
-  return {
-    activeAtMs: () => activeAtMs,
-    isAwaited: () => isAwaited,
-    end: () => {
-      const nowMs = clock.nowMs()
-      if (endedAtMs === undefined) both((side) => side.end())
-      // Pools of clients often do not look at a connection before they use it again.
-      else if (nowMs - endedAtMs >= endMs) both((side) => side.destroy())
-      endedAtMs ??= nowMs
-    },
-    destroy: () => both(reset),
-  }
 }
 
-/** A task that takes connections and breaks them off is to be left alone for a while. */
-function watchFirstAnswer({ client, backend, upstream }: JoinedClient, clock: BalanceClock): void {
-  let [isAsked, isAnswered] = [false, false]
-  client.once('data', () => {
-    isAsked = true
-  })
-  upstream.once('data', () => {
-    isAnswered = true
-    noteAnswer(backend)
-  })
-  const broke = (isClientThere: boolean): void => {
-    if (isAsked && !isAnswered && isClientThere) noteBreak(backend, clock.nowMs())
-    isAnswered = true
+/** Wraps a descriptor in a Node socket that does not read yet. Closes the descriptor if that fails. */
+export function adoptSocket(fd: number): Socket {
+  // The option `manualStart` is missing from Node's type declarations.
+  const options: SocketConstructorOpts & { readonly manualStart: boolean } = {
+    fd,
+    allowHalfOpen: true,
+    manualStart: true,
   }
-  // Who has ended too may have wanted no answer.
-  upstream.once('end', () => broke(!client.destroyed && !client.readableEnded))
-  upstream.once('error', () => broke(!client.destroyed))
+  try {
+    return openSocket(options)
+  } catch (error) {
+    closeFd(fd)
+    throw error
+  }
 }

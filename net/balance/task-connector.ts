@@ -1,51 +1,115 @@
-// Task connector: the tasks behind one TCP port or one upstream of host names, and connections to them by Node's sockets.
-// It finds one that answers for a client of this node, and carries clients of other nodes to the one that they name.
+// The task connector owns the backends of one TCP port or one upstream of host names. `connect` is the only code that
+// chooses a backend, dials it, retries, and holds a client while no backend answers.
 //
-//   find --connect--> backend A refused
-//        --connect--> backend B ok
-//        --- no backend for 10 s ---> nothing
+//   connect --> pick --> task on this node       a socket, from the client's address if possible, else from the node's
+//                ^  |--> task on another node    a stream of the tunnel, or of the multiplexer if there is no tunnel
+//                |  '--> no backend is left      hold the client; give up 10 s after it arrived
+//                '------ refused or timed out
+//
+// Nothing is read from the client before a backend has answered, so a failed attempt loses no data. The first attempt
+// is synchronous, and a task on this node usually answers before `connect` returns.
 
 import type { Duplex } from 'node:stream'
+import { assert } from '../../core/base/assert.ts'
 import { CodedError } from '../../core/base/error.ts'
 import type { TaskId } from '../../core/base/id.ts'
 import type { IngressPolicy } from '../../core/object/ingress-policy.ts'
+import type { SocketAddress } from '../linux/sockets/socket-address.ts'
 import {
   BackendPool,
   type ClientFlow,
+  type LocalBackend,
   noteBreak,
   noteFailure,
   noteSuccess,
+  type RemoteBackend,
   type TaskBackend,
 } from './backend.ts'
-import { type CarriedStream, carryStream } from './carried-stream.ts'
-import { connectTask, noteHidden } from './local-delivery.ts'
+import type { HiddenReason } from './client-address.ts'
+import { deliveryRouteOf, dialSocket, noteHidden } from './local-delivery.ts'
 import type { ClientAddress } from './mesh/mesh-target.ts'
+import type { IngressTunnel } from './mesh/tunnel.ts'
+import { frame } from './mesh/tunnel-frame.ts'
+import { TunnelRelay } from './mesh/tunnel-relay.ts'
 import type { PortOptions } from './published-port.ts'
-import { type JoinedClient, relayStreams } from './stream-relay.ts'
+import { relayTools } from './relay-tools.ts'
+import { adoptSocket, StreamRelay } from './stream-relay.ts'
 
-/** How often a connection without a backend tries those that failed it once more. */
+/** How often a held client retries the backends that have failed. They may be about to listen. */
 const retryMs = 250
-/** In place of an error with a stack for each. */
+/** A container on the same machine answers within a millisecond, unless its accept queue is full. */
+const answerMs = 500
+/** One dropped SYN is no proof of a missing return route, so the client's address gets a second try. */
+const clientAddressTries = 2
+/** An abort reason that avoids creating an error with a stack trace for each held client. */
 const woken = 'woken'
+const noBackends: ReadonlySet<TaskBackend> = new Set()
 
 export type ConnectorOptions = Pick<PortOptions, 'clock' | 'limits' | 'mesh' | 'clients'>
 
-export interface Search {
-  readonly from: ClientAddress
-  /** Is tried before all others. */
-  readonly first: TaskBackend | undefined
-  /** Is tried after all others. */
+export interface ConnectRequest {
+  readonly client: ClientAddress
+  /** This task is chosen only if there is no other. */
   readonly avoided?: TaskId | undefined
-  /** Aborted when the client is gone. */
-  readonly signal: AbortSignal
+  /** Only this backend is dialed, and only once. The client's own node chooses and retries. */
+  readonly only?: TaskBackend
+}
+
+/** An established connection to a task. */
+export type Upstream = { readonly backend: TaskBackend } & (
+  | { readonly type: 'socket'; readonly fd: number }
+  | { readonly type: 'tunnel'; readonly tunnel: IngressTunnel; readonly id: number }
+  | { readonly type: 'stream'; readonly stream: Duplex }
+)
+
+type Settle = (upstream: Upstream | undefined) => void
+
+export interface PendingConnect {
+  /** Stops holding and retrying. An attempt that is in progress still settles with its connection. */
+  readonly cancel: () => void
+}
+
+/** The state of one call of `connect`. */
+class Search implements PendingConnect {
+  readonly request: ConnectRequest
+  readonly settle: Settle
+  readonly giveUpAtMs: number
+  /** The backends that have failed since the client was last held. */
+  failed: Set<TaskBackend> | undefined
+  /** Present while the client is held. */
+  hold: AbortController | undefined
+  /** A tunnel did not answer. It may be dead without having been closed yet, so the search uses the multiplexer. */
+  hasTunnelTimedOut = false
+  isCanceled = false
+
+  constructor(request: ConnectRequest, settle: Settle, giveUpAtMs: number) {
+    this.request = request
+    this.settle = settle
+    this.giveUpAtMs = giveUpAtMs
+  }
+
+  cancel(): void {
+    this.isCanceled = true
+    // The hold ends through a promise, which would not run in a callback of the poller.
+    if (this.hold !== undefined) setImmediate(() => this.hold?.abort(woken))
+  }
+}
+
+/** A dial from the node's own address, which hides the client's address from the task. */
+interface HiddenDial {
+  readonly to: SocketAddress
+  readonly timeoutMs: number
+  readonly reason: HiddenReason
+  /** The task did not answer the client's address. If it answers now, it has no return route. */
+  readonly isAfterSilence?: true
 }
 
 export class TaskConnector {
   readonly pool = new BackendPool()
-  /** Absent: the defaults. */
+  /** Undefined means that the defaults apply. */
   policy: IngressPolicy | undefined
   readonly #options: ConnectorOptions
-  /** One for each client that waits for a backend: the listeners of a shared signal cost the square of their count. */
+  /** Each held client has its own controller, because the listeners of a shared signal have quadratic cost. */
   readonly #held = new Set<AbortController>()
   #isClosed = false
 
@@ -53,83 +117,28 @@ export class TaskConnector {
     this.#options = options
   }
 
-  /** Clients that wait for a backend. */
+  /** The number of clients that are waiting for a backend. */
   get held(): number {
     return this.#held.size
   }
 
-  /** The one for a new connection; `avoided` only if there is no other. */
-  pick(
-    tried: ReadonlySet<TaskBackend>,
-    { from, avoided }: Pick<Search, 'from' | 'avoided'>,
-  ): TaskBackend | undefined {
-    const { pool } = this
-    const nowMs = this.#options.clock.nowMs()
-    if (avoided === undefined) return pool.pick(nowMs, tried, from.address)
-    const unwanted = new Set([
-      ...tried,
-      ...pool.all().filter(({ place }) => place.taskId === avoided),
-    ])
-    return pool.pick(nowMs, unwanted, from.address) ?? pool.pick(nowMs, tried, from.address)
-  }
-
-  get connectTimeoutMs(): number {
-    return this.policy?.connectTimeoutMs ?? this.#options.limits.connectTimeoutMs
-  }
-
-  /** Ends what has been silent for too long. */
-  expire(nowMs: number): void {
-    const idleMs = this.policy?.idleTimeoutMs ?? this.#options.limits.tcpIdleMs
-    for (const backend of this.pool.all()) {
-      for (const flow of [...backend.flows]) {
-        if (nowMs - flow.activeAtMs() < idleMs) continue
-        // With nothing open any more, a task that never answers would be chosen first.
-        if (flow.isAwaited()) noteBreak(backend, nowMs)
-        flow.destroy()
-      }
-    }
-  }
-
-  /** To be called after a change of the pool. */
-  wake(): void {
-    for (const waiting of this.#held) waiting.abort(woken)
-  }
-
-  /** Nobody waits for a backend any more; what is connected goes on. */
-  close(): void {
-    this.#isClosed = true
-    this.wake()
-  }
-
-  /** A connected backend, counted as connecting; undefined when none answered in time. */
-  async find(search: Search): Promise<Omit<JoinedClient, 'client'> | undefined> {
+  /**
+   * Connects to a task and calls `settle` exactly once, possibly before returning and possibly in a callback of the
+   * poller. The argument is undefined if no task answered in time. Otherwise `settle` owns the upstream, and must either
+   * close it or add a flow to its backend before returning.
+   */
+  connect(request: ConnectRequest, settle: Settle): PendingConnect {
     const { clock, limits } = this.#options
-    const { from, signal } = search
-    let chosen = search.first
-    const giveUpAtMs = clock.nowMs() + limits.holdMs
-    const tried = new Set<TaskBackend>()
-    while (!signal.aborted) {
-      const backend = chosen ?? this.pick(tried, search)
-      chosen = undefined
-      if (backend !== undefined) {
-        tried.add(backend)
-        const upstream = await this.#connect(backend, from)
-        if (upstream !== undefined) return { backend, upstream }
-        continue
-      }
-      const leftMs = giveUpAtMs - clock.nowMs()
-      const isFull = this.#held.size >= limits.connectionsPerPortMax
-      if (leftMs <= 0 || this.#isClosed || isFull) return undefined
-      // None at all: only a change helps. All failed: they may be about to listen.
-      await this.#hold(tried.size === 0 ? leftMs : Math.min(leftMs, retryMs), signal)
-      tried.clear()
-    }
-    return undefined
+    const nowMs = clock.nowMs()
+    const search = new Search(request, settle, nowMs + limits.holdMs)
+    if (request.only === undefined) this.#tryNext(search, nowMs)
+    else this.#dial(search, request.only)
+    return search
   }
 
   /**
-   * Carries a connection that came in by another node; `onConnected` when the task has answered.
-   * Rejects with unavailable if it has not: not a byte was read.
+   * Relays a multiplexer stream from another node to a task on this node, and calls `onConnected` when the task has
+   * answered. Rejects with `unavailable`, without having read from the stream, if the task does not answer.
    */
   async carry(
     backend: TaskBackend,
@@ -140,70 +149,271 @@ export class TaskConnector {
     },
   ): Promise<void> {
     const { from, client, onConnected } = request
-    const upstream = await this.#connect(backend, from)
-    if (upstream === undefined) {
-      const text = `task ${backend.place.taskId} does not answer on port ${backend.place.port}`
-      throw new CodedError('unavailable', text)
-    }
-    onConnected()
-    this.join({ client, backend, upstream })
-  }
-
-  /** The same for a stream of a tunnel, which gets the outcome as a frame. */
-  carryStream(backend: TaskBackend, request: CarriedStream): void {
-    const dial = (): Promise<Duplex | undefined> => this.#dial(backend, request.from)
-    carryStream(request, backend, { pool: this.pool, delivery: this.#options, dial })
-  }
-
-  /** Relays between the two, as a flow of the backend until both have ended. */
-  join({ client, backend, upstream }: JoinedClient): ClientFlow {
-    const flow = relayStreams({ client, backend, upstream }, this.#options.clock)
-    backend.flows.add(flow)
-    backend.connecting -= 1
-    const forget = (): void => {
-      backend.flows.delete(flow)
-      this.pool.sweep()
-    }
-    // `close` comes after both directions have ended, or with the reset that ended both.
-    if (upstream.closed) forget()
-    else upstream.once('close', forget)
-    return flow
-  }
-
-  async #hold(ms: number, gone: AbortSignal): Promise<void> {
-    const waiting = new AbortController()
-    const wake = (): void => waiting.abort(woken)
-    this.#held.add(waiting)
-    gone.addEventListener('abort', wake)
-    await this.#options.clock.sleep(ms, waiting.signal).catch(() => undefined)
-    gone.removeEventListener('abort', wake)
-    this.#held.delete(waiting)
-  }
-
-  /** The connection; undefined when it was refused or took too long. */
-  async #connect(backend: TaskBackend, client: ClientAddress): Promise<Duplex | undefined> {
     const { clock } = this.#options
-    backend.connecting += 1
-    const upstream = await this.#dial(backend, client)
-    if (upstream !== undefined) {
-      noteSuccess(backend)
-      return upstream
+    const join = (upstream: Upstream | undefined): void => {
+      if (upstream === undefined) {
+        const text = `task ${backend.place.taskId} does not answer on port ${backend.place.port}`
+        throw new CodedError('unavailable', text)
+      }
+      assert(upstream.type === 'socket', 'a carried client goes to a task on this node')
+      const socket = adoptSocket(upstream.fd)
+      onConnected()
+      const relay = new StreamRelay({ client, backend, upstream: socket, nowMs: clock.nowMs })
+      this.track(relay, socket)
     }
-    backend.connecting -= 1
-    noteFailure(backend, clock.nowMs())
-    this.pool.sweep()
-    return undefined
+    await new Promise<void>((resolve, reject) => {
+      this.connect({ client: from, only: backend }, (upstream) => {
+        // If this is a callback of the poller, the immediate also runs the ticks that the streams have queued.
+        try {
+          join(upstream)
+          setImmediate(resolve)
+        } catch (error) {
+          setImmediate(reject, error)
+        }
+      })
+    })
   }
 
-  async #dial(backend: TaskBackend, client: ClientAddress): Promise<Duplex | undefined> {
-    const { mesh } = this.#options
-    const { place } = backend
-    const timeoutMs = this.connectTimeoutMs
-    if (!('address' in place)) {
-      return mesh.connect(place, { client, timeoutMs }).catch(() => undefined)
+  /** Like `carry`, for a stream of a tunnel. The other node receives the outcome as a frame. */
+  carryStream(
+    backend: TaskBackend,
+    stream: { readonly tunnel: IngressTunnel; readonly id: number; readonly from: ClientAddress },
+  ): void {
+    const { tunnel, id, from } = stream
+    const tools = relayTools()
+    let isWanted = true
+    const abandon = (): void => {
+      isWanted = false
     }
-    const found = await connectTask(this.#options, { place, client: client.address, timeoutMs })
-    if (found !== undefined) noteHidden(backend, found.hidden)
-    return found?.socket
+    // Before the outcome has been sent, any frame means that the client has gone.
+    tunnel.use(id, { onFrame: abandon, onLost: abandon })
+    this.connect({ client: from, only: backend }, (upstream) => {
+      if (upstream === undefined) {
+        if (isWanted) tunnel.send(frame.refused, id)
+        return tunnel.drop(id)
+      }
+      assert(upstream.type === 'socket', 'a carried client goes to a task on this node')
+      if (!isWanted) {
+        tools.calls.reset(upstream.fd)
+        return tunnel.drop(id)
+      }
+      backend.carriedCount += 1
+      const relay = new TunnelRelay({
+        tools,
+        tunnel,
+        id,
+        fd: upstream.fd,
+        isClient: false,
+        backend,
+        clientAddress: from.address,
+        nowMs: this.#options.clock.nowMs,
+        onClosed: this.#untrack,
+      })
+      backend.flows.add(relay)
+      tunnel.send(frame.opened, id)
+      relay.start()
+    })
+  }
+
+  /** Counts a stream relay as a flow of its backend until the connection to the task has closed. */
+  track(relay: StreamRelay, upstream: Duplex): void {
+    relay.backend.flows.add(relay)
+    if (upstream.closed) this.#untrack(relay)
+    else upstream.once('close', () => this.#untrack(relay))
+  }
+
+  readonly #untrack = (relay: ClientFlow & { readonly backend: TaskBackend }): void => {
+    relay.backend.flows.delete(relay)
+    this.pool.sweep()
+  }
+
+  /** Resets the connections that have been idle for too long. */
+  expire(nowMs: number): void {
+    const idleMs = this.policy?.idleTimeoutMs ?? this.#options.limits.tcpIdleMs
+    for (const backend of this.pool.all()) {
+      for (const flow of [...backend.flows]) {
+        if (nowMs - flow.activeAtMs() < idleMs) continue
+        // A task that never responds would otherwise have the fewest connections and be chosen first.
+        if (flow.isAwaited()) noteBreak(backend, nowMs)
+        flow.destroy()
+      }
+    }
+  }
+
+  /** Lets the held clients try again. Call this after every change to the pool. */
+  wake(): void {
+    for (const hold of this.#held) hold.abort(woken)
+  }
+
+  /** Stops holding clients. Established connections continue. */
+  close(): void {
+    this.#isClosed = true
+    this.wake()
+  }
+
+  // Choosing and retrying
+
+  #tryNext(search: Search, nowMs: number): void {
+    if (search.isCanceled) return search.settle(undefined)
+    const backend = this.#pick(search, nowMs)
+    if (backend === undefined) this.#hold(search, nowMs)
+    else this.#dial(search, backend)
+  }
+
+  #pick(search: Search, nowMs: number): TaskBackend | undefined {
+    const { pool } = this
+    const { client, avoided } = search.request
+    const failed = search.failed ?? noBackends
+    if (avoided === undefined) return pool.pick(nowMs, failed, client.address)
+    const unwanted = new Set([
+      ...failed,
+      ...pool.all().filter(({ place }) => place.taskId === avoided),
+    ])
+    return pool.pick(nowMs, unwanted, client.address) ?? pool.pick(nowMs, failed, client.address)
+  }
+
+  #hold(search: Search, nowMs: number): void {
+    const { clock, limits } = this.#options
+    const leftMs = search.giveUpAtMs - nowMs
+    const isFull = this.#held.size >= limits.connectionsPerPortMax
+    if (leftMs <= 0 || this.#isClosed || isFull) return search.settle(undefined)
+    // If there is no backend at all, only a change to the pool can help.
+    const waitMs = search.failed === undefined ? leftMs : Math.min(leftMs, retryMs)
+    const hold = new AbortController()
+    const resume = (): void => {
+      this.#held.delete(hold)
+      search.hold = undefined
+      search.failed = undefined
+      this.#tryNext(search, clock.nowMs())
+    }
+    this.#held.add(hold)
+    search.hold = hold
+    clock.sleep(waitMs, hold.signal).then(resume, resume)
+  }
+
+  /** Starts an attempt, which ends in exactly one call of `#endAttempt`. */
+  #dial(search: Search, backend: TaskBackend): void {
+    const { place } = backend
+    backend.connecting += 1
+    if ('address' in place) return this.#dialLocal(search, backend, place, clientAddressTries)
+    const tunnel = this.#options.mesh.tunnelTo?.(place.nodeId)
+    if (tunnel?.isUsable === true && !search.hasTunnelTimedOut) {
+      this.#dialTunnel(search, backend, place, tunnel)
+    } else this.#dialMultiplexer(search, backend, place)
+  }
+
+  #succeed(search: Search, upstream: Upstream): void {
+    noteSuccess(upstream.backend)
+    // The attempt is counted until `settle` has added its flow, so that the backend never appears unused in between.
+    search.settle(upstream)
+    this.#endAttempt(upstream.backend)
+  }
+
+  #fail(search: Search, backend: TaskBackend): void {
+    const nowMs = this.#options.clock.nowMs()
+    noteFailure(backend, nowMs)
+    this.#endAttempt(backend)
+    if (search.request.only !== undefined) return search.settle(undefined)
+    search.failed ??= new Set()
+    search.failed.add(backend)
+    this.#tryNext(search, nowMs)
+  }
+
+  #endAttempt(backend: TaskBackend): void {
+    backend.connecting -= 1
+    if (!backend.isChosen) this.pool.sweep()
+  }
+
+  // Dialing
+
+  get #connectTimeoutMs(): number {
+    return this.policy?.connectTimeoutMs ?? this.#options.limits.connectTimeoutMs
+  }
+
+  /**
+   * Dials from the client's address if possible. The return route may be missing although it should exist, for example
+   * in a container that has its own routes. A task that stays silent is therefore dialed from the node's address too.
+   */
+  #dialLocal(search: Search, backend: TaskBackend, place: LocalBackend, tries: number): void {
+    const client = search.request.client.address
+    const { target, source } = deliveryRouteOf(this.#options, { place, client })
+    const to = { host: target, port: place.port }
+    const timeoutMs = this.#connectTimeoutMs
+    if ('hidden' in source) {
+      return this.#dialHidden(search, backend, { to, timeoutMs, reason: source.hidden })
+    }
+    const tryMs = Math.min(answerMs, timeoutMs)
+    dialSocket({ to, from: source.from, timeoutMs: tryMs }, (result) => {
+      if (typeof result === 'number') this.#succeed(search, { type: 'socket', backend, fd: result })
+      else if (result === 'refused') this.#fail(search, backend)
+      else if (result === 'not-started') {
+        this.#dialHidden(search, backend, { to, timeoutMs, reason: 'unsupported' })
+      } else if (tries > 1) this.#dialLocal(search, backend, place, tries - 1)
+      else {
+        this.#dialHidden(search, backend, {
+          to,
+          timeoutMs: Math.max(1, timeoutMs - tryMs),
+          reason: 'no-way-back',
+          isAfterSilence: true,
+        })
+      }
+    })
+  }
+
+  #dialHidden(search: Search, backend: TaskBackend, dial: HiddenDial): void {
+    dialSocket(dial, (result) => {
+      if (typeof result !== 'number') return this.#fail(search, backend)
+      if (dial.isAfterSilence === true) this.#options.clients.noteNoReturnRoute(dial.to.host)
+      noteHidden(backend, dial.reason)
+      this.#succeed(search, { type: 'socket', backend, fd: result })
+    })
+  }
+
+  #dialTunnel(
+    search: Search,
+    backend: TaskBackend,
+    place: RemoteBackend,
+    tunnel: IngressTunnel,
+  ): void {
+    const timer = setTimeout(() => {
+      // Dropping comes first: sending can break the tunnel, and `onLost` would then continue the search as well.
+      tunnel.drop(id)
+      tunnel.send(frame.reset, id)
+      // The backend is not excluded from the search, because the tunnel may be at fault.
+      const nowMs = this.#options.clock.nowMs()
+      search.hasTunnelTimedOut = true
+      noteFailure(backend, nowMs)
+      this.#endAttempt(backend)
+      this.#tryNext(search, nowMs)
+    }, this.#connectTimeoutMs)
+    const id = tunnel.open(
+      { taskId: place.taskId, port: place.port, client: search.request.client },
+      {
+        onFrame: (type) => {
+          clearTimeout(timer)
+          if (type === frame.opened) {
+            return this.#succeed(search, { type: 'tunnel', backend, tunnel, id })
+          }
+          tunnel.drop(id)
+          this.#fail(search, backend)
+        },
+        // A lost tunnel says nothing about the task, so the same attempt continues on the multiplexer.
+        onLost: () => {
+          clearTimeout(timer)
+          this.#dialMultiplexer(search, backend, place)
+        },
+      },
+    )
+  }
+
+  #dialMultiplexer(search: Search, backend: TaskBackend, place: RemoteBackend): void {
+    const { client } = search.request
+    // The multiplexer uses promises, which would not run in a callback of the poller.
+    setImmediate(() => {
+      this.#options.mesh.connect(place, { client, timeoutMs: this.#connectTimeoutMs }).then(
+        (stream) => this.#succeed(search, { type: 'stream', backend, stream }),
+        () => this.#fail(search, backend),
+      )
+    })
   }
 }

@@ -4,11 +4,10 @@ import { randomBytes } from 'node:crypto'
 import { once } from 'node:events'
 import { type AddressInfo, connect, createServer, type Socket } from 'node:net'
 import type { Test } from 'tap'
-import { present } from '../../core/base/assert.ts'
 import type { CodedError } from '../../core/base/error.ts'
-import { relayTools } from '../../net/balance/fast-path.ts'
 import type { Ingress } from '../../net/balance/ingress.ts'
 import { IngressTunnel } from '../../net/balance/mesh/tunnel.ts'
+import { relayTools } from '../../net/balance/relay-tools.ts'
 import { takeDescriptor } from '../../net/linux/sockets/socket.ts'
 
 /** The end of `near`, which has dialed, and that of `far`. Their keys change after a few records. */
@@ -17,7 +16,7 @@ export async function openTunnels(
   { near, far }: { readonly near: Ingress; readonly far: Ingress },
   onEnd: (error: CodedError | undefined) => void = () => undefined,
 ): Promise<readonly [IngressTunnel, IngressTunnel]> {
-  const tools = present(relayTools(), 'a system that allows the fast path')
+  const tools = relayTools()
   const [sendKey, receiveKey] = [randomBytes(32), randomBytes(32)]
   const onClosed = (_line: IngressTunnel, error: CodedError | undefined): void => onEnd(error)
   const sockets = await socketPair(t)

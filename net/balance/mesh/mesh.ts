@@ -29,7 +29,7 @@ export interface DatagramEvents {
 /** The ways to other nodes. */
 export interface MeshDialer {
   /** The tunnel to the node, if one stands; if none does, it is asked for. */
-  readonly lineTo?: (nodeId: NodeId) => IngressTunnel | undefined
+  readonly tunnelTo?: (nodeId: NodeId) => IngressTunnel | undefined
   /** Resolves when the task itself has answered. Rejects if it, or its node, did not. */
   readonly connect: (
     to: RemoteBackend,

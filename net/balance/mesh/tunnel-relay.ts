@@ -1,13 +1,12 @@
-// A tunnel relay: one end of a client's connection whose task runs on another node. It joins a socket,
-// here the client's, there the task's, with a stream of the tunnel between the two nodes.
+// One end of a connection whose task runs on another node. The relay joins a stream of the tunnel with a socket, which
+// is the client's socket on one node and the task's socket on the other.
 //
 //   socket ==read==> frame ..tunnel.. frame ==send==> socket        credit in the other direction
 //                                     |
 //                                     +--> backlog while the socket is full; no credit meanwhile
 //
-// What TCP says goes through as with a task of this node (fast-relay.ts): an end as an end, a reset as
-// a reset. A draining task asks the client's side to end, which alone knows whether the client has
-// just spoken.
+// Half-closes and resets are forwarded as in fast-relay.ts. To drain a task, its node asks the client's node to close
+// the connection, because only that node knows whether the client has just sent something.
 
 import { EAGAIN } from '../../linux/constants.ts'
 import {
@@ -20,73 +19,71 @@ import {
 } from '../../linux/sockets/epoll.ts'
 import type { PolledDescriptor } from '../../linux/sockets/poller.ts'
 import { bufferBytes } from '../../linux/sockets/socket-calls.ts'
-import { type ClientFlow, noteAnswer, noteBreak, type TaskBackend } from '../backend.ts'
-import type { RelayTools } from '../fast-relay.ts'
+import { type ClientFlow, FlowMeter, type TaskBackend } from '../backend.ts'
+import type { RelayTools } from '../relay-tools.ts'
 import { type IngressTunnel, type TunnelStreamUser, windowBytesMin } from './tunnel.ts'
 import { frame } from './tunnel-frame.ts'
 
 const allEvents = EPOLLIN | EPOLLOUT | EPOLLRDHUP | EPOLLET
 const endEvents = EPOLLRDHUP | EPOLLHUP | EPOLLERR
-/** Read by one client before the others have their turn. */
+/** One socket is read this much before other descriptors are served. */
 const turnBytesMax = 512 * 1024
 
 export interface TunnelRelayPlan {
   readonly tools: RelayTools
   readonly tunnel: IngressTunnel
   readonly id: number
-  /** The relay's from now on. */
+  /** The relay takes ownership of this descriptor. */
   readonly fd: number
-  /** The socket is the client's, not the task's. */
+  /** True if the socket leads to the client, and false if it leads to the task. */
   readonly isClient: boolean
   readonly clientAddress: string
   readonly backend: TaskBackend
   readonly nowMs: () => number
   readonly onClosed: (relay: TunnelRelay) => void
   /**
-   * The socket is one of a pair with the web thread behind it, which knows better than silence when a task may go. A pair
-   * has no reset: this takes the descriptor in place of one.
+   * Present if the socket is one of a pair with the web thread, which decides by itself when to leave a draining task.
+   * A socket pair cannot be reset, so this function is called instead and takes ownership of the descriptor.
    */
   readonly resetPair?: () => void
 }
 
-export class TunnelRelay implements ClientFlow, PolledDescriptor, TunnelStreamUser {
+export class TunnelRelay
+  extends FlowMeter
+  implements ClientFlow, PolledDescriptor, TunnelStreamUser
+{
   readonly clientAddress: string
-  readonly backend: TaskBackend
   readonly #plan: TunnelRelayPlan
   readonly #backlog = new Backlog()
-  #activeAtMs: number
-  #isAwaited = false
-  #hasAnswered = false
   #isOpen = true
-  /** What we may send, and what we let the other side send. */
+  /** `#credit` limits the bytes that this node sends, and `#windowBytes` the bytes that the other node sends. */
   #credit = windowBytesMin
   #windowBytes = windowBytesMin
-  /** Taken by the socket, and not given back as credit yet. */
+  /** Bytes that the socket has accepted but that have not been granted as credit yet. */
   #ungrantedBytes = 0
-  /** Something may be there to be read, but there is no credit, or no room on the tunnel. */
+  /** The socket may be readable, but there is no credit or the tunnel has no room. */
   #isPaused = false
   #isWaiting = false
-  /** The last read took all there was. */
+  /** The last read emptied the socket. */
   #isLight = true
   /** The socket is full. */
   #isBlocked = false
   #isEnding = false
-  /** The socket's peer has ended; the tunnel's has. */
+  /** `#hasEnded` records a half-close from the socket, and `#hasTunnelEnded` one from the tunnel. */
   #hasEnded = false
   #hasTunnelEnded = false
-  /** That end was passed on. */
+  /** The tunnel's half-close has been forwarded to the socket. */
   #isShut = false
-  /** All is over when the backlog is empty. */
+  /** The relay closes as soon as the backlog is empty. */
   #isClosing = false
 
   constructor(plan: TunnelRelayPlan) {
+    super(plan.backend, plan.nowMs)
     this.#plan = plan
     this.clientAddress = plan.clientAddress
-    this.backend = plan.backend
-    this.#activeAtMs = plan.nowMs()
   }
 
-  /** Begins. `head` goes ahead of what the socket says; it is shorter than the first window. */
+  /** Starts relaying. `head` is sent before the socket's data, and must be shorter than the initial window. */
   start(head?: Uint8Array): void {
     const { tunnel, id, fd, tools } = this.#plan
     tunnel.use(id, this)
@@ -98,23 +95,10 @@ export class TunnelRelay implements ClientFlow, PolledDescriptor, TunnelStreamUs
     if (this.#isOpen && !tools.poller.add(fd, allEvents, this)) this.destroy()
   }
 
-  get isSilent(): boolean {
-    return !this.#isAwaited && !this.#hasAnswered
-  }
-
-  activeAtMs(): number {
-    return this.#activeAtMs
-  }
-
-  isAwaited(): boolean {
-    return this.#isAwaited
-  }
-
   end(): void {
     const { tunnel, id, isClient } = this.#plan
     if (!isClient) return tunnel.send(frame.drain, id)
-    const wasAwaited = this.#isAwaited
-    this.#endSilent(wasAwaited)
+    this.#endSilent(this.isAwaited())
   }
 
   destroy(): void {
@@ -124,7 +108,7 @@ export class TunnelRelay implements ClientFlow, PolledDescriptor, TunnelStreamUs
   }
 
   onReady(_fd: number, events: number): void {
-    // After its end nothing is read from a side that would tell of its break.
+    // A socket that has half-closed is no longer read, so only this event reveals its reset.
     if ((events & EPOLLERR) !== 0 && this.#hasEnded) return this.#break()
     if ((events & endEvents) !== 0) this.#isEnding = true
     if ((events & EPOLLOUT) !== 0 && this.#isBlocked) {
@@ -140,11 +124,11 @@ export class TunnelRelay implements ClientFlow, PolledDescriptor, TunnelStreamUs
       case frame.data:
         return this.#receive(at, length)
       case frame.end:
-        if (isClient) this.#noteTaskGone(this.#hasEnded || this.#isEnding)
+        if (isClient) this.noteTaskGone(this.#hasEnded || this.#isEnding)
         this.#hasTunnelEnded = true
         return this.#shutWhenEmpty()
       case frame.reset:
-        if (isClient) this.#noteTaskGone(false)
+        if (isClient) this.noteTaskGone(false)
         return this.#close(true)
       case frame.credit:
         if (length !== 4) return tunnel.breakOff('gives credit that is no number')
@@ -168,7 +152,7 @@ export class TunnelRelay implements ClientFlow, PolledDescriptor, TunnelStreamUs
   }
 
   onLost(): void {
-    if (this.#plan.isClient) this.#noteTaskGone(false)
+    if (this.#plan.isClient) this.noteTaskGone(false)
     this.#close(true)
   }
 
@@ -180,7 +164,7 @@ export class TunnelRelay implements ClientFlow, PolledDescriptor, TunnelStreamUs
     this.#pump()
   }
 
-  /** Reads until there is nothing, no credit, no room, or others must have their turn. */
+  /** Reads until the socket is empty, the credit or the tunnel's room is used up, or the turn is over. */
   #pump(isOnePiece = false): void {
     const { tunnel, fd, id, tools } = this.#plan
     for (let moved = 0; moved < turnBytesMax; ) {
@@ -193,8 +177,8 @@ export class TunnelRelay implements ClientFlow, PolledDescriptor, TunnelStreamUs
       moved += read
       this.#credit -= read
       this.#isLight = read < room
-      this.#note(read, this.#plan.isClient)
-      // A short read has taken all there was, unless it was the last one.
+      this.noteBytes(read, this.#plan.isClient)
+      // A short read has emptied the socket, but the end of the stream may still have to be read.
       if (read < room && !this.#isEnding) return
     }
     tools.poller.again(() => this.#pump())
@@ -210,7 +194,7 @@ export class TunnelRelay implements ClientFlow, PolledDescriptor, TunnelStreamUs
   #passEnd(): void {
     const { tunnel, id, isClient } = this.#plan
     this.#hasEnded = true
-    if (!isClient) this.#noteTaskGone(this.#hasTunnelEnded)
+    if (!isClient) this.noteTaskGone(this.#hasTunnelEnded)
     tunnel.send(frame.end, id)
     if (this.#isShut) this.#close(false)
   }
@@ -223,7 +207,7 @@ export class TunnelRelay implements ClientFlow, PolledDescriptor, TunnelStreamUs
     if (this.#backlog.length + this.#ungrantedBytes + length > this.#windowBytes) {
       return tunnel.breakOff(`sends more than the ${this.#windowBytes} bytes of its window`)
     }
-    this.#note(length, !isClient)
+    this.noteBytes(length, !isClient)
     let sent = 0
     if (!this.#isBlocked && this.#backlog.length === 0) {
       sent = tools.calls.sendFrom(fd, tunnel.input.locate(at), length)
@@ -237,7 +221,7 @@ export class TunnelRelay implements ClientFlow, PolledDescriptor, TunnelStreamUs
     this.#grantCredit(sent)
   }
 
-  /** Gives the socket what it has not taken yet. */
+  /** Sends the backlog to the socket. */
   #flush(): void {
     const { fd, tools } = this.#plan
     while (this.#backlog.length > 0) {
@@ -256,8 +240,8 @@ export class TunnelRelay implements ClientFlow, PolledDescriptor, TunnelStreamUs
   }
 
   /**
-   * Gives credit for what the socket has taken. One that has taken all may be quicker than the tunnel:
-   * it gets a larger window, as long as there is any to be had.
+   * Grants credit for the bytes that the socket has accepted. A socket without a backlog may be faster than the tunnel,
+   * so its window is doubled as long as the tunnel's budget allows it.
    */
   #grantCredit(bytes: number): void {
     const { tunnel, id } = this.#plan
@@ -272,7 +256,7 @@ export class TunnelRelay implements ClientFlow, PolledDescriptor, TunnelStreamUs
     tunnel.credit(id, more)
   }
 
-  /** Passes an end on when all before it has left; when both have ended, all is over. */
+  /** Forwards a half-close once the backlog is empty, and closes the relay when both directions have ended. */
   #shutWhenEmpty(): void {
     if (!this.#isOpen || this.#backlog.length > 0) return
     if (this.#isClosing) return this.#close(false)
@@ -282,42 +266,23 @@ export class TunnelRelay implements ClientFlow, PolledDescriptor, TunnelStreamUs
     else this.#plan.tools.calls.end(this.#plan.fd)
   }
 
-  // Both
+  // Closing
 
-  /** Ends a client that is silent: on a busy machine it may have spoken, and nobody has read it yet. */
+  /** Closes an idle client. It reads first, because on a busy node the client's data may not have been read yet. */
   #endSilent(mayBeAwaited: boolean): void {
     const { tunnel, id } = this.#plan
     this.#pump()
-    if (!this.#isOpen || (this.#isAwaited && !mayBeAwaited)) return
-    // Who has not read all yet is waited for; the caller will ask again.
+    if (!this.#isOpen || (this.isAwaited() && !mayBeAwaited)) return
+    // The relay stays open while data is undelivered. The caller will try again.
     if (this.#isBlocked || this.#isPaused) return
     tunnel.send(frame.close, id)
     this.#close(false)
   }
 
-  #note(bytes: number, isUp: boolean): void {
-    this.#activeAtMs = this.#plan.nowMs()
-    this.#isAwaited = isUp
-    if (!isUp && !this.#hasAnswered) {
-      this.#hasAnswered = true
-      noteAnswer(this.backend)
-    }
-    if (isUp) this.backend.bytesIn += bytes
-    else this.backend.bytesOut += bytes
-  }
-
-  /** The socket broke: to the other side it must not look like a good end. */
+  /** Resets the stream, because a failed socket must not look like an orderly close to the other side. */
   #break(): void {
-    if (!this.#plan.isClient) this.#noteTaskGone(false)
+    if (!this.#plan.isClient) this.noteTaskGone(false)
     this.destroy()
-  }
-
-  /** A task that takes connections and breaks them off is to be left alone for a while. */
-  #noteTaskGone(hasClientEnded: boolean): void {
-    // Who has ended too may have wanted no answer.
-    const isBreak = this.#isAwaited && !this.#hasAnswered && !hasClientEnded
-    if (isBreak) noteBreak(this.backend, this.#plan.nowMs())
-    this.#hasAnswered = true
   }
 
   #close(isBroken: boolean): void {
@@ -335,7 +300,7 @@ export class TunnelRelay implements ClientFlow, PolledDescriptor, TunnelStreamUs
   }
 }
 
-/** Bytes that wait for a socket: one buffer, so that a byte does not cost an object. */
+/** The bytes that are waiting for a socket. They share one buffer, so that tiny frames do not cost an object each. */
 class Backlog {
   #bytes = new Uint8Array(0)
   #from = 0
@@ -349,7 +314,7 @@ class Backlog {
     if (this.#to + more.length > this.#bytes.length) {
       const rest = this.#bytes.subarray(this.#from, this.#to)
       const needed = rest.length + more.length
-      // Room that is left by what has gone is used again, unless it would be used up at once.
+      // The buffer is compacted and reused, unless it would fill up again immediately.
       const isRoomy = needed * 2 <= this.#bytes.length
       if (isRoomy) this.#bytes.copyWithin(0, this.#from, this.#to)
       else {

@@ -31,7 +31,7 @@ import {
   inPlaceLength,
   inPlaceOverheadBytes,
 } from '../../secure/in-place-records.ts'
-import type { RelayTools } from '../fast-relay.ts'
+import type { RelayTools } from '../relay-tools.ts'
 import type { MeshTarget } from './mesh-target.ts'
 import { frame, frameHeaderBytes, helloFlags, readTarget, writeTarget } from './tunnel-frame.ts'
 

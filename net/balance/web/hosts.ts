@@ -11,9 +11,9 @@ import {
   type HostUpstream,
 } from '../../../core/dispatch/host-table.ts'
 import { isUnused } from '../backend.ts'
-import { relayTools } from '../fast-path.ts'
 import type { TcpPort } from '../proxy.ts'
 import type { PortOptions } from '../published-port.ts'
+import { tryRelayTools } from '../relay-tools.ts'
 import { TaskConnector } from '../task-connector.ts'
 import type { Publisher, Scheme } from './web-messages.ts'
 import { tableChange } from './web-table.ts'
@@ -175,7 +175,7 @@ export class Hosts {
   #start(): WebThread | undefined {
     const { onFatal = rethrow, log } = this.#options
     try {
-      const tools = relayTools()
+      const tools = tryRelayTools()
       if (tools === undefined) throw new Error('it allows no system calls')
       const thread = new WebThread({
         ...this.#options,

@@ -1,5 +1,5 @@
-// The handle of one web thread (net/web), in the main thread: it gives that its table and its listeners, and connections
-// to tasks when it asks. Each of these counts as a flow of its backend, so that the choice and draining know of it.
+// The main thread's handle for one web thread (net/web). It sends the host table and the listeners to that thread, and
+// connections to tasks on request. Each connection counts as a flow of its backend, for load balancing and draining.
 
 import type { Worker } from 'node:worker_threads'
 import { unreachable } from '../../../core/base/assert.ts'
@@ -9,12 +9,16 @@ import { startWorker } from '../../base/assets.ts'
 import { hasAes } from '../../linux/features.ts'
 import { closeEventFd, openEventFd, signalEventFd } from '../../linux/sockets/eventfd.ts'
 import type { SocketAddress } from '../../linux/sockets/socket-address.ts'
-import { closeFd } from '../../native/ffi.ts'
-import { type ClientFlow, noteAnswer, noteBreak } from '../backend.ts'
+import { type ClientFlow, noteAnswer, noteBreak, type TaskBackend } from '../backend.ts'
 import type { Descriptors } from '../descriptors.ts'
-import type { RelayTools } from '../fast-relay.ts'
-import type { ConnectorOptions, TaskConnector } from '../task-connector.ts'
-import { type DialedUpstream, dialUpstream } from '../upstream-dial.ts'
+import type { RelayTools } from '../relay-tools.ts'
+import type {
+  ConnectorOptions,
+  PendingConnect,
+  TaskConnector,
+  Upstream,
+} from '../task-connector.ts'
+import { descriptorFor, discardUpstream, type UpstreamDescriptor } from './upstream-descriptor.ts'
 import type {
   DialReport,
   Scheme,
@@ -25,29 +29,35 @@ import type {
 } from './web-messages.ts'
 
 export interface WebThreadOptions extends ConnectorOptions {
-  /** It has ended by itself, and its descriptors are lost. */
+  /** Called if the thread has exited unexpectedly. Its descriptors are lost. */
   readonly onFatal: (error: unknown) => void
   readonly tools: RelayTools
   readonly descriptors: Descriptors
   readonly log: Log
   readonly upstreamOf: (key: string) => TaskConnector | undefined
-  /** Takes the descriptor. */
+  /** Takes ownership of a client that has asked for none of the host names. */
   readonly onForeign: (scheme: Scheme, fd: number, client: SocketAddress) => void
   readonly onAnswers: (serviceName: string, counts: readonly number[]) => void
 }
 
-/** A connection that the thread has asked for. */
+/** A connection that the web thread has requested. */
 interface Lent {
   readonly connector: TaskConnector
-  /** Absent while it is dialed. */
-  joined?: DialedUpstream & { readonly flow: ClientFlow }
-  /** Ends the wait for a task. */
-  gone?: AbortController
+  readonly clientAddress: string
+  pending?: PendingConnect
+  /** Absent until a task has answered. */
+  joined?: {
+    readonly backend: TaskBackend
+    readonly flow: ClientFlow
+    readonly release: UpstreamDescriptor['release']
+    /** True for a stream of the multiplexer, which costs several times as much as a tunnel. */
+    readonly isStream: boolean
+  }
   isRetired: boolean
 }
 
 const program = 'net/web/web.worker.ts'
-/** Bodies live outside of the heap, and heads have a bound below this one (net/web/web-server.ts). */
+/** Bodies are stored outside the heap, and headers have a lower limit of their own (net/web/web-server.ts). */
 const heapMegabytes = { maxYoungGenerationSizeMb: 3, maxOldGenerationSizeMb: 1024 }
 
 export class WebThread {
@@ -59,7 +69,7 @@ export class WebThread {
   #isEnding = false
   #hasEnded = false
 
-  /** Throws where no thread can be had. */
+  /** Throws if the thread cannot be started. */
   constructor(options: WebThreadOptions) {
     const { onFatal, limits, descriptors } = options
     const workerData: WebSettings = {
@@ -80,7 +90,7 @@ export class WebThread {
     })
     this.#worker.on('error', onFatal)
     this.ended = new Promise((resolve) => this.#worker.once('exit', () => resolve(this.#onExit())))
-    // A process that exits would wait for a thread that sleeps in the kernel.
+    // An exiting process would otherwise wait for a thread that is blocked in the kernel.
     process.on('exit', this.close)
   }
 
@@ -93,7 +103,7 @@ export class WebThread {
 
   readonly close = (): void => this.send({ type: 'close' })
 
-  /** To be called after a change of pools: connections to tasks that have left take no more requests. */
+  /** Stops new requests on connections to tasks that have left. Call this after every change to the pools. */
   retireLeaving(): void {
     for (const [id, lent] of this.#lent) this.#retireIfLeaving(id, lent)
   }
@@ -126,59 +136,58 @@ export class WebThread {
   }
 
   #dial({ id, upstream, client, avoided }: DialReport): void {
-    const options = this.#options
-    const connector = options.upstreamOf(upstream)
+    const connector = this.#options.upstreamOf(upstream)
     if (connector === undefined) return this.send({ type: 'unanswered', id })
-    const lent: Lent = { connector, isRetired: false }
+    const lent: Lent = { connector, clientAddress: client.address, isRetired: false }
     this.#lent.set(id, lent)
-    dialUpstream({
-      connector,
-      tools: options.tools,
-      options,
-      client,
-      avoided,
-      signal: () => {
-        lent.gone ??= new AbortController()
-        if (!this.#lent.has(id)) lent.gone.abort('gone')
-        return lent.gone.signal
-      },
-      onBroken: () => this.send({ type: 'broken', id }),
-      settle: (dialed) => {
-        if (dialed !== undefined) return this.#lend(id, lent, dialed)
-        connector.pool.sweep()
-        if (this.#lent.delete(id)) this.send({ type: 'unanswered', id })
-      },
+    lent.pending = connector.connect({ client, avoided }, (connected) => {
+      if (connected !== undefined && this.#lend(id, lent, connected)) return
+      if (this.#lent.delete(id)) this.send({ type: 'unanswered', id })
     })
   }
 
-  #lend(id: number, lent: Lent, dialed: DialedUpstream): void {
-    const { backend, fd } = dialed
-    backend.connecting -= 1
+  /** Hands the connection to the web thread. If that is not possible, closes the connection and returns false. */
+  #lend(id: number, lent: Lent, upstream: Upstream): boolean {
     if (!this.#lent.has(id) || this.#isEnding) {
-      closeFd(fd)
-      // Not inside the call that is about to start its relay.
-      setImmediate(() => dialed.release?.(true))
-      lent.connector.pool.sweep()
-      if (this.#lent.delete(id)) this.send({ type: 'unanswered', id })
-      return
+      discardUpstream(upstream)
+      return false
     }
-    // The thread knows where a request ends, and what is silent: here it is always busy.
+    const { tools, descriptors, clock } = this.#options
+    const descriptor = descriptorFor(upstream, {
+      tools,
+      descriptors,
+      nowMs: clock.nowMs,
+      clientAddress: lent.clientAddress,
+      onBroken: () => this.send({ type: 'broken', id }),
+    })
+    if (descriptor === undefined) return false
+    const { backend } = upstream
+    const { fd, start, release } = descriptor
+    // Only the web thread knows whether the connection is idle, so the main thread always treats it as busy.
     const flow: ClientFlow = {
-      activeAtMs: this.#options.clock.nowMs,
+      activeAtMs: clock.nowMs,
       isAwaited: () => true,
       end: () => undefined,
       destroy: () => undefined,
     }
     backend.flows.add(flow)
-    lent.joined = { ...dialed, flow }
-    this.send({ type: 'dialed', id, fd, taskId: backend.place.taskId, isPair: 'release' in dialed })
+    lent.joined = { backend, flow, release, isStream: upstream.type === 'stream' }
+    this.send({
+      type: 'dialed',
+      id,
+      fd,
+      taskId: backend.place.taskId,
+      isPair: release !== undefined,
+    })
     this.#retireIfLeaving(id, lent)
+    start?.()
+    return true
   }
 
   #book({ id, bytesIn, bytesOut, end }: UseReport): void {
     const lent = this.#lent.get(id)
     if (end !== undefined) this.#lent.delete(id)
-    if (lent?.joined === undefined) return lent?.gone?.abort('gone')
+    if (lent?.joined === undefined) return lent?.pending?.cancel()
     const { backend, flow, release, isStream } = lent.joined
     if (release === undefined) {
       backend.bytesIn += bytesIn
@@ -187,10 +196,9 @@ export class WebThread {
       if (end === 'unanswered') noteBreak(backend, this.#options.clock.nowMs())
     }
     if (end === undefined) {
-      // The first clients of a node have come before its tunnel stood, and may stay for days.
-      const nodeId =
-        isStream === true && 'nodeId' in backend.place ? backend.place.nodeId : undefined
-      if (nodeId !== undefined && this.#options.mesh.lineTo?.(nodeId)?.isUsable === true)
+      // A connection that was made before the tunnel existed could stay on the multiplexer for days.
+      const nodeId = isStream && 'nodeId' in backend.place ? backend.place.nodeId : undefined
+      if (nodeId !== undefined && this.#options.mesh.tunnelTo?.(nodeId)?.isUsable === true)
         this.#retire(id, lent)
       return
     }

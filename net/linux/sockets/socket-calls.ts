@@ -163,7 +163,12 @@ export class SocketCalls {
     return this.#call(this.#callees.recv, fd, this.#buffer, bufferBytes, MSG_PEEK)
   }
 
-  /** The same into other memory, at an address as `Memory.locate` gives it. */
+  /** Consumes bytes that `peek` has returned. */
+  skip(fd: number, length: number): Result {
+    return this.readTo(fd, this.#buffer, length)
+  }
+
+  /** Reads into other memory, at an address that `Memory.locate` has returned. */
   readTo(fd: number, at: number, length: number): Result {
     // Not read(2), which goes through the layer of files first.
     return this.#call(this.#callees.recv, fd, at, length)

@@ -39,7 +39,6 @@ const options = {
   mark: { level: 1, name: 36 },
   transparent4: { level: 0, name: 19 },
   freeBind4: { level: 0, name: 15 },
-  bindWithoutPort: { level: 0, name: 24 },
   transparent6: { level: 41, name: 75 },
   freeBind6: { level: 41, name: 78 },
   onlyIp6: { level: 41, name: 26 },
@@ -139,40 +138,15 @@ export function listen(fd: number, backlog: number): void {
   checked(`listen with descriptor ${fd}`, libc().listen(fd, backlog))
 }
 
-/**
- * A TCP socket that is not connected yet, bound to `from` if that is given: with isTransparent that
- * may be anybody's address, and the port is chosen when it connects. Throws as openUdpSocket.
- */
-export function openTcpSocket(
-  plan: { readonly version: 4 | 6; readonly from?: SocketAddress } & SocketOptions,
-): number {
-  const from = plan.from ?? { host: plan.version === 4 ? '0.0.0.0' : '::', port: 0 }
-  return open(SOCK_STREAM, plan, from, (fd) => {
-    setOption(fd, { ...options.bindWithoutPort, value: 1 })
-    if (plan.from !== undefined) bind(fd, plan.from)
-  })
-}
-
+/** Closes the socket again if an option or the address is refused. */
 function openBound(type: number, address: SocketAddress & SocketOptions): number {
-  return open(type, address, address, (fd) => {
-    if (type === SOCK_STREAM) setOption(fd, { ...options.reuseAddress, value: 1 })
-    bind(fd, address)
-  })
-}
-
-/** The socket is closed again when prepare throws. */
-function open(
-  type: number,
-  wanted: SocketOptions,
-  address: SocketAddress,
-  prepare: (fd: number) => void,
-): number {
   const { family } = encodeIp(address.host)
   const what = `open of a socket for ${address.host}`
   const fd = checked(what, libc().socket(family, type | SOCK_CLOEXEC | SOCK_NONBLOCK, 0))
   try {
-    setOptions(fd, family === AF_INET6, wanted)
-    prepare(fd)
+    setOptions(fd, family === AF_INET6, address)
+    if (type === SOCK_STREAM) setOption(fd, { ...options.reuseAddress, value: 1 })
+    bind(fd, address)
     return fd
   } catch (error) {
     closeFd(fd)

@@ -56,7 +56,7 @@ const get = (path: string, more = ''): string =>
 async function openShop(t: Test, way: Way, limits: Partial<IngressLimits> = {}): Promise<Shop> {
   const mesh: MeshDialer = {
     ...noMesh,
-    lineTo: () => tunnels[0],
+    tunnelTo: () => tunnels[0],
     connect: async ({ taskId, port }, { client }) => {
       const [near, other] = duplexPair()
       breakTogether(near, other)

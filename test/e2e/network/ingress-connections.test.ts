@@ -82,9 +82,9 @@ async function startNode(
   return { id: identity.nodeId, peers, lines, address, clock, asked, superseded }
 }
 
-function lineTo(from: TestNode, to: TestNode): Promise<IngressTunnel> {
+function tunnelTo(from: TestNode, to: TestNode): Promise<IngressTunnel> {
   const what = { what: 'line', timeoutMs: 20_000, everyMs: 5 }
-  return waitFor(what, () => from.lines.lineTo(to.id))
+  return waitFor(what, () => from.lines.tunnelTo(to.id))
 }
 
 /** Asks the other node for a task, which it refuses. */
@@ -111,9 +111,9 @@ t.test('a connection is dialed once it is wanted, and both nodes use it', async 
     await startNode(t, cluster, { number: 2 }),
   ]
   one.peers.setAddresses(two.id, [two.address])
-  t.equal(one.lines.lineTo(two.id), undefined, 'nobody waits for it')
-  await ask(t, await lineTo(one, two), 'a')
-  await ask(t, await lineTo(two, one), 'b')
+  t.equal(one.lines.tunnelTo(two.id), undefined, 'nobody waits for it')
+  await ask(t, await tunnelTo(one, two), 'a')
+  await ask(t, await tunnelTo(two, one), 'b')
   t.strictSame([two.asked, one.asked], [['a'], ['b']])
 })
 
@@ -126,7 +126,7 @@ t.test('a node whose address nobody knows is asked to dial', async (t) => {
   hidden.peers.setAddresses(one.id, [one.address])
   hidden.peers.send(one.id, 'any', null)
   await waitFor({ what: 'peer', timeoutMs: 20_000 }, () => one.peers.peer(hidden.id))
-  await ask(t, await lineTo(one, hidden), 'a')
+  await ask(t, await tunnelTo(one, hidden), 'a')
   t.strictSame(hidden.asked, ['a'])
 })
 
@@ -148,7 +148,7 @@ t.test('an older agent has no such connection, and is not asked at each client',
     },
   })
   for (let client = 0; client < 20; client++) {
-    t.equal(one.lines.lineTo(old.id), undefined)
+    t.equal(one.lines.tunnelTo(old.id), undefined)
     await systemClock.sleep(5, new AbortController().signal)
   }
   t.equal(requests, 1)
@@ -161,12 +161,12 @@ t.test('a connection ends when its peer is silent, or no member any more', async
     await startNode(t, cluster, { number: 2 }),
   ]
   one.peers.setAddresses(two.id, [two.address])
-  const first = await lineTo(one, two)
+  const first = await tunnelTo(one, two)
   await ask(t, first, 'a')
   // Nobody has a turn in which an answer to a ping could come.
   one.clock.advance(14_000)
   t.notOk(first.isUsable, 'silent')
-  const second = await lineTo(one, two)
+  const second = await tunnelTo(one, two)
   cluster.removed.add(two.id)
   one.lines.recheck()
   t.notOk(second.isUsable, 'removed')
@@ -183,7 +183,7 @@ t.test('a node that is removed during the handshake gets no connection', async (
   cluster.removed.add(two.id)
   one.lines.recheck()
   one.lines.adopt(connection)
-  t.equal(one.lines.lineTo(two.id), undefined)
+  t.equal(one.lines.tunnelTo(two.id), undefined)
 })
 
 t.test(
@@ -195,14 +195,14 @@ t.test(
       await startNode(t, cluster, { number: 2 }),
     ]
     one.peers.setAddresses(two.id, [two.address])
-    const first = await lineTo(one, two)
+    const first = await tunnelTo(one, two)
     one.superseded.add(two.id)
     cluster.removed.add(two.id)
     one.lines.recheck()
     cluster.removed.delete(two.id)
     t.ok(first.isUsable)
-    t.equal(one.lines.lineTo(two.id), undefined)
-    t.not(await lineTo(one, two), first)
+    t.equal(one.lines.tunnelTo(two.id), undefined)
+    t.not(await tunnelTo(one, two), first)
     for (let second = 0; second < 70; second += 2) {
       one.clock.advance(2_000)
       await new Promise((resolve) => setImmediate(resolve))

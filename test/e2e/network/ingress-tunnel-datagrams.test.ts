@@ -6,14 +6,13 @@ import { once } from 'node:events'
 import { writeSync } from 'node:fs'
 import t, { type Test } from 'tap'
 import { systemClock } from '../../../agent/base/clock.ts'
-import { present } from '../../../core/base/assert.ts'
 import { asId, type NodeId, type TaskId } from '../../../core/base/id.ts'
-import { relayTools } from '../../../net/balance/fast-path.ts'
 import { createIngress, type Ingress } from '../../../net/balance/ingress.ts'
 import type { MeshDialer } from '../../../net/balance/mesh/mesh.ts'
 import { flowsMax } from '../../../net/balance/mesh/tunnel.ts'
 import { frame, frameHeaderBytes } from '../../../net/balance/mesh/tunnel-frame.ts'
 import type { IngressLimits } from '../../../net/balance/published-port.ts'
+import { relayTools } from '../../../net/balance/relay-tools.ts'
 import { EPOLLIN } from '../../../net/linux/sockets/epoll.ts'
 import { openSocketPair } from '../../../net/linux/spawn.ts'
 import { closeFd } from '../../../net/native/ffi.ts'
@@ -21,7 +20,7 @@ import { inPlaceOverheadBytes } from '../../../net/secure/in-place-records.ts'
 import { openTunnels } from '../../support/tunnel-pair.ts'
 import { waitFor } from '../../support/wait.ts'
 
-const tools = present(relayTools(), 'a system that allows the fast path')
+const tools = relayTools()
 const taskId = asId<TaskId>('a')
 const nodeId = asId<NodeId>('far')
 
@@ -58,7 +57,7 @@ async function openPair(t: Test, limits: Partial<IngressLimits> = {}) {
   })
   const way = { hasTunnel: true, streams: 0 }
   const mesh: MeshDialer = {
-    lineTo: () => (way.hasTunnel ? tunnels[0] : undefined),
+    tunnelTo: () => (way.hasTunnel ? tunnels[0] : undefined),
     connect: () => Promise.reject(new Error('there are only datagrams')),
     datagrams: (to, { client, ...events }) => {
       way.streams++

@@ -6,18 +6,17 @@ import { once } from 'node:events'
 import { type AddressInfo, connect, createServer, type Server, type Socket } from 'node:net'
 import t, { type Test } from 'tap'
 import { systemClock } from '../../../agent/base/clock.ts'
-import { present } from '../../../core/base/assert.ts'
 import type { CodedError } from '../../../core/base/error.ts'
 import { asId, type NodeId, type TaskId } from '../../../core/base/id.ts'
 import { below, numberedRandom } from '../../../core/base/random.ts'
 import { defaultIngressPolicy } from '../../../core/object/ingress-policy.ts'
 import type { BackendAddress } from '../../../net/balance/backend.ts'
-import { relayTools } from '../../../net/balance/fast-path.ts'
 import { createIngress, type Ingress, type IngressStatus } from '../../../net/balance/ingress.ts'
 import type { MeshDialer } from '../../../net/balance/mesh/mesh.ts'
 import { flowsMax, IngressTunnel, windowBytesMin } from '../../../net/balance/mesh/tunnel.ts'
 import { frame, helloFlags } from '../../../net/balance/mesh/tunnel-frame.ts'
 import type { IngressLimits } from '../../../net/balance/published-port.ts'
+import { relayTools } from '../../../net/balance/relay-tools.ts'
 import { takeDescriptor } from '../../../net/linux/sockets/socket.ts'
 import { Memory } from '../../../net/native/memory.ts'
 import { InPlaceSealer, inPlaceHeaderBytes } from '../../../net/secure/in-place-records.ts'
@@ -26,7 +25,7 @@ import { waitFor } from '../../support/wait.ts'
 
 t.setTimeout(120_000)
 
-const tools = present(relayTools(), 'a system that allows the fast path')
+const tools = relayTools()
 const farNode = asId<NodeId>('far')
 const farMs = 3_600_000
 
@@ -74,7 +73,7 @@ async function openPair(t: Test, limits: Partial<IngressLimits> = {}): Promise<P
   const viaStreams: TaskId[] = []
   const ends: (CodedError | undefined)[] = []
   const mesh: MeshDialer = {
-    lineTo: () => tunnels[0],
+    tunnelTo: () => tunnels[0],
     connect: async (to) => {
       viaStreams.push(to.taskId)
       const socket = connect({ port: to.port, host: '127.0.0.1', allowHalfOpen: true })
@@ -246,14 +245,24 @@ t.test('a task that refuses costs the client nothing', async (t) => {
   for (let at = 0; at < 6; at++) t.equal(await exchange(port, `r${at}`), `r${at}`)
   const refused = rowOf(near)?.backends.find((one) => one.taskId === 'dead')
   t.equal(refused?.failures, 1, 'it is left aside after the first failure')
-  t.strictSame(viaStreams, ['a'], 'whoever was refused has tried the other one')
+  t.equal(rowOf(near)?.totals.retries, 1, 'the refused client has tried the other task')
+  t.strictSame(viaStreams, [], 'the retry has used the tunnel too')
 })
 
 t.test('a task that its node gives no connections any more is refused at once', async (t) => {
-  const { port, publish, far, viaStreams } = await openPair(t, { holdMs: 100 })
-  await publish({ a: await listenOn(t, echo) })
+  const { port, publish, near, far, rowOf } = await openPair(t, { connectTimeoutMs: farMs })
+  await publish({ a: await listenOn(t, (socket) => socket.end('a')), b: await listenOn(t, echo) })
   await far.drain(asId<TaskId>('a'), Date.now() + farMs)
-  t.equal(await exchange(port, 'x'), 'x', 'the test knows another path')
+  t.equal(await exchange(port, 'x'), 'x', 'the other task answers')
+  t.match(rowOf(near)?.backends[0], { taskId: 'a', failures: 1, connectionsTotal: 0 })
+})
+
+t.test('a client whose tunnel does not answer in time uses the multiplexer', async (t) => {
+  const limits = { connectTimeoutMs: 200, holdMs: 100 }
+  const { port, publish, far, viaStreams } = await openPair(t, limits)
+  await publish({ a: await listenOn(t, echo) })
+  t.capture(far, 'carryStream', () => undefined)
+  t.equal(await exchange(port, 'x'), 'x')
   t.strictSame(viaStreams, ['a'])
 })
 

@@ -11,9 +11,9 @@ import { PassThrough } from 'node:stream'
 import { setTimeout as sleep } from 'node:timers/promises'
 import t, { type Test } from 'tap'
 import { systemClock } from '../../../agent/base/clock.ts'
-import { asId, type TaskId } from '../../../core/base/id.ts'
+import { asId, type NodeId, type TaskId } from '../../../core/base/id.ts'
 import { defaultIngressPolicy, type IngressPolicy } from '../../../core/object/ingress-policy.ts'
-import { type BackendAddress, BackendPool } from '../../../net/balance/backend.ts'
+import { type BackendAddress, BackendPool, placeOf } from '../../../net/balance/backend.ts'
 import { createIngress, type Ingress, type IngressRow } from '../../../net/balance/ingress.ts'
 import type { MeshDialer } from '../../../net/balance/mesh/mesh.ts'
 import { encodeProxyHeader, parseProxyHeader } from '../../../net/balance/proxy-protocol.ts'
@@ -43,27 +43,58 @@ const noMesh: MeshDialer = {
   },
 }
 
-/** Whether bytes are carried by system calls or by Node's sockets. */
-let hasFastPath = true
+/** True while a test runs with all of its tasks behind the multiplexer. */
+let isMultiplexed = false
 
-/** The same must be true of both ways to carry bytes. */
+/** Runs a test with tasks on this node, and again with tasks behind the multiplexer, which has its own relay. */
 function both(name: string, act: (t: Test) => Promise<void>): void {
-  for (const isFast of [true, false]) {
-    t.test(isFast ? name : `${name}, by Node's sockets`, async (t) => {
-      hasFastPath = isFast
-      t.teardown(() => {
-        hasFastPath = true
-      })
-      await act(t)
+  t.test(name, act)
+  t.test(`${name}, through the multiplexer`, async (t) => {
+    isMultiplexed = true
+    t.teardown(() => {
+      isMultiplexed = false
     })
-  }
+    await act(t)
+  })
 }
 
 function open(t: Test, limits: Partial<IngressLimits> = {}, time: BalanceClock = clock): Ingress {
-  const options = { log: () => undefined, clock: time, mesh: noMesh, limits, hasFastPath }
-  const ingress = createIngress(options)
-  t.teardown(() => ingress.close())
-  return ingress
+  const openNode = (mesh: MeshDialer): Ingress => {
+    const ingress = createIngress({ log: () => undefined, clock: time, mesh, limits })
+    t.teardown(() => ingress.close())
+    return ingress
+  }
+  if (!isMultiplexed) return openNode(noMesh)
+  // A TCP socket stands in for the multiplexer's stream, and a second ingress carries the datagrams. Each task's
+  // address serves as its node's ID.
+  const far = openNode(noMesh)
+  const near = openNode({
+    connect: async ({ nodeId, port }, { timeoutMs }) => {
+      const socket = connect({ host: nodeId, port, allowHalfOpen: true, noDelay: true })
+      socket.on('error', () => undefined)
+      try {
+        await once(socket, 'connect', { signal: AbortSignal.timeout(timeoutMs) })
+        return socket
+      } catch (error) {
+        socket.destroy()
+        throw error
+      }
+    },
+    datagrams: ({ taskId, port }, { client, ...events }) =>
+      far.carryDatagrams({ taskId, port, client }, events),
+  })
+  const asRemote = (place: BackendAddress): BackendAddress => ({
+    taskId: place.taskId,
+    nodeId: asId<NodeId>(placeOf(place)),
+    port: place.port,
+  })
+  const setTable = (rows: readonly IngressRow[]): void => {
+    near.setTable(rows.map((each) => ({ ...each, backends: each.backends.map(asRemote) })))
+    far.setTable(
+      rows.filter(({ protocol }) => protocol === 'udp').map((each) => ({ ...each, port: 0 })),
+    )
+  }
+  return { ...near, setTable }
 }
 
 async function until(what: string, isSo: () => boolean): Promise<void> {
@@ -214,6 +245,7 @@ both('a backend that refuses costs the client nothing', async (t) => {
   for (let at = 0; at < 6; at++) t.equal(await exchange(port, `r${at}`), `r${at}`)
   const refused = ingress.status()[0]?.backends.find((one) => one.taskId === 'dead')
   t.equal(refused?.failures, 1, 'it is left aside after the first failure')
+  t.equal(ingress.status()[0]?.totals.retries, 1)
 })
 
 t.test('a task that takes connections and resets them is soon left aside', async (t) => {
@@ -725,6 +757,47 @@ both('a listed balancer says who the client is; without a header it is sent away
   t.match(await exchange(port, 'GET', '::1'), /^PROXY TCP6 ::1 ::1 \d+ \d+\r\nGET$/, 'not listed')
 })
 
+/** Opens a port that trusts PROXY headers from loopback. */
+async function openBehindBalancer(
+  t: Test,
+  ...backends: BackendAddress[]
+): Promise<{ readonly ingress: Ingress; readonly port: number }> {
+  const ingress = open(t, { holdMs: farMs })
+  const port = await freePort()
+  const policy = { ...defaultIngressPolicy, trustedProxies: ['127.0.0.0/8'] }
+  ingress.setTable([{ ...row(port, ...backends), policy }])
+  await listening(ingress)
+  return { ingress, port }
+}
+
+const textHeader = 'PROXY TCP4 127.0.0.7 127.0.0.1 4711 443\r\n'
+
+both('a PROXY header may arrive in pieces, and an incomplete one is rejected', async (t) => {
+  const { ingress, port } = await openBehindBalancer(t, backend('a', await serve(t, echo)))
+  const socket = connect({ port, host: '127.0.0.1', noDelay: true })
+  socket.write(textHeader.slice(0, 20))
+  await until('the balancer is admitted', () => ingress.status()[0]?.connections === 1)
+  socket.end(`${textHeader.slice(20)}hello`)
+  t.equal((await socket.toArray()).join(''), 'hello')
+  for (const sent of [textHeader.slice(0, 20), '']) {
+    await t.rejects(exchange(port, sent), { code: 'ECONNRESET' })
+  }
+  t.match(ingress.status()[0], { badHeaders: 2, refused: 0 })
+  await until('all connections are closed', () => ingress.status()[0]?.connections === 0)
+})
+
+t.test('a balancer that resets its connection is no longer held', async (t) => {
+  const { ingress, port } = await openBehindBalancer(t)
+  const before = readdirSync('/proc/self/fd').length
+  const socket = connect({ port, host: '127.0.0.1' })
+  socket.write(textHeader)
+  await until('the balancer is held', () => ingress.status()[0]?.held === 1)
+  socket.resetAndDestroy()
+  await until('the connection is closed', () => ingress.status()[0]?.connections === 0)
+  t.match(ingress.status()[0], { held: 0, badHeaders: 0 })
+  await until('no descriptor is left', () => readdirSync('/proc/self/fd').length <= before)
+})
+
 both('one client has no more connections than its service allows', async (t) => {
   const ingress = open(t)
   const port = await freePort()
@@ -861,7 +934,7 @@ both('when a port is full, clients that have never spoken make room', async (t) 
   t.equal(String((await once(talker, 'data'))[0]), 'y', 'who has spoken stays')
 })
 
-both('datagrams from another node end when their task leaves the table', async (t) => {
+t.test('datagrams from another node end when their task leaves the table', async (t) => {
   const ingress = open(t)
   const task = backend('a', await freePort())
   const udp = { ...row(await freePort(), task), protocol: 'udp' } as const

@@ -4,8 +4,9 @@
 import t from 'tap'
 import { asId, type TaskId } from '../../../core/base/id.ts'
 import { BackendPool } from '../../../net/balance/backend.ts'
-import { FastDatagrams } from '../../../net/balance/fast-datagrams.ts'
-import { FastRelay, RelayTools } from '../../../net/balance/fast-relay.ts'
+import { PolledDatagrams } from '../../../net/balance/datagrams.ts'
+import { FastRelay } from '../../../net/balance/fast-relay.ts'
+import { RelayTools } from '../../../net/balance/relay-tools.ts'
 import { Poller } from '../../../net/linux/sockets/poller.ts'
 import { SocketCalls } from '../../../net/linux/sockets/socket-calls.ts'
 import { openSocketPair } from '../../../net/linux/spawn.ts'
@@ -51,6 +52,6 @@ t.test('so does a socket for datagrams', async (t) => {
   const tools = new RelayTools(poller, new SocketCalls())
   const { own: fd } = openSocketPair()
   const [onMessage, onFailed] = [() => undefined, () => undefined]
-  t.throws(() => new FastDatagrams({ tools, fd, onMessage, onFailed }), { code: 'unavailable' })
+  t.throws(() => new PolledDatagrams({ tools, fd, onMessage, onFailed }), { code: 'unavailable' })
   t.notOk(isOpen(fd))
 })

@@ -1,0 +1,69 @@
+// The poller, system calls and buffers that all published ports and tunnels of the main thread share.
+//
+// Node does not know about the poller's callbacks. A promise that is resolved in one of them, or a Node stream that is
+// used there, makes no progress until Node's next own event, so such work needs `setImmediate` or `poller.again`.
+
+import { hasCode } from '../../core/base/error.ts'
+import { Poller } from '../linux/sockets/poller.ts'
+import { ReceiveBatch, receiveBatchBytes } from '../linux/sockets/receive-batch.ts'
+import { SocketCalls } from '../linux/sockets/socket-calls.ts'
+import { Memory } from '../native/memory.ts'
+
+/** Empty pipes that are kept for reuse. A stream holds a pipe only while its receiver is full. */
+const sparePipesMax = 32
+
+export interface Pipe {
+  readonly out: number
+  readonly into: number
+}
+
+export class RelayTools {
+  readonly poller: Poller
+  readonly calls: SocketCalls
+  readonly #pipes: Pipe[] = []
+  #datagrams: ReceiveBatch | undefined
+
+  constructor(poller: Poller, calls: SocketCalls) {
+    this.poller = poller
+    this.calls = calls
+  }
+
+  /** The receive buffer for datagrams, which is allocated on first use. */
+  get datagrams(): ReceiveBatch {
+    this.#datagrams ??= new ReceiveBatch(new Memory(receiveBatchBytes))
+    return this.#datagrams
+  }
+
+  takePipe(): Pipe | undefined {
+    return this.#pipes.pop() ?? this.calls.pipe()
+  }
+
+  /** Keeps a pipe for reuse. The pipe must be empty. */
+  returnPipe(pipe: Pipe): void {
+    if (this.#pipes.length < sparePipesMax) this.#pipes.push(pipe)
+    else this.dropPipe(pipe)
+  }
+
+  dropPipe(pipe: Pipe): void {
+    this.calls.close(pipe.out)
+    this.calls.close(pipe.into)
+  }
+}
+
+let shared: RelayTools | undefined
+
+/** Returns the shared tools, and creates them on first use. Throws `unavailable` if the poller gets no descriptor. */
+export function relayTools(): RelayTools {
+  shared ??= new RelayTools(new Poller(), new SocketCalls())
+  return shared
+}
+
+/** Like `relayTools`, but returns undefined instead of throwing `unavailable`. */
+export function tryRelayTools(): RelayTools | undefined {
+  try {
+    return relayTools()
+  } catch (error) {
+    if (hasCode(error, 'unavailable')) return undefined
+    throw error
+  }
+}

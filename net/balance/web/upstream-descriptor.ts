@@ -1,0 +1,139 @@
+// Turns a connection to a task into a descriptor, which is all that the web thread can receive.
+//
+//   task on this node       The socket itself is handed over, so its bytes never pass through the main thread.
+//   task on another node    One end of a socket pair is handed over. A relay joins the other end with the stream of the
+//                           tunnel or of the multiplexer.
+
+import { hasCode } from '../../../core/base/error.ts'
+import { SOCK_NONBLOCK } from '../../linux/constants.ts'
+import { copyDescriptor } from '../../linux/sockets/socket.ts'
+import { openSocketPair } from '../../linux/spawn.ts'
+import { closeFd } from '../../native/ffi.ts'
+import type { Descriptors } from '../descriptors.ts'
+import { reset } from '../mesh/mesh.ts'
+import { frame } from '../mesh/tunnel-frame.ts'
+import { TunnelRelay } from '../mesh/tunnel-relay.ts'
+import type { RelayTools } from '../relay-tools.ts'
+import { adoptSocket, StreamRelay } from '../stream-relay.ts'
+import type { Upstream } from '../task-connector.ts'
+
+export interface PairOptions {
+  readonly tools: RelayTools
+  readonly descriptors: Descriptors
+  readonly nowMs: () => number
+  readonly clientAddress: string
+  /** Reports that the connection behind the socket pair has failed. A socket pair cannot signal a reset by itself. */
+  readonly onBroken: () => void
+}
+
+export interface UpstreamDescriptor {
+  /** The web thread closes this descriptor. */
+  readonly fd: number
+  /** Call this after the descriptor was sent to the web thread, because it may call `onBroken` immediately. */
+  readonly start?: () => void
+  /** Present for a socket pair, whose relay counts the bytes. Call this when the web thread has closed its end. */
+  readonly release?: (isAborted: boolean) => void
+}
+
+type SocketPair = ReturnType<typeof openSocketPair>
+
+/** Takes ownership of the upstream. If no descriptor is free, closes the upstream and returns undefined. */
+export function descriptorFor(
+  upstream: Upstream,
+  options: PairOptions,
+): UpstreamDescriptor | undefined {
+  if (upstream.type === 'socket') return upstream
+  try {
+    const pair = takePair(options.descriptors)
+    if (pair !== undefined) {
+      return upstream.type === 'tunnel'
+        ? joinTunnel(upstream, pair, options)
+        : joinStream(upstream, pair, options)
+    }
+  } catch (error) {
+    if (!hasCode(error, 'unavailable')) throw error
+  }
+  discardUpstream(upstream)
+  return undefined
+}
+
+/** Closes a connection that was never used. */
+export function discardUpstream(upstream: Upstream): void {
+  if (upstream.type === 'socket') return closeFd(upstream.fd)
+  if (upstream.type === 'stream') return reset(upstream.stream)
+  upstream.tunnel.drop(upstream.id)
+  upstream.tunnel.send(frame.reset, upstream.id)
+}
+
+function joinTunnel(
+  { backend, tunnel, id }: Extract<Upstream, { type: 'tunnel' }>,
+  pair: SocketPair,
+  { tools, descriptors, nowMs, clientAddress, onBroken }: PairOptions,
+): UpstreamDescriptor {
+  let isBroken = false
+  let isReleased = false
+  const relay = new TunnelRelay({
+    tools,
+    tunnel,
+    id,
+    fd: pair.own,
+    isClient: true,
+    backend,
+    clientAddress,
+    nowMs,
+    onClosed: () => descriptors.giveBack(),
+    // Closing the pair before the web thread knows of the failure would look like an orderly end.
+    resetPair: () => {
+      if (isReleased) return tools.calls.close(pair.own)
+      isBroken = true
+      tools.poller.remove(pair.own)
+      onBroken()
+    },
+  })
+  const release = (isAborted: boolean): void => {
+    isReleased = true
+    if (isBroken) tools.calls.close(pair.own)
+    else if (isAborted) relay.destroy()
+  }
+  return { fd: pair.other, start: () => relay.start(), release }
+}
+
+/** Throws `unavailable` after closing the pair if no further descriptor is free. */
+function joinStream(
+  { backend, stream }: Extract<Upstream, { type: 'stream' }>,
+  pair: SocketPair,
+  { descriptors, nowMs, onBroken }: PairOptions,
+): UpstreamDescriptor {
+  let relay: StreamRelay | undefined
+  let isReleased = false
+  const release = (isAborted: boolean): void => {
+    isReleased = true
+    if (isAborted) relay?.destroy()
+    closeFd(pair.own)
+    descriptors.giveBack()
+  }
+  try {
+    // Node closes its copy when the stream fails. The original keeps the pair open until the web thread has been told.
+    const client = adoptSocket(copyDescriptor(pair.own))
+    relay = new StreamRelay({ client, backend, upstream: stream, nowMs })
+    client.once('close', () => {
+      if (!isReleased && !client.writableFinished) onBroken()
+    })
+    return { fd: pair.other, release }
+  } catch (error) {
+    closeFd(pair.other)
+    release(true)
+    throw error
+  }
+}
+
+/** Opens a socket pair and counts it against the descriptor budget. Returns undefined if the budget is used up. */
+function takePair(descriptors: Descriptors): SocketPair | undefined {
+  if (!descriptors.take()) return undefined
+  try {
+    return openSocketPair(SOCK_NONBLOCK)
+  } catch (error) {
+    descriptors.giveBack()
+    throw error
+  }
+}
