@@ -19,6 +19,7 @@ import {
   type MeshTarget,
   readClient,
 } from '../../net/balance/mesh/mesh-target.ts'
+import { FrameReader, withLength } from '../../net/base/length-prefix.ts'
 import type { StreamHandler } from '../../net/cluster/connection.ts'
 import { type Fields, readCount, readFields, readText } from '../../net/wire/check.ts'
 import type { MuxStream } from '../../net/wire/mux-stream.ts'
@@ -30,7 +31,6 @@ export const meshKinds = { connect: 'mesh.connect', datagrams: 'mesh.datagrams' 
 
 const textMax = 64
 const datagramBytesMax = 65_507
-const lengthBytes = 2
 /** Of datagrams that wait for the stream, and in it; what is more is lost, as datagrams are. */
 const waitingBytesMax = 256 * 1024
 
@@ -163,9 +163,7 @@ function datagramPipe(opening: Promise<MuxStream>, options: PipeOptions): Datagr
     send: (data) => {
       if (stopped.signal.aborted || data.length > datagramBytesMax) return
       if (waitingBytes + data.length > waitingBytesMax) return
-      const framed = Buffer.allocUnsafe(lengthBytes + data.length)
-      framed.writeUInt16BE(data.length)
-      framed.set(data, lengthBytes)
+      const framed = withLength(data)
       if (stream !== undefined) return write(framed)
       waiting.push(framed)
       waitingBytes += framed.length
@@ -178,16 +176,11 @@ function datagramPipe(opening: Promise<MuxStream>, options: PipeOptions): Datagr
   }
 }
 
-/** The datagrams of a stream, to its end. */
+/** Yields the datagrams of a stream until it ends. */
 async function* readDatagrams(stream: MuxStream): AsyncGenerator<Buffer, void, void> {
-  let rest: Buffer = Buffer.alloc(0)
+  const frames = new FrameReader()
   for (let bytes = await stream.read(); bytes !== undefined; bytes = await stream.read()) {
-    rest = rest.length === 0 ? Buffer.from(bytes) : Buffer.concat([rest, bytes])
-    while (rest.length >= lengthBytes) {
-      const end = lengthBytes + rest.readUInt16BE()
-      if (rest.length < end) break
-      yield rest.subarray(lengthBytes, end)
-      rest = rest.subarray(end)
-    }
+    frames.push(bytes)
+    for (let data = frames.next(); data !== undefined; data = frames.next()) yield data
   }
 }

@@ -14,11 +14,18 @@
 import { CodedError, reasonOf } from '../../core/base/error.ts'
 import { FairShare } from '../../core/base/fair-share.ts'
 import type { SteadyClock } from '../base/clock.ts'
+import { FrameReader, withLength } from '../base/length-prefix.ts'
 import { DatagramSocket } from '../linux/sockets/datagram-socket.ts'
 import { openUdpSocket } from '../linux/sockets/socket.ts'
 import { dialTcp } from '../linux/sockets/tcp-socket.ts'
-import { isSameQuestion, parseHeader, parseQuestions, type Question, rcodes } from './message.ts'
-import { type DnsTransport, FrameReader, withLength } from './transport.ts'
+import {
+  type DnsTransport,
+  isSameQuestion,
+  parseHeader,
+  parseQuestions,
+  type Question,
+  rcodes,
+} from './message.ts'
 
 export interface DnsClock extends Pick<SteadyClock, 'after' | 'steadyMs'> {
   readonly randomBytes: (count: number) => Uint8Array

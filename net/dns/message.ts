@@ -22,6 +22,9 @@ export const recordTypes = { a: 1, ns: 2, cname: 5, ptr: 12, aaaa: 28, opt: 41, 
 /** The class of all names of the Internet. */
 export const classInternet = 1
 
+/** A datagram holds one message. Over TCP, each message is preceded by its length. */
+export type DnsTransport = 'udp' | 'tcp'
+
 /** Codes of answers (RFC 1035 section 4.1.1). */
 export const rcodes = {
   ok: 0,

@@ -16,6 +16,7 @@ import type { Random } from '../../core/base/random.ts'
 import {
   buildMessage,
   type DnsMessage,
+  type DnsTransport,
   dnsLimits,
   ednsRecord,
   foldName,
@@ -26,7 +27,6 @@ import {
   rcodes,
   readEdns,
 } from './message.ts'
-import type { DnsTransport } from './transport.ts'
 import { answerQuestion, type ZoneAnswer, type ZoneView } from './zone.ts'
 
 /** Clients' own resolvers may wait no more than a second; half of it is theirs. */

@@ -12,10 +12,11 @@ import type { Socket as Connection, Server } from 'node:net'
 import { pipeline } from 'node:stream/promises'
 import { FairShare } from '../../core/base/fair-share.ts'
 import type { Log } from '../../core/base/log-record.ts'
+import { FrameReader, withLength } from '../base/length-prefix.ts'
 import { DatagramSocket } from '../linux/sockets/datagram-socket.ts'
 import { makeTcpServer } from '../linux/sockets/tcp-socket.ts'
 import { closeFd } from '../native/ffi.ts'
-import { type DnsTransport, FrameReader, withLength } from './transport.ts'
+import type { DnsTransport } from './message.ts'
 
 /** Connections of one server; a resolver needs one at a time. */
 const connectionsMax = 64

@@ -5,6 +5,7 @@ import { createSocket } from 'node:dgram'
 import { connect, createServer, type Socket } from 'node:net'
 import t, { type Test } from 'tap'
 import { systemClock } from '../../../agent/base/clock.ts'
+import { FrameReader, withLength } from '../../../net/base/length-prefix.ts'
 import { Forwarder, type Resolver } from '../../../net/dns/forward.ts'
 import {
   buildMessage,
@@ -16,7 +17,6 @@ import {
   recordTypes,
 } from '../../../net/dns/message.ts'
 import { type DnsClient, type Respond, serveDns } from '../../../net/dns/server.ts'
-import { FrameReader, withLength } from '../../../net/dns/transport.ts'
 import { localAddress, openTcpListener, openUdpSocket } from '../../../net/linux/sockets/socket.ts'
 import { encodeSocketAddress } from '../../../net/linux/sockets/socket-address.ts'
 import { checked, closeFd, libc } from '../../../net/native/ffi.ts'

@@ -1,24 +1,19 @@
-// How messages travel: a datagram holds one; over TCP each has its length in front (RFC 1035 4.2.2).
+// Messages in a byte stream, each preceded by its length as a big-endian 16-bit number. DNS over TCP uses this framing
+// (RFC 1035, section 4.2.2), and so do the datagrams that cross the multiplexer.
 
-export type DnsTransport = 'udp' | 'tcp'
-
-/** Bytes of the length. */
 const headBytes = 2
 
-/** A message as it goes over TCP. */
+/** Returns a copy of the message with its length in front. The message must be shorter than 64 KiB. */
 export function withLength(message: Uint8Array): Buffer {
-  const framed = Buffer.alloc(headBytes + message.length)
+  const framed = Buffer.allocUnsafe(headBytes + message.length)
   framed.writeUInt16BE(message.length)
   framed.set(message, headBytes)
   return framed
 }
 
-/** Cuts what comes over TCP into messages, in whatever pieces it comes. */
+/** Splits a byte stream into messages, regardless of how the stream is divided into chunks. */
 export class FrameReader {
-  /**
-   * What was not handed out yet, from `#from` to `#to`, with room behind it. What was handed out is
-   * not written over.
-   */
+  /** The unread bytes lie between `#from` and `#to`. Messages that `next` has returned are never overwritten. */
   #bytes = Buffer.alloc(0)
   #from = 0
   #to = 0
@@ -26,7 +21,7 @@ export class FrameReader {
   push(data: Uint8Array): void {
     const held = this.#bytes.subarray(this.#from, this.#to)
     if (this.#to + data.length > this.#bytes.length) {
-      // Twice as much each time: a message that comes byte by byte is not copied for each of them.
+      // Doubling the size avoids a copy for every byte of a message that arrives byte by byte.
       this.#bytes = Buffer.alloc(2 * (held.length + data.length))
       this.#bytes.set(held)
       this.#from = 0
@@ -36,7 +31,7 @@ export class FrameReader {
     this.#to += data.length
   }
 
-  /** The next message; undefined while it is not all there. */
+  /** Returns the next message, or undefined if it has not arrived completely. */
   next(): Buffer | undefined {
     if (this.#to - this.#from < headBytes) return undefined
     const start = this.#from + headBytes
