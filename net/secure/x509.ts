@@ -21,21 +21,11 @@ export interface Root {
   readonly key: string
 }
 
-/** Both PEM. The chain is the site's certificate alone: who trusts the root has it. */
-export interface Site {
-  readonly chain: string
-  readonly key: string
-}
-
 export interface Validity {
   readonly notBeforeMs: number
   readonly notAfterMs: number
 }
 
-const dayMs = 86_400_000
-const lifeMs = 365 * dayMs
-/** For clients whose clock is behind, and a manager's that is ahead. With the life it stays below 398 days. */
-const backdatedMs = 30 * dayMs
 /** A root is put into devices by hand, and may be made by a machine that does not know the date: 1970 to 9999. */
 const forever: Validity = { notBeforeMs: 0, notAfterMs: 253_402_300_799_000 }
 const keyIdBytes = 20
@@ -83,18 +73,6 @@ export function makeRoot(name: string): Root {
     ],
   })
   return { certificate: formatPem('CERTIFICATE', signed(body, key)), key }
-}
-
-/** A new key and its certificate under the root, good for a year. */
-export function makeSite(options: {
-  readonly root: Root
-  readonly names: readonly string[]
-  readonly nowMs: number
-}): Site {
-  const { root, names, nowMs } = options
-  const key = makeP256Key()
-  const validity = { notBeforeMs: Math.max(0, nowMs - backdatedMs), notAfterMs: nowMs + lifeMs }
-  return { chain: certify({ root, names, publicKey: publicKeyOf(key), validity }), key }
 }
 
 /** The certificate of a site for a public key (SubjectPublicKeyInfo, DER), PEM. */

@@ -8,8 +8,9 @@ import { systemClock } from '../../../agent/base/clock.ts'
 import { AcmeClient } from '../../../agent/hosts/acme-client.ts'
 import { thumbprintOf } from '../../../agent/hosts/jws.ts'
 import { makeP256Key } from '../../../net/secure/crypto.ts'
-import { makeRoot, makeSite } from '../../../net/secure/x509.ts'
+import { makeRoot } from '../../../net/secure/x509.ts'
 import { becomeCustomer, never, openClient } from '../../support/web/acme-client.ts'
+import { makeSite } from '../../support/web/site-certificate.ts'
 import {
   problem,
   type Reply,

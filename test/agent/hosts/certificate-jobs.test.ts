@@ -12,12 +12,12 @@ import type { Command } from '../../../core/command/command.ts'
 import { certificateStatus } from '../../../core/control/certificate-status.ts'
 import { accountThumbprint, certificateFor } from '../../../core/store/certificates.ts'
 import type { Applied } from '../../../core/store/change.ts'
-import { makeSite } from '../../../net/secure/x509.ts'
 import { fitsKey } from '../../../net/secure/x509-chain.ts'
 import { create, spec } from '../../core/machine/support/one-service.ts'
 import { SmallCluster } from '../../core/machine/support/small-cluster.ts'
 import { waitFor } from '../../support/wait.ts'
 import { trustFolder } from '../../support/web/acme-client.ts'
+import { makeSite } from '../../support/web/site-certificate.ts'
 import {
   problem,
   type SmallAuthority,

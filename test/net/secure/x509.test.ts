@@ -8,8 +8,9 @@ import { join } from 'node:path'
 import t from 'tap'
 import { makeP256Key } from '../../../net/secure/crypto.ts'
 import { formatPem, parsePem, readDer } from '../../../net/secure/der.ts'
-import { makeRequest, makeRoot, makeSite } from '../../../net/secure/x509.ts'
+import { makeRequest, makeRoot } from '../../../net/secure/x509.ts'
 import { fitsKey, readChain, readKeyedChain } from '../../../net/secure/x509-chain.ts'
+import { makeSite } from '../../support/web/site-certificate.ts'
 
 const folder = mkdtempSync(join(tmpdir(), 'skep-x509-'))
 t.teardown(() => rmSync(folder, { recursive: true, force: true }))

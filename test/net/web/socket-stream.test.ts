@@ -4,12 +4,13 @@ import t from 'tap'
 import { SOCK_NONBLOCK } from '../../../net/linux/constants.ts'
 import { EPOLLIN } from '../../../net/linux/sockets/epoll.ts'
 import { openSocketPair } from '../../../net/linux/spawn.ts'
-import { makeRoot, makeSite } from '../../../net/secure/x509.ts'
+import { makeRoot } from '../../../net/secure/x509.ts'
 import { SocketStream, streamEvents } from '../../../net/web/socket-stream.ts'
 import { StreamTools } from '../../../net/web/stream-tools.ts'
 import { TlsContexts } from '../../../net/web/tls-context.ts'
 import { TlsSession } from '../../../net/web/tls-session.ts'
 import { WebLoop } from '../../../net/web/web-loop.ts'
+import { makeSite } from '../../support/web/site-certificate.ts'
 
 const loop = new WebLoop((error) => t.fail(String(error)))
 t.teardown(() => loop.close())

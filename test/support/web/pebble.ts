@@ -9,11 +9,12 @@
 
 import { mkdirSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
-import { makeRoot, makeSite } from '../../../net/secure/x509.ts'
+import { makeRoot } from '../../../net/secure/x509.ts'
 import type { Ended } from '../../../scripts/process.ts'
 import { type Daemon, tail } from '../daemon.ts'
 import type { Lab } from '../lab.ts'
 import { waitFor } from '../wait.ts'
+import { makeSite } from './site-certificate.ts'
 
 /** Where it runs: a lab, or anything that is like one in this. */
 export type PebblePlace = Pick<Lab, 'folder' | 'startOnSwitch' | 'runOnSwitch'>

@@ -10,10 +10,11 @@ import type { AddressInfo } from 'node:net'
 import { text } from 'node:stream/consumers'
 import { inNamespace } from '../../../net/linux/namespace.ts'
 import { readDer } from '../../../net/secure/der.ts'
-import { certify, makeRoot, makeSite, type Root } from '../../../net/secure/x509.ts'
+import { certify, makeRoot, type Root } from '../../../net/secure/x509.ts'
 import { readChain } from '../../../net/secure/x509-chain.ts'
 import type { Lab } from '../lab.ts'
 import { switchAddress } from './pebble.ts'
+import { makeSite } from './site-certificate.ts'
 
 export type Step =
   | 'directory'

@@ -26,8 +26,9 @@ import { defaultIngressPolicy, type IngressPolicy } from '../../../core/object/i
 import { createIngress, type Ingress } from '../../../net/balance/ingress.ts'
 import type { MeshDialer } from '../../../net/balance/mesh/mesh.ts'
 import type { IngressLimits } from '../../../net/balance/published-port.ts'
-import { makeRoot, makeSite } from '../../../net/secure/x509.ts'
+import { makeRoot } from '../../../net/secure/x509.ts'
 import { waitFor } from '../wait.ts'
+import { makeSite } from './site-certificate.ts'
 
 export const testRoot = makeRoot('Test root')
 
