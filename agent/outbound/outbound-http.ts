@@ -12,7 +12,7 @@ import { CodedError, shortReasonOf } from '../../core/base/error.ts'
 import { codeOf } from '../../core/base/system-faults.ts'
 import { formatTime } from '../../core/base/time.ts'
 import { untilAborted } from '../../net/base/semaphore.ts'
-import { heeded } from '../../net/linux/sockets/tcp-socket.ts'
+import { ignoreErrors } from '../../net/linux/sockets/tcp-socket.ts'
 import type { Clock } from '../base/clock.ts'
 import { version } from '../base/version.ts'
 import { type ProxySettings, proxyFor } from './proxy-rules.ts'
@@ -150,7 +150,7 @@ async function exchange(url: URL, agent: Agent, asked: OutboundRequest): Promise
     headers: { 'User-Agent': `skep/${version}`, ...asked.headers },
   })
   const answered = new Promise<IncomingMessage>((resolve, reject) => {
-    call.on('socket', heeded).on('response', resolve).on('error', reject).end(body)
+    call.on('socket', ignoreErrors).on('response', resolve).on('error', reject).end(body)
   })
   try {
     // A request that waits for its connection does not hear the signal.

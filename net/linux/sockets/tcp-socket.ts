@@ -17,7 +17,7 @@ import type { SocketAddress } from './socket-address.ts'
 
 /** One that is not connected yet, or for a descriptor of a socket or pipe. Throws for any other. */
 export function openSocket(options: SocketConstructorOpts): Socket {
-  return heeded(new Socket(options))
+  return ignoreErrors(new Socket(options))
 }
 
 /** Begins to connect; the host may be a name. Throws invalid-argument for a port that is none. */
@@ -35,7 +35,7 @@ export interface TcpServerOptions extends ServerOpts {
 
 /** A server that does not listen yet. */
 export function makeTcpServer({ onConnection, onError, ...options }: TcpServerOptions): Server {
-  return createServer(options, (socket) => onConnection(heeded(socket))).on('error', onError)
+  return createServer(options, (socket) => onConnection(ignoreErrors(socket))).on('error', onError)
 }
 
 /** True for a socket of the system's, false for any other stream. */
@@ -43,8 +43,10 @@ export function isTcp(duplex: Duplex): duplex is Socket {
   return duplex instanceof Socket
 }
 
-/** What an error of the stream ends is the stream alone. Once is enough for each. */
-export function heeded<Stream extends Pick<Socket, 'on' | 'listeners'>>(stream: Stream): Stream {
+/** Keeps an unhandled error of the stream from ending the process. Calling this twice has no further effect. */
+export function ignoreErrors<Stream extends Pick<Socket, 'on' | 'listeners'>>(
+  stream: Stream,
+): Stream {
   if (!stream.listeners('error').includes(ignore)) stream.on('error', ignore)
   return stream
 }

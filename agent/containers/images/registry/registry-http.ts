@@ -7,7 +7,7 @@ import { defined } from '../../../../core/base/defined.ts'
 import { CodedError } from '../../../../core/base/error.ts'
 import { codeOf } from '../../../../core/base/system-faults.ts'
 import { untilAborted } from '../../../../net/base/semaphore.ts'
-import { heeded } from '../../../../net/linux/sockets/tcp-socket.ts'
+import { ignoreErrors } from '../../../../net/linux/sockets/tcp-socket.ts'
 import type { RegistrySettings } from '../../../base/registry-settings.ts'
 import { type ProxySettings, proxyFor } from '../../../outbound/proxy-rules.ts'
 import { faultOf, type Way } from '../../../outbound/registry-faults.ts'
@@ -281,7 +281,7 @@ function answerOf(call: ClientRequest, body: string | undefined): Promise<Incomi
       call.destroy(new Error(`no byte for ${silenceMsMax / 1000} s`)),
     )
     // One that is kept for the next call has a moment in which Node itself does not listen.
-    call.on('socket', heeded)
+    call.on('socket', ignoreErrors)
     call.on('response', resolve)
     call.on('error', reject)
     call.end(body)
