@@ -53,6 +53,8 @@ export interface ConnectRequest {
   readonly avoided?: TaskId | undefined
   /** Only this backend is dialed, and only once. The client's own node chooses and retries. */
   readonly only?: TaskBackend
+  /** Tasks on other nodes are reached only through the multiplexer. */
+  readonly avoidsTunnels?: boolean
 }
 
 /** An established connection to a task. */
@@ -78,14 +80,15 @@ class Search implements PendingConnect {
   failed: Set<TaskBackend> | undefined
   /** Present while the client is held. */
   hold: AbortController | undefined
-  /** A tunnel did not answer. It may be dead without having been closed yet, so the search uses the multiplexer. */
-  hasTunnelTimedOut = false
+  /** Also set after a timeout, because a tunnel can be dead for some seconds before it is closed. */
+  avoidsTunnels: boolean
   isCanceled = false
 
   constructor(request: ConnectRequest, settle: Settle, giveUpAtMs: number) {
     this.request = request
     this.settle = settle
     this.giveUpAtMs = giveUpAtMs
+    this.avoidsTunnels = request.avoidsTunnels === true
   }
 
   cancel(): void {
@@ -297,7 +300,7 @@ export class TaskConnector {
     backend.connecting += 1
     if ('address' in place) return this.#dialLocal(search, backend, place, clientAddressTries)
     const tunnel = this.#options.mesh.tunnelTo?.(place.nodeId)
-    if (tunnel?.isUsable === true && !search.hasTunnelTimedOut) {
+    if (tunnel?.isUsable === true && !search.avoidsTunnels) {
       this.#dialTunnel(search, backend, place, tunnel)
     } else this.#dialMultiplexer(search, backend, place)
   }
@@ -381,7 +384,7 @@ export class TaskConnector {
       tunnel.send(frame.reset, id)
       // The backend is not excluded from the search, because the tunnel may be at fault.
       const nowMs = this.#options.clock.nowMs()
-      search.hasTunnelTimedOut = true
+      search.avoidsTunnels = true
       noteFailure(backend, nowMs)
       this.#endAttempt(backend)
       this.#tryNext(search, nowMs)

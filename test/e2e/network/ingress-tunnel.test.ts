@@ -293,6 +293,15 @@ t.test('the first words for the task go ahead of the client', async (t) => {
   t.match(await exchange(port, 'GET'), /^PROXY TCP4 127\.0\.0\.1 127\.0\.0\.1 \d+ \d+\r\nGET$/)
 })
 
+t.test('a PROXY header with an impossible source does not close the tunnel', async (t) => {
+  const { port, publish, ends, viaStreams } = await openPair(t)
+  await publish({ a: await listenOn(t, echo) }, { trustedProxies: ['127.0.0.0/8'] })
+  t.equal(await exchange(port, 'PROXY TCP4 127.0.0.7 127.0.0.1 4711 443\r\nx'), 'x')
+  t.strictSame(viaStreams, [], 'a valid source uses the tunnel')
+  await exchange(port, 'PROXY TCP4 0.0.0.0 127.0.0.1 4711 443\r\nx')
+  t.strictSame(ends, [])
+})
+
 t.test('a tunnel that is cut resets its clients at once, on both nodes', async (t) => {
   const { port, publish, tunnels, ends, far, rowOf } = await openPair(t)
   let isTold = false
