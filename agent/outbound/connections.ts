@@ -7,7 +7,7 @@ import type { LookupFunction } from 'node:net'
 import { defined } from '../../core/base/defined.ts'
 import { codeOf } from '../../core/base/system-faults.ts'
 import { untilAborted } from '../../net/base/abort.ts'
-import { heeded } from '../../net/linux/sockets/tcp-socket.ts'
+import { ignoreErrors } from '../../net/linux/sockets/tcp-socket.ts'
 import { type ProxySettings, proxyFor } from './proxy-rules.ts'
 import type { Way } from './registry-faults.ts'
 import { certificatesFolder, type HostTrust, secureContextFor } from './registry-hosts.ts'
@@ -135,7 +135,7 @@ export async function sendRequest(
   }
   const response = new Promise<IncomingMessage>((resolve, reject) => {
     // While a socket returns to the agent, Node briefly has no listener for its errors.
-    call.on('socket', heeded).on('response', resolve).on('error', reject).end(body)
+    call.on('socket', ignoreErrors).on('response', resolve).on('error', reject).end(body)
   })
   try {
     // Node ignores the signal while the request is waiting for a socket.
