@@ -19,9 +19,10 @@ import {
   type MeshTarget,
   readClient,
 } from '../../net/balance/mesh/mesh-target.ts'
+import { withDeadline } from '../../net/base/abort.ts'
 import { FrameReader, withLength } from '../../net/base/length-prefix.ts'
 import type { StreamHandler } from '../../net/cluster/connection.ts'
-import { type Fields, readCount, readFields, readText } from '../../net/wire/check.ts'
+import { count, refine, struct, text } from '../../net/wire/check.ts'
 import type { MuxStream } from '../../net/wire/mux-stream.ts'
 import type { Clock } from '../base/clock.ts'
 import type { NodeStreams } from './node-streams.ts'
@@ -49,22 +50,17 @@ export function createMeshDialer(options: {
     return await streams.open(to.nodeId, { kind, header, signal })
   }
   return {
-    connect: async (to, { client, timeoutMs }) => {
-      const late = new AbortController()
-      const cancel = clock.after(timeoutMs, () => late.abort())
-      try {
-        const stream = await openStream(meshKinds.connect, to, { client, signal: late.signal })
+    connect: (to, { client, timeoutMs }) =>
+      withDeadline({ clock, timeoutMs }, async (signal) => {
+        const stream = await openStream(meshKinds.connect, to, { client, signal })
         const giveUp = (): void => stream.reset()
-        late.signal.addEventListener('abort', giveUp, { once: true })
+        signal.addEventListener('abort', giveUp, { once: true })
         const first = await stream.read()
-        late.signal.removeEventListener('abort', giveUp)
+        signal.removeEventListener('abort', giveUp)
         if (first?.[0] === 0) return asDuplex(stream, first.subarray(1))
         giveUp()
         throw new CodedError('unavailable', 'the task did not answer')
-      } finally {
-        cancel()
-      }
-    },
+      }),
     datagrams: (to, { client, onMessage, onFailed }) => {
       const stopped = new AbortController()
       const opening = openStream(meshKinds.datagrams, to, { client, signal: stopped.signal })
@@ -84,7 +80,7 @@ export function meshHandlers(options: {
       [meshKinds.connect]: {
         from: ['manager', 'worker'],
         handle: async (_peer, stream) => {
-          const to = readTarget(stream)
+          const to = readTarget(stream.header)
           const client = asDuplex(stream, new Uint8Array(0))
           await ingress.carry(to, client, () => {
             stream.write(new Uint8Array(1)).catch(() => undefined)
@@ -94,7 +90,7 @@ export function meshHandlers(options: {
       [meshKinds.datagrams]: {
         from: ['manager', 'worker'],
         handle: async (_peer, stream) => {
-          const to = readTarget(stream)
+          const to = readTarget(stream.header)
           // First: it throws where there is no such task, and then nothing else was begun.
           const toTask = ingress.carryDatagrams(to, {
             onMessage: (data) => toClient.send(data),
@@ -111,17 +107,18 @@ export function meshHandlers(options: {
   }
 }
 
-function readTarget(stream: MuxStream): MeshTarget {
-  const fields: Fields = readFields(stream.header, 'header')
-  const address = readFields(fields['client'], 'client')
-  const client = readClient(readText(address, 'address', textMax), readCount(address, 'port'))
-  if (client === undefined) {
-    const text = `no client comes from ${address['address']} port ${address['port']}`
-    throw new CodedError('bad-request', text)
-  }
-  const taskId = asId<TaskId>(readText(fields, 'taskId', textMax))
-  return { taskId, port: readCount(fields, 'port'), client }
-}
+const readTarget = struct<MeshTarget>('header', {
+  client: refine(
+    struct<ClientAddress>('client', { address: text(textMax), port: count() }),
+    ({ address, port }) => {
+      const client = readClient(address, port)
+      if (client !== undefined) return client
+      throw new CodedError('bad-request', `no client comes from ${address} port ${port}`)
+    },
+  ),
+  taskId: refine(text(textMax), asId<TaskId>),
+  port: count(),
+})
 
 interface PipeOptions {
   readonly stopped: AbortController

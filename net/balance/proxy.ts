@@ -20,10 +20,10 @@ import { FastRelay } from './fast-relay.ts'
 import { destinationOf, listenWithRetries } from './listen.ts'
 import { TcpListener } from './listener.ts'
 import { reset } from './mesh/mesh.ts'
-import { type ClientAddress, readClient } from './mesh/mesh-target.ts'
+import type { ClientAddress } from './mesh/mesh-target.ts'
 import { TunnelRelay } from './mesh/tunnel-relay.ts'
 import { readProxyHeader } from './proxy-header.ts'
-import { encodeProxyHeader, type ProxiedPair } from './proxy-protocol.ts'
+import { encodeProxyHeader } from './proxy-protocol.ts'
 import type { PortOptions, PortState, ProtocolPort } from './published-port.ts'
 import { relayTools } from './relay-tools.ts'
 import { adoptSocket, StreamRelay } from './stream-relay.ts'
@@ -160,7 +160,11 @@ export class TcpPort implements ProtocolPort {
         this.#badHeaders += 1
         return this.#reject(balancer)
       }
-      const arrival = result.pair === undefined ? balancer : behindBalancer(balancer, result.pair)
+      const { pair } = result
+      const arrival =
+        pair === undefined
+          ? balancer
+          : { ...balancer, client: pair.source, destination: pair.destination }
       // Health checks often reset right after the header, and must not be held. Epoll always reports a reset.
       const isWatched = tools.poller.add(fd, EPOLLET, { onReady: () => pending.cancel() })
       const pending = this.connector.connect(arrival, (upstream) => {
@@ -260,13 +264,4 @@ export class TcpPort implements ProtocolPort {
     this.#admission.dismiss(address)
     this.pool.sweep()
   }
-}
-
-function behindBalancer(
-  { fd, peerAddress }: Arrival,
-  { source, destination }: ProxiedPair,
-): Arrival {
-  // A header can name an impossible source such as 0.0.0.0, for which the other node would close the whole tunnel.
-  const avoidsTunnels = readClient(source.address, source.port) === undefined
-  return { fd, peerAddress, client: source, destination, avoidsTunnels }
 }

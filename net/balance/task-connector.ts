@@ -27,7 +27,7 @@ import {
 } from './backend.ts'
 import type { HiddenReason } from './client-address.ts'
 import { deliveryRouteOf, dialSocket, noteHidden } from './local-delivery.ts'
-import type { ClientAddress } from './mesh/mesh-target.ts'
+import { type ClientAddress, readClient } from './mesh/mesh-target.ts'
 import type { IngressTunnel } from './mesh/tunnel.ts'
 import { frame } from './mesh/tunnel-frame.ts'
 import { TunnelRelay } from './mesh/tunnel-relay.ts'
@@ -53,8 +53,6 @@ export interface ConnectRequest {
   readonly avoided?: TaskId | undefined
   /** Only this backend is dialed, and only once. The client's own node chooses and retries. */
   readonly only?: TaskBackend
-  /** Tasks on other nodes are reached only through the multiplexer. */
-  readonly avoidsTunnels?: boolean
 }
 
 /** An established connection to a task. */
@@ -80,15 +78,14 @@ class Search implements PendingConnect {
   failed: Set<TaskBackend> | undefined
   /** Present while the client is held. */
   hold: AbortController | undefined
-  /** Also set after a timeout, because a tunnel can be dead for some seconds before it is closed. */
-  avoidsTunnels: boolean
+  /** Set after a timeout, because a tunnel can be dead for some seconds before it is closed. */
+  avoidsTunnels = false
   isCanceled = false
 
   constructor(request: ConnectRequest, settle: Settle, giveUpAtMs: number) {
     this.request = request
     this.settle = settle
     this.giveUpAtMs = giveUpAtMs
-    this.avoidsTunnels = request.avoidsTunnels === true
   }
 
   cancel(): void {
@@ -300,7 +297,10 @@ export class TaskConnector {
     backend.connecting += 1
     if ('address' in place) return this.#dialLocal(search, backend, place, clientAddressTries)
     const tunnel = this.#options.mesh.tunnelTo?.(place.nodeId)
-    if (tunnel?.isUsable === true && !search.avoidsTunnels) {
+    const { address, port } = search.request.client
+    // A PROXY header can name an impossible source such as 0.0.0.0, for which the other node would close the whole tunnel.
+    const isPossible = readClient(address, port) !== undefined
+    if (tunnel?.isUsable === true && isPossible && !search.avoidsTunnels) {
       this.#dialTunnel(search, backend, place, tunnel)
     } else this.#dialMultiplexer(search, backend, place)
   }
