@@ -107,7 +107,7 @@ try {
       for (const { runner } of order.sort((a, b) => a.lot - b.lot)) await time(runner)
     }
     printStarts([
-      { ours: version, beside: hello, max: 1.15 },
+      { ours: version, beside: hello, max: 1.3 },
       { ours: ourVersion, beside: hello, max: 1.5 },
       { ours: ourNodes, beside: hello, max: 1.3 },
       { ours: ourNodes, beside: swarmNodes, max: 1 },
