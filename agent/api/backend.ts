@@ -20,7 +20,7 @@ import type {
   DisconnectRequest,
   EndpointRequest,
 } from '../containers/standalone-endpoint.ts'
-import type { ClusterFigures } from '../figures/cluster-figures.ts'
+import type { ClusterUsage } from '../figures/cluster-figures.ts'
 import type { InitRequest, RecoveryPlan } from '../node/requests.ts'
 
 export interface ControlApi {
@@ -101,7 +101,7 @@ export interface ControlApi {
   /** Figures of this node, in a cluster or not. */
   readonly metrics: () => readonly Metric[]
   /** What nodes and tasks use: on a manager all, else this node. Throws not-in-swarm. */
-  readonly figures: () => Promise<ClusterFigures>
+  readonly usage: () => Promise<ClusterUsage>
   /** What these nodes report of the service's published ports; those that do not answer are named. */
   readonly portReports: (
     serviceName: string,

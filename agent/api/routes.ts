@@ -59,7 +59,7 @@ const hosts = () => import('./skep/hosts.ts')
 const acme = () => import('./skep/acme.ts')
 const hostLabels = () => import('./skep/host-labels.ts')
 /** Nor does an agent whose figures nobody asks for. */
-const figures = () => import('./skep/figures.ts')
+const usage = () => import('./skep/figures.ts')
 
 /** In the order in which they are tried. */
 export const routes: readonly Route<Shared>[] = [
@@ -85,7 +85,7 @@ export const routes: readonly Route<Shared>[] = [
   {
     method: 'GET',
     path: '/skep/figures',
-    handle: async (call) => (await figures()).showFigures(call),
+    handle: async (call) => (await usage()).showUsage(call),
   },
   { method: 'GET', path: '/skep/nodes/{id}/logs', handle: nodeLog },
   {

@@ -41,7 +41,7 @@ import { findImageId, pinImage } from './proxy/digest.ts'
 import { engineNetworks } from './proxy/engine-networks.ts'
 import { readView } from './read-view.ts'
 import { authFor } from './skep/logins.ts'
-import { portFigures } from './skep/port-figures.ts'
+import { portStats } from './skep/port-figures.ts'
 
 /** GET /services, with counts of tasks if `status=true` (API 1.41). */
 export async function listServices(call: ClusterRequestContext): Promise<void> {
@@ -65,7 +65,7 @@ export async function inspectService(call: ClusterRequestContext): Promise<void>
   const service = findService(view, param(call))
   const document = format(call, isFull ? withDefaults(service) : service)
   const { backend } = call.api
-  const Ingress = readFlag(call, 'ingress') ? await portFigures(backend, view, service) : undefined
+  const Ingress = readFlag(call, 'ingress') ? await portStats(backend, view, service) : undefined
   sendJson(call, 200, Ingress === undefined ? document : { ...(document as object), Ingress })
 }
 

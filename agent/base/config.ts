@@ -12,7 +12,7 @@ import {
   daemonFlags,
   defaultEngine,
   defaultSocket,
-  defaultStateFolder,
+  defaultStateDirectory,
 } from './daemon-flags.ts'
 import { logLevels } from './log.ts'
 import { type NodeTraits, parseEngineLabels, parseNodeResources } from './node-traits.ts'
@@ -24,7 +24,7 @@ import {
 } from './registry-settings.ts'
 
 export interface DaemonConfig {
-  readonly stateFolder: string
+  readonly stateDirectory: string
   readonly socketPath: string
   readonly engineSocket: string
   /** host:port */
@@ -57,7 +57,7 @@ export function parseDaemonConfig(args: readonly string[]): DaemonConfig {
   const { port } = parseHostPort(listenAddress)
   const { runtime, 'metrics-addr': metrics } = given
   return {
-    stateFolder: given['state-dir'] ?? defaultStateFolder,
+    stateDirectory: given['state-dir'] ?? defaultStateDirectory,
     socketPath,
     engineSocket: unixPath(given['docker-host'] ?? defaultEngine, 'docker-host'),
     listenAddress,

@@ -2,7 +2,7 @@
 
 import { logLevels } from './log.ts'
 
-export const defaultStateFolder = '/var/lib/skep'
+export const defaultStateDirectory = '/var/lib/skep'
 export const defaultSocket = '/run/skep/agent.sock'
 export const defaultEngine = 'unix:///var/run/docker.sock'
 
@@ -15,7 +15,7 @@ interface FlagRow {
 export const daemonFlags = {
   'state-dir': {
     value: 'path',
-    help: `Folder of the agent's state (default "${defaultStateFolder}")`,
+    help: `Folder of the agent's state (default "${defaultStateDirectory}")`,
   },
   socket: { value: 'path', help: `Socket of the API (default "${defaultSocket}")` },
   'docker-host': { value: 'url', help: `Socket of the Docker engine (default "${defaultEngine}")` },

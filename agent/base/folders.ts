@@ -8,7 +8,7 @@ import { dirname } from 'node:path'
 import { CodedError, reasonOf } from '../../core/base/error.ts'
 
 /** A folder, and the flag that names it. */
-export interface NamedFolder {
+export interface NamedDirectory {
   readonly path: string
   readonly flag: string
   /** Of folders that are made. */
@@ -16,38 +16,39 @@ export interface NamedFolder {
 }
 
 /** Makes the folder unless it is there. Throws invalid-argument with the flag to change, also if it is not ours. */
-export function makeFolder(folder: NamedFolder): void {
+export function makeDirectory(directory: NamedDirectory): void {
   const missing: string[] = []
-  for (let path = folder.path; !isFolder(path, folder); path = dirname(path)) missing.unshift(path)
-  for (const path of missing) makeOne(path, folder)
+  for (let path = directory.path; !isDirectory(path, directory); path = dirname(path))
+    missing.unshift(path)
+  for (const path of missing) makeOne(path, directory)
   try {
-    accessSync(folder.path, constants.R_OK | constants.W_OK | constants.X_OK)
+    accessSync(directory.path, constants.R_OK | constants.W_OK | constants.X_OK)
   } catch (error) {
-    throw refused(folder.path, folder, error)
+    throw refused(directory.path, directory, error)
   }
 }
 
-function isFolder(path: string, folder: NamedFolder): boolean {
+function isDirectory(path: string, directory: NamedDirectory): boolean {
   try {
     const stat = statSync(path, { throwIfNoEntry: false })
     if (stat === undefined) return false
     if (stat.isDirectory()) return true
   } catch (error) {
-    throw refused(path, folder, error)
+    throw refused(path, directory, error)
   }
-  throw refused(path, folder, 'it is no folder')
+  throw refused(path, directory, 'it is no folder')
 }
 
-function makeOne(path: string, folder: NamedFolder): void {
+function makeOne(path: string, directory: NamedDirectory): void {
   try {
-    mkdirSync(path, { mode: folder.mode })
+    mkdirSync(path, { mode: directory.mode })
   } catch (error) {
     // Somebody else may have made it since.
-    if (!isFolder(path, folder)) throw refused(path, folder, error)
+    if (!isDirectory(path, directory)) throw refused(path, directory, error)
   }
 }
 
-function refused(path: string, { path: wanted, flag }: NamedFolder, why: unknown): CodedError {
+function refused(path: string, { path: wanted, flag }: NamedDirectory, why: unknown): CodedError {
   const reason = reasonOf(why)
   const isDenied = why instanceof Error && 'code' in why && why.code === 'EACCES'
   const remedy = `${isDenied ? 'run the agent as root, or ' : ''}choose another for --${flag} ${wanted}`

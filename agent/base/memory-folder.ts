@@ -17,27 +17,27 @@ import { mountTmpfs, unmount } from '../../net/linux/mount.ts'
 const tmpfsType = 0x01021994
 
 /** Makes the folder one, root's alone. Fine when it is. Throws where no tmpfs can be mounted. */
-export function mountMemory(folder: string): void {
-  mkdirSync(folder, { recursive: true, mode: 0o700 })
-  if (!isMemory(folder)) mountTmpfs(folder)
+export function mountMemory(directory: string): void {
+  mkdirSync(directory, { recursive: true, mode: 0o700 })
+  if (!isMemory(directory)) mountTmpfs(directory)
 }
 
 /** True if the folder is a tmpfs of its own, not merely a folder in one. */
-export function isMemory(folder: string): boolean {
-  if (!existsSync(folder)) return false
-  const isOwn = statSync(folder).dev !== statSync(dirname(folder)).dev
-  return isOwn && statfsSync(folder).type === tmpfsType
+export function isMemory(directory: string): boolean {
+  if (!existsSync(directory)) return false
+  const isOwn = statSync(directory).dev !== statSync(dirname(directory)).dev
+  return isOwn && statfsSync(directory).type === tmpfsType
 }
 
 /** Removes all that is there, and the tmpfs. Fine where there is none. */
-export function eraseMemory(folder: string): void {
-  if (!isMemory(folder)) return
-  for (const name of readdirSync(folder))
-    rmSync(join(folder, name), { recursive: true, force: true })
-  unmount(folder)
-  rmdirSync(folder)
+export function eraseMemory(directory: string): void {
+  if (!isMemory(directory)) return
+  for (const name of readdirSync(directory))
+    rmSync(join(directory, name), { recursive: true, force: true })
+  unmount(directory)
+  rmdirSync(directory)
   try {
-    rmdirSync(dirname(folder))
+    rmdirSync(dirname(directory))
   } catch {
     // Another agent may have its own beside it.
   }

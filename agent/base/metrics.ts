@@ -45,8 +45,10 @@ export function tabulate<Row>(
   const metrics = new Map<string, Metric>()
   for (const { name, help, type, labels, value } of columns) {
     const samples: readonly Sample[] = rows.flatMap((each) => {
-      const figure = value(each.row)
-      return figure === undefined ? [] : [{ labels: { ...each.labels, ...labels }, value: figure }]
+      const usageValue = value(each.row)
+      return usageValue === undefined
+        ? []
+        : [{ labels: { ...each.labels, ...labels }, value: usageValue }]
     })
     const known = metrics.get(name)
     metrics.set(name, {

@@ -213,7 +213,7 @@ export interface ServiceSpecJson {
   readonly EndpointSpec?: EndpointSpecJson
 }
 
-export interface PortFiguresJson {
+export interface PortStatsJson {
   readonly Connections?: number
   readonly Open?: number
   readonly BytesIn?: number
@@ -224,16 +224,16 @@ export interface PortFiguresJson {
 }
 
 export interface IngressJson {
-  readonly Ports?: readonly (PortFiguresJson & {
+  readonly Ports?: readonly (PortStatsJson & {
     readonly PublishedPort?: number
     readonly Protocol?: string
-    readonly Nodes?: readonly (PortFiguresJson & {
+    readonly Nodes?: readonly (PortStatsJson & {
       readonly NodeID?: string
       readonly Hostname?: string
       readonly State?: string
       readonly Reason?: string
     })[]
-    readonly Tasks?: readonly (PortFiguresJson & {
+    readonly Tasks?: readonly (PortStatsJson & {
       readonly ID?: string
       readonly Slot?: number
       readonly NodeID?: string

@@ -28,7 +28,7 @@ export interface CliInput {
 }
 
 export interface LocalFile {
-  readonly isFolder: boolean
+  readonly isDirectory: boolean
 }
 
 /** Files of this machine as tar archives. What goes wrong is an invalid-argument. */
@@ -47,7 +47,7 @@ export interface LocalFiles {
   readonly unpack: (
     archive: AsyncIterable<Uint8Array>,
     how: {
-      readonly folder: string
+      readonly directory: string
       readonly name: string
       readonly isOwned: boolean
       readonly isRoot: boolean
@@ -102,7 +102,7 @@ export interface CliIo {
   readonly stderr: CliOutput
   readonly stdin: CliInput
   readonly env: Readonly<Record<string, string | undefined>>
-  readonly folder: string
+  readonly directory: string
   /** Milliseconds since 1970. */
   readonly now: () => number
   /** Resolves after the time, or at once when the signal is aborted; never rejects. */

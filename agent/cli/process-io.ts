@@ -18,7 +18,7 @@ export function processIo(tools: CliTools): CliIo {
     stderr: outputOf(2, () => process.stderr),
     stdin: processInput(),
     env: process.env,
-    folder: process.cwd(),
+    directory: process.cwd(),
     readFile,
     writeFile,
     streamFile,

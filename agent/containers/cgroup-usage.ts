@@ -11,7 +11,7 @@ export interface CgroupMounts {
   readonly unified: string | undefined
 }
 
-export interface CgroupFolder {
+export interface CgroupDirectory {
   readonly version: 1 | 2
   readonly path: string
 }
@@ -43,13 +43,13 @@ export function cgroupMountsIn(mounts: string): CgroupMounts {
 }
 
 /** In version 1 it is the folder of `cpuacct`. */
-export function readCpuNs({ version, path }: CgroupFolder): number | undefined {
+export function readCpuNs({ version, path }: CgroupDirectory): number | undefined {
   if (version === 1) return readNumber(`${path}/cpuacct.usage`)
   const microseconds = readField(`${path}/cpu.stat`, 'usage_usec')
   return microseconds === undefined ? undefined : microseconds * 1_000
 }
 
-export function readMemory({ version, path }: CgroupFolder): MemoryUse | undefined {
+export function readMemory({ version, path }: CgroupDirectory): MemoryUse | undefined {
   const bytes = readNumber(`${path}/${version === 1 ? 'memory.usage_in_bytes' : 'memory.current'}`)
   if (bytes === undefined) return undefined
   const cache = version === 1 ? 'total_inactive_file' : 'inactive_file'
@@ -57,17 +57,17 @@ export function readMemory({ version, path }: CgroupFolder): MemoryUse | undefin
 }
 
 /** The file with the figures of `readBlockUse`; it is empty until a disk is used. */
-export function blockFileOf({ version, path }: CgroupFolder): string {
+export function blockFileOf({ version, path }: CgroupDirectory): string {
   return `${path}/${version === 1 ? 'blkio.throttle.io_service_bytes_recursive' : 'io.stat'}`
 }
 
 /** One for each device that it has used. */
-export function readBlockUse(folder: CgroupFolder): readonly BlockUse[] {
+export function readBlockUse(directory: CgroupDirectory): readonly BlockUse[] {
   const pattern =
-    folder.version === 1
+    directory.version === 1
       ? /^(\d+:\d+) Read (\d+)\n\1 Write (\d+)$/gm
       : /(\d+:\d+) rbytes=(\d+) wbytes=(\d+)/g
-  return [...readTextIfAny(blockFileOf(folder)).matchAll(pattern)].map(
+  return [...readTextIfAny(blockFileOf(directory)).matchAll(pattern)].map(
     ([, device = '', read, written]) => ({
       device,
       readBytes: Number(read),

@@ -78,7 +78,7 @@ export interface Executor {
    */
   readonly hide?: (isHiding: boolean) => Promise<void>
   /** Puts back what other programs have taken from this host's kernel, and names it. */
-  readonly mend?: () => readonly string[]
+  readonly repair?: () => readonly string[]
   readonly close: () => Promise<void>
 }
 

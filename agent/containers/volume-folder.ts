@@ -20,10 +20,10 @@ export interface KnownVolume {
 }
 
 /** How a folder is found now. */
-export type Sight =
+export type DirectoryState =
   | {
       readonly type: 'seen'
-      readonly folderId: string
+      readonly directoryId: string
       readonly rootId: string
       readonly hasFiles: boolean
     }
@@ -33,40 +33,45 @@ export type Sight =
   | { readonly type: 'hidden' }
 
 export function isThere(
-  { hadFiles, folderId }: KnownVolume,
-  { isListed, sight }: { readonly isListed: boolean; readonly sight: Sight },
+  { hadFiles, folderId: directoryId }: KnownVolume,
+  { isListed, observed }: { readonly isListed: boolean; readonly observed: DirectoryState },
 ): boolean {
-  if (sight.type === 'hidden') return isListed
-  if (sight.type === 'absent') return isListed && !hadFiles
-  return sight.hasFiles || (isListed && (!hadFiles || sight.folderId === folderId))
+  if (observed.type === 'hidden') return isListed
+  if (observed.type === 'absent') return isListed && !hadFiles
+  return observed.hasFiles || (isListed && (!hadFiles || observed.directoryId === directoryId))
 }
 
 /** True for one that is not on a disk that is away: somebody has removed it behind the agent. */
-export function isRemoved({ rootId }: KnownVolume, sight: Sight): boolean {
-  return sight.type === 'absent' && sight.isRemoved && sight.rootId === rootId
+export function isRemoved({ rootId }: KnownVolume, observed: DirectoryState): boolean {
+  return observed.type === 'absent' && observed.isRemoved && observed.rootId === rootId
 }
 
 /** What to remember of a volume that is there. */
-export function recall(before: KnownVolume | undefined, folder: string, sight: Sight): KnownVolume {
+export function recall(
+  before: KnownVolume | undefined,
+  directory: string,
+  observed: DirectoryState,
+): KnownVolume {
   const { hadFiles = false, tasks = [] } = before ?? {}
-  if (sight.type !== 'seen') return { folder, folderId: '', rootId: '', hadFiles, tasks }
-  const { folderId, rootId, hasFiles } = sight
-  return { folder, folderId, rootId, hadFiles: hasFiles || hadFiles, tasks }
+  if (observed.type !== 'seen')
+    return { folder: directory, folderId: '', rootId: '', hadFiles, tasks }
+  const { directoryId, rootId, hasFiles } = observed
+  return { folder: directory, folderId: directoryId, rootId, hadFiles: hasFiles || hadFiles, tasks }
 }
 
-export async function lookAt(folder: string): Promise<Sight> {
-  if (folder === '') return { type: 'hidden' }
-  const root = dirname(dirname(folder))
+export async function lookAt(directory: string): Promise<DirectoryState> {
+  if (directory === '') return { type: 'hidden' }
+  const root = dirname(dirname(directory))
   const rootId = await identify(root).catch(() => undefined)
   if (rootId === undefined) return { type: 'hidden' }
   try {
-    const folderId = await identify(folder)
-    const opened = await opendir(folder)
+    const directoryId = await identify(directory)
+    const opened = await opendir(directory)
     const first = await opened.read().finally(() => opened.close())
-    return { type: 'seen', folderId, rootId, hasFiles: first !== null }
+    return { type: 'seen', directoryId, rootId, hasFiles: first !== null }
   } catch (error) {
     if (!isAbsent(error)) return { type: 'hidden' }
-    const hasEntry = await lstat(dirname(folder)).then(
+    const hasEntry = await lstat(dirname(directory)).then(
       () => true,
       () => false,
     )
@@ -75,8 +80,8 @@ export async function lookAt(folder: string): Promise<Sight> {
 }
 
 /** When the folder was made, for this file system; undefined: it cannot be seen, or does not know. */
-export async function birthOf(folder: string): Promise<number | undefined> {
-  const birthtimeMs = await stat(folder).then(
+export async function birthOf(directory: string): Promise<number | undefined> {
+  const birthtimeMs = await stat(directory).then(
     (stats) => stats.birthtimeMs,
     () => 0,
   )
@@ -84,7 +89,7 @@ export async function birthOf(folder: string): Promise<number | undefined> {
 }
 
 /** A disk that is mounted there has a root of its own; a folder that is made anew may have the old number. */
-async function identify(folder: string): Promise<string> {
-  const { ino, birthtimeMs } = await stat(folder)
+async function identify(directory: string): Promise<string> {
+  const { ino, birthtimeMs } = await stat(directory)
   return `${ino}-${Math.trunc(birthtimeMs)}`
 }

@@ -49,7 +49,7 @@ export interface FoundVolume {
   /** The folder that was made with it; absent or '': it has none. */
   readonly home?: string
   /** Where its files are; absent: something is mounted there while a container runs, and only then. */
-  readonly folder?: string
+  readonly directory?: string
   /** Its files are no node's own (the network's, another driver's), or are kept in memory. */
   readonly isRemote?: boolean
 }
@@ -180,9 +180,9 @@ export class VolumeKeeper implements NamedVolumes {
 
   async #replaced(placed: PlacedVolumes): Promise<readonly string[]> {
     const names: string[] = []
-    for (const [name, { folder, folderId }] of placed) {
-      const sight = await lookAt(folder)
-      if (sight.type === 'seen' && sight.folderId !== folderId) names.push(name)
+    for (const [name, { folder: directory, folderId: directoryId }] of placed) {
+      const observed = await lookAt(directory)
+      if (observed.type === 'seen' && observed.directoryId !== directoryId) names.push(name)
     }
     return names
   }
@@ -201,15 +201,15 @@ export class VolumeKeeper implements NamedVolumes {
       if (listed.get(name)?.isRemote === true) continue
       const found =
         listed.get(name) ?? (await source.make({ name, ...mountOf(task, name) }, signal))
-      const { folder = '' } = found
-      if (there.has(name) && !listed.has(name) && folder !== this.#known.get(name)?.folder) {
+      const { directory = '' } = found
+      if (there.has(name) && !listed.has(name) && directory !== this.#known.get(name)?.folder) {
         this.#foreign.add(name)
         await source.remove(name, signal)
         throw missingError(name)
       }
-      const sight = await lookAt(folder)
-      if (!there.has(name)) await this.#sync(folder)
-      const known = recall(this.#known.get(name), folder, sight)
+      const observed = await lookAt(directory)
+      if (!there.has(name)) await this.#sync(directory)
+      const known = recall(this.#known.get(name), directory, observed)
       const isNoted = !isNew || known.tasks.includes(task.id)
       const tasks = [...known.tasks, task.id].slice(-tasksMax)
       placed.set(name, isNoted ? known : { ...known, tasks })
@@ -253,18 +253,18 @@ export class VolumeKeeper implements NamedVolumes {
   /** Those that are new, or were made anew. Where folders cannot be seen, nobody can say later that one is missing. */
   async #noteUnclaimed(): Promise<void> {
     const found = new Map<string, KnownVolume>()
-    for (const { name, folder } of this.#listed.values()) {
+    for (const { name, directory } of this.#listed.values()) {
       const known = this.#known.get(name)
       const createdAtMs = this.#births.get(name)
-      if (folder === undefined || createdAtMs === undefined) continue
+      if (directory === undefined || createdAtMs === undefined) continue
       // What a task has had stays known as it was.
       const { unclaimed } = known ?? {}
       const isAnew = unclaimed !== undefined && unclaimed.createdAtMs !== createdAtMs
       const hasRoom = this.#known.size + found.size < limits.volumesPerNodeMax
       if (!isAnew && (known !== undefined || !hasRoom)) continue
-      const sight = await lookAt(folder)
-      if (sight.type !== 'seen') continue
-      found.set(name, { ...recall(undefined, folder, sight), unclaimed: { createdAtMs } })
+      const observed = await lookAt(directory)
+      if (observed.type !== 'seen') continue
+      found.set(name, { ...recall(undefined, directory, observed), unclaimed: { createdAtMs } })
     }
     if (this.#note(found)) this.#saveSoon()
   }
@@ -278,21 +278,21 @@ export class VolumeKeeper implements NamedVolumes {
     let hasEmpty = false
     let isForgotten = false
     for (const [name, known] of this.#known) {
-      const folder = listed.get(name)?.folder ?? known.folder
-      const sight = await lookAt(folder)
+      const directory = listed.get(name)?.directory ?? known.folder
+      const observed = await lookAt(directory)
       const isForeign = this.#foreign.has(name) && !listed.has(name)
-      if (!isForeign && isThere(known, { isListed: listed.has(name), sight })) {
+      if (!isForeign && isThere(known, { isListed: listed.has(name), observed })) {
         there.add(name)
         const { unclaimed } = known
         const now = {
-          ...recall(known, folder, sight),
+          ...recall(known, directory, observed),
           ...defined({ unclaimed }),
         }
         if (!equal(now, known)) changed.set(name, now)
-        hasEmpty ||= sight.type === 'seen' && !now.hadFiles && unclaimed === undefined
+        hasEmpty ||= observed.type === 'seen' && !now.hadFiles && unclaimed === undefined
       } else {
         there.delete(name)
-        if (!isRemoved(known, sight)) missing.push(name)
+        if (!isRemoved(known, observed)) missing.push(name)
         else if (known.unclaimed === undefined) removed.push(name)
         else isForgotten = this.#known.delete(name)
       }
@@ -377,11 +377,11 @@ export class VolumeKeeper implements NamedVolumes {
   }
 
   /** A loss of power must not leave a name that is remembered and no folder: it would be missing for ever. */
-  async #sync(folder: string): Promise<void> {
+  async #sync(directory: string): Promise<void> {
     const { memory } = this.#options
-    for (const each of [folder, dirname(folder), dirname(dirname(folder))]) {
+    for (const each of [directory, dirname(directory), dirname(dirname(directory))]) {
       // Where the engine's folders are not to be seen, they are not missed either.
-      await memory?.files.disk.syncFolder(each).catch(() => undefined)
+      await memory?.files.disk.syncDirectory(each).catch(() => undefined)
     }
   }
 }

@@ -249,8 +249,8 @@ export class LocalControlApi implements ControlApi {
     return this.#local.member().openApi(nodeId, signal)
   }
 
-  async figures(): ReturnType<ControlApi['figures']> {
-    return this.#local.member().figures.cluster()
+  async usage(): ReturnType<ControlApi['usage']> {
+    return this.#local.member().usage.cluster()
   }
 
   async portReports(
@@ -279,7 +279,7 @@ export class LocalControlApi implements ControlApi {
   metrics(): readonly Metric[] {
     const ingress = this.#local.node?.ingress
     const ports = ingress?.status().filter(({ isOfHosts }) => isOfHosts !== true) ?? []
-    return nodeMetrics({ ports, hosts: ingress?.hostFigures() ?? [] })
+    return nodeMetrics({ ports, hosts: ingress?.hostStats() ?? [] })
   }
 
   kernelLacks(): readonly string[] {

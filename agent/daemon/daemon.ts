@@ -22,7 +22,7 @@ import type { NodeOptions } from '../node/node-options.ts'
 import { type Damages, isUnreadable } from '../storage/damage.ts'
 import { realDisk } from '../storage/disk.ts'
 import { DurableFiles } from '../storage/durable-files.ts'
-import { openStateFolder, type StateFolder } from '../storage/state-folder.ts'
+import { openStateDirectory, type StateDirectory } from '../storage/state-folder.ts'
 import { initKind } from './boot-service.ts'
 import { LocalControlApi } from './control-api.ts'
 import type { Embedded } from './embedded.ts'
@@ -30,7 +30,7 @@ import { loadKernelModules } from './kernel-modules.ts'
 import { LocalNode } from './local-node.ts'
 import { ownCpuMs, startTrimming } from './memory.ts'
 import { chooseRuntime } from './runtime-choice.ts'
-import { startUpkeep } from './upkeep.ts'
+import { startRepairLoop } from './upkeep.ts'
 
 export interface Daemon {
   /** Containers run on, unless the machine itself goes down: then they end in good order, and others are told. */
@@ -51,12 +51,12 @@ export interface DaemonOptions {
 const stopMsMax = 80_000
 
 /** Where Docker keeps images unless it is told otherwise; they may be on a disk of their own. */
-const dockerFolders = ['/var/lib/docker', '/var/lib/containerd']
+const dockerDirectories = ['/var/lib/docker', '/var/lib/containerd']
 
 /** Starts everything; resolves when the API answers. */
 export async function startDaemon(options: DaemonOptions): Promise<Daemon> {
   const { config, log } = options
-  const folder = await openStateFolder(realDisk, config.stateFolder, log)
+  const directory = await openStateDirectory(realDisk, config.stateDirectory, log)
   // Before all else: an address that cannot be had ends the agent while nothing runs yet.
   const metrics =
     config.metricsAddress === undefined
@@ -66,7 +66,7 @@ export async function startDaemon(options: DaemonOptions): Promise<Daemon> {
           log,
         )
   try {
-    return await startParts(options, { folder, metrics })
+    return await startParts(options, { directory, metrics })
   } catch (error) {
     // It would keep the process alive.
     await metrics?.close()
@@ -77,14 +77,14 @@ export async function startDaemon(options: DaemonOptions): Promise<Daemon> {
 async function startParts(
   options: DaemonOptions,
   {
-    folder,
+    directory,
     metrics,
-  }: { readonly folder: StateFolder; readonly metrics: MetricsServer | undefined },
+  }: { readonly directory: StateDirectory; readonly metrics: MetricsServer | undefined },
 ): Promise<Daemon> {
   const { config, clock, log, recentLog } = options
-  const { damages } = folder
+  const { damages } = directory
   await loadKernelModules()
-  if (await eraseUnfinished(config.stateFolder)) log('warn', 'cluster.unfinished', {})
+  if (await eraseUnfinished(config.stateDirectory)) log('warn', 'cluster.unfinished', {})
   const files = new DurableFiles({ disk: realDisk, damages, log })
   const kind = await chooseRuntime(config, { isMember: await isMember(config), files, log })
   if (kind === 'docker') refuseTraits(config)
@@ -94,10 +94,10 @@ async function startParts(
       ? await (await import('./embedded.ts')).openEmbedded({ config, clock, log, damages })
       : undefined
   const machine = createMachineWatch({
-    stateFolder: config.stateFolder,
+    stateDirectory: config.stateDirectory,
     init: initKind(),
     clock,
-    otherFolders: kind === 'docker' ? dockerFolders : [],
+    otherDirectories: kind === 'docker' ? dockerDirectories : [],
   })
   const local = new LocalNode({
     ...nodeOptions(options, { damages, embedded, files }),
@@ -123,23 +123,23 @@ async function startParts(
   await server.listen()
   metrics?.serve(() => scrapeCluster(backend))
   const stopTrimming = startTrimming({ clock })
-  const stopUpkeep = startUpkeep({
+  const stopRepairLoop = startRepairLoop({
     clock,
     log,
     watch: watchKernelChanges,
-    menders: () => [...(local.node?.menders() ?? []), ...(embedded ? [embedded.mend] : [])],
+    repairers: () => [...(local.node?.repairers() ?? []), ...(embedded ? [embedded.repair] : [])],
   })
   log('info', 'agent.started', {
     version,
     socket: config.socketPath,
-    state: config.stateFolder,
+    state: config.stateDirectory,
     node: local.node?.identity.nodeId,
     runtime: kind,
   })
   return {
     close: async ({ isMachineStopping } = { isMachineStopping: false }) => {
       stopTrimming()
-      stopUpkeep()
+      stopRepairLoop()
       await metrics?.close()
       await server.close()
       if (isMachineStopping) {
@@ -151,16 +151,16 @@ async function startParts(
       }
       await local.close()
       await embedded?.close()
-      folder.close()
+      directory.close()
       log('info', 'agent.stopped')
     },
   }
 }
 
 /** A node whose identity cannot be read is a member all the same. */
-async function isMember({ stateFolder }: DaemonConfig): Promise<boolean> {
+async function isMember({ stateDirectory }: DaemonConfig): Promise<boolean> {
   try {
-    return (await loadIdentity(stateFolder)) !== undefined
+    return (await loadIdentity(stateDirectory)) !== undefined
   } catch (error) {
     if (isUnreadable(error)) return true
     throw error
@@ -189,24 +189,24 @@ function nodeOptions(
     readonly files: DurableFiles
   },
 ): Omit<NodeOptions, 'onApplied' | 'machine'> {
-  const { stateFolder, socketPath, engineSocket, markBit } = config
-  const volumeMemory = { path: join(stateFolder, 'worker/volumes.json'), files }
+  const { stateDirectory, socketPath, engineSocket, markBit } = config
+  const volumeMemory = { path: join(stateDirectory, 'worker/volumes.json'), files }
   return {
-    stateFolder,
+    stateDirectory,
     socketPath,
     clock,
     log,
     onFatal,
     damages,
     ...defined({ markBit }),
-    diskFolders: [stateFolder, ...(embedded === undefined ? dockerFolders : [])],
+    diskDirectories: [stateDirectory, ...(embedded === undefined ? dockerDirectories : [])],
     startCpuMs: Math.round(ownCpuMs()),
     configured: {
       listen: config.listenAddress,
       advertise: config.advertiseAddress,
       given: config.given,
     },
-    filesFolder: join(dirname(socketPath), 'tasks'),
+    filesDirectory: join(dirname(socketPath), 'tasks'),
     makeExecutor: (nodeId, files, neighbors) =>
       embedded?.makeExecutor(nodeId, { files, neighbors, volumeMemory }) ??
       createDockerExecutor({
@@ -217,7 +217,7 @@ function nodeOptions(
         files,
         neighbors,
         volumeMemory,
-        forwarding: new Forwarding(join(stateFolder, forwardingFile), [6]),
+        forwarding: new Forwarding(join(stateDirectory, forwardingFile), [6]),
       }),
     images: embedded?.images ?? dockerImageExchange(config),
   }

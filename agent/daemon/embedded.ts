@@ -32,7 +32,7 @@ export interface Embedded {
   /** The node has left its cluster: unless other containers run, this host gets back what it had. */
   readonly rest: () => void
   /** Puts back what other programs have taken from this host's kernel, and names it. */
-  readonly mend: () => readonly string[]
+  readonly repair: () => readonly string[]
   /** The machine goes down: all containers end by their own signal and grace. */
   readonly stopAll: (signal: AbortSignal) => Promise<void>
   readonly close: () => Promise<void>
@@ -58,9 +58,9 @@ export async function openEmbedded({
   log,
   damages,
 }: EmbeddedOptions): Promise<Embedded> {
-  const folder = join(config.stateFolder, 'runtime')
+  const directory = join(config.stateDirectory, 'runtime')
   const images = await openImageStore({
-    folder: join(folder, 'images'),
+    directory: join(directory, 'images'),
     disk: realDisk,
     clock,
     log,
@@ -73,13 +73,13 @@ export async function openEmbedded({
   const source = storePulls(images)
   const pulls = createImagePulls({ source, neighbors: { bring }, clock, log })
   const runtime = openRuntime({
-    folder,
-    memoryFolder: `${config.socketPath}.kept`,
+    directory,
+    memoryDirectory: `${config.socketPath}.kept`,
     clock,
     log,
     damages,
     images: {
-      layersFolder: images.layersFolder,
+      layersDirectory: images.layersDirectory,
       find: (reference) => images.find(reference),
       hold: (id, holder) => images.hold(id, holder),
       release: (id, holder) => images.release(id, holder),
@@ -92,7 +92,7 @@ export async function openEmbedded({
       },
     },
   })
-  const engineSocket = join(config.stateFolder, 'engine.sock')
+  const engineSocket = join(config.stateDirectory, 'engine.sock')
   const server = await startEngineServer(
     { images, runtime, clock, log, labels: config.traits.labels },
     engineSocket,
@@ -114,7 +114,7 @@ export async function openEmbedded({
     },
     lacks: runtime.lacks,
     rest: () => runtime.networks.rest(),
-    mend: () => runtime.networks.mend(),
+    repair: () => runtime.networks.repair(),
     stopAll: (signal) => runtime.containers.stopAll(signal),
     close: async () => {
       await server.close()

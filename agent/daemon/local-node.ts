@@ -70,14 +70,14 @@ export class LocalNode {
 
   /** Opens the node that the state folder holds. One that cannot be read is reported, not thrown. */
   async resume(): Promise<void> {
-    const { stateFolder, damages } = this.#options
+    const { stateDirectory, damages } = this.#options
     try {
       this.#node = await resumeNode(this.#options)
     } catch (error) {
       if (!isUnreadable(error)) throw error
       const remedy =
         'put the file back from a backup of the state folder and restart the agent, or run "agent leave --force" here and join again'
-      damages.report({ path: stateFolder, reason: reasonOf(error), remedy })
+      damages.report({ path: stateDirectory, reason: reasonOf(error), remedy })
       this.#failure = `${reasonOf(error)}; ${remedy}`
     }
   }
@@ -127,13 +127,13 @@ export class LocalNode {
   async restore(request: RestoreCall): Promise<NodeId> {
     return this.#change(async () => {
       this.#checkFree()
-      const { stateFolder, clock } = this.#options
+      const { stateDirectory, clock } = this.#options
       const addresses = {
         ...identityOf(this.#addresses(request)),
         configured: addressesOf(this.#options),
       }
       const { nodeId, unlockKey } = await restoreBackup(
-        stateFolder,
+        stateDirectory,
         { bytes: request.bytes, key: parseUnlockKey(request.unlockKey), addresses },
         clock,
       )
@@ -162,14 +162,14 @@ export class LocalNode {
 
   async leave({ force }: { readonly force: boolean }): Promise<void> {
     await this.#change(async () => {
-      const { stateFolder, damages } = this.#options
+      const { stateDirectory, damages } = this.#options
       if (this.#node !== undefined) await this.#node.leave()
       else if (this.#failure === undefined) {
         throw new CodedError('not-in-swarm', swarmTexts.notPart)
       } else {
         // It may be a manager, and the only one.
         if (!force) throw new CodedError('unavailable', this.#failure)
-        await giveUpState(stateFolder, damages)
+        await giveUpState(stateDirectory, damages)
       }
       this.#node = undefined
       this.#failure = undefined

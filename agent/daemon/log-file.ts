@@ -11,8 +11,8 @@ import { join } from 'node:path'
 const bytesMaxUsual = 8 * 1024 * 1024
 
 /** Where an agent with this state folder has it. */
-export function logPathIn(stateFolder: string): string {
-  return join(stateFolder, 'agent.log')
+export function logPathIn(stateDirectory: string): string {
+  return join(stateDirectory, 'agent.log')
 }
 
 export interface LogFileOptions {

@@ -2,14 +2,14 @@
 // name it in `nodeMetrics`.
 
 import type { BackendReport, PortReport } from '../../core/object/port-report.ts'
-import type { HostFigures } from '../../net/balance/ingress.ts'
+import type { HostStats } from '../../net/balance/ingress.ts'
 import { type Column, type Metric, single, tabulate } from '../base/metrics.ts'
 import { version } from '../base/version.ts'
 
 /** All metrics of a node; without a cluster it has no ports. */
 export function nodeMetrics(node: {
   readonly ports: readonly PortReport[]
-  readonly hosts: readonly HostFigures[]
+  readonly hosts: readonly HostStats[]
 }): readonly Metric[] {
   return [...processMetrics(), ...portMetrics(node.ports), ...hostMetrics(node.hosts)]
 }
@@ -149,9 +149,9 @@ export function portMetrics(ports: readonly PortReport[]): readonly Metric[] {
   return [...tabulate(portColumns, named), ...tabulate(taskColumns, tasks)]
 }
 
-const hostColumns: readonly Column<HostFigures>[] = [
+const hostColumns: readonly Column<HostStats>[] = [
   ...[1, 2, 3, 4, 5].map(
-    (digit): Column<HostFigures> => ({
+    (digit): Column<HostStats> => ({
       name: 'skep_host_requests_total',
       labels: { code: `${digit}xx` },
       type: 'counter',
@@ -160,7 +160,7 @@ const hostColumns: readonly Column<HostFigures>[] = [
     }),
   ),
   ...(['in', 'out'] as const).map(
-    (direction): Column<HostFigures> => ({
+    (direction): Column<HostStats> => ({
       name: 'skep_host_bytes_total',
       labels: { direction },
       type: 'counter',
@@ -175,7 +175,7 @@ const hostColumns: readonly Column<HostFigures>[] = [
 ]
 
 /** Services with host names. */
-function hostMetrics(hosts: readonly HostFigures[]): readonly Metric[] {
+function hostMetrics(hosts: readonly HostStats[]): readonly Metric[] {
   return tabulate(
     hostColumns,
     hosts.map((row) => ({ labels: { service: row.serviceName }, row })),

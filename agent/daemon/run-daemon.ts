@@ -8,7 +8,7 @@ import { preferThisThread } from '../../net/linux/thread-priority.ts'
 import { systemClock } from '../base/clock.ts'
 import { parseDaemonConfig } from '../base/config.ts'
 import { forbidCoreDumps } from '../base/core-dump.ts'
-import { makeFolder } from '../base/folders.ts'
+import { makeDirectory } from '../base/folders.ts'
 import { createLog } from '../base/log.ts'
 import { createRecentLog } from '../base/recent-log.ts'
 import { writeVolatile } from '../base/volatile-file.ts'
@@ -36,7 +36,7 @@ export async function runDaemon(args: readonly string[]): Promise<number> {
   forbidCoreDumps()
   preferThisThread()
   const recentLog = createRecentLog()
-  const boundLog = boundLogFile({ path: logPathIn(config.stateFolder), fd: 2 })
+  const boundLog = boundLogFile({ path: logPathIn(config.stateDirectory), fd: 2 })
   const log = createLog({
     level: config.logLevel,
     format: config.logFormat,
@@ -61,9 +61,9 @@ export async function runDaemon(args: readonly string[]): Promise<number> {
   process.once('SIGTERM', () => stop(0))
   process.once('SIGINT', () => stop(0))
   try {
-    const pidPath = join(config.stateFolder, pidFileName)
-    makeFolder({ path: config.stateFolder, flag: 'state-dir', mode: 0o700 })
-    makeFolder({ path: dirname(config.socketPath), flag: 'socket', mode: 0o755 })
+    const pidPath = join(config.stateDirectory, pidFileName)
+    makeDirectory({ path: config.stateDirectory, flag: 'state-dir', mode: 0o700 })
+    makeDirectory({ path: dirname(config.socketPath), flag: 'socket', mode: 0o755 })
     const daemon = await startDaemon({ config, clock: systemClock, log, recentLog, onFatal })
     writeVolatile(pidPath, String(process.pid))
     startWatchdog({

@@ -20,15 +20,15 @@ export interface ChoiceOptions {
 }
 
 export async function chooseRuntime(
-  config: Pick<DaemonConfig, 'runtime' | 'stateFolder' | 'engineSocket'>,
+  config: Pick<DaemonConfig, 'runtime' | 'stateDirectory' | 'engineSocket'>,
   { isMember, files, log }: ChoiceOptions,
 ): Promise<RuntimeKind> {
-  const path = join(config.stateFolder, fileName)
+  const path = join(config.stateDirectory, fileName)
   const known = files.read(path, {
     parse: parseKind,
     remedy: 'what the state folder has says which runtime it was; --runtime decides otherwise',
   })
-  const before = known.type === 'value' ? known.value : guess(config.stateFolder, files)
+  const before = known.type === 'value' ? known.value : guess(config.stateDirectory, files)
   const kind = config.runtime ?? (isMember ? before : await found(config.engineSocket))
   const isByMemory = config.runtime === undefined && isMember
   if (isByMemory && kind === 'embedded' && (await found(config.engineSocket)) === 'docker') {
@@ -46,8 +46,8 @@ function parseKind(text: string): RuntimeKind {
 }
 
 /** Containers and images are here only without Docker; nodes that are older than this choice have it. */
-function guess(stateFolder: string, files: DurableFiles): RuntimeKind {
-  return files.list(join(stateFolder, 'runtime'))?.length === 0 ? 'docker' : 'embedded'
+function guess(stateDirectory: string, files: DurableFiles): RuntimeKind {
+  return files.list(join(stateDirectory, 'runtime'))?.length === 0 ? 'docker' : 'embedded'
 }
 
 /** An engine that systemd starts at the first connection counts as one that is there. */

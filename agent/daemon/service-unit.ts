@@ -13,7 +13,7 @@ import {
 } from 'node:fs'
 import { dirname } from 'node:path'
 import { sha256 } from '../../net/secure/crypto.ts'
-import { makeFolder } from '../base/folders.ts'
+import { makeDirectory } from '../base/folders.ts'
 
 export const unitName = 'skep.service'
 const unitPath = `/etc/systemd/system/${unitName}`
@@ -116,8 +116,8 @@ export function installUnit(command: readonly string[]): void {
   const isPackaged = existsSync(packagedPath) && readFileSync(packagedPath, 'utf8') === text
   if (!isPackaged || existsSync(unitPath)) writeUnit(text)
   systemctl('enable', '--now', unitName) // It has systemd read all units anew, which a slow machine needs long for.
-  for (const folder of [dirname(unitPath), wantsPath]) {
-    const fd = openSync(folder, 'r')
+  for (const directory of [dirname(unitPath), wantsPath]) {
+    const fd = openSync(directory, 'r')
     fsyncSync(fd)
     closeSync(fd)
   }
@@ -170,7 +170,7 @@ export function removeUnit(): boolean {
 
 /** Starts the daemon in the background, away from this terminal; its log goes to the file. */
 export function startInBackground(command: readonly string[], logPath: string): number {
-  makeFolder({ path: dirname(logPath), flag: 'state-dir', mode: 0o700 })
+  makeDirectory({ path: dirname(logPath), flag: 'state-dir', mode: 0o700 })
   const log = openSync(logPath, 'a', 0o600)
   const [program = '', ...args] = command
   const env = { ...process.env, ...daemonEnvironment }

@@ -26,7 +26,7 @@ const stopMsMax = 30_000
 const stopAllMsMax = 100_000
 
 export interface StopOptions {
-  readonly stateFolder: string
+  readonly stateDirectory: string
   readonly socketPath: string
   readonly clock: Clock
   readonly say: (line: string) => void
@@ -37,8 +37,8 @@ export interface StopOptions {
  * stays for the next start. Throws timeout.
  */
 export async function stopWithContainers(options: StopOptions): Promise<void> {
-  const { stateFolder, socketPath, clock, say } = options
-  const pid = visiblePid(stateFolder)
+  const { stateDirectory, socketPath, clock, say } = options
+  const pid = visiblePid(stateDirectory)
   if (pid === undefined) return say('No agent runs here.')
   const found = bootService()
   const service = found?.owns(pid) === true ? found : undefined
@@ -46,7 +46,7 @@ export async function stopWithContainers(options: StopOptions): Promise<void> {
   writeVolatile(stopMarkOf(socketPath), '')
   try {
     if (service !== undefined) service.stop()
-    else await stopDaemon(stateFolder, clock, stopAllMsMax)
+    else await stopDaemon(stateDirectory, clock, stopAllMsMax)
   } finally {
     rmSync(stopMarkOf(socketPath), { force: true })
   }
@@ -67,16 +67,16 @@ function startLineOf(pid: number): string {
  * invalid-argument if they are those of two: who ends one must not end, or remove, the other.
  */
 export async function socketOfAgent(
-  stateFolder: string,
+  stateDirectory: string,
   named: string | undefined,
 ): Promise<string> {
-  const pid = visiblePid(stateFolder)
+  const pid = visiblePid(stateDirectory)
   const present = pid === undefined ? undefined : socketOfProcess(pid)
   if (named === undefined) return present ?? defaultSocket
   if (present === named || (present === undefined && !(await isListening(named)))) return named
   const found =
     present === undefined ? 'no agent runs' : `the agent that runs answers at ${present}, and not`
-  const text = `with state folder ${stateFolder} ${found} at ${named}: name the folder of that one with --state-dir`
+  const text = `with state folder ${stateDirectory} ${found} at ${named}: name the folder of that one with --state-dir`
   throw new CodedError('invalid-argument', text)
 }
 
@@ -102,15 +102,15 @@ export function stopMarkOf(socketPath: string): string {
 
 /** Ends the agent of a state folder; false if none runs. Throws timeout if it does not end. */
 export async function stopDaemon(
-  stateFolder: string,
+  stateDirectory: string,
   clock: Clock,
   msMax = stopMsMax,
 ): Promise<boolean> {
-  const pid = visiblePid(stateFolder)
+  const pid = visiblePid(stateDirectory)
   if (pid === undefined) return false
   process.kill(pid, 'SIGTERM')
   const deadlineMs = clock.steadyMs() + msMax
-  while (daemonPid(stateFolder) === pid) {
+  while (daemonPid(stateDirectory) === pid) {
     if (clock.steadyMs() > deadlineMs) {
       const text = `the agent (process ${pid}) did not end within ${msMax / 1000} s; end it and run this again`
       throw new CodedError('timeout', text)
@@ -121,10 +121,10 @@ export async function stopDaemon(
 }
 
 /** The process of a state folder's agent; undefined if none runs. Throws if it is not for us to end. */
-function visiblePid(stateFolder: string): number | undefined {
-  const pid = daemonPid(stateFolder)
+function visiblePid(stateDirectory: string): number | undefined {
+  const pid = daemonPid(stateDirectory)
   if (pid !== 0) return pid
-  const text = `the agent of ${stateFolder} runs in another container or namespace: end it there, and run this again`
+  const text = `the agent of ${stateDirectory} runs in another container or namespace: end it there, and run this again`
   throw new CodedError('failed-precondition', text)
 }
 
@@ -132,8 +132,8 @@ function visiblePid(stateFolder: string): number | undefined {
  * The process that holds the lock of this state folder, as the kernel has it: a number in a file may be
  * another program's by now. 0: it cannot be seen from here.
  */
-function daemonPid(stateFolder: string): number | undefined {
-  const fd = openLock(stateFolder)
+function daemonPid(stateDirectory: string): number | undefined {
+  const fd = openLock(stateDirectory)
   if (fd === undefined) return undefined
   try {
     return lockOwner(fd)
@@ -143,13 +143,13 @@ function daemonPid(stateFolder: string): number | undefined {
 }
 
 /** Undefined if no agent was ever there. Without rights nobody can tell. */
-function openLock(stateFolder: string): number | undefined {
+function openLock(stateDirectory: string): number | undefined {
   try {
-    return openSync(lockPathOf(stateFolder), 'r')
+    return openSync(lockPathOf(stateDirectory), 'r')
   } catch (error) {
     if (isAbsent(error)) return undefined
     if (codeOf(error) !== 'EACCES') throw error
-    const text = `permission denied while looking for the agent of ${stateFolder}: run the command as root`
+    const text = `permission denied while looking for the agent of ${stateDirectory}: run the command as root`
     throw new CodedError('forbidden', text, { cause: error })
   }
 }

@@ -12,13 +12,13 @@ import type { Log } from '../../core/base/log-record.ts'
 import type { Clock } from '../base/clock.ts'
 
 /** Puts back what is missing, and names it. Throws the kernel's errors, and those of node:fs. */
-export type Mend = () => readonly string[]
+export type Repairer = () => readonly string[]
 
-export interface UpkeepOptions {
+export interface RepairLoopOptions {
   readonly clock: Pick<Clock, 'after' | 'steadyMs'>
   readonly log: Log
   /** All that there are now; one that fails holds up no other. */
-  readonly menders: () => readonly Mend[]
+  readonly repairers: () => readonly Repairer[]
   /** Calls back when something may be missing. Throws unavailable. */
   readonly watch: (onChange: () => void) => void
 }
@@ -38,8 +38,8 @@ const restMsMax = 10_000
 const peaceMs = 300_000
 
 /** Returns what stops it. */
-export function startUpkeep({ clock, log, menders, watch }: UpkeepOptions): () => void {
-  let [lookedAtMs, mendedAtMs, pauseMs] = [-Infinity, -Infinity, pauseMsMin]
+export function startRepairLoop({ clock, log, repairers, watch }: RepairLoopOptions): () => void {
+  let [lookedAtMs, repairedAtMs, pauseMs] = [-Infinity, -Infinity, pauseMsMin]
   let restMs = 0
   let failure = ''
   let isSoon = false
@@ -68,11 +68,11 @@ export function startUpkeep({ clock, log, menders, watch }: UpkeepOptions): () =
     isSoon = false
     cancel = clock.after(lookMsMax, look)
     lookedAtMs = clock.steadyMs()
-    const mended: string[] = []
+    const repaired: string[] = []
     const failures: string[] = []
-    for (const mend of menders()) {
+    for (const repair of repairers()) {
       try {
-        mended.push(...mend())
+        repaired.push(...repair())
       } catch (error) {
         if (!isOfSystem(error)) throw error
         // The kernel has no memory for an answer, /proc/sys cannot be written: the next look may have more luck.
@@ -83,11 +83,11 @@ export function startUpkeep({ clock, log, menders, watch }: UpkeepOptions): () =
     const reason = failures.join('; ')
     if (reason !== '' && reason !== failure) log('warn', 'upkeep.failed', { reason })
     failure = reason
-    if (mended.length > 0) {
-      log('warn', 'upkeep.mended', { what: mended.join(', ') })
+    if (repaired.length > 0) {
+      log('warn', 'upkeep.mended', { what: repaired.join(', ') })
       pauseMs = Math.min(lookMsMax, pauseMs * 2)
-      mendedAtMs = lookedAtMs
-    } else if (lookedAtMs - mendedAtMs > peaceMs) pauseMs = pauseMsMin
+      repairedAtMs = lookedAtMs
+    } else if (lookedAtMs - repairedAtMs > peaceMs) pauseMs = pauseMsMin
   }
 }
 

@@ -21,7 +21,7 @@ const memoryFileSystems = [0x01021994, 0x858458f6]
 const readOnlyOption = /(^|,)ro(,|$)/
 
 export interface Whereabouts {
-  readonly stateFolder: string
+  readonly stateDirectory: string
   readonly agentSocket: string
   readonly dockerSocket: string
   readonly port: number
@@ -36,7 +36,7 @@ export async function readMachineFacts(at: Whereabouts): Promise<MachineFacts> {
   const hasDocker = await isListening(at.dockerSocket)
   const holder = hasAgent ? undefined : findPortHolder(at.port)
   return {
-    ...readLastingFacts(at.stateFolder),
+    ...readLastingFacts(at.stateDirectory),
     isRoot: process.getuid?.() === 0,
     init: at.init,
     ...(holder === undefined ? {} : { portHolder: { port: at.port, ...holder } }),
@@ -49,21 +49,21 @@ export async function readMachineFacts(at: Whereabouts): Promise<MachineFacts> {
 
 /** Those that hold whoever asks and whatever runs; a running agent reads them now and then. */
 export function readLastingFacts(
-  stateFolder: string,
+  stateDirectory: string,
 ): Omit<MachineFacts, 'isRoot' | 'init' | 'closedPorts' | 'docker' | 'agent' | 'agentWarnings'> {
   const clock = isClockSynchronized()
-  const folder = `/lib/modules/${release()}`
+  const directory = `/lib/modules/${release()}`
   return {
     kernel: release(),
     hostname: hostname(),
-    hasModules: existsSync(folder),
-    missingModules: modules.filter((name) => !hasModule(name, folder)),
+    hasModules: existsSync(directory),
+    missingModules: modules.filter((name) => !hasModule(name, directory)),
     missingControllers: missingControllers(),
     isRaspberryPi: readTextIfAny('/proc/device-tree/model').startsWith('Raspberry Pi'),
     ...defined({ isClockSynchronized: clock }),
     hasDefaultRoute: hasDefaultRoute(),
     hasNameserver: /^\s*nameserver\s+\S/m.test(readTextIfAny('/etc/resolv.conf')),
-    disk: diskOf(stateFolder),
+    disk: diskOf(stateDirectory),
   }
 }
 
@@ -73,12 +73,12 @@ function presence(isThere: boolean, answers: boolean): 'absent' | 'answers' | 's
 }
 
 /** Loaded, part of the kernel, or there to be loaded when it is needed. */
-function hasModule(name: string, folder: string): boolean {
+function hasModule(name: string, directory: string): boolean {
   if (existsSync(`/sys/module/${name}`)) return true
   const isNamed = new RegExp(`/${name.replaceAll('_', '[_-]')}\\.ko`, 'm')
   if (
     ['modules.builtin', 'modules.dep'].some((file) =>
-      isNamed.test(readTextIfAny(`${folder}/${file}`)),
+      isNamed.test(readTextIfAny(`${directory}/${file}`)),
     )
   ) {
     return true
@@ -107,8 +107,8 @@ function hasDefaultRoute(): boolean {
 }
 
 /** Of the first folder that is there already. */
-function diskOf(stateFolder: string): MachineFacts['disk'] {
-  let path = stateFolder
+function diskOf(stateDirectory: string): MachineFacts['disk'] {
+  let path = stateDirectory
   while (!existsSync(path)) path = dirname(path)
   const { bavail, bsize, ffree, files, type } = statfsSync(path)
   return {

@@ -18,9 +18,9 @@ import { examine, type MachineFacts } from './examine.ts'
 import { readLastingFacts } from './machine-facts.ts'
 
 export interface MachineWatchOptions {
-  readonly stateFolder: string
+  readonly stateDirectory: string
   /** Where an engine keeps its images. */
-  readonly otherFolders: readonly string[]
+  readonly otherDirectories: readonly string[]
   readonly init: MachineFacts['init']
   readonly clock: Pick<Clock, 'steadyMs'>
 }
@@ -41,12 +41,12 @@ const retellMs = 5 * minuteMs
 const examineMs = 10 * minuteMs
 
 export function createMachineWatch(options: MachineWatchOptions): MachineWatch {
-  const { stateFolder, otherFolders, init, clock } = options
+  const { stateDirectory, otherDirectories, init, clock } = options
   let state: MachineState = {}
   let diskAtMs = -Infinity
   let examinedAtMs = -Infinity
   const findingsOf = (agentWarnings: readonly string[], isFull: boolean): readonly Finding[] => {
-    const lasting = readLastingFacts(stateFolder)
+    const lasting = readLastingFacts(stateDirectory)
     // A full disk is one thing that is wrong, not two.
     const disk = isFull ? { ...lasting.disk, freeBytes: Infinity } : lasting.disk
     const running = { isRoot: true, agent: 'answers', docker: 'absent', closedPorts: [] } as const
@@ -58,7 +58,7 @@ export function createMachineWatch(options: MachineWatchOptions): MachineWatch {
   const look = (): MachineState =>
     orAsBefore(state, () => {
       const nowMs = clock.steadyMs()
-      const use = fullestOf([stateFolder, ...otherFolders])
+      const use = fullestOf([stateDirectory, ...otherDirectories])
       const fullDisk = nextFullDisk(state.fullDisk, use, nowMs - diskAtMs)
       const isTurned = (fullDisk === undefined) !== (state.fullDisk === undefined)
       if (fullDisk !== state.fullDisk) diskAtMs = nowMs
@@ -78,7 +78,7 @@ export function createMachineWatch(options: MachineWatchOptions): MachineWatch {
       examinedAtMs = -Infinity
       const { fullDisk } = look()
       return orAsBefore(state, () => {
-        const use = fullDisk && fullestOf([stateFolder, ...otherFolders])
+        const use = fullDisk && fullestOf([stateDirectory, ...otherDirectories])
         return stateOf(use, findingsOf(agentWarnings, use !== undefined))
       })
     },
@@ -100,10 +100,10 @@ export function nextFullDisk(
 }
 
 /** As df counts: blocks that only root may use are neither used nor free. */
-function fullestOf(folders: readonly string[]): FullDisk {
+function fullestOf(directories: readonly string[]): FullDisk {
   let fullest = { percent: 0, freeBytes: 0 }
-  for (const folder of folders.filter((each) => existsSync(each))) {
-    const { blocks, bfree, bavail, bsize } = statfsSync(folder)
+  for (const directory of directories.filter((each) => existsSync(each))) {
+    const { blocks, bfree, bavail, bsize } = statfsSync(directory)
     const used = blocks - bfree
     const percent =
       used + bavail <= 0 ? 0 : Math.min(100, Math.ceil((100 * used) / (used + bavail)))

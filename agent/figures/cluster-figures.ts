@@ -6,13 +6,13 @@ import { CodedError } from '../../core/base/error.ts'
 import type { NodeId, TaskId } from '../../core/base/id.ts'
 import type { ClusterCounters } from '../../core/figures/counters.ts'
 import { historyOf } from '../../core/figures/curves.ts'
-import type { Figures, History, ServiceTrends } from '../../core/figures/figures.ts'
+import type { History, ServiceTrends, UsageSnapshot } from '../../core/figures/figures.ts'
 import type { UsageReport } from '../../core/figures/reading.ts'
 import {
   type Answers,
   countersOf,
-  figuresOf,
   type NamedNode,
+  snapshotOf,
   trendsOf,
 } from '../../core/figures/summary.ts'
 import { hasLeft, type Node } from '../../core/object/node.ts'
@@ -23,18 +23,18 @@ import { findNode, findService } from '../../core/store/query.ts'
 import type { View } from '../../core/store/view.ts'
 import {
   createUsageReader,
-  type FiguresQuestion,
   readExcerpt,
   readTotals,
   readTrends,
+  type UsageRequest,
 } from '../../net/wire/figure-messages.ts'
 import type { NodeStreams } from '../peers/node-streams.ts'
-import { askFigures } from './figure-streams.ts'
+import { requestUsage } from './figure-streams.ts'
 import { type NodeAnswer, NodeWatch, noAnswerYet } from './node-watch.ts'
 import { type Recorder, type RecorderOptions, reportEveryMs } from './recorder.ts'
 import { SharedFeed } from './shared-feed.ts'
 
-export interface ClusterFiguresOptions extends Pick<RecorderOptions, 'running' | 'clock'> {
+export interface ClusterUsageOptions extends Pick<RecorderOptions, 'running' | 'clock'> {
   readonly ownId: NodeId
   readonly hostname: () => string
   /** While this node is a manager, and open. */
@@ -48,14 +48,14 @@ interface KnownNode extends NamedNode {
 
 /** One question, and how this node and others answer it. */
 interface Inquiry<Report> {
-  readonly question: FiguresQuestion
+  readonly question: UsageRequest
   readonly own: (signal: AbortSignal) => AsyncIterable<Report>
   /** Makes what checks the messages of one stream. */
   readonly reader: () => (message: unknown) => Report
 }
 
 interface Round {
-  readonly figures: Figures
+  readonly usage: UsageSnapshot
   /** No node is still waited for. */
   readonly isSettled: boolean
 }
@@ -64,26 +64,26 @@ interface Round {
 const firstRoundMsMax = 2_000
 const down = { reason: 'the node is down' }
 
-export class ClusterFigures {
-  readonly #options: ClusterFiguresOptions
+export class ClusterUsage {
+  readonly #options: ClusterUsageOptions
   readonly #recorder: Recorder
   readonly #feed = new SharedFeed<Round>((publish, signal) => this.#gather(publish, signal))
   readonly #closing = new AbortController()
 
-  constructor(recorder: Recorder, options: ClusterFiguresOptions) {
+  constructor(recorder: Recorder, options: ClusterUsageOptions) {
     this.#options = options
     this.#recorder = recorder
   }
 
   /** With all tasks, after one to five seconds. Throws unavailable when the signal aborts. */
-  async now(signal: AbortSignal): Promise<Figures> {
-    for await (const round of this.#rounds(signal)) if (round.isSettled) return round.figures
+  async now(signal: AbortSignal): Promise<UsageSnapshot> {
+    for await (const round of this.#rounds(signal)) if (round.isSettled) return round.usage
     throw new CodedError('unavailable', 'the figures were given up before they had come')
   }
 
   /** The same again and again, until the signal aborts or this node leaves. */
-  async *follow(signal: AbortSignal): AsyncGenerator<Figures, void, void> {
-    for await (const round of this.#rounds(signal)) yield round.figures
+  async *follow(signal: AbortSignal): AsyncGenerator<UsageSnapshot, void, void> {
+    for await (const round of this.#rounds(signal)) yield round.usage
   }
 
   /** Throws not-found, bad-request (ambiguous). */
@@ -149,7 +149,7 @@ export class ClusterFigures {
     const watches = new Map<NodeId, NodeWatch<UsageReport>>()
     let isMetered = this.#isMetered()
     const show = (isSettled: boolean): void =>
-      publish({ isSettled, figures: this.#figures(watches, isMetered) })
+      publish({ isSettled, usage: this.#usage(watches, isMetered) })
     try {
       const settled = this.#watchNodes(watches, isMetered).then(() => true)
       const waited = (ms: number) => Promise.race([settled, clock.sleep(ms, signal)])
@@ -190,7 +190,7 @@ export class ClusterFigures {
     await Promise.all([...watches.values()].map(({ settled }) => settled))
   }
 
-  #figures(watches: ReadonlyMap<NodeId, NodeWatch<UsageReport>>, isMetered: boolean): Figures {
+  #usage(watches: ReadonlyMap<NodeId, NodeWatch<UsageReport>>, isMetered: boolean): UsageSnapshot {
     const { clock, running } = this.#options
     const view = this.#view()
     const own = new Map(view === undefined ? running().map(({ task }) => [task.id, task]) : [])
@@ -199,7 +199,7 @@ export class ClusterFigures {
       AtMs: clock.nowMs(),
       EveryMs: reportEveryMs(isMetered),
       ...(view === undefined ? { IsAlone: true } : {}),
-      ...figuresOf(answersOf(this.#nodes(), watches), taskOf),
+      ...snapshotOf(answersOf(this.#nodes(), watches), taskOf),
     }
   }
 
@@ -237,7 +237,7 @@ export class ClusterFigures {
     const { question, own, reader } = inquiry
     async function* remote(signal: AbortSignal): AsyncGenerator<Report, void, void> {
       const read = reader()
-      for await (const message of askFigures(streams, { nodeId, question, signal })) {
+      for await (const message of requestUsage(streams, { nodeId, question, signal })) {
         yield read(message)
       }
     }

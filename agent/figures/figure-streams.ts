@@ -8,9 +8,9 @@ import { shownText } from '../../core/base/text.ts'
 import { decode, decodeLimits, encode } from '../../net/wire/codec.ts'
 import {
   createUsageWriter,
-  type FiguresQuestion,
-  figuresFrameBytesMax,
-  readFiguresQuestion,
+  readUsageRequest,
+  type UsageRequest,
+  usageFrameBytesMax,
   writeExcerpt,
   writeTrends,
 } from '../../net/wire/figure-messages.ts'
@@ -18,13 +18,13 @@ import { createFrameParser, encodeFrame } from '../../net/wire/length-frames.ts'
 import type { MuxStream } from '../../net/wire/mux-stream.ts'
 import type { NodeStreams } from '../peers/node-streams.ts'
 import type { Recorder } from './recorder.ts'
-import { figuresKind } from './stream-kind.ts'
+import { usageKind } from './stream-kind.ts'
 
 const reasonCharactersMax = 300
 
 /** Answers a manager. Throws bad-request for its question, and what has broken the stream. */
-export async function answerFigures(recorder: Recorder, stream: MuxStream): Promise<void> {
-  const question = readFiguresQuestion(stream.header)
+export async function serveUsage(recorder: Recorder, stream: MuxStream): Promise<void> {
+  const question = readUsageRequest(stream.header)
   const send = (message: unknown): Promise<void> => stream.write(encodeFrame(encode(message)))
   switch (question.type) {
     case 'usage': {
@@ -53,22 +53,22 @@ export async function answerFigures(recorder: Recorder, stream: MuxStream): Prom
  * The messages of a node's answer, not yet checked. It never just ends: it throws unavailable, also when the signal
  * aborts, or whatever the node has refused with.
  */
-export async function* askFigures(
+export async function* requestUsage(
   streams: Pick<NodeStreams, 'open'>,
   asked: {
     readonly nodeId: NodeId
-    readonly question: FiguresQuestion
+    readonly question: UsageRequest
     readonly signal: AbortSignal
   },
 ): AsyncGenerator<unknown, void, void> {
   const { nodeId, question, signal } = asked
-  const stream = await streams.open(nodeId, { kind: figuresKind, header: question, signal })
+  const stream = await streams.open(nodeId, { kind: usageKind, header: question, signal })
   const reset = (): void => stream.reset()
   signal.addEventListener('abort', reset)
   try {
     if (signal.aborted) reset()
     stream.end()
-    const parser = createFrameParser(figuresFrameBytesMax)
+    const parser = createFrameParser(usageFrameBytesMax)
     for await (const bytes of stream) {
       for (const frame of parser.push(bytes)) yield decode(frame, decodeLimits)
     }

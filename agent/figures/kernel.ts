@@ -14,7 +14,7 @@ import { readTextIfAny } from '../../net/linux/text-file.ts'
 import {
   type BlockUse,
   blockFileOf,
-  type CgroupFolder,
+  type CgroupDirectory,
   type CgroupMounts,
   cgroupMountsIn,
   readBlockUse,
@@ -25,9 +25,9 @@ import { type InterfaceUse, readTraffic } from '../containers/runtime/processes.
 
 /** Where the kernel counts for one container. */
 export interface ContainerSources {
-  readonly cpu?: CgroupFolder
-  readonly memory?: CgroupFolder
-  readonly block?: CgroupFolder
+  readonly cpu?: CgroupDirectory
+  readonly memory?: CgroupDirectory
+  readonly block?: CgroupDirectory
   /** A process in its network; absent where that is the host's. */
   readonly networkPid?: number
 }
@@ -57,7 +57,7 @@ export class Kernel {
   }
 
   /** The disk is the fullest of those that these folders are on. */
-  readNode(diskFolders: readonly string[]): {
+  readNode(diskDirectories: readonly string[]): {
     readonly capacity: Capacity
     readonly amounts: Amounts
   } {
@@ -67,8 +67,8 @@ export class Kernel {
       const kilobytes = new RegExp(`^${name}: +(\\d+)`, 'm').exec(meminfo)?.[1]
       return kilobytes === undefined ? undefined : Number(kilobytes) * 1_024
     })
-    const [disk] = diskFolders
-      .flatMap((folder) => readDisk(folder) ?? [])
+    const [disk] = diskDirectories
+      .flatMap((directory) => readDisk(directory) ?? [])
       .sort((one, other) => other.usedBytes / other.totalBytes - one.usedBytes / one.totalBytes)
     const cards = readTraffic('self', this.#root).filter(({ name }) => this.#isCard(name))
     return {
@@ -96,7 +96,7 @@ export class Kernel {
     const mounts = this.#mounts ?? cgroupMountsIn(readTextIfAny(`${proc}/self/mounts`))
     if (mounts.trees.size === 0 && mounts.unified === undefined) return undefined
     this.#mounts = mounts
-    const folderOf = (controller: string): CgroupFolder | undefined => {
+    const directoryOf = (controller: string): CgroupDirectory | undefined => {
       const [tree, first, second] = [
         mounts.trees.get(controller),
         paths.get(controller),
@@ -106,11 +106,11 @@ export class Kernel {
       if (mounts.unified === undefined || second === undefined) return undefined
       return { version: 2, path: mounts.unified + second }
     }
-    const block = folderOf('blkio')
+    const block = directoryOf('blkio')
     const isHostNetwork = linkIfAny(`${proc}/${pid}/ns/net`) === linkIfAny(`${proc}/self/ns/net`)
     return defined({
-      cpu: folderOf('cpuacct'),
-      memory: folderOf('memory'),
+      cpu: directoryOf('cpuacct'),
+      memory: directoryOf('memory'),
       block: block !== undefined && isCounting(block, mounts) ? block : undefined,
       networkPid: isHostNetwork ? undefined : pid,
     })
@@ -157,7 +157,7 @@ function containerCgroups(text: string, id: string): ReadonlyMap<string, string>
 }
 
 /** Newer kernels count in version 1 only for disks that somebody has throttled: not even its root has a line then. */
-function isCounting(block: CgroupFolder, { trees }: CgroupMounts): boolean {
+function isCounting(block: CgroupDirectory, { trees }: CgroupMounts): boolean {
   if (block.version === 2) return existsSync(blockFileOf(block))
   return readBlockUse({ version: 1, path: trees.get('blkio') ?? '' }).length > 0
 }
@@ -179,9 +179,9 @@ function trafficOf(interfaces: readonly InterfaceUse[]): Amounts {
   }
 }
 
-function readDisk(folder: string): { usedBytes: number; totalBytes: number } | undefined {
+function readDisk(directory: string): { usedBytes: number; totalBytes: number } | undefined {
   try {
-    const { blocks, bfree, bavail, bsize } = statfsSync(folder)
+    const { blocks, bfree, bavail, bsize } = statfsSync(directory)
     const usedBytes = (blocks - bfree) * bsize
     const totalBytes = usedBytes + bavail * bsize
     return usedBytes >= 0 && totalBytes > 0 ? { usedBytes, totalBytes } : undefined

@@ -3,26 +3,26 @@
 
 import type { TaskId } from '../../core/base/id.ts'
 import type { StreamHandler } from '../../net/cluster/connection.ts'
-import type { ClusterFigures, ClusterFiguresOptions } from './cluster-figures.ts'
+import type { ClusterUsage, ClusterUsageOptions } from './cluster-figures.ts'
 import type { Recorder, RecorderOptions } from './recorder.ts'
-import { figuresKind } from './stream-kind.ts'
+import { usageKind } from './stream-kind.ts'
 
-export class LazyFigures {
+export class LazyUsage {
   readonly streams: Readonly<Record<string, StreamHandler>> = {
-    [figuresKind]: {
+    [usageKind]: {
       from: ['manager'],
       handle: async (_peer, stream) => {
-        const { answerFigures } = await import('./figure-streams.ts')
-        await answerFigures(await this.#loadRecorder(), stream)
+        const { serveUsage } = await import('./figure-streams.ts')
+        await serveUsage(await this.#loadRecorder(), stream)
       },
     },
   }
-  readonly #options: RecorderOptions & ClusterFiguresOptions
+  readonly #options: RecorderOptions & ClusterUsageOptions
   #recorder: Recorder | undefined
-  #cluster: ClusterFigures | undefined
+  #cluster: ClusterUsage | undefined
   #isClosed = false
 
-  constructor(options: RecorderOptions & ClusterFiguresOptions) {
+  constructor(options: RecorderOptions & ClusterUsageOptions) {
     this.#options = options
   }
 
@@ -41,10 +41,10 @@ export class LazyFigures {
   }
 
   /** For those who ask. */
-  async cluster(): Promise<ClusterFigures> {
+  async cluster(): Promise<ClusterUsage> {
     const recorder = await this.#loadRecorder()
-    const { ClusterFigures } = await import('./cluster-figures.ts')
-    this.#cluster ??= new ClusterFigures(recorder, this.#options)
+    const { ClusterUsage } = await import('./cluster-figures.ts')
+    this.#cluster ??= new ClusterUsage(recorder, this.#options)
     if (this.#isClosed) this.#cluster.close()
     return this.#cluster
   }

@@ -30,7 +30,7 @@ export interface RecorderOptions {
   /** Published ports as this node serves them. */
   readonly ports: () => readonly PortReport[]
   /** Where state, images and volumes are. */
-  readonly diskFolders: readonly string[]
+  readonly diskDirectories: readonly string[]
   readonly clock: Clock
   readonly onFatal: (error: unknown) => void
 }
@@ -166,7 +166,7 @@ export class Recorder {
   }
 
   #readNode(): { readonly capacity: Capacity; readonly node: Counted } {
-    const { capacity, amounts } = this.#kernel.readNode(this.#options.diskFolders)
+    const { capacity, amounts } = this.#kernel.readNode(this.#options.diskDirectories)
     const node = { atMs: this.#options.clock.steadyMs(), amounts }
     this.#ledger.takeNode(node)
     return { capacity, node }

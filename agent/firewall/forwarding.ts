@@ -115,7 +115,7 @@ export class Forwarding {
   }
 
   /** Puts back what other programs have changed, and names it. Throws the kernel's error. */
-  mend(): readonly string[] {
+  repair(): readonly string[] {
     const isClosed = this.open(this.#opened)
     const isBare = this.#ruleCount > 0 && countRules([table]) < this.#ruleCount
     if (isBare) this.#writeRules()

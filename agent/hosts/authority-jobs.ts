@@ -30,7 +30,7 @@ export interface AuthorityJobsOptions {
   readonly clock: Clock
   readonly log: Log
   /** Absent: Docker's. */
-  readonly certificatesFolder?: string
+  readonly certificatesDirectory?: string
 }
 
 /** What is held while jobs run, and for a moment after. */

@@ -29,7 +29,7 @@ export interface CertificateJobsOptions {
   readonly clock: Clock
   readonly log: Log
   /** Of roots that are trusted for one host. Absent: Docker's. */
-  readonly certificatesFolder?: string
+  readonly certificatesDirectory?: string
 }
 
 /** While no leader answers, or the disk is full. */

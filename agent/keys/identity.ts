@@ -21,7 +21,7 @@ import { loadState, replaceFile, saveState } from '../storage/files.ts'
 import { loadNodeKeys } from '../storage/keystore.ts'
 import { removeMembers } from '../storage/members.ts'
 import { forgetStarts } from '../storage/starts.ts'
-import { markStateFolder } from '../storage/state-folder.ts'
+import { markStateDirectory } from '../storage/state-folder.ts'
 
 export interface NodeIdentity {
   readonly nodeId: NodeId
@@ -79,30 +79,30 @@ const readIdentity = struct<NodeIdentity>('identity', {
   ),
 })
 
-function pathOf(folder: string): string {
-  return `${folder}/node.state`
+function pathOf(directory: string): string {
+  return `${directory}/node.state`
 }
 
 /** Returns undefined if the node is not in a cluster. Throws damaged-data. */
-export async function loadIdentity(folder: string): Promise<NodeIdentity | undefined> {
-  const file = await loadState(realDisk, pathOf(folder))
+export async function loadIdentity(directory: string): Promise<NodeIdentity | undefined> {
+  const file = await loadState(realDisk, pathOf(directory))
   if (file.type === 'absent') return undefined
   try {
     return readIdentity(file.type === 'value' ? file.value : undefined)
   } catch (error) {
-    const text = `${pathOf(folder)} does not say which node this is: restore it from a backup of the state folder, or uninstall and join again`
+    const text = `${pathOf(directory)} does not say which node this is: restore it from a backup of the state folder, or uninstall and join again`
     throw new CodedError('damaged-data', text, { cause: error })
   }
 }
 
 /** Reports whether the directory has an identity file, even an unreadable one. */
-export function hasIdentity(folder: string): boolean {
-  return existsSync(pathOf(folder))
+export function hasIdentity(directory: string): boolean {
+  return existsSync(pathOf(directory))
 }
 
 /** Saves the identity atomically. Throws disk-full. */
-export async function saveIdentity(folder: string, identity: NodeIdentity): Promise<void> {
-  await saveState(realDisk, pathOf(folder), { value: identity })
+export async function saveIdentity(directory: string, identity: NodeIdentity): Promise<void> {
+  await saveState(realDisk, pathOf(directory), { value: identity })
 }
 
 const workerFiles = ['assignments', 'files', 'overlay', 'mesh', 'volumes.json'].map(
@@ -113,11 +113,11 @@ const workerFiles = ['assignments', 'files', 'overlay', 'mesh', 'volumes.json'].
  * Erases the state of a node that cannot be opened. Unreadable files are set aside. The containers of its tasks
  * remain, because they can no longer be identified.
  */
-export async function giveUpState(folder: string, damages: Damages): Promise<void> {
+export async function giveUpState(directory: string, damages: Damages): Promise<void> {
   const remedy = 'this node was given up by agent leave: remove it when nothing of it is needed'
   const readers = {
-    [pathOf(folder)]: () => loadIdentity(folder),
-    [`${folder}/node.key`]: () => loadNodeKeys({ disk: realDisk, folder }),
+    [pathOf(directory)]: () => loadIdentity(directory),
+    [`${directory}/node.key`]: () => loadNodeKeys({ disk: realDisk, directory }),
   }
   for (const [path, read] of Object.entries(readers)) {
     try {
@@ -127,56 +127,56 @@ export async function giveUpState(folder: string, damages: Damages): Promise<voi
       await damages.setAside({ path, reason: reasonOf(error), remedy })
     }
   }
-  await eraseState(folder)
+  await eraseState(directory)
 }
 
 /** This marker exists while init, join or restore is creating a node, and the state is not yet valid. */
-function unfinishedPathOf(folder: string): string {
-  return `${folder}/unfinished`
+function unfinishedPathOf(directory: string): string {
+  return `${directory}/unfinished`
 }
 
-export async function markUnfinished(folder: string): Promise<void> {
-  await replaceFile(realDisk, unfinishedPathOf(folder), new Uint8Array())
+export async function markUnfinished(directory: string): Promise<void> {
+  await replaceFile(realDisk, unfinishedPathOf(directory), new Uint8Array())
 }
 
-export async function markFinished(folder: string): Promise<void> {
-  await realDisk.remove(unfinishedPathOf(folder))
-  await realDisk.syncFolder(folder)
+export async function markFinished(directory: string): Promise<void> {
+  await realDisk.remove(unfinishedPathOf(directory))
+  await realDisk.syncDirectory(directory)
 }
 
 /** Init, join and restore all finish within this time. */
 const initMsMax = 10 * 60_000
 
 /** Erases a node whose creation was interrupted, and reports whether there was one. */
-export async function eraseUnfinished(folder: string): Promise<boolean> {
-  if (!existsSync(unfinishedPathOf(folder))) return false
-  if (hasGoneOn(folder)) {
-    await markFinished(folder)
+export async function eraseUnfinished(directory: string): Promise<boolean> {
+  if (!existsSync(unfinishedPathOf(directory))) return false
+  if (hasGoneOn(directory)) {
+    await markFinished(directory)
     return false
   }
-  await eraseState(folder)
+  await eraseState(directory)
   return true
 }
 
 /** The first release ignores the marker, so a user who downgraded may have created a cluster since. */
-function hasGoneOn(folder: string): boolean {
-  const begunMs = statSync(unfinishedPathOf(folder)).mtimeMs
-  const log = join(folder, 'raft')
+function hasGoneOn(directory: string): boolean {
+  const begunMs = statSync(unfinishedPathOf(directory)).mtimeMs
+  const log = join(directory, 'raft')
   const files = existsSync(log) ? readdirSync(log).map((name) => join(log, name)) : []
   // A worker has no log.
-  const written = [...files, pathOf(folder), ...workerFiles.map((name) => join(folder, name))]
+  const written = [...files, pathOf(directory), ...workerFiles.map((name) => join(directory, name))]
   return written.some((path) => existsSync(path) && statSync(path).mtimeMs > begunMs + initMsMax)
 }
 
 /** Resets the state directory to that of a node outside any cluster. */
-export async function eraseState(folder: string): Promise<void> {
+export async function eraseState(directory: string): Promise<void> {
   for (const name of ['raft', 'manager.key', 'node.key', ...workerFiles]) {
-    rmSync(join(folder, name), { recursive: true, force: true })
+    rmSync(join(directory, name), { recursive: true, force: true })
   }
-  await removeMembers(folder)
-  await forgetStarts(realDisk, folder)
-  await realDisk.remove(pathOf(folder))
-  await markStateFolder(realDisk, { path: folder, level: 1 })
-  await realDisk.syncFolder(folder)
-  await markFinished(folder)
+  await removeMembers(directory)
+  await forgetStarts(realDisk, directory)
+  await realDisk.remove(pathOf(directory))
+  await markStateDirectory(realDisk, { path: directory, level: 1 })
+  await realDisk.syncDirectory(directory)
+  await markFinished(directory)
 }

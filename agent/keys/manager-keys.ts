@@ -63,7 +63,7 @@ export class ManagerKeys {
     if (found.type === 'absent') {
       throw new CodedError(
         'damaged-data',
-        `${place.folder}/manager.key is gone: restore it from a backup of the state folder, or uninstall and join again`,
+        `${place.directory}/manager.key is gone: restore it from a backup of the state folder, or uninstall and join again`,
       )
     }
     return new ManagerKeys(place, found.type === 'open' ? found.keys : undefined)

@@ -14,7 +14,7 @@ import type { NodeKeys } from './node-keys.ts'
 import type { Trust } from './trust.ts'
 
 export interface NodeCertificatesOptions {
-  readonly stateFolder: string
+  readonly stateDirectory: string
   readonly identity: NodeIdentity
   readonly trust: Pick<Trust, 'clusterKeys' | 'chain' | 'table'>
   readonly nodeKeys: NodeKeys
@@ -45,7 +45,7 @@ export class NodeCertificates {
 
   /** Another identity counts once it is on the disk. Throws disk-full. */
   async setIdentity(identity: NodeIdentity): Promise<void> {
-    await saveIdentity(this.#options.stateFolder, identity)
+    await saveIdentity(this.#options.stateDirectory, identity)
     this.#identity = identity
   }
 

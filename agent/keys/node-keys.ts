@@ -39,7 +39,7 @@ export class NodeKeys {
     if (stored !== undefined) return new NodeKeys(place, stored)
     throw new CodedError(
       'damaged-data',
-      `${place.folder}/node.key is gone: restore it from a backup of the state folder, or uninstall and join again`,
+      `${place.directory}/node.key is gone: restore it from a backup of the state folder, or uninstall and join again`,
     )
   }
 

@@ -9,7 +9,7 @@ import { isExecutable } from '../../net/base/assets.ts'
 import { parseHostPort } from '../base/addresses.ts'
 import type { Clock } from '../base/clock.ts'
 import { type DaemonConfig, formatDaemonFlags, parseDaemonConfig } from '../base/config.ts'
-import { type DaemonFlag, defaultSocket, defaultStateFolder } from '../base/daemon-flags.ts'
+import { type DaemonFlag, defaultSocket, defaultStateDirectory } from '../base/daemon-flags.ts'
 import { formatShellWords } from '../base/shell.ts'
 import { isListening } from '../base/sockets.ts'
 import { type BootService, bootService, removeBootService } from '../daemon/boot-service.ts'
@@ -55,7 +55,7 @@ export async function ensureDaemon(options: EnsureDaemonOptions): Promise<boolea
   await options.check(parseDaemonConfig(formatDaemonFlags(flags)))
   const command = daemonCommand(flags)
   const service = serviceFor(options)
-  const logPath = logPathIn(flags['state-dir'] ?? defaultStateFolder)
+  const logPath = logPathIn(flags['state-dir'] ?? defaultStateDirectory)
   let pid = 0
   if (typeof service === 'string') {
     pid = startInBackground(command, logPath)
@@ -86,11 +86,11 @@ export async function ensureDaemon(options: EnsureDaemonOptions): Promise<boolea
 }
 
 /** Throws unavailable if a new node could not listen there. One that is a node already has its own address. */
-export async function checkPort(listenOn: string, { stateFolder }: DaemonConfig): Promise<void> {
+export async function checkPort(listenOn: string, { stateDirectory }: DaemonConfig): Promise<void> {
   // With them comes the whole protocol between nodes, which a command needs for nothing else.
   const { hasIdentity } = await import('../keys/identity.ts')
   const { checkListening } = await import('../../net/cluster/listener.ts')
-  if (!hasIdentity(stateFolder)) await checkListening(parseHostPort(listenOn))
+  if (!hasIdentity(stateDirectory)) await checkListening(parseHostPort(listenOn))
 }
 
 /** Takes back what ensureDaemon has done, for a machine that has not become a node after all. */
@@ -98,7 +98,7 @@ export async function dismissDaemon(options: EnsureDaemonOptions): Promise<void>
   const { flags, clock, say } = options
   // One that it has not installed is another agent's.
   if (typeof serviceFor(options) !== 'string') removeBootService()
-  await stopDaemon(flags['state-dir'] ?? defaultStateFolder, clock)
+  await stopDaemon(flags['state-dir'] ?? defaultStateDirectory, clock)
   say('Stopped the agent again.')
 }
 

@@ -8,7 +8,7 @@ import {
   type DaemonFlag,
   daemonFlags,
   defaultSocket,
-  defaultStateFolder,
+  defaultStateDirectory,
 } from '../base/daemon-flags.ts'
 import { ApiClient } from '../cli/api.ts'
 import type { LocalCommands } from '../cli/cli.ts'
@@ -179,7 +179,7 @@ const stopRow: CliCommand = {
     const { stopWithContainers } = await import('../daemon/stop-daemon.ts')
     const config = parseDaemonConfig(formatDaemonFlags(await oneAgent(call)))
     await stopWithContainers({
-      stateFolder: config.stateFolder,
+      stateDirectory: config.stateDirectory,
       socketPath: config.socketPath,
       clock: systemClock,
       say: (line) => writeLine(call.io.stdout, line),
@@ -252,7 +252,7 @@ async function placesOf(config: DaemonConfig): Promise<DoctorPlaces> {
   const { parseHostPort } = await import('../base/addresses.ts')
   const { initKind } = await import('../daemon/boot-service.ts')
   return {
-    stateFolder: config.stateFolder,
+    stateDirectory: config.stateDirectory,
     agentSocket: config.socketPath,
     dockerSocket: config.engineSocket,
     port: parseHostPort(config.listenAddress).port,
@@ -437,7 +437,7 @@ async function oneAgent(call: CommandContext): Promise<DaemonFlagValues> {
   const values = socketValues(call)
   const { socketOfAgent } = await import('../daemon/stop-daemon.ts')
   const named = values.socket?.replace(/^unix:\/\//, '')
-  const socket = await socketOfAgent(values['state-dir'] ?? defaultStateFolder, named)
+  const socket = await socketOfAgent(values['state-dir'] ?? defaultStateDirectory, named)
   return socket === defaultSocket ? values : { ...values, socket }
 }
 

@@ -6,7 +6,7 @@ import { posix } from 'node:path'
 import { CodedError } from '../../core/base/error.ts'
 import { codeOf, systemWords } from '../../core/base/system-faults.ts'
 import type { LocalFiles } from '../cli/cli-io.ts'
-import { LayerFolder, partsOf } from '../containers/images/layer-folder.ts'
+import { LayerDirectory, partsOf } from '../containers/images/layer-folder.ts'
 import { LayerWriter } from '../containers/images/layer-writer.ts'
 import { TarReader } from '../containers/images/tar/tar-reader.ts'
 import { packTree } from '../containers/images/tar/tar-tree.ts'
@@ -17,24 +17,24 @@ const bytesOf = (text: string): string => Buffer.from(text).toString('latin1')
 export const localFiles: LocalFiles = {
   find: (path, isFollowed) => {
     const stat = (isFollowed ? statSync : lstatSync)(path, { throwIfNoEntry: false })
-    return stat === undefined ? undefined : { isFolder: stat.isDirectory() }
+    return stat === undefined ? undefined : { isDirectory: stat.isDirectory() }
   },
 
   pack: async function* (path, { name, isFollowed, isOwned }) {
     const whole = isFollowed ? realpathSync(path) : path
-    const open = (at: string): LayerFolder => new LayerFolder(at, { isChanged: false })
-    const folder = inFolder(posix.dirname(whole), open)
+    const open = (at: string): LayerDirectory => new LayerDirectory(at, { isChanged: false })
+    const directory = inDirectory(posix.dirname(whole), open)
     const owner = isOwned ? {} : { owner: { uid: 0, gid: 0 } }
     try {
       const inside = bytesOf(posix.basename(whole))
-      yield* packTree(folder, { name: inside, path: bytesOf(name), ...owner })
+      yield* packTree(directory, { name: inside, path: bytesOf(name), ...owner })
       yield tarEnd
     } finally {
-      folder.close()
+      directory.close()
     }
   },
 
-  unpack: async (archive, { folder, name, isOwned, isRoot }) => {
+  unpack: async (archive, { directory, name, isOwned, isRoot }) => {
     const recorder = { rest: () => undefined, content: () => undefined, lose: () => undefined }
     const limits = { bytesMax: Infinity, entriesMax: Infinity, freeBytesMin: 0 }
     const open = (path: string): LayerWriter =>
@@ -42,12 +42,12 @@ export const localFiles: LocalFiles = {
         recorder,
         limits,
         mayReplace: (at, there, by) => {
-          if (there.isDirectory() === (by === 'folder')) return
-          const text = `cannot overwrite ${folder}/${at}: one of the two is a directory`
+          if (there.isDirectory() === (by === 'directory')) return
+          const text = `cannot overwrite ${directory}/${at}: one of the two is a directory`
           throw new CodedError('invalid-argument', text)
         },
       })
-    const writer = inFolder(folder, open)
+    const writer = inDirectory(directory, open)
     // The first part of each name is that of what was copied.
     const renamed = (path: string): string =>
       [...(name === '.' ? [] : [bytesOf(name)]), ...partsOf(path).slice(isRoot ? 0 : 1)].join('/')
@@ -78,7 +78,7 @@ export const localFiles: LocalFiles = {
 }
 
 /** Opens a folder that people have named: links in its path are theirs. */
-function inFolder<T>(path: string, open: (path: string) => T): T {
+function inDirectory<T>(path: string, open: (path: string) => T): T {
   try {
     return open(`${path}/.`)
   } catch (error) {

@@ -8,7 +8,7 @@ import { CodedError } from '../../core/base/error.ts'
 import { createClientAddresses } from '../../net/balance/client-address.ts'
 import { mountPoints } from '../../net/linux/mount-points.ts'
 import type { Clock } from '../base/clock.ts'
-import { defaultSocket, defaultStateFolder } from '../base/daemon-flags.ts'
+import { defaultSocket, defaultStateDirectory } from '../base/daemon-flags.ts'
 import { eraseMemory } from '../base/memory-folder.ts'
 import { isListening } from '../base/sockets.ts'
 import { eraseRuntime, namedVolumes } from '../containers/runtime/erase.ts'
@@ -37,31 +37,31 @@ export interface UninstallOptions {
 export async function uninstall(options: UninstallOptions): Promise<void> {
   const { flags, hasVolumes, clock, leave, say } = options
   const socketPath = (flags.socket ?? defaultSocket).replace(/^unix:\/\//, '')
-  const stateFolder = flags['state-dir'] ?? defaultStateFolder
-  const removed = [stateFolder, socketPath].filter((path) => existsSync(path))
+  const stateDirectory = flags['state-dir'] ?? defaultStateDirectory
+  const removed = [stateDirectory, socketPath].filter((path) => existsSync(path))
   if (await isListening(socketPath)) await leave()
   if (removeBootService()) say('Removed the service.')
-  if (await stopDaemon(stateFolder, clock)) say('Stopped the agent.')
+  if (await stopDaemon(stateDirectory, clock)) say('Stopped the agent.')
   const log = (): void => undefined
   const files = new DurableFiles({
     disk: realDisk,
     damages: new Damages({ disk: realDisk, log }),
     log,
   })
-  const runtime = { folder: join(stateFolder, 'runtime'), files, clock }
+  const runtime = { directory: join(stateDirectory, 'runtime'), files, clock }
   const ended = await eraseRuntime(runtime)
   if (ended > 0) say(`Ended ${ended} containers.`)
-  eraseHostNetwork(stateFolder, say)
-  await eraseTaskFiles(stateFolder, dirname(socketPath))
+  eraseHostNetwork(stateDirectory, say)
+  await eraseTaskFiles(stateDirectory, dirname(socketPath))
   eraseMemory(`${socketPath}.kept`)
   await removeSelinuxModule({ ...runtime, say })
   const volumes = hasVolumes ? [] : namedVolumes(runtime)
   for (const path of removed) {
-    removeBut(path, new Set(volumes.map((name) => join(runtime.folder, 'volumes', name))))
+    removeBut(path, new Set(volumes.map((name) => join(runtime.directory, 'volumes', name))))
   }
   if (socketPath === defaultSocket) removeIfEmpty(dirname(socketPath))
   if (volumes.length > 0) {
-    say(`Kept volumes in ${join(runtime.folder, 'volumes')}: ${volumes.join(', ')}.`)
+    say(`Kept volumes in ${join(runtime.directory, 'volumes')}: ${volumes.join(', ')}.`)
     say('The next agent here has them; "agent uninstall --remove-volumes" removes them.')
   }
   const what = removed.length === 0 ? 'Nothing of it was here' : `Removed ${removed.join(' and ')}`
@@ -93,9 +93,9 @@ function removeAll(path: string): void {
 }
 
 /** A node that has left has restored the host's network already; one that was killed has not. */
-function eraseHostNetwork(stateFolder: string, say: (line: string) => void): void {
-  const runtimeFolder = join(stateFolder, 'runtime')
-  const isBare = existsSync(runtimeFolder)
+function eraseHostNetwork(stateDirectory: string, say: (line: string) => void): void {
+  const runtimeDirectory = join(stateDirectory, 'runtime')
+  const isBare = existsSync(runtimeDirectory)
   // With Docker they hang on networks of the engine.
   if (isBare) {
     const links = createOverlayLinks()
@@ -103,8 +103,8 @@ function eraseHostNetwork(stateFolder: string, say: (line: string) => void): voi
     links.close()
   }
   createClientAddresses({ log: () => undefined, nowMs: () => 0 }).setTargets([])
-  const folder = isBare ? runtimeFolder : stateFolder
-  const kept = new Forwarding(join(folder, forwardingFile)).close()
+  const directory = isBare ? runtimeDirectory : stateDirectory
+  const kept = new Forwarding(join(directory, forwardingFile)).close()
   if (kept.length === 0) return
   const versions = kept.map((version) => `IPv${version}`).join(' and ')
   say(
@@ -113,20 +113,20 @@ function eraseHostNetwork(stateFolder: string, say: (line: string) => void): voi
 }
 
 /** What its tasks have in memory. */
-async function eraseTaskFiles(stateFolder: string, socketFolder: string): Promise<void> {
+async function eraseTaskFiles(stateDirectory: string, socketDirectory: string): Promise<void> {
   // Without its name nobody knows which are its own: another agent may have some beside them.
-  const identity = await loadIdentity(stateFolder).catch(() => undefined)
+  const identity = await loadIdentity(stateDirectory).catch(() => undefined)
   if (identity === undefined) return
-  const folder = join(socketFolder, 'tasks')
-  eraseMemory(`${join(folder, identity.nodeId)}.kept`)
-  eraseMemory(join(folder, identity.nodeId))
-  rmSync(`${folder}.${identity.nodeId}.lease`, { force: true })
+  const directory = join(socketDirectory, 'tasks')
+  eraseMemory(`${join(directory, identity.nodeId)}.kept`)
+  eraseMemory(join(directory, identity.nodeId))
+  rmSync(`${directory}.${identity.nodeId}.lease`, { force: true })
 }
 
 /** The folder of the socket was made for it, and others may have come to use it. */
-function removeIfEmpty(folder: string): void {
+function removeIfEmpty(directory: string): void {
   try {
-    rmdirSync(folder)
+    rmdirSync(directory)
   } catch {
     // Not there, or not empty: both are well.
   }

@@ -8,7 +8,7 @@ import { isAlertTarget } from '../../core/object/alert.ts'
 import type { ClusterObject } from '../../core/object/object.ts'
 import type { Clock } from '../base/clock.ts'
 import { localOffsetMs } from '../base/time-zones.ts'
-import type { Teller } from '../outbound/teller.ts'
+import type { Notifier } from '../outbound/teller.ts'
 import type { ManagerHost } from './manager-host.ts'
 
 export interface AlertsOptions {
@@ -25,14 +25,14 @@ export interface Alerts {
 }
 
 export function keepAlerts({ machine, host, clock, log, onFatal }: AlertsOptions): Alerts {
-  let teller: Teller | undefined
+  let notifier: Notifier | undefined
   let isClosed = false
   const load = async (): Promise<void> => {
     stopWatching()
     const { AlertRunner } = await import('../../core/machine/alert-runner.ts')
-    const { Teller } = await import('../outbound/teller.ts')
+    const { Notifier } = await import('../outbound/teller.ts')
     if (isClosed) return
-    teller = new Teller({ clock, log })
+    notifier = new Notifier({ clock, log })
     machine.addAlerts(
       (context, clock) => new AlertRunner(context, { clock, utcOffsetMs: localOffsetMs }),
     )
@@ -45,7 +45,7 @@ export function keepAlerts({ machine, host, clock, log, onFatal }: AlertsOptions
   if ([host.view.cluster(), ...host.view.all('secret')].some(needsAlerts)) load().catch(onFatal)
   return {
     tell: ({ deliveryId, target, message }) => {
-      teller
+      notifier
         ?.tell(target, message)
         .then((fault) => host.dispatch({ type: 'told', nowMs: clock.nowMs(), deliveryId, fault }))
         .catch(onFatal)
@@ -53,7 +53,7 @@ export function keepAlerts({ machine, host, clock, log, onFatal }: AlertsOptions
     close: () => {
       isClosed = true
       stopWatching()
-      teller?.close()
+      notifier?.close()
     },
   }
 }

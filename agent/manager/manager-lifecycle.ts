@@ -18,7 +18,7 @@ import { type Damages, isUnreadable } from '../storage/damage.ts'
 import { realDisk } from '../storage/disk.ts'
 import { type KeyPlace, removeManagerKeys } from '../storage/keystore.ts'
 import { forgetStarts } from '../storage/starts.ts'
-import { markStateFolder } from '../storage/state-folder.ts'
+import { markStateDirectory } from '../storage/state-folder.ts'
 import { addHandlers, type Handlers, type HandlerTable, removeHandlers } from './handler-table.ts'
 import {
   beginLog,
@@ -40,7 +40,7 @@ export async function findManagerKeys(
     return await ManagerKeys.load(place)
   } catch (error) {
     if (!isUnreadable(error)) throw error
-    const path = `${place.folder}/manager.key`
+    const path = `${place.directory}/manager.key`
     damages.report({ path, reason: reasonOf(error), remedy: managerRemedy })
     return undefined
   }
@@ -55,7 +55,7 @@ export interface ManagerLifecycleOptions
     ManagerOptions,
     'peers' | 'trust' | 'worker' | 'clock' | 'log' | 'onStopped' | 'onFatal'
   > {
-  readonly stateFolder: string
+  readonly stateDirectory: string
   /** Absent on a worker. */
   readonly keys: ManagerKeys | undefined
   readonly identity: () => NodeIdentity
@@ -127,7 +127,7 @@ export class ManagerLifecycle {
   /** Promoted: makes keys; the certificate for them comes with the next welcome. */
   async makeKeys(): Promise<void> {
     if (this.#keys !== undefined) return
-    const place = { disk: realDisk, folder: this.#options.stateFolder }
+    const place = { disk: realDisk, directory: this.#options.stateDirectory }
     // An agent that ended on its way here may have named its key already, and managers take no second one.
     const earlier = await ManagerKeys.load(place).catch((error: unknown) => {
       if (!isUnreadable(error)) throw error
@@ -137,18 +137,18 @@ export class ManagerLifecycle {
 
   /** Promoted, and certified: see `beginLog`. */
   async beginLog(initialState: Restored): Promise<void> {
-    const { stateFolder: folder, clock } = this.#options
+    const { stateDirectory: directory, clock } = this.#options
     const { dataKeys } = present(this.#keys, 'the keys of the manager')
-    await beginLog(initialState, { folder, dataKeys, clock })
+    await beginLog(initialState, { directory, dataKeys, clock })
   }
 
   /** Opens the log and answers as a manager. Throws what `openManager` does. */
   async open(start: ManagerStart = {}): Promise<Manager> {
-    const { stateFolder: folder, identity, ...parts } = this.#options
+    const { stateDirectory: directory, identity, ...parts } = this.#options
     const { nodeId, manager: member } = identity()
     const manager = await openManager({
       ...parts,
-      folder,
+      directory,
       nodeId,
       memberId: member?.memberId ?? nodeId,
       dataKeys: present(this.#keys, 'the keys of the manager').dataKeys,
@@ -183,13 +183,13 @@ export class ManagerLifecycle {
 
   /** Removes what a manager has on the disk: its keys, its log, what it knew of its own starts. */
   async clear(): Promise<void> {
-    const { stateFolder } = this.#options
+    const { stateDirectory } = this.#options
     // Also keys that could not be read.
-    await removeManagerKeys({ disk: realDisk, folder: stateFolder })
+    await removeManagerKeys({ disk: realDisk, directory: stateDirectory })
     this.#keys = undefined
-    rmSync(join(stateFolder, 'raft'), { recursive: true, force: true })
-    await forgetStarts(realDisk, stateFolder)
-    await markStateFolder(realDisk, { path: stateFolder, level: 1 })
+    rmSync(join(stateDirectory, 'raft'), { recursive: true, force: true })
+    await forgetStarts(realDisk, stateDirectory)
+    await markStateDirectory(realDisk, { path: stateDirectory, level: 1 })
   }
 
   /**

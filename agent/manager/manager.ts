@@ -41,7 +41,7 @@ import { createTableUpdates, type TableUpdates } from './table-updates.ts'
 
 export interface ManagerOptions {
   /** The state folder. */
-  readonly folder: string
+  readonly directory: string
   readonly nodeId: NodeId
   readonly memberId: string
   readonly dataKeys: DataKeys
@@ -78,13 +78,13 @@ const pollMs = 20
  * the one that this node had: such a member may have promised what it does not remember.
  */
 export async function openManager(options: ManagerOptions): Promise<Manager> {
-  const { folder, memberId, clock, log } = options
+  const { directory, memberId, clock, log } = options
   const space = watchDiskSpace(clock)
   let raft: Raft | undefined
   let machine: ManagerMachine | undefined
   const storage = await openRaftStorage({
     disk: realDisk,
-    folder: `${folder}/raft`,
+    directory: `${directory}/raft`,
     keys: options.dataKeys,
     soon: clock.soon,
     log,
@@ -92,7 +92,7 @@ export async function openManager(options: ManagerOptions): Promise<Manager> {
     onSpace: space.changed,
     snapshotsInUse: () => raft?.snapshotsInUse ?? [],
     olderKept: () => machine?.view.cluster()?.spec.raft.keepOldSnapshots ?? 0,
-    levels: levelsOf(realDisk, folder),
+    levels: levelsOf(realDisk, directory),
   })
   try {
     const restored = await restore(storage, options)
@@ -260,10 +260,13 @@ export class Manager {
     await this.storage.close()
   }
 
-  #followSpace(isFull: boolean, { folder, log }: Pick<ManagerOptions, 'folder' | 'log'>): void {
+  #followSpace(
+    isFull: boolean,
+    { directory, log }: Pick<ManagerOptions, 'directory' | 'log'>,
+  ): void {
     const remedy = 'make room; the agent tries again every second'
-    if (isFull) log('error', 'disk.full', { folder, remedy })
-    else log('info', 'disk.has-room', { folder })
+    if (isFull) log('error', 'disk.full', { folder: directory, remedy })
+    else log('info', 'disk.has-room', { folder: directory })
     this.host.dispatch({ type: isFull ? 'diskFull' : 'diskFreed', nowMs: this.#clock.nowMs() })
   }
 }
@@ -288,14 +291,14 @@ function leaderOf(machine: ManagerMachine): Leader {
 
 async function restore(storage: RaftStorage, options: ManagerOptions): Promise<Restored> {
   const { restored } = storage
-  const start = await recordStart(realDisk, options.folder, {
+  const start = await recordStart(realDisk, options.directory, {
     hardState: restored?.hardState,
     bootId: bootId(),
   })
   if (start.rewound !== undefined) {
     throw new CodedError(
       'damaged-data',
-      `${options.folder}: ${start.rewound}. The disk holds an older state than this node had, so it may have voted and not know it. Remove it from the cluster and join it again`,
+      `${options.directory}: ${start.rewound}. The disk holds an older state than this node had, so it may have voted and not know it. Remove it from the cluster and join it again`,
     )
   }
   const { initialState, recovery } = options
@@ -307,7 +310,10 @@ async function restore(storage: RaftStorage, options: ManagerOptions): Promise<R
     return recovered
   }
   if (initialState === undefined) {
-    throw new CodedError('damaged-data', `${options.folder}/raft: the log of this manager is gone`)
+    throw new CodedError(
+      'damaged-data',
+      `${options.directory}/raft: the log of this manager is gone`,
+    )
   }
   await storage.begin(initialState)
   return initialState
@@ -315,20 +321,20 @@ async function restore(storage: RaftStorage, options: ManagerOptions): Promise<R
 
 /** The log of a manager that does not run, to be written and closed. */
 export function openIdleLog(
-  folder: string,
+  directory: string,
   keys: DataKeys,
   { soon }: Pick<Clock, 'soon'>,
 ): Promise<RaftStorage> {
   return openRaftStorage({
     disk: realDisk,
-    folder: `${folder}/raft`,
+    directory: `${directory}/raft`,
     keys,
     soon,
     log: () => undefined,
     onFatal: () => undefined,
     onSpace: () => undefined,
     snapshotsInUse: () => [],
-    levels: levelsOf(realDisk, folder),
+    levels: levelsOf(realDisk, directory),
   })
 }
 
@@ -338,10 +344,10 @@ export function openIdleLog(
  */
 export async function beginLog(
   initialState: Restored,
-  { folder, dataKeys, clock }: Pick<ManagerOptions, 'folder' | 'dataKeys' | 'clock'>,
+  { directory, dataKeys, clock }: Pick<ManagerOptions, 'directory' | 'dataKeys' | 'clock'>,
 ): Promise<void> {
-  rmSync(`${folder}/raft`, { recursive: true, force: true })
-  const storage = await openIdleLog(folder, dataKeys, clock)
+  rmSync(`${directory}/raft`, { recursive: true, force: true })
+  const storage = await openIdleLog(directory, dataKeys, clock)
   try {
     await storage.begin(initialState)
   } finally {

@@ -23,7 +23,7 @@ import type { Manager } from './manager.ts'
 import { clusterOf } from './session-welcome.ts'
 
 export interface MemberTablePublisherOptions {
-  readonly stateFolder: string
+  readonly stateDirectory: string
   readonly trust: Trust
   /** Of this node while it is a manager. */
   readonly manager: () => Pick<Manager, 'machine' | 'router'> | undefined
@@ -55,7 +55,7 @@ const sendPauseMsMax = 2_000
 export function createMemberTablePublisher(
   options: MemberTablePublisherOptions,
 ): MemberTablePublisher {
-  const { stateFolder, trust, manager, clock, log } = options
+  const { stateDirectory, trust, manager, clock, log } = options
   /** The table that those with a session here have, or an older one than they have. */
   let sent: MemberTable | undefined
   let sentAtMs = -Infinity
@@ -119,7 +119,7 @@ export function createMemberTablePublisher(
     distribute: () => {
       const signed = trust.signedTable()
       if (signed === undefined) return
-      saveMembers(stateFolder, signed).catch((error: unknown) => {
+      saveMembers(stateDirectory, signed).catch((error: unknown) => {
         log('error', 'members.not-stored', { error: reasonOf(error) })
       })
       // Who is removed has to get it before the connection ends.

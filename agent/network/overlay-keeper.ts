@@ -49,7 +49,7 @@ export interface OverlayKeeper {
   /** The engine answers (again): what it has of ours is compared with what is wanted. */
   readonly engineFound: () => void
   /** Puts back what other programs have taken of the links of networks, and names it. */
-  readonly mend: () => readonly string[]
+  readonly repair: () => readonly string[]
   /** Lets go of everything as it stands, for another agent to take over. */
   readonly close: () => Promise<void>
   /** Removes everything: the node leaves its cluster. Containers are gone by then. */
@@ -103,7 +103,7 @@ export function createOverlayKeeper(options: OverlayKeeperOptions): OverlayKeepe
     ended: (id) => options.services.detach(id),
     adoptTcp: (socket, head) => keeper.adoptTcp(socket, head),
     engineFound: () => keeper.engineFound(),
-    mend: () => keeper.mend(),
+    repair: () => keeper.repair(),
     close: () => keeper.close(),
     erase: () => keeper.erase(),
   }
@@ -195,12 +195,12 @@ class Keeper {
     this.#sweepSoon(0)
   }
 
-  mend(): readonly string[] {
+  repair(): readonly string[] {
     if (this.#closing.signal.aborted) return []
     return [...this.#local.values()].flatMap(({ id, links }) => {
       const state = this.#state.networks.get(id)
       // One that nobody wants any more is about to go.
-      const found = state === undefined ? 'whole' : links.mend()
+      const found = state === undefined ? 'whole' : links.repair()
       if (state === undefined || found === 'whole') return []
       if (found === undefined) this.#makeAnew(id, state)
       return [`links of network ${state.network.name}`]

@@ -47,7 +47,7 @@ export interface NetworkLinks {
   /** Containers on other nodes: all of them. Entries of others are removed. */
   readonly setRemotes: (endpoints: readonly OverlayEndpoint[]) => void
   /** Puts back what other programs have taken; undefined where a link itself is gone. */
-  readonly mend: () => 'whole' | 'mended' | undefined
+  readonly repair: () => 'whole' | 'repaired' | undefined
   /** Removes the links. */
   readonly remove: () => void
 }
@@ -111,17 +111,17 @@ function create(
   const links: NetworkLinks = {
     tap,
     setRemotes: (endpoints) => remotes.set(endpoints),
-    mend: () => {
+    repair: () => {
       const [here, port] = [netlink.link(bridge.index), netlink.link(tap.index)]
       if (here?.name !== name || port?.name !== tap.name) return undefined
       const changes = [
         setSysctl(`net/ipv6/conf/${name}/accept_ra`, '0'),
-        masked.length > 0 && mendMasquerade6(name, masked),
-        mendLinks(netlink, { bridge: here, port, tap }),
+        masked.length > 0 && repairMasquerade6(name, masked),
+        repairLinks(netlink, { bridge: here, port, tap }),
         // Last: with a link that is switched off its entries go.
-        remotes.mend(),
+        remotes.repair(),
       ]
-      return changes.includes(true) ? 'mended' : 'whole'
+      return changes.includes(true) ? 'repaired' : 'whole'
     },
     remove: () => removeLinks(netlink, name),
   }
@@ -129,7 +129,7 @@ function create(
 }
 
 /** False where both were up and joined. */
-function mendLinks(
+function repairLinks(
   netlink: Netlink,
   { bridge, port, tap }: { readonly bridge: Link; readonly port: Link; readonly tap: Tap },
 ): boolean {
@@ -196,7 +196,7 @@ function masquerade6(bridge: string, subnets: readonly string[]): void {
 }
 
 /** False where all were there. */
-function mendMasquerade6(bridge: string, subnets: readonly string[]): boolean {
+function repairMasquerade6(bridge: string, subnets: readonly string[]): boolean {
   if (countRules([{ family: 'ip6', table: bridge }]) >= subnets.length) return false
   masquerade6(bridge, subnets)
   return true
@@ -259,7 +259,7 @@ class Remotes {
   }
 
   /** Writes again what somebody has removed; false where nothing was missing. */
-  mend(): boolean {
+  repair(): boolean {
     const countOf = (): number => this.#neighbors.size + this.#macs.size
     const count = countOf()
     if (count === 0) return false

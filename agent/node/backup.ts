@@ -81,13 +81,13 @@ export interface Restored {
  * Leaves nothing behind when it throws; what it leaves when it is killed, the next agent erases.
  */
 export async function restoreBackup(
-  folder: string,
+  directory: string,
   { bytes, key, addresses }: RestoreRequest,
   clock: Pick<Clock, 'randomBytes' | 'soon'>,
 ): Promise<Restored> {
   const [first, ...objects] = decodeBackup(key, bytes)
   const head = checkHead(first)
-  const log = `${folder}/raft`
+  const log = `${directory}/raft`
   // Before its keys are written over.
   if (existsSync(log) && readdirSync(log).length > 0) {
     throw new CodedError(
@@ -96,12 +96,12 @@ export async function restoreBackup(
     )
   }
   try {
-    await markUnfinished(folder)
-    const restored = await writeManager(folder, { head, objects, addresses }, clock)
-    await markFinished(folder)
+    await markUnfinished(directory)
+    const restored = await writeManager(directory, { head, objects, addresses }, clock)
+    await markFinished(directory)
     return restored
   } catch (error) {
-    await eraseState(folder)
+    await eraseState(directory)
     throw error
   }
 }
@@ -112,12 +112,12 @@ interface OpenedBackup extends Pick<RestoreRequest, 'addresses'> {
 }
 
 async function writeManager(
-  folder: string,
+  directory: string,
   { head, objects, addresses }: OpenedBackup,
   clock: Pick<Clock, 'randomBytes' | 'soon'>,
 ): Promise<Restored> {
   const { identity, snapshot } = head
-  const place = { disk: realDisk, folder }
+  const place = { disk: realDisk, directory }
   const dataKeys = [makeDataKey()] as const
   const epochId = makeId(seededRandom(clock.randomBytes(16)))
   const memberId = identity.manager?.memberId ?? identity.nodeId
@@ -125,7 +125,7 @@ async function writeManager(
   await saveNodeKeys(place, head.nodeKeys)
   const keys = { ...head.managerKeys, dataKeys }
   await saveManagerKeys(place, { keys, unlockKey })
-  const storage = await openIdleLog(folder, dataKeys, clock)
+  const storage = await openIdleLog(directory, dataKeys, clock)
   try {
     // As a joining manager that was sent a snapshot, and then goes on alone.
     const { hardState } = joinState(snapshot.epoch)
@@ -141,7 +141,7 @@ async function writeManager(
     const { epoch } = recovered.hardState
     // That of the machine before this one.
     const { dataPathAddress: _before, ...kept } = identity
-    await saveIdentity(folder, { ...kept, ...own, listenAddress, epoch })
+    await saveIdentity(directory, { ...kept, ...own, listenAddress, epoch })
   } finally {
     await storage.close()
   }

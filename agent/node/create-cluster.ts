@@ -42,7 +42,7 @@ export async function createCluster(
   options: NodeOptions,
   request: CreateClusterRequest,
 ): Promise<ClusterNode> {
-  const { clock, stateFolder } = options
+  const { clock, stateDirectory } = options
   const random = seededRandom(clock.randomBytes(16))
   const clusterKey = makeSigningKeys()
   const unlockKey = request.autoLockManagers ? makeUnlockKey() : undefined
@@ -51,8 +51,8 @@ export async function createCluster(
   const { dataPathAddress } = request
   let node: ClusterNode | undefined
   try {
-    const place = { disk: realDisk, folder: stateFolder }
-    await markUnfinished(stateFolder)
+    const place = { disk: realDisk, directory: stateDirectory }
+    await markUnfinished(stateDirectory)
     const managerKeys = await ManagerKeys.createFirst(place, clusterKey, unlockKey)
     const nodeKeys = await NodeKeys.make(place, { nowMs: clock.nowMs() })
     const nodeKey = nodeKeys.inUse
@@ -88,7 +88,7 @@ export async function createCluster(
         memberId: nodeId,
       },
     }
-    await saveIdentity(stateFolder, identity)
+    await saveIdentity(stateDirectory, identity)
     node = new ClusterNode(options, { identity, managerKeys, nodeKeys })
     const member = { id: nodeId, address: managerAddress, isVoter: true }
     await node.open(bootstrapState({ membership: { members: [member], removed: [] }, epoch }))
@@ -106,11 +106,11 @@ export async function createCluster(
       subnetSize: request.subnetSize ?? 24,
       dataPathPort: request.dataPathPort ?? parseHostPort(request.listenOn).port,
     })
-    await markFinished(stateFolder)
+    await markFinished(stateDirectory)
     return node
   } catch (error) {
     await node?.close()
-    await eraseState(stateFolder)
+    await eraseState(stateDirectory)
     throw error
   }
 }

@@ -72,14 +72,14 @@ export async function joinCluster(
   request: JoinRequest,
   joining: JoiningNode,
 ): Promise<{ readonly node: ClusterNode; readonly warnings: readonly string[] }> {
-  const { clock, stateFolder: folder } = options
+  const { clock, stateDirectory: directory } = options
   const token = parseJoinToken(request.token)
   const addresses = managersOf(request, token.addresses)
-  const place = { disk: realDisk, folder }
+  const place = { disk: realDisk, directory }
   const peers = createJoiningPeers(options)
   let node: ClusterNode | undefined
   try {
-    await markUnfinished(folder)
+    await markUnfinished(directory)
     const nodeKeys = await NodeKeys.make(place, { nowMs: clock.nowMs(), keys: joining.keys })
     const managerKeys = await ManagerKeys.make(place, joining.managerKeys)
     const call = { addresses, keys: joining.keys, token, kind: 'join' }
@@ -91,11 +91,11 @@ export async function joinCluster(
     const identity = identityOf(joining.nodeId, { request, reply, grant, options })
     const initialState = isManager ? joinState(grant.epoch) : undefined
     if (initialState === undefined) await managerKeys.remove()
-    else await beginLog(initialState, { folder, dataKeys: managerKeys.dataKeys, clock })
-    await saveMembers(folder, grant.table)
-    await saveIdentity(folder, identity)
+    else await beginLog(initialState, { directory, dataKeys: managerKeys.dataKeys, clock })
+    await saveMembers(directory, grant.table)
+    await saveIdentity(directory, identity)
     // Before it opens: from then on it may vote, and must not be erased.
-    await markFinished(folder)
+    await markFinished(directory)
     const keys = isManager ? { nodeKeys, managerKeys } : { nodeKeys }
     node = new ClusterNode(options, { identity, ...keys })
     node.trust.take(grant.table)
@@ -103,7 +103,7 @@ export async function joinCluster(
     return { node, warnings: grant.warnings }
   } catch (error) {
     await node?.close()
-    await eraseState(folder)
+    await eraseState(directory)
     throw error
   } finally {
     await peers.close()

@@ -23,7 +23,7 @@ import type { Membership } from './membership.ts'
 import type { RecoveryPlan } from './requests.ts'
 
 export interface ManagerRecoveryOptions {
-  readonly stateFolder: string
+  readonly stateDirectory: string
   readonly lifecycle: Pick<ManagerLifecycle, 'keys' | 'isLocked' | 'close'>
   readonly membership: Membership
   readonly certificates: Pick<NodeCertificates, 'identity' | 'setIdentity'>
@@ -52,12 +52,12 @@ export class ManagerRecovery {
 
   /** When the node starts. A manager that is locked waits for its key. */
   async start(initialState: Restored | undefined): Promise<void> {
-    const { stateFolder, lifecycle, membership, certificates, openManager, log } = this.#options
+    const { stateDirectory, lifecycle, membership, certificates, openManager, log } = this.#options
     const { nodeId, manager } = certificates.identity
     if (lifecycle.isLocked) log('warn', 'manager.locked', { node: nodeId })
     else if (manager === undefined) return
     else if (lifecycle.keys === undefined) {
-      const path = `${stateFolder}/manager.key`
+      const path = `${stateDirectory}/manager.key`
       membership.managerTrouble = `${path} cannot be read: ${managerRemedy}`
     } else {
       await openManager({ initialState }).catch((error: unknown) => {
@@ -108,8 +108,12 @@ export class ManagerRecovery {
   /** The log, or what stands beside it, cannot be read: this manager must not vote. */
   #doWithoutVote(error: unknown): void {
     if (!isUnreadable(error)) throw error
-    const { stateFolder, membership, damages } = this.#options
-    const damage = { path: `${stateFolder}/raft`, reason: reasonOf(error), remedy: managerRemedy }
+    const { stateDirectory, membership, damages } = this.#options
+    const damage = {
+      path: `${stateDirectory}/raft`,
+      reason: reasonOf(error),
+      remedy: managerRemedy,
+    }
     damages.report(damage)
     membership.managerTrouble = `${damage.reason}: ${managerRemedy}`
   }

@@ -14,9 +14,9 @@ import type { NodeKeys } from '../keys/node-keys.ts'
 import type { Damages } from '../storage/damage.ts'
 
 export interface NodeOptions {
-  readonly stateFolder: string
+  readonly stateDirectory: string
   /** That, and where an engine keeps images and volumes: the fullest of their disks is the node's. */
-  readonly diskFolders: readonly string[]
+  readonly diskDirectories: readonly string[]
   /** The daemon's own addresses, and which of them its flags have named. */
   readonly configured: Addresses & { readonly given: readonly (keyof Addresses)[] }
   /** A single bit of packets' marks, for published ports. */
@@ -28,7 +28,7 @@ export interface NodeOptions {
   /** The agent's own. */
   readonly socketPath: string
   /** Where the tmpfs with secrets and configs is mounted. */
-  readonly filesFolder: string
+  readonly filesDirectory: string
   readonly makeExecutor: (nodeId: NodeId, files: TaskFiles, neighbors: Neighbors) => Executor
   /** This machine's images, for other nodes too. */
   readonly images: LocalImages

@@ -32,7 +32,7 @@ import { realDisk } from '../storage/disk.ts'
 import { createLockingStore, type LockingStore } from '../storage/locking-store.ts'
 import { createLeaseKeeper, type LeaseKeeper } from '../worker/lease-keeper.ts'
 import { createTaskFiles, type HostedTaskFiles } from '../worker/task-files.ts'
-import { type FiguresPort, WorkerHost } from '../worker/worker-host.ts'
+import { type UsagePort, WorkerHost } from '../worker/worker-host.ts'
 import { DescriptionKeeper } from './node-description.ts'
 import type { NodeOptions } from './node-options.ts'
 import type { PeerServices } from './peer-services.ts'
@@ -41,7 +41,7 @@ export interface NodeWorkerParts {
   readonly identity: () => NodeIdentity
   readonly nodeKeys: NodeKeys
   readonly services: Pick<PeerServices, 'images' | 'attachments' | 'mesh'>
-  readonly figures: FiguresPort
+  readonly usage: UsagePort
   /** Where the node takes connections of others, once it does. */
   readonly listenPort: () => number | undefined
   /** True if the manager of this node is to start locked. */
@@ -72,14 +72,14 @@ export class NodeWorker {
   #hosts: HostTable = emptyHostTable
 
   constructor(options: NodeOptions, parts: NodeWorkerParts) {
-    const { stateFolder, filesFolder, markBit, damages, clock, log, onFatal } = options
+    const { stateDirectory, filesDirectory, markBit, damages, clock, log, onFatal } = options
     const { nodeKeys, services } = parts
     const ownId = parts.identity().nodeId
     const machine = new WorkerMachine()
     this.#options = options
     this.#parts = parts
     this.#files = createTaskFiles({
-      folder: join(filesFolder, ownId),
+      directory: join(filesDirectory, ownId),
       content: (id) => machine.file(id),
       node: () => this.description.templateNode(),
       log,
@@ -111,17 +111,17 @@ export class NodeWorker {
     this.ingress = createIngress({ log, clock, mesh: services.mesh, onFatal, ...mark })
     this.#store = createLockingStore({
       disk: realDisk,
-      folder: join(stateFolder, 'worker'),
+      directory: join(stateDirectory, 'worker'),
       damages,
       clock,
       log,
       storageKey: nodeKeys.storageKey,
-      memoryFolder: `${join(filesFolder, ownId)}.kept`,
+      memoryDirectory: `${join(filesDirectory, ownId)}.kept`,
       isLocking: parts.isLocking,
     })
     this.host = this.#createHost(machine)
     this.lease = createLeaseKeeper({
-      path: `${filesFolder}.${ownId}.lease`,
+      path: `${filesDirectory}.${ownId}.lease`,
       isNeeded: () => machine.isLeasing,
       onRenewed: () => this.host.setLease(true),
       onEnded: () => this.host.setLease(false),
@@ -168,9 +168,9 @@ export class NodeWorker {
   }
 
   /** Each puts back what other programs have taken from what this node has in the kernel, and names it. */
-  menders(): readonly (() => readonly string[])[] {
+  repairers(): readonly (() => readonly string[])[] {
     // The links of overlays first: others hang on them.
-    return [this.networks, this.ingress, this.executor].flatMap(({ mend }) => mend ?? [])
+    return [this.networks, this.ingress, this.executor].flatMap(({ repair }) => repair ?? [])
   }
 
   /** Stops; containers go on running. The executor is closed by itself, after the peers. */
@@ -214,12 +214,12 @@ export class NodeWorker {
 
   #createHost(machine: WorkerMachine): WorkerHost {
     const { clock, log, onFatal } = this.#options
-    const { figures, onReport, onMeshNodes } = this.#parts
+    const { usage, onReport, onMeshNodes } = this.#parts
     const { executor, ingress, networks, description } = this
     return new WorkerHost({
       machine,
       executor,
-      figures,
+      usage,
       clock,
       log,
       onFatal,

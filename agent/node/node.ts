@@ -24,7 +24,7 @@ import type { Identity } from '../../net/secure/handshake.ts'
 import type { SessionOpen } from '../../net/wire/session-messages.ts'
 import { parseHostPort } from '../base/addresses.ts'
 import { levelFeatures, version } from '../base/version.ts'
-import { LazyFigures } from '../figures/lazy-figures.ts'
+import { LazyUsage } from '../figures/lazy-figures.ts'
 import { eraseState, type NodeIdentity } from '../keys/identity.ts'
 import { KeyRotation } from '../keys/key-rotation.ts'
 import type { ManagerKeys } from '../keys/manager-keys.ts'
@@ -63,7 +63,7 @@ const keyChangeMsMax = 5_000
 export class ClusterNode {
   readonly trust: Trust
   /** What this node, its tasks and all others use. */
-  readonly figures: LazyFigures
+  readonly usage: LazyUsage
   readonly #options: NodeOptions
   readonly #parts: NodeParts
   readonly #incarnation: string
@@ -89,7 +89,7 @@ export class ClusterNode {
 
   /** The parts know each other by functions that are called later: most are made after who calls them. */
   constructor(options: NodeOptions, parts: NodeParts) {
-    const { stateFolder, socketPath, images, clock, log } = options
+    const { stateDirectory, socketPath, images, clock, log } = options
     const { identity, nodeKeys } = parts
     const ownId = identity.nodeId
     this.#options = options
@@ -99,7 +99,7 @@ export class ClusterNode {
     this.trust.watch(() => this.#membership.followTable())
     const { trust } = this
     this.#certificates = new NodeCertificates({
-      stateFolder,
+      stateDirectory,
       identity,
       trust,
       nodeKeys,
@@ -109,7 +109,7 @@ export class ClusterNode {
       renewSession: () => this.#session.renew(),
     })
     this.#memberTable = createMemberTablePublisher({
-      stateFolder,
+      stateDirectory,
       trust,
       manager: () => this.#manager,
       clock,
@@ -130,9 +130,9 @@ export class ClusterNode {
       executor: () => this.#worker.executor,
       ingress: () => this.ingress,
     })
-    this.figures = this.#createFigures()
+    this.usage = this.#createUsage()
     this.#worker = new NodeWorker(options, {
-      figures: this.figures,
+      usage: this.usage,
       nodeKeys,
       identity: () => this.identity,
       services: this.#services,
@@ -166,7 +166,7 @@ export class ClusterNode {
       certificateHandlers(() => this.#openedManager(), { clock }),
       this.#session.handlers,
       this.#tableCatchUp.handlers,
-      { streams: this.figures.streams },
+      { streams: this.usage.streams },
       ...this.#services.nodeHandlers(),
     ])
   }
@@ -276,8 +276,8 @@ export class ClusterNode {
   }
 
   /** Each puts back what other programs have taken from what this node has in the kernel, and names it. */
-  menders(): readonly (() => readonly string[])[] {
-    return this.#worker.menders()
+  repairers(): readonly (() => readonly string[])[] {
+    return this.#worker.repairers()
   }
 
   /** People have removed these volumes on this node: tasks may have new ones. Throws disk-full. */
@@ -362,7 +362,7 @@ export class ClusterNode {
     this.#memberTable.close()
     this.#lostNodes.close()
     this.#serviceImages.close()
-    this.figures.close()
+    this.usage.close()
     await Promise.all([this.#worker.close(), this.#manager?.close()])
     this.#services.close()
     await this.#peers.close()
@@ -385,7 +385,7 @@ export class ClusterNode {
 
   /** Says good-bye to the cluster, stops, and removes the containers and the state. */
   async leave(): Promise<void> {
-    const { images, log, stateFolder } = this.#options
+    const { images, log, stateDirectory } = this.#options
     this.#membership.leave()
     // First: once the managers know, they start the same elsewhere.
     await this.#worker.removeContainers()
@@ -403,7 +403,7 @@ export class ClusterNode {
     await this.close()
     await this.#worker.erase()
     await images.keep(new Set()).catch(() => undefined)
-    await eraseState(stateFolder)
+    await eraseState(stateDirectory)
   }
 
   get #manager(): Manager | undefined {
@@ -454,9 +454,9 @@ export class ClusterNode {
     })
   }
 
-  #createFigures(): LazyFigures {
-    const { diskFolders, clock, onFatal } = this.#options
-    return new LazyFigures({
+  #createUsage(): LazyUsage {
+    const { diskDirectories, clock, onFatal } = this.#options
+    return new LazyUsage({
       ownId: this.identity.nodeId,
       streams: this.#services.streams,
       clock,
@@ -465,7 +465,7 @@ export class ClusterNode {
       view: () => this.#manager?.machine.view,
       running: () => this.#worker.host.running(),
       ports: () => this.ingress.status(),
-      diskFolders,
+      diskDirectories,
     })
   }
 
@@ -507,9 +507,9 @@ export class ClusterNode {
   }
 
   #createLifecycle(): ManagerLifecycle {
-    const { stateFolder, clock, log, onFatal } = this.#options
+    const { stateDirectory, clock, log, onFatal } = this.#options
     return new ManagerLifecycle({
-      stateFolder,
+      stateDirectory,
       keys: this.#parts.managerKeys,
       handlers: this.#handlers,
       peers: this.#peers,
@@ -579,9 +579,9 @@ export class ClusterNode {
   }
 
   #createRecovery(): ManagerRecovery {
-    const { stateFolder, damages, clock, log } = this.#options
+    const { stateDirectory, damages, clock, log } = this.#options
     return new ManagerRecovery({
-      stateFolder,
+      stateDirectory,
       damages,
       clock,
       log,

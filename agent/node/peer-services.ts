@@ -12,7 +12,7 @@ import type { Peers } from '../../net/cluster/peers.ts'
 import type { Clock } from '../base/clock.ts'
 import type { Executor } from '../containers/executor.ts'
 import type { LocalImages } from '../containers/neighbor-images.ts'
-import { figuresKind } from '../figures/stream-kind.ts'
+import { usageKind } from '../figures/stream-kind.ts'
 import type { Trust } from '../keys/trust.ts'
 import type { Handlers } from '../manager/handler-table.ts'
 import { createImagePermits } from '../manager/image-permits.ts'
@@ -165,7 +165,7 @@ export class PeerServices {
       ...Object.values(meshKinds).map((kind) => [kind, { from: anyNode }] as const),
       [imageKind, { from: anyNode, check: (...request) => this.images.check(...request) }],
       [portReportKind, { from: ['manager'] }],
-      [figuresKind, { from: ['manager'] }],
+      [usageKind, { from: ['manager'] }],
       [remoteApiKind, { from: ['manager'] }],
     ])
   }

@@ -14,12 +14,12 @@ import type { NodeOptions } from './node-options.ts'
 
 /** Starts the node that the folder holds; undefined if it holds none. */
 export async function resumeNode(options: NodeOptions): Promise<ClusterNode | undefined> {
-  const { stateFolder: folder } = options
-  const stored = await loadIdentity(folder)
+  const { stateDirectory: directory } = options
+  const stored = await loadIdentity(directory)
   if (stored === undefined) return undefined
   const identity = followConfiguration(stored, options)
-  if (identity !== stored) await saveIdentity(folder, identity)
-  const place = { disk: realDisk, folder }
+  if (identity !== stored) await saveIdentity(directory, identity)
+  const place = { disk: realDisk, directory }
   const nodeKeys = await NodeKeys.load(place)
   const managerKeys =
     identity.manager === undefined ? undefined : await findManagerKeys(place, options)
@@ -28,7 +28,7 @@ export async function resumeNode(options: NodeOptions): Promise<ClusterNode | un
     nodeKeys,
     ...defined({ managerKeys }),
   })
-  const members = await loadMembers(folder, options.damages)
+  const members = await loadMembers(directory, options.damages)
   if (members !== undefined) {
     try {
       node.trust.take(members, { isOwn: true })

@@ -10,14 +10,14 @@ import { untilAborted } from '../../net/base/abort.ts'
 import { ignoreErrors } from '../../net/linux/sockets/tcp-socket.ts'
 import { type ProxySettings, proxyFor } from './proxy-rules.ts'
 import type { Way } from './registry-faults.ts'
-import { certificatesFolder, type HostTrust, secureContextFor } from './registry-hosts.ts'
+import { certificatesDirectory, type HostTrust, secureContextFor } from './registry-hosts.ts'
 import { connectBySocks } from './socks.ts'
 
 /** The settings of this machine that apply to all outbound connections. */
 export interface ConnectionSettings {
   readonly proxies: ProxySettings
   /** The default is Docker's directory. */
-  readonly certificatesFolder?: string
+  readonly certificatesDirectory?: string
 }
 
 /** The rules that differ between the users of a pool. */
@@ -90,7 +90,7 @@ export class ConnectionPool {
   }
 
   async #open(url: URL): Promise<Connection> {
-    const { proxies, certificatesFolder: folder = certificatesFolder } = this.#settings
+    const { proxies, certificatesDirectory: directory = certificatesDirectory } = this.#settings
     const { isKeptAlive, idleMsMax, trustOf } = this.#policy
     const proxy = proxyFor(url, proxies)
     const { isInsecure, addresses } = (await trustOf?.({ url, proxy })) ?? { isInsecure: false }
@@ -111,7 +111,7 @@ export class ConnectionPool {
             ...options,
             rejectUnauthorized: !isInsecure,
             // Given a list of authorities instead, each socket would build its own context and block the event loop.
-            secureContext: await secureContextFor(url, { folder, isInsecure }),
+            secureContext: await secureContextFor(url, { directory, isInsecure }),
           })
     if (proxy !== undefined && isSocks) connectBySocks(agent, proxy)
     return { url, proxy, agent, isInsecure }

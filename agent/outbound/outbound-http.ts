@@ -18,7 +18,7 @@ import { version } from '../base/version.ts'
 import { ConnectionPool, type ConnectionSettings, sendRequest } from './connections.ts'
 import { proxyFor } from './proxy-rules.ts'
 import { isUnknownSigner } from './registry-faults.ts'
-import { certificatesFolder } from './registry-hosts.ts'
+import { certificatesDirectory } from './registry-hosts.ts'
 
 export interface OutboundRequest {
   readonly method: 'GET' | 'HEAD' | 'POST'
@@ -97,7 +97,7 @@ export class OutboundHttp {
     if (error instanceof CodedError) return error.message
     const code = codeOf(error)
     if (isUnknownSigner(code)) {
-      return `its certificate is not trusted; put its root into ${certificatesFolder}/${url.host}/ca.crt`
+      return `its certificate is not trusted; put its root into ${certificatesDirectory}/${url.host}/ca.crt`
     }
     if (code === 'CERT_HAS_EXPIRED' || code === 'CERT_NOT_YET_VALID') {
       const today = formatTime(this.#options.clock.nowMs()).slice(0, 'YYYY-MM-DD'.length)

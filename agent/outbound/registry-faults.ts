@@ -3,7 +3,7 @@
 
 import { reasonOf } from '../../core/base/error.ts'
 import { codeOf, describeUnreached } from '../../core/base/system-faults.ts'
-import { certificatesFolder } from './registry-hosts.ts'
+import { certificatesDirectory } from './registry-hosts.ts'
 
 /** Whom a request was for, and by which proxy it went. */
 export interface Way {
@@ -30,13 +30,13 @@ const wantsCertificate = /ALERT_(CERTIFICATE_REQUIRED|BAD_CERTIFICATE|UNKNOWN_CA
 /** A sentence about a request that has brought no answer. */
 export function faultOf(error: unknown, { url, proxy }: Way): string {
   const code = codeOf(error)
-  const folder = `${certificatesFolder}/${url.host}`
+  const directory = `${certificatesDirectory}/${url.host}`
   const by = proxy === undefined ? '' : ` by the proxy ${proxy.host}`
   if (proxy !== undefined && code === 'ERR_PROXY_TUNNEL') return refusalOf(error, { url, proxy })
   const unreached = describeUnreached(code, { host: url.host, proxy: proxy?.host })
   if (unreached !== undefined) return unreached
   if (certificates[code] !== undefined) {
-    return `${url.host} is not trusted: ${certificates[code]}; put the CA's into ${folder}/ca.crt`
+    return `${url.host} is not trusted: ${certificates[code]}; put the CA's into ${directory}/ca.crt`
   }
   if (expired[code] !== undefined) {
     return `${url.host} is not trusted: ${expired[code]}, by this machine's clock`
@@ -45,7 +45,7 @@ export function faultOf(error: unknown, { url, proxy }: Way): string {
     return `${url.host} is not trusted: its certificate is for other names`
   }
   if (wantsCertificate.test(code)) {
-    return `${url.host} ends the TLS handshake: if it wants a client's certificate, put client.cert and client.key into ${folder}`
+    return `${url.host} ends the TLS handshake: if it wants a client's certificate, put client.cert and client.key into ${directory}`
   }
   // As a node answers for a name that no service has. The code is EPROTO where that breaks a write.
   if (reasonOf(error).includes('tlsv1 unrecognized name')) {

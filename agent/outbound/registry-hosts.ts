@@ -12,7 +12,7 @@ import { startWorker } from '../../net/base/assets.ts'
 import { placeOf } from './proxy-rules.ts'
 
 /** Where Docker looks for certificates of private registries. */
-export const certificatesFolder = '/etc/docker/certs.d'
+export const certificatesDirectory = '/etc/docker/certs.d'
 
 export interface HostTrust {
   /** Without TLS, or with a certificate of anybody. */
@@ -55,10 +55,10 @@ export async function trustOf(
  */
 export async function secureContextFor(
   url: URL,
-  { folder, isInsecure }: { readonly folder: string; readonly isInsecure: boolean },
+  { directory, isInsecure }: { readonly directory: string; readonly isInsecure: boolean },
 ): Promise<SecureContext> {
   const { createSecureContext } = await import('node:tls')
-  const { ca, cert, key } = givenFor(url, folder)
+  const { ca, cert, key } = givenFor(url, directory)
   // Where any certificate will do, nobody has to be asked.
   const authorities = isInsecure ? [] : await readAuthorities()
   try {
@@ -67,7 +67,7 @@ export async function secureContextFor(
       ...(cert.length === 0 ? {} : { cert: [...cert], key: [...key] }),
     })
   } catch (cause) {
-    const text = `certificates of ${folder}/${url.host} cannot be used: ${reasonOf(cause)}`
+    const text = `certificates of ${directory}/${url.host} cannot be used: ${reasonOf(cause)}`
     throw new CodedError('invalid-argument', text, { cause })
   }
 }
@@ -88,10 +88,12 @@ interface GivenFiles {
 }
 
 /** A folder may be named with the usual port or without it. */
-function givenFor(url: URL, folder: string): GivenFiles {
+function givenFor(url: URL, directory: string): GivenFiles {
   const { port } = placeOf(url)
-  const folders = new Set([url.host, `${url.hostname}:${port}`].map((name) => `${folder}/${name}`))
-  const all = [...folders].map(readGiven)
+  const directories = new Set(
+    [url.host, `${url.hostname}:${port}`].map((name) => `${directory}/${name}`),
+  )
+  const all = [...directories].map(readGiven)
   return {
     ca: all.flatMap(({ ca }) => ca),
     cert: all.flatMap(({ cert }) => cert),
@@ -99,17 +101,17 @@ function givenFor(url: URL, folder: string): GivenFiles {
   }
 }
 
-function readGiven(folder: string): GivenFiles {
-  const names = namesIn(folder)
+function readGiven(directory: string): GivenFiles {
+  const names = namesIn(directory)
   const read = (name: string): string => {
     if (!names.includes(name)) {
-      const text = `${folder} lacks ${name}: a client's certificate is NAME.cert with its NAME.key, and that of an authority ends in .crt`
+      const text = `${directory} lacks ${name}: a client's certificate is NAME.cert with its NAME.key, and that of an authority ends in .crt`
       throw new CodedError('invalid-argument', text)
     }
     try {
-      return readFileSync(`${folder}/${name}`, 'utf8')
+      return readFileSync(`${directory}/${name}`, 'utf8')
     } catch (cause) {
-      const text = `the certificate ${folder}/${name} cannot be read: ${shortReasonOf(cause)}`
+      const text = `the certificate ${directory}/${name} cannot be read: ${shortReasonOf(cause)}`
       throw new CodedError('invalid-argument', text, { cause })
     }
   }
@@ -124,9 +126,9 @@ function readGiven(folder: string): GivenFiles {
   }
 }
 
-function namesIn(folder: string): readonly string[] {
+function namesIn(directory: string): readonly string[] {
   try {
-    return readdirSync(folder)
+    return readdirSync(directory)
   } catch {
     return []
   }

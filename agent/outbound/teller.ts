@@ -12,7 +12,7 @@ import { registryOptions } from './docker-settings.ts'
 import { OutboundHttp, type OutboundHttpOptions } from './outbound-http.ts'
 import { placeOf } from './proxy-rules.ts'
 
-export interface TellerOptions extends Omit<OutboundHttpOptions, 'proxies'> {
+export interface NotifierOptions extends Omit<OutboundHttpOptions, 'proxies'> {
   readonly log: Log
   /** Absent: as the machine has them for pulls. */
   readonly proxies?: OutboundHttpOptions['proxies']
@@ -22,11 +22,11 @@ export interface TellerOptions extends Omit<OutboundHttpOptions, 'proxies'> {
 const answerMsMax = 20_000
 const reasonCharactersMax = 160
 
-export class Teller {
+export class Notifier {
   readonly #http: OutboundHttp
   readonly #closing = new AbortController()
 
-  constructor(options: TellerOptions) {
+  constructor(options: NotifierOptions) {
     const { log } = options
     const { proxies = {} } =
       options.proxies === undefined

@@ -82,13 +82,13 @@ export class Damages {
    */
   async setAside({ path, reason, remedy }: Damage, into?: string): Promise<void> {
     const { disk, log } = this.#options
-    const folder = into ?? parentOf(path)
+    const directory = into ?? parentOf(path)
     try {
-      if (into !== undefined) await disk.makeFolder(into)
-      const taken = new Set(await disk.list(folder))
-      const now = `${folder}/${freeName(nameOf(path), taken)}`
+      if (into !== undefined) await disk.makeDirectory(into)
+      const taken = new Set(await disk.list(directory))
+      const now = `${directory}/${freeName(nameOf(path), taken)}`
       await disk.rename(path, now)
-      await disk.syncFolder(folder)
+      await disk.syncDirectory(directory)
       log('error', 'storage.unreadable', { path, reason, now, remedy })
       const text = `${path} could not be read (${reason}) and is ${now} now: ${remedy}`
       this.#setAside = [...this.#present(), { path: now, text }]

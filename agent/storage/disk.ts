@@ -3,7 +3,7 @@
 //
 // Two kinds of writing: `writeNow` goes into the page cache at once (a copy in memory; measured steadier
 // than a trip through the thread pool), `write` takes the trip and is for many bytes. Neither is on the disk before `sync` says so, and a new,
-// renamed or removed name is not before `syncFolder`.
+// renamed or removed name is not before `syncDirectory`.
 //
 // `sync` is fdatasync in libuv's pool: a disk that stalls never holds up the event loop. What is read
 // while the agent starts is read at once (`readNow`, `listNow`): nobody waits for anything else yet.
@@ -48,19 +48,19 @@ export interface Disk {
   /** `create` makes the file if it is not there, and keeps what is. */
   readonly open: (path: string, mode: 'read' | 'write' | 'create') => Promise<DiskFile>
   /** Names in the folder, sorted; none if there is no such folder. */
-  readonly list: (folder: string) => Promise<readonly string[]>
+  readonly list: (directory: string) => Promise<readonly string[]>
   /** The same, at once. */
-  readonly listNow: (folder: string) => readonly string[]
+  readonly listNow: (directory: string) => readonly string[]
   /** All of a file, at once. Throws too-large beyond `bytesMax`. */
   readonly readNow: (path: string, bytesMax: number) => Uint8Array
   /** With its parents; keeps what is there, but gives it that mode. */
-  readonly makeFolder: (path: string, mode?: number) => Promise<void>
+  readonly makeDirectory: (path: string, mode?: number) => Promise<void>
   /** Takes the place of `to`. */
   readonly rename: (from: string, to: string) => Promise<void>
   /** A file, or a folder with all in it; nothing happens if it is not there. */
   readonly remove: (path: string) => Promise<void>
   /** The folder's names are on the disk when this resolves. */
-  readonly syncFolder: (path: string) => Promise<void>
+  readonly syncDirectory: (path: string) => Promise<void>
 }
 
 const flags = {
@@ -72,28 +72,28 @@ const flags = {
 /** The real one. */
 export const realDisk: Disk = {
   open: async (path, mode) => realFile(path, await open(path, flags[mode], 0o600)),
-  list: async (folder) => listNow(folder),
+  list: async (directory) => listNow(directory),
   listNow,
   readNow,
-  makeFolder: async (path, mode = 0o700) => {
+  makeDirectory: async (path, mode = 0o700) => {
     await mkdir(path, { recursive: true, mode: 0o700 })
     await chmod(path, mode)
   },
   rename,
   remove: (path) => rm(path, { recursive: true, force: true }),
-  syncFolder: async (path) => {
-    const folder = await open(path, constants.O_RDONLY)
+  syncDirectory: async (path) => {
+    const directory = await open(path, constants.O_RDONLY)
     try {
-      await folder.sync()
+      await directory.sync()
     } finally {
-      await folder.close()
+      await directory.close()
     }
   },
 }
 
-function listNow(folder: string): readonly string[] {
+function listNow(directory: string): readonly string[] {
   try {
-    return readdirSync(folder).sort()
+    return readdirSync(directory).sort()
   } catch (error) {
     if (codeOf(error) === 'ENOENT') return []
     throw error

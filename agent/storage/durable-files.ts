@@ -38,13 +38,13 @@ export class DurableFiles {
   }
 
   /** Names in a folder; undefined if it cannot be read: it is named then, and may have any. */
-  list(folder: string): readonly string[] | undefined {
+  list(directory: string): readonly string[] | undefined {
     try {
-      return this.disk.listNow(folder)
+      return this.disk.listNow(directory)
     } catch (error) {
       if (isAbsent(error)) return []
       const remedy = 'what is in it is there again once it can be read and the agent was restarted'
-      this.damages.report({ path: folder, reason: reasonOf(error), remedy })
+      this.damages.report({ path: directory, reason: reasonOf(error), remedy })
       return undefined
     }
   }

@@ -51,7 +51,7 @@ export async function replaceFiles(
   try {
     await Promise.all(files.map(([path, bytes]) => writeAside(disk, path, bytes)))
     for (const [path] of files) await disk.rename(`${path}${asideSuffix}`, path)
-    await disk.syncFolder(parentOf(first))
+    await disk.syncDirectory(parentOf(first))
   } catch (error) {
     if (!isNoSpace(error)) throw error
     const text = `${first} cannot be written: ${reasonOf(error)}. Make room on its file system`
@@ -115,7 +115,7 @@ export class LatestFile {
         await replaceFile(this.#disk, this.#path, this.#newest)
       } else {
         await this.#disk.remove(this.#path)
-        await this.#disk.syncFolder(parentOf(this.#path))
+        await this.#disk.syncDirectory(parentOf(this.#path))
       }
     } finally {
       this.#isWriting = false

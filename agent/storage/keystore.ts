@@ -80,7 +80,7 @@ export type LoadedManagerKeys =
 export interface KeyPlace {
   readonly disk: Disk
   /** The state folder. */
-  readonly folder: string
+  readonly directory: string
 }
 
 /** A new unlock key: 32 random bytes. */
@@ -113,7 +113,7 @@ export function makeNodeKeys(madeAtMs: number, keys: KeyPair = makeExchangeKeys(
 
 /** The worker's keys; undefined if there are none. Throws damaged-data. */
 export async function loadNodeKeys(place: KeyPlace): Promise<StoredNodeKeys | undefined> {
-  const path = `${place.folder}/${nodeKeyName}`
+  const path = `${place.directory}/${nodeKeyName}`
   const found = await loadState(place.disk, path)
   if (found.type === 'absent') return undefined
   if (found.type === 'sealed') throw badKeyFile(path, 'is sealed, and should never be')
@@ -132,7 +132,7 @@ export async function loadNodeKeys(place: KeyPlace): Promise<StoredNodeKeys | un
 export async function saveNodeKeys(place: KeyPlace, nodeKeys: StoredNodeKeys): Promise<void> {
   const { keys, madeAtMs, storageKey, next } = nodeKeys
   const value = { privateKey: keys.privateKey, madeAtMs, storageKey, next: plainNext(next) }
-  await saveState(place.disk, `${place.folder}/${nodeKeyName}`, { value })
+  await saveState(place.disk, `${place.directory}/${nodeKeyName}`, { value })
 }
 
 /** New keys for a manager to be. */
@@ -149,7 +149,7 @@ export async function loadManagerKeys(
   place: KeyPlace,
   unlockKey?: Uint8Array,
 ): Promise<LoadedManagerKeys> {
-  const path = `${place.folder}/${managerKeyName}`
+  const path = `${place.directory}/${managerKeyName}`
   const found = await loadState(place.disk, path, unlockKey)
   if (found.type === 'absent') return found
   if (found.type === 'value') {
@@ -175,14 +175,14 @@ export async function saveManagerKeys(
     clusterKey: clusterKey?.privateKey,
     dataKeys: dataKeys.map((each) => each.key),
   }
-  const path = `${place.folder}/${managerKeyName}`
+  const path = `${place.directory}/${managerKeyName}`
   await saveState(place.disk, path, { value, key: unlockKey })
 }
 
 /** This node is no manager any more. */
 export async function removeManagerKeys(place: KeyPlace): Promise<void> {
-  await place.disk.remove(`${place.folder}/${managerKeyName}`)
-  await place.disk.syncFolder(place.folder)
+  await place.disk.remove(`${place.directory}/${managerKeyName}`)
+  await place.disk.syncDirectory(place.directory)
 }
 
 /** With a new data key in front: step 1 of a change. */

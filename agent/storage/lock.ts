@@ -16,23 +16,23 @@ import { CodedError } from '../../core/base/error.ts'
 import { writeVolatile } from '../base/volatile-file.ts'
 
 /** A held lock. */
-export interface FolderLock {
+export interface DirectoryLock {
   readonly release: () => void
 }
 
 /** Locks a folder that exists, or throws conflict, naming the holder. Never waits. */
-export async function lockFolder(folder: string): Promise<FolderLock> {
-  const path = lockPathOf(folder)
-  const holderPath = `${folder}/lock-holder`
+export async function lockDirectory(directory: string): Promise<DirectoryLock> {
+  const path = lockPathOf(directory)
+  const holderPath = `${directory}/lock-holder`
   let database: DatabaseSync
   try {
     database = lockFile(path)
   } catch (error) {
     if (codeOf(error) === sqlite.busy) {
       const text =
-        `state folder ${folder} is in use by another agent${readHolder(holderPath)}: ` +
+        `state folder ${directory} is in use by another agent${readHolder(holderPath)}: ` +
         'stop that one, or give this one another folder with --state-dir'
-      throw new CodedError('conflict', text, { detail: { folder } })
+      throw new CodedError('conflict', text, { detail: { directory } })
     }
     if (codeOf(error) !== sqlite.notDatabase) throw error
     // Nothing belongs in there, and it is not moved: another agent would lock another file.
@@ -49,8 +49,8 @@ export async function lockFolder(folder: string): Promise<FolderLock> {
 }
 
 /** The file whose lock says that an agent runs with this folder. */
-export function lockPathOf(folder: string): string {
-  return `${folder}/lock`
+export function lockPathOf(directory: string): string {
+  return `${directory}/lock`
 }
 
 function lockFile(path: string): DatabaseSync {

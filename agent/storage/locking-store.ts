@@ -29,7 +29,7 @@ import {
 
 export interface LockingStoreOptions extends WorkerStoreOptions {
   /** Where the tmpfs is mounted. */
-  readonly memoryFolder: string
+  readonly memoryDirectory: string
   readonly isLocking: () => boolean
 }
 
@@ -41,9 +41,9 @@ export interface LockingStore extends WorkerStore {
 }
 
 export function createLockingStore(options: LockingStoreOptions): LockingStore {
-  const { memoryFolder, isLocking, log } = options
+  const { memoryDirectory, isLocking, log } = options
   const disk = createWorkerStore(options)
-  const openWhole = (): WorkerStore => createWorkerStore({ ...options, folder: memoryFolder })
+  const openWhole = (): WorkerStore => createWorkerStore({ ...options, directory: memoryDirectory })
   let whole = openWhole()
   let last: StoredWorkerMemory | undefined
   // The disk is written when it is given another object.
@@ -59,7 +59,7 @@ export function createLockingStore(options: LockingStoreOptions): LockingStore {
     const open = { ...rest, tasks: memory.tasks.map(clearTask), files: [] }
     disk.store(sites === undefined ? open : { ...open, sites: clearOnce(sites) })
     try {
-      mountMemory(memoryFolder)
+      mountMemory(memoryDirectory)
       whole.store({ ...rest, overlay: emptyOverlay, mesh: noMeshChange })
     } catch (error) {
       // Tasks then wait for the unlock after each restart of the agent.
@@ -73,7 +73,7 @@ export function createLockingStore(options: LockingStoreOptions): LockingStore {
     load: async () => {
       const open = await disk.load()
       last = open
-      if (!isMemory(memoryFolder)) return open
+      if (!isMemory(memoryDirectory)) return open
       const { tasks, files } = await whole.load()
       const known = new Map(tasks.map((task) => [task.id, task]))
       last = {
@@ -88,7 +88,7 @@ export function createLockingStore(options: LockingStoreOptions): LockingStore {
       if (last !== undefined) store(last)
       await flush()
       if (isLocking()) return
-      eraseMemory(memoryFolder)
+      eraseMemory(memoryDirectory)
       // The old one takes for stored what is gone now.
       whole = openWhole()
     },
@@ -96,6 +96,6 @@ export function createLockingStore(options: LockingStoreOptions): LockingStore {
     close: async () => {
       await Promise.all([disk.close(), whole.close()])
     },
-    erase: () => eraseMemory(memoryFolder),
+    erase: () => eraseMemory(memoryDirectory),
   }
 }

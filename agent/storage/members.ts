@@ -12,22 +12,22 @@ const files = new Map<string, LatestFile>()
 
 const readSigned = field('members', 'signed', bytes({ max: bytesMax }))
 
-function pathOf(folder: string): string {
-  return `${folder}/members.state`
+function pathOf(directory: string): string {
+  return `${directory}/members.state`
 }
 
-function fileOf(folder: string): LatestFile {
-  const file = files.get(folder) ?? new LatestFile(realDisk, pathOf(folder))
-  files.set(folder, file)
+function fileOf(directory: string): LatestFile {
+  const file = files.get(directory) ?? new LatestFile(realDisk, pathOf(directory))
+  files.set(directory, file)
   return file
 }
 
 /** The signed table; undefined if there is none, or none that can be read. */
 export async function loadMembers(
-  folder: string,
+  directory: string,
   damages: Damages,
 ): Promise<Uint8Array | undefined> {
-  const path = pathOf(folder)
+  const path = pathOf(directory)
   try {
     const file = await loadState(realDisk, path)
     if (file.type === 'absent') return undefined
@@ -43,10 +43,10 @@ export async function loadMembers(
 }
 
 /** Writes it down, whole or not at all. Throws disk-full. */
-export async function saveMembers(folder: string, signed: Uint8Array): Promise<void> {
-  await fileOf(folder).put(encodeState({ value: { signed } }))
+export async function saveMembers(directory: string, signed: Uint8Array): Promise<void> {
+  await fileOf(directory).put(encodeState({ value: { signed } }))
 }
 
-export async function removeMembers(folder: string): Promise<void> {
-  await fileOf(folder).put(undefined)
+export async function removeMembers(directory: string): Promise<void> {
+  await fileOf(directory).put(undefined)
 }

@@ -83,10 +83,10 @@ export interface RaftStorage {
  * changed), not-supported for a newer format, disk-full.
  */
 export async function openRaftStorage(options: RaftStorageOptions): Promise<RaftStorage> {
-  const { folder } = options
-  await options.disk.makeFolder(folder)
-  await options.disk.syncFolder(parentOf(folder))
-  const snapshots = await openSnapshots({ ...options, folder: `${folder}/snapshots` })
+  const { directory } = options
+  await options.disk.makeDirectory(directory)
+  await options.disk.syncDirectory(parentOf(directory))
+  const snapshots = await openSnapshots({ ...options, directory: `${directory}/snapshots` })
   const member = new MemberStorage(options, snapshots)
   await member.open()
   return member
@@ -121,7 +121,7 @@ class MemberStorage implements RaftStorage {
   async open(): Promise<void> {
     const log = await openWal({
       ...this.#options,
-      folder: `${this.#options.folder}/wal`,
+      directory: `${this.#options.directory}/wal`,
       onSpace: (isFull) => {
         this.#isLogFull = isFull
         this.#announceSpace()
@@ -374,7 +374,7 @@ class MemberStorage implements RaftStorage {
       if (await snapshots.check(snapshot.id)) return { hardState, snapshot, entries }
     }
     if (compactedTo === 0) return { hardState, snapshot: undefined, entries }
-    const place = { path: `${this.#options.folder}/snapshots`, offset: 0 }
+    const place = { path: `${this.#options.directory}/snapshots`, offset: 0 }
     throw damaged(place, `the log begins behind entry ${compactedTo}, no good snapshot reaches it`)
   }
 

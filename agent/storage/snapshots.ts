@@ -34,7 +34,7 @@ const stagedName = 'staged.new'
 
 export interface SnapshotStoreOptions {
   readonly disk: Disk
-  readonly folder: string
+  readonly directory: string
   readonly keys: DataKeys
   readonly log: Log
   /** How many older than the newest are kept, if more than one (swarm update --max-snapshots). */
@@ -88,13 +88,13 @@ export interface SnapshotStore {
 
 /** Opens the folder, making it if needed. A complete staged snapshot is kept for `adopt`. */
 export async function openSnapshots(options: SnapshotStoreOptions): Promise<SnapshotStore> {
-  const { disk, folder, log } = options
-  await disk.makeFolder(folder)
-  await disk.syncFolder(parentOf(folder))
+  const { disk, directory, log } = options
+  await disk.makeDirectory(directory)
+  await disk.syncDirectory(parentOf(directory))
   const stored: StoredSnapshot[] = []
-  for (const name of await disk.list(folder)) {
+  for (const name of await disk.list(directory)) {
     if (!name.endsWith(suffix)) continue
-    const path = `${folder}/${name}`
+    const path = `${directory}/${name}`
     try {
       stored.push(await readSnapshotEnds(disk, { path, keys: options.keys }))
     } catch (error) {
@@ -102,7 +102,7 @@ export async function openSnapshots(options: SnapshotStoreOptions): Promise<Snap
       log('error', 'snapshot.damaged', { path, error: error.message })
     }
   }
-  await disk.remove(`${folder}/${makingName}`)
+  await disk.remove(`${directory}/${makingName}`)
   return new Store(options, stored)
 }
 
@@ -123,7 +123,7 @@ class Store implements SnapshotStore {
   }
 
   async make(head: SnapshotHead, chunks: Chunks): Promise<Snapshot> {
-    const path = `${this.#options.folder}/${makingName}`
+    const path = `${this.#options.directory}/${makingName}`
     const writer = await this.#createWriter(path)
     try {
       for await (const chunk of chunks) await writer.append(chunk)
@@ -138,7 +138,7 @@ class Store implements SnapshotStore {
   }
 
   async stage({ snapshotId, offset, bytes }: StagedPiece): Promise<void> {
-    const path = `${this.#options.folder}/${stagedName}`
+    const path = `${this.#options.directory}/${stagedName}`
     if (offset === 0) {
       await this.#staging?.writer.abandon()
       this.#staging = undefined
@@ -161,7 +161,7 @@ class Store implements SnapshotStore {
 
   async complete(snapshot: Snapshot): Promise<void> {
     const staging = this.#staging
-    const path = `${this.#options.folder}/${stagedName}`
+    const path = `${this.#options.directory}/${stagedName}`
     if (staging?.snapshotId !== snapshot.id) {
       throw new CodedError('out-of-sequence', `snapshot ${snapshot.id} is not the staged one`)
     }
@@ -176,7 +176,7 @@ class Store implements SnapshotStore {
     try {
       await staging.writer.finish(snapshot)
       // The log will name it next: its own name must not be younger than that.
-      await this.#options.disk.syncFolder(this.#options.folder)
+      await this.#options.disk.syncDirectory(this.#options.directory)
       this.#staging = undefined
     } catch (error) {
       throw spaceError(path, error)
@@ -185,7 +185,7 @@ class Store implements SnapshotStore {
 
   async adopt(snapshotId: string): Promise<void> {
     if (this.#stored.some((each) => each.snapshot.id === snapshotId)) return
-    const path = `${this.#options.folder}/${stagedName}`
+    const path = `${this.#options.directory}/${stagedName}`
     const staged = await readSnapshotEnds(this.#options.disk, { path, keys: this.#keys })
     if (staged.snapshot.id !== snapshotId) {
       const why = `holds snapshot ${staged.snapshot.id}, the log was given ${snapshotId}`
@@ -264,15 +264,15 @@ class Store implements SnapshotStore {
   }
 
   async #name(made: StoredSnapshot): Promise<void> {
-    const { disk, folder } = this.#options
+    const { disk, directory } = this.#options
     const { index, id } = made.snapshot
     // The same under another key is another file: who reads the old one is not disturbed.
     const name = [String(index).padStart(16, '0'), id.slice(0, 16), made.keyId.slice(0, 8)].join(
       '-',
     )
-    const path = `${folder}/${name}${suffix}`
+    const path = `${directory}/${name}${suffix}`
     await disk.rename(made.path, path)
-    await disk.syncFolder(folder)
+    await disk.syncDirectory(directory)
     const others = this.#stored.filter((each) => each.path !== path)
     this.#stored = byIndex([...others, { ...made, path }])
   }

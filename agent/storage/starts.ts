@@ -31,10 +31,10 @@ interface StartRecord {
  */
 export async function recordStart(
   disk: Disk,
-  folder: string,
+  directory: string,
   found: { readonly hardState: HardState | undefined; readonly bootId: string },
 ): Promise<Start> {
-  const path = `${folder}/starts`
+  const path = `${directory}/starts`
   const state = await loadState(disk, path)
   const before = state.type === 'value' ? checkRecord(state.value, path) : undefined
   const { hardState, bootId } = found
@@ -50,9 +50,9 @@ export async function recordStart(
 }
 
 /** The member begins anew (it left, joined again, or was recovered on purpose). */
-export async function forgetStarts(disk: Disk, folder: string): Promise<void> {
-  await disk.remove(`${folder}/starts`)
-  await disk.syncFolder(folder)
+export async function forgetStarts(disk: Disk, directory: string): Promise<void> {
+  await disk.remove(`${directory}/starts`)
+  await disk.syncDirectory(directory)
 }
 
 function findRewind(

@@ -17,11 +17,11 @@ import { stateLevel } from '../base/version.ts'
 import { Damages } from './damage.ts'
 import type { Disk } from './disk.ts'
 import { parentOf, readWhole, replaceFile } from './files.ts'
-import { type FolderLock, lockFolder } from './lock.ts'
+import { type DirectoryLock, lockDirectory } from './lock.ts'
 import type { LevelKeeper } from './state-level.ts'
 
 /** An open state folder. Nobody else has it until `close`. */
-export interface StateFolder {
+export interface StateDirectory {
   readonly path: string
   readonly raft: string
   readonly worker: string
@@ -34,25 +34,25 @@ export interface StateFolder {
  * Opens or makes a state folder and locks it. Throws conflict if another agent has it,
  * not-supported for a newer version, disk-full.
  */
-export async function openStateFolder(
+export async function openStateDirectory(
   disk: Disk,
   path: string,
   log: Log = () => undefined,
-): Promise<StateFolder> {
-  await disk.makeFolder(path)
-  await disk.syncFolder(parentOf(path))
-  const lock: FolderLock = await lockFolder(path)
+): Promise<StateDirectory> {
+  await disk.makeDirectory(path)
+  await disk.syncDirectory(parentOf(path))
+  const lock: DirectoryLock = await lockDirectory(path)
   try {
     const damages = new Damages({ disk, log, recordPath: `${path}/damaged.json` })
     const hasVersion = await checkVersion(disk, path, damages)
     // What a crash left half-written: it may hold keys, and nobody will ever read it.
-    for (const folder of [path, `${path}/worker`]) {
-      for (const name of await disk.list(folder)) {
-        if (name.endsWith('.new')) await disk.remove(`${folder}/${name}`)
+    for (const directory of [path, `${path}/worker`]) {
+      for (const name of await disk.list(directory)) {
+        if (name.endsWith('.new')) await disk.remove(`${directory}/${name}`)
       }
     }
-    if (!hasVersion) await markStateFolder(disk, { path, level: 1 })
-    await disk.makeFolder(`${path}/worker`)
+    if (!hasVersion) await markStateDirectory(disk, { path, level: 1 })
+    await disk.makeDirectory(`${path}/worker`)
     const places = { path, raft: `${path}/raft`, worker: `${path}/worker` }
     return { ...places, damages, close: lock.release }
   } catch (error) {
@@ -65,7 +65,7 @@ export async function openStateFolder(
  * Writes the state level that an agent must know to open the folder; to be called before anything is
  * written that needs it, and when nothing does any more. Throws disk-full, and then it stays as it was.
  */
-export async function markStateFolder(
+export async function markStateDirectory(
   disk: Disk,
   { path, level }: { readonly path: string; readonly level: number },
 ): Promise<void> {
@@ -77,17 +77,17 @@ export async function markStateFolder(
 
 /** For what is stored in the folder. */
 export function levelsOf(disk: Disk, path: string): LevelKeeper {
-  return { known: stateLevel, mark: (level) => markStateFolder(disk, { path, level }) }
+  return { known: stateLevel, mark: (level) => markStateDirectory(disk, { path, level }) }
 }
 
 /** False if the version is to be written: the folder is new, or says nothing that can be read. */
-async function checkVersion(disk: Disk, folder: string, damages: Damages): Promise<boolean> {
-  const path = `${folder}/version`
+async function checkVersion(disk: Disk, directory: string, damages: Damages): Promise<boolean> {
+  const path = `${directory}/version`
   const remedy = 'nothing is to be done: its files say themselves what an agent must know'
   try {
     const bytes = await readWhole(disk, path)
     if (bytes === undefined) {
-      const names = await disk.list(folder)
+      const names = await disk.list(directory)
       const isOld = names.some((name) => ['node.key', 'manager.key', 'raft'].includes(name))
       if (isOld) damages.report({ path, reason: 'it is missing', remedy })
       return false
@@ -96,9 +96,9 @@ async function checkVersion(disk: Disk, folder: string, damages: Damages): Promi
     if (version <= stateLevel) return true
     throw new CodedError(
       'not-supported',
-      `state folder ${folder} has version ${version}, this agent knows versions up to ` +
+      `state folder ${directory} has version ${version}, this agent knows versions up to ` +
         `${stateLevel}: start the newer agent again, or restore a backup made by this one`,
-      { detail: { path: folder, version } },
+      { detail: { path: directory, version } },
     )
   } catch (error) {
     if (hasCode(error, 'not-supported')) throw error

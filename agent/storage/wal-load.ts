@@ -61,7 +61,7 @@ export interface LoadedLog {
 /** `acceptLossAtTail`: damage in the last record, with nothing behind it, is cut as if torn. */
 export interface LoadOptions {
   readonly disk: Disk
-  readonly folder: string
+  readonly directory: string
   readonly keys: DataKeys
   readonly acceptLossAtTail?: boolean
 }
@@ -110,13 +110,13 @@ export async function loadLog(options: LoadOptions): Promise<LoadedLog | undefin
 
 async function readFiles({
   disk,
-  folder,
+  directory,
 }: LoadOptions): Promise<{ files: readonly FoundFile[]; leftovers: readonly string[] }> {
   const files: FoundFile[] = []
   const leftovers: string[] = []
-  const names = await disk.list(folder)
+  const names = await disk.list(directory)
   for (const name of names.filter((each) => each.endsWith(segmentSuffix))) {
-    const path = `${folder}/${name}`
+    const path = `${directory}/${name}`
     const file = await disk.open(path, 'read')
     try {
       const bytes = await file.read(0, segmentBytes)

@@ -64,7 +64,7 @@ const queueMax = 65_536
 /** What `openWal` needs. `onFatal` is called once, when what is on the disk is not known any more. */
 export interface WalOptions {
   readonly disk: Disk
-  readonly folder: string
+  readonly directory: string
   readonly keys: DataKeys
   readonly log: Log
   /** Calls back at the end of a turn of the event loop; absent: at once. */
@@ -171,12 +171,12 @@ class LogWriter implements Wal {
 
   /** A new log: a first segment and a spare one. */
   async begin(): Promise<void> {
-    const { disk, folder } = this.#options
-    await disk.makeFolder(folder)
-    await disk.syncFolder(parentOf(folder))
+    const { disk, directory } = this.#options
+    await disk.makeDirectory(directory)
+    await disk.syncDirectory(parentOf(directory))
     // Files here, and no head in any: the first start was cut short before anything was written.
-    for (const name of await disk.list(folder)) {
-      if (name.endsWith(segmentSuffix)) await disk.remove(`${folder}/${name}`)
+    for (const name of await disk.list(directory)) {
+      if (name.endsWith(segmentSuffix)) await disk.remove(`${directory}/${name}`)
     }
     await this.#prepareSpare()
     await this.#rotate()
@@ -203,7 +203,7 @@ class LogWriter implements Wal {
         await file.read(from * sectorBytes, (to - from) * sectorBytes),
       )
       await file.sync()
-      await disk.syncFolder(this.#options.folder)
+      await disk.syncDirectory(this.#options.directory)
     } catch (error) {
       await file.close()
       throw ioError(last.path, error)
@@ -331,10 +331,10 @@ class LogWriter implements Wal {
    * and may be tried again.
    */
   async #seal(keys: DataKeys): Promise<void> {
-    const { disk, folder } = this.#options
+    const { disk, directory } = this.#options
     await this.#preparing
     await this.#removeSpares(this.#spares)
-    const { entries } = (await loadLog({ disk, folder, keys }))?.state ?? emptyLog
+    const { entries } = (await loadLog({ disk, directory, keys }))?.state ?? emptyLog
     this.#keys = keys
     await this.#rotate()
     const start = present(this.#current, 'the current segment').generation
@@ -354,9 +354,9 @@ class LogWriter implements Wal {
 
   async #removeSpares(paths: readonly string[]): Promise<void> {
     this.#spares = this.#spares.filter((path) => !paths.includes(path))
-    const { disk, folder } = this.#options
+    const { disk, directory } = this.#options
     for (const path of paths) await disk.remove(path)
-    if (paths.length > 0) await disk.syncFolder(folder)
+    if (paths.length > 0) await disk.syncDirectory(directory)
   }
 
   #checkOrder(operations: readonly LogOperation[]): void {
@@ -504,12 +504,12 @@ class LogWriter implements Wal {
 
   /** Makes a segment full of zeros, so that writing to it later never changes its size or extents. */
   async #prepareSpare(): Promise<void> {
-    const { disk, folder, log } = this.#options
+    const { disk, directory, log } = this.#options
     const taken = new Set([...this.#older, ...this.#currentList()].map((one) => one.path))
     for (const spare of this.#spares) taken.add(spare)
     let number = 1
-    while (taken.has(segmentPath(folder, number))) number++
-    const path = segmentPath(folder, number)
+    while (taken.has(segmentPath(directory, number))) number++
+    const path = segmentPath(directory, number)
     try {
       const file = await disk.open(path, 'create')
       try {
@@ -519,7 +519,7 @@ class LogWriter implements Wal {
       } finally {
         await file.close()
       }
-      await disk.syncFolder(folder)
+      await disk.syncDirectory(directory)
     } catch (error) {
       log('warn', 'wal.no-space', { path, error: reasonOf(error) })
       await disk.remove(path).catch(() => undefined)
@@ -546,19 +546,19 @@ class LogWriter implements Wal {
     if (this.#isFull === isFull) return
     this.#isFull = isFull
     this.#options.log(isFull ? 'error' : 'info', isFull ? 'wal.full' : 'wal.freed', {
-      folder: this.#options.folder,
+      directory: this.#options.directory,
     })
     this.#options.onSpace(isFull)
   }
 
   #noSpace(why: string): CodedError {
-    const { folder } = this.#options
-    const text = `${folder}: the log cannot be written: ${why}. Make room on its file system`
-    return new CodedError('disk-full', text, { detail: { folder } })
+    const { directory } = this.#options
+    const text = `${directory}: the log cannot be written: ${why}. Make room on its file system`
+    return new CodedError('disk-full', text, { detail: { directory } })
   }
 
   #fail(error: unknown): void {
-    const path = this.#current?.path ?? this.#options.folder
+    const path = this.#current?.path ?? this.#options.directory
     const failure = error instanceof CodedError ? error : ioError(path, error)
     this.#failure = failure
     for (const item of this.#queue.splice(0)) item.reject(failure)
@@ -600,8 +600,8 @@ function blank(file: DiskFile, { from, to }: { from: number; to: number }): void
   file.writeNow(from * sectorBytes, new Uint8Array((to - from) * sectorBytes))
 }
 
-function segmentPath(folder: string, number: number): string {
-  return `${folder}/${String(number).padStart(5, '0')}${segmentSuffix}`
+function segmentPath(directory: string, number: number): string {
+  return `${directory}/${String(number).padStart(5, '0')}${segmentSuffix}`
 }
 
 function ioError(path: string, error: unknown): CodedError {

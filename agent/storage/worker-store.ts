@@ -42,7 +42,7 @@ import { loadState, parentOf, saveState } from './files.ts'
 export interface WorkerStoreOptions {
   readonly disk: Disk
   /** The worker's folder of the state folder. */
-  readonly folder: string
+  readonly directory: string
   /** One of the node's keys; what was stored is lost with it. */
   readonly storageKey: Uint8Array
   readonly clock: Clock
@@ -180,12 +180,12 @@ class DiskWorkerStore implements WorkerStore {
 
 /** The files, and how what they hold is written and read. */
 function partsOf(options: WorkerStoreOptions) {
-  const { disk, folder, storageKey, log, damages = new Damages({ disk, log }) } = options
+  const { disk, directory, storageKey, log, damages = new Damages({ disk, log }) } = options
   const part = <T>(name: string, format: PartFormat<T>): StoredPart<T> =>
     new StoredPart(format, {
       disk,
       damages,
-      path: `${folder}/${name}`,
+      path: `${directory}/${name}`,
       key: deriveKey({ secret: storageKey, purpose: `skep worker ${name}` }),
     })
   return {
@@ -288,7 +288,7 @@ class StoredPart<T> {
     this.#stored = undefined
     const { disk, path } = this.#place
     await disk.remove(path)
-    await disk.syncFolder(parentOf(path))
+    await disk.syncDirectory(parentOf(path))
     this.#isAbsent = true
   }
 }

@@ -65,7 +65,7 @@ export function announcement(view: View): string {
   if (panel.output === undefined)
     return [
       `${lineOf(panel.action)}.`,
-      judge(panel.action, view.standings).effect,
+      judge(panel.action, view.statuses).effect,
       whyNoRun(view) ?? '',
     ].join(' ')
   if (panel.result === undefined) return 'It runs.'
@@ -77,7 +77,7 @@ function lineOf(action: Action): string {
 }
 
 function offer(view: View, { action }: Panel): Content {
-  const { effect, isRefused, undo } = judge(action, view.standings)
+  const { effect, isRefused, undo } = judge(action, view.statuses)
   const hindrance = isRefused ? undefined : whyNoRun(view)
   const canRun = !isRefused && hindrance === undefined
   return [

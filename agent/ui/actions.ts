@@ -6,9 +6,9 @@ import type { Action } from './protocol.ts'
 import {
   findNode,
   findService,
-  type NodeStanding,
-  type ServiceStanding,
-  type Standings,
+  type NodeStatus,
+  type ServiceStatus,
+  type Statuses,
 } from './standing.ts'
 
 export interface Verdict {
@@ -21,16 +21,16 @@ export interface Verdict {
 
 const leftToYou = 'So this page leaves it to you:'
 
-export function judge(action: Action, standings: Standings): Verdict {
+export function judge(action: Action, statuses: Statuses): Verdict {
   if ('node' in action) {
-    const node = findNode(standings, action.node)
+    const node = findNode(statuses, action.node)
     if (node === undefined) return refuse(`There is no node ${action.node} any more.`)
-    if (action.type === 'drain') return judgeDrain(node, standings)
+    if (action.type === 'drain') return judgeDrain(node, statuses)
     const undo =
       node.row.Availability === 'drain' ? ({ ...action, type: 'drain' } as const) : undefined
     return { effect: 'New tasks may come here again.', undo }
   }
-  const service = findService(standings, action.service)
+  const service = findService(statuses, action.service)
   if (service === undefined) return refuse(`There is no service ${action.service} any more.`)
   if (action.type === 'scale') return judgeScale(service, action.replicas)
   return action.type === 'restart' ? judgeRestart(service) : judgeRollback(service)
@@ -40,7 +40,7 @@ function refuse(effect: string): Verdict {
   return { effect, isRefused: true }
 }
 
-function judgeScale({ row }: ServiceStanding, replicas: number): Verdict {
+function judgeScale({ row }: ServiceStatus, replicas: number): Verdict {
   const more = replicas - row.Desired
   if (more === 0) return refuse(`${row.Name} has ${formatCount(replicas, 'task')} already.`)
   const loss = lossByScaling(row, replicas)
@@ -52,7 +52,7 @@ function judgeScale({ row }: ServiceStanding, replicas: number): Verdict {
   return { effect: `${-more} tasks end when their connections have ended.`, undo }
 }
 
-function lossByScaling(row: ServiceStanding['row'], replicas: number): Verdict | undefined {
+function lossByScaling(row: ServiceStatus['row'], replicas: number): Verdict | undefined {
   if (replicas >= row.Desired) return undefined
   if (replicas === 0) {
     return refuse(`The last task would end, and ${row.Name} with it. ${leftToYou} type the line.`)
@@ -63,14 +63,14 @@ function lossByScaling(row: ServiceStanding['row'], replicas: number): Verdict |
   )
 }
 
-function judgeRestart({ row }: ServiceStanding): Verdict {
+function judgeRestart({ row }: ServiceStatus): Verdict {
   if (row.Mode.endsWith('-job')) return { effect: 'The job runs again, with all of its tasks.' }
   if (row.Desired === 1)
     return { effect: 'It may be away for the seconds between the old task and the new one.' }
   return { effect: 'New tasks take the place of the old ones, as in an update.' }
 }
 
-function judgeRollback({ row }: ServiceStanding): Verdict {
+function judgeRollback({ row }: ServiceStatus): Verdict {
   if (row.PreviousImage === undefined) return refuse(`${row.Name} has nothing to go back to.`)
   const loss = lossByScaling(row, row.PreviousReplicas ?? row.Desired)
   if (loss !== undefined) return loss
@@ -81,7 +81,7 @@ function judgeRollback({ row }: ServiceStanding): Verdict {
   return { effect: `Back to ${goal}.`, undo: { type: 'rollback', service: row.Name } }
 }
 
-function judgeDrain(node: NodeStanding, { nodes }: Standings): Verdict {
+function judgeDrain(node: NodeStatus, { nodes }: Statuses): Verdict {
   const alive = node.tasks.filter(({ row }) => row.State !== 'complete' && row.State !== 'shutdown')
   // The tasks of global services stay behind with their volumes: each node has its own.
   const moving = alive.filter(({ row }) => row.Slot !== 0)

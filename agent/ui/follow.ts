@@ -8,7 +8,7 @@ import { isPlainName, type Place } from './place.ts'
 import { type PortReading, portRatesOf } from './port-rates.ts'
 import {
   beatEveryMs,
-  type PortFigures,
+  type PortStats,
   paths,
   type StreamLine,
   type StreamQuery,
@@ -111,9 +111,9 @@ async function pollPorts(service: string, { set, portsEveryMs, signal }: Poller)
     const asked =
       everyMs === undefined
         ? { value: { Ports: [] } }
-        : await attempt(askJson<PortFigures>(paths.ports, { query: { service }, signal }))
+        : await attempt(askJson<PortStats>(paths.ports, { query: { service }, signal }))
     if (signal.aborted) return
-    const after = 'value' in asked ? { atMs: performance.now(), figures: asked.value } : undefined
+    const after = 'value' in asked ? { atMs: performance.now(), usage: asked.value } : undefined
     if ('failure' in asked) set({ ports: asked })
     else if (before && after) set({ ports: { value: portRatesOf(before, after) } })
     before = everyMs === undefined && before === undefined ? undefined : after

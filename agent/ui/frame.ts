@@ -123,13 +123,13 @@ function screen(view: View, place: Place): Content {
         note(h('code', {}, 'agent events --tasks --since 24h')),
       )
     case 'node': {
-      const node = findNode(view.standings, place.name)
+      const node = findNode(view.statuses, place.name)
       return node ? nodeScreen(view, node) : titled(place.name, note('There is no such node.'))
     }
     case 'service':
     case 'logs': {
       if (place.name === '') return titled('Logs', note('There is no service.'))
-      const service = findService(view.standings, place.name)
+      const service = findService(view.statuses, place.name)
       if (service === undefined) return titled(place.name, note('There is no such service.'))
       return place.type === 'logs' ? logsScreen(view, place.name) : serviceScreen(view, service)
     }

@@ -1,7 +1,7 @@
 // The curves of a service or of a node, with what is missing from them and since when they are kept.
 
 import { hourMs } from '../../core/base/time.ts'
-import type { Curves, History, Points } from '../../core/figures/figures.ts'
+import type { History, Points, UsageSeries } from '../../core/figures/figures.ts'
 import { formatClock } from '../../core/status/wording.ts'
 import { type Bend, type Chart, chart } from './chart.ts'
 import { heading, note } from './parts.ts'
@@ -10,7 +10,7 @@ import type { View } from './view.ts'
 
 export interface ChartPlan extends Pick<Chart, 'name' | 'now' | 'format' | 'limit'> {
   /** Undefined: no such chart. */
-  readonly pointsOf: (curves: Curves) => Points | undefined
+  readonly pointsOf: (curves: UsageSeries) => Points | undefined
 }
 
 export interface HistoryPlan {
@@ -23,12 +23,12 @@ export function historySection(view: View, plan: HistoryPlan): Tree {
   const { history } = view.local
   const content =
     history !== undefined && 'value' in history
-      ? curvesOf(view, history.value, plan)
+      ? seriesOf(view, history.value, plan)
       : [heading('The last 24 hours'), history && note(`No curves: ${history.failure}`)]
   return h('section', { key: 'history' }, content)
 }
 
-function curvesOf(view: View, history: History, { charts, bends, aside }: HistoryPlan): Content {
+function seriesOf(view: View, history: History, { charts, bends, aside }: HistoryPlan): Content {
   const { nowMs } = view.clock
   // By its age: the clock of the node that answers may not be the leader's.
   const keptMs = history.SinceMs === undefined ? Infinity : history.AtMs - history.SinceMs

@@ -1,6 +1,6 @@
 // All that the stream of `agent ui` has told, and what one more line makes of it.
 
-import type { Figures } from '../../core/figures/figures.ts'
+import type { UsageSnapshot } from '../../core/figures/figures.ts'
 import { applyChange, type Overview } from '../../core/status/overview.ts'
 import { type Happening, happeningOf, isEcho } from './events.ts'
 import { type Hello, type LogLine, logLinesMax, type Source, type StreamLine } from './protocol.ts'
@@ -12,7 +12,7 @@ export interface Known {
   readonly leaderAheadMs: number
   /** When the overview was last known to be true, by the browser's clock. */
   readonly heardAtMs: number
-  readonly figures?: Figures | undefined
+  readonly usage?: UsageSnapshot | undefined
   /** The newest first. */
   readonly events: readonly Happening[]
   /** Of the service that the stream was opened for, the newest last. */
@@ -59,11 +59,11 @@ export function takeLine(before: Known, line: StreamLine, atMs: number): Known {
         ...(line.source === 'logs' ? { log: [] } : {}),
       }
     case 'broken': {
-      const figures = line.source === 'figures' ? undefined : known.figures
+      const usage = line.source === 'usage' ? undefined : known.usage
       const broken = { ...known.broken, [line.source]: line.message }
       return {
         ...known,
-        figures,
+        usage,
         broken,
         ...(line.source === 'overview' ? { ended: undefined } : {}),
       }
@@ -77,8 +77,8 @@ export function takeLine(before: Known, line: StreamLine, atMs: number): Known {
         ended: undefined,
         broken: { ...known.broken, overview: undefined },
       }
-    case 'figures':
-      return { ...known, figures: line.value }
+    case 'usage':
+      return { ...known, usage: line.value }
     case 'event':
       return { ...known, events: withEvent(known.events, happeningOf(line.value)) }
     case 'log': {

@@ -1,13 +1,13 @@
 // The map of the cluster, twice: rows, each a node with the names of its tasks; and small, for a thumb, a box for a
 // node and a square for a task. From 13 nodes on only those in trouble keep a row.
 
-import type { NodeFigures } from '../../core/figures/figures.ts'
+import type { NodeUsage } from '../../core/figures/figures.ts'
 import type { NodeRow, TaskRow } from '../../core/status/overview.ts'
 import { formatAge, formatBytes, formatCount } from '../../core/status/wording.ts'
 import { boxOf, colourOf, mark, type Tone } from './marks.ts'
 import { byId, track } from './parts.ts'
 import { formatPlace } from './place.ts'
-import { type NodeStanding, type TaskStanding, worstFirst } from './standing.ts'
+import { type NodeStatus, type TaskStatus, worstFirst } from './standing.ts'
 import { type Content, classes, h, type Tree } from './tree.ts'
 import type { View } from './view.ts'
 import { formatPercent } from './words.ts'
@@ -16,15 +16,15 @@ const unfoldedNodesMax = 12
 /** So many fit into a box; more are counted. */
 const squaresMax = 12
 
-export function isFolded({ standings }: View): boolean {
-  return standings.nodes.size > unfoldedNodesMax
+export function isFolded({ statuses }: View): boolean {
+  return statuses.nodes.size > unfoldedNodesMax
 }
 
 export function nodeRows(view: View): Tree {
-  const { nodes, unplaced } = view.standings
-  const { Nodes, Missed } = view.known.figures ?? {}
-  const [figures, missed] = [byId(Nodes), byId(Missed)]
-  const row = (node: NodeStanding): Tree => {
+  const { nodes, unplaced } = view.statuses
+  const { Nodes, Missed } = view.known.usage ?? {}
+  const [usage, missed] = [byId(Nodes), byId(Missed)]
+  const row = (node: NodeStatus): Tree => {
     const { ID, Name, State } = node.row
     const colour = colourOf(node.tone)
     return h(
@@ -39,7 +39,7 @@ export function nodeRows(view: View): Tree {
       ),
       State === 'down'
         ? h('div', { class: colour ?? 'dim' }, downFor(view, node.row))
-        : uses(view, node, figures.get(ID) ?? missed.get(ID)?.Reason ?? view.known.broken.figures),
+        : uses(view, node, usage.get(ID) ?? missed.get(ID)?.Reason ?? view.known.broken.usage),
       State === 'down' && node.tasks.length === 0
         ? h('div', { class: 'dim' }, 'No task is left there.')
         : taskList(view, node.tasks, `Tasks on ${Name}`),
@@ -60,7 +60,7 @@ export function nodeRows(view: View): Tree {
   )
 }
 
-function isTroubled({ tone, tasks }: NodeStanding): boolean {
+function isTroubled({ tone, tasks }: NodeStatus): boolean {
   return tone !== 'well' || tasks.some((task) => task.tone === 'bad' || task.tone === 'wait')
 }
 
@@ -74,9 +74,9 @@ function downFor({ clock }: View, { HasLeft, DownSinceMs }: NodeRow): string {
 }
 
 /** `figures` may be the reason why there are none. */
-function uses(view: View, { row }: NodeStanding, figures: NodeFigures | string | undefined): Tree {
-  if (typeof figures !== 'object') return h('div', { class: 'dim' }, figures)
-  const { Cpu, Cpus, Memory, MemoryTotal, Disk, DiskTotal } = figures
+function uses(view: View, { row }: NodeStatus, usage: NodeUsage | string | undefined): Tree {
+  if (typeof usage !== 'object') return h('div', { class: 'dim' }, usage)
+  const { Cpu, Cpus, Memory, MemoryTotal, Disk, DiskTotal } = usage
   const isFull = view.overview.Conditions.some(
     ({ Kind, NodeID }) => Kind === 'disk' && NodeID === row.ID,
   )
@@ -97,7 +97,7 @@ function uses(view: View, { row }: NodeStanding, figures: NodeFigures | string |
 }
 
 /** Who points at a task sees the others of its service. */
-export function taskList(view: View, tasks: readonly TaskStanding[], label: string): Tree {
+export function taskList(view: View, tasks: readonly TaskStatus[], label: string): Tree {
   const enter = ({ target }: Event & { readonly target: Element }): void => {
     view.set({ kin: target.closest('a')?.getAttribute('data-service') ?? undefined })
   }
@@ -112,7 +112,7 @@ export function taskList(view: View, tasks: readonly TaskStanding[], label: stri
 /** There may be thousands, and few change: a tree that is the same as before is not even compared. */
 const chips = new WeakMap<TaskRow, { readonly look: string; readonly tree: Tree }>()
 
-function chip({ row, name, service, tone, word }: TaskStanding, isKin: boolean): Tree {
+function chip({ row, name, service, tone, word }: TaskStatus, isKin: boolean): Tree {
   const look = `${tone} ${word} ${isKin}`
   const before = chips.get(row)
   if (before?.look === look) return before.tree
@@ -134,10 +134,10 @@ function chip({ row, name, service, tone, word }: TaskStanding, isKin: boolean):
 
 /** Beside the rows it says nothing new, and keyboards and screen readers pass it over. */
 export function smallMap(view: View): Tree {
-  const { nodes, unplaced, services } = view.standings
+  const { nodes, unplaced, services } = view.statuses
   const isAlone = isFolded(view)
   const tabindex = isAlone ? undefined : -1
-  const box = ({ row, href, tone, tasks }: NodeStanding): Tree => {
+  const box = ({ row, href, tone, tasks }: NodeStatus): Tree => {
     const isDown = row.State === 'down'
     const label = `${row.Name}, ${isDown ? 'down' : formatCount(tasks.length, 'task')}`
     return h(
@@ -174,7 +174,7 @@ export function smallMap(view: View): Tree {
   )
 }
 
-function squares(tasks: readonly TaskStanding[]): Tree {
+function squares(tasks: readonly TaskStatus[]): Tree {
   if (tasks.length <= squaresMax) {
     return h(
       'div',

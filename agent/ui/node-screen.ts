@@ -7,12 +7,12 @@ import { bendsOf, historySection } from './history-section.ts'
 import { colourOf } from './marks.ts'
 import { taskList } from './node-map.ts'
 import { byId, conditionList, heading, note } from './parts.ts'
-import { type NodeStanding, partsOf } from './standing.ts'
+import { type NodeStatus, partsOf } from './standing.ts'
 import { type Content, h, type Tree } from './tree.ts'
 import type { View } from './view.ts'
 import { formatByteRate, formatPercent } from './words.ts'
 
-export function nodeScreen(view: View, node: NodeStanding): Content {
+export function nodeScreen(view: View, node: NodeStatus): Content {
   const { row, reference, tasks } = node
   const wrong = conditionList(
     view,
@@ -51,7 +51,7 @@ export function nodeScreen(view: View, node: NodeStanding): Content {
   ]
 }
 
-function facts({ clock }: View, { row, tone }: NodeStanding): Tree {
+function facts({ clock }: View, { row, tone }: NodeStatus): Tree {
   const { State, Availability, DownSinceMs, HasLeft, Architecture, CPUs, MemoryBytes } = row
   const since = DownSinceMs === undefined ? '' : ` since ${formatClock(DownSinceMs, clock)}`
   return h(
@@ -72,7 +72,7 @@ function facts({ clock }: View, { row, tone }: NodeStanding): Tree {
 }
 
 function curves(view: View, row: NodeRow): Tree {
-  const now = byId(view.known.figures?.Nodes).get(row.ID)
+  const now = byId(view.known.usage?.Nodes).get(row.ID)
   const cpus = now?.Cpus || row.CPUs || 1
   return historySection(view, {
     bends: bendsOf(view, 'node', row.Name),

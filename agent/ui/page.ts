@@ -10,11 +10,11 @@ import { type Known, nothingKnown, takeLine, whyGrey } from './known.ts'
 import { formatPlace, type Place, parsePlace } from './place.ts'
 import { beatEveryMs, keyHeader, type StreamLine, secretPattern } from './protocol.ts'
 import { runAction } from './run-action.ts'
-import { findNode, findService, type Standings, standingsOf } from './standing.ts'
+import { findNode, findService, type Statuses, statusesOf } from './standing.ts'
 import type { Local, Panel, View } from './view.ts'
 
 let known: Known = nothingKnown
-let standings: Standings | undefined
+let statuses: Statuses | undefined
 let place: Place = parsePlace(location.hash)
 let local: Local = {}
 
@@ -39,7 +39,7 @@ function take(line: StreamLine): void {
   const told =
     line.type === 'end' ? { ...line, message: linkFailure ?? (line.message || ended) } : line
   known = takeLine(known, told, Date.now())
-  if (line.type === 'overview') standings = undefined
+  if (line.type === 'overview') statuses = undefined
   drawSoon()
 }
 
@@ -74,13 +74,13 @@ function drawNow(): void {
   const [app, { overview }] = [document.getElementById('app'), known]
   if (app === null) return
   if (overview === undefined) return draw(app, emptyFrame(known))
-  standings ??= standingsOf(overview)
-  chooseLogs(standings)
+  statuses ??= statusesOf(overview)
+  chooseLogs(statuses)
   const isGrey = whyGrey(known) !== undefined
   // What is grey stands still, its ages too.
   const nowMs = (isGrey ? known.heardAtMs : Date.now()) + known.leaderAheadMs
   const clock = { nowMs, utcOffsetMs: overview.Cluster.UtcOffsetMs }
-  const view: View = { known, overview, standings, clock, local, set, run }
+  const view: View = { known, overview, statuses, clock, local, set, run }
   const focused = document.activeElement
   draw(app, frame(view, place, Date.now() - known.heardAtMs))
   app.classList.toggle('is-grey', isGrey)
@@ -94,7 +94,7 @@ function drawNow(): void {
 }
 
 /** The way "Logs" leads to those of the service that is worst off, and stays with that one. */
-function chooseLogs({ services }: Standings): void {
+function chooseLogs({ services }: Statuses): void {
   const [worst] = services.values()
   if (place.type !== 'logs' || place.name !== '' || worst === undefined) return
   place = { type: 'logs', name: worst.row.Name }
@@ -143,9 +143,9 @@ function stopAsking(kind: 'stream' | 'polls'): void {
 
 function isThere(place: Place): boolean {
   if (known.overview === undefined) return false
-  standings ??= standingsOf(known.overview)
+  statuses ??= statusesOf(known.overview)
   const find = place.type === 'node' ? findNode : findService
-  return !('name' in place) || find(standings, place.name) !== undefined
+  return !('name' in place) || find(statuses, place.name) !== undefined
 }
 
 function portsEveryMs(): number | undefined {
@@ -153,7 +153,7 @@ function portsEveryMs(): number | undefined {
   const service = Services.find(({ Name }) => 'name' in place && Name === place.name)
   const hasPort = service?.Ports?.some(({ IsHostMode }) => !IsHostMode)
   return hasPort && Cluster?.Scope === 'cluster' && !Cluster.IsStale
-    ? known.figures?.EveryMs
+    ? known.usage?.EveryMs
     : undefined
 }
 

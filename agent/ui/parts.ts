@@ -72,7 +72,7 @@ export function byId<Row extends { readonly ID: string }>(
 }
 
 /** The figure in words, or nothing. */
-export function figure(value: number | undefined, format: (value: number) => string): Content {
+export function usageValue(value: number | undefined, format: (value: number) => string): Content {
   return value !== undefined && format(value)
 }
 
@@ -95,7 +95,7 @@ export function unbroken(text: string): Content {
 
 /** Causes first, what follows from them indented below, then what helps. */
 export function conditionList(view: View, conditions: readonly ConditionRow[]): Content {
-  const { nodes, services } = view.standings
+  const { nodes, services } = view.statuses
   const said = ({ Subject, Message, NodeID = '', ServiceID = '' }: ConsequenceRow): Content => {
     const node = nodes.get(NodeID)
     const about = node?.row.Name === Subject ? node : (services.get(ServiceID) ?? node)

@@ -1,6 +1,6 @@
 // Rates of published ports, from two readings of their counters.
 
-import type { PortCounts, PortFigures } from './protocol.ts'
+import type { PortCounts, PortStats } from './protocol.ts'
 
 export interface PortRates {
   /** "80/tcp". */
@@ -15,7 +15,7 @@ export interface PortRates {
 
 export interface PortReading {
   readonly atMs: number
-  readonly figures: PortFigures
+  readonly usage: PortStats
 }
 
 /** Who is not in both readings has the rate 0, and so has a counter that began anew with its agent. */
@@ -34,10 +34,10 @@ export function portRatesOf(before: PortReading, after: PortReading): readonly P
       ]),
     )
   }
-  const nameOf = (port: PortFigures['Ports'][number]): string =>
+  const nameOf = (port: PortStats['Ports'][number]): string =>
     `${port.PublishedPort}/${port.Protocol}`
-  return after.figures.Ports.map((port) => {
-    const old = before.figures.Ports.find((each) => nameOf(each) === nameOf(port))
+  return after.usage.Ports.map((port) => {
+    const old = before.usage.Ports.find((each) => nameOf(each) === nameOf(port))
     const nodes = ratesOf(old?.Nodes, port.Nodes, ({ NodeID }) => NodeID)
     const tasks = ratesOf(old?.Tasks, port.Tasks, ({ ID }) => ID)
     const perSecond = [...nodes.values()].reduce((sum, rate) => sum + rate, 0)

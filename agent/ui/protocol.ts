@@ -14,7 +14,7 @@
 //   401 no key or link that holds  404 no such thing        429 too many browsers, streams or commands
 //   503 the agent does not answer
 
-import type { Figures } from '../../core/figures/figures.ts'
+import type { UsageSnapshot } from '../../core/figures/figures.ts'
 import type { OverviewChange } from '../../core/status/overview.ts'
 
 export const paths = {
@@ -61,7 +61,7 @@ export const logLinesMax = 400
 export const beatEveryMs = 20_000
 
 /** What a stream is joined from. */
-export type Source = 'overview' | 'figures' | 'events' | 'logs'
+export type Source = 'overview' | 'usage' | 'events' | 'logs'
 
 /**
  * `hello` is the first line. Each source then says `begun`, and its lines follow, from its start: the whole overview,
@@ -75,7 +75,7 @@ export type StreamLine =
   /** A line of GET /skep/overview?follow=true. */
   | { readonly type: 'overview'; readonly value: OverviewChange }
   /** A line of GET /skep/figures?follow=true. */
-  | { readonly type: 'figures'; readonly value: Figures }
+  | { readonly type: 'usage'; readonly value: UsageSnapshot }
   /** A line of GET /events?tasks=true: of the cluster, not of one engine. */
   | { readonly type: 'event'; readonly value: EventJson }
   | { readonly type: 'log'; readonly lines: readonly LogLine[] }
@@ -117,7 +117,7 @@ export interface LogLine {
 export const logLineCharactersMax = 4096
 
 /** What all nodes have counted since they started; a rate is the difference of two answers. */
-export interface PortFigures {
+export interface PortStats {
   /** Empty for a service without a port in the mesh. */
   readonly Ports: readonly (PortCounts & {
     readonly PublishedPort: number

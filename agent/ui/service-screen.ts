@@ -6,10 +6,10 @@ import { actionButton, actionPanel, scaleButtons } from './action-panel.ts'
 import type { Bend } from './chart.ts'
 import { bendsOf, historySection } from './history-section.ts'
 import { colourOf, mark } from './marks.ts'
-import { byId, conditionList, figure, heading, note, table, track } from './parts.ts'
+import { byId, conditionList, heading, note, table, track, usageValue } from './parts.ts'
 import { formatPlace } from './place.ts'
 import type { PortRates } from './port-rates.ts'
-import { partsOf, type ServiceStanding, type TaskStanding, worstFirst } from './standing.ts'
+import { partsOf, type ServiceStatus, type TaskStatus, worstFirst } from './standing.ts'
 import { type Content, h, type Tree } from './tree.ts'
 import type { View } from './view.ts'
 import { formatByteRate, formatPercent, formatRate, versionOf } from './words.ts'
@@ -25,7 +25,7 @@ const onFailure: Readonly<Record<UpdateRow['OnFailure'], string>> = {
   continue: 'It goes on even if a new task fails.',
 }
 
-export function serviceScreen(view: View, service: ServiceStanding): Content {
+export function serviceScreen(view: View, service: ServiceStatus): Content {
   const { ID, Name, Mode, Desired, PreviousImage } = service.row
   const wrong = conditionList(
     view,
@@ -60,7 +60,7 @@ export function serviceScreen(view: View, service: ServiceStanding): Content {
   ]
 }
 
-function facts({ row, tone }: ServiceStanding): Tree {
+function facts({ row, tone }: ServiceStatus): Tree {
   const port = ({ Published, Target, Protocol, IsHostMode }: PortRow): Tree =>
     h(
       'span',
@@ -89,7 +89,7 @@ function facts({ row, tone }: ServiceStanding): Tree {
   )
 }
 
-function rollOut({ clock }: View, { row, tasks }: ServiceStanding): Content {
+function rollOut({ clock }: View, { row, tasks }: ServiceStatus): Content {
   const update = row.Update
   if (update === undefined || update.State.endsWith('completed')) return undefined
   const { State, Done, Total, StartedMs, OnFailure } = update
@@ -130,14 +130,14 @@ function rollOut({ clock }: View, { row, tasks }: ServiceStanding): Content {
   )
 }
 
-function taskTable(view: View, { row: service, tasks }: ServiceStanding): Content {
+function taskTable(view: View, { row: service, tasks }: ServiceStatus): Content {
   if (tasks.length === 0) return note('It has none.')
-  const figures = byId(view.known.figures?.Tasks)
-  const nodeCell = ({ row }: TaskStanding): Content => {
-    const node = view.standings.nodes.get(row.NodeID)
+  const usage = byId(view.known.usage?.Tasks)
+  const nodeCell = ({ row }: TaskStatus): Content => {
+    const node = view.statuses.nodes.get(row.NodeID)
     return node === undefined ? '\u2013' : h('a', { href: node.href }, node.row.Name)
   }
-  const stateCell = ({ row, tone, word }: TaskStanding): Content => [
+  const stateCell = ({ row, tone, word }: TaskStatus): Content => [
     h('span', { class: colourOf(tone) }, tone !== 'well' && [mark(tone), '\u00a0'], word),
     word === row.State &&
       h(
@@ -149,7 +149,7 @@ function taskTable(view: View, { row: service, tasks }: ServiceStanding): Conten
   ]
   const more = tasks.length - taskRowsMax
   return [
-    table<TaskStanding>(
+    table<TaskStatus>(
       [
         { title: 'Task', class: 'short', cell: ({ name }) => h('span', { class: 'mono' }, name) },
         { title: 'Node', class: 'short', cell: nodeCell },
@@ -162,12 +162,12 @@ function taskTable(view: View, { row: service, tasks }: ServiceStanding): Conten
         {
           title: 'CPU',
           class: 'num wide',
-          cell: ({ row }) => figure(figures.get(row.ID)?.Cpu, formatPercent),
+          cell: ({ row }) => usageValue(usage.get(row.ID)?.Cpu, formatPercent),
         },
         {
           title: 'Memory',
           class: 'num',
-          cell: ({ row }) => figure(figures.get(row.ID)?.Memory, formatBytes),
+          cell: ({ row }) => usageValue(usage.get(row.ID)?.Memory, formatBytes),
         },
       ],
       more > 0 ? worstFirst(tasks).slice(0, taskRowsMax) : tasks,
@@ -176,12 +176,12 @@ function taskTable(view: View, { row: service, tasks }: ServiceStanding): Conten
   ]
 }
 
-function portSections(view: View, service: ServiceStanding): Content {
+function portSections(view: View, service: ServiceStatus): Content {
   const { ports } = view.local
   if (ports === undefined) return undefined
   if ('failure' in ports)
     return h('section', { key: 'ports' }, heading('Ports'), note(`No figures: ${ports.failure}`))
-  const nodeName = (id: string): string | undefined => view.standings.nodes.get(id)?.row.Name
+  const nodeName = (id: string): string | undefined => view.statuses.nodes.get(id)?.row.Name
   const taskNames = new Map(
     service.tasks.map(({ row, name }) => [row.ID, row.Slot === 0 ? nodeName(row.NodeID) : name]),
   )
@@ -238,8 +238,8 @@ function bars(
   )
 }
 
-function curves(view: View, { row }: ServiceStanding): Tree {
-  const now = byId(view.known.figures?.Services).get(row.ID)
+function curves(view: View, { row }: ServiceStatus): Tree {
+  const now = byId(view.known.usage?.Services).get(row.ID)
   const limit = row.MemoryLimitBytes && row.MemoryLimitBytes * Math.max(1, row.Desired)
   const told = bendsOf(view, 'service', row.Name)
   // Events are forgotten, and begin anew with their agent; the last update is not.

@@ -4,26 +4,26 @@ import type { PortRow } from '../../core/status/overview.ts'
 import { formatBytes } from '../../core/status/wording.ts'
 import { spark } from './chart.ts'
 import { colourOf, mark } from './marks.ts'
-import { byId, figure, note, table } from './parts.ts'
-import type { ServiceStanding } from './standing.ts'
+import { byId, note, table, usageValue } from './parts.ts'
+import type { ServiceStatus } from './standing.ts'
 import { type Content, h } from './tree.ts'
 import { answerOf, type View } from './view.ts'
 import { formatPercent, formatRate, shortImage } from './words.ts'
 
 export function serviceTable(view: View): Content {
-  const services = [...view.standings.services.values()]
+  const services = [...view.statuses.services.values()]
   if (services.length === 0)
     return note(
       'No service yet. This makes one: ',
       h('code', {}, 'agent service create --name NAME IMAGE'),
     )
-  const figures = byId(view.known.figures?.Services)
+  const usage = byId(view.known.usage?.Services)
   const trends = byId(answerOf(view.local.trends)?.Services)
-  const trendOf = ({ row }: ServiceStanding): Content => {
+  const trendOf = ({ row }: ServiceStatus): Content => {
     const trend = trends.get(row.ID)
     return trend && spark(trend.Cpu)
   }
-  return table<ServiceStanding>(
+  return table<ServiceStatus>(
     [
       { title: 'Service', cell: nameCell },
       { title: 'Running', class: 'num', cell: runningCell },
@@ -35,17 +35,17 @@ export function serviceTable(view: View): Content {
       {
         title: 'CPU',
         class: 'num',
-        cell: ({ row }) => figure(figures.get(row.ID)?.Cpu, formatPercent),
+        cell: ({ row }) => usageValue(usage.get(row.ID)?.Cpu, formatPercent),
       },
       {
         title: 'Memory',
         class: 'num end',
-        cell: ({ row }) => figure(figures.get(row.ID)?.Memory, formatBytes),
+        cell: ({ row }) => usageValue(usage.get(row.ID)?.Memory, formatBytes),
       },
       {
         title: 'Connections',
         class: 'num wide',
-        cell: ({ row }) => figure(figures.get(row.ID)?.Connections, formatRate),
+        cell: ({ row }) => usageValue(usage.get(row.ID)?.Connections, formatRate),
       },
       { title: 'CPU, 24 h', class: 'wide', cell: trendOf },
     ],
@@ -53,7 +53,7 @@ export function serviceTable(view: View): Content {
   )
 }
 
-function nameCell({ row, href, tone, word }: ServiceStanding): Content {
+function nameCell({ row, href, tone, word }: ServiceStatus): Content {
   return [
     h('a', { href }, h('b', {}, row.Name)),
     word && h('span', { class: colourOf(tone) }, ' ', mark(tone), `\u00a0${word}`),
@@ -61,7 +61,7 @@ function nameCell({ row, href, tone, word }: ServiceStanding): Content {
   ]
 }
 
-function runningCell({ row, tone }: ServiceStanding): Content {
+function runningCell({ row, tone }: ServiceStatus): Content {
   return [
     h(
       'span',
@@ -78,20 +78,18 @@ function shortPort({ Published, IsHostMode }: PortRow): string {
 
 /** The busiest first. Undefined where no service has a port on every node. */
 export function portTable(view: View): Content {
-  const figures = byId(view.known.figures?.Services)
-  const rateOf = ({ row }: ServiceStanding): number | undefined => figures.get(row.ID)?.Connections
-  const portsOf = ({ row }: ServiceStanding): readonly string[] =>
+  const usage = byId(view.known.usage?.Services)
+  const rateOf = ({ row }: ServiceStatus): number | undefined => usage.get(row.ID)?.Connections
+  const portsOf = ({ row }: ServiceStatus): readonly string[] =>
     (row.Ports ?? [])
       .filter(({ IsHostMode }) => !IsHostMode)
       .map(({ Published, Protocol }) => `${Published}/${Protocol}`)
   // By tens, or rows would change places under the finger.
-  const classOf = (service: ServiceStanding): number =>
+  const classOf = (service: ServiceStatus): number =>
     Math.floor(Math.log10(1 + (rateOf(service) ?? 0)))
-  const open = [...view.standings.services.values()].filter(
-    (service) => portsOf(service).length > 0,
-  )
+  const open = [...view.statuses.services.values()].filter((service) => portsOf(service).length > 0)
   if (open.length === 0) return undefined
-  return table<ServiceStanding>(
+  return table<ServiceStatus>(
     [
       {
         title: 'On every node',
@@ -101,7 +99,7 @@ export function portTable(view: View): Content {
       {
         title: 'Connections',
         class: 'num',
-        cell: (service) => figure(rateOf(service), formatRate),
+        cell: (service) => usageValue(rateOf(service), formatRate),
       },
     ],
     open.sort((a, b) => classOf(b) - classOf(a)),

@@ -13,40 +13,40 @@ import type {
 import { rankOf, type Tone } from './marks.ts'
 import { formatPlace, isPlainName } from './place.ts'
 
-export interface Standing {
+export interface Status {
   readonly tone: Tone
   readonly word: string
 }
 
-export interface TaskStanding extends Standing {
+export interface TaskStatus extends Status {
   readonly row: TaskRow
   /** "shop_web.3"; of a global service "base_dns". */
   readonly name: string
   readonly service: ServiceWithTasks
 }
 
-export interface ServiceStanding extends Standing {
+export interface ServiceStatus extends Status {
   readonly row: ServiceWithTasks
   readonly href: string
-  readonly tasks: readonly TaskStanding[]
+  readonly tasks: readonly TaskStatus[]
 }
 
-export interface NodeStanding {
+export interface NodeStatus {
   readonly row: NodeRow
   /** What addresses and commands call it: its name, or its id where that is odd or another node's too. */
   readonly reference: string
   readonly href: string
   /** Of the machine, whatever its tasks do. */
   readonly tone: Tone
-  readonly tasks: readonly TaskStanding[]
+  readonly tasks: readonly TaskStatus[]
 }
 
-export interface Standings {
+export interface Statuses {
   /** By id; services with the worst first. */
-  readonly nodes: ReadonlyMap<string, NodeStanding>
-  readonly services: ReadonlyMap<string, ServiceStanding>
+  readonly nodes: ReadonlyMap<string, NodeStatus>
+  readonly services: ReadonlyMap<string, ServiceStatus>
   /** Tasks without a node. */
-  readonly unplaced: readonly TaskStanding[]
+  readonly unplaced: readonly TaskStatus[]
 }
 
 const serviceWords: Readonly<Partial<Record<ConditionKind, string>>> = {
@@ -57,34 +57,34 @@ const serviceWords: Readonly<Partial<Record<ConditionKind, string>>> = {
   certificate: 'certificate wanting',
 }
 
-const well: Standing = { tone: 'well', word: '' }
+const well: Status = { tone: 'well', word: '' }
 
-export function standingsOf({ Nodes, Services, Conditions }: Overview): Standings {
+export function statusesOf({ Nodes, Services, Conditions }: Overview): Statuses {
   const down = new Set(Nodes.filter(({ State }) => State === 'down').map(({ ID }) => ID))
   const failing = new Set(
     Conditions.flatMap(partsOf)
       .filter(({ Kind }) => Kind === 'task-fails')
       .map(({ ServiceID }) => ServiceID),
   )
-  const services = Services.map((row): ServiceStanding => {
+  const services = Services.map((row): ServiceStatus => {
     const tasks = row.Tasks.map((task) => ({
       row: task,
       service: row,
       name: task.Slot === 0 ? row.Name : `${row.Name}.${task.Slot}`,
-      ...taskStanding(task, {
+      ...taskStatus(task, {
         isNodeDown: down.has(task.NodeID),
         keepsFailing: failing.has(row.ID),
       }),
     }))
     const href = formatPlace({ type: 'service', name: row.Name })
-    return { row, href, tasks, ...serviceStanding(row, tasks, Conditions) }
+    return { row, href, tasks, ...serviceStatus(row, tasks, Conditions) }
   })
   const byNode = Map.groupBy(
     services.flatMap(({ tasks }) => tasks),
     ({ row }) => row.NodeID,
   )
   const byName = Map.groupBy(Nodes, ({ Name }) => Name)
-  const nodes = Nodes.map((row): NodeStanding => {
+  const nodes = Nodes.map((row): NodeStatus => {
     const reference =
       isPlainName(row.Name) && byName.get(row.Name)?.length === 1 ? row.Name : row.ID
     const own = Conditions.filter(({ NodeID }) => NodeID === row.ID)
@@ -110,10 +110,10 @@ function isMissed({ State, Availability, HasLeft }: NodeRow): boolean {
   return State === 'down' && Availability !== 'drain' && HasLeft !== true
 }
 
-function taskStanding(
+function taskStatus(
   { State, Error: error, NodeID }: TaskRow,
   { isNodeDown, keepsFailing }: { readonly isNodeDown: boolean; readonly keepsFailing: boolean },
-): Standing {
+): Status {
   if (State === 'complete' || State === 'shutdown') return { tone: 'well', word: State }
   if (isNodeDown) return { tone: 'bad', word: 'node is down' }
   if (State === 'running') return { tone: 'well', word: State }
@@ -124,20 +124,20 @@ function taskStanding(
   return { tone: keepsFailing && NodeID !== '' ? 'bad' : 'wait', word: State }
 }
 
-function serviceStanding(
+function serviceStatus(
   row: ServiceWithTasks,
-  tasks: readonly TaskStanding[],
+  tasks: readonly TaskStatus[],
   conditions: readonly ConditionRow[],
-): Standing {
+): Status {
   const told = conditions.flatMap((condition) =>
-    partsOf(condition).flatMap(({ ServiceID, Kind }): Standing[] => {
+    partsOf(condition).flatMap(({ ServiceID, Kind }): Status[] => {
       const word = ServiceID === row.ID ? serviceWords[Kind] : undefined
       return word === undefined ? [] : [{ tone: condition.Urgent ? 'bad' : 'warn', word }]
     }),
   )
-  const has = (tone: Tone): TaskStanding | undefined => tasks.find((task) => task.tone === tone)
+  const has = (tone: Tone): TaskStatus | undefined => tasks.find((task) => task.tone === tone)
   const [failed, waiting, state] = [has('bad'), has('wait'), row.Update?.State]
-  const seen: readonly (Standing | false | undefined)[] = [
+  const seen: readonly (Status | false | undefined)[] = [
     failed && {
       tone: 'bad',
       word: failed.word === 'node is down' ? 'on a node that is down' : 'has failed',
@@ -161,10 +161,10 @@ export function worstFirst<T extends { readonly tone: Tone }>(all: readonly T[])
   return byTone.sort(([a], [b]) => rankOf(a) - rankOf(b)).flatMap(([, some]) => some)
 }
 
-export function findService({ services }: Standings, name: string): ServiceStanding | undefined {
+export function findService({ services }: Statuses, name: string): ServiceStatus | undefined {
   return [...services.values()].find(({ row }) => row.Name === name)
 }
 
-export function findNode({ nodes }: Standings, reference: string): NodeStanding | undefined {
+export function findNode({ nodes }: Statuses, reference: string): NodeStatus | undefined {
   return nodes.get(reference) ?? [...nodes.values()].find(({ row }) => row.Name === reference)
 }

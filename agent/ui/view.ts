@@ -5,13 +5,13 @@ import type { Overview } from '../../core/status/overview.ts'
 import type { Known } from './known.ts'
 import type { PortRates } from './port-rates.ts'
 import type { Action } from './protocol.ts'
-import type { Standings } from './standing.ts'
+import type { Statuses } from './standing.ts'
 import type { Clock } from './words.ts'
 
 export interface View {
   readonly known: Known
   readonly overview: Overview
-  readonly standings: Standings
+  readonly statuses: Statuses
   readonly clock: Clock
   readonly local: Local
   /** Changes what is local, and draws anew. */

@@ -24,7 +24,7 @@ import { isAbsent } from '../storage/disk.ts'
 
 export interface TaskFilesOptions {
   /** Where the tmpfs is mounted. One agent alone uses it. */
-  readonly folder: string
+  readonly directory: string
   /** A secret or config, if it has come to this node. */
   readonly content: (id: FileId) => FileContent | undefined
   /** What templates may say of this node. */
@@ -38,8 +38,8 @@ export interface HostedTaskFiles extends TaskFiles {
 }
 
 /** Where secrets and configs appear in the container unless their target is a whole path. */
-const secretFolder = '/run/secrets'
-const configFolder = '/'
+const secretDirectory = '/run/secrets'
+const configDirectory = '/'
 /** Folders that are not whole yet begin so; no task's id does. */
 const unfinished = '.'
 
@@ -54,13 +54,13 @@ interface WantedFile {
 
 /** The files of tasks under `folder`. Nothing is mounted before the first task that has any. */
 export function createTaskFiles(options: TaskFilesOptions): HostedTaskFiles {
-  const { folder, log } = options
+  const { directory, log } = options
   /** Tasks whose files this process has placed: their containers may not be there yet. */
   const placed = new Set<TaskId>()
 
   function mount(): void {
     try {
-      mountMemory(folder)
+      mountMemory(directory)
     } catch (cause) {
       const text = `secrets and configs are kept in memory only, and this node has no place there: ${reasonOf(cause)}`
       throw new CodedError('failed-precondition', text, { cause })
@@ -69,7 +69,7 @@ export function createTaskFiles(options: TaskFilesOptions): HostedTaskFiles {
 
   async function remove(id: TaskId): Promise<void> {
     placed.delete(id)
-    await rm(join(folder, id), { recursive: true, force: true })
+    await rm(join(directory, id), { recursive: true, force: true })
   }
 
   return {
@@ -78,26 +78,26 @@ export function createTaskFiles(options: TaskFilesOptions): HostedTaskFiles {
       const given = resolvConf === undefined ? [] : [resolverFile(resolvConf)]
       const all = [...wanted, ...given]
       if (all.length === 0) return []
-      const own = join(folder, task.id)
+      const own = join(directory, task.id)
       const files = all.map(({ target }, index) => ({ source: join(own, `${index}`), target }))
       placed.add(task.id)
       mount()
       if (!(await exists(own))) {
-        await write({ folder, root }, task.id, [...filledFiles(task, wanted, options), ...given])
+        await write({ directory, root }, task.id, [...filledFiles(task, wanted, options), ...given])
       }
       return files satisfies readonly PlacedFile[]
     },
     remove,
     sweep: async (kept) => {
-      const names = isMemory(folder) ? await readdir(folder) : []
+      const names = isMemory(directory) ? await readdir(directory) : []
       for (const name of names) {
         const id = name.replace(unfinished, '') as TaskId
         if (placed.has(id) || (kept.has(id) && !name.startsWith(unfinished))) continue
         log('info', 'task.files-removed', { task: id })
-        await rm(join(folder, name), { recursive: true, force: true })
+        await rm(join(directory, name), { recursive: true, force: true })
       }
     },
-    erase: async () => eraseMemory(folder),
+    erase: async () => eraseMemory(directory),
   }
 }
 
@@ -109,14 +109,14 @@ function wantedFiles(task: Task): readonly WantedFile[] {
       id,
       kind: 'secret' as const,
       what: `secret ${secretName}`,
-      parent: secretFolder,
+      parent: secretDirectory,
       file,
     })),
     ...configs.map(({ configId: id, configName, file }) => ({
       id,
       kind: 'config' as const,
       what: `config ${configName}`,
-      parent: configFolder,
+      parent: configDirectory,
       file,
     })),
   ].flatMap(({ id, kind, what, parent, file }) => {
@@ -166,11 +166,11 @@ function filledFiles(
 
 /** Whole or not at all: written aside, then given its name. */
 async function write(
-  { folder, root }: { readonly folder: string; readonly root: ContainerRoot },
+  { directory, root }: { readonly directory: string; readonly root: ContainerRoot },
   task: TaskId,
   files: readonly FilledFile[],
 ): Promise<void> {
-  const aside = join(folder, `${unfinished}${task}`)
+  const aside = join(directory, `${unfinished}${task}`)
   try {
     await rm(aside, { recursive: true, force: true })
     await mkdir(aside, { mode: 0o700 })
@@ -182,7 +182,7 @@ async function write(
       // After the owner: a change of owner takes some bits of the mode away.
       await chmod(path, file.mode)
     }
-    await rename(aside, join(folder, task))
+    await rename(aside, join(directory, task))
   } catch (error) {
     await rm(aside, { recursive: true, force: true })
     throw error

@@ -37,7 +37,7 @@ export interface IngressPort {
 }
 
 /** Who measures containers. */
-export interface FiguresPort {
+export interface UsagePort {
   /** That of this task has just been started; without one: the engine has said which there are. */
   readonly started: (id?: TaskId) => void
   readonly stopping: (id: TaskId) => void
@@ -47,7 +47,7 @@ export interface WorkerHostOptions {
   readonly machine: WorkerMachine
   readonly executor: Executor
   readonly ingress: IngressPort
-  readonly figures?: FiguresPort
+  readonly usage?: UsagePort
   readonly overlay: Pick<OverlayKeeper, 'setState' | 'ready' | 'started' | 'ended' | 'engineFound'>
   readonly clock: Clock
   readonly log: Log
@@ -146,7 +146,7 @@ export class WorkerHost {
   assign(assignments: Assignments): void {
     this.#dispatch({ type: 'assigned', nowMs: this.#nowMs(), assignments })
     // Containers may have been found before it was known whose they are.
-    if (assignments.isComplete) this.#options.figures?.started()
+    if (assignments.isComplete) this.#options.usage?.started()
   }
 
   /** What there is to say of all tasks: a session opens with it. */
@@ -280,7 +280,7 @@ export class WorkerHost {
         this.#options.overlay.ended(event.taskId)
         this.#follow(event.taskId, event.started)
         this.#dispatch({ ...event, nowMs })
-        this.#options.figures?.started(event.taskId)
+        this.#options.usage?.started(event.taskId)
         return
       case 'health':
         this.#dispatch({ type: 'healthChanged', nowMs, taskId: event.taskId, health: event.health })
@@ -302,7 +302,7 @@ export class WorkerHost {
         this.#follow(taskId, started)
       }
       this.#dispatch({ type: 'listed', nowMs: this.#nowMs(), containers })
-      this.#options.figures?.started()
+      this.#options.usage?.started()
     } catch (error) {
       this.#options.log('warn', 'engine.list-failed', { error: reasonOf(error) })
       void this.#relist()
@@ -336,7 +336,7 @@ export class WorkerHost {
       this.#options.log('info', 'task.operation-failed', { task: task.id, operation, message })
     }
     this.#dispatch({ type: 'operationEnded', nowMs: this.#nowMs(), taskId: task.id, result })
-    if (result.type === 'started') this.#options.figures?.started(task.id)
+    if (result.type === 'started') this.#options.usage?.started(task.id)
     if (result.type === 'failed' && result.isEngineLost) void this.#relist()
   }
 
@@ -426,7 +426,7 @@ export class WorkerHost {
     this.#draining.add(task.id)
     await ingress.drain(task.id, clock.nowMs() + graceMs * (1 - stopShare))
     this.#draining.delete(task.id)
-    this.#options.figures?.stopping(task.id)
+    this.#options.usage?.stopping(task.id)
     const leftMs = Math.max(graceMs * stopShare, graceMs - (clock.steadyMs() - beganMs))
     await executor.stop(task, Math.round(leftMs) * nsPerMs, signal)
   }

@@ -12,15 +12,15 @@ import { flappingCount, flappingMs, gatherMs, quietMs, ruleOf } from './rules.ts
 export const nothingTold: Told = { alerts: [], targets: [] }
 
 /** What is wrong at one moment. */
-export interface Sighting {
+export interface Observation {
   readonly nowMs: number
   /** Those that may be told, the cause first. */
-  readonly conditions: readonly Sighted[]
+  readonly conditions: readonly Observed[]
   /** Also true for what only follows from another condition, and for what may be there unseen. */
   readonly isThere: (alert: Alert) => boolean
 }
 
-export interface Sighted {
+export interface Observed {
   readonly condition: Condition
   readonly delayMs: number
   /** Since when this manager has seen it as a condition of its own. */
@@ -66,14 +66,14 @@ function withoutFault({ id, last }: TargetStatus): TargetStatus {
 /** What is to be told by now, and when that may be more without a change of conditions (Infinity: never). */
 export function advance(
   told: Told,
-  sighting: Sighting,
+  observation: Observation,
   listeners: readonly SecretId[],
 ): { readonly told: Told; readonly wakeAtMs: number } {
-  const { nowMs, conditions } = sighting
+  const { nowMs, conditions } = observation
   const alerts = new Map(
     told.alerts
       .filter((alert) => forgottenAtMs(alert) > nowMs)
-      .map((alert) => [alert.id, withPresence(alert, sighting)]),
+      .map((alert) => [alert.id, withPresence(alert, observation)]),
   )
   const beginnings = conditions.flatMap(
     (each) => beginningOf(each, alerts.get(each.condition.id), listeners) ?? [],
@@ -102,7 +102,7 @@ function forgottenAtMs({ state, owed, turnMs }: Alert): number {
   return state === 'over' && owed.length === 0 ? turnMs + flappingMs : Infinity
 }
 
-function withPresence(alert: Alert, { nowMs, isThere }: Sighting): Alert {
+function withPresence(alert: Alert, { nowMs, isThere }: Observation): Alert {
   if (alert.state === 'over') return alert
   const { goneAtMs, againAtMs: _again, ...rest } = alert
   if (isThere(alert) === (goneAtMs === undefined)) return alert
@@ -111,7 +111,7 @@ function withPresence(alert: Alert, { nowMs, isThere }: Sighting): Alert {
 }
 
 function beginningOf(
-  { condition, delayMs, seenAtMs }: Sighted,
+  { condition, delayMs, seenAtMs }: Observed,
   before: Alert | undefined,
   listeners: readonly SecretId[],
 ): Due | undefined {

@@ -15,7 +15,7 @@ import { hasLeft } from '../object/node.ts'
 import type { Secret } from '../object/secret.ts'
 import type { Conditions } from '../status/condition.ts'
 import type { View } from '../store/view.ts'
-import { advance, owedTo, type Sighted, withFault, withSuccess, withTargets } from './ledger.ts'
+import { advance, type Observed, owedTo, withFault, withSuccess, withTargets } from './ledger.ts'
 import { messageOf, type Sender } from './message.ts'
 import { delayOf } from './rules.ts'
 
@@ -43,7 +43,7 @@ const refusedMsMax = 10 * minuteMs
 export class Outbox {
   #told: Told
   #targets: readonly Secret[] = []
-  #sighted: ReadonlyMap<string, Sighted> = new Map()
+  #sighted: ReadonlyMap<string, Observed> = new Map()
   #lookAtMs = Infinity
   readonly #paces = new Map<SecretId, Pace>()
 
@@ -74,7 +74,7 @@ export class Outbox {
     this.#targets = targets
     const ids = targets.map(({ id }) => id)
     for (const id of this.#paces.keys()) if (!ids.includes(id)) this.#paces.delete(id)
-    const sighted = all.conditions.flatMap((found) => {
+    const observed = all.conditions.flatMap((found) => {
       const delayMs = delayOf(view, found)
       if (delayMs === undefined) return []
       const before = this.#sighted.get(found.id)
@@ -82,11 +82,11 @@ export class Outbox {
       const sinceMs = Math.min(found.sinceMs, before?.condition.sinceMs ?? nowMs)
       return { condition: { ...found, sinceMs }, delayMs, seenAtMs: before?.seenAtMs ?? nowMs }
     })
-    this.#sighted = new Map(sighted.map((each) => [each.condition.id, each]))
+    this.#sighted = new Map(observed.map((each) => [each.condition.id, each]))
     const listeners = targets.filter((target) => !isAlive(target)).map(({ id }) => id)
     const { told, wakeAtMs } = advance(
       withTargets(this.#told, { ids, listeners }),
-      { nowMs, conditions: sighted, isThere: presenceIn(all, view) },
+      { nowMs, conditions: observed, isThere: presenceIn(all, view) },
       listeners,
     )
     this.#told = told

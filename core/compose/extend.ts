@@ -29,14 +29,14 @@ export interface ExtendingFile {
 
 /** A service, and the file that it stands in. */
 interface Link extends WantedService {
-  readonly folder: string
+  readonly directory: string
   readonly said: ComposeService
   readonly resets: readonly DocumentPath[]
 }
 
 interface Place {
   readonly path: string
-  readonly folder: string
+  readonly directory: string
 }
 
 /**
@@ -52,10 +52,10 @@ export function* extendServices(
   for (const name of Object.keys(file.services)) {
     const chain = yield* followExtends(name, { own, at })
     services[name] = chain.reduceRight<ComposeService>(
-      (base, { path, folder, service, said, resets }) => {
+      (base, { path, directory, service, said, resets }) => {
         const { extends: _, ...rest } = said
         const kept = withoutPlaces(base, placesBelow(resets, ['services', service]))
-        return mergeService(kept, path === at.path ? rest : withWholePaths(rest, folder))
+        return mergeService(kept, path === at.path ? rest : withWholePaths(rest, directory))
       },
       {},
     )
@@ -74,7 +74,7 @@ function* followExtends(
   const chain = [last]
   while (last.said.extends !== undefined) {
     const { file: other, service } = last.said.extends
-    const path: string = other === undefined ? last.path : absolutePath(last.folder, other)
+    const path: string = other === undefined ? last.path : absolutePath(last.directory, other)
     const shown = `service ${JSON.stringify(service)}${path === at.path ? '' : ` in ${path}`}`
     if (chain.some((link) => link.path === path && link.service === service)) {
       const way = chain.slice(1).map((link) => JSON.stringify(link.service))
@@ -88,8 +88,8 @@ function* followExtends(
     const found: ExtendingFile | undefined = path === at.path ? own : yield { path, service }
     const said: ComposeService | undefined = found?.file.services[service]
     if (found === undefined || said === undefined) throw wrong(`there is no ${shown}`)
-    const folder = other === undefined ? last.folder : absolutePath(path, '..')
-    last = { path, service, folder, said, resets: found.resets }
+    const directory = other === undefined ? last.directory : absolutePath(path, '..')
+    last = { path, service, directory, said, resets: found.resets }
     chain.push(last)
   }
   return chain

@@ -15,7 +15,7 @@ import { absolutePath } from './resolve.ts'
 export interface IncludedFiles {
   readonly paths: readonly string[]
   /** Where relative paths in them begin. */
-  readonly folder: string
+  readonly directory: string
   /** Files of variables that go behind those of the environment. */
   readonly envFiles: readonly string[]
   /** These must be there; else it is the `.env` of the folder. */
@@ -25,16 +25,16 @@ export interface IncludedFiles {
 /** What a file includes. `folder` is where its own paths begin. */
 export function includedFiles(
   { include = [] }: ComposeFile,
-  folder: string,
+  directory: string,
 ): readonly IncludedFiles[] {
   return include.map(({ path, project_directory: project, env_file: envFiles }) => {
-    const paths = path.map((each) => absolutePath(folder, each))
-    const own = absolutePath(project === undefined ? (paths[0] ?? '') : folder, project ?? '..')
+    const paths = path.map((each) => absolutePath(directory, each))
+    const own = absolutePath(project === undefined ? (paths[0] ?? '') : directory, project ?? '..')
     return {
       paths,
-      folder: own,
+      directory: own,
       hasOwnEnvFiles: envFiles !== undefined,
-      envFiles: (envFiles ?? [`${own}/.env`]).map((each) => absolutePath(folder, each)),
+      envFiles: (envFiles ?? [`${own}/.env`]).map((each) => absolutePath(directory, each)),
     }
   })
 }

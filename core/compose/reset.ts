@@ -15,7 +15,7 @@ import { absolutePath } from './resolve.ts'
 /** A file, and the folder where its paths begin. */
 interface Located {
   readonly file: ComposeFile
-  readonly folder: string
+  readonly directory: string
 }
 
 /** The earlier files without the places that the later one resets, and the later one behind them. */
@@ -33,7 +33,7 @@ export function applyResets<T extends Located>(
       const last = earlier.findLast((each) => each.file[kind]?.[key] !== undefined)
       if (inside.length === 0 || last === undefined) continue
       const old: Record<string, unknown> = { ...last.file[kind]?.[key] }
-      if (typeof old['file'] === 'string') old['file'] = absolutePath(last.folder, old['file'])
+      if (typeof old['file'] === 'string') old['file'] = absolutePath(last.directory, old['file'])
       const merged = mergeMappings(withoutPlaces(old, inside), { ...object }, kind)
       file = { ...file, [kind]: { ...file[kind], [key]: merged } }
       removed.push([kind, key])

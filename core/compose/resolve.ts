@@ -17,7 +17,7 @@ import { sorted } from './syntax.ts'
 /** Where the file lies, and what stands around it. */
 export interface Surroundings {
   /** The folder that relative paths start from. */
-  readonly folder: string
+  readonly directory: string
   readonly env: Environment
   /**
    * The environment without the variables of any file; absent: `env`. Docker's stacks take from there what is empty in
@@ -39,9 +39,9 @@ export interface EnvFile {
 }
 
 /** All files with variables and labels that services name. */
-export function envFilesOf(file: ComposeFile, folder: string): readonly EnvFile[] {
+export function envFilesOf(file: ComposeFile, directory: string): readonly EnvFile[] {
   const files = Object.values(file.services).flatMap(({ env_file = [], label_file = [] }) =>
-    [...env_file, ...label_file.map(labelFile)].map((each) => envFileOf(each, folder)),
+    [...env_file, ...label_file.map(labelFile)].map((each) => envFileOf(each, directory)),
   )
   // A file that one service must have is missed, also if another can do without it.
   const sorted = files.toSorted((one, other) => Number(one.isRequired) - Number(other.isRequired))
@@ -53,19 +53,19 @@ function labelFile(path: string): ComposeEnvFile {
   return { path }
 }
 
-function envFileOf(named: string | ComposeEnvFile, folder: string): EnvFile {
+function envFileOf(named: string | ComposeEnvFile, directory: string): EnvFile {
   if (typeof named === 'string') {
-    const path = absolutePath(folder, named)
+    const path = absolutePath(directory, named)
     return { key: path, path, syntax: 'lines', isRequired: true }
   }
-  const path = absolutePath(folder, named.path)
+  const path = absolutePath(directory, named.path)
   const syntax = named.format === 'raw' ? 'raw' : 'dotenv'
   return { key: `${path} (${syntax})`, path, syntax, isRequired: named.required !== false }
 }
 
 /** The service with whole paths, for a file that lies elsewhere. */
-export function withWholePaths(service: ComposeService, folder: string): ComposeService {
-  const whole = (path: string): string => absolutePath(folder, path)
+export function withWholePaths(service: ComposeService, directory: string): ComposeService {
+  const whole = (path: string): string => absolutePath(directory, path)
   const { env_file: envFiles, label_file: labelFiles, volumes } = service
   return {
     ...service,
@@ -79,7 +79,7 @@ export function withWholePaths(service: ComposeService, folder: string): Compose
         const isRelative = type === 'bind' && !/^[/~]/.test(source)
         return isRelative ? { ...volume, source: whole(source) } : volume
       }),
-      security_opt: service.security_opt?.map((option) => withWholeProfile(option, folder)),
+      security_opt: service.security_opt?.map((option) => withWholeProfile(option, directory)),
     }),
   }
 }
@@ -122,23 +122,25 @@ function resolveService(
     ...(service.label_file === undefined ? {} : { labels: sorted(labels) }),
     ...(volumes.length === 0 ? {} : { volumes }),
     ...defined({
-      security_opt: service.security_opt?.map((option) => withWholeProfile(option, around.folder)),
+      security_opt: service.security_opt?.map((option) =>
+        withWholeProfile(option, around.directory),
+      ),
     }),
   }
 }
 
 /** The path of a seccomp profile starts at the folder too. */
-function withWholeProfile(option: string, folder: string): string {
+function withWholeProfile(option: string, directory: string): string {
   const path = profilePath(option)
-  return path === undefined ? option : `seccomp:${absolutePath(folder, path)}`
+  return path === undefined ? option : `seccomp:${absolutePath(directory, path)}`
 }
 
 /** What files of variables or labels say, in their order. */
 function pairsOf(
   files: readonly (string | ComposeEnvFile)[],
-  { envFiles, folder }: Surroundings,
+  { envFiles, directory }: Surroundings,
 ): readonly (readonly [string, string | null])[] {
-  const lines = files.flatMap((each) => envFiles.get(envFileOf(each, folder).key) ?? [])
+  const lines = files.flatMap((each) => envFiles.get(envFileOf(each, directory).key) ?? [])
   return lines.map((line) => {
     const at = line.indexOf('=')
     return at < 0 ? [line, null] : [line.slice(0, at), line.slice(at + 1)]
@@ -163,7 +165,7 @@ function environmentOf(
 function resolveVolume(
   volume: ServiceVolume,
   place: readonly (string | number)[],
-  { env, folder }: Surroundings,
+  { env, directory }: Surroundings,
 ): ServiceVolume {
   if (volume.type !== 'bind') return volume
   const { source = '' } = volume
@@ -173,13 +175,13 @@ function resolveVolume(
     throw misplaced(place, `${source}: there is no HOME in the environment`)
   }
   const path = source.startsWith('~') ? `${home}${source.slice(1)}` : source
-  return { ...volume, source: absolutePath(folder, path) }
+  return { ...volume, source: absolutePath(directory, path) }
 }
 
 function resolveObjects(
   file: ComposeFile,
   kind: 'secrets' | 'configs',
-  { folder }: Surroundings,
+  { directory }: Surroundings,
 ): Readonly<Record<string, ComposeObject>> {
   const objects = Object.entries(file[kind] ?? {}).map(([name, object]) => {
     if (object.external === true) return [name, object]
@@ -191,15 +193,15 @@ function resolveObjects(
     }
     if (given.length > 1) throw misplaced([kind, name], `cannot have both ${given.join(' and ')}`)
     const { file: path } = object
-    return [name, path === undefined ? object : { ...object, file: absolutePath(folder, path) }]
+    return [name, path === undefined ? object : { ...object, file: absolutePath(directory, path) }]
   })
   return Object.fromEntries(objects)
 }
 
 /** The path from the root, without "." and "..". */
-export function absolutePath(folder: string, path: string): string {
+export function absolutePath(directory: string, path: string): string {
   const parts: string[] = []
-  for (const part of `${path.startsWith('/') ? '' : `${folder}/`}${path}`.split('/')) {
+  for (const part of `${path.startsWith('/') ? '' : `${directory}/`}${path}`.split('/')) {
     if (part === '..') parts.pop()
     else if (part !== '' && part !== '.') parts.push(part)
   }

@@ -22,11 +22,11 @@ export function mounts(
   const { tmpfs = [], volumes = [] } = service
   const covered = coveredTmpfs(service)
   // Lists of several files are joined: the last word on a folder counts.
-  const last = new Map(tmpfs.map((text, index) => [folderOf(text), index]))
+  const last = new Map(tmpfs.map((text, index) => [directoryOf(text), index]))
   return [
     ...volumes.map((volume, index) => mount(volume, [...place, 'volumes', index], around)),
     ...tmpfs.flatMap((text, index) =>
-      covered.includes(text) || last.get(folderOf(text)) !== index
+      covered.includes(text) || last.get(directoryOf(text)) !== index
         ? []
         : [tmpfsMount(text, [...place, 'tmpfs', index])],
     ),
@@ -35,11 +35,11 @@ export function mounts(
 
 /** Those where a volume is, too. Docker's stacks pass over all of them, so such files were deployed. */
 export function coveredTmpfs({ tmpfs = [], volumes = [] }: ComposeService): readonly string[] {
-  const taken = new Set(volumes.map(({ target = '' }) => folderOf(target)))
-  return tmpfs.filter((text) => taken.has(folderOf(text)))
+  const taken = new Set(volumes.map(({ target = '' }) => directoryOf(target)))
+  return tmpfs.filter((text) => taken.has(directoryOf(text)))
 }
 
-function folderOf(text: string): string {
+function directoryOf(text: string): string {
   return text.replace(/\/?(:.*)?$/s, '')
 }
 

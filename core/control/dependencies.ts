@@ -27,7 +27,7 @@ export interface Wait {
 }
 
 /** Where a service stands that is not there yet. */
-interface Standing {
+interface DependencyState {
   /** Somebody is about to bring it. */
   readonly isComing: boolean
   readonly isFailing: boolean
@@ -45,7 +45,7 @@ const failuresMax = 3
 const lookMs = 200
 
 /** A pass changes no other service than its own. */
-const standingOnce = oncePerPass<Standing | undefined>()
+const dependencyStateOnce = oncePerPass<DependencyState | undefined>()
 
 /** What its service has to wait for; `isAgain` for a version that has run. Undefined: for nothing. */
 export function findWait(
@@ -59,10 +59,12 @@ export function findWait(
     if (isAgain && condition === 'completed') return []
     const isOrder = isAgain || isOptional
     const key = `${dependency.service} ${condition} ${isOrder}`
-    const standing = standingOnce(pass, key, () => standingOf(pass, dependency, isOrder))
-    if (standing === undefined || findCircle(pass.draft, spec.name, [dependency])) return []
-    if (isOrder && !standing.isComing) return []
-    const { isFailing, reason } = standing
+    const dependencyState = dependencyStateOnce(pass, key, () =>
+      dependencyStateOf(pass, dependency, isOrder),
+    )
+    if (dependencyState === undefined || findCircle(pass.draft, spec.name, [dependency])) return []
+    if (isOrder && !dependencyState.isComing) return []
+    const { isFailing, reason } = dependencyState
     const text = `${waitText(dependency)}${reason === undefined ? '' : `, ${reason}`}`
     return [{ text, isFailing: isFailing && !isOrder }]
   })
@@ -115,11 +117,11 @@ function trailTo(
 }
 
 /** Undefined: it is there. For an order, who serves while a newer version is on its way will do. */
-function standingOf(
+function dependencyStateOf(
   pass: ControlPass,
   { service: name, condition }: Dependency,
   isOrder: boolean,
-): Standing | undefined {
+): DependencyState | undefined {
   const service = pass.draft.named('service', name)
   if (service === undefined) {
     return { isComing: false, isFailing: false, reason: 'and there is no such service yet' }
@@ -175,13 +177,13 @@ function isCertain({ isHeard }: ControlPass, { nodeId, status }: Task): boolean 
   return isEnded(status.state) || nodeId === undefined || isHeard(nodeId)
 }
 
-function progressOf(pass: ControlPass, service: Service, tasks: readonly Task[]): Standing {
+function progressOf(pass: ControlPass, service: Service, tasks: readonly Task[]): DependencyState {
   const { mode } = service.spec
   if (mode.type === 'replicated' && mode.replicas === 0) {
     return { isComing: false, isFailing: true, reason: 'which has 0 replicas' }
   }
   const { nowMs } = pass.draft
-  const until = (atMs: number): Standing => {
+  const until = (atMs: number): DependencyState => {
     if (atMs > nowMs) pass.wake(atMs)
     return { isComing: atMs > nowMs, isFailing: false }
   }

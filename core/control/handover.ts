@@ -19,7 +19,7 @@ import { isEnded, isWanted, isYetToCome, type Task } from '../object/task.ts'
 import type { ControlPass } from './controller.ts'
 import { findWait } from './dependencies.ts'
 import { isWelcome } from './enforce.ts'
-import { createOutlook, type Outlook } from './outlook.ts'
+import { createSlotSummary, type SlotSummary } from './outlook.ts'
 import {
   goalOf,
   isPlaced,
@@ -41,7 +41,7 @@ interface Handover {
   readonly service: Service
   readonly slot: TaskSlot
   readonly newest: Task
-  readonly outlook: Outlook
+  readonly summary: SlotSummary
 }
 
 /** Moves the tasks of each slot on: ends those that are replaced, lets go those that wait. */
@@ -49,21 +49,21 @@ export function handOver(pass: ControlPass, service: Service): void {
   const tasks = pass.draft.tasksOfService(service.id)
   const leaving = takenSlots(tasks.filter(({ desiredState }) => desiredState === 'remove'))
   const slots = slotsOf(tasks)
-  const outlook = createOutlook(pass, service, slots)
+  const summary = createSlotSummary(pass, service, slots)
   for (const slot of slots) {
     const newest = slot.active.at(-1)
     if (newest === undefined || dropOutdated(pass, slot, newest)) continue
     if (!isYetToCome(newest) && dropPlaceless(pass, slot, newest)) continue
     if (dropNeedless(pass, slot, newest) || dropBetween(pass, { service, slot, newest })) continue
-    if (makeRoom(pass, { service, slot, newest, outlook })) continue
+    if (makeRoom(pass, { service, slot, newest, summary })) continue
     const isFree = !leaving.has(slot.key)
     const latest = slot.active.findLast(({ status }) => status.state === 'running')
-    if (latest !== undefined) endReplaced(pass, { service, slot, latest, outlook })
+    if (latest !== undefined) endReplaced(pass, { service, slot, latest, summary })
     if (isFree && newest.desiredState === 'ready')
-      letGo(pass, { service, slot, task: newest, outlook })
+      letGo(pass, { service, slot, task: newest, summary })
     const before = slot.active.at(-2)
     if (isFree && before?.desiredState === 'ready' && !isComing(newest)) {
-      letGo(pass, { service, slot, task: before, outlook })
+      letGo(pass, { service, slot, task: before, summary })
     }
   }
 }
@@ -76,11 +76,11 @@ function isComing(task: Task): boolean {
 
 function letGo(
   pass: ControlPass,
-  { service, slot, task, outlook }: Omit<Handover, 'newest'> & { readonly task: Task },
+  { service, slot, task, summary }: Omit<Handover, 'newest'> & { readonly task: Task },
 ): void {
   if (isHeld(pass, { service, slot, task })) return
   if (task.status.state === 'ready') {
-    if (isAwaited(pass, { service, slot, task, outlook })) return
+    if (isAwaited(pass, { service, slot, task, summary })) return
     endOlder(pass, slot, task)
   }
   const isInTheWay = (other: Task | undefined): boolean =>
@@ -98,7 +98,7 @@ function letGo(
 /** True while the task waits for other services; it says for what. Then it goes on as it was to. */
 function isHeld(
   pass: ControlPass,
-  { service, slot, task }: Omit<Handover, 'newest' | 'outlook'> & { readonly task: Task },
+  { service, slot, task }: Omit<Handover, 'newest' | 'summary'> & { readonly task: Task },
 ): boolean {
   if (task.hold === undefined) return false
   const wait = findWait(pass, service, task.hold.isAgain)
@@ -133,16 +133,16 @@ function isHeld(
  */
 function isAwaited(
   pass: ControlPass,
-  { service, slot, task, outlook }: Omit<Handover, 'newest'> & { readonly task: Task },
+  { service, slot, task, summary }: Omit<Handover, 'newest'> & { readonly task: Task },
 ): boolean {
   const isServing = slot.active.some(({ status }) => status.state === 'running')
   if (!isServing || updateConfigOf(service).order !== 'start-first') return false
   const untilMs = task.status.atMs + roomMsMax
-  if (pass.draft.nowMs < untilMs && outlook.isLastToServe(slot)) {
+  if (pass.draft.nowMs < untilMs && summary.isLastToServe(slot)) {
     pass.wake(untilMs)
     return true
   }
-  outlook.noteGone(slot)
+  summary.noteGone(slot)
   return false
 }
 
@@ -162,12 +162,12 @@ function endOlder(pass: ControlPass, slot: TaskSlot, task: Task): void {
 /** One that serves is not given up for one that has only begun. */
 function endReplaced(
   pass: ControlPass,
-  { service, slot, latest, outlook }: Omit<Handover, 'newest'> & { readonly latest: Task },
+  { service, slot, latest, summary }: Omit<Handover, 'newest'> & { readonly latest: Task },
 ): void {
   const older = slot.tasks.slice(0, slot.tasks.indexOf(latest)).filter(isWanted)
   if (older.length === 0) return
   const atMs = provedAtMs(service, latest)
-  const isProved = atMs <= pass.draft.nowMs || outlook.isProvedElsewhere(latest)
+  const isProved = atMs <= pass.draft.nowMs || summary.isProvedElsewhere(latest)
   for (const other of older) {
     if (isProved || other.status.state !== 'running') putShutdown(pass, other)
     else pass.wake(atMs)
@@ -226,17 +226,17 @@ function dropBetween(
  * Start-first needs room for two. Where there is none, but what the one before holds (a port of the node, the
  * only copy that a node may have, memory) would do for the new one, that follows it.
  */
-function makeRoom(pass: ControlPass, { service, slot, newest, outlook }: Handover): boolean {
+function makeRoom(pass: ControlPass, { service, slot, newest, summary }: Handover): boolean {
   const others = slot.active.filter((other) => other !== newest)
   if (newest.desiredState === 'ready' || others.length === 0) return false
   if (!isWithoutPlace(pass, newest)) return false
-  if (!isRoomBehind(pass, others, newest) || outlook.isLastToStay(slot)) return false
+  if (!isRoomBehind(pass, others, newest) || summary.isLastToStay(slot)) return false
   const untilMs = newest.createdAtMs + roomMsMax
-  if (pass.draft.nowMs < untilMs && outlook.isRoomSoon(newest)) {
+  if (pass.draft.nowMs < untilMs && summary.isRoomSoon(newest)) {
     pass.wake(untilMs)
     return false
   }
-  outlook.noteLeaving(slot)
+  summary.noteLeaving(slot)
   pass.draft.put<Task>({ ...newest, desiredState: 'remove' })
   const { restarts } = newest
   putTask(pass, service, {

@@ -9,7 +9,7 @@ import type { ControlPass } from './controller.ts'
 import { isPlaced, isWithoutPlace, type TaskSlot } from './slots.ts'
 import { provedAtMs } from './update-settings.ts'
 
-export interface Outlook {
+export interface SlotSummary {
   /**
    * True if the same version has proved itself in another slot, and serves there. Were each slot to wait for its own
    * proof, ten replicas would take ten times as long, or twice their memory. A global service has one slot a node,
@@ -32,11 +32,11 @@ export interface Outlook {
 }
 
 /** For one pass over these slots, all that the service has. */
-export function createOutlook(
+export function createSlotSummary(
   pass: ControlPass,
   service: Service,
   slots: readonly TaskSlot[],
-): Outlook {
+): SlotSummary {
   const { draft } = pass
   const hasProved = (task: Task): boolean =>
     isServing(task) && provedAtMs(service, task) <= draft.nowMs

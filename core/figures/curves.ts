@@ -2,7 +2,7 @@
 // it was asked for, so points of one age are added, whatever the nodes' clocks say.
 
 import { minuteMs } from '../base/time.ts'
-import type { Curves, History, MissedNode, Points } from './figures.ts'
+import type { History, MissedNode, Points, UsageSeries } from './figures.ts'
 import {
   absentCode,
   decodeAmount,
@@ -37,8 +37,8 @@ export function historyOf(
   return {
     AtMs: atMs,
     ...(ageMs < dayPoints * dayStepMs ? { SinceMs: atMs - ageMs } : {}),
-    Hour: curvesOf(minuteMs, (measure) => telling.map((one) => hourOf(one, measure))),
-    Day: curvesOf(dayStepMs, (measure) => telling.map((one) => dayOf(one, measure))),
+    Hour: seriesOf(minuteMs, (measure) => telling.map((one) => hourOf(one, measure))),
+    Day: seriesOf(dayStepMs, (measure) => telling.map((one) => dayOf(one, measure))),
     Missed: missed,
   }
 }
@@ -55,21 +55,21 @@ export function trendCodes(excerpt: Excerpt): Uint16Array {
 
 /** Those of one service on several nodes; undefined for one hole. */
 export function addTrends(trends: readonly Trend[]): Points | undefined {
-  return addCurves(
+  return addSeries(
     trends.map(({ codes }) => Array.from(codes, (code) => decodeAmount('Cpu', code))),
   )
 }
 
-function curvesOf(stepMs: number, partsOf: (measure: Measure) => readonly Values[]): Curves {
+function seriesOf(stepMs: number, partsOf: (measure: Measure) => readonly Values[]): UsageSeries {
   const curves: Partial<Record<Measure, Points>> = {}
   for (const measure of measures) {
-    const points = addCurves(partsOf(measure))
+    const points = addSeries(partsOf(measure))
     if (points !== undefined) curves[measure] = points
   }
   return { StepMs: stepMs, ...curves }
 }
 
-function addCurves(parts: readonly Values[]): Points | undefined {
+function addSeries(parts: readonly Values[]): Points | undefined {
   const points = (parts[0] ?? []).map((_, at) => {
     const sum = parts.map((part) => part[at]).reduce(plus, undefined)
     return sum === undefined ? null : rounded(sum)

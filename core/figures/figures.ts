@@ -27,7 +27,7 @@ export interface Usage {
   readonly Connections?: number
 }
 
-export interface Figures {
+export interface UsageSnapshot {
   /** Milliseconds since 1970, by the clock of the node that answers. */
   readonly AtMs: number
   /** How often a line comes when they are followed. */
@@ -35,16 +35,16 @@ export interface Figures {
   /** True where the node that answers is no open manager, and tells of itself alone. */
   readonly IsAlone?: true
   /** Those that have answered, by name. Each node of the cluster is here or in `Missed`. */
-  readonly Nodes: readonly NodeFigures[]
+  readonly Nodes: readonly NodeUsage[]
   /** Those with a container on one of these nodes, by name: the sums of their tasks. */
-  readonly Services: readonly ServiceFigures[]
+  readonly Services: readonly ServiceUsage[]
   /** Only those that were asked for. */
-  readonly Tasks: readonly TaskFigures[]
+  readonly Tasks: readonly TaskUsage[]
   readonly Missed: readonly MissedNode[]
 }
 
 /** The whole machine, with what is not the cluster's. Its share of CPU is `Cpu / Cpus`. */
-export interface NodeFigures extends Usage {
+export interface NodeUsage extends Usage {
   readonly ID: string
   readonly Name: string
   readonly Cpus: number
@@ -56,14 +56,14 @@ export interface NodeFigures extends Usage {
   readonly Tasks: number
 }
 
-export interface ServiceFigures extends Usage {
+export interface ServiceUsage extends Usage {
   readonly ID: string
   readonly Name: string
   /** Tasks that are in the sums. */
   readonly Tasks: number
 }
 
-export interface TaskFigures extends Usage {
+export interface TaskUsage extends Usage {
   readonly ID: string
   readonly ServiceID: string
   readonly NodeID: string
@@ -86,7 +86,7 @@ export type Points = readonly (number | null)[]
  * Curves of one length, in the units of `Usage`. Of rates a point is the mean, of memory and disk the highest.
  * A curve that would be one hole is absent.
  */
-export type Curves = {
+export type UsageSeries = {
   readonly [Name in keyof Usage | 'Disk']?: Points
 } & {
   /** The last point is the newest; the one `n` before it is of about `AtMs - n * StepMs`. */
@@ -102,9 +102,9 @@ export interface History {
    */
   readonly SinceMs?: number
   /** 60 points, a minute each. */
-  readonly Hour: Curves
+  readonly Hour: UsageSeries
   /** 288 points, five minutes each. */
-  readonly Day: Curves
+  readonly Day: UsageSeries
   /** Nodes whose part is not in the curves. */
   readonly Missed: readonly MissedNode[]
 }

@@ -7,7 +7,7 @@ import { shownSlot, type Task } from '../object/task.ts'
 import { shortId } from '../status/overview.ts'
 import type { ClusterCounters, Totals } from './counters.ts'
 import { addTrends, type Trend, trendStepMs } from './curves.ts'
-import type { Figures, MissedNode, ServiceTrends, TaskFigures } from './figures.ts'
+import type { MissedNode, ServiceTrends, TaskUsage, UsageSnapshot } from './figures.ts'
 import { slotKey, type TotalsReport } from './ledger.ts'
 import { type Amounts, addAmounts, amountsBy, rounded } from './measure.ts'
 import type { UsageReport } from './reading.ts'
@@ -24,12 +24,12 @@ export interface Answers<Report> {
 }
 
 /** With all tasks. */
-export function figuresOf(
+export function snapshotOf(
   { answered, missed }: Answers<UsageReport>,
   taskOf: (id: TaskId) => Task | undefined,
-): Pick<Figures, 'Nodes' | 'Services' | 'Tasks' | 'Missed'> {
+): Pick<UsageSnapshot, 'Nodes' | 'Services' | 'Tasks' | 'Missed'> {
   const services = new Map<string, { Name: string; Tasks: number; sum: Amounts }>()
-  const tasks: TaskFigures[] = []
+  const tasks: TaskUsage[] = []
   const nodes = answered.map(({ node, report }) => {
     const countBefore = tasks.length
     for (const [id, claimed] of new Map(report.tasks.map((one) => [one.id, one.usage]))) {

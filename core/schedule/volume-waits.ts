@@ -15,10 +15,10 @@ import {
   volumesOn,
 } from './volumes.ts'
 
-type Sight = Pick<View, 'get'>
+type NodeLookup = Pick<View, 'get'>
 
 /** Which nodes have the task's volumes: "n2 has volume shop_pgdata"; `node` is any of those that were asked. */
-export function nameVolumePlaces(view: Sight, node: Node, task: Task): string {
+export function nameVolumePlaces(view: NodeLookup, node: Node, task: Task): string {
   const all = placedVolumes(view, node, task)
   const text = all.map(
     ({ name, places }) =>
@@ -33,7 +33,7 @@ export function nameVolumePlaces(view: Sight, node: Node, task: Task): string {
  * For which node the task waits, if that has its volumes and is away or excluded, and what helps. Undefined:
  * something else is in the way.
  */
-export function explainVolumes(view: Sight, node: Node, task: Task): string | undefined {
+export function explainVolumes(view: NodeLookup, node: Node, task: Task): string | undefined {
   if (task.slot === 0) return undefined
   const ambiguous = findAmbiguous(view, node, task)
   if (ambiguous !== undefined) return explainChoice(view, task, ambiguous)
@@ -49,7 +49,7 @@ export function explainVolumes(view: Sight, node: Node, task: Task): string | un
 }
 
 function explainChoice(
-  view: Sight,
+  view: NodeLookup,
   task: Task,
   { name, nodeIds }: { readonly name: string; readonly nodeIds: readonly NodeId[] },
 ): string {
@@ -60,7 +60,7 @@ function explainChoice(
 }
 
 function explainPlace(
-  view: Sight,
+  view: NodeLookup,
   task: Task,
   wait: {
     readonly place: VolumePlace
@@ -89,7 +89,7 @@ function explainPlace(
 
 /** What helps if the node will not be back. A volume of that name on another node must not go with it. */
 function explainLoss(
-  view: Sight,
+  view: NodeLookup,
   task: Task,
   { place, volumes }: { readonly place: VolumePlace; readonly volumes: readonly PlacedVolume[] },
 ): string {
@@ -117,7 +117,7 @@ interface PlacedVolume {
 }
 
 /** Those of the task's volumes that are somewhere, and bind it. */
-function placedVolumes(view: Sight, node: Node, task: Task): readonly PlacedVolume[] {
+function placedVolumes(view: NodeLookup, node: Node, task: Task): readonly PlacedVolume[] {
   const names = new Set(volumesOn(node, task).map(({ name }) => name))
   const slot = slotOf(task)
   const rank = ({ slots }: VolumePlace): number => (slots.includes(slot) ? 0 : 1)
@@ -136,17 +136,17 @@ function hasAll(volumes: readonly PlacedVolume[], place: VolumePlace): boolean {
   return volumes.every((volume) => isAt(volume, place))
 }
 
-function placeNames(view: Sight, places: readonly VolumePlace[]): string {
+function placeNames(view: NodeLookup, places: readonly VolumePlace[]): string {
   const names = places.slice(0, 3).map(({ nodeId }) => nameOf(view, nodeId))
   return names.join(' and ')
 }
 
-function nameOf(view: Sight, nodeId: NodeId): string {
+function nameOf(view: NodeLookup, nodeId: NodeId): string {
   const node = view.get('node', nodeId)
   return node === undefined ? nodeId : nodeName(node)
 }
 
-function isReady(view: Sight, { nodeId }: VolumePlace): boolean {
+function isReady(view: NodeLookup, { nodeId }: VolumePlace): boolean {
   const node = view.get('node', nodeId)
   return node?.status.state === 'ready' && node.spec.availability === 'active'
 }

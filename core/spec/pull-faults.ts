@@ -29,14 +29,14 @@ const unreachable: readonly Row[] = [
   { said: /dial tcp/, code: 'EHOSTUNREACH' },
 ]
 
-const folder = (host: string): string => `/etc/docker/certs.d/${host}`
+const directory = (host: string): string => `/etc/docker/certs.d/${host}`
 
 /** What it says of whom it has reached and does not trust. */
 const untrusted: readonly { readonly said: RegExp; readonly text: (host: string) => string }[] = [
   {
     said: /x509: certificate signed by unknown authority/,
     text: (host) =>
-      `nobody whom this node trusts has signed its certificate; put the CA's into ${folder(host)}/ca.crt`,
+      `nobody whom this node trusts has signed its certificate; put the CA's into ${directory(host)}/ca.crt`,
   },
   {
     said: /x509: certificate has expired or is not yet valid/,

@@ -104,7 +104,7 @@ function managersLeft(managerCount: number, lost: readonly Node[]): readonly Fou
   if (last === undefined || spareCount < 0) return []
   if (spareCount > 0 && !lost.some(isMissed)) return []
   const subject = `${leftCount} of ${managerCount} managers`
-  const outlook =
+  const summary =
     spareCount === 0
       ? 'one more loss, and nothing can be changed'
       : `${spareCount} more may be lost`
@@ -114,7 +114,7 @@ function managersLeft(managerCount: number, lost: readonly Node[]): readonly Fou
       kind: 'managers',
       subject,
       title: `${subject} are left`,
-      message: `${subject} are left: ${outlook}`,
+      message: `${subject} are left: ${summary}`,
       sinceMs: downSinceMs(last),
       isUrgent: false,
       follows: [],

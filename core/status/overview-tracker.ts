@@ -27,7 +27,7 @@ import { conditionRow, nodeRow, type ServiceRows, serviceRows } from './overview
 import { formatAge } from './wording.ts'
 
 /** What one agent knows at one moment. */
-export interface Sight extends Circumstances {
+export interface OverviewInput extends Circumstances {
   readonly view: View
   /** Of the node that answers. */
   readonly ownName: string
@@ -74,19 +74,19 @@ export class OverviewTracker {
   }
 
   /** What is different since the last look; undefined: nothing. `steadyMs` is by any clock that never jumps. */
-  look(sight: Sight, steadyMs: number): OverviewChange | undefined {
-    if (sight.view !== this.#view) {
+  look(input: OverviewInput, steadyMs: number): OverviewChange | undefined {
+    if (input.view !== this.#view) {
       this.#dirty = 'all'
       this.#areConditionsDirty = true
     }
-    this.#view = sight.view
-    this.#nowMs = sight.nowMs
+    this.#view = input.view
+    this.#nowMs = input.nowMs
     const change = {
-      ...this.#lookAtConditions(sight, steadyMs),
-      ...this.#lookAtNodes(sight),
-      ...(this.#hasServices ? this.#lookAtServices(sight.view) : {}),
+      ...this.#lookAtConditions(input, steadyMs),
+      ...this.#lookAtNodes(input),
+      ...(this.#hasServices ? this.#lookAtServices(input.view) : {}),
     }
-    return Object.keys(change).length === 0 ? undefined : { NowMs: sight.nowMs, ...change }
+    return Object.keys(change).length === 0 ? undefined : { NowMs: input.nowMs, ...change }
   }
 
   /** All, as of the last look. */
@@ -103,15 +103,15 @@ export class OverviewTracker {
     }
   }
 
-  #lookAtConditions(sight: Sight, steadyMs: number): Partial<OverviewChange> {
-    const { view, leaderlessSinceMs, silentManagers = [], alone } = sight
+  #lookAtConditions(input: OverviewInput, steadyMs: number): Partial<OverviewChange> {
+    const { view, leaderlessSinceMs, silentManagers = [], alone } = input
     const basis = [leaderlessSinceMs === undefined, [...silentManagers], alone]
     const isDirty =
       this.#areConditionsDirty || leaderlessSinceMs !== undefined || !equal(basis, this.#toldBasis)
     if (steadyMs - this.#toldAtMs < (isDirty ? conditionsMs : conditionsMsMax)) return {}
-    const { conditions, moreCount } = conditionsOf(view, sight)
+    const { conditions, moreCount } = conditionsOf(view, input)
     const told = { Conditions: conditions.map(conditionRow), MoreConditions: moreCount }
-    const cluster = clusterRow(sight)
+    const cluster = clusterRow(input)
     const change = {
       ...(equal(cluster, this.#cluster) ? {} : { Cluster: cluster }),
       ...(equal(told, this.#told) ? {} : told),
@@ -124,7 +124,7 @@ export class OverviewTracker {
     return change
   }
 
-  #lookAtNodes({ view, leaderId }: Sight): Partial<OverviewChange> {
+  #lookAtNodes({ view, leaderId }: OverviewInput): Partial<OverviewChange> {
     const rows = view.all('node').map((node) => nodeRow(node, leaderId))
     const { put, gone } = difference(this.#nodes, rows)
     this.#nodes = rows
@@ -167,8 +167,8 @@ export class OverviewTracker {
   }
 }
 
-function clusterRow(sight: Sight): ClusterRow {
-  const { view, ownName, utcOffsetMs = 0, nowMs, leaderlessSinceMs, alone } = sight
+function clusterRow(input: OverviewInput): ClusterRow {
+  const { view, ownName, utcOffsetMs = 0, nowMs, leaderlessSinceMs, alone } = input
   const common = { AnsweredBy: ownName, UtcOffsetMs: utcOffsetMs }
   if (alone !== undefined) {
     const isWorker = alone.type === 'worker'

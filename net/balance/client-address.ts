@@ -52,7 +52,7 @@ export interface ClientAddresses {
   /** It answered the node's own address and not the client's: no more of those for a while. */
   readonly noteNoReturnRoute: (target: string) => void
   /** Writes them again where another program has removed some; false where none was missing. */
-  readonly mend: () => boolean
+  readonly repair: () => boolean
   /** Removes the rules. */
   readonly close: () => void
 }
@@ -118,7 +118,7 @@ class TransparentAddresses {
         this.#log('warn', 'ingress.no-way-back', { target, reason: hiddenReasons['no-way-back'] })
         this.#noReturnUntil.set(target, this.#nowMs() + noReturnRouteMs)
       },
-      mend: () => this.#mend(),
+      repair: () => this.#repair(),
       close: () => this.#close(),
     }
   }
@@ -207,7 +207,7 @@ class TransparentAddresses {
     this.#ruleCount = bridges.length === 0 ? 0 : countAll()
   }
 
-  #mend(): boolean {
+  #repair(): boolean {
     if (this.#ruleCount === 0 || countAll() >= this.#ruleCount) return false
     this.#attempt(() => this.#setRules(this.#bridges ?? []))
     return true

@@ -69,7 +69,7 @@ export interface Ingress {
   /** Each published port; and ports 80 and 443 for each service with a name, without figures. */
   readonly status: () => readonly IngressStatus[]
   /** The figures of services with names. */
-  readonly hostFigures: () => readonly HostFigures[]
+  readonly hostStats: () => readonly HostStats[]
   /**
    * Carries a connection of another node's client to a task of this node. `onConnected` when the
    * task has answered. Rejects with unavailable, untouched, if it takes no connections here.
@@ -82,14 +82,14 @@ export interface Ingress {
   /** The same for a flow of a tunnel to that node, which gets the outcome. */
   readonly carryFlow: (tunnel: IngressTunnel, id: number, to: MeshTarget) => void
   /** Puts back what other programs have taken from the kernel's rules, and names it. */
-  readonly mend: () => readonly string[]
+  readonly repair: () => readonly string[]
   /** Stops listening and resets whatever is open. */
   readonly close: () => Promise<void>
 }
 
 export type IngressStatus = PortState & PortReport & { readonly isOfHosts?: true }
 
-export interface HostFigures {
+export interface HostStats {
   /** '' for requests that asked for no name of ours. */
   readonly serviceName: string
   /** By the first digit of their status. */
@@ -168,7 +168,7 @@ class NodeIngress {
       },
       drain: (taskId, deadlineMs) => this.#drain(taskId, deadlineMs),
       status: () => this.#status(),
-      hostFigures: () => this.#hostFigures(),
+      hostStats: () => this.#hostUsage(),
       carry: async (to, client, onConnected) => {
         const { owner, backend } = backendOf(to, this.#carriersOf(to).streams)
         const connected = (): void => {
@@ -185,7 +185,7 @@ class NodeIngress {
       carryDatagrams: (to, events) => this.#carryDatagrams(to, events, false),
       carryFlow: (tunnel, id, to) =>
         acceptFlow(tunnel, id, (events) => this.#carryDatagrams(to, events, true)),
-      mend: () => (this.#options.clients.mend() ? ['rules for answers to clients'] : []),
+      repair: () => (this.#options.clients.repair() ? ['rules for answers to clients'] : []),
       close: () => this.#close(),
     }
   }
@@ -270,7 +270,7 @@ class NodeIngress {
     return [...entries.filter(({ isPublished }) => isPublished).map(describe), ...ofHosts]
   }
 
-  #hostFigures(): readonly HostFigures[] {
+  #hostUsage(): readonly HostStats[] {
     const hosts = this.#hosts
     const upstreams = Map.groupBy(hosts.table.upstreams, ({ serviceName }) => serviceName)
     return [...new Set([...upstreams.keys(), ...hosts.answers.keys()])].map((serviceName) => ({

@@ -51,7 +51,7 @@ export const SOCK_STREAM = 1
 
 export const SOL_SOCKET = 1
 
-export const SO_KEEPALIVE = 9
+export const SO_ALIVE = 9
 export const SO_RCVBUFFORCE = 33
 export const SO_SNDBUFFORCE = 32
 

@@ -34,19 +34,19 @@ const sigsetBytes = 128
  * Filters the devices of a cgroup by the rules, for as long as the cgroup lives. Throws with the
  * errno where the kernel has no such programs, or not for us.
  */
-export function filterDevices(cgroupFolder: string, rules: readonly DeviceRule[]): void {
+export function filterDevices(cgroupDirectory: string, rules: readonly DeviceRule[]): void {
   const program = loadProgram(encodeRules(rules))
   try {
-    const what = `open of cgroup ${cgroupFolder}`
-    const folder = checked(what, libc().open(cString(cgroupFolder), O_RDONLY_CLOEXEC, 0))
+    const what = `open of cgroup ${cgroupDirectory}`
+    const directory = checked(what, libc().open(cString(cgroupDirectory), O_RDONLY_CLOEXEC, 0))
     try {
       const attributes = Buffer.alloc(16)
-      attributes.writeInt32LE(folder, 0)
+      attributes.writeInt32LE(directory, 0)
       attributes.writeInt32LE(program, 4)
       attributes.writeUInt32LE(BPF_CGROUP_DEVICE, 8)
-      bpf(`device filter of cgroup ${cgroupFolder}`, BPF_PROG_ATTACH, attributes)
+      bpf(`device filter of cgroup ${cgroupDirectory}`, BPF_PROG_ATTACH, attributes)
     } finally {
-      closeFd(folder)
+      closeFd(directory)
     }
   } finally {
     closeFd(program)

@@ -22,13 +22,13 @@ const containerLabel = 'context="system_u:object_r:container_file_t:s0"'
  * where the kernel can promise it (Linux 6.4), is never written to swap. Only root may enter.
  * Throws with the errno (EPERM without CAP_SYS_ADMIN); the folder is then as it was.
  */
-export function mountTmpfs(folder: string): void {
+export function mountTmpfs(directory: string): void {
   const labels = existsSync('/sys/fs/selinux/enforce') ? [`,${containerLabel}`, ''] : ['']
   // An older kernel does not know the first option, and a policy without containers not their label.
   const choices = labels.flatMap((label) => [`mode=0700,noswap${label}`, `mode=0700${label}`])
   for (const [index, options] of choices.entries()) {
     try {
-      mount(folder, 'tmpfs', options)
+      mount(directory, 'tmpfs', options)
       return
     } catch (error) {
       if (!hasErrno(error, 'EINVAL') || index === choices.length - 1) throw error
@@ -37,16 +37,16 @@ export function mountTmpfs(folder: string): void {
 }
 
 /** Mounts the cgroups of version 2 on the folder, as systemd does. Throws with the errno. */
-export function mountCgroups(folder: string): void {
-  mount(folder, 'cgroup2')
+export function mountCgroups(directory: string): void {
+  mount(directory, 'cgroup2')
 }
 
-function mount(folder: string, type: 'tmpfs' | 'cgroup2', options = ''): void {
+function mount(directory: string, type: 'tmpfs' | 'cgroup2', options = ''): void {
   const flags = BigInt(MS_NOSUID | MS_NODEV | MS_NOEXEC)
   const name = cString(type)
   checked(
-    `mount of a ${type} on ${folder}`,
-    libc().mount(name, cString(folder), name, flags, cString(options)),
+    `mount of a ${type} on ${directory}`,
+    libc().mount(name, cString(directory), name, flags, cString(options)),
   )
 }
 
@@ -70,6 +70,6 @@ export function openTmpfs(): number {
 }
 
 /** Takes away what is mounted on the folder. Throws internal with the errno (EINVAL: nothing is). */
-export function unmount(folder: string): void {
-  checked(`unmount of ${folder}`, libc().umount2(cString(folder), MNT_DETACH))
+export function unmount(directory: string): void {
+  checked(`unmount of ${directory}`, libc().umount2(cString(directory), MNT_DETACH))
 }

@@ -24,9 +24,9 @@ export function findPortHolder(port: number): PortHolder | undefined {
 }
 
 function holdsOne(pid: string, sockets: ReadonlySet<string>): boolean {
-  const folder = `/proc/${pid}/fd`
-  const files = tried(() => readdirSync(folder)) ?? []
-  return files.some((file) => sockets.has(tried(() => readlinkSync(`${folder}/${file}`)) ?? ''))
+  const directory = `/proc/${pid}/fd`
+  const files = tried(() => readdirSync(directory)) ?? []
+  return files.some((file) => sockets.has(tried(() => readlinkSync(`${directory}/${file}`)) ?? ''))
 }
 
 /** Processes and their files go while they are looked at, and some are not ours to see. */

@@ -72,8 +72,8 @@ export function openProgramFile(name: string): { readonly path: string; readonly
   const failure = fd < 0 ? errno() : 0
   // With vm.memfd_noexec=2 programs come from file systems only.
   if (failure === EACCES) {
-    const folder = raise(openTmpfs())
-    return { path: `/proc/self/fd/${folder}/${name}`, fd: folder }
+    const directory = raise(openTmpfs())
+    return { path: `/proc/self/fd/${directory}/${name}`, fd: directory }
   }
   // Before Linux 6.3 there is no such flag, and all may be run.
   if (failure === EINVAL) fd = create(cString(name), MFD_CLOEXEC)

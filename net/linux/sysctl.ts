@@ -19,8 +19,8 @@ export function setSysctl(name: string, value: string): boolean {
 }
 
 /** The names in a folder of parameters, such as the links in "net/ipv6/conf". */
-export function listSysctls(folder: string): readonly string[] {
-  return ifThere(() => readdirSync(`${root}/${folder}`)) ?? []
+export function listSysctls(directory: string): readonly string[] {
+  return ifThere(() => readdirSync(`${root}/${directory}`)) ?? []
 }
 
 function ifThere<T>(act: () => T): T | undefined {

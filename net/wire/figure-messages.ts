@@ -38,7 +38,7 @@ import {
   union,
 } from './check.ts'
 
-export type FiguresQuestion =
+export type UsageRequest =
   | { readonly type: 'usage'; readonly isMetered: boolean }
   | { readonly type: 'totals' }
   /** Without a service, this asks for the history of the node. */
@@ -46,7 +46,7 @@ export type FiguresQuestion =
   | { readonly type: 'trends' }
 
 /** This is twice the size of the totals of the most slots that a node may report. */
-export const figuresFrameBytesMax = 2 * 1024 * 1024
+export const usageFrameBytesMax = 2 * 1024 * 1024
 const nameMax = 256
 /** The limit keeps sums over all nodes finite. */
 const amountMax = 1e24
@@ -60,7 +60,7 @@ const taskIds = list(id<TaskId>, limits.measuredTasksMax, 'id')
 const readUsage = struct('report', {
   capacity: optional(capacitySchema),
   ids: optional(taskIds),
-  rows: bytes({ max: figuresFrameBytesMax }),
+  rows: bytes({ max: usageFrameBytesMax }),
 })
 const optionalAmount = optional(amount)
 const amounts = (value: unknown, name: string): Amounts => {
@@ -69,7 +69,7 @@ const amounts = (value: unknown, name: string): Amounts => {
 }
 
 /** Reads the header of a stream. Throws bad-request. */
-export const readFiguresQuestion = union<FiguresQuestion>('header', {
+export const readUsageRequest = union<UsageRequest>('header', {
   usage: { isMetered: flag },
   totals: {},
   history: { service: optional(text(nameMax)) },

@@ -41,15 +41,15 @@ export async function packArchive(plan: {
   readonly license: string
 }): Promise<void> {
   const { agentPath, output, work, emulator, license } = plan
-  const folder = join(work, 'archive', home)
-  mkdirSync(folder, { recursive: true })
+  const directory = join(work, 'archive', home)
+  mkdirSync(directory, { recursive: true })
   const elf = readFileSync(agentPath)
   const libraries = await librariesOf(agentPath, emulator)
   settle(elf)
-  writeFileSync(join(folder, 'agent'), elf, { mode: 0o755 })
-  for (const { name, path } of libraries) copyFileSync(path, join(folder, name))
+  writeFileSync(join(directory, 'agent'), elf, { mode: 0o755 })
+  for (const { name, path } of libraries) copyFileSync(path, join(directory, name))
   const licenses = await licensesOf(libraries.map(({ path }) => path))
-  writeFileSync(join(folder, licenseFile), [license, ...licenses].join('\n\n'))
+  writeFileSync(join(directory, licenseFile), [license, ...licenses].join('\n\n'))
   const tar = join(work, 'agent.tar')
   const owner = ['--owner=root:0', '--group=root:0', '--sort=name']
   await must('tar', [...owner, '-cf', tar, '-C', join(work, 'archive'), home.slice(1)])

@@ -63,8 +63,8 @@ const commands = [
 ] as const
 
 async function warm(): Promise<void> {
-  const folder = mkdtempSync(join(tmpdir(), 'skep-cache-'))
-  const socket = join(folder, 'agent.sock')
+  const directory = mkdtempSync(join(tmpdir(), 'skep-cache-'))
+  const socket = join(directory, 'agent.sock')
   const server = createServer((request, response) => {
     const path = new URL(request.url ?? '/', 'http://agent').pathname
     response.setHeader('Api-Version', '1.44')
@@ -83,7 +83,7 @@ async function warm(): Promise<void> {
     }
   } finally {
     await new Promise((resolve) => server.close(resolve))
-    rmSync(folder, { recursive: true })
+    rmSync(directory, { recursive: true })
   }
 }
 

@@ -13,11 +13,11 @@ export const licenseFile = 'LICENSE'
 export function licenseText(packages: readonly string[]): string {
   const node = `node-linux-${process.arch}`
   const parts = [...packages, node].map((name) => {
-    const folder = join(root, 'node_modules', name)
-    const { version } = JSON.parse(readFileSync(join(folder, 'package.json'), 'utf8')) as {
+    const directory = join(root, 'node_modules', name)
+    const { version } = JSON.parse(readFileSync(join(directory, 'package.json'), 'utf8')) as {
       readonly version: string
     }
-    return part(name === node ? `Node.js ${version}` : `${name} ${version}`, textIn(folder))
+    return part(name === node ? `Node.js ${version}` : `${name} ${version}`, textIn(directory))
   })
   return [readFileSync(join(root, licenseFile), 'utf8').trim(), ...parts].join('\n\n')
 }
@@ -27,8 +27,8 @@ export function part(title: string, text: string): string {
   return `${'='.repeat(80)}\n${title}\n${'='.repeat(80)}\n\n${text.trim()}\n`
 }
 
-function textIn(folder: string): string {
-  const file = readdirSync(folder).find((name) => /^licen[cs]e/i.test(name))
-  if (file === undefined) throw new Error(`build: ${folder} has no licence to go with it`)
-  return readFileSync(join(folder, file), 'utf8')
+function textIn(directory: string): string {
+  const file = readdirSync(directory).find((name) => /^licen[cs]e/i.test(name))
+  if (file === undefined) throw new Error(`build: ${directory} has no licence to go with it`)
+  return readFileSync(join(directory, file), 'utf8')
 }

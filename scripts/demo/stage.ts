@@ -49,7 +49,7 @@ export async function openStage(agentPath: string, plan: StagePlan): Promise<Sta
 }
 
 async function furnish(host: Host): Promise<void> {
-  const ownVarLib = join(host.folder, 'var-lib')
+  const ownVarLib = join(host.directory, 'var-lib')
   mkdirSync(ownVarLib)
   await mustRun(host, ['mount', '--bind', ownVarLib, '/var/lib'])
   if (!hasEngine) return
@@ -60,16 +60,16 @@ async function furnish(host: Host): Promise<void> {
 
 /** The images as `docker save` writes them. */
 async function writeImages(host: Host): Promise<void> {
-  const folder = join(host.folder, 'srv')
-  mkdirSync(folder)
+  const directory = join(host.directory, 'srv')
+  mkdirSync(directory)
   for (const version of versions) {
     const plan = webImage(version)
     const layers = [imageArchive(plan)]
     const names = [`${plan.name}:${version}`]
     const archive = savedImage({ layers, names, config: { Cmd: plan.command } })
-    writeFileSync(join(folder, `ddd-web-${version}.tar`), archive)
+    writeFileSync(join(directory, `ddd-web-${version}.tar`), archive)
   }
-  await mustRun(host, ['mount', '--bind', folder, '/srv'])
+  await mustRun(host, ['mount', '--bind', directory, '/srv'])
 }
 
 export class Stage {
@@ -84,9 +84,9 @@ export class Stage {
     this.#agentPath = agentPath
     this.hosts = lab.hosts
     for (const host of lab.hosts) {
-      mkdirSync(join(host.folder, 'home'))
-      mkdirSync(join(host.folder, 'bin'))
-      symlinkSync(agentPath, join(host.folder, 'bin', 'agent'))
+      mkdirSync(join(host.directory, 'home'))
+      mkdirSync(join(host.directory, 'bin'))
+      symlinkSync(agentPath, join(host.directory, 'bin', 'agent'))
     }
   }
 
@@ -140,8 +140,8 @@ export class Stage {
 function envOf(host: Host): NodeJS.ProcessEnv {
   const systemPath = '/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin'
   return {
-    PATH: `${join(host.folder, 'bin')}:${systemPath}`,
-    HOME: join(host.folder, 'home'),
+    PATH: `${join(host.directory, 'bin')}:${systemPath}`,
+    HOME: join(host.directory, 'home'),
     LANG: 'C.UTF-8',
     DOCKER_CLI_HINTS: 'false',
     NO_COLOR: '1',

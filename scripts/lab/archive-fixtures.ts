@@ -16,12 +16,12 @@ import { tarOf } from '../../test/support/images/tar.ts'
 import { openLab } from '../../test/support/lab.ts'
 import { run } from '../process.ts'
 import { engineRoot, engines } from './engines.ts'
-import { rootFolder } from './root-folder.ts'
+import { rootDirectory } from './root-folder.ts'
 
-const folder = mkdtempSync(join(tmpdir(), 'skep-archives-'))
+const directory = mkdtempSync(join(tmpdir(), 'skep-archives-'))
 const target = join(import.meta.dirname, '../../test/e2e/fixtures/image-archives.tar.gz')
 const one = tarOf([
-  { path: 'etc/', isFolder: true },
+  { path: 'etc/', isDirectory: true },
   { path: 'etc/one', content: 'one' },
 ])
 const two = tarOf([{ path: 'etc/two', content: 'two' }])
@@ -47,21 +47,21 @@ skopeo copy -q --dest-compress-format zstd:chunked $from "oci-archive:$1/skopeo-
 `
 
 async function recordTools(): Promise<void> {
-  const root = await rootFolder({ release: 'trixie', packages: ['buildah', 'podman', 'skopeo'] })
+  const root = await rootDirectory({ release: 'trixie', packages: ['buildah', 'podman', 'skopeo'] })
   const lab = await openLab({ hosts: 1, root })
   try {
     const host = lab.host(0)
-    writeFileSync(join(host.folder, 'one.tar'), one)
-    writeFileSync(join(host.folder, 'two.tar'), two)
-    const ended = await host.run(['bash', '-c', tools, 'tools', host.folder], 120_000)
+    writeFileSync(join(host.directory, 'one.tar'), one)
+    writeFileSync(join(host.directory, 'two.tar'), two)
+    const ended = await host.run(['bash', '-c', tools, 'tools', host.directory], 120_000)
     if (ended.code !== 0) throw new Error(`the tools failed: ${ended.stderr}`)
     await must(
       'bash',
       '-c',
       `rm "$1"/one.tar "$1"/two.tar; mv "$1"/*.tar "$2"`,
       '',
-      host.folder,
-      folder,
+      host.directory,
+      directory,
     )
   } finally {
     lab.close()
@@ -85,7 +85,7 @@ async function recordEngine(release: (typeof engines)[number]['release']): Promi
       }
       const version = await mustDocker({ host }, 'version', '--format', '{{.Server.Version}}')
       const path = `docker-${version.replace(/\+.*/, '')}${isContainerd ? '-containerd' : ''}.tar`
-      await mustDocker({ host }, 'save', '-o', join(folder, path), 'shop/web:1', 'shop/web:2')
+      await mustDocker({ host }, 'save', '-o', join(directory, path), 'shop/web:1', 'shop/web:2')
     }
   } finally {
     lab.close()
@@ -105,10 +105,10 @@ try {
     '-c',
     'cd "$1" && tar -c --sort=name *.tar | gzip -9 > "$2"',
     '',
-    folder,
+    directory,
     target,
   )
   console.log(`${target} is written`)
 } finally {
-  rmSync(folder, { recursive: true, force: true })
+  rmSync(directory, { recursive: true, force: true })
 }

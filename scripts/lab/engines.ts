@@ -8,7 +8,7 @@ import { spawnSync } from 'node:child_process'
 import { copyFileSync, mkdirSync, readFileSync, renameSync } from 'node:fs'
 import { join } from 'node:path'
 import { isInPath, newerPrograms } from './packages.ts'
-import { rootFolder } from './root-folder.ts'
+import { rootDirectory } from './root-folder.ts'
 
 export interface EngineRelease {
   /** Debian's name of the release. */
@@ -39,7 +39,7 @@ export async function engineRoot(
   if (isInPath('dockerd') && releaseHere() === release) return undefined
   // Up to Debian 12 the client is in the engine's package.
   const own = packages.filter((name) => name !== 'docker-cli' || release !== 'bookworm')
-  return rootFolder({ release, packages: own })
+  return rootDirectory({ release, packages: own })
 }
 
 /** Our commands speak as docker's client does from this version on, and tests compare the two. */

@@ -16,18 +16,18 @@ import {
 
 const timeoutMs = 10 * 60_000
 
-const [folder = '', root = '', name = ''] = process.argv.slice(2)
+const [directory = '', root = '', name = ''] = process.argv.slice(2)
 const kindName = name as MachineName
 const kind: MachineKind = machineKinds[kindName]
-if (!existsSync(folder)) await build() // Else another process has built it while we waited for the lock.
+if (!existsSync(directory)) await build() // Else another process has built it while we waited for the lock.
 
 async function build(): Promise<void> {
-  const part = `${folder}.part`
+  const part = `${directory}.part`
   rmSync(part, { recursive: true, force: true })
   mkdirSync(part)
   const lab = await openLab({ hosts: 0 })
   try {
-    const [resolv, hosts] = [join(lab.folder, 'resolv.conf'), join(lab.folder, 'hosts')]
+    const [resolv, hosts] = [join(lab.directory, 'resolv.conf'), join(lab.directory, 'hosts')]
     writeFileSync(resolv, resolvConf)
     writeFileSync(hosts, hostsFile('machine'))
     const words = [
@@ -51,5 +51,5 @@ async function build(): Promise<void> {
   } finally {
     lab.close()
   }
-  renameSync(part, folder)
+  renameSync(part, directory)
 }

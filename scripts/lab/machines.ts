@@ -13,8 +13,8 @@ import { existsSync, readFileSync, utimesSync } from 'node:fs'
 import { join } from 'node:path'
 import type { Architecture } from '../build/node-binary.ts'
 import { run } from '../process.ts'
-import { arm64MachineNeeds, cacheFolder, installMissing, machineNeeds } from './packages.ts'
-import { prepareFolder, rootFolder } from './root-folder.ts'
+import { arm64MachineNeeds, cacheDirectory, installMissing, machineNeeds } from './packages.ts'
+import { prepareDirectory, rootDirectory } from './root-folder.ts'
 
 export interface MachineKind {
   readonly about: string
@@ -132,7 +132,7 @@ const common = [
   ...['apparmor', 'iproute2', 'nftables', 'openssh-server', 'procps'],
 ]
 
-const folder = join(cacheFolder, 'machines')
+const directory = join(cacheDirectory, 'machines')
 /** What makes a root folder a disk. */
 export const diskScripts: Readonly<Record<Architecture, string>> = {
   x64: join(import.meta.dirname, 'machine-disk.sh'),
@@ -183,17 +183,17 @@ export async function machineParts(
   const { architecture = 'x64' }: MachineKind = machineKinds[name]
   await installMissing(say, architecture === 'arm64' ? arm64MachineNeeds : machineNeeds)
   const { about, release, packages, upsets: _, ...setting }: MachineKind = machineKinds[name]
-  const base = await rootFolder({ release, packages: setting.base ?? common }, say)
-  const root = packages === undefined ? base : await rootFolder({ release, packages, base }, say)
+  const base = await rootDirectory({ release, packages: setting.base ?? common }, say)
+  const root = packages === undefined ? base : await rootDirectory({ release, packages, base }, say)
   const { hardware } = partsIn('', name)
   const version = await run(hardware[0] ?? '', ['--version'], { timeoutMs })
   const made = createHash('sha256').update(
     JSON.stringify([root, setting, hardware, version.stdout]),
   )
   for (const source of [diskScripts[architecture], bootProgram]) made.update(readFileSync(source))
-  const path = join(folder, `${name}-${made.digest('hex').slice(0, 12)}`)
+  const path = join(directory, `${name}-${made.digest('hex').slice(0, 12)}`)
   if (!existsSync(path)) {
-    prepareFolder(folder)
+    prepareDirectory(directory)
     say(`building a machine, once: ${about}`)
     const node = [process.execPath, '--disable-warning=ExperimentalWarning']
     const words = [`${path}.lock`, ...node, bootProgram, path, root, name]
@@ -204,6 +204,6 @@ export async function machineParts(
     }
   }
   const now = new Date()
-  utimesSync(path, now, now) // Tells prepareFolder when it was asked for last.
+  utimesSync(path, now, now) // Tells prepareDirectory when it was asked for last.
   return partsIn(path, name)
 }

@@ -13,10 +13,10 @@ export interface Need {
 }
 
 /** Outside the checkout, so that all checkouts share it. The Makefile knows the name, too. */
-export const cacheFolder = process.env['SKEP_CACHE'] ?? '/var/cache/skep'
-const ownFolder = join(cacheFolder, 'programs')
+export const cacheDirectory = process.env['SKEP_CACHE'] ?? '/var/cache/skep'
+const ownDirectory = join(cacheDirectory, 'programs')
 /** Programs that go before the machine's own. */
-export const newerPrograms = join(ownFolder, 'newer')
+export const newerPrograms = join(ownDirectory, 'newer')
 
 /** Packages that go into that folder, each with those whose programs it starts. */
 const unpacked: Readonly<Record<string, readonly string[]>> = {
@@ -118,7 +118,7 @@ const timeoutMs = 20 * 60_000
 
 /** Lets this process and its children find the programs of our folder. */
 export function useOwnPrograms(): void {
-  const own = ['usr/sbin', 'usr/bin'].map((path) => join(ownFolder, path))
+  const own = ['usr/sbin', 'usr/bin'].map((path) => join(ownDirectory, path))
   const before = (process.env['PATH'] ?? '').split(':')
   process.env['PATH'] = [...new Set([newerPrograms, ...before, ...own])].join(':')
 }
@@ -159,8 +159,8 @@ export async function installMissing(
 /** Whether a program is in PATH, or where root's programs are. */
 export function isInPath(program: string): boolean {
   if (program.startsWith('/')) return existsSync(program)
-  const folders = [...(process.env['PATH'] ?? '').split(':'), '/usr/sbin', '/sbin']
-  return folders.some((folder) => folder !== '' && isExecutable(join(folder, program)))
+  const directories = [...(process.env['PATH'] ?? '').split(':'), '/usr/sbin', '/sbin']
+  return directories.some((directory) => directory !== '' && isExecutable(join(directory, program)))
 }
 
 function isExecutable(path: string): boolean {
@@ -183,7 +183,7 @@ async function install(packages: readonly string[]): Promise<void> {
   const usual = packages.filter((name) => unpacked[name] === undefined)
   const own = packages.flatMap((name) => unpacked[name]?.concat(name) ?? [])
   await runApt(['apt-install.sh'], usual)
-  await runApt(['apt-unpack.sh', ownFolder], own)
+  await runApt(['apt-unpack.sh', ownDirectory], own)
 }
 
 async function runApt(

@@ -1,6 +1,6 @@
 // Root folders of Debian releases, built with debootstrap and kept for the next run:
 //
-//   const root = await rootFolder({ release: 'trixie', packages: ['docker.io', 'curl'] })
+//   const root = await rootDirectory({ release: 'trixie', packages: ['docker.io', 'curl'] })
 //   const lab = await openLab({ hosts: 2, root })     // test/support/lab.ts: machines of that release
 //   const engine = await startEngine(lab.host(0))     // its dockerd, on this machine's kernel
 //   lab.close()                                       // ends and removes all but the folder
@@ -22,9 +22,9 @@ import {
 } from 'node:fs'
 import { join } from 'node:path'
 import { run } from '../process.ts'
-import { cacheFolder, installMissing } from './packages.ts'
+import { cacheDirectory, installMissing } from './packages.ts'
 
-export interface RootFolderPlan {
+export interface RootDirectoryPlan {
   /** Debian's name of it, as trixie. */
   readonly release: string
   readonly packages: readonly string[]
@@ -32,7 +32,7 @@ export interface RootFolderPlan {
   readonly base?: string
 }
 
-const rootFolders = join(cacheFolder, 'root-folders')
+const rootDirectories = join(cacheDirectory, 'root-folders')
 const buildScript = join(import.meta.dirname, 'root-folder.sh')
 const buildTimeoutMs = 20 * 60_000
 /** The largest one, twice: it may be built on a copy of another. */
@@ -43,8 +43,8 @@ const ageMsMax = 14 * 24 * 3_600_000
  * Path of the root folder, after some minutes if it has to be built. Needs root. Throws with what
  * debootstrap or apt said; then nothing is kept.
  */
-export async function rootFolder(
-  plan: RootFolderPlan,
+export async function rootDirectory(
+  plan: RootDirectoryPlan,
   say: (line: string) => void = console.error,
 ): Promise<string> {
   if (process.getuid?.() !== 0) throw new Error('building a root folder needs root')
@@ -53,9 +53,9 @@ export async function rootFolder(
   if (plan.base !== undefined) made.update(plan.base)
   const key = made.digest('hex').slice(0, 12)
   const period = Math.floor(Date.now() / ageMsMax)
-  const path = join(rootFolders, `${plan.release}-${key}-${period}`)
+  const path = join(rootDirectories, `${plan.release}-${key}-${period}`)
   if (!existsSync(path)) {
-    prepareFolder(rootFolders)
+    prepareDirectory(rootDirectories)
     await installMissing(say, [{ program: 'debootstrap', debianPackage: 'debootstrap' }])
     say(`building a root folder of Debian ${plan.release}, once: ${packages.join(', ')}`)
     const ended = await run(
@@ -74,23 +74,23 @@ export async function rootFolder(
     }
   }
   const now = new Date()
-  utimesSync(path, now, now) // Tells prepareFolder when it was asked for last.
+  utimesSync(path, now, now) // Tells prepareDirectory when it was asked for last.
   return path
 }
 
 /** A folder of the cache in which something is built: without what nobody has asked for lately, and with room. */
-export function prepareFolder(folder: string): void {
-  mkdirSync(folder, { recursive: true, mode: 0o700 })
-  for (const name of readdirSync(folder)) {
-    const path = join(folder, name)
+export function prepareDirectory(directory: string): void {
+  mkdirSync(directory, { recursive: true, mode: 0o700 })
+  for (const name of readdirSync(directory)) {
+    const path = join(directory, name)
     // Another process may have removed it by now.
     const usedAtMs = statSync(path, { throwIfNoEntry: false })?.mtimeMs ?? Date.now()
     if (Date.now() - usedAtMs > ageMsMax) rmSync(path, { recursive: true, force: true })
   }
-  const { bavail, bsize } = statfsSync(folder)
+  const { bavail, bsize } = statfsSync(directory)
   if (bavail * bsize >= freeBytesMin) return
   const [free, needed] = [bavail * bsize, freeBytesMin].map((bytes) => (bytes / 1e9).toFixed(1))
   throw new Error(
-    `${folder} has ${free} GB free of ${needed} that are needed: make room there, or name a folder in SKEP_CACHE`,
+    `${directory} has ${free} GB free of ${needed} that are needed: make room there, or name a folder in SKEP_CACHE`,
   )
 }

@@ -18,8 +18,8 @@ import { releasedCommand, releasedCommit } from '../../test/support/released.ts'
 import { waitFor } from '../../test/support/wait.ts'
 import { run } from '../process.ts'
 
-const folder = join(import.meta.dirname, '../../test/e2e/fixtures')
-const target = join(folder, `state-${releasedCommit}.tar.gz`)
+const directory = join(import.meta.dirname, '../../test/e2e/fixtures')
+const target = join(directory, `state-${releasedCommit}.tar.gz`)
 const shell = 'skep/shell:1'
 const web = 'nigelpoulton/ddd-web:1.0'
 
@@ -30,7 +30,7 @@ interface Task {
 const lab = await openLab({ hosts: 1 })
 try {
   const host = lab.host(0)
-  const command = await releasedCommand(join(lab.folder, 'released'))
+  const command = await releasedCommand(join(lab.directory, 'released'))
   const agent = await startAgent(host, { command })
   const docker = (...words: readonly string[]): Promise<string> =>
     mustDocker({ host: agent.url }, ...words)
@@ -50,7 +50,7 @@ try {
     '20',
   )
   await docker('node', 'update', '--label-add', 'site=north', 'n1')
-  const file = join(host.folder, 'file')
+  const file = join(host.directory, 'file')
   writeFileSync(file, 'honey\n')
   await docker('secret', 'create', '--label', 'of=bees', 'old-secret', file)
   await docker('config', 'create', '--template-driver', 'golang', 'old-config', file)
@@ -126,13 +126,13 @@ try {
   await waitFor({ ...wait, what: 'end of the tasks' }, async () => {
     return (await docker('ps', '--format', '{{.Names}}')) === 'old-runs'
   })
-  const parts = join(lab.folder, 'fixture')
+  const parts = join(lab.directory, 'fixture')
   mkdirSync(parts)
   writeFileSync(join(parts, 'answers.json'), JSON.stringify(await recordApi(agent), null, 1))
   writeFileSync(join(parts, 'unlock-key'), await docker('swarm', 'unlock-key', '--quiet'))
   await agent.stop()
 
-  mkdirSync(folder, { recursive: true })
+  mkdirSync(directory, { recursive: true })
   const packed = await run(
     'tar',
     [
@@ -146,7 +146,15 @@ try {
         '--sparse',
       ],
       ...['--exclude', 'busybox', '--exclude', 'reserve', '--exclude', '*.sock'],
-      ...['--directory', parts, 'answers.json', 'unlock-key', '--directory', host.folder, 'state'],
+      ...[
+        '--directory',
+        parts,
+        'answers.json',
+        'unlock-key',
+        '--directory',
+        host.directory,
+        'state',
+      ],
     ],
     { timeoutMs: 60_000 },
   )

@@ -11,14 +11,14 @@ import { engineNeeds, installMissing } from '../lab/packages.ts'
 import { endGroupsOnSignal, run } from '../process.ts'
 
 const root = join(import.meta.dirname, '../..')
-const folder = 'test/bench'
+const directory = 'test/bench'
 const timeoutMs = 30 * 60_000
 
 function benchFiles(): string[] {
-  if (!existsSync(join(root, folder))) return []
-  return readdirSync(join(root, folder), { recursive: true, encoding: 'utf8' })
+  if (!existsSync(join(root, directory))) return []
+  return readdirSync(join(root, directory), { recursive: true, encoding: 'utf8' })
     .filter((name) => name.endsWith('.bench.ts'))
-    .map((name) => join(folder, name))
+    .map((name) => join(directory, name))
     .sort()
 }
 

@@ -27,9 +27,9 @@ const workspace = mkdtempSync(join(tmpdir(), 'skep-mutants-'))
 /** Copies what the simulator needs, with the edits of the mutant. */
 function plant(mutant: Mutant): string {
   const tree = join(workspace, mutant.name)
-  for (const folder of ['core', 'test/sim', 'test/core/machine', 'test/core/raft', 'scripts']) {
-    mkdirSync(join(tree, dirname(folder)), { recursive: true })
-    cpSync(join(root, folder), join(tree, folder), { recursive: true })
+  for (const directory of ['core', 'test/sim', 'test/core/machine', 'test/core/raft', 'scripts']) {
+    mkdirSync(join(tree, dirname(directory)), { recursive: true })
+    cpSync(join(root, directory), join(tree, directory), { recursive: true })
   }
   cpSync(join(root, 'package.json'), join(tree, 'package.json'))
   for (const { file, find, replace } of mutant.edits) {

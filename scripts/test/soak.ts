@@ -10,17 +10,17 @@ import { parseArgs } from 'node:util'
 import { endGroupsOnSignal, run } from '../process.ts'
 
 const root = join(import.meta.dirname, '../..')
-const folder = 'test/soak'
+const directory = 'test/soak'
 const simulator = 'scripts/test/sim.ts'
 /** On top of its share: to start, and to end what it is in the middle of. */
 const slackMs = 5 * 60_000
 
 async function main(seconds: number): Promise<void> {
   endGroupsOnSignal()
-  const files = existsSync(join(root, folder)) ? readdirSync(join(root, folder)) : []
+  const files = existsSync(join(root, directory)) ? readdirSync(join(root, directory)) : []
   const programs = [
     ...(existsSync(join(root, simulator)) ? [simulator] : []),
-    ...files.filter((name) => name.endsWith('.soak.ts')).map((name) => join(folder, name)),
+    ...files.filter((name) => name.endsWith('.soak.ts')).map((name) => join(directory, name)),
   ]
   if (programs.length === 0) throw new Error('soak: neither a simulator nor test/soak is here')
   const share = Math.ceil(seconds / programs.length)

@@ -377,7 +377,7 @@ const banned: readonly { readonly pattern: RegExp; readonly why: string }[] = [
   { pattern: /\b(t|test)\.only\b/, why: 'a test that runs alone hides the others' },
   {
     pattern: /\bt\.testdir\b/,
-    why: 'it is named after all files of a batch, too long; use scratchFolder',
+    why: 'it is named after all files of a batch, too long; use scratchDirectory',
   },
 ]
 
@@ -490,7 +490,7 @@ function checkLines(path: string, text: SourceText): string[] {
     if (path !== 'net/native/garbage.ts') {
       report(/\bglobal(This)?\.gc\b/.exec(code), 'no process has it: use collectGarbage')
     }
-    if (pureTests.some((folder) => path.startsWith(folder))) {
+    if (pureTests.some((directory) => path.startsWith(directory))) {
       report(
         /(?<![.\w])(setTimeout|setInterval|sleep)\(/.exec(code),
         'these tests wait for nothing',
@@ -529,8 +529,8 @@ function checkEnding(target: string): string[] {
 
 function checkImport(path: string, { path: target, isType, names }: Import): string[] {
   if (target.startsWith('.')) {
-    const from = folderOf(path)
-    const to = folderOf(normalize(join(dirname(path), target)))
+    const from = directoryOf(path)
+    const to = directoryOf(normalize(join(dirname(path), target)))
     const findings = checkEnding(target)
     if (mayImport[from] === undefined) findings.push(`${from} has no row in the import table`)
     else if (!isAllowed(from, to)) findings.push(`${from} may not import ${to}`)
@@ -550,7 +550,7 @@ function checkImport(path: string, { path: target, isType, names }: Import): str
 }
 
 /** core/store/x/y.ts -> core/store; agent/main.ts -> agent. */
-function folderOf(path: string): string {
+function directoryOf(path: string): string {
   return dirname(path).split('/').slice(0, 2).join('/')
 }
 

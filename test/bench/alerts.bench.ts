@@ -3,7 +3,7 @@
 import { startAlertLab } from '../support/alert-lab.ts'
 import { mustDocker } from '../support/docker-cli.ts'
 import { openLab } from '../support/lab.ts'
-import { printFigures } from './support/figures.ts'
+import { printMeasurements } from './support/figures.ts'
 
 const lab = await openLab({ hosts: 2 })
 try {
@@ -14,7 +14,7 @@ try {
   await worker.kill()
   const { atMs, body } = await awaitRequest('/hook')
   const downAtMs = Date.parse((JSON.parse(body) as { since: string }).since)
-  printFigures('Alerts', [
+  printMeasurements('Alerts', [
     { what: 'from a killed node to the message', value: (atMs - killedAtMs) / 1000, unit: 's' },
     { what: '  until it is called down', value: (downAtMs - killedAtMs) / 1000, unit: 's' },
     { what: '  beyond the 60 s that it is given', value: atMs - downAtMs - 60_000, unit: 'ms' },

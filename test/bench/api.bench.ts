@@ -2,7 +2,7 @@
 // objects are services without replicas, so that no container is in the way.
 
 import { type Contender, pageImage, withContenders } from './support/contenders.ts'
-import { type Figure, median, printFigures } from './support/figures.ts'
+import { type Measurement, median, printMeasurements } from './support/figures.ts'
 import { LeanClient } from './support/lean-client.ts'
 import { specOf } from './support/swarm-client.ts'
 
@@ -80,24 +80,24 @@ await withContenders(async ({ ours, swarm }) => {
   }
   const [mine, theirs] = [speeds.get('ours'), speeds.get('swarm')]
   if (mine === undefined || theirs === undefined) throw new Error('not both were measured')
-  const figure = (
+  const measurement = (
     what: string,
     key: keyof Speeds,
-    rest: Pick<Figure, 'unit' | 'budget'>,
-  ): Figure => ({
+    rest: Pick<Measurement, 'unit' | 'budget'>,
+  ): Measurement => ({
     what,
     value: mine[key],
     beside: { name: 'swarm', value: theirs[key] },
     ...rest,
   })
-  printFigures('API of one manager', [
-    figure('creates, 1 client', 'alone', { unit: '/s', budget: { of: 'value', min: 600 } }),
-    figure(`creates, ${clientsTogether} clients`, 'together', {
+  printMeasurements('API of one manager', [
+    measurement('creates, 1 client', 'alone', { unit: '/s', budget: { of: 'value', min: 600 } }),
+    measurement(`creates, ${clientsTogether} clients`, 'together', {
       unit: '/s',
       budget: { of: 'value', min: 5_000 },
     }),
     ...listPaths.map((path) =>
-      figure(`GET ${path}, ${listed} services`, path, {
+      measurement(`GET ${path}, ${listed} services`, path, {
         unit: 'ms',
         budget: { of: 'ratio', max: 1 },
       }),

@@ -15,7 +15,7 @@ import { tarOf } from '../support/images/tar.ts'
 import { type Host, openLab } from '../support/lab.ts'
 import { type Ask, requestJson } from '../support/unix-http.ts'
 import { waitFor } from '../support/wait.ts'
-import { type Figure, median, printFigures } from './support/figures.ts'
+import { type Measurement, median, printMeasurements } from './support/figures.ts'
 import { cpuMsDuring, memoryOf } from './support/process-usage.ts'
 
 const pulls = 3
@@ -41,7 +41,7 @@ function keepersOf(host: Host): readonly number[] {
     try {
       const program = readlinkSync(`/proc/${pid}/exe`)
       const words = readFileSync(`/proc/${pid}/cmdline`, 'utf8')
-      const isHosts = program.startsWith(host.folder) || words.includes(`${host.folder}/`)
+      const isHosts = program.startsWith(host.directory) || words.includes(`${host.directory}/`)
       return isHosts && !wrappers.includes(basename(program))
     } catch {
       return false
@@ -67,13 +67,13 @@ function largeImage(name: string): Uint8Array {
 }
 
 async function startRegistry(host: Host): Promise<string> {
-  const folder = join(host.folder, 'registry')
+  const directory = join(host.directory, 'registry')
   const name = `${host.address}:5000`
-  mkdirSync(folder)
-  const storage = { filesystem: { rootdirectory: join(folder, 'data') } }
+  mkdirSync(directory)
+  const storage = { filesystem: { rootdirectory: join(directory, 'data') } }
   const config = { version: 0.1, log: { level: 'error' }, storage, http: { addr: name } }
-  writeFileSync(join(folder, 'registry.yml'), JSON.stringify(config))
-  host.start('registry', ['docker-registry', 'serve', join(folder, 'registry.yml')])
+  writeFileSync(join(directory, 'registry.yml'), JSON.stringify(config))
+  host.start('registry', ['docker-registry', 'serve', join(directory, 'registry.yml')])
   await waitFor({ what: 'registry', timeoutMs: 20_000 }, () => host.fetch(`http://${name}/v2/`))
   return name
 }
@@ -131,13 +131,18 @@ try {
     times.ours.push(await pull(ours, image))
     times.theirs.push(await pull(theirs, image))
   }
-  const shell = join(bare.folder, 'shell.tar')
+  const shell = join(bare.directory, 'shell.tar')
   writeFileSync(shell, savedImage({ layers: [imageArchive(plan)], names: [shellName] }))
   await agent.mustCli('image', 'load', '--input', shell)
   for (const side of [ours, theirs]) await crowd(side)
   await sleep(restMs)
   const [own, docker] = [kept(ours), kept(theirs)]
-  const beside = (what: string, unit: Figure['unit'], value: number, other: number): Figure => ({
+  const beside = (
+    what: string,
+    unit: Measurement['unit'],
+    value: number,
+    other: number,
+  ): Measurement => ({
     what,
     unit,
     value,
@@ -145,7 +150,7 @@ try {
   })
   const of = (side: 'ours' | 'theirs', key: 'ms' | 'cpuMs'): number =>
     median(times[side].map((each) => each[key]))
-  printFigures('a node without Docker', [
+  printMeasurements('a node without Docker', [
     beside('image of 100 MB pulled and unpacked', 'ms', of('ours', 'ms'), of('theirs', 'ms')),
     beside('the same, CPU', 'ms', of('ours', 'cpuMs'), of('theirs', 'cpuMs')),
     beside(`${containers} containers, anonymous`, 'MB', own.anonymous, docker.anonymous),

@@ -71,8 +71,8 @@ async function connect(): Promise<readonly [SecureStream, SecureStream]> {
   return [dialed, accepted]
 }
 
-function report(name: string, figure: string): void {
-  console.log(`${name.padEnd(52)} ${figure}`)
+function report(name: string, measurement: string): void {
+  console.log(`${name.padEnd(52)} ${measurement}`)
 }
 
 async function counted(run: () => Promise<number>): Promise<string> {

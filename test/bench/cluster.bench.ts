@@ -9,7 +9,7 @@ import { importImage, webImage } from '../support/images/images.ts'
 import { type Host, openLab } from '../support/lab.ts'
 import { waitFor } from '../support/wait.ts'
 import { builtAgent, pageImage } from './support/contenders.ts'
-import { type Budget, type Figure, median, printFigures } from './support/figures.ts'
+import { type Budget, type Measurement, median, printMeasurements } from './support/figures.ts'
 import { LeanClient } from './support/lean-client.ts'
 import { fsyncsDuring, memoryOf } from './support/process-usage.ts'
 import { SwarmClient } from './support/swarm-client.ts'
@@ -387,7 +387,7 @@ async function idleMetered(contender: Contender): Promise<void> {
 
 interface Row {
   readonly what: string
-  readonly unit: Figure['unit']
+  readonly unit: Measurement['unit']
   readonly budget?: Budget
 }
 
@@ -454,7 +454,7 @@ try {
     `  seconds of the run: all ${(performance.now() / 1_000).toFixed(0)}, ${took.join(', ')}`,
   )
   const scale = (value: number, unit: Row['unit']): number => (unit === 's' ? value / 1000 : value)
-  const figures = rows.map(({ what, unit, budget }): Figure => {
+  const measurements = rows.map(({ what, unit, budget }): Measurement => {
     const [mine = [], theirs = []] = [ours.times.get(what), swarm.times.get(what)]
     console.log(`  ${what}: ours ${list(mine)}; swarm ${list(theirs)}`)
     return {
@@ -467,7 +467,7 @@ try {
       ...(budget === undefined ? {} : { budget }),
     }
   })
-  printFigures(`three managers and two workers, ${rounds} rounds`, figures)
+  printMeasurements(`three managers and two workers, ${rounds} rounds`, measurements)
   for (const { client } of members) client.close()
 } finally {
   lab.close()

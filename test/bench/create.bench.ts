@@ -2,7 +2,7 @@
 // beside a Swarm of one node, in turns, so that both meet the same machine.
 
 import { type Contender, pageImage, pageImageNew, withContenders } from './support/contenders.ts'
-import { type Figure, median, printFigures } from './support/figures.ts'
+import { type Measurement, median, printMeasurements } from './support/figures.ts'
 
 /** A thing to do with a contender, timed by itself. */
 interface Exercise {
@@ -73,7 +73,7 @@ async function clear(contender: Contender): Promise<void> {
   }
 }
 
-async function measure(exercise: Exercise, pair: readonly Contender[]): Promise<Figure> {
+async function measure(exercise: Exercise, pair: readonly Contender[]): Promise<Measurement> {
   const times = new Map(pair.map((contender) => [contender.name, [] as number[]]))
   for (let run = 0; run < exercise.runs; run++) {
     for (const contender of run % 2 === 0 ? pair : pair.toReversed()) {
@@ -97,7 +97,7 @@ function list(values: readonly number[]): string {
 }
 
 await withContenders(async ({ ours, swarm }) => {
-  const figures: Figure[] = []
-  for (const exercise of exercises) figures.push(await measure(exercise, [ours, swarm]))
-  printFigures('until all containers run, one node', figures)
+  const measurements: Measurement[] = []
+  for (const exercise of exercises) measurements.push(await measure(exercise, [ours, swarm]))
+  printMeasurements('until all containers run, one node', measurements)
 })

@@ -11,7 +11,7 @@ import { mustDocker } from '../support/docker-cli.ts'
 import { startEngine } from '../support/engine.ts'
 import { importImage, shellImage } from '../support/images/images.ts'
 import { type Host, openLab } from '../support/lab.ts'
-import { type Figure, median, printFigures } from './support/figures.ts'
+import { type Measurement, median, printMeasurements } from './support/figures.ts'
 import { cpuMsDuring } from './support/process-usage.ts'
 
 const rounds = 5
@@ -32,7 +32,7 @@ interface Load {
 /** Names of the host, in a process of their own. */
 function startNode(host: Host): Node {
   const program = join(import.meta.dirname, '../e2e/support/names-node.program.ts')
-  const resolvConf = join(host.folder, 'resolv.conf')
+  const resolvConf = join(host.directory, 'resolv.conf')
   writeFileSync(resolvConf, '')
   const [enter = '', ...words] = host.enter
   const child = spawn(enter, [...words, process.execPath, program, resolvConf], {
@@ -105,7 +105,7 @@ try {
   const node = startNode(host)
   await node.order({ networks: networks() })
   const attach = { taskId: 'asker', netns: `/proc/${pid}/ns/net`, networks: ['front'] }
-  const figures: Figure[] = []
+  const measurements: Measurement[] = []
   // Both begin warm.
   await load(host, { pid, window: 32, of: engine.pid ?? 0 })
   await node.order({ attach })
@@ -119,15 +119,22 @@ try {
       ours.push(await load(host, { pid, window, of: node.pid }))
       await node.order({ detach: 'asker' })
     }
-    const figure = (key: keyof Load, what: string, unit: Figure['unit']): Figure => ({
+    const measurement = (
+      key: keyof Load,
+      what: string,
+      unit: Measurement['unit'],
+    ): Measurement => ({
       what: `${what}, ${window} at once`,
       unit,
       value: median(ours.map((each) => each[key])),
       beside: { name: "the engine's resolver", value: median(engines.map((each) => each[key])) },
     })
-    figures.push(figure('perSecond', 'answers', '/s'), figure('cpuUs', 'CPU for an answer', 'us'))
+    measurements.push(
+      measurement('perSecond', 'answers', '/s'),
+      measurement('cpuUs', 'CPU for an answer', 'us'),
+    )
   }
-  printFigures(`names of a container, ${names} on its network, ${rounds} rounds`, figures)
+  printMeasurements(`names of a container, ${names} on its network, ${rounds} rounds`, measurements)
 } finally {
   lab.close()
 }

@@ -18,7 +18,7 @@ import { type Host, openLab } from '../support/lab.ts'
 import { waitFor } from '../support/wait.ts'
 import { makeSite } from '../support/web/site-certificate.ts'
 import { builtAgent } from './support/contenders.ts'
-import { type Figure, median, printFigures } from './support/figures.ts'
+import { type Measurement, median, printMeasurements } from './support/figures.ts'
 import { cpuMsDuring, memoryOf } from './support/process-usage.ts'
 import { rivalsRoot, versionsOf } from './support/rivals.ts'
 
@@ -50,7 +50,7 @@ const node = [process.execPath, '--disable-warning=ExperimentalWarning'] as cons
 
 const lab = await openLab({ hosts: 2, root: await rivalsRoot() })
 const [near, far] = [lab.host(0), lab.host(1)]
-const file = (base: string): string => join(far.folder, base)
+const file = (base: string): string => join(far.directory, base)
 const small = { unit: 'us', path: '/small' } as const
 const large = { unit: 'ms', count: 4, max: 1.1 } as const
 const loads: readonly Load[] = [
@@ -120,7 +120,7 @@ async function startRival(
 ): Promise<Proxy> {
   writeFileSync(file(plan.name), plan.config)
   const daemon = host.start(plan.name, [plan.name, ...plan.words, file(plan.name)], {
-    HOME: host.folder,
+    HOME: host.directory,
   })
   const address = `${host.address}:${plan.port}`
   await awaitPage(address)
@@ -173,8 +173,8 @@ function writeFiles(): void {
     file('nginx.conf'),
     `daemon off; master_process off; pid ${file('nginx.pid')}; error_log stderr; user root;
 events { worker_connections 8192; }
-http { access_log off; keepalive_requests 1000000; sendfile on; client_max_body_size 0; client_body_temp_path ${far.folder};
-  server { listen ${pagePort} backlog=4096; root ${far.folder}; dav_methods PUT; } }
+http { access_log off; keepalive_requests 1000000; sendfile on; client_max_body_size 0; client_body_temp_path ${far.directory};
+  server { listen ${pagePort} backlog=4096; root ${far.directory}; dav_methods PUT; } }
 `,
   )
 }
@@ -276,7 +276,7 @@ try {
       of: (proxy: Proxy) => idle.get(proxy) ?? 0,
     } as const,
   ]
-  const beside = (ours: Proxy, rival: Proxy): Figure[] =>
+  const beside = (ours: Proxy, rival: Proxy): Measurement[] =>
     rows.map(({ what, unit, max, of }) => ({
       what,
       unit,
@@ -284,15 +284,15 @@ try {
       beside: { name: rival.name, value: of(rival) },
       ...(ours === here && rival.name === 'haproxy' ? { budget: { of: 'ratio', max } } : {}),
     }))
-  printFigures(
+  printMeasurements(
     'a name with its task on this node: CPU, memory',
     rivals.flatMap((rival) => beside(here, rival)),
   )
-  printFigures('its task on another node: both agents together', [
+  printMeasurements('its task on another node: both agents together', [
     ...beside(across, present(rivals[0], 'haproxy')),
     ...beside(across, port).slice(0, 1),
   ])
-  printFigures('the first name, beside the same agent before it', [
+  printMeasurements('the first name, beside the same agent before it', [
     {
       what: 'anonymous memory, more',
       unit: 'MB',

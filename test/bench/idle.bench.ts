@@ -12,7 +12,7 @@ import { startEngine } from '../support/engine.ts'
 import { type Host, openLab } from '../support/lab.ts'
 import { waitFor } from '../support/wait.ts'
 import { builtAgent } from './support/contenders.ts'
-import { type Figure, printFigures } from './support/figures.ts'
+import { type Measurement, printMeasurements } from './support/figures.ts'
 import { cpuMs } from './support/process-usage.ts'
 
 const roles = ['manager', 'manager', 'worker', 'worker'] as const
@@ -76,14 +76,14 @@ try {
     'bare loop': await startFloor(lab.host(0), 'bare'),
     'sealed loop': await startFloor(lab.host(0), 'sealed'),
   }
-  const figures: Figure[] = []
+  const measurements: Measurement[] = []
   for (const pauseMs of [settleMs, laterMs]) {
     await sleep(pauseMs)
     const [value = 0, ...theirs] = await measure([ours, ...Object.values(others)])
     const what = `${(pauseMs / 60_000).toFixed(1)} minutes later`
     for (const [index, name] of Object.keys(others).entries()) {
       const budget = index === 0 ? { budget: { of: 'value', max: 0.7 } as const } : {}
-      figures.push({
+      measurements.push({
         what,
         unit: '%',
         value,
@@ -97,7 +97,7 @@ try {
     const isLeader = (await mustDocker({ host: `unix://${socket}` }, ...leads)) === 'true'
     if (!isLeader) throw new Error(`${socket} leads no more: the machine was too busy`)
   }
-  printFigures('CPU of an idle leader of five nodes', figures)
+  printMeasurements('CPU of an idle leader of five nodes', measurements)
 } finally {
   lab.close()
 }

@@ -7,7 +7,7 @@ import { mustDocker } from '../support/docker-cli.ts'
 import { openLab } from '../support/lab.ts'
 import { waitFor } from '../support/wait.ts'
 import { pageImage, startOurs } from './support/contenders.ts'
-import { type Figure, median, printFigures } from './support/figures.ts'
+import { type Measurement, median, printMeasurements } from './support/figures.ts'
 import { cpuMsDuring } from './support/process-usage.ts'
 
 const rounds = 3
@@ -54,7 +54,7 @@ try {
       return (await ask(to, 'udp', 1, 200)).perSecond > 0
     })
   }
-  const figures: Figure[] = []
+  const measurements: Measurement[] = []
   for (const { kind, name } of loads) {
     for (const atOnce of [1, 32]) {
       const [ours, direct]: [Load[], Load[]] = [[], []]
@@ -66,11 +66,11 @@ try {
         median(list.map((load) => load[key]))
       const beside = { name: 'direct', value: of(direct, 'perSecond') }
       const what = `${name}, ${atOnce} at once`
-      figures.push({ what, unit: '/s', value: of(ours, 'perSecond'), beside })
-      figures.push({ what: 'CPU of an answer', unit: 'us', value: of(ours, 'cpuUs') })
+      measurements.push({ what, unit: '/s', value: of(ours, 'perSecond'), beside })
+      measurements.push({ what: 'CPU of an answer', unit: 'us', value: of(ours, 'cpuUs') })
     }
   }
-  printFigures('datagrams answered through a published port', figures)
+  printMeasurements('datagrams answered through a published port', measurements)
   client.close()
 } finally {
   lab.close()

@@ -8,7 +8,7 @@
 
 import { openLab } from '../support/lab.ts'
 import { waitFor } from '../support/wait.ts'
-import { type Figure, median, printFigures } from './support/figures.ts'
+import { type Measurement, median, printMeasurements } from './support/figures.ts'
 import {
   type Clients,
   type IngressLab,
@@ -33,7 +33,7 @@ type Sample = Outcome & { readonly cpuUs: number }
 
 interface Row {
   readonly what: string
-  readonly unit: Figure['unit']
+  readonly unit: Measurement['unit']
   readonly of: (sample: Sample) => number
   /** Times the rival's: for a task on this node, and for both agents of one on another. */
   readonly budget?: { readonly rival: RelayName; readonly here: number; readonly across: number }
@@ -192,24 +192,24 @@ async function compare(lab: IngressLab, load: Load): Promise<void> {
   const samples = await measure(lab, load)
   for (const { ours, floor, title } of ways) {
     const others = load.rivals.toSpliced(1, 0, ...(load.hasFloor ? [floor] : []))
-    const figures = load.rows.flatMap(({ what, unit, of, budget }) => {
-      const figureOf = (name: RelayName): number => median((samples.get(name) ?? []).map(of))
+    const measurements = load.rows.flatMap(({ what, unit, of, budget }) => {
+      const measurementOf = (name: RelayName): number => median((samples.get(name) ?? []).map(of))
       return others.map((other) => ({
         what,
         unit,
-        value: figureOf(ours),
-        beside: { name: lab.proxies[other].name, value: figureOf(other) },
+        value: measurementOf(ours),
+        beside: { name: lab.proxies[other].name, value: measurementOf(other) },
         ...(budget?.rival === other ? { budget: { of: 'ratio', max: budget[ours] } as const } : {}),
       }))
     })
     // The task itself has no proxy that could use CPU.
-    const comparable = figures.filter(({ beside }) => beside.value > 0)
-    printFigures(`ingress to ${title}`, comparable)
+    const comparable = measurements.filter(({ beside }) => beside.value > 0)
+    printMeasurements(`ingress to ${title}`, comparable)
   }
 }
 
 /** Memory that the proxy's processes take for each connection on which nothing happens. */
-async function idleFigure({ host }: Clients, proxy: Relay): Promise<Figure> {
+async function idleMeasurement({ host }: Clients, proxy: Relay): Promise<Measurement> {
   const memory = (): number =>
     proxy.pids.reduce((sum, pid) => sum + memoryOf(pid).anonymousBytes, 0)
   const before = memory()
@@ -225,11 +225,11 @@ async function idleFigure({ host }: Clients, proxy: Relay): Promise<Figure> {
 }
 
 async function compareIdle({ clients, proxies }: IngressLab): Promise<void> {
-  const figures: Figure[] = []
+  const measurements: Measurement[] = []
   for (const name of ['here', 'across', ...relays] as const) {
-    figures.push(await idleFigure(clients, proxies[name]))
+    measurements.push(await idleMeasurement(clients, proxies[name]))
   }
-  printFigures(`memory of each of ${idleCount} idle connections`, figures)
+  printMeasurements(`memory of each of ${idleCount} idle connections`, measurements)
 }
 
 const parts = [...Object.keys(loads), 'idle']

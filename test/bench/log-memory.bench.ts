@@ -9,7 +9,7 @@ import { raftLimits } from '../../core/raft/limits.ts'
 import { createRaft } from '../../core/raft/raft.ts'
 import type { Raft, RaftUpdate } from '../../core/raft/types.ts'
 import { collectGarbage } from '../../net/native/garbage.ts'
-import { type Figure, median, printFigures } from './support/figures.ts'
+import { type Measurement, median, printMeasurements } from './support/figures.ts'
 
 const count = 100_000
 const dataBytes = 100
@@ -68,7 +68,7 @@ const measured = Array.from({ length: rounds }, () => ({
   raft: costMb(filledRaft),
   bare: costMb(() => Array.from({ length: count }, (_, at) => command(at))),
 }))
-const figures: Figure[] = [
+const measurements: Measurement[] = [
   {
     what: `heap of ${count} entries of ${dataBytes} bytes`,
     value: median(measured.map(({ raft }) => raft)),
@@ -76,4 +76,4 @@ const figures: Figure[] = [
     beside: { name: 'the bytes alone', value: median(measured.map(({ bare }) => bare)) },
   },
 ]
-printFigures('The log in memory', figures)
+printMeasurements('The log in memory', measurements)

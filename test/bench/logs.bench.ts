@@ -8,7 +8,7 @@ import { startEngine } from '../support/engine.ts'
 import { importImage, shellImage } from '../support/images/images.ts'
 import { openLab } from '../support/lab.ts'
 import { waitFor } from '../support/wait.ts'
-import { type Figure, printFigures } from './support/figures.ts'
+import { type Measurement, printMeasurements } from './support/figures.ts'
 import { cpuMsDuring, memoryOf } from './support/process-usage.ts'
 
 const lineBytes = 100
@@ -68,7 +68,7 @@ try {
   })
   clearInterval(timer)
   const grown = (at: number): number => ((peak[at] ?? 0) - (before[at] ?? 0)) / 1e6
-  const figures: Figure[] = [
+  const measurements: Measurement[] = [
     {
       what: `${megabytes} MB of lines, from another node`,
       value: megabytes / ours,
@@ -79,7 +79,7 @@ try {
     { what: 'memory of the manager, at most more', value: grown(0), unit: 'MB' },
     { what: 'memory of the worker, at most more', value: grown(1), unit: 'MB' },
   ]
-  printFigures('Logs', figures)
+  printMeasurements('Logs', measurements)
 } finally {
   lab.close()
 }

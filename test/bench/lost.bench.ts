@@ -11,7 +11,7 @@ import { importTestImages } from '../support/images/images.ts'
 import { type Host, openLab } from '../support/lab.ts'
 import { waitFor } from '../support/wait.ts'
 import { pageImage, pageImageNew } from './support/contenders.ts'
-import { type Figure, printFigures } from './support/figures.ts'
+import { type Measurement, printMeasurements } from './support/figures.ts'
 
 const nodes = 3
 const ratePerSecond = 200
@@ -180,7 +180,7 @@ try {
     ['drain of a node'],
     ['scale to 3', 'scale to 1'],
   ] as const
-  const figures = pairs.map(([what, other = what]): Figure => {
+  const measurements = pairs.map(([what, other = what]): Measurement => {
     const beside = lostIn(theirs, other)
     return {
       what: `requests lost: ${what}`,
@@ -191,7 +191,7 @@ try {
       budget: { of: 'value', max: what.startsWith('kill') ? 2 : 0 },
     }
   })
-  printFigures(`Requests lost at ${ratePerSecond}/s`, figures)
+  printMeasurements(`Requests lost at ${ratePerSecond}/s`, measurements)
 } finally {
   lab.close()
 }

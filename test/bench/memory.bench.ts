@@ -13,23 +13,23 @@ import { installMissing } from '../../scripts/lab/packages.ts'
 import { openLab } from '../support/lab.ts'
 import { waitFor } from '../support/wait.ts'
 import { builtAgent, pageImage, type Ring, startOurs } from './support/contenders.ts'
-import { type Figure, printFigures } from './support/figures.ts'
+import { type Measurement, printMeasurements } from './support/figures.ts'
 import { cpuMsDuring, fsyncsDuring, type Memory, memoryOf } from './support/process-usage.ts'
 
 const megabyte = 1e6
 const idleMs = 30_000
 
 /** Anonymous memory with its budget, PSS and RSS. */
-function memoryFigures(what: string, memory: Memory, maxMB: number): Figure[] {
-  const figure = (kind: string, bytes: number): Figure => ({
+function memoryMeasurements(what: string, memory: Memory, maxMB: number): Measurement[] {
+  const measurement = (kind: string, bytes: number): Measurement => ({
     what: `${what}: ${kind}`,
     value: bytes / megabyte,
     unit: 'MB',
   })
   return [
-    { ...figure('anonymous', memory.anonymousBytes), budget: { of: 'value', max: maxMB } },
-    figure('PSS', memory.pssBytes),
-    figure('RSS', memory.rssBytes),
+    { ...measurement('anonymous', memory.anonymousBytes), budget: { of: 'value', max: maxMB } },
+    measurement('PSS', memory.pssBytes),
+    measurement('RSS', memory.rssBytes),
   ]
 }
 
@@ -50,29 +50,29 @@ async function createServices(ours: Ring['ours'], names: readonly string[]): Pro
   }
 }
 
-async function measure(ours: Ring['ours']): Promise<Figure[]> {
+async function measure(ours: Ring['ours']): Promise<Measurement[]> {
   const pid = ours.agent.pid
   if (pid === undefined) throw new Error('the agent has ended')
-  const figures: Figure[] = []
+  const measurements: Measurement[] = []
   await sleep(2_000)
-  figures.push(...memoryFigures('no service, before giving back', memoryOf(pid), 24))
+  measurements.push(...memoryMeasurements('no service, before giving back', memoryOf(pid), 24))
   await untilTrimmed(pid)
-  figures.push(...memoryFigures('no service, idle', memoryOf(pid), 24))
+  measurements.push(...memoryMeasurements('no service, idle', memoryOf(pid), 24))
   const published = { name: 'page', image: pageImage, replicas: 1, publishedPort: 8080 }
   await ours.client.createService(published)
   await ours.client.untilRunning(published)
   await sleep(10_000)
-  figures.push(...memoryFigures('1 service, one published port', memoryOf(pid), 36))
+  measurements.push(...memoryMeasurements('1 service, one published port', memoryOf(pid), 36))
 
   const idleCpuMs = await cpuMsDuring([pid], () => sleep(idleMs))
-  figures.push({
+  measurements.push({
     what: 'idle CPU of a core',
     value: (100 * idleCpuMs) / idleMs,
     unit: '%',
     budget: { of: 'value', max: 0.5 },
   })
   const idleFsyncs = await fsyncsDuring(pid, () => sleep(10_000))
-  figures.push({
+  measurements.push({
     what: 'fsyncs in 10 s idle',
     value: idleFsyncs,
     unit: '',
@@ -82,7 +82,7 @@ async function measure(ours: Ring['ours']): Promise<Figure[]> {
     await createServices(ours, ['one'])
     await sleep(1_000)
   })
-  figures.push({
+  measurements.push({
     what: 'fsyncs of a service of one replica',
     value: fsyncs,
     unit: '',
@@ -92,27 +92,27 @@ async function measure(ours: Ring['ours']): Promise<Figure[]> {
   const names = Array.from({ length: 48 }, (_, index) => `many-${index}`)
   await createServices(ours, names)
   await sleep(2_000)
-  figures.push(...memoryFigures('50 services, just created', memoryOf(pid), 55))
+  measurements.push(...memoryMeasurements('50 services, just created', memoryOf(pid), 55))
   await sleep(25_000)
-  figures.push(...memoryFigures('50 services, idle', memoryOf(pid), 55))
+  measurements.push(...memoryMeasurements('50 services, idle', memoryOf(pid), 55))
   const manyCpuMs = await cpuMsDuring([pid], () => sleep(idleMs))
-  figures.push({
+  measurements.push({
     what: '50 services, idle CPU of a core',
     value: (100 * manyCpuMs) / idleMs,
     unit: '%',
     budget: { of: 'value', max: 0.5 },
   })
-  return figures
+  return measurements
 }
 
 await installMissing(console.log, [{ program: 'strace', debianPackage: 'strace' }])
 const lab = await openLab({ hosts: 1 })
 try {
-  const copy = join(lab.folder, 'agent')
+  const copy = join(lab.directory, 'agent')
   copyFileSync(builtAgent(), copy)
   process.env['AGENT_BIN'] = copy
   const ours = await startOurs(lab.host(0))
-  printFigures('one manager with an engine', await measure(ours))
+  printMeasurements('one manager with an engine', await measure(ours))
   ours.client.close()
 } finally {
   lab.close()

@@ -17,7 +17,7 @@ import { importImage, webImage } from '../support/images/images.ts'
 import { type Host, openLab } from '../support/lab.ts'
 import { waitFor } from '../support/wait.ts'
 import { builtAgent, pageImage } from './support/contenders.ts'
-import { type Figure, median, printFigures } from './support/figures.ts'
+import { type Measurement, median, printMeasurements } from './support/figures.ts'
 import { cpuMsDuring, memoryOf } from './support/process-usage.ts'
 import { SwarmClient } from './support/swarm-client.ts'
 
@@ -124,7 +124,7 @@ async function firstByte({ client, hosts }: Pair): Promise<number> {
 }
 
 /** A node with a hundred networks, ten containers on ten each. */
-async function manyNetworks({ client, hosts, pid }: Pair): Promise<readonly Figure[]> {
+async function manyNetworks({ client, hosts, pid }: Pair): Promise<readonly Measurement[]> {
   if (pid === undefined) throw new Error('the agent has ended')
   const startedMs = performance.now()
   const ids: string[] = []
@@ -153,7 +153,7 @@ async function manyNetworks({ client, hosts, pid }: Pair): Promise<readonly Figu
 }
 
 /** One network with a thousand endpoints, as a node hears of it and as its data plane keeps it. */
-function manyEndpoints(): readonly Figure[] {
+function manyEndpoints(): readonly Measurement[] {
   const id = asId<NetworkId>('network'.padEnd(25, '0'))
   const endpoint = (number: number): OverlayEndpoint => ({
     id: `task${number}`.padEnd(25, '0'),
@@ -195,7 +195,7 @@ function manyEndpoints(): readonly Figure[] {
   const fill = (some: readonly OverlayEndpoint[]): void => {
     for (const { mac, addresses } of some) table.set({ mac, addresses, owner: 1 })
   }
-  const figure = (what: string, act: () => void): Figure => {
+  const measurement = (what: string, act: () => void): Measurement => {
     const took = Array.from({ length: 200 }, () => {
       const startedMs = performance.now()
       act()
@@ -207,10 +207,10 @@ function manyEndpoints(): readonly Figure[] {
   return [
     { what: `${endpointsMany} endpoints told at once`, value: kilobytes(whole), unit: 'kB' },
     { what: 'one of them told', value: kilobytes(one), unit: 'kB' },
-    figure('all laid over nothing', () => applyOverlay(emptyOverlay, whole, true)),
-    figure('one more laid over all', () => applyOverlay(state, one, false)),
-    figure('all set in the switch', () => fill(endpoints)),
-    figure('one set in the switch', () => fill(endpoints.slice(0, 1))),
+    measurement('all laid over nothing', () => applyOverlay(emptyOverlay, whole, true)),
+    measurement('one more laid over all', () => applyOverlay(state, one, false)),
+    measurement('all set in the switch', () => fill(endpoints)),
+    measurement('one set in the switch', () => fill(endpoints.slice(0, 1))),
   ]
 }
 
@@ -225,15 +225,18 @@ async function main(): Promise<void> {
       theirs.push(await firstByte(swarm))
     }
     const beside = { name: 'swarm', value: median(theirs) / 1000 }
-    const first: Figure = {
+    const first: Measurement = {
       what: 'new network, first byte',
       value: median(mine) / 1000,
       unit: 's',
       beside,
       budget: { of: 'ratio', max: 1 },
     }
-    printFigures(`networks, medians of ${rounds} rounds`, [first, ...(await manyNetworks(ours))])
-    printFigures('one large network', manyEndpoints())
+    printMeasurements(`networks, medians of ${rounds} rounds`, [
+      first,
+      ...(await manyNetworks(ours)),
+    ])
+    printMeasurements('one large network', manyEndpoints())
     for (const { client } of [ours, swarm]) client.close()
   } finally {
     lab.close()

@@ -7,7 +7,7 @@ import { spawnSync } from 'node:child_process'
 import { openLab } from '../support/lab.ts'
 import { startLoad, startPlanes, type TestPlane, waitForPaths } from '../support/planes.ts'
 import { wireHost } from '../support/wire.ts'
-import { type Figure, printFigures } from './support/figures.ts'
+import { type Measurement, printMeasurements } from './support/figures.ts'
 
 const seconds = 8
 const loss = Number(process.argv[2] ?? 0.01)
@@ -51,13 +51,13 @@ async function main(): Promise<void> {
       address: plane.address,
     })
     await waitForPaths(planes, 'udp', 30_000)
-    const figures: Figure[] = []
+    const measurements: Measurement[] = []
     const add = async (way: string): Promise<void> => {
       for (const congestion of ['cubic', 'bbr']) {
         const direct = await stream(bare(a), bare(b), congestion)
         const value = await stream(inside(a), inside(b), congestion)
         const beside = { name: 'no overlay', value: direct }
-        figures.push({ what: `${way}, ${congestion} inside`, unit: 'Mbit/s', value, beside })
+        measurements.push({ what: `${way}, ${congestion} inside`, unit: 'Mbit/s', value, beside })
       }
     }
     await add('by UDP')
@@ -67,7 +67,10 @@ async function main(): Promise<void> {
     }
     await waitForPaths(planes, 'tcp', 30_000)
     await add('by TCP')
-    printFigures(`overlay over a line of 200 Mbit/s, 20 ms, ${loss * 100} % loss`, figures)
+    printMeasurements(
+      `overlay over a line of 200 Mbit/s, 20 ms, ${loss * 100} % loss`,
+      measurements,
+    )
     await Promise.all(planes.map((plane) => plane.close()))
   } finally {
     lab.close()

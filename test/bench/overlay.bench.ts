@@ -21,7 +21,13 @@ import { installMissing } from '../../scripts/lab/packages.ts'
 import { Daemon, tail } from '../support/daemon.ts'
 import { type Host, openLab } from '../support/lab.ts'
 import { introduce, startLoad, TestPlane, waitForPaths } from '../support/planes.ts'
-import { type Budget, type Figure, median, printFigures, type Unit } from './support/figures.ts'
+import {
+  type Budget,
+  type Measurement,
+  median,
+  printMeasurements,
+  type Unit,
+} from './support/figures.ts'
 import {
   type Ends,
   startBareLoop,
@@ -138,7 +144,7 @@ async function ping(
     enter: ['nsenter', `--net=/run/netns/${from.namespace}`, 'chroot', root],
     command: ['ping', '-n', `-c${count}`, `-i${pauseMs / 1_000}`, to.address],
     isForked: false,
-    logPath: join(lab.folder, 'ping.log'),
+    logPath: join(lab.directory, 'ping.log'),
   })
   await daemon.ended
   const text = daemon.log()
@@ -242,16 +248,22 @@ async function run(step: Step, started: Map<string, Ends>): Promise<void> {
 
 /** All that was measured of both. */
 function report(name: string, others: readonly string[]): void {
-  const figures = Object.entries(rows).flatMap(([row, [what, unit]]) =>
-    others.flatMap((other): Figure[] => {
+  const measurements = Object.entries(rows).flatMap(([row, [what, unit]]) =>
+    others.flatMap((other): Measurement[] => {
       const [own, beside] = [results.get(`${name} ${row}`), results.get(`${other} ${row}`)]
       if (own === undefined || beside === undefined) return []
       const budget = name === plane && other === vxlan ? budgets[row as Row] : undefined
-      const figure = { what, unit, value: median(own), ...(budget === undefined ? {} : { budget }) }
-      return [{ ...figure, beside: { name: other, value: median(beside) } }]
+      const measurement = {
+        what,
+        unit,
+        value: median(own),
+        ...(budget === undefined ? {} : { budget }),
+      }
+      return [{ ...measurement, beside: { name: other, value: median(beside) } }]
     }),
   )
-  if (figures.length > 0) printFigures(`overlay: ${name}, medians of ${rounds} rounds`, figures)
+  if (measurements.length > 0)
+    printMeasurements(`overlay: ${name}, medians of ${rounds} rounds`, measurements)
 }
 
 try {

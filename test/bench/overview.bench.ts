@@ -13,7 +13,7 @@ import { OverviewTracker } from '../../core/status/overview-tracker.ts'
 import { Store } from '../../core/store/store.ts'
 import { create, open, spec } from '../core/machine/support/one-service.ts'
 import { objectsOf } from '../core/status/small-store.ts'
-import { type Figure, median, printFigures } from './support/figures.ts'
+import { type Measurement, median, printMeasurements } from './support/figures.ts'
 
 const kB = (value: unknown): number => JSON.stringify(value).length / 1000
 
@@ -28,7 +28,7 @@ function cpuMs(work: () => unknown, rounds = 15): number {
   return median(Array.from({ length: rounds }, once))
 }
 
-function measure(nodeCount: number, serviceCount: number): readonly Figure[] {
+function measure(nodeCount: number, serviceCount: number): readonly Measurement[] {
   const small = open()
   for (let at = 2; at <= nodeCount; at++)
     small.startWorker(`edge-${at}`, { id: `${at}`.padEnd(25, 'n') })
@@ -40,9 +40,9 @@ function measure(nodeCount: number, serviceCount: number): readonly Figure[] {
   const store = new Store()
   store.restore(1, objectsOf(small))
   const view = store.committed
-  const sight = { view, nowMs: small.nowMs, ownName: 'n1' }
+  const input = { view, nowMs: small.nowMs, ownName: 'n1' }
   const first = (tracker = new OverviewTracker()) => {
-    tracker.look(sight, 0)
+    tracker.look(input, 0)
     return tracker.whole()
   }
   const lists = () => [
@@ -58,7 +58,7 @@ function measure(nodeCount: number, serviceCount: number): readonly Figure[] {
     if (task?.status.state !== 'running') throw new Error('not all tasks run')
     const object = { ...task, status: { ...task.status, state: 'failed' } } as const
     tracker.note(store.apply(store.appliedIndex + 1, [{ type: 'put', object }]))
-    return tracker.look(sight, 0)
+    return tracker.look(input, 0)
   }
   const beside = (value: number) => ({ name: 'three lists', value })
   return [
@@ -80,7 +80,7 @@ function measure(nodeCount: number, serviceCount: number): readonly Figure[] {
       value: cpuMs(() => applyChange(undefined, whole)),
       unit: 'ms',
     },
-    { what: 'conditions, CPU', value: cpuMs(() => conditionsOf(view, sight)), unit: 'ms' },
+    { what: 'conditions, CPU', value: cpuMs(() => conditionsOf(view, input)), unit: 'ms' },
     {
       what: 'change of one task',
       value: kB(change()),
@@ -91,20 +91,20 @@ function measure(nodeCount: number, serviceCount: number): readonly Figure[] {
   ]
 }
 
-printFigures('Overview of 10 nodes, 50 services, 1,000 tasks', measure(10, 50))
-printFigures('Overview of 50 nodes, 250 services, 5,000 tasks', measure(50, 250))
+printMeasurements('Overview of 10 nodes, 50 services, 1,000 tasks', measure(10, 50))
+printMeasurements('Overview of 50 nodes, 250 services, 5,000 tasks', measure(50, 250))
 
 let steadyMs = 0
 const clock = { steadyMs: () => steadyMs }
 const watch = createMachineWatch({
-  stateFolder: tmpdir(),
-  otherFolders: [],
+  stateDirectory: tmpdir(),
+  otherDirectories: [],
   init: 'systemd',
   clock,
 })
 const hour = (): void => {
   for (let look = 0; look < 120; look++, steadyMs += 30_000) watch.look()
 }
-printFigures("A node's look at its machine", [
+printMeasurements("A node's look at its machine", [
   { what: 'CPU in an hour', value: cpuMs(hour), unit: 'ms' },
 ])

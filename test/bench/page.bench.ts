@@ -8,7 +8,7 @@ import { openDesk } from '../e2e/support/page.ts'
 import { playAgent, playedNowMs } from '../e2e/support/played-agent.ts'
 import type { Tab } from '../e2e/support/tab.ts'
 import { agentCommand } from '../support/agent.ts'
-import { type Figure, printFigures } from './support/figures.ts'
+import { type Measurement, printMeasurements } from './support/figures.ts'
 
 const changes = 20
 
@@ -40,7 +40,7 @@ function awaitDrawn(tab: Tab, selector: string): Promise<void> {
 const files = bundlePage('agent/ui/page.html').map(([, bytes]) => bytes)
 const kB = (all: readonly Uint8Array[]): number =>
   all.reduce((sum, { length }) => sum + length, 0) / 1000
-const figures: Figure[] = [
+const measurements: Measurement[] = [
   { what: 'page, minified', value: kB(files), unit: 'kB', budget: { of: 'value', max: 100 } },
   {
     what: 'page, in the executable',
@@ -53,7 +53,7 @@ const figures: Figure[] = [
 const desk = await openDesk(agentCommand())
 try {
   for (const nodes of [50, 12]) {
-    const agent = await playAgent(join(desk.folder, `${nodes}.sock`), {
+    const agent = await playAgent(join(desk.directory, `${nodes}.sock`), {
       nodes,
       services: 100,
       replicas: 50,
@@ -74,7 +74,7 @@ try {
       })
       await awaitDrawn(tab, `[aria-label="app7.${slot}, failed"]`)
     }
-    figures.push(
+    measurements.push(
       { what: `${nodes} nodes, 5,000 tasks: load and first draw`, value: firstMs, unit: 'ms' },
       {
         what: `${nodes} nodes, 5,000 tasks: a change`,
@@ -87,4 +87,4 @@ try {
 } finally {
   await desk.close()
 }
-printFigures('The page', figures)
+printMeasurements('The page', measurements)

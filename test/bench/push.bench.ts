@@ -10,7 +10,7 @@ import { savedImage } from '../support/images/image-store.ts'
 import { startRegistry } from '../support/images/registry.ts'
 import { tarOf } from '../support/images/tar.ts'
 import { openLab } from '../support/lab.ts'
-import { median, printFigures } from './support/figures.ts'
+import { median, printMeasurements } from './support/figures.ts'
 
 const rounds = 5
 const layerOf = (megabytes: number): Uint8Array =>
@@ -47,7 +47,7 @@ try {
     times.push({ ours, docker })
   }
   const [first, ...next] = times
-  printFigures('an image of 200 MB pushed', [
+  printMeasurements('an image of 200 MB pushed', [
     {
       what: 'first push',
       value: (first?.ours ?? 0) / 1000,

@@ -12,7 +12,7 @@ import { configCommand } from '../support/manager-member.ts'
 import { type MemberProcessOptions, startMembers } from '../support/member-client.ts'
 import { waitFor } from '../support/wait.ts'
 import { type EtcdTiming, etcdRoot, startEtcd } from './support/etcd.ts'
-import { type Figure, median, printFigures } from './support/figures.ts'
+import { type Measurement, median, printMeasurements } from './support/figures.ts'
 import { cpuMs } from './support/process-usage.ts'
 import { versionsOf } from './support/rivals.ts'
 
@@ -25,7 +25,7 @@ interface Contender {
   /** Kills the leader; returns a way to write to each that is left, and one to bring it back. */
   readonly killLeader: () => Promise<{
     readonly writes: readonly (() => Promise<void>)[]
-    readonly mend: () => Promise<void>
+    readonly repair: () => Promise<void>
   }>
   readonly close: () => Promise<void>
 }
@@ -68,7 +68,7 @@ async function openOurs(
       const left = client.members.filter((member) => member !== gone)
       return {
         writes: left.map((member) => () => writeTo(member)),
-        mend: async () => {
+        repair: async () => {
           const back = await client.start(gone.number)
           await waitFor({ what: 'the member that is back', timeoutMs }, async () => {
             const all = await Promise.all(client.members.map((each) => client.status(each)))
@@ -100,7 +100,7 @@ async function openEtcd(host: Host, timing: EtcdTiming): Promise<Contender> {
       const left = cluster.nodes().filter((node) => node !== gone)
       return {
         writes: left.map((node) => () => node.put(`k${count++}`, value)),
-        mend: async () => {
+        repair: async () => {
           await cluster.restart(gone)
           leader = await cluster.leader()
         },
@@ -139,7 +139,7 @@ async function load(contender: Contender, proposers: number, ms: number): Promis
 
 /** From the kill until a write succeeds; a new try every 10 ms at each that is left. */
 async function failover(contender: Contender): Promise<number> {
-  const { writes, mend } = await contender.killLeader()
+  const { writes, repair } = await contender.killLeader()
   const startedAtMs = performance.now()
   let doneAtMs: number | undefined
   const tries: Promise<void>[] = []
@@ -157,57 +157,64 @@ async function failover(contender: Contender): Promise<number> {
     await sleep(10)
   }
   await Promise.all(tries)
-  await mend()
+  await repair()
   return doneAtMs - startedAtMs
 }
 
-async function writesOf(ours: Contender, etcd: Contender): Promise<Figure[]> {
+async function writesOf(ours: Contender, etcd: Contender): Promise<Measurement[]> {
   for (const each of [ours, etcd]) await load(each, 32, warmMs)
-  const figures: Figure[] = []
+  const measurements: Measurement[] = []
   for (const proposers of proposerCounts) {
     const all: { readonly ours: Load; readonly etcd: Load }[] = []
     for (let round = 0; round < rounds; round++) {
       const ofOurs = await load(ours, proposers, loadMs)
       all.push({ ours: ofOurs, etcd: await load(etcd, proposers, loadMs) })
     }
-    const figure = (what: string, unit: Figure['unit'], pick: (load: Load) => number): Figure => ({
+    const measurement = (
+      what: string,
+      unit: Measurement['unit'],
+      pick: (load: Load) => number,
+    ): Measurement => ({
       what: `${proposers} proposer${proposers === 1 ? '' : 's'}: ${what}`,
       value: median(all.map((pair) => pick(pair.ours))),
       unit,
       beside: { name: 'etcd', value: median(all.map((pair) => pick(pair.etcd))) },
     })
-    figures.push(figure('writes', '/s', ({ perSecond }) => perSecond))
-    figures.push(figure('p50', 'ms', ({ p50Ms }) => p50Ms))
-    figures.push(figure('p99', 'ms', ({ p99Ms }) => p99Ms))
-    figures.push(figure('CPU of a write, all three', 'us', ({ cpuUs }) => cpuUs))
+    measurements.push(measurement('writes', '/s', ({ perSecond }) => perSecond))
+    measurements.push(measurement('p50', 'ms', ({ p50Ms }) => p50Ms))
+    measurements.push(measurement('p99', 'ms', ({ p99Ms }) => p99Ms))
+    measurements.push(measurement('CPU of a write, all three', 'us', ({ cpuUs }) => cpuUs))
   }
-  return figures
+  return measurements
 }
 
-async function failoversOf(what: string, ours: Contender, etcd: Contender): Promise<Figure[]> {
+async function failoversOf(what: string, ours: Contender, etcd: Contender): Promise<Measurement[]> {
   const pairs: { readonly ours: number; readonly etcd: number }[] = []
   for (let kill = 0; kill < kills; kill++) {
     const ofOurs = await failover(ours)
     pairs.push({ ours: ofOurs, etcd: await failover(etcd) })
   }
-  const figure = (name: string, pick: (values: readonly number[]) => number): Figure => ({
+  const measurement = (name: string, pick: (values: readonly number[]) => number): Measurement => ({
     what: `leader killed, ${what}: ${name}`,
     value: pick(pairs.map((pair) => pair.ours)),
     unit: 'ms',
     beside: { name: 'etcd', value: pick(pairs.map((pair) => pair.etcd)) },
   })
-  return [figure(`median of ${kills}`, median), figure('worst', (all) => Math.max(...all))]
+  return [
+    measurement(`median of ${kills}`, median),
+    measurement('worst', (all) => Math.max(...all)),
+  ]
 }
 
 /** Opens both, runs, and leaves nothing behind. */
 async function withBoth(
   timing: { readonly tickMs: number; readonly etcd: EtcdTiming },
-  run: (ours: Contender, etcd: Contender) => Promise<Figure[]>,
-): Promise<Figure[]> {
+  run: (ours: Contender, etcd: Contender) => Promise<Measurement[]>,
+): Promise<Measurement[]> {
   const lab = await openLab({ hosts: 1, root: await etcdRoot() })
   try {
     console.log(await versionsOf(lab.host(0), ['etcd-server']))
-    const ours = await openOurs(`${lab.folder}/ours`, { tickMs: timing.tickMs })
+    const ours = await openOurs(`${lab.directory}/ours`, { tickMs: timing.tickMs })
     try {
       const etcd = await openEtcd(lab.host(0), timing.etcd)
       try {
@@ -226,7 +233,7 @@ async function withBoth(
 const byDefault = { tickMs: 100, etcd: { heartbeatMs: 100, electionMs: 1_000 } }
 const fast = { tickMs: 20, etcd: { heartbeatMs: 20, electionMs: 100 } }
 
-printFigures('Three managers beside three etcds', [
+printMeasurements('Three managers beside three etcds', [
   ...(await withBoth(byDefault, writesOf)),
   ...(await withBoth(byDefault, (ours, etcd) => failoversOf('default timing', ours, etcd))),
   ...(await withBoth(fast, (ours, etcd) => failoversOf('fast timing', ours, etcd))),

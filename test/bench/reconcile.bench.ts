@@ -5,7 +5,7 @@ import { asId, type ServiceId } from '../../core/base/id.ts'
 import { ManagerMachine } from '../../core/machine/manager.ts'
 import type { ServiceSpec } from '../../core/object/service.ts'
 import { SmallCluster } from '../core/machine/support/small-cluster.ts'
-import { type Figure, median, printFigures } from './support/figures.ts'
+import { type Measurement, median, printMeasurements } from './support/figures.ts'
 
 const sizes = [10, 10_000] as const
 const nodes = 50
@@ -87,7 +87,7 @@ function measure(size: number, letter = 's'): Costs {
 const [few, many] = sizes.map((size) => measure(size))
 const stuck = measure(waiting, 'w')
 if (few === undefined || many === undefined) throw new Error('not both were measured')
-const figures = (what: string, key: keyof Costs): readonly Figure[] => [
+const measurements = (what: string, key: keyof Costs): readonly Measurement[] => [
   {
     what: `${what}, among ${sizes[1]}`,
     value: many[key].us,
@@ -97,9 +97,9 @@ const figures = (what: string, key: keyof Costs): readonly Figure[] => [
   },
   { what: '  entries of the log', value: many[key].entries, unit: '' },
 ]
-printFigures('one service changes', [
-  ...figures('scaled by one', 'scaled'),
-  ...figures('another label', 'relabelled'),
+printMeasurements('one service changes', [
+  ...measurements('scaled by one', 'scaled'),
+  ...measurements('another label', 'relabelled'),
   {
     what: `another label, among ${waiting} that wait`,
     value: stuck.relabelled.us,

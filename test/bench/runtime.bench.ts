@@ -35,7 +35,7 @@ import {
   soon,
   type TestRuntime,
 } from '../support/runtime.ts'
-import { type Figure, median, printFigures } from './support/figures.ts'
+import { type Measurement, median, printMeasurements } from './support/figures.ts'
 
 const singles = 7
 const crowd = 20
@@ -111,18 +111,18 @@ interface RuncTimes {
 
 /** Each command of runc until it returns, with the files of the image and nothing else. */
 async function measureRunc(rootfs: string): Promise<RuncTimes> {
-  const folder = mkdtempSync(join(tmpdir(), 'skep-runc-'))
+  const directory = mkdtempSync(join(tmpdir(), 'skep-runc-'))
   const runc = (...args: readonly string[]): void => {
     // A container that stays would hold a pipe open, and we should wait for its end.
-    const options = { cwd: folder, stdio: 'ignore' } as const
-    const { status } = spawnSync('runc', ['--root', join(folder, 'state'), ...args], options)
+    const options = { cwd: directory, stdio: 'ignore' } as const
+    const { status } = spawnSync('runc', ['--root', join(directory, 'state'), ...args], options)
     if (status !== 0) throw new Error(`runc ${args.join(' ')} ended with ${status}`)
   }
   try {
-    cpSync(rootfs, join(folder, 'rootfs'), { recursive: true, verbatimSymlinks: true })
-    for (const name of ['proc', 'dev', 'sys']) mkdirSync(join(folder, 'rootfs', name))
+    cpSync(rootfs, join(directory, 'rootfs'), { recursive: true, verbatimSymlinks: true })
+    for (const name of ['proc', 'dev', 'sys']) mkdirSync(join(directory, 'rootfs', name))
     runc('spec')
-    const path = join(folder, 'config.json')
+    const path = join(directory, 'config.json')
     const config = JSON.parse(readFileSync(path, 'utf8'))
     config.process.terminal = false
     config.process.args = ['sh', '-c', command]
@@ -130,7 +130,7 @@ async function measureRunc(rootfs: string): Promise<RuncTimes> {
     const times = { run: [] as number[], exec: [] as number[], stop: [] as number[] }
     for (let round = 0; round < singles; round++) {
       const id = `skep-${process.pid}-${round}`
-      const pidFile = join(folder, 'pid')
+      const pidFile = join(directory, 'pid')
       times.run.push(await time(async () => runc('run', '--detach', '--pid-file', pidFile, id)))
       times.exec.push(await time(async () => runc('exec', id, 'true')))
       const pid = readFileSync(pidFile, 'utf8')
@@ -144,7 +144,7 @@ async function measureRunc(rootfs: string): Promise<RuncTimes> {
     }
     return { run: median(times.run), exec: median(times.exec), stop: median(times.stop) }
   } finally {
-    rmSync(folder, { recursive: true, force: true })
+    rmSync(directory, { recursive: true, force: true })
   }
 }
 
@@ -175,7 +175,7 @@ function launchersOf({ runtime }: TestRuntime): readonly number[] {
   const { containers } = runtime
   return containers
     .list()
-    .map(({ config }) => Number(readStatus(containers.folderOf(config.id))?.launcher))
+    .map(({ config }) => Number(readStatus(containers.directoryOf(config.id))?.launcher))
 }
 
 /** The shims of an engine, by the namespace that it has at its containerd. */
@@ -223,14 +223,14 @@ try {
   const own = host
   const ours = await measure(host.executor, () => launchersOf(own))
   const theirs = await measure(docker, () => shimsOf(lab.host(0).namespace))
-  const runc = await measureRunc(join(host.folder, 'layers/1/files'))
+  const runc = await measureRunc(join(host.directory, 'layers/1/files'))
   const execMs = await inside(host)
   const dockerExecMs = await dockerExec(engine, docker)
   const row = (
     what: string,
     key: Exclude<keyof Times, 'keptKb'>,
-    budget?: Figure['budget'],
-  ): Figure => ({
+    budget?: Measurement['budget'],
+  ): Measurement => ({
     what,
     value: ours[key],
     unit: 'ms',
@@ -238,7 +238,7 @@ try {
     ...(budget === undefined ? {} : { budget }),
   })
   const budget = { of: 'ratio', max: 0.12 } as const
-  printFigures('containers with a network', [
+  printMeasurements('containers with a network', [
     row('create and start one', 'one'),
     {
       what: 'the same',

@@ -7,7 +7,7 @@ import { machineParts } from '../../scripts/lab/machines.ts'
 import { openLab } from '../support/lab.ts'
 import { type Machine, startMachine } from '../support/machines/machine.ts'
 import { builtAgent } from './support/contenders.ts'
-import { type Figure, median, printFigures } from './support/figures.ts'
+import { type Measurement, median, printMeasurements } from './support/figures.ts'
 
 const rounds = Number(process.env['ROUNDS'] || 3)
 const daemons = {
@@ -58,7 +58,7 @@ try {
   await machine.must(`docker swarm init --advertise-addr ${machine.address}`)
   await machine.must('systemctl stop docker.socket docker')
   await machine.must('agent init --runtime embedded && systemctl stop skep')
-  const figures: Figure[] = []
+  const measurements: Measurement[] = []
   for (const isCold of [true, false]) {
     const [ours, theirs]: [number[][], number[][]] = [[], []]
     // dockerd's are in memory from its last round.
@@ -69,7 +69,7 @@ try {
     }
     for (const [index, { what }] of steps.entries()) {
       const of = (times: number[][]): number => median(times.map((each) => each[index] ?? 0))
-      figures.push({
+      measurements.push({
         what: `${what}, files ${isCold ? 'on the disk' : 'in memory'}`,
         unit: 's',
         value: of(ours),
@@ -78,7 +78,7 @@ try {
       })
     }
   }
-  printFigures(`start on a slow machine, median of ${rounds}`, figures)
+  printMeasurements(`start on a slow machine, median of ${rounds}`, measurements)
 } finally {
   lab.close()
 }

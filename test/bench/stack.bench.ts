@@ -6,7 +6,7 @@ import { join } from 'node:path'
 import { mustDocker } from '../support/docker-cli.ts'
 import { waitFor } from '../support/wait.ts'
 import { type Contender, pageImage, withContenders } from './support/contenders.ts'
-import { median, printFigures } from './support/figures.ts'
+import { median, printMeasurements } from './support/figures.ts'
 
 const services = 20
 const rounds = Number(process.env['ROUNDS'] || 3)
@@ -49,7 +49,7 @@ async function deploy(
 }
 
 await withContenders(async ({ lab, ours, swarm }) => {
-  const file = join(lab.folder, 'stack.yml')
+  const file = join(lab.directory, 'stack.yml')
   const names = Array.from({ length: services }, (_, index) => `s${index}`)
   const lines = names.map((name) => `  ${name}: {image: "${pageImage}"}`)
   writeFileSync(file, `version: "3.8"\nservices:\n${lines.join('\n')}\n`)
@@ -64,7 +64,7 @@ await withContenders(async ({ lab, ours, swarm }) => {
   }
   const typical = (name: Contender['name'], key: 'ms' | 'entries'): number =>
     median(results[name].map((each) => each[key]))
-  printFigures(`stack deploy of ${services} services`, [
+  printMeasurements(`stack deploy of ${services} services`, [
     {
       what: 'until all run',
       value: typical('ours', 'ms') / 1_000,

@@ -11,7 +11,7 @@ import { numberedRandom } from '../../core/base/random.ts'
 import { must, strippedNode } from '../../scripts/build/node-binary.ts'
 import { run } from '../../scripts/process.ts'
 import { builtAgent, withContenders } from './support/contenders.ts'
-import { median, printFigures } from './support/figures.ts'
+import { median, printMeasurements } from './support/figures.ts'
 
 /** A command, and what its runs took. */
 interface Runner {
@@ -25,8 +25,8 @@ const roundsAsked = process.argv[2]
 const rounds = Number(roundsAsked ?? 200)
 
 /** An executable that prints a line, of the same Node, and without any flag. */
-async function buildHello(folder: string): Promise<string> {
-  const path = (name: string): string => join(folder, name)
+async function buildHello(directory: string): Promise<string> {
+  const path = (name: string): string => join(directory, name)
   if (process.arch !== 'x64' && process.arch !== 'arm64') throw new Error(process.arch)
   writeFileSync(path('hello.cjs'), "process.stdout.write('hello\\n')\n")
   const settings = {
@@ -63,7 +63,7 @@ function runnerOf(name: string, ...command: readonly string[]): Runner {
 function printSizes(agent: string): void {
   const params = { [constants.ZSTD_c_compressionLevel]: 19 }
   const packed = zstdCompressSync(readFileSync(agent), { params }).length
-  printFigures('size of the executable', [
+  printMeasurements('size of the executable', [
     {
       what: 'stripped',
       value: statSync(agent).size / 1e6,
@@ -75,7 +75,7 @@ function printSizes(agent: string): void {
 }
 
 function printStarts(rows: readonly { ours: Runner; beside: Runner; max: number }[]): void {
-  const figures = rows.flatMap(({ ours, beside, max }) =>
+  const measurements = rows.flatMap(({ ours, beside, max }) =>
     (['wallMs', 'cpuMs'] as const).map((kind) => ({
       what: `${ours.name}, ${kind === 'wallMs' ? 'wall' : 'CPU'}`,
       value: median(ours[kind]),
@@ -85,14 +85,14 @@ function printStarts(rows: readonly { ours: Runner; beside: Runner; max: number 
       ...(kind === 'wallMs' ? { budget: { of: 'ratio' as const, max } } : {}),
     })),
   )
-  printFigures(`start of a command, median of ${rounds}`, figures)
+  printMeasurements(`start of a command, median of ${rounds}`, measurements)
 }
 
-const folder = mkdtempSync(join(tmpdir(), 'skep-bench-'))
+const directory = mkdtempSync(join(tmpdir(), 'skep-bench-'))
 try {
-  const agent = join(folder, 'agent')
+  const agent = join(directory, 'agent')
   copyFileSync(builtAgent(), agent)
-  const hello = runnerOf('hello', await buildHello(folder))
+  const hello = runnerOf('hello', await buildHello(directory))
   const version = runnerOf('agent --version', agent, '--version')
   await withContenders(async ({ ours, swarm }) => {
     const ourNodes = runnerOf('agent node ls', agent, '-H', `unix://${ours.socket}`, 'node', 'ls')
@@ -115,5 +115,5 @@ try {
   })
   if (roundsAsked === undefined) printSizes(agent)
 } finally {
-  rmSync(folder, { recursive: true, force: true })
+  rmSync(directory, { recursive: true, force: true })
 }

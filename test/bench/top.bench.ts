@@ -9,7 +9,7 @@ import { ownCpuMs } from '../../agent/daemon/memory.ts'
 import { Kernel } from '../../agent/figures/kernel.ts'
 import { Recorder } from '../../agent/figures/recorder.ts'
 import { limits } from '../../core/base/limits.ts'
-import type { Figures } from '../../core/figures/figures.ts'
+import type { UsageSnapshot } from '../../core/figures/figures.ts'
 import { Ring } from '../../core/figures/ring.ts'
 import type { RunningTask } from '../../core/machine/worker.ts'
 import { collectGarbage } from '../../net/native/garbage.ts'
@@ -20,13 +20,13 @@ import { startEngine } from '../support/engine.ts'
 import { importImage, shellImage } from '../support/images/images.ts'
 import { type Lab, openLab } from '../support/lab.ts'
 import { waitFor } from '../support/wait.ts'
-import { type Figure, median, printFigures } from './support/figures.ts'
+import { type Measurement, median, printMeasurements } from './support/figures.ts'
 import { cpuMsDuring } from './support/process-usage.ts'
 
 const image = 'skep/shell:1'
 const timeoutMs = 300_000
 
-function historyMemory(): readonly Figure[] {
+function historyMemory(): readonly Measurement[] {
   const used = (): number => {
     collectGarbage()
     collectGarbage()
@@ -60,7 +60,7 @@ async function readingMs(running: readonly RunningTask[]): Promise<readonly [num
   const recorder = new Recorder(new Kernel(), {
     running: () => running,
     ports: () => [],
-    diskFolders: ['/'],
+    diskDirectories: ['/'],
     clock: systemClock,
     onFatal: console.error,
   })
@@ -75,7 +75,7 @@ async function readingMs(running: readonly RunningTask[]): Promise<readonly [num
   return [times[0] ?? 0, median(times.slice(1))]
 }
 
-async function readings(lab: Lab): Promise<readonly Figure[]> {
+async function readings(lab: Lab): Promise<readonly Measurement[]> {
   const engine = await startEngine(lab.host(0))
   await importImage(engine, shellImage())
   const running: RunningTask[] = []
@@ -98,7 +98,7 @@ async function readings(lab: Lab): Promise<readonly Figure[]> {
   await start(25)
   const [firstMs, fewMs] = await readingMs(running)
   // The engine, its containerd and their shims all have the lab's folder in their command.
-  const { stdout } = await run('pgrep', ['-f', lab.folder], { timeoutMs })
+  const { stdout } = await run('pgrep', ['-f', lab.directory], { timeoutMs })
   const theirsMs = await cpuMsDuring(stdout.trim().split('\n').map(Number), () =>
     Promise.all(
       running.map(({ container }) =>
@@ -127,7 +127,7 @@ async function readings(lab: Lab): Promise<readonly Figure[]> {
   ]
 }
 
-async function meteredLink(lab: Lab): Promise<readonly Figure[]> {
+async function meteredLink(lab: Lab): Promise<readonly Measurement[]> {
   const flags = ['--runtime', 'embedded']
   const [manager, worker] = await Promise.all([
     startAgent(lab.host(0), { flags }),
@@ -152,7 +152,7 @@ async function meteredLink(lab: Lab): Promise<readonly Figure[]> {
     ...['--constraint', 'node.role==worker', image, 'sh', '-c', chatter],
   )
   await waitFor({ what: '20 tasks', timeoutMs, everyMs: 1_000 }, async () => {
-    const { Services } = (await worker.json({ path: '/skep/figures' })) as Figures
+    const { Services } = (await worker.json({ path: '/skep/figures' })) as UsageSnapshot
     return Services[0]?.Tasks === 20 && (Services[0].Sent ?? 0) > 0
   })
   const bytes = (): number => {
@@ -198,7 +198,7 @@ const labs = [
 try {
   const read = await readings(labs[0])
   labs[0].close()
-  printFigures('Figures', [...read, ...memory, ...(await meteredLink(labs[1]))])
+  printMeasurements('Figures', [...read, ...memory, ...(await meteredLink(labs[1]))])
 } finally {
   for (const lab of labs) lab.close()
 }

@@ -5,7 +5,7 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import { paths } from '../../agent/ui/protocol.ts'
 import { serviceBody, startCluster } from '../agent/api/api.ts'
 import { askPage, openAnswer, openPage, startUi } from '../support/ui.ts'
-import { type Figure, printFigures } from './support/figures.ts'
+import { type Measurement, printMeasurements } from './support/figures.ts'
 import { memoryOf } from './support/process-usage.ts'
 
 const seconds = 15
@@ -17,7 +17,7 @@ for (let count = 0; count < 50; count++) {
 const ui = await startUi(`unix://${api.socket}`)
 
 /** The most that it has while that is done, and for some seconds after. */
-async function memory(what: string, act: () => Promise<unknown>): Promise<Figure> {
+async function memory(what: string, act: () => Promise<unknown>): Promise<Measurement> {
   let most = 0
   const timer = setInterval(() => {
     most = Math.max(most, memoryOf(ui.pid).anonymousBytes)
@@ -27,7 +27,10 @@ async function memory(what: string, act: () => Promise<unknown>): Promise<Figure
   return { what, value: most / 1e6, unit: 'MB', budget: { of: 'value', max: 30 } }
 }
 
-async function pageSize(what: string, how: { encoding: string; max: number }): Promise<Figure> {
+async function pageSize(
+  what: string,
+  how: { encoding: string; max: number },
+): Promise<Measurement> {
   const headers = { 'accept-encoding': how.encoding }
   const answers = await Promise.all(
     [paths.page, paths.style, paths.script].map((path) => askPage(ui.link, { path, headers })),
@@ -38,7 +41,7 @@ async function pageSize(what: string, how: { encoding: string; max: number }): P
 
 try {
   const page = await openPage(ui.link)
-  const figures = [
+  const measurements = [
     await pageSize('page, minified', { encoding: 'identity', max: 100 }),
     await pageSize('page, in the executable', { encoding: 'gzip', max: 35 }),
     await memory('anonymous, one tab on 1,000 tasks', () => page.look()),
@@ -53,12 +56,12 @@ try {
     for (; !signal.aborted; await sleep(100)) yield Array(1_000).fill(entry)
   }
   const flood = { path: `${paths.stream}?logs=${serviceName}`, headers: page.headers }
-  figures.push(
+  measurements.push(
     await memory('the same, and a log of 10,000 lines a second', async () =>
       (await openAnswer(ui.link, flood)).on('error', () => undefined).resume(),
     ),
   )
-  printFigures('agent ui', figures)
+  printMeasurements('agent ui', measurements)
 } finally {
   await ui.stop()
   await api.close()

@@ -15,7 +15,7 @@ import { importTestImages } from '../support/images/images.ts'
 import { type Host, openLab } from '../support/lab.ts'
 import { waitFor } from '../support/wait.ts'
 import { pageImage, pageImageNew } from './support/contenders.ts'
-import { type Figure, printFigures } from './support/figures.ts'
+import { type Measurement, printMeasurements } from './support/figures.ts'
 
 const nodes = 4
 const ratePerSecond = 200
@@ -261,7 +261,7 @@ async function bench(side: Side, root: string | undefined): Promise<readonly Out
 const root = await engineRoot('forky')
 const mine = await bench(ours, root)
 const theirs = await bench(swarm, root)
-const figures = scenarios.flatMap(({ what }, index): readonly Figure[] => {
+const measurements = scenarios.flatMap(({ what }, index): readonly Measurement[] => {
   const [own, other] = [mine[index], theirs[index]]
   if (own === undefined || other === undefined) return []
   const lost = own.traffic.lost.length
@@ -282,4 +282,4 @@ const figures = scenarios.flatMap(({ what }, index): readonly Figure[] => {
     },
   ]
 })
-printFigures(`Updates at ${ratePerSecond} requests a second, ${sentMin} in all`, figures)
+printMeasurements(`Updates at ${ratePerSecond} requests a second, ${sentMin} in all`, measurements)

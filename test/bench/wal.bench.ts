@@ -33,8 +33,8 @@ async function timed(run: () => Promise<void>): Promise<number> {
 }
 
 /** What the disk itself can do: the floor. */
-async function floor(folder: string): Promise<void> {
-  const fd = openSync(`${folder}/floor`, 'w+')
+async function floor(directory: string): Promise<void> {
+  const fd = openSync(`${directory}/floor`, 'w+')
   for (let at = 0; at < 64; at++) writeSync(fd, new Uint8Array(65_536), 0, 65_536, at * 65_536)
   const sync = (): Promise<void> =>
     new Promise((resolve, reject) => fdatasync(fd, (error) => (error ? reject(error) : resolve())))
@@ -99,11 +99,11 @@ function codec(): void {
   }
 }
 
-const folder = mkdtempSync(`${process.argv[2] ?? tmpdir()}/skep-bench-`)
+const directory = mkdtempSync(`${process.argv[2] ?? tmpdir()}/skep-bench-`)
 let last = 0
 try {
-  await floor(folder)
-  const options = { disk: realDisk, folder: `${folder}/wal`, keys: [makeDataKey()] as const }
+  await floor(directory)
+  const options = { disk: realDisk, directory: `${directory}/wal`, keys: [makeDataKey()] as const }
   const fail = (error: unknown): never => {
     throw error
   }
@@ -124,5 +124,5 @@ try {
   console.log(`${'reopen'.padEnd(44)} ${openMs.toFixed(0)} ms`)
   codec()
 } finally {
-  rmSync(folder, { recursive: true })
+  rmSync(directory, { recursive: true })
 }

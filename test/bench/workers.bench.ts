@@ -20,7 +20,7 @@ import { startEngine } from '../support/engine.ts'
 import { type Host, type Lab, openLab } from '../support/lab.ts'
 import { waitFor } from '../support/wait.ts'
 import { builtAgent } from './support/contenders.ts'
-import { type Figure, median, printFigures } from './support/figures.ts'
+import { type Measurement, median, printMeasurements } from './support/figures.ts'
 import type { FloorUsage } from './support/join-floor.program.ts'
 import { cpuMs, memoryOf, v8Threads } from './support/process-usage.ts'
 import { SwarmClient } from './support/swarm-client.ts'
@@ -217,7 +217,7 @@ async function awaitSessions(
 }
 
 /** From the first join until the last worker has its session. The crowd runs before that, as agents do. */
-async function measureJoins(cluster: Cluster): Promise<Figure[]> {
+async function measureJoins(cluster: Cluster): Promise<Measurement[]> {
   const { all, crowd, workers } = cluster
   const before = await stateOf(crowd)
   const used = meter(all, await leaderOf(all))
@@ -238,7 +238,7 @@ async function measureJoins(cluster: Cluster): Promise<Figure[]> {
 }
 
 /** With the heartbeats of that second, and the news of it to all others. */
-async function measureLateJoins({ all, crowd, workers }: Cluster): Promise<Figure[]> {
+async function measureLateJoins({ all, crowd, workers }: Cluster): Promise<Measurement[]> {
   const leader = await leaderOf(all)
   const [timesMs, cpusMs, sizes]: [number[], number[], number[]] = [[], [], []]
   await sleep(lateJoinMs)
@@ -258,7 +258,7 @@ async function measureLateJoins({ all, crowd, workers }: Cluster): Promise<Figur
   ]
 }
 
-async function measureRest({ all }: Cluster, what: string): Promise<Figure[]> {
+async function measureRest({ all }: Cluster, what: string): Promise<Measurement[]> {
   const leader = await leaderOf(all)
   await sleep(5_000)
   const used = meter(all, leader)
@@ -271,7 +271,7 @@ async function measureRest({ all }: Cluster, what: string): Promise<Figure[]> {
   ]
 }
 
-async function measurePlacing({ all, workers }: Cluster): Promise<Figure[]> {
+async function measurePlacing({ all, workers }: Cluster): Promise<Measurement[]> {
   const leader = await leaderOf(all)
   const used = meter(all, leader)
   for (let index = 0; index < services; index++) {
@@ -296,7 +296,10 @@ async function measurePlacing({ all, workers }: Cluster): Promise<Figure[]> {
   ]
 }
 
-async function measureKills({ all, crowd, workers }: Cluster, kills: number): Promise<Figure[]> {
+async function measureKills(
+  { all, crowd, workers }: Cluster,
+  kills: number,
+): Promise<Measurement[]> {
   const back: number[] = []
   let down = 0
   for (let round = 1; round <= kills; round++) {
@@ -322,7 +325,7 @@ async function measureKills({ all, crowd, workers }: Cluster, kills: number): Pr
   ]
 }
 
-async function measure(workers: number, kills: number): Promise<readonly Figure[]> {
+async function measure(workers: number, kills: number): Promise<readonly Measurement[]> {
   const lab = await openLab({ hosts: managers + crowds })
   const crowd: Crowd[] = []
   try {
@@ -333,16 +336,16 @@ async function measure(workers: number, kills: number): Promise<readonly Figure[
       const count = Math.min(each, workers - index * each)
       crowd.push(new Crowd(lab.host(managers + index), { count, first: index * each, token }))
     }
-    const figures = await measureJoins(cluster)
-    figures.push(...(await measureLateJoins(cluster)))
-    if (parts.includes('rest')) figures.push(...(await measureRest(cluster, 'no tasks')))
+    const measurements = await measureJoins(cluster)
+    measurements.push(...(await measureLateJoins(cluster)))
+    if (parts.includes('rest')) measurements.push(...(await measureRest(cluster, 'no tasks')))
     if (parts.includes('place')) {
-      figures.push(...(await measurePlacing(cluster)))
-      if (parts.includes('rest')) figures.push(...(await measureRest(cluster, 'with them')))
+      measurements.push(...(await measurePlacing(cluster)))
+      if (parts.includes('rest')) measurements.push(...(await measureRest(cluster, 'with them')))
     }
-    if (parts.includes('kill')) figures.push(...(await measureKills(cluster, kills)))
+    if (parts.includes('kill')) measurements.push(...(await measureKills(cluster, kills)))
     for (const { client } of all) client.close()
-    return figures
+    return measurements
   } finally {
     for (const each of crowd) each.close()
     lab.close()
@@ -361,7 +364,7 @@ async function measureFloor(work: string): Promise<readonly number[]> {
     for (const [at, host] of lab.hosts.entries()) {
       const args =
         at < managers
-          ? ['manager', host.folder, ...addresses.slice(0, Math.min(at, 1))]
+          ? ['manager', host.directory, ...addresses.slice(0, Math.min(at, 1))]
           : ['crowd', String(Math.ceil(workersMost / crowds)), ...addresses.toReversed()]
       const child = startProgram(host, 'join-floor', [work, ...args])
       all.push(child)
@@ -389,20 +392,20 @@ async function measureFloor(work: string): Promise<readonly number[]> {
 }
 
 const many = await measure(workersMost, rounds)
-printFigures(`${workersMost} workers, three managers`, many)
+printMeasurements(`${workersMost} workers, three managers`, many)
 for (const work of parts.includes('floor') ? ['bare', 'encoded'] : []) {
-  const floors = (await measureFloor(work)).map((floor, at): Figure => {
+  const floors = (await measureFloor(work)).map((floor, at): Measurement => {
     const { what = '', value = Number.NaN } = many[at] ?? {}
     return { what, value, unit: 's', beside: { name: `${work} loop`, value: floor } }
   })
-  printFigures(`${workersMost} joins beside the ${work} loop`, floors)
+  printMeasurements(`${workersMost} joins beside the ${work} loop`, floors)
 }
 if (parts.includes('curve')) {
   const workersFew = Math.ceil(workersMost / 10)
   const few = await measure(workersFew, 1)
-  const curve = many.flatMap(({ what, value, unit }, at): Figure[] => {
+  const curve = many.flatMap(({ what, value, unit }, at): Measurement[] => {
     const beside = { name: String(workersFew), value: few[at]?.value ?? Number.NaN }
     return unit === '' ? [] : [{ what, value, unit, beside }]
   })
-  printFigures(`The curve of nodes: ${workersMost} workers beside ${workersFew}`, curve)
+  printMeasurements(`The curve of nodes: ${workersMost} workers beside ${workersFew}`, curve)
 }

@@ -16,7 +16,7 @@ import { type Host, openLab } from '../support/lab.ts'
 import { waitFor } from '../support/wait.ts'
 import { builtAgent } from './support/contenders.ts'
 import { etcdRoot, startEtcd } from './support/etcd.ts'
-import { type Budget, type Figure, printFigures } from './support/figures.ts'
+import { type Budget, type Measurement, printMeasurements } from './support/figures.ts'
 import { LeanClient } from './support/lean-client.ts'
 import { cpuMs } from './support/process-usage.ts'
 import { versionsOf } from './support/rivals.ts'
@@ -117,7 +117,7 @@ async function startFloor([first, ...others]: readonly Host[]): Promise<Contende
   if (first === undefined) throw new Error('a cluster needs a host')
   const start = async (host: Host, followers: readonly string[]): Promise<number> => {
     const program = join(import.meta.dirname, 'support/writes-floor.program.ts')
-    const daemon = host.start('floor', [process.execPath, program, host.folder, ...followers])
+    const daemon = host.start('floor', [process.execPath, program, host.directory, ...followers])
     const wanted = { what: 'the bare loop', timeoutMs: 20_000, describe: () => daemon.log() }
     await waitFor(wanted, () => daemon.log().includes('ready'))
     return daemon.pid ?? 0
@@ -125,7 +125,8 @@ async function startFloor([first, ...others]: readonly Host[]): Promise<Contende
   const followerPids = await Promise.all(others.map((host) => start(host, [])))
   const addresses = others.map(({ address }) => address)
   const pid = await start(first, addresses)
-  const connect = (): ReturnType<Leader['connect']> => connectTo(join(first.folder, 'floor.sock'))
+  const connect = (): ReturnType<Leader['connect']> =>
+    connectTo(join(first.directory, 'floor.sock'))
   return { name: 'bare loop', findLeader: async () => ({ pid, followerPids, connect }) }
 }
 
@@ -178,7 +179,7 @@ function percentileUs(all: readonly Round[], part: number): number {
 async function compare(
   { ours, rival, floor }: Readonly<Record<'ours' | 'rival' | 'floor', Contender>>,
   plan: { readonly clients: number; readonly ms: number; readonly budget: Budget },
-): Promise<readonly Figure[]> {
+): Promise<readonly Measurement[]> {
   const [mine, theirs]: [Round[], Round[]] = [[], []]
   for (let round = 0; round < Number(rounds); round++) {
     mine.push(await load(ours, plan))
@@ -189,12 +190,12 @@ async function compare(
   const rates = (all: readonly Round[]): string =>
     all.map((one) => perSecond([one]).toFixed()).join(' ')
   console.log(`  ${who}, a second: ours ${rates(mine)}; ${rival.name} ${rates(theirs)}`)
-  const figure = (
+  const measurement = (
     what: string,
-    unit: Figure['unit'],
+    unit: Measurement['unit'],
     of: (all: readonly Round[]) => number,
     other = { name: rival.name, rounds: theirs },
-  ): Figure => ({
+  ): Measurement => ({
     what: `${who}: ${what}`,
     unit,
     value: of(mine),
@@ -203,18 +204,18 @@ async function compare(
   const besideFloor = { name: floor.name, rounds: bare }
   const cpuOfAll = ({ cpuMs }: Round): number => 1_000 * (cpuMs.leader + cpuMs.followers)
   return [
-    { ...figure('objects created', '/s', perSecond), budget: plan.budget },
-    figure('a write, median', 'us', (all) => percentileUs(all, 0.5)),
-    figure('a write, one in a hundred', 'us', (all) => percentileUs(all, 0.99)),
+    { ...measurement('objects created', '/s', perSecond), budget: plan.budget },
+    measurement('a write, median', 'us', (all) => percentileUs(all, 0.5)),
+    measurement('a write, one in a hundred', 'us', (all) => percentileUs(all, 0.99)),
     ...(['leader', 'followers', 'clients'] as const).map((of) =>
-      figure(
+      measurement(
         `CPU of a write, ${of}`,
         'us',
         (all) => 1_000 * msPerWrite(all, (one) => one.cpuMs[of]),
       ),
     ),
-    figure('objects created', '/s', perSecond, besideFloor),
-    figure('CPU of a write, all three', 'us', (all) => msPerWrite(all, cpuOfAll), besideFloor),
+    measurement('objects created', '/s', perSecond, besideFloor),
+    measurement('CPU of a write, all three', 'us', (all) => msPerWrite(all, cpuOfAll), besideFloor),
   ]
 }
 
@@ -234,7 +235,7 @@ try {
     await load(contender, { clients: clientsMany, ms: warmMs })
   }
   const atLeast = (min: number): Budget => ({ of: 'value', min })
-  printFigures(`Three managers, ${rounds} rounds`, [
+  printMeasurements(`Three managers, ${rounds} rounds`, [
     ...(await compare(all, { clients: clientsMany, ms: roundMs.many, budget: atLeast(5_000) })),
     ...(await compare(all, { clients: 1, ms: roundMs.one, budget: atLeast(600) })),
   ])

@@ -63,15 +63,17 @@ t.test('the daemon and the commands are separate programs behind a small entry',
 const isRoot = process.getuid?.() === 0
 
 t.test('out of its archive it runs where no library is', { skip: !isRoot }, async (t) => {
-  const folder = mkdtempSync(`${tmpdir()}/skep-archive-`)
-  t.teardown(() => rmSync(folder, { recursive: true, force: true }))
+  const directory = mkdtempSync(`${tmpdir()}/skep-archive-`)
+  t.teardown(() => rmSync(directory, { recursive: true, force: true }))
   const archive = join(root, 'dist/agent.tar.zst')
-  const unpacked = spawnSync('tar', ['--zstd', '-xf', archive, '-C', folder], { encoding: 'utf8' })
+  const unpacked = spawnSync('tar', ['--zstd', '-xf', archive, '-C', directory], {
+    encoding: 'utf8',
+  })
   t.equal(unpacked.status, 0, unpacked.stderr)
-  const ended = spawnSync('chroot', [folder, '/opt/skep/agent', 'version'], { encoding: 'utf8' })
+  const ended = spawnSync('chroot', [directory, '/opt/skep/agent', 'version'], { encoding: 'utf8' })
   t.match(ended, { status: 0, stderr: '' })
   const own = readFileSync(join(root, 'dist/LICENSE'), 'utf8')
-  const licences = readFileSync(join(folder, 'opt/skep/LICENSE'), 'utf8')
+  const licences = readFileSync(join(directory, 'opt/skep/LICENSE'), 'utf8')
   t.ok(licences.startsWith(own), "it has the executable's licences")
   t.ok(/^libc6\b/m.test(licences.slice(own.length)), 'and those of its libraries')
 })

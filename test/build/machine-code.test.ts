@@ -7,7 +7,7 @@ import { targets } from '../../agent/containers/runtime/launcher/syscall-program
 import { batchCode } from '../../net/native/syscall-batch.ts'
 import { architectures, isThere, must } from '../../scripts/build/node-binary.ts'
 import { machines } from '../../scripts/build/own-atomics.ts'
-import { scratchFolder } from '../support/scratch.ts'
+import { scratchDirectory } from '../support/scratch.ts'
 
 const root = join(import.meta.dirname, '../..')
 
@@ -41,8 +41,8 @@ for (const arch of architectures) {
   const prefix = await findPrefix(arch)
   const skip = prefix === undefined && `needs the package ${binutils[arch].debianPackage}`
   t.test(`the machine code for ${arch} matches its assembler sources`, { skip }, async (t) => {
-    const folder = scratchFolder(t)
-    const [object, binary] = [join(folder, 'code.o'), join(folder, 'code.bin')]
+    const directory = scratchDirectory(t)
+    const [object, binary] = [join(directory, 'code.o'), join(directory, 'code.bin')]
     for (const [name, codeOf] of Object.entries(storedCode)) {
       const source = `${name}.${arch}.s`
       await must(`${prefix}as`, ['--fatal-warnings', '-o', object, join(root, source)])

@@ -42,12 +42,12 @@ let gitConfig = '/dev/null'
 /** Starts a cluster with it, and a service that answers on port 8080. */
 async function serve(host: Host, agent: string): Promise<void> {
   const agentMust = (...words: readonly string[]) => must([agent, ...words], host)
-  const files = join(host.folder, 'files')
+  const files = join(host.directory, 'files')
   mkdirSync(join(files, 'www'), { recursive: true })
   // The root of these machines is an overlay, and containers cannot have theirs on one.
-  mkdirSync(join(host.folder, 'state'))
+  mkdirSync(join(host.directory, 'state'))
   await must(['mkdir', '-p', '/var/lib/skep'], host)
-  await must(['mount', '--bind', join(host.folder, 'state'), '/var/lib/skep'], host)
+  await must(['mount', '--bind', join(host.directory, 'state'), '/var/lib/skep'], host)
   await must(['cp', '/bin/busybox', files])
   await must([
     'sh',
@@ -73,7 +73,7 @@ t.test('apt installs the package, and removes it', { skip }, async (t) => {
   await freshAgent()
   await must([process.execPath, join(root, 'scripts/build/deb.ts')])
   const name = readdirSync(join(root, 'dist')).find((each) => each.endsWith('_amd64.deb')) ?? ''
-  const deb = join(host.folder, name)
+  const deb = join(host.directory, name)
   await must(['cp', join(root, 'dist', name), deb])
   const install = ['apt-get', 'install', '--yes', '--reinstall', deb]
   await must(install, host)
@@ -108,15 +108,15 @@ t.test('apt installs the package, and removes it', { skip }, async (t) => {
 
 t.test('npm installs it, packed and from a git address', { skip }, async (t) => {
   const host = lab.host(1)
-  gitConfig = join(host.folder, 'gitconfig')
+  gitConfig = join(host.directory, 'gitconfig')
   writeFileSync(gitConfig, '[safe]\n  directory = *\n')
   const npm = ['npm', '--no-audit', '--no-fund', '--loglevel=error']
-  const packed = await must([...npm, 'pack', root, '--pack-destination', host.folder])
-  const sources = [join(host.folder, packed.split('\n').at(-1) ?? ''), `git+file://${root}`]
+  const packed = await must([...npm, 'pack', root, '--pack-destination', host.directory])
+  const sources = [join(host.directory, packed.split('\n').at(-1) ?? ''), `git+file://${root}`]
   const { version } = JSON.parse(readFileSync(join(root, 'package.json'), 'utf8'))
   for (const [index, source] of sources.entries()) {
     const machine = lab.host(1 + index)
-    const prefix = join(machine.folder, 'npm')
+    const prefix = join(machine.directory, 'npm')
     mkdirSync(prefix)
     await must([...npm, 'install', '--global', '--prefix', prefix, source])
     const agent = join(prefix, 'bin/agent')

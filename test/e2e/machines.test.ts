@@ -66,7 +66,7 @@ async function tell(t: Test, name: UsualMachine): Promise<void> {
   const parts = await machineParts(name)
   const lab = await openLab({ hosts: 0 })
   t.teardown(() => lab.close())
-  const images = join(lab.folder, 'images.tar')
+  const images = join(lab.directory, 'images.tar')
   const page = webImage('1.0')
   const script = { path: 'keeper.sh', mode: 0o755, content: keeper }
   const plan = { ...page, files: [...(page.files ?? []), script] }
@@ -114,8 +114,8 @@ async function tell(t: Test, name: UsualMachine): Promise<void> {
   })
 
   await t.test('its containers are confined, and reach others and are reached', async (t) => {
-    writeFileSync(join(lab.folder, 'outside'), 'outside')
-    const server = ['busybox', 'httpd', '-f', '-p', '10.99.0.1:8000', '-h', lab.folder]
+    writeFileSync(join(lab.directory, 'outside'), 'outside')
+    const server = ['busybox', 'httpd', '-f', '-p', '10.99.0.1:8000', '-h', lab.directory]
     lab.startOnSwitch('httpd', server)
     const confined = await first.must(inKeeper('cat /proc/1/attr/current'))
     t.match(confined, /^(skep|docker)-default \(enforce\)$/)

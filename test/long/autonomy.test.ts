@@ -54,7 +54,7 @@ const pinned = [
 ]
 
 t.before(async () => {
-  const file = join(cluster.lab.folder, 'pw')
+  const file = join(cluster.lab.directory, 'pw')
   writeFileSync(file, password)
   await cluster.must(0, 'secret', 'create', 'kept', file)
   await cluster.must(0, 'secret', 'create', '--label', 'skep.offline=false', 'shy', file)
@@ -79,7 +79,7 @@ t.test('cut off, a crashed container is restarted; on return nothing else is', a
     return now.length === 2 && !now.includes(victim)
   })
   const alone = await idsOf('local')
-  homeHost.mend()
+  homeHost.repair()
   await awaitStatus(home, 'Ready')
   await cluster.awaitRunning('local', 2)
   t.same(await idsOf('local'), alone)
@@ -89,13 +89,13 @@ t.test('cut off, a crashed container is restarted; on return nothing else is', a
 t.test('rebooted while cut off, by its service unit, it starts what it remembers', async (t) => {
   const agent = cluster.agent(home)
   const unit = await agent.mustCli(
-    ...['service-unit', '--state-dir', agent.stateFolder, '--socket', agent.socket],
+    ...['service-unit', '--state-dir', agent.stateDirectory, '--socket', agent.socket],
     ...['--docker-host', cluster.engines[home]?.url ?? ''],
     ...['--listen-addr', `${homeHost.address}:2377`, '--advertise-addr', homeHost.address],
   )
   const command = /^ExecStart=(.*)$/m.exec(unit)?.[1] ?? ''
-  for (const path of readdirSync(agent.stateFolder, { recursive: true, encoding: 'utf8' })) {
-    const whole = join(agent.stateFolder, path)
+  for (const path of readdirSync(agent.stateDirectory, { recursive: true, encoding: 'utf8' })) {
+    const whole = join(agent.stateDirectory, path)
     if (statSync(whole).isFile()) t.notOk(readFileSync(whole).includes(password), path)
   }
   homeHost.cut()
@@ -115,7 +115,7 @@ t.test('rebooted while cut off, by its service unit, it starts what it remembers
   )
   t.same(await idsOf('waiter'), [], 'what may not be kept waits for a manager')
   const alone = [await idsOf('local'), await idsOf('keeper')]
-  homeHost.mend()
+  homeHost.repair()
   await awaitStatus(home, 'Ready')
   await awaitCopies('waiter', 1)
   for (const [name, count] of [
@@ -185,7 +185,7 @@ t.test('what runs on a lease never has two copies', async (t) => {
   await begin('cut')
   host.cut()
   await replaced()
-  host.mend()
+  host.repair()
 
   for (const way of ['in', 'out'] as const) {
     await begin(`nothing gets ${way}`)
@@ -211,7 +211,7 @@ t.test('what runs on a lease never has two copies', async (t) => {
   await cluster.agent(field).start()
   await replaced()
   t.notOk((await cluster.copies('one')).some(({ place }) => place === field))
-  host.mend()
+  host.repair()
   await awaitStatus(field, 'Ready')
   await cluster.awaitRunning('one', 3)
   isWatching = false

@@ -36,7 +36,7 @@ async function trouble(seconds: number): Promise<readonly string[]> {
 
 /** A config of so many bytes that nothing makes smaller. */
 async function createConfig(name: string, bytes: number): Promise<void> {
-  const file = join(cluster.lab.folder, name)
+  const file = join(cluster.lab.directory, name)
   writeFileSync(file, randomBytes(bytes))
   // On a busy machine there may be no leader for a moment.
   await waitFor({ what: `config ${name}`, timeoutMs: 20_000 }, async () => {

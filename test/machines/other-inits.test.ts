@@ -98,7 +98,7 @@ interface Scene {
 
 /** A page of three, and one that notes its end. */
 async function runServices(t: Test, { lab, machine, parts, name }: Scene): Promise<void> {
-  const images = join(lab.folder, 'images.tar')
+  const images = join(lab.directory, 'images.tar')
   const plan = webImage('1.0')
   const named = { names: [web], config: { Cmd: plan.command } }
   const foreign = (): Uint8Array => imageArchive(plan, join(dirname(parts.disk), 'busybox'))
@@ -114,7 +114,7 @@ async function runServices(t: Test, { lab, machine, parts, name }: Scene): Promi
   const notes = '--mount type=volume,source=notes,target=/notes'
   await machine.must(`agent service create --name keeper ${notes} ${web} sh -c "${keeper}"`)
   if (name === 'arm64') return
-  const narrow = join(lab.folder, 'narrow')
+  const narrow = join(lab.directory, 'narrow')
   writeFileSync(narrow, narrowProgram(), { mode: 0o755 })
   await machine.copy(narrow, '/srv/narrow')
   const mount = '--mount type=bind,source=/srv,target=/srv,readonly'

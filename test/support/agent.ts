@@ -61,15 +61,15 @@ export const sourceCommand: readonly string[] = [
 export class Agent {
   readonly host: Host
   readonly socket: string
-  readonly stateFolder: string
+  readonly stateDirectory: string
   readonly #options: AgentOptions
   readonly #command: readonly string[]
   #daemon: Daemon | undefined
 
   constructor(host: Host, options: AgentOptions) {
     this.host = host
-    this.socket = join(host.folder, 'agent.sock')
-    this.stateFolder = join(host.folder, 'state')
+    this.socket = join(host.directory, 'agent.sock')
+    this.stateDirectory = join(host.directory, 'state')
     this.#options = options
     this.#command = options.command ?? agentCommand()
   }
@@ -88,13 +88,13 @@ export class Agent {
   async start(): Promise<void> {
     const { address } = this.host
     const { engine, flags, env } = this.#options
-    mkdirSync(this.stateFolder, { recursive: true })
+    mkdirSync(this.stateDirectory, { recursive: true })
     const daemon = this.host.start(
       'agent',
       [
         ...this.#command,
         'daemon',
-        ...['--state-dir', this.stateFolder, '--socket', this.socket],
+        ...['--state-dir', this.stateDirectory, '--socket', this.socket],
         ...['--listen-addr', `${address}:2377`, '--advertise-addr', address],
         ...(engine === undefined ? [] : ['--docker-host', engine.url]),
         ...(flags ?? []),
@@ -140,7 +140,7 @@ export class Agent {
   /** Forgets everything the node knew; the daemon must not run. */
   wipe(): void {
     if (this.pid !== undefined) throw new Error(`the agent on ${this.host.name} still runs`)
-    rmSync(this.stateFolder, { recursive: true, force: true })
+    rmSync(this.stateDirectory, { recursive: true, force: true })
   }
 
   log(): string {

@@ -32,7 +32,7 @@ export class Engine {
 
   constructor(host: Host, options: EngineOptions) {
     this.host = host
-    this.socket = join(host.folder, 'docker.sock')
+    this.socket = join(host.directory, 'docker.sock')
     this.#options = options
   }
 
@@ -48,8 +48,8 @@ export class Engine {
 
   /** Starts the daemon, also again after stop, kill, or a power cut of the host. */
   async start(): Promise<void> {
-    const { folder } = this.host
-    const path = (name: string): string => join(folder, name)
+    const { directory } = this.host
+    const path = (name: string): string => join(directory, name)
     rmSync(this.socket, { force: true })
     rmSync(path('docker.pid'), { force: true })
     // A power cut leaves the pid of its containerd in a folder that would be a tmpfs in life; the

@@ -15,8 +15,8 @@ import { existsSync, readdirSync, readFileSync, rmdirSync, rmSync, statSync } fr
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 
-const netnsFolder = '/run/netns'
-const cgroupFolder = '/sys/fs/cgroup'
+const netnsDirectory = '/run/netns'
+const cgroupDirectory = '/sys/fs/cgroup'
 const labelPattern = /^skep-in(\d+)-(\d+)-(\d+)-\d+/
 const killTimeoutMs = 15_000
 
@@ -26,14 +26,14 @@ export function labelOfLab(number: number): string {
 }
 
 /** Where a lab keeps its files. */
-export function folderOf(label: string): string {
+export function directoryOf(label: string): string {
   return join(tmpdir(), label)
 }
 
 /** Removes what labs of processes that no longer live have left behind; returns their labels. */
 export function removeStale(): string[] {
   const labels = new Set<string>()
-  for (const name of [...list(netnsFolder), ...list(tmpdir()), ...cgroupNames()]) {
+  for (const name of [...list(netnsDirectory), ...list(tmpdir()), ...cgroupNames()]) {
     const match = labelPattern.exec(name)
     if (match === null || match[1] !== pidNamespace()) continue
     if (startTime(Number(match[2])) !== match[3]) labels.add(match[0])
@@ -53,10 +53,10 @@ export function removeAll(label: string): void {
   killProcesses(label)
   for (const path of mountsUnder(label)) spawnSync('umount', ['--lazy', path])
   for (const path of cgroupsOf(label)) removeCgroup(path)
-  for (const name of list(netnsFolder).filter((entry) => isOf(entry, label))) {
+  for (const name of list(netnsDirectory).filter((entry) => isOf(entry, label))) {
     spawnSync('ip', ['netns', 'delete', name])
   }
-  rmSync(folderOf(label), { recursive: true, force: true, maxRetries: 5, retryDelay: 100 })
+  rmSync(directoryOf(label), { recursive: true, force: true, maxRetries: 5, retryDelay: 100 })
   const left = leftovers(label)
   if (left.length > 0) throw new Error(`the lab ${label} left behind: ${left.join(', ')}`)
 }
@@ -67,10 +67,10 @@ export function leftovers(label: string): string[] {
     ...processesOf(label).map((pid) => `process ${pid} (${commandOf(pid)})`),
     ...mountsUnder(label).map((path) => `mount ${path}`),
     ...cgroupsOf(label).map((path) => `cgroup ${path}`),
-    ...list(netnsFolder)
+    ...list(netnsDirectory)
       .filter((name) => isOf(name, label))
       .map((name) => `network namespace ${name}`),
-    ...(existsSync(folderOf(label)) ? [`folder ${folderOf(label)}`] : []),
+    ...(existsSync(directoryOf(label)) ? [`folder ${directoryOf(label)}`] : []),
   ]
 }
 
@@ -102,9 +102,9 @@ function killProcesses(label: string): void {
 /** Those in the lab's network namespaces, in its cgroups, or with its folder in their command. */
 function processesOf(label: string): number[] {
   const inodes = new Set(
-    list(netnsFolder)
+    list(netnsDirectory)
       .filter((name) => isOf(name, label))
-      .map((name) => inodeOf(join(netnsFolder, name))),
+      .map((name) => inodeOf(join(netnsDirectory, name))),
   )
   const pids = new Set<number>()
   for (const entry of list('/proc')) {
@@ -112,7 +112,7 @@ function processesOf(label: string): number[] {
     if (!Number.isInteger(pid) || pid === process.pid || isZombie(pid)) continue
     const inode = inodeOf(`/proc/${pid}/ns/net`)
     if (inode !== undefined && inodes.has(inode)) pids.add(pid)
-    else if (commandOf(pid).includes(`${folderOf(label)}/`)) pids.add(pid)
+    else if (commandOf(pid).includes(`${directoryOf(label)}/`)) pids.add(pid)
   }
   for (const path of cgroupsOf(label)) {
     for (const pid of processesInCgroup(path)) if (!isZombie(pid)) pids.add(pid)
@@ -121,20 +121,20 @@ function processesOf(label: string): number[] {
 }
 
 function mountsUnder(label: string): string[] {
-  const folder = folderOf(label)
+  const directory = directoryOf(label)
   return readFileSync('/proc/self/mountinfo', 'utf8')
     .split('\n')
     .map((line) => line.split(' ')[4] ?? '')
-    .filter((path) => path === folder || path.startsWith(`${folder}/`))
+    .filter((path) => path === directory || path.startsWith(`${directory}/`))
     .sort((a, b) => b.length - a.length)
 }
 
 /** Of cgroup v2 the tree itself, of v1 each controller's tree. */
 function cgroupRoots(): string[] {
-  const controllers = list(cgroupFolder)
-    .map((name) => join(cgroupFolder, name))
+  const controllers = list(cgroupDirectory)
+    .map((name) => join(cgroupDirectory, name))
     .filter((path) => existsSync(join(path, 'cgroup.procs')))
-  return [cgroupFolder, ...controllers]
+  return [cgroupDirectory, ...controllers]
 }
 
 function cgroupNames(): string[] {
@@ -153,11 +153,11 @@ function cgroupsOf(label: string): string[] {
 
 function processesInCgroup(path: string): number[] {
   const here = read(join(path, 'cgroup.procs')).split('\n').filter(Boolean).map(Number)
-  return [...here, ...subfolders(path).flatMap(processesInCgroup)].filter((pid) => pid > 0)
+  return [...here, ...subdirectories(path).flatMap(processesInCgroup)].filter((pid) => pid > 0)
 }
 
 function removeCgroup(path: string): void {
-  for (const child of subfolders(path)) removeCgroup(child)
+  for (const child of subdirectories(path)) removeCgroup(child)
   // The kernel needs a moment after the last process has gone.
   for (let attempt = 0; attempt < 50; attempt++) {
     try {
@@ -171,7 +171,7 @@ function removeCgroup(path: string): void {
   }
 }
 
-function subfolders(path: string): string[] {
+function subdirectories(path: string): string[] {
   try {
     return readdirSync(path, { withFileTypes: true })
       .filter((entry) => entry.isDirectory())

@@ -20,7 +20,7 @@ import { join } from 'node:path'
 import { useOwnPrograms } from '../../scripts/lab/packages.ts'
 import { type Ended, run } from '../../scripts/process.ts'
 import { Daemon, tail } from './daemon.ts'
-import { folderOf, labelOfLab, removeAll, removeStale } from './lab-cleanup.ts'
+import { directoryOf, labelOfLab, removeAll, removeStale } from './lab-cleanup.ts'
 import { waitFor } from './wait.ts'
 
 export type Isolation = 'machine' | 'network'
@@ -81,7 +81,7 @@ function exitOnSignals(): void {
 
 export class Lab {
   readonly label: string
-  readonly folder: string
+  readonly directory: string
   readonly hosts: readonly Host[]
   readonly #closeOnExit = (): void => this.close()
   #isClosed = false
@@ -89,8 +89,8 @@ export class Lab {
   constructor(options: LabOptions) {
     labsOpened += 1
     this.label = labelOfLab(labsOpened)
-    this.folder = folderOf(this.label)
-    mkdirSync(this.folder, { recursive: true })
+    this.directory = directoryOf(this.label)
+    mkdirSync(this.directory, { recursive: true })
     process.once('exit', this.#closeOnExit)
     if (labsOpened === 1) exitOnSignals()
     this.#addSwitch()
@@ -127,7 +127,7 @@ export class Lab {
       enter: this.#enterSwitch,
       command,
       isForked: false,
-      logPath: join(this.folder, `${name}.log`),
+      logPath: join(this.directory, `${name}.log`),
     })
   }
 
@@ -182,7 +182,7 @@ export class Host {
   readonly name: string
   readonly address: string
   readonly address6: string
-  readonly folder: string
+  readonly directory: string
   readonly namespace: string
   readonly isolation: Isolation
   readonly lab: Lab
@@ -207,11 +207,11 @@ export class Host {
     this.#underlay = plan.underlay
     this.address = `${plan.underlay.subnet}.${10 + plan.number}`
     this.address6 = `${plan.underlay.subnet6}${10 + plan.number}`
-    this.folder = join(plan.lab.folder, this.name)
+    this.directory = join(plan.lab.directory, this.name)
     this.namespace = plan.lab.namespace(this.name)
     this.isolation = plan.isolation
     this.#port = `p${plan.number}`
-    mkdirSync(this.folder, { recursive: true })
+    mkdirSync(this.directory, { recursive: true })
     this.#plugIn()
   }
 
@@ -245,7 +245,7 @@ export class Host {
 
   /** Starts a program here that keeps running; its output goes to NAME.log in the host's folder. */
   start(name: string, command: readonly string[], env: Record<string, string> = {}): Daemon {
-    const logPath = join(this.folder, `${name}.log`)
+    const logPath = join(this.directory, `${name}.log`)
     // nsenter forks when it enters a pid namespace.
     const isForked = this.isolation === 'machine'
     return new Daemon({
@@ -261,21 +261,21 @@ export class Host {
   /** Makes the host's namespaces and its init. Files of an earlier life are still there. */
   async powerOn(): Promise<void> {
     if (this.isolation === 'network' || this.#init?.isRunning === true) return
-    const ready = join(this.folder, 'ready')
+    const ready = join(this.directory, 'ready')
     rmSync(ready, { force: true })
-    writeFileSync(join(this.folder, 'resolv.conf'), resolvConf)
-    writeFileSync(join(this.folder, 'hosts'), hostsFile(this.name))
+    writeFileSync(join(this.directory, 'resolv.conf'), resolvConf)
+    writeFileSync(join(this.directory, 'hosts'), hostsFile(this.name))
     const init = new Daemon({
       name: `init of ${this.name}`,
       enter: ['nsenter', `--net=/run/netns/${this.namespace}`, '--'],
       command: [
         ...['unshare', '--mount', '--uts', '--pid', '--fork', '--kill-child', '--mount-proc'],
         ...['--propagation', 'private', '--', 'bash', '-c', initScript],
-        ...['skep-lab-init', this.name, this.folder],
-        ...(this.#root === undefined ? [] : [this.#root, ...sharedFolders()]),
+        ...['skep-lab-init', this.name, this.directory],
+        ...(this.#root === undefined ? [] : [this.#root, ...sharedDirectories()]),
       ],
       isForked: true,
-      logPath: join(this.folder, 'init.log'),
+      logPath: join(this.directory, 'init.log'),
     })
     this.#init = init
     this.#boots += 1
@@ -298,7 +298,7 @@ export class Host {
     ip('-n', this.lab.namespace('sw'), 'link', 'set', this.#port, 'down')
   }
 
-  mend(): void {
+  repair(): void {
     ip('-n', this.lab.namespace('sw'), 'link', 'set', this.#port, 'up')
   }
 
@@ -386,7 +386,7 @@ export class Host {
         ...[near, far, ...values],
       ],
       isForked: false,
-      logPath: join(this.folder, 'wire.log'),
+      logPath: join(this.directory, 'wire.log'),
     })
     await waitFor({ what: `wire of ${this.name}`, timeoutMs: 20_000, everyMs: 20 }, () => {
       if (!wire.isRunning) throw new Error(tail(wire.log()))
@@ -499,7 +499,7 @@ export function hostsFile(name: string): string {
 }
 
 /** What a machine with a root folder of its own must still see, under the same paths. */
-export function sharedFolders(): readonly string[] {
+export function sharedDirectories(): readonly string[] {
   const checkout = join(import.meta.dirname, '../..')
   const packages = realpathSync(join(checkout, 'node_modules')) // A worktree may borrow them.
   return [tmpdir(), checkout, ...(packages.startsWith(`${checkout}/`) ? [] : [packages])]

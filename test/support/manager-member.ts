@@ -31,7 +31,7 @@ export interface MemberOptions {
   readonly start?: number
   /** The node's id, or `id.generation` after it was removed. */
   readonly memberId?: string
-  readonly folder: string
+  readonly directory: string
   readonly listen?: Address
   readonly limits?: Partial<RaftLimits>
   readonly electionTicks?: number
@@ -72,7 +72,7 @@ const spaceRetryMs = 250
 
 /** Starts node 1 as the founder of a cluster, any other one as one that waits to be added. */
 export async function startMember(options: MemberOptions): Promise<Member> {
-  const { cluster, number, folder } = options
+  const { cluster, number, directory } = options
   const clock = systemClock
   const id = nodeIdOf(number)
   const memberId = options.memberId ?? id
@@ -134,7 +134,7 @@ export async function startMember(options: MemberOptions): Promise<Member> {
   }
   const storage: RaftStorage = await openRaftStorage({
     disk: options.disk ?? realDisk,
-    folder,
+    directory,
     keys: dataKeys,
     soon: clock.soon,
     log,

@@ -19,7 +19,7 @@ import { waitFor } from './wait.ts'
 export interface MemberProcessOptions {
   readonly number: number
   readonly start: number
-  readonly folder: string
+  readonly directory: string
   readonly port: number
   readonly tickMs?: number
   readonly electionTicks?: number
@@ -85,8 +85,8 @@ export async function startMembers(
       const start = (starts.get(number) ?? 0) + 1
       starts.set(number, start)
       const port = members[number - 1]?.address.port ?? 0
-      const folder = `${root}/${number}/raft`
-      const member = await startProcess(cluster, { number, start, folder, port, ...more })
+      const directory = `${root}/${number}/raft`
+      const member = await startProcess(cluster, { number, start, directory, port, ...more })
       members[number - 1] = member
       peers.setAddresses(member.id, [member.address])
       return member

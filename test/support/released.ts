@@ -3,7 +3,7 @@
 
 import { existsSync, mkdirSync, renameSync, rmSync, symlinkSync } from 'node:fs'
 import { join } from 'node:path'
-import { cacheFolder } from '../../scripts/lab/packages.ts'
+import { cacheDirectory } from '../../scripts/lab/packages.ts'
 import { run } from '../../scripts/process.ts'
 
 /** The commit that was released. */
@@ -26,22 +26,22 @@ export async function releasedLack(): Promise<string | undefined> {
 }
 
 /** Takes the sources out of git into a new folder; returns the words that run that agent. */
-export async function releasedCommand(folder: string): Promise<readonly string[]> {
-  await takeReleased(folder, ['agent', 'core', 'net', 'package.json'])
+export async function releasedCommand(directory: string): Promise<readonly string[]> {
+  await takeReleased(directory, ['agent', 'core', 'net', 'package.json'])
   return [
     // They lie elsewhere next time, so what is compiled of them goes with them.
-    ...['env', `NODE_COMPILE_CACHE=${join(folder, 'compiled')}`],
+    ...['env', `NODE_COMPILE_CACHE=${join(directory, 'compiled')}`],
     ...[process.execPath, '--disable-warning=ExperimentalWarning', '--expose-gc', '--'],
-    join(folder, 'agent/main.ts'),
+    join(directory, 'agent/main.ts'),
   ]
 }
 
 /** Path of the released executable, for machines of their own. Built once, in half a minute. */
 export async function releasedExecutable(): Promise<string> {
-  const folder = join(cacheFolder, 'released')
-  const path = join(folder, `agent-${releasedCommit}-${process.arch}`)
+  const directory = join(cacheDirectory, 'released')
+  const path = join(directory, `agent-${releasedCommit}-${process.arch}`)
   if (existsSync(path)) return path
-  const sources = join(folder, `sources-${process.pid}`)
+  const sources = join(directory, `sources-${process.pid}`)
   try {
     await takeReleased(sources, ['.'])
     const build = ['--disable-warning=ExperimentalWarning', 'scripts/build.ts']
@@ -54,12 +54,12 @@ export async function releasedExecutable(): Promise<string> {
   return path
 }
 
-async function takeReleased(folder: string, paths: readonly string[]): Promise<void> {
-  mkdirSync(folder, { recursive: true })
+async function takeReleased(directory: string, paths: readonly string[]): Promise<void> {
+  mkdirSync(directory, { recursive: true })
   const script = 'folder=$1; shift; git "$@" | tar --extract --directory "$folder"'
   const archive = [...git, 'archive', releasedCommit, ...paths]
-  const words = ['-o', 'pipefail', '-ec', script, 'bash', folder, ...archive]
+  const words = ['-o', 'pipefail', '-ec', script, 'bash', directory, ...archive]
   const taken = await run('bash', words, { timeoutMs: 60_000 })
   if (taken.code !== 0) throw new Error(`the released agent: ${taken.stderr.trim()}`)
-  symlinkSync(join(root, 'node_modules'), join(folder, 'node_modules'))
+  symlinkSync(join(root, 'node_modules'), join(directory, 'node_modules'))
 }

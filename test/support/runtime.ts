@@ -43,7 +43,7 @@ export function leaveNetwork(): void {
 }
 
 export interface TestRuntime {
-  readonly folder: string
+  readonly directory: string
   readonly runtime: Runtime
   readonly executor: Executor
   readonly logged: readonly string[]
@@ -58,10 +58,10 @@ export function openTestRuntime(
   defaults: Partial<ImageDefaults> = {},
   options: TestOptions = {},
 ): TestRuntime {
-  const folder = mkdtempSync(join(options.parent ?? tmpdir(), 'skep-runtime-'))
-  makeLayer(join(folder, 'layers/1/files'))
-  options.spoil?.(join(folder, 'layers/1/files'))
-  return openIn(folder, defaults, options)
+  const directory = mkdtempSync(join(options.parent ?? tmpdir(), 'skep-runtime-'))
+  makeLayer(join(directory, 'layers/1/files'))
+  options.spoil?.(join(directory, 'layers/1/files'))
+  return openIn(directory, defaults, options)
 }
 
 export interface TestOptions {
@@ -73,7 +73,7 @@ export interface TestOptions {
 }
 
 function openIn(
-  folder: string,
+  directory: string,
   defaults: Partial<ImageDefaults>,
   options: TestOptions,
 ): TestRuntime {
@@ -81,9 +81,9 @@ function openIn(
   const log = (level: string, event: string, fields?: object): void => {
     logged.push(`${level} ${event} ${JSON.stringify(fields ?? {})}`)
   }
-  const images = folderImages(folder, defaults)
+  const images = directoryImages(directory, defaults)
   const runtime = openRuntime({
-    folder: join(folder, 'runtime'),
+    directory: join(directory, 'runtime'),
     images,
     clock: systemClock,
     log,
@@ -92,13 +92,13 @@ function openIn(
   const executor = createEmbeddedExecutor({ runtime, nodeId: testNode, clock: systemClock, log })
   let isClosed = false
   return {
-    folder,
+    directory,
     runtime,
     executor,
     logged,
     reopen: () => {
       runtime.close()
-      return openIn(folder, defaults, options)
+      return openIn(directory, defaults, options)
     },
     close: async () => {
       if (isClosed) return
@@ -107,13 +107,13 @@ function openIn(
         await runtime.containers.remove(config.id, AbortSignal.timeout(20_000))
       }
       runtime.close()
-      rmSync(folder, { recursive: true, force: true })
+      rmSync(directory, { recursive: true, force: true })
     },
   }
 }
 
-function folderImages(folder: string, defaults: Partial<ImageDefaults>): RuntimeImages {
-  const layersFolder = join(folder, 'layers')
+function directoryImages(directory: string, defaults: Partial<ImageDefaults>): RuntimeImages {
+  const layersDirectory = join(directory, 'layers')
   const id = `sha256:${'1'.repeat(64)}`
   const config: ImageDefaults = {
     entrypoint: [],
@@ -126,9 +126,9 @@ function folderImages(folder: string, defaults: Partial<ImageDefaults>): Runtime
     stopSignal: '',
     ...defaults,
   }
-  const image = { id, config, layers: [join(layersFolder, '1/files')] }
+  const image = { id, config, layers: [join(layersDirectory, '1/files')] }
   return {
-    layersFolder,
+    layersDirectory,
     find: (reference) => (reference === id || reference === shell ? image : undefined),
     ensure: async (task) => {
       const { image: name } = task.spec.container

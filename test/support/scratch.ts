@@ -6,8 +6,8 @@ import { join } from 'node:path'
 import type { Test } from 'tap'
 
 /** Empty, and removed when the test ends. */
-export function scratchFolder(t: Test): string {
-  const folder = mkdtempSync(join(tmpdir(), 'skep-test-'))
-  t.teardown(() => rmSync(folder, { recursive: true, force: true }))
-  return folder
+export function scratchDirectory(t: Test): string {
+  const directory = mkdtempSync(join(tmpdir(), 'skep-test-'))
+  t.teardown(() => rmSync(directory, { recursive: true, force: true }))
+  return directory
 }

@@ -18,35 +18,35 @@ export function prepareSsh(test: Pick<Test, 'teardown'>): {
   /** The pid of each sshd that was started: one for each connection, however many commands it carries. */
   readonly servers: () => readonly string[]
 } {
-  const folder = mkdtempSync(join(tmpdir(), 'skep-ssh-'))
-  test.teardown(() => rmSync(folder, { recursive: true }))
+  const directory = mkdtempSync(join(tmpdir(), 'skep-ssh-'))
+  test.teardown(() => rmSync(directory, { recursive: true }))
   const program = (name: string, text: string): void =>
-    writeFileSync(join(folder, name), `#!/bin/sh\n${text}\n`, { mode: 0o755 })
-  const logins = join(folder, 'logins')
+    writeFileSync(join(directory, name), `#!/bin/sh\n${text}\n`, { mode: 0o755 })
+  const logins = join(directory, 'logins')
   writeFileSync(logins, '')
   program('agent', `echo >>${logins}\nexec ${agentCommand().join(' ')} "$@"`)
-  const servers = join(folder, 'servers')
+  const servers = join(directory, 'servers')
   writeFileSync(servers, '')
-  program('far', `echo $$ >>${servers}\nexec ${sshd} -i -f ${folder}/server`)
-  program('ssh', `exec ${ssh} -F ${folder}/client "$@"`)
-  process.env['PATH'] = `${folder}:${process.env['PATH']}`
+  program('far', `echo $$ >>${servers}\nexec ${sshd} -i -f ${directory}/server`)
+  program('ssh', `exec ${ssh} -F ${directory}/client "$@"`)
+  process.env['PATH'] = `${directory}:${process.env['PATH']}`
   for (const key of ['host-key', 'user-key']) {
-    spawnSync('ssh-keygen', ['-q', '-t', 'ed25519', '-N', '', '-f', join(folder, key)])
+    spawnSync('ssh-keygen', ['-q', '-t', 'ed25519', '-N', '', '-f', join(directory, key)])
   }
-  const server = `HostKey ${folder}/host-key
-AuthorizedKeysFile ${folder}/user-key.pub
+  const server = `HostKey ${directory}/host-key
+AuthorizedKeysFile ${directory}/user-key.pub
 StrictModes no
 SetEnv PATH=${process.env['PATH']}`
-  writeFileSync(join(folder, 'server'), server)
+  writeFileSync(join(directory, 'server'), server)
   const client = `LogLevel ERROR
-IdentityFile ${folder}/user-key
-UserKnownHostsFile ${folder}/known
+IdentityFile ${directory}/user-key
+UserKnownHostsFile ${directory}/known
 StrictHostKeyChecking accept-new
 Host far
-  ProxyCommand ${folder}/far
+  ProxyCommand ${directory}/far
 Host *
   ProxyCommand false`
-  writeFileSync(join(folder, 'client'), client)
+  writeFileSync(join(directory, 'client'), client)
   // Debian's service makes it when it starts; an sshd of root's does not go on without.
   if (process.getuid?.() === 0) mkdirSync('/run/sshd', { recursive: true })
   return {

@@ -18,10 +18,10 @@ const snapshotHeadBytes = 28
 const frameHeadBytes = 9
 
 /** All that these folders give away together. */
-export function plunder(folders: readonly string[]): readonly Loot[] {
-  const files = folders.flatMap((folder) =>
-    readdirSync(folder, { recursive: true, encoding: 'utf8' })
-      .map((name) => join(folder, name))
+export function plunder(directories: readonly string[]): readonly Loot[] {
+  const files = directories.flatMap((directory) =>
+    readdirSync(directory, { recursive: true, encoding: 'utf8' })
+      .map((name) => join(directory, name))
       .filter((path) => lstatSync(path).isFile())
       .map((path) => ({ path, bytes: readFileSync(path) })),
   )

@@ -22,8 +22,8 @@ export async function attachContainer(call: EngineRequestContext): Promise<void>
   const hasInput = isOn(call, 'stdin') && config.hasInput
   const pipe = hasInput && !config.isTty && !isStarted ? attachments.hold(config.id) : undefined
   // Before the answer: the client starts the container then, and it may write much at once.
-  const folder = call.parts.runtime.containers.folderOf(config.id)
-  const releaseLog = isStarted ? () => undefined : holdLog(folder)
+  const directory = call.parts.runtime.containers.directoryOf(config.id)
+  const releaseLog = isStarted ? () => undefined : holdLog(directory)
   const stream = takeOver(call, { isFramed: !config.isTty })
   if (pipe !== undefined) pipeInput(stream, pipe)
   const attached = { stream, id: config.id, isStarted, hasInput, releaseLog }

@@ -85,9 +85,9 @@ function processOf(
   body: JsonRecord,
   host: JsonRecord,
 ): Part<'command' | 'args' | 'env' | 'dir' | 'user' | 'groups' | 'tty' | 'openStdin' | 'init'> {
-  const folder = text(body['WorkingDir'])
-  if (!/^(\/|$)/.test(folder)) {
-    const words = `the working directory '${folder}' is invalid, it needs to be an absolute path`
+  const directory = text(body['WorkingDir'])
+  if (!/^(\/|$)/.test(directory)) {
+    const words = `the working directory '${directory}' is invalid, it needs to be an absolute path`
     throw new CodedError('bad-request', words)
   }
   const { StopTimeout: stopSeconds, Healthcheck: health } = body
@@ -100,7 +100,7 @@ function processOf(
     openStdin: body['OpenStdin'] === true,
     init: host['Init'] === true,
     ...defined({
-      dir: word(folder),
+      dir: word(directory),
       user: word(body['User']),
       stopSignal: word(body['StopSignal']),
       stopGraceNs: typeof stopSeconds === 'number' ? stopSeconds * nsPerSecond : undefined,

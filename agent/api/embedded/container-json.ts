@@ -138,7 +138,7 @@ function formatMount({ runtime }: EngineParts, mount: ContainerMount): object {
     return { ...common, Source: mount.source, Propagation: mount.propagation ?? 'rprivate' }
   }
   if (mount.type === 'tmpfs') return { ...common, Source: '' }
-  const Source = runtime.volumes.folderOf(mount.name)
+  const Source = runtime.volumes.directoryOf(mount.name)
   return { ...common, Mode: 'z', Name: mount.name, Source, Driver: 'local' }
 }
 
@@ -150,7 +150,7 @@ export function formatContainer(parts: EngineParts, container: Container): objec
   const networks = networksOf(parts, config, state.pid !== 0)
   const health = parts.runtime.health.stateOf(config.id)
   const [first = {}] = Object.values(networks)
-  const folder = parts.runtime.containers.folderOf(config.id)
+  const directory = parts.runtime.containers.directoryOf(config.id)
   const time = (ms: number | undefined): string => (ms === undefined ? never : formatTime(ms))
   const status = stateOf(parts, container)
   return {
@@ -186,10 +186,10 @@ export function formatContainer(parts: EngineParts, container: Container): objec
           }),
     },
     Image: config.image.id,
-    ResolvConfPath: join(folder, 'resolv.conf'),
-    HostsPath: join(folder, 'hosts'),
-    HostnamePath: join(folder, 'hostname'),
-    LogPath: join(folder, 'log'),
+    ResolvConfPath: join(directory, 'resolv.conf'),
+    HostsPath: join(directory, 'hosts'),
+    HostnamePath: join(directory, 'hostname'),
+    LogPath: join(directory, 'log'),
     Name: `/${config.name}`,
     RestartCount: parts.restarts.countOf(config.id),
     Driver: 'overlay2',
@@ -214,7 +214,7 @@ export function formatContainer(parts: EngineParts, container: Container): objec
       CapDrop: config.capabilityDrop,
       ...record(host),
     },
-    GraphDriver: { Name: 'overlay2', Data: { UpperDir: join(folder, 'upper') } },
+    GraphDriver: { Name: 'overlay2', Data: { UpperDir: join(directory, 'upper') } },
     Mounts: config.mounts.map((mount) => formatMount(parts, mount)),
     Config: {
       AttachStdin: false,

@@ -10,7 +10,7 @@ import { codeOf } from '../../../core/base/system-faults.ts'
 import { formatTime } from '../../../core/base/time.ts'
 import { mountPoints } from '../../../net/linux/mount-points.ts'
 import { drained } from '../../base/drained.ts'
-import { type LayerFolder, partsOf } from '../../containers/images/layer-folder.ts'
+import { type LayerDirectory, partsOf } from '../../containers/images/layer-folder.ts'
 import type { LayerWriterOptions } from '../../containers/images/layer-writer.ts'
 import { TarReader } from '../../containers/images/tar/tar-reader.ts'
 import { isMadeUp, packTree } from '../../containers/images/tar/tar-tree.ts'
@@ -25,7 +25,7 @@ const limits = { bytesMax: Number.POSITIVE_INFINITY, entriesMax: Number.POSITIVE
 const freeBytesMin = 256 * 1024 * 1024
 
 interface Place {
-  readonly folder: LayerFolder
+  readonly directory: LayerDirectory
   /** '' for the root itself. */
   readonly name: string
   readonly stat: Stats
@@ -40,7 +40,7 @@ export async function statPath(call: EngineRequestContext): Promise<void> {
     call.response.setHeader('X-Docker-Container-Path-Stat', describe(place))
     sendNothing(call)
   } finally {
-    place?.folder.close()
+    place?.directory.close()
     view.close()
   }
 }
@@ -54,7 +54,7 @@ export async function copyOut(call: EngineRequestContext): Promise<void> {
     call.response.setHeader('X-Docker-Container-Path-Stat', describe(place))
     await sendTree(call, place, archiveName(call.query.get('path') ?? ''))
   } finally {
-    place?.folder.close()
+    place?.directory.close()
     view.close()
   }
 }
@@ -63,11 +63,11 @@ export async function copyOut(call: EngineRequestContext): Promise<void> {
 export async function exportFiles(call: EngineRequestContext): Promise<void> {
   const view = await viewOf(call, { hasMounts: false })
   try {
-    const folder = view.enter()
+    const directory = view.enter()
     try {
-      await sendTree(call, { folder, name: '' }, '.')
+      await sendTree(call, { directory, name: '' }, '.')
     } finally {
-      folder.close()
+      directory.close()
     }
   } finally {
     view.close()
@@ -85,11 +85,11 @@ function archiveName(path: string): string {
 
 async function sendTree(
   { response }: EngineRequestContext,
-  { folder, name }: Pick<Place, 'folder' | 'name'>,
+  { directory, name }: Pick<Place, 'directory' | 'name'>,
   path: string,
 ): Promise<void> {
   response.writeHead(200, { 'Content-Type': 'application/x-tar' })
-  for (const bytes of packTree(folder, { name, path })) {
+  for (const bytes of packTree(directory, { name, path })) {
     if (response.destroyed) return
     if (!response.write(bytes)) await drained(response)
   }
@@ -114,9 +114,9 @@ async function writeInto(call: EngineRequestContext, view: StoppedFiles): Promis
   const path = call.query.get('path') ?? ''
   const place = open(call, view)
   const { stat } = place
-  place.folder.close()
+  place.directory.close()
   // A link to a folder is as good as one.
-  if (stat.isSymbolicLink()) open(call, view, `${path}/`).folder.close()
+  if (stat.isSymbolicLink()) open(call, view, `${path}/`).directory.close()
   else if (!stat.isDirectory()) {
     throw new CodedError('bad-request', 'extraction point is not a directory')
   }
@@ -158,9 +158,11 @@ function replacementRule(
     if (mounts.has(shown)) {
       throw new CodedError('conflict', `${shown} is a mount of the container: write to its source`)
     }
-    const isFolder = there.isDirectory()
-    if (isFolder === (by === 'folder') || !isOn(call, 'noOverwriteDirNonDir')) return
-    const [old, other] = isFolder ? ['directory', 'non-directory'] : ['non-directory', 'directory']
+    const isDirectory = there.isDirectory()
+    if (isDirectory === (by === 'directory') || !isOn(call, 'noOverwriteDirNonDir')) return
+    const [old, other] = isDirectory
+      ? ['directory', 'non-directory']
+      : ['non-directory', 'directory']
     throw new CodedError('bad-request', `cannot overwrite ${old} "${shown}" with ${other}`)
   }
 }
@@ -181,26 +183,26 @@ function open(
   const missing = (): never => {
     throw new CodedError('not-found', `Could not find the file ${path} in container ${param(call)}`)
   }
-  const folder = view.enter()
+  const directory = view.enter()
   try {
     const parts = partsOf(Buffer.from(path).toString('latin1'))
     // A slash at the end means what a link leads to.
     const name = path.endsWith('/') || parts.at(-1) === '..' ? '' : (parts.pop() ?? '')
-    folder.go(parts, missing)
-    if (name !== '' && isMadeUp(folder)) missing()
+    directory.go(parts, missing)
+    if (name !== '' && isMadeUp(directory)) missing()
     const stat =
       name === ''
-        ? fstatSync(folder.here.fd)
-        : lstatSync(folder.place(name), { throwIfNoEntry: false })
-    return { folder, name, stat: stat ?? missing() }
+        ? fstatSync(directory.here.fd)
+        : lstatSync(directory.place(name), { throwIfNoEntry: false })
+    return { directory, name, stat: stat ?? missing() }
   } catch (error) {
-    folder.close()
+    directory.close()
     throw hasCode(error, 'invalid-argument') ? missing() : error
   }
 }
 
-function describe({ folder, name, stat }: Place): string {
-  const linkTarget = stat.isSymbolicLink() ? readlinkSync(folder.place(name)) : ''
+function describe({ directory, name, stat }: Place): string {
+  const linkTarget = stat.isSymbolicLink() ? readlinkSync(directory.place(name)) : ''
   // Go's bits of a mode: the kinds stand above the permissions.
   const kind = stat.isDirectory() ? 2 ** 31 : stat.isSymbolicLink() ? 2 ** 27 : 0
   const mode = kind + (stat.mode & 0o777)

@@ -16,7 +16,7 @@ export async function diskUse(call: EngineRequestContext): Promise<void> {
   // A folder of a layer belongs to all images that have it.
   const layers = new Map(
     sizes.flatMap(({ image, layers }) =>
-      image.layers.toReversed().map((folder, at) => [folder, layers[at] ?? 0] as const),
+      image.layers.toReversed().map((directory, at) => [directory, layers[at] ?? 0] as const),
     ),
   )
   sendJson(call, 200, {
@@ -36,7 +36,7 @@ export async function diskUse(call: EngineRequestContext): Promise<void> {
       runtime.volumes.list().map(async (volume) => ({
         ...formatVolume(call, volume),
         UsageData: {
-          Size: await bytesUnder(runtime.volumes.folderOf(volume.name)),
+          Size: await bytesUnder(runtime.volumes.directoryOf(volume.name)),
           RefCount: usersOf(call, volume.name).length,
         },
       })),
@@ -50,6 +50,6 @@ export async function sizesOf(
   { images, runtime }: EngineParts,
   { id, image }: { readonly id: string; readonly image: { readonly id: string } },
 ): Promise<{ readonly SizeRw: number; readonly SizeRootFs: number }> {
-  const SizeRw = await bytesUnder(join(runtime.containers.folderOf(id), 'upper'))
+  const SizeRw = await bytesUnder(join(runtime.containers.directoryOf(id), 'upper'))
   return { SizeRw, SizeRootFs: SizeRw + (images.find(image.id)?.sizeBytes ?? 0) }
 }

@@ -28,14 +28,14 @@ export async function createExec(call: EngineRequestContext): Promise<void> {
   }
   const args = list(body['Cmd']).map(text)
   if (args.length === 0) throw new CodedError('bad-request', 'No exec command specified')
-  const [folder, user] = [text(body['WorkingDir']), text(body['User'])]
+  const [directory, user] = [text(body['WorkingDir']), text(body['User'])]
   const exec = call.parts.executions.make({
     container,
     wantsOutput: body['AttachStdout'] === true || body['AttachStderr'] === true,
     program: {
       args,
       env: list(body['Env']).map(text),
-      ...(folder === '' ? {} : { folder }),
+      ...(directory === '' ? {} : { directory }),
       ...(user === '' ? {} : { user }),
       isPrivileged: body['Privileged'] === true,
       isTty: body['Tty'] === true,

@@ -5,7 +5,7 @@ import { constants, type Dirent } from 'node:fs'
 import { lstat, open, readdir } from 'node:fs/promises'
 
 const blockBytes = 512
-const folderFlags = constants.O_RDONLY | constants.O_DIRECTORY
+const directoryFlags = constants.O_RDONLY | constants.O_DIRECTORY
 /** Each is a descriptor while we are in it; real trees have some twenty. What is deeper counts nothing. */
 const depthMax = 200
 
@@ -13,11 +13,11 @@ const depthMax = 200
 export async function bytesUnder(path: string, depth = 0): Promise<number> {
   if (depth > depthMax) return 0
   // The first one is the host's.
-  const flags = depth === 0 ? folderFlags : folderFlags | constants.O_NOFOLLOW
-  const folder = await open(path, flags).catch(() => undefined)
-  if (folder === undefined) return 0
+  const flags = depth === 0 ? directoryFlags : directoryFlags | constants.O_NOFOLLOW
+  const directory = await open(path, flags).catch(() => undefined)
+  if (directory === undefined) return 0
   try {
-    const here = `/proc/self/fd/${folder.fd}`
+    const here = `/proc/self/fd/${directory.fd}`
     const entries = await readdir(here, { withFileTypes: true }).catch((): Dirent[] => [])
     let sum = 0
     for (const entry of entries) {
@@ -31,6 +31,6 @@ export async function bytesUnder(path: string, depth = 0): Promise<number> {
     }
     return sum
   } finally {
-    await folder.close()
+    await directory.close()
   }
 }

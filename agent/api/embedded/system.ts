@@ -77,7 +77,7 @@ export async function info(call: EngineRequestContext): Promise<void> {
     MemTotal: totalmem(),
     Name: hostname(),
     ServerVersion: agentVersion,
-    DockerRootDir: images.layersFolder.replace(/\/images\/layers$/, ''),
+    DockerRootDir: images.layersDirectory.replace(/\/images\/layers$/, ''),
     Labels: Object.entries(labels).map(([key, value]) => `${key}=${value}`),
     ExperimentalBuild: false,
     LiveRestoreEnabled: true,

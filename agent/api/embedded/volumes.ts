@@ -90,7 +90,7 @@ export async function pruneVolumes(call: EngineRequestContext): Promise<void> {
     const { name, isAnonymous } = volume
     if (!(isAll || isAnonymous) || !isMeant(labelsOf(volume)) || isUsed(call, name)) continue
     if (containers.isOfDamaged(volume)) continue
-    const bytes = await bytesUnder(volumes.folderOf(name))
+    const bytes = await bytesUnder(volumes.directoryOf(name))
     // A container may have come to use it meanwhile.
     if (isUsed(call, name)) continue
     await volumes.remove(name)
@@ -125,7 +125,7 @@ export function formatVolume({ parts }: EngineRequestContext, volume: Volume): o
     CreatedAt: formatTime(volume.createdAtMs),
     Driver: 'local',
     Labels: labelsOf(volume),
-    Mountpoint: parts.runtime.volumes.folderOf(volume.name),
+    Mountpoint: parts.runtime.volumes.directoryOf(volume.name),
     Name: volume.name,
     Options: null,
     Scope: 'local',

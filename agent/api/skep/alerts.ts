@@ -8,11 +8,11 @@ import { clusterName } from '../../../core/status/cluster-name.ts'
 import { conditionsOf } from '../../../core/status/conditions.ts'
 import { findSecret } from '../../../core/store/query.ts'
 import { systemClock } from '../../base/clock.ts'
-import { Teller } from '../../outbound/teller.ts'
+import { Notifier } from '../../outbound/teller.ts'
 import type { ClusterRequestContext } from '../cluster-context.ts'
 import { param, sendJson } from '../http/request-context.ts'
 import { readView } from '../read-view.ts'
-import { createSights } from './overview-sight.ts'
+import { createViewSource } from './overview-sight.ts'
 
 /** Throws not-found, failed-precondition (it is no target), unavailable (it has not taken the message). */
 export async function tellTarget(call: ClusterRequestContext): Promise<void> {
@@ -23,17 +23,17 @@ export async function tellTarget(call: ClusterRequestContext): Promise<void> {
     const text = `secret ${spec.name} is no target of alerts: make one with "agent secret create --label ${alertLabel}=ntfy NAME -"`
     throw new CodedError('failed-precondition', text)
   }
-  const sight = createSights(backend).examined()
-  const { nowMs, utcOffsetMs = 0 } = sight
+  const input = createViewSource(backend).examined()
+  const { nowMs, utcOffsetMs = 0 } = input
   const sender = {
     nowMs,
     utcOffsetMs,
     id: backend.state().nodeId ?? '',
     cluster: clusterName(view),
   }
-  const teller = new Teller({ clock: systemClock, log })
-  const fault = await teller.tell(spec, statusMessage(conditionsOf(sight.view, sight), sender))
-  teller.close()
+  const notifier = new Notifier({ clock: systemClock, log })
+  const fault = await notifier.tell(spec, statusMessage(conditionsOf(input.view, input), sender))
+  notifier.close()
   if (fault !== undefined) {
     throw new CodedError('unavailable', `${spec.name} was not told: ${fault.reason}`)
   }

@@ -17,7 +17,7 @@ import { countTasks, type ServiceCounts } from '../../../core/store/query.ts'
 import type { View } from '../../../core/store/view.ts'
 import { type Column, type Metric, single, tabulate } from '../../base/metrics.ts'
 import type { ControlApi } from '../backend.ts'
-import { createSights } from './overview-sight.ts'
+import { createViewSource } from './overview-sight.ts'
 
 /** Nodes have 5 s to answer, and Prometheus waits for 10. */
 const countersMsMax = 8_000
@@ -29,12 +29,12 @@ export async function leaderMetrics(backend: ControlApi): Promise<readonly Metri
     nodeId !== undefined && backend.managerStatus(nodeId)?.isLeader === true
   if (!isLeader()) return []
   try {
-    const counters = await (await backend.figures()).counters(AbortSignal.timeout(countersMsMax))
+    const counters = await (await backend.usage()).counters(AbortSignal.timeout(countersMsMax))
     await backend.read()
     if (!isLeader()) return []
-    const sight = createSights(backend).now()
-    const conditions = conditionsOf(sight.view, sight)
-    return clusterMetrics(sight.view, { counters, conditions, nowMs: backend.nowMs() })
+    const input = createViewSource(backend).now()
+    const conditions = conditionsOf(input.view, input)
+    return clusterMetrics(input.view, { counters, conditions, nowMs: backend.nowMs() })
   } catch (error) {
     if (!(error instanceof CodedError)) throw error
     return []

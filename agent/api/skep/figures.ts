@@ -2,39 +2,39 @@
 // the answers are in core/figures/figures.ts. No leader is needed: figures are the nodes' own.
 
 import { CodedError } from '../../../core/base/error.ts'
-import type { Figures, History, ServiceTrends } from '../../../core/figures/figures.ts'
+import type { History, ServiceTrends, UsageSnapshot } from '../../../core/figures/figures.ts'
 import { drained } from '../../base/drained.ts'
-import type { ClusterFigures } from '../../figures/cluster-figures.ts'
+import type { ClusterUsage } from '../../figures/cluster-figures.ts'
 import type { ClusterRequestContext } from '../cluster-context.ts'
 import { readFlag, sendJson } from '../http/request-context.ts'
 
 /** Throws bad-request, not-found, not-in-swarm. */
-export async function showFigures(call: ClusterRequestContext): Promise<void> {
+export async function showUsage(call: ClusterRequestContext): Promise<void> {
   const { api, query, response, signal } = call
   const [isFollowed, hasAllTasks] = [readFlag(call, 'follow'), readFlag(call, 'tasks')]
   if (readFlag(call, 'history')) {
     if (isFollowed || hasAllTasks) throw wrong('history=true goes with neither follow nor tasks')
-    return sendJson(call, 200, await readHistory(call, await api.backend.figures()))
+    return sendJson(call, 200, await readHistory(call, await api.backend.usage()))
   }
   if (query.has('node')) throw wrong('node= is for history=true: without it all nodes are shown')
-  const source = await api.backend.figures()
+  const source = await api.backend.usage()
   const ids = new Set(query.getAll('service').map((name) => source.serviceId(name)))
-  const narrowed = (figures: Figures): Figures =>
+  const narrowed = (usage: UsageSnapshot): UsageSnapshot =>
     hasAllTasks
-      ? figures
-      : { ...figures, Tasks: figures.Tasks.filter(({ ServiceID }) => ids.has(ServiceID)) }
+      ? usage
+      : { ...usage, Tasks: usage.Tasks.filter(({ ServiceID }) => ids.has(ServiceID)) }
   if (!isFollowed) return sendJson(call, 200, narrowed(await source.now(signal)))
   response.writeHead(200, { 'Content-Type': 'application/json' })
   response.flushHeaders()
-  for await (const figures of source.follow(signal)) {
-    if (!response.write(`${JSON.stringify(narrowed(figures))}\n`)) await drained(response)
+  for await (const usage of source.follow(signal)) {
+    if (!response.write(`${JSON.stringify(narrowed(usage))}\n`)) await drained(response)
   }
   response.end()
 }
 
 function readHistory(
   { query, signal }: ClusterRequestContext,
-  source: ClusterFigures,
+  source: ClusterUsage,
 ): Promise<History | ServiceTrends> {
   const count = query.getAll('service').length + query.getAll('node').length
   if (count > 1) throw wrong(`a history is of one service or one node, ${count} are named`)

@@ -11,7 +11,7 @@ import { CodedError, reasonOf } from '../../../core/base/error.ts'
 import { limits } from '../../../core/base/limits.ts'
 import type { Log } from '../../../core/base/log-record.ts'
 import type { MetricsAddress } from '../../base/config.ts'
-import { makeFolder } from '../../base/folders.ts'
+import { makeDirectory } from '../../base/folders.ts'
 import { metricsContentType } from '../../base/metrics.ts'
 import { createHttpListener } from '../http/http-listener.ts'
 import { removeStale } from '../http/socket-file.ts'
@@ -44,7 +44,7 @@ export async function openMetricsServer(address: MetricsAddress, log: Log): Prom
     log,
   })
   if (typeof address === 'string') {
-    makeFolder({ path: dirname(address), flag: 'metrics-addr', mode: 0o755 })
+    makeDirectory({ path: dirname(address), flag: 'metrics-addr', mode: 0o755 })
     await removeStale(address, 'metrics-addr')
   }
   try {

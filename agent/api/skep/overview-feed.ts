@@ -10,7 +10,7 @@ import { OverviewTracker } from '../../../core/status/overview-tracker.ts'
 import { systemClock } from '../../base/clock.ts'
 import type { ControlApi } from '../backend.ts'
 import type { ClusterRequestContext } from '../cluster-context.ts'
-import { createSights, type Sights } from './overview-sight.ts'
+import { createViewSource, type ViewSource } from './overview-sight.ts'
 
 const lineGapMsMin = 250
 const lookGapMsMax = 1_000
@@ -43,7 +43,7 @@ export async function followOverview(
 }
 
 class OverviewFeed {
-  readonly #sights: Sights
+  readonly #viewSource: ViewSource
   readonly #tracker: OverviewTracker
   readonly #unwatch: () => void
   readonly #ready: Promise<void>
@@ -62,7 +62,7 @@ class OverviewFeed {
   #leaderId: string | undefined
 
   constructor(backend: ControlApi, options: { readonly hasServices: boolean }) {
-    this.#sights = createSights(backend)
+    this.#viewSource = createViewSource(backend)
     this.#tracker = new OverviewTracker(options)
     this.#unwatch = backend.watch((applied) => {
       this.#tracker.note(applied)
@@ -125,18 +125,18 @@ class OverviewFeed {
   #look(): void {
     if (this.#isClosed) return
     const steadyMs = systemClock.steadyMs()
-    const sight = this.#sights.now()
+    const input = this.#viewSource.now()
     const isSilent = steadyMs - this.#sentAtMs >= silenceMsMax
     const change =
-      this.#tracker.look(sight, steadyMs) ?? (isSilent ? { NowMs: sight.nowMs } : undefined)
+      this.#tracker.look(input, steadyMs) ?? (isSilent ? { NowMs: input.nowMs } : undefined)
     if (change !== undefined) this.#sentAtMs = steadyMs
     this.#send(change)
     this.#lookedAtMs = steadyMs
     this.#isLookSoon = false
     this.#lookAfter(lookGapMsMax)
-    const isDoubted = sight.leaderId !== this.#leaderId || sight.leaderlessSinceMs !== undefined
+    const isDoubted = input.leaderId !== this.#leaderId || input.leaderlessSinceMs !== undefined
     if (isDoubted || steadyMs - this.#caughtUpAtMs >= catchUpMs) this.#catchUpSoon()
-    this.#leaderId = sight.leaderId
+    this.#leaderId = input.leaderId
   }
 
   #send(change: object | undefined): void {
@@ -156,7 +156,7 @@ class OverviewFeed {
 
   async #catchUp(): Promise<void> {
     this.#caughtUpAtMs = Infinity
-    await this.#sights.catchUp()
+    await this.#viewSource.catchUp()
     this.#caughtUpAtMs = systemClock.steadyMs()
   }
 }

@@ -5,38 +5,38 @@ import { CodedError } from '../../../core/base/error.ts'
 import type { NodeId } from '../../../core/base/id.ts'
 import { type Node, nodeName } from '../../../core/object/node.ts'
 import type { Alone } from '../../../core/status/condition.ts'
-import type { Sight } from '../../../core/status/overview-tracker.ts'
+import type { OverviewInput } from '../../../core/status/overview-tracker.ts'
 import { ownView } from '../../../core/status/own-view.ts'
 import type { View } from '../../../core/store/view.ts'
 import { localOffsetMs } from '../../base/time-zones.ts'
 import type { ControlApi, OwnNode } from '../backend.ts'
 
-export interface Sights {
+export interface ViewSource {
   /** Asks the leader how far the log is, what time it has and who answers it. Resolves also if there is none. */
   readonly catchUp: () => Promise<void>
   /** Asks nobody. */
-  readonly now: () => Sight
+  readonly now: () => OverviewInput
   /** The same, with all that the doctor finds on this machine at this moment. */
-  readonly examined: () => Sight
+  readonly examined: () => OverviewInput
 }
 
 /** Times that must not move between two looks are remembered here. */
-export function createSights(backend: ControlApi): Sights {
+export function createViewSource(backend: ControlApi): ViewSource {
   let isLeaderHeard = true
   let firstSeen = new Map<string, number>()
-  const sightOf = (isExamined: boolean): Sight => {
+  const inputOf = (isExamined: boolean): OverviewInput => {
     const seen = new Map<string, number>()
     const since = (what: string, atMs: number): number => {
       seen.set(what, firstSeen.get(what) ?? atMs)
       return firstSeen.get(what) ?? atMs
     }
     const known = knownCluster(backend)
-    const sight =
+    const input =
       known === undefined
-        ? nodeSight(backend, { own: backend.own({ isExamined }), since })
-        : clusterSight(backend, { ...known, isLeaderHeard, isExamined, since })
+        ? nodeOverviewInput(backend, { own: backend.own({ isExamined }), since })
+        : clusterOverviewInput(backend, { ...known, isLeaderHeard, isExamined, since })
     firstSeen = seen
-    return sight
+    return input
   }
   return {
     catchUp: async () => {
@@ -48,8 +48,8 @@ export function createSights(backend: ControlApi): Sights {
         isLeaderHeard = error.code !== 'no-leader' && error.code !== 'timeout'
       }
     },
-    now: () => sightOf(false),
-    examined: () => sightOf(true),
+    now: () => inputOf(false),
+    examined: () => inputOf(true),
   }
 }
 
@@ -63,14 +63,14 @@ function knownCluster(backend: ControlApi): ReturnType<ControlApi['stale']> | un
   return known.view.cluster() === undefined ? undefined : known
 }
 
-function clusterSight(
+function clusterOverviewInput(
   backend: ControlApi,
   known: ReturnType<ControlApi['stale']> & {
     readonly isLeaderHeard: boolean
     readonly isExamined: boolean
     readonly since: Since
   },
-): Sight {
+): OverviewInput {
   const { view, ageMs, isLeaderHeard, isExamined, since } = known
   const { nowMs, wallMs } = backend.leaderTime()
   const own = view.get('node', backend.state().nodeId ?? '')
@@ -105,7 +105,10 @@ function withOwnMachine(view: View, own: Node, backend: ControlApi): View {
   return { ...view, all: all as View['all'] }
 }
 
-function nodeSight(backend: ControlApi, { own, since }: { own: OwnNode; since: Since }): Sight {
+function nodeOverviewInput(
+  backend: ControlApi,
+  { own, since }: { own: OwnNode; since: Since },
+): OverviewInput {
   const nowMs = backend.nowMs()
   const node = { ...own.node, updatedAtMs: since('node', nowMs) }
   return {

@@ -5,19 +5,19 @@ import type { ClusterRequestContext } from '../cluster-context.ts'
 import { readFlag, sendJson } from '../http/request-context.ts'
 import { staleHeader } from '../read-view.ts'
 import { followOverview } from './overview-feed.ts'
-import { createSights } from './overview-sight.ts'
+import { createViewSource } from './overview-sight.ts'
 
 /** `follow=true`: then what changes. `services=false`: without services and tasks. Throws bad-request, resource-exhausted. */
 export async function showOverview(call: ClusterRequestContext): Promise<void> {
   const hasServices = !call.query.has('services') || readFlag(call, 'services')
   if (readFlag(call, 'follow')) return followOverview(call, { hasServices })
-  const sights = createSights(call.api.backend)
-  await sights.catchUp()
-  const sight = sights.examined()
-  if (sight.leaderlessSinceMs !== undefined) {
-    call.response.setHeader(staleHeader, sight.nowMs - sight.leaderlessSinceMs)
+  const viewSource = createViewSource(call.api.backend)
+  await viewSource.catchUp()
+  const input = viewSource.examined()
+  if (input.leaderlessSinceMs !== undefined) {
+    call.response.setHeader(staleHeader, input.nowMs - input.leaderlessSinceMs)
   }
   const tracker = new OverviewTracker({ hasServices })
-  tracker.look(sight, 0)
+  tracker.look(input, 0)
   sendJson(call, 200, tracker.whole())
 }

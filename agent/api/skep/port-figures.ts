@@ -12,7 +12,7 @@ import type { ControlApi } from '../backend.ts'
 type Document = Readonly<Record<string, unknown>>
 
 /** The figures; undefined for a service without a port in the mesh. */
-export async function portFigures(
+export async function portStats(
   backend: Pick<ControlApi, 'portReports'>,
   view: View,
   service: Service,
@@ -29,10 +29,10 @@ export async function portFigures(
     ...(await backend.portReports(service.spec.name, asked)),
     ...down.map(({ id }) => ({ nodeId: id, missed: 'the node is down' })),
   ]
-  return formatFigures(view, { ports, answers })
+  return formatPortStats(view, { ports, answers })
 }
 
-export function formatFigures(
+export function formatPortStats(
   view: View,
   {
     ports,
@@ -65,7 +65,7 @@ export function formatFigures(
           ...defined({ Reason: report.reason }),
           ...sums([report]),
         })),
-        Tasks: taskFigures(view, reports),
+        Tasks: taskUsage(view, reports),
       }
     }),
     ...(missed.length === 0 ? {} : { Missed: missed }),
@@ -86,8 +86,8 @@ function reportOf(reports: readonly PortReport[], port: PortConfig): PortReport 
 }
 
 function sums(reports: readonly PortReport[]): Document {
-  const sum = (figure: (report: PortReport) => number): number =>
-    reports.reduce((total, report) => total + figure(report), 0)
+  const sum = (usageValue: (report: PortReport) => number): number =>
+    reports.reduce((total, report) => total + usageValue(report), 0)
   return {
     Connections: sum(({ totals }) => totals.connections - totals.carried),
     Open: sum(({ connections = 0 }) => connections),
@@ -100,7 +100,7 @@ function sums(reports: readonly PortReport[]): Document {
 }
 
 /** Each task as its own node has counted it; of a node that reports nothing, as the others have. */
-function taskFigures(view: View, reports: readonly PortReport[]): readonly Document[] {
+function taskUsage(view: View, reports: readonly PortReport[]): readonly Document[] {
   const byTask = Map.groupBy(
     reports.flatMap(({ backends }) => backends),
     ({ taskId }) => taskId,
@@ -116,8 +116,8 @@ function formatTask(
 ): Document & { readonly Slot: number } {
   const own = seen.filter(({ isHere }) => isHere)
   const counted = own.length > 0 ? own : seen
-  const sum = (figure: (report: BackendReport) => number): number =>
-    counted.reduce((total, report) => total + figure(report), 0)
+  const sum = (usageValue: (report: BackendReport) => number): number =>
+    counted.reduce((total, report) => total + usageValue(report), 0)
   const task = view.get('task', taskId)
   return {
     ID: taskId,

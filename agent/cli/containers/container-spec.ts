@@ -25,7 +25,7 @@ export interface ContainerSources {
   /** What --security-opt says, with the text of files for their names. */
   readonly securityOptions: readonly string[]
   /** The folder that relative paths start from. */
-  readonly folder: string
+  readonly directory: string
 }
 
 export interface ContainerJson {
@@ -41,7 +41,7 @@ export interface ContainerJson {
 export function buildContainer(sources: ContainerSources): ContainerJson {
   const { flags, image, command, env, labels } = sources
   const ports = portsOf(flags)
-  const volumes = volumesOf(flags, sources.folder)
+  const volumes = volumesOf(flags, sources.directory)
   const { mode, endpoints } = networksOf(flags)
   const health: HealthJson | undefined = healthOf(flags)
   return {
@@ -97,7 +97,7 @@ function attachedOf(flags: FlagValues) {
   }
 }
 
-function hostConfigOf({ flags, folder, securityOptions }: ContainerSources) {
+function hostConfigOf({ flags, directory, securityOptions }: ContainerSources) {
   const isRemoved = flags.isOn('rm')
   const restart = restartPolicy(flags.text('restart'))
   if (isRemoved && !['', 'no'].includes(restart?.Name ?? '')) {
@@ -111,7 +111,7 @@ function hostConfigOf({ flags, folder, securityOptions }: ContainerSources) {
     Type: flags.text('log-driver'),
     Config: nonEmpty(Object.entries(recordOf(flags.all('log-opt')))),
   })
-  const mounts: readonly MountJson[] = flags.all('mount').map((text) => parseMount(text, folder))
+  const mounts: readonly MountJson[] = flags.all('mount').map((text) => parseMount(text, directory))
   const set = pruneZeros({
     AutoRemove: isRemoved,
     RestartPolicy: restart,
@@ -181,7 +181,7 @@ function devicesOf(text: string) {
 }
 
 /** `-v /data` is a volume without a name, the others have a source in front. */
-function volumesOf(flags: FlagValues, folder: string) {
+function volumesOf(flags: FlagValues, directory: string) {
   const all = flags.all('volume')
   return {
     anonymous: all.filter((text) => !text.includes(':')),
@@ -189,7 +189,7 @@ function volumesOf(flags: FlagValues, folder: string) {
       .filter((text) => text.includes(':'))
       .map((text) => {
         const { before, after } = cut(text, ':')
-        return before.startsWith('.') ? `${posix.resolve(folder, before)}:${after}` : text
+        return before.startsWith('.') ? `${posix.resolve(directory, before)}:${after}` : text
       }),
   }
 }

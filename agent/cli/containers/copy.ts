@@ -64,7 +64,7 @@ async function copyOut(
     return
   }
   const source = { name: posix.basename(whole), isContents, ...statOf(answer.headers) }
-  const there = posix.resolve(io.folder, to.path)
+  const there = posix.resolve(io.directory, to.path)
   const files = await io.localFiles()
   const place = targetOf(source, { path: there, given: to.path, there: files.find(there, true) })
   const counter = counted(answer.body)
@@ -92,14 +92,14 @@ async function copyIn(
     })
   }
   if (from.path === '-') {
-    if (found?.isFolder === false) {
+    if (found?.isDirectory === false) {
       throw exitError(`destination "${args[1]}" must be a directory`, 1)
     }
     return send(whole, io.streamFile('-'))
   }
   const files = await io.localFiles()
   const isContents = isAllOf(from.path)
-  const here = posix.resolve(io.folder, from.path)
+  const here = posix.resolve(io.directory, from.path)
   const isFollowed = flags.isOn('follow-link') || isInside(from.path)
   const source = files.find(here, isFollowed)
   if (source === undefined) throw exitError(`lstat ${here}: no such file or directory`, 1)
@@ -113,7 +113,7 @@ async function copyIn(
     isOwned: flags.isOn('archive'),
   })
   const counter = counted(packed)
-  await send(place.folder, counter.bytes)
+  await send(place.directory, counter.bytes)
   const shown = `${formatDecimalBytes(counter.count(), 3)} to ${args[1]}`
   report(io, flags.isOn('quiet'), shown)
 }
@@ -138,14 +138,14 @@ export function targetOf(
     readonly given: string
     readonly there: LocalFile | undefined
   },
-): { readonly folder: string; readonly name: string } {
-  const asNamed = { folder: posix.dirname(to.path), name: posix.basename(to.path) || '.' }
-  if (to.there?.isFolder === true) {
-    const isInside = !(source.isFolder && source.isContents) && source.name !== ''
-    return { folder: to.path, name: isInside ? source.name : '.' }
+): { readonly directory: string; readonly name: string } {
+  const asNamed = { directory: posix.dirname(to.path), name: posix.basename(to.path) || '.' }
+  if (to.there?.isDirectory === true) {
+    const isInside = !(source.isDirectory && source.isContents) && source.name !== ''
+    return { directory: to.path, name: isInside ? source.name : '.' }
   }
-  if (to.there !== undefined && source.isFolder) throw exitError('cannot copy directory', 1)
-  if (!source.isFolder && to.given.endsWith('/')) throw exitError('no such directory', 1)
+  if (to.there !== undefined && source.isDirectory) throw exitError('cannot copy directory', 1)
+  if (!source.isDirectory && to.given.endsWith('/')) throw exitError('no such directory', 1)
   return asNamed
 }
 
@@ -165,16 +165,16 @@ async function findInContainer(
   }
   const found = await stat(path)
   if (found === undefined) return undefined
-  if (found.linkTarget === '') return { path, isFolder: found.isFolder }
+  if (found.linkTarget === '') return { path, isDirectory: found.isDirectory }
   const target = posix.resolve(posix.dirname(path), found.linkTarget)
-  return { path: target, isFolder: (await stat(target))?.isFolder === true }
+  return { path: target, isDirectory: (await stat(target))?.isDirectory === true }
 }
 
 /** Go's bit of a mode for folders. */
-const folderBit = 2 ** 31
+const directoryBit = 2 ** 31
 
 function statOf(headers: Readonly<Record<string, string | undefined>>): {
-  readonly isFolder: boolean
+  readonly isDirectory: boolean
   readonly linkTarget: string
 } {
   const text = Buffer.from(headers['x-docker-container-path-stat'] ?? '', 'base64').toString()
@@ -182,7 +182,7 @@ function statOf(headers: Readonly<Record<string, string | undefined>>): {
     readonly mode?: number
     readonly linkTarget?: string
   }
-  return { isFolder: mode >= folderBit, linkTarget }
+  return { isDirectory: mode >= directoryBit, linkTarget }
 }
 
 function counted(source: AsyncIterable<Uint8Array>): {

@@ -137,7 +137,7 @@ async function readRequest({ args, flags, io }: CommandContext): Promise<Contain
     flags,
     image,
     command,
-    folder: io.folder,
+    directory: io.directory,
     env: [...(await readEnvFiles(io, flags.all('env-file'))), ...envOf(flags, 'env', io.env)],
     // A name alone is no variable of ours here.
     labels: [

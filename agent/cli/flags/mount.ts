@@ -8,7 +8,7 @@ import { cut } from './key-value.ts'
 import { parseBool, parseUint } from './number.ts'
 
 /** Reads one --mount value; a source that starts with `.` is taken from `folder`. */
-export function parseMount(text: string, folder: string): MountJson {
+export function parseMount(text: string, directory: string): MountJson {
   let mount: MountJson = { Type: 'volume' }
   for (const field of parseCsv(text)) {
     const { before, after: value, isCut } = cut(field, '=')
@@ -18,7 +18,7 @@ export function parseMount(text: string, folder: string): MountJson {
       throw invalid(`invalid field '${field}' must be a key=value pair`)
     }
     if (read === undefined) throw invalid(`unexpected key '${key}' in '${field}'`)
-    mount = read(mount, { key, value, hasValue: isCut, folder })
+    mount = read(mount, { key, value, hasValue: isCut, directory })
   }
   checkOptions(mount)
   return mount
@@ -29,13 +29,16 @@ interface FieldText {
   readonly value: string
   readonly hasValue: boolean
 }
-type FieldReader = (mount: MountJson, field: FieldText & { readonly folder: string }) => MountJson
+type FieldReader = (
+  mount: MountJson,
+  field: FieldText & { readonly directory: string },
+) => MountJson
 
 const switches = ['readonly', 'ro', 'volume-nocopy', 'bind-nonrecursive']
 
-const source: FieldReader = (mount, { value, folder }) => ({
+const source: FieldReader = (mount, { value, directory }) => ({
   ...mount,
-  Source: value.startsWith('.') ? normalPath(`${folder}/${value}`) : value,
+  Source: value.startsWith('.') ? normalPath(`${directory}/${value}`) : value,
 })
 const target: FieldReader = (mount, { value }) => ({ ...mount, Target: value })
 const readOnly: FieldReader = (mount, field) => ({ ...mount, ReadOnly: switchOf(field) })

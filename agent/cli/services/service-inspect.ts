@@ -8,7 +8,7 @@ import type {
   ContainerSpecJson,
   IngressJson,
   NetworkJson,
-  PortFiguresJson,
+  PortStatsJson,
   ResourcesJson,
   ServiceJson,
   TaskSpecJson,
@@ -288,7 +288,7 @@ function formatIngress(ingress: IngressJson | undefined): string {
     const names = new Map((port.Nodes ?? []).map((node) => [node.NodeID, node.Hostname]))
     const name = `${port.PublishedPort ?? 0}/${port.Protocol ?? ''}`
     return [
-      ` ${name}: ${formatFigures(port)}, ${port.Retries ?? 0} retried, ${port.Refused ?? 0} refused`,
+      ` ${name}: ${formatPortStats(port)}, ${port.Retries ?? 0} retried, ${port.Refused ?? 0} refused`,
       ...(port.Nodes ?? []).map((node) => {
         const isWell = node.State === 'listening'
         const state = isWell ? `${node.Connections ?? 0} came in` : (node.Reason ?? node.State)
@@ -297,7 +297,7 @@ function formatIngress(ingress: IngressJson | undefined): string {
       ...(port.Tasks ?? []).flatMap((task) => {
         const place = names.get(task.NodeID) ?? task.NodeID ?? ''
         return [
-          `  to task ${truncateId(task.ID ?? '')} on ${place}: ${formatFigures(task)}`,
+          `  to task ${truncateId(task.ID ?? '')} on ${place}: ${formatPortStats(task)}`,
           ...Object.entries(task.HiddenClients ?? {}).map(
             ([reason, count]) => `   ${count} without the client's address: ${reason}`,
           ),
@@ -311,8 +311,8 @@ function formatIngress(ingress: IngressJson | undefined): string {
   return `\nIngress:${[...rows, ...missed].map((row) => `\n${row}`).join('')}`
 }
 
-function formatFigures(figures: PortFiguresJson): string {
-  const { Connections = 0, Open = 0, BytesIn = 0, BytesOut = 0, Failures = 0 } = figures
+function formatPortStats(usage: PortStatsJson): string {
+  const { Connections = 0, Open = 0, BytesIn = 0, BytesOut = 0, Failures = 0 } = usage
   const bytes = `${formatDecimalBytes(BytesIn)} in, ${formatDecimalBytes(BytesOut)} out`
   return `${Connections} connections (${Open} open), ${bytes}, ${Failures} failed`
 }

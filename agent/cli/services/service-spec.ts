@@ -41,7 +41,7 @@ export interface SpecSources {
   readonly envFile: readonly string[]
   readonly env: Readonly<Record<string, string | undefined>>
   /** The folder that relative paths start from. */
-  readonly folder: string
+  readonly directory: string
 }
 
 /** Builds the spec of a new service. Throws invalid-argument when flags contradict each other. */
@@ -100,7 +100,7 @@ export function pruneZeros<T extends object>(object: T): Pruned<T> {
 }
 
 function containerOf(
-  { flags, image, args, folder }: SpecSources,
+  { flags, image, args, directory }: SpecSources,
   parts: { readonly env: readonly string[]; readonly health: HealthJson | undefined },
 ): ContainerSpecJson {
   const capabilities = effectiveCapabilities({
@@ -122,7 +122,7 @@ function containerOf(
     StopSignal: flags.text('stop-signal'),
     TTY: flags.isOn('tty'),
     ReadOnly: flags.isOn('read-only'),
-    Mounts: flags.all('mount').map((text) => parseMount(text, folder)),
+    Mounts: flags.all('mount').map((text) => parseMount(text, directory)),
     Healthcheck: parts.health,
     Hosts: flags.all('host').map(swarmHost),
     DNSConfig: prune({

@@ -44,7 +44,7 @@ import {
 export interface UpdateSources {
   readonly flags: FlagValues
   readonly env: Readonly<Record<string, string | undefined>>
-  readonly folder: string
+  readonly directory: string
 }
 
 /**
@@ -159,11 +159,11 @@ function updateEnv(old: readonly string[], { flags, env }: UpdateSources): reado
 
 function updateMounts(
   old: readonly MountJson[],
-  { flags, folder }: UpdateSources,
+  { flags, directory }: UpdateSources,
 ): readonly MountJson[] {
   const byTarget = new Map<string, MountJson>()
   for (const text of flags.all('mount-add')) {
-    const mount = parseMount(text, folder)
+    const mount = parseMount(text, directory)
     if (byTarget.has(mount.Target ?? '')) throw invalid('duplicate mount target')
     byTarget.set(mount.Target ?? '', mount)
   }

@@ -43,7 +43,7 @@ export async function createService(context: CommandContext): Promise<undefined>
     args,
     envFile: await readEnvFiles(io, flags.all('env-file')),
     env: io.env,
-    folder: io.folder,
+    directory: io.directory,
   })
   const task = built.TaskTemplate ?? {}
   const networks = await resolveNetworks(api, flags.all('network').map(parseNetwork))
@@ -127,7 +127,7 @@ async function changeService(context: CommandContext, name: string): Promise<Ser
   if (isRollback && flags.given().some((flag) => !apart.includes(flag.name))) {
     throw exitError('other flags may not be combined with --rollback', 1)
   }
-  const sources = { flags, env: io.env, folder: io.folder }
+  const sources = { flags, env: io.env, directory: io.directory }
   let spec = updateServiceSpec(service.Spec ?? {}, sources)
   spec = await changeNetworks(context, spec)
   spec = await changeFiles(context, spec)

@@ -52,16 +52,16 @@ export async function loadFiles(
   const [first] = paths
   if (first === undefined) throw exitError('Specify a Compose file (with --compose-file)', 1)
   const isStdin = first === '-' && paths.length === 1
-  const folder = isStdin ? io.folder : absolutePath(io.folder, `${first}/..`)
+  const directory = isStdin ? io.directory : absolutePath(io.directory, `${first}/..`)
   const project = new ProjectFiles(io, options)
   const stackName = (): string | undefined => args[0] ?? project.name
   const named = behind(io.env, { COMPOSE_PROJECT_NAME: stackName })
   const env = await withVariables(io, named, {
-    path: `${folder}/.env`,
+    path: `${directory}/.env`,
     isNamed: false,
     found: project.found,
   })
-  for (const path of paths) await project.add(path, { folder, env })
+  for (const path of paths) await project.add(path, { directory, env })
   const explain = (error: unknown): unknown => explained(error, project.sources)
   try {
     const resolved: ComposeFile[] = []

@@ -33,7 +33,7 @@ import {
 /** How files that belong together are read. */
 export interface ProjectPart {
   /** Where their paths begin. */
-  readonly folder: string
+  readonly directory: string
   readonly env: Environment
 }
 
@@ -78,15 +78,15 @@ export class ProjectFiles {
     part: ProjectPart,
     { chain, firstIndex }: Inclusion = { chain: [], firstIndex: 0 },
   ): Promise<void> {
-    const { folder } = part
+    const { directory } = part
     const source = await this.#read(path)
     const isOwn = chain.length === 0
     if (isOwn) this.name = nameOf(source, part) ?? this.name
     const { file: all, variables } = this.#meaning(source, source.data, part)
     const { include: _, name, ...rest } = all
     const file: ComposeFile = isOwn && name !== undefined ? { ...rest, name } : rest
-    const whole = path === '-' ? path : absolutePath(this.#io.folder, path)
-    for (const [index, included] of includedFiles(all, folder).entries()) {
+    const whole = path === '-' ? path : absolutePath(this.#io.directory, path)
+    for (const [index, included] of includedFiles(all, directory).entries()) {
       const fail = (message: string): CodedError =>
         allWrong([formatFinding(source, { place: ['include', index], message })])
       const next = [...chain, whole]
@@ -107,9 +107,11 @@ export class ProjectFiles {
       }
       const inclusion = { chain: next, firstIndex: this.files.length }
       for (const one of included.paths) {
-        await this.add(one, { folder: included.folder, env }, inclusion).catch((error: unknown) => {
-          throw isMissing(error) ? fail(error.message) : error
-        })
+        await this.add(one, { directory: included.directory, env }, inclusion).catch(
+          (error: unknown) => {
+            throw isMissing(error) ? fail(error.message) : error
+          },
+        )
       }
     }
     const later = { ...part, file: await this.#extend(file, { source, path: whole, part }) }
@@ -166,7 +168,7 @@ export class ProjectFiles {
     at: { readonly source: Source; readonly path: string; readonly part: ProjectPart },
   ): Promise<ComposeFile> {
     const resets = [...at.source.resets, ...emptiedPlaces(at.source.data, file)]
-    const steps = extendServices({ file, resets }, { path: at.path, folder: at.part.folder })
+    const steps = extendServices({ file, resets }, { path: at.path, directory: at.part.directory })
     try {
       let step = steps.next()
       while (step.done !== true) step = steps.next(await this.#serviceOf(step.value, at.part))

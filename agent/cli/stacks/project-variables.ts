@@ -88,10 +88,10 @@ export function writeFound(io: CliIo, found: FoundVariables): void {
 export async function readServiceVariables(
   io: CliIo,
   file: ComposeFile,
-  { env, folder }: { readonly env: Environment; readonly folder: string },
+  { env, directory }: { readonly env: Environment; readonly directory: string },
 ): Promise<ReadonlyMap<string, readonly string[]>> {
   const all = new Map<string, readonly string[]>()
-  for (const { key, path, syntax, isRequired } of envFilesOf(file, folder)) {
+  for (const { key, path, syntax, isRequired } of envFilesOf(file, directory)) {
     if (syntax === 'dotenv' || !isRequired) {
       const text = await readTextIfAny(io, path)
       if (text === undefined && !isRequired) continue

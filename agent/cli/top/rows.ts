@@ -1,7 +1,7 @@
 // The rows of `agent top`: the overview and the figures as texts, and their order. How wide they are is left to layout.ts.
 
 import { shownText } from '../../../core/base/text.ts'
-import type { Figures, NodeFigures, Usage } from '../../../core/figures/figures.ts'
+import type { NodeUsage, Usage, UsageSnapshot } from '../../../core/figures/figures.ts'
 import type { NodeRow, Overview, ServiceWithTasks, TaskRow } from '../../../core/status/overview.ts'
 import { formatAge, formatBytes } from '../../../core/status/wording.ts'
 import type { Colour } from '../output/colour.ts'
@@ -11,7 +11,7 @@ import { capitalize } from '../output/list.ts'
 export interface Scene {
   readonly overview: Overview
   /** Absent until the first have come. */
-  readonly figures: Figures | undefined
+  readonly usage: UsageSnapshot | undefined
   /** Ids of the services that people have named; none: all are shown, without their tasks. */
   readonly named: readonly string[]
   /** By the cluster's clock. */
@@ -42,9 +42,9 @@ export type Order = (typeof orders)[number]
 const textMax = 1_000
 const none = '-'
 
-export function nodeLines({ overview, figures, nowMs }: Scene): readonly Row<NodeColumn>[] {
-  const used = byId(figures?.Nodes)
-  const missed = byId(figures?.Missed)
+export function nodeLines({ overview, usage, nowMs }: Scene): readonly Row<NodeColumn>[] {
+  const used = byId(usage?.Nodes)
+  const missed = byId(usage?.Missed)
   const conditions = overview.Conditions.flatMap((one) => [one, ...one.Follows])
   const fullDisks = new Set(
     conditions.flatMap(({ Kind, NodeID }) => (Kind === 'disk' ? [NodeID] : [])),
@@ -80,8 +80,8 @@ export function serviceLines(
   scene: Scene,
   { order, filter }: { readonly order: Order; readonly filter: string },
 ): readonly ServiceLine[] {
-  const { overview, figures, named } = scene
-  const [used, tasks, nodes] = [byId(figures?.Services), byId(figures?.Tasks), byId(overview.Nodes)]
+  const { overview, usage, named } = scene
+  const [used, tasks, nodes] = [byId(usage?.Services), byId(usage?.Tasks), byId(overview.Nodes)]
   const troubles = troublesOf(overview)
   const all = overview.Services.filter(({ ID }) => named.length === 0 || named.includes(ID))
     .filter(({ Name }) => Name.toLowerCase().includes(filter.toLowerCase()))
@@ -180,7 +180,7 @@ function statusOf({ State, Availability }: NodeRow): string {
   return capitalize(State === 'ready' && Availability !== 'active' ? Availability : State)
 }
 
-function nodeCells(node: NodeFigures, isFull: boolean): Row<NodeColumn>['cells'] {
+function nodeCells(node: NodeUsage, isFull: boolean): Row<NodeColumn>['cells'] {
   const { Cpu, Cpus, Memory, MemoryTotal, Disk, DiskTotal = 0 } = node
   return {
     cpu: Cpu === undefined ? none : percent(Math.min(1, Cpu / Cpus)),

@@ -2,7 +2,7 @@
 // size has changed, and gives the terminal back as it was, however it ends. Only lines that differ are written.
 
 import { Writable } from 'node:stream'
-import type { Figures } from '../../../core/figures/figures.ts'
+import type { UsageSnapshot } from '../../../core/figures/figures.ts'
 import { applyChange, type Overview, type OverviewChange } from '../../../core/status/overview.ts'
 import type { CliIo } from '../cli-io.ts'
 import type { CommandContext } from '../command.ts'
@@ -24,7 +24,7 @@ export interface ScreenOptions {
   /** '': the tables. */
   readonly format: string
   readonly isWhole: boolean
-  readonly figures: AsyncIterable<Figures>
+  readonly usage: AsyncIterable<UsageSnapshot>
   readonly changes: AsyncIterable<OverviewChange>
 }
 
@@ -96,7 +96,7 @@ class Screen {
   #overview: Overview
   /** When it has come, by this machine's clock. */
   #overviewAtMs: number
-  #figures: Figures | undefined
+  #usage: UsageSnapshot | undefined
   #order: Order = 'trouble'
   #filter = ''
   #isTyping = false
@@ -116,9 +116,9 @@ class Screen {
   }
 
   async run(): Promise<void> {
-    const followFigures = async (): Promise<void> => {
-      for await (const figures of this.#options.figures) {
-        this.#figures = figures
+    const followUsage = async (): Promise<void> => {
+      for await (const usage of this.#options.usage) {
+        this.#usage = usage
         this.#changed()
       }
     }
@@ -130,7 +130,7 @@ class Screen {
       }
     }
     this.#changed()
-    await Promise.race([this.#ended.promise, followFigures(), followOverview()])
+    await Promise.race([this.#ended.promise, followUsage(), followOverview()])
   }
 
   end(): void {
@@ -250,7 +250,7 @@ class Screen {
 
   #scene(): Scene {
     const nowMs = this.#overview.NowMs + this.#context.io.now() - this.#overviewAtMs
-    return { overview: this.#overview, figures: this.#figures, named: this.#options.named, nowMs }
+    return { overview: this.#overview, usage: this.#usage, named: this.#options.named, nowMs }
   }
 
   #services(): readonly ServiceLine[] {

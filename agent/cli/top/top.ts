@@ -2,7 +2,7 @@
 // once, or follows both on a screen (screen.ts).
 
 import { CodedError } from '../../../core/base/error.ts'
-import type { Figures } from '../../../core/figures/figures.ts'
+import type { UsageSnapshot } from '../../../core/figures/figures.ts'
 import { applyChange, type Overview, type OverviewChange } from '../../../core/status/overview.ts'
 import type { ApiClient } from '../api.ts'
 import { type CommandContext, exitError } from '../command.ts'
@@ -31,20 +31,20 @@ export async function showTop(context: CommandContext): Promise<undefined> {
     const stop = new AbortController()
     try {
       const { signal } = stop
-      const figures = await follow<Figures>(api, { path: path('follow=true'), signal })
+      const usage = await follow<UsageSnapshot>(api, { path: path('follow=true'), signal })
       const changes = await follow<OverviewChange>(api, {
         path: '/skep/overview?follow=true',
         signal,
       })
-      await runScreen(context, { overview, named, format, isWhole, figures, changes })
+      await runScreen(context, { overview, named, format, isWhole, usage, changes })
     } finally {
       stop.abort()
     }
     return undefined
   }
-  const figures = await explained(api.get<Figures>(path()))
+  const usage = await explained(api.get<UsageSnapshot>(path()))
   printOnce(context, {
-    scene: { overview, figures, named, nowMs: overview.NowMs },
+    scene: { overview, usage, named, nowMs: overview.NowMs },
     format,
     isWhole,
   })
@@ -59,7 +59,7 @@ function printOnce(
   const services = serviceLines(scene, { order: 'trouble', filter: '' })
   if (format !== '') {
     io.stdout.write(formatServices(services, { format, isWhole }))
-    for (const { Name, Reason } of scene.figures?.Missed ?? []) {
+    for (const { Name, Reason } of scene.usage?.Missed ?? []) {
       writeWarning(io, `the figures of ${Name} are missing: ${Reason}`)
     }
     return

@@ -55,12 +55,12 @@ export function openAgentLine(host: string): AgentLine {
 type Words = readonly [string, ...string[]]
 
 /** A socket's path has at most 107 bytes, and ssh adds 17 to ours while it makes it. */
-const plainFolder = /^[\w./-]{1,60}$/
+const plainDirectory = /^[\w./-]{1,60}$/
 
 function sharedLogin([ssh, ...rest]: Words): { words: Words; close: () => Promise<void> } {
-  const folder = mkdtempSync(join(plainFolder.test(tmpdir()) ? tmpdir() : '/tmp', 'skep-ui-'))
+  const directory = mkdtempSync(join(plainDirectory.test(tmpdir()) ? tmpdir() : '/tmp', 'skep-ui-'))
   const options = [
-    ...['ControlMaster=auto', `ControlPath=${folder}/ssh`],
+    ...['ControlMaster=auto', `ControlPath=${directory}/ssh`],
     // It outlasts the time without a page, and ends by itself if this process is killed.
     `ControlPersist=${limits.uiUnseenMs / 1000 + 60}`,
     // A line that is cut says nothing.
@@ -71,7 +71,7 @@ function sharedLogin([ssh, ...rest]: Words): { words: Words; close: () => Promis
     close: async () => {
       const how = { input: '', timeoutMs: 5_000, isQuiet: true }
       await runProgram([ssh, '-O', 'exit', ...options, ...rest], how)
-      rmSync(folder, { recursive: true, force: true })
+      rmSync(directory, { recursive: true, force: true })
     },
   }
 }

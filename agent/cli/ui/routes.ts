@@ -6,7 +6,7 @@ import { limits } from '../../../core/base/limits.ts'
 import type { Clock } from '../../base/clock.ts'
 import {
   type KeyAnswer,
-  type PortFigures,
+  type PortStats,
   paths,
   type RunLine,
   type StreamLine,
@@ -81,7 +81,7 @@ async function ports(call: PageCall, { line }: RouteOptions): Promise<void> {
   const service = nameIn(call, 'service')
   if (service === undefined) throw new CodedError('bad-request', 'service: a name is needed')
   // The rest of the answer is the spec, with its environment: it stays here.
-  const { Ingress = { Ports: [] } } = await ask<{ readonly Ingress?: PortFigures }>(call, line, {
+  const { Ingress = { Ports: [] } } = await ask<{ readonly Ingress?: PortStats }>(call, line, {
     path: `/services/${service}`,
     query: { ingress: 'true' },
   })

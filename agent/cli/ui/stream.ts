@@ -36,7 +36,7 @@ export async function sendStream(options: StreamOptions): Promise<void> {
   const { logs, service } = options.query
   const sources: Readonly<Partial<Record<Source, Open>>> = {
     overview: jsonLines('overview', { path: '/skep/overview', query: { follow: 'true' } }),
-    figures: jsonLines('figures', {
+    usage: jsonLines('usage', {
       path: '/skep/figures',
       query: { follow: 'true', service },
     }),
@@ -46,7 +46,7 @@ export async function sendStream(options: StreamOptions): Promise<void> {
     }),
     ...(logs === undefined ? {} : { logs: (api, signal) => openLog(api, { name: logs, signal }) }),
   }
-  const names = ['overview', 'figures', 'events', 'logs'] as const
+  const names = ['overview', 'usage', 'events', 'logs'] as const
   await Promise.all([
     beat(options),
     ...names.map((source) => {
@@ -57,7 +57,7 @@ export async function sendStream(options: StreamOptions): Promise<void> {
 }
 
 function jsonLines(
-  type: 'overview' | 'figures' | 'event',
+  type: 'overview' | 'usage' | 'event',
   { path, query }: { readonly path: string; readonly query: Query },
 ): Open {
   async function* wrapped(body: AsyncIterable<Uint8Array>): AsyncGenerator<StreamLine> {

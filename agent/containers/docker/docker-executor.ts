@@ -117,7 +117,7 @@ class DockerExecutor {
       ensureNetwork: async (plan, signal) => void (await this.#networks.ensure(plan, signal)),
       removeNetwork: (id, signal) => this.#networks.remove(id, signal),
       networks: async (signal) => (await this.#networks.list(signal)).map(({ id }) => id),
-      mend: () => this.#networks.mend(),
+      repair: () => this.#networks.repair(),
       standalone: createDockerStandaloneRuntime(this.#client, this.#networks),
       volumes: this.#volumes,
       close: async () => {

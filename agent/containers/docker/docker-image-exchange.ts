@@ -29,7 +29,7 @@ import { digestName, failureOf } from './docker-images.ts'
 /** `folder`: for archives on their way in. */
 export function createDockerImageExchange(
   client: DockerClient,
-  { disk, folder }: { readonly disk: Disk; readonly folder: string },
+  { disk, directory }: { readonly disk: Disk; readonly directory: string },
 ): LocalImages {
   let count = 0
   const find = (image: ImageReference, signal: AbortSignal): Promise<string | undefined> => {
@@ -48,8 +48,8 @@ export function createDockerImageExchange(
       return (await client.stream({ method: 'GET', path }, signal)).body
     },
     take: async (archive, { image, isTrusted, signal }) => {
-      await disk.makeFolder(folder)
-      const path = `${folder}/image-${++count}`
+      await disk.makeDirectory(directory)
+      const path = `${directory}/image-${++count}`
       try {
         const incoming = await spool(archive, path, { isPlain: true, signal })
         const [found, ...more] = await readArchive(incoming)

@@ -210,12 +210,12 @@ export class HelperNetworks {
   }
 
   /** Puts back what other programs have taken from this host's kernel, and names it. */
-  mend(): readonly string[] {
+  repair(): readonly string[] {
     // The engine gives a bridge its addresses once, and would not notice.
     const bridges = [...this.#known.values()]
       .filter(({ bridge, addresses }) => addAddresses(bridge, addresses))
       .map(({ bridge }) => `addresses of ${bridge}`)
-    return [...bridges, ...(this.#forwarding?.mend() ?? [])]
+    return [...bridges, ...(this.#forwarding?.repair() ?? [])]
   }
 
   /** Those that lead outside with IPv6. */

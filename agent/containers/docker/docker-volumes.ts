@@ -52,8 +52,14 @@ function found(value: unknown): readonly FoundVolume[] {
   const [name, options] = [text(volume['Name']), texts(volume['Options'])]
   if (name === '' || unnamedPattern.test(name)) return []
   if (isRemoteVolume({ driver: text(volume['Driver']), options })) return [{ name, isRemote: true }]
-  const folder = text(volume['Mountpoint'])
+  const directory = text(volume['Mountpoint'])
   // With options it is a mount, which is there only while a container has it.
-  const isFolder = Object.keys(options).length === 0
-  return [{ name, home: folder === '' ? '' : dirname(folder), ...(isFolder ? { folder } : {}) }]
+  const isDirectory = Object.keys(options).length === 0
+  return [
+    {
+      name,
+      home: directory === '' ? '' : dirname(directory),
+      ...(isDirectory ? { directory } : {}),
+    },
+  ]
 }

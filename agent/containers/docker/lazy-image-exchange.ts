@@ -8,15 +8,15 @@ import type { LocalImages } from '../neighbor-images.ts'
 import { DockerClient } from './docker-client.ts'
 
 export function dockerImageExchange(
-  config: Pick<DaemonConfig, 'engineSocket' | 'stateFolder'>,
+  config: Pick<DaemonConfig, 'engineSocket' | 'stateDirectory'>,
 ): LocalImages {
   let loaded: Promise<LocalImages> | undefined
   const load = async (): Promise<LocalImages> => {
     const { createDockerImageExchange } = await import('./docker-image-exchange.ts')
-    const folder = join(config.stateFolder, 'incoming')
+    const directory = join(config.stateDirectory, 'incoming')
     return createDockerImageExchange(new DockerClient(config.engineSocket), {
       disk: realDisk,
-      folder,
+      directory,
     })
   }
   const images = (): Promise<LocalImages> => {

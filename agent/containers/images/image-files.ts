@@ -60,8 +60,8 @@ export function resolveInImage(layers: readonly string[], path: string): string 
       trail.pop()
       continue
     }
-    const folders = findInImage(layers, trail.join('/'))?.places ?? []
-    const found = entryIn(folders, name)
+    const directories = findInImage(layers, trail.join('/'))?.places ?? []
+    const found = entryIn(directories, name)
     if (found?.stat.isSymbolicLink() !== true) {
       trail.push(name)
       continue
@@ -85,11 +85,11 @@ function partsOf(path: string): string[] {
 }
 
 /** What is there under the name in a folder of the image; links are not followed. */
-export function entryIn(folders: readonly string[], name: string): ImageEntry | undefined {
+export function entryIn(directories: readonly string[], name: string): ImageEntry | undefined {
   const places: string[] = []
   let stat: Stats | undefined
-  for (const folder of folders) {
-    const place = `${folder}/${name}`
+  for (const directory of directories) {
+    const place = `${directory}/${name}`
     const found = lstatSync(place, { throwIfNoEntry: false })
     if (found === undefined) continue
     if (isWhiteout(found)) break
@@ -105,9 +105,9 @@ export function entryIn(folders: readonly string[], name: string): ImageEntry | 
 }
 
 /** Names in a folder of the image. */
-export function namesIn(folders: readonly string[]): readonly string[] {
-  const names = new Set(folders.flatMap((folder) => readdirSync(folder)))
-  return [...names].filter((name) => entryIn(folders, name) !== undefined)
+export function namesIn(directories: readonly string[]): readonly string[] {
+  const names = new Set(directories.flatMap((directory) => readdirSync(directory)))
+  return [...names].filter((name) => entryIn(directories, name) !== undefined)
 }
 
 /** A text file of the image; '' where there is none. Throws too-large. */
@@ -122,8 +122,8 @@ function isWhiteout(stat: Stats): boolean {
   return stat.isCharacterDevice() && stat.rdev === 0
 }
 
-function isOpaque(folder: string): boolean {
+function isOpaque(directory: string): boolean {
   const value = Buffer.alloc(1)
   const name = cString(overlayAttribute('opaque'))
-  return libc().lgetxattr(cString(folder), name, value, 1n) === 1n && value.toString() === 'y'
+  return libc().lgetxattr(cString(directory), name, value, 1n) === 1n && value.toString() === 'y'
 }

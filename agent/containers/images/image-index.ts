@@ -32,7 +32,7 @@ import { type ImageDocument, parseImageDocument } from './image-config.ts'
 
 export interface LayerRow {
   readonly diffId: string
-  /** Name of its folder under layers/: short, since the kernel takes a page of them at most. */
+  /** The short name of the layer's directory under layers/, because all names must fit in one page. The key is stored on disk. */
   readonly folder: string
   readonly sizeBytes: number
   /** Of the archive that it came in, not compressed. */
@@ -64,7 +64,7 @@ interface LostRow {
 
 export interface ImageIndexOptions {
   readonly disk: Disk
-  readonly folder: string
+  readonly directory: string
   readonly damages: Damages
   /** Room for it that is kept. Default: for some thousand layers, and the copy. */
   readonly reserveBytes?: number
@@ -72,7 +72,7 @@ export interface ImageIndexOptions {
 
 const usualReserveBytes = 2 * 1024 * 1024
 /** Of layers, and of those on their way in. */
-const folderPattern = /^(new-)?\d+$/
+const directoryPattern = /^(new-)?\d+$/
 
 export class ImageIndex {
   readonly images = new Map<string, ImageRow>()
@@ -80,38 +80,38 @@ export class ImageIndex {
   readonly #holders = new Map<string, Set<string>>()
   readonly #lost = new Map<string, LostRow>()
   readonly #disk: Disk
-  readonly #folder: string
+  readonly #directory: string
   readonly #damages: Damages
   readonly #reserveBytes: number
   /** It follows the index, and nobody waits for it. */
   readonly #copy: LatestFile
-  #lastFolder = 0
+  #lastDirectory = 0
   #saving: Promise<void> = Promise.resolve()
 
   private constructor(options: ImageIndexOptions) {
-    const { disk, folder, damages, reserveBytes = usualReserveBytes } = options
+    const { disk, directory, damages, reserveBytes = usualReserveBytes } = options
     this.#reserveBytes = reserveBytes
-    this.#copy = new LatestFile(disk, `${folder}/index.copy`)
+    this.#copy = new LatestFile(disk, `${directory}/index.copy`)
     this.#disk = disk
-    this.#folder = folder
+    this.#directory = directory
     this.#damages = damages
   }
 
   /** Reads the index. Images whose parts cannot be read are named, and not there for anybody. */
   static async open(options: ImageIndexOptions): Promise<ImageIndex> {
-    const { disk, folder } = options
+    const { disk, directory } = options
     const index = new ImageIndex(options)
     for (const part of ['layers', 'configs', 'holders', 'partial']) {
-      await disk.makeFolder(`${folder}/${part}`)
+      await disk.makeDirectory(`${directory}/${part}`)
     }
-    await disk.syncFolder(folder)
+    await disk.syncDirectory(directory)
     const { saved, isWhole } = await index.#read()
-    const names = await index.#foldersThere()
-    const folders = new Set(
+    const names = await index.#directoriesThere()
+    const directories = new Set(
       names ?? list(saved['layers']).map((row) => text(record(row)['folder'])),
     )
     for (const row of list(saved['layers']).map(record)) {
-      if (!folders.has(text(row['folder']))) continue
+      if (!directories.has(text(row['folder']))) continue
       index.layers.set(text(row['diffId']), {
         diffId: text(row['diffId']),
         folder: text(row['folder']),
@@ -121,9 +121,10 @@ export class ImageIndex {
       })
     }
     for (const row of list(saved['images']).map(record)) await index.#openImage(row)
-    for (const name of folders) index.#lastFolder = Math.max(index.#lastFolder, Number(name) || 0)
+    for (const name of directories)
+      index.#lastDirectory = Math.max(index.#lastDirectory, Number(name) || 0)
     // Whoever holds an image says so again at each start.
-    for (const name of await disk.list(`${folder}/holders`).catch(() => [])) {
+    for (const name of await disk.list(`${directory}/holders`).catch(() => [])) {
       const dot = name.indexOf('.')
       index.#holdersOf(`sha256:${name.slice(0, dot)}`).add(name.slice(dot + 1))
     }
@@ -134,7 +135,7 @@ export class ImageIndex {
 
   /** What it says; not whole where that may be less than there is. */
   async #read(): Promise<{ readonly saved: JsonRecord; readonly isWhole: boolean }> {
-    const path = `${this.#folder}/index`
+    const path = `${this.#directory}/index`
     const remedy = 'its copy is used; an image that this does not name is to be brought again'
     let index: StateFile | undefined
     try {
@@ -154,10 +155,10 @@ export class ImageIndex {
   }
 
   /** Undefined where nobody can say: then all are there that should be. */
-  async #foldersThere(): Promise<readonly string[] | undefined> {
-    const path = `${this.#folder}/layers`
+  async #directoriesThere(): Promise<readonly string[] | undefined> {
+    const path = `${this.#directory}/layers`
     try {
-      return (await this.#disk.list(path)).filter((name) => folderPattern.test(name))
+      return (await this.#disk.list(path)).filter((name) => directoryPattern.test(name))
     } catch (error) {
       const remedy = 'containers of these images may not start until it can be read'
       this.#damages.report({ path, reason: reasonOf(error), remedy })
@@ -166,11 +167,11 @@ export class ImageIndex {
   }
 
   async #setStrangersAside(): Promise<void> {
-    const folder = `${this.#folder}/layers`
+    const directory = `${this.#directory}/layers`
     const remedy = 'remove it when all images are there that you need'
     for (const name of await this.rubbish()) {
-      const damage = { path: `${folder}/${name}`, reason: 'no index names this layer', remedy }
-      await this.#damages.setAside(damage, `${folder}.damaged`).catch(() => undefined)
+      const damage = { path: `${directory}/${name}`, reason: 'no index names this layer', remedy }
+      await this.#damages.setAside(damage, `${directory}.damaged`).catch(() => undefined)
     }
   }
 
@@ -210,13 +211,13 @@ export class ImageIndex {
   /** Names in layers/ that nothing refers to: left by a crash, or by a removal that it cut short. */
   async rubbish(): Promise<readonly string[]> {
     const known = new Set([...this.layers.values()].map((layer) => layer.folder))
-    return ((await this.#foldersThere()) ?? []).filter((name) => !known.has(name))
+    return ((await this.#directoriesThere()) ?? []).filter((name) => !known.has(name))
   }
 
   /** A name for a layer's folder that was never used. */
-  nextFolder(): string {
-    this.#lastFolder += 1
-    return String(this.#lastFolder)
+  nextDirectory(): string {
+    this.#lastDirectory += 1
+    return String(this.#lastDirectory)
   }
 
   /** Adds an image, or its new names. On the disk when it resolves. */
@@ -247,7 +248,7 @@ export class ImageIndex {
         await this.#write()
       } catch (error) {
         if (!hasCode(error, 'disk-full')) throw error
-        await this.#disk.remove(`${this.#folder}/reserve`)
+        await this.#disk.remove(`${this.#directory}/reserve`)
         await this.#write()
       }
     })
@@ -255,9 +256,9 @@ export class ImageIndex {
 
   /** Where there is room for it now. */
   async #keepReserve(): Promise<void> {
-    const path = `${this.#folder}/reserve`
+    const path = `${this.#directory}/reserve`
     try {
-      if ((await this.#disk.list(this.#folder)).includes('reserve')) return
+      if ((await this.#disk.list(this.#directory)).includes('reserve')) return
       const file = await this.#disk.open(path, 'create')
       await file.write(0, new Uint8Array(this.#reserveBytes)).finally(() => file.close())
     } catch {
@@ -279,7 +280,7 @@ export class ImageIndex {
     }))
     const lost = [...this.#lost.values()].map(({ row, references }) => ({ ...row, references }))
     const value = { layers: [...this.layers.values()], images: [...images, ...lost] }
-    const path = `${this.#folder}/index`
+    const path = `${this.#directory}/index`
     const bytes = encodeState({ value })
     await replaceFile(this.#disk, path, bytes)
     // What an older copy does not name is not taken for rubbish: it may fail.
@@ -371,11 +372,11 @@ export class ImageIndex {
     if (!/^[\w-][\w.-]{0,127}$/.test(holder)) {
       throw new CodedError('invalid-argument', `${JSON.stringify(holder)} cannot hold an image`)
     }
-    return `${this.#folder}/holders/${hexOf(id)}.${holder}`
+    return `${this.#directory}/holders/${hexOf(id)}.${holder}`
   }
 
   #documentPath(id: string): string {
-    return `${this.#folder}/configs/${hexOf(id)}`
+    return `${this.#directory}/configs/${hexOf(id)}`
   }
 }
 

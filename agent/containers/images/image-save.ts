@@ -68,15 +68,15 @@ function layerName({ diffId }: SavedLayer): string {
  * The archive that a layer was unpacked from, not compressed, from the layer's folder. Throws
  * damaged-data when its files are not what they were.
  */
-export async function* layerArchive(folder: string): AsyncGenerator<Uint8Array> {
-  const kept = `${folder}/${layerParts.archive}`
+export async function* layerArchive(directory: string): AsyncGenerator<Uint8Array> {
+  const kept = `${directory}/${layerParts.archive}`
   if (existsSync(kept)) {
     yield* unpacked({ path: kept, offset: 0, size: Infinity })
     return
   }
-  for (const row of readLayerRecord(`${folder}/${layerParts.record}`)) {
+  for (const row of readLayerRecord(`${directory}/${layerParts.record}`)) {
     if (row.type === 'rest') yield row.bytes
-    else yield* fileContent(`${folder}/${layerParts.files}/${row.path}`, row.size)
+    else yield* fileContent(`${directory}/${layerParts.files}/${row.path}`, row.size)
   }
 }
 

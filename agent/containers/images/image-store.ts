@@ -47,7 +47,7 @@ export interface StoredImage {
   readonly document: ImageDocument
   /**
    * Unpacked folders, the top one first: lowerdir of overlayfs. mount(2) takes a page of options:
-   * 127 of these paths may be too long for it, names relative to the folder `layersFolder` are not.
+   * 127 of these paths may be too long for it, names relative to the folder `layersDirectory` are not.
    */
   readonly layers: readonly string[]
   readonly sizeBytes: number
@@ -68,7 +68,7 @@ export interface ImportRequest {
 }
 
 export interface ImageStoreOptions {
-  readonly folder: string
+  readonly directory: string
   readonly disk: Disk
   readonly clock: Clock
   readonly log: Log
@@ -78,25 +78,25 @@ export interface ImageStoreOptions {
   /** Absent: none are listed, and there is no proxy. */
   readonly registries?: RegistryHttpOptions
   /** Of the disk that the folder is on. */
-  readonly spaceOf?: (folder: string) => Promise<DiskSpace>
+  readonly spaceOf?: (directory: string) => Promise<DiskSpace>
 }
 
 const noRegistries: RegistryHttpOptions = { insecure: [], mirrors: [], proxies: {} }
 
 /** Opens the store, and removes what a crash has left half-done. */
 export async function openImageStore(options: ImageStoreOptions): Promise<ImageStore> {
-  const { folder, disk, log, damages = new Damages({ disk, log }) } = options
-  const index = await ImageIndex.open({ disk, folder, damages })
-  const layers = new LayerStore({ ...options, index, folder: `${folder}/layers` })
-  await disk.remove(`${folder}/incoming`)
-  await disk.makeFolder(`${folder}/incoming`)
+  const { directory, disk, log, damages = new Damages({ disk, log }) } = options
+  const index = await ImageIndex.open({ disk, directory, damages })
+  const layers = new LayerStore({ ...options, index, directory: `${directory}/layers` })
+  await disk.remove(`${directory}/incoming`)
+  await disk.makeDirectory(`${directory}/incoming`)
   await layers.removeLeftovers()
   return new ImageStore(options, { index, layers })
 }
 
 export class ImageStore {
   /** Where the folders of all layers are. */
-  readonly layersFolder: string
+  readonly layersDirectory: string
   /** Of the images that this machine runs, in Go's words: "amd64". */
   readonly architecture: string = architectureName()
   /** How registries are asked. */
@@ -112,8 +112,8 @@ export class ImageStore {
     options: ImageStoreOptions,
     { index, layers }: { readonly index: ImageIndex; readonly layers: LayerStore },
   ) {
-    const { folder, clock, log, spaceOf = spaceAt } = options
-    this.layersFolder = `${folder}/layers`
+    const { directory, clock, log, spaceOf = spaceAt } = options
+    this.layersDirectory = `${directory}/layers`
     this.#options = options
     this.#index = index
     this.#layers = layers
@@ -124,7 +124,7 @@ export class ImageStore {
       layers,
       clock,
       log,
-      space: () => spaceOf(folder),
+      space: () => spaceOf(directory),
     })
     this.#collector.start()
   }
@@ -165,7 +165,7 @@ export class ImageStore {
         known !== undefined && isOwnPlatform(platformOf({ platform: known.document.json }))
       if (isOwn) return this.#describe(known)
     }
-    const partial = `${this.#options.folder}/partial`
+    const partial = `${this.#options.directory}/partial`
     return await this.#withRoom(async () => {
       const found = await findInRegistry(this.#registry, { ...options, image, partial })
       return await this.#add({ ...found, isKept: options.isKept === true }, options)
@@ -472,7 +472,7 @@ export class ImageStore {
       if (!isDiskFull(error)) throw error
       await this.#collector.makeRoom()
       if (error instanceof CodedError) throw error
-      const text = `no room for the image in ${this.#options.folder} (${reasonOf(error)}): ${makeRoom}`
+      const text = `no room for the image in ${this.#options.directory} (${reasonOf(error)}): ${makeRoom}`
       throw new CodedError('disk-full', text, { cause: error })
     }
   }
@@ -483,8 +483,8 @@ export class ImageStore {
     options: ProgressOptions & { readonly isPlain: boolean },
     use: (archive: FileRange) => Promise<T>,
   ): Promise<T> {
-    const { folder, disk } = this.#options
-    const path = `${folder}/incoming/archive-${this.#index.nextFolder()}`
+    const { directory, disk } = this.#options
+    const path = `${directory}/incoming/archive-${this.#index.nextDirectory()}`
     return await this.#withRoom(async () => {
       try {
         return await use(await spool(source, path, options))
@@ -495,8 +495,8 @@ export class ImageStore {
   }
 }
 
-async function spaceAt(folder: string): Promise<DiskSpace> {
-  const { blocks, bavail, bsize } = await statfs(folder)
+async function spaceAt(directory: string): Promise<DiskSpace> {
+  const { blocks, bavail, bsize } = await statfs(directory)
   return { totalBytes: blocks * bsize, freeBytes: bavail * bsize }
 }
 

@@ -19,7 +19,7 @@ import {
 } from 'node:fs'
 import { list, parseJson, text } from '../../../core/base/loose-json.ts'
 import { syncFileSystem } from '../../../net/linux/file.ts'
-import { LayerFolder, partsOf } from './layer-folder.ts'
+import { LayerDirectory, partsOf } from './layer-folder.ts'
 import { layerParts } from './layer-record.ts'
 
 export function hasImplied(layer: string): boolean {
@@ -32,7 +32,7 @@ export function settleImplied(layers: readonly string[]): void {
     if (!hasImplied(layer)) return
     const below = layers.slice(0, at).toReversed()
     for (const path of list(parseJson(readFileSync(listOf(layer), 'utf8'))).map(text)) {
-      const found = folderBelow(below, path)
+      const found = directoryBelow(below, path)
       if (found !== undefined) dress(layer, path, found)
     }
     const fd = openSync(layer, 'r')
@@ -46,10 +46,10 @@ export function settleImplied(layers: readonly string[]): void {
 }
 
 /** The folder that a container would see there, were it not for the layer above; undefined: none. */
-function folderBelow(layers: readonly string[], path: string): Stats | undefined {
+function directoryBelow(layers: readonly string[], path: string): Stats | undefined {
   for (const layer of layers) {
-    const found = walk(layer, path, (folder, name) =>
-      lstatSync(folder.place(name), { throwIfNoEntry: false }),
+    const found = walk(layer, path, (directory, name) =>
+      lstatSync(directory.place(name), { throwIfNoEntry: false }),
     )
     // A file, a link or a sign that something is gone hides what is further down.
     if (found !== undefined) return found.isDirectory() ? found : undefined
@@ -58,10 +58,10 @@ function folderBelow(layers: readonly string[], path: string): Stats | undefined
 }
 
 function dress(layer: string, path: string, { uid, gid, mode }: Stats): void {
-  walk(layer, path, (folder, name) => {
-    if (!folder.step(name)) return
-    fchownSync(folder.here.fd, uid, gid)
-    fchmodSync(folder.here.fd, mode & 0o7777)
+  walk(layer, path, (directory, name) => {
+    if (!directory.step(name)) return
+    fchownSync(directory.here.fd, uid, gid)
+    fchmodSync(directory.here.fd, mode & 0o7777)
   })
 }
 
@@ -69,16 +69,16 @@ function dress(layer: string, path: string, { uid, gid, mode }: Stats): void {
 function walk<T>(
   layer: string,
   path: string,
-  work: (folder: LayerFolder, name: string) => T | undefined,
+  work: (directory: LayerDirectory, name: string) => T | undefined,
 ): T | undefined {
-  const folder = new LayerFolder(`${layer}/${layerParts.files}`, { isChanged: false })
+  const directory = new LayerDirectory(`${layer}/${layerParts.files}`, { isChanged: false })
   try {
     const parts = partsOf(path)
     const name = parts.pop() ?? '.'
-    const end = parts.find((part) => !folder.step(part))
-    return work(folder, end ?? name)
+    const end = parts.find((part) => !directory.step(part))
+    return work(directory, end ?? name)
   } finally {
-    folder.close()
+    directory.close()
   }
 }
 

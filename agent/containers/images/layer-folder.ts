@@ -25,7 +25,7 @@ import { CodedError, hasCode } from '../../../core/base/error.ts'
 import { codeOf } from '../../../core/base/system-faults.ts'
 import { O_PATH } from '../../../net/linux/constants.ts'
 
-const folderFlags = constants.O_RDONLY | constants.O_DIRECTORY | constants.O_NOFOLLOW
+const directoryFlags = constants.O_RDONLY | constants.O_DIRECTORY | constants.O_NOFOLLOW
 /** Files that are read whole: lists of users. */
 const textBytesMax = 4 * 1024 * 1024
 /** As the kernel: more of them are a ring. */
@@ -40,7 +40,7 @@ interface Step {
   mtime: number | undefined
 }
 
-export class LayerFolder {
+export class LayerDirectory {
   readonly #steps: Step[] = []
   readonly #root: Step
   readonly #isChanged: boolean
@@ -134,7 +134,7 @@ export class LayerFolder {
   }
 
   #open(name: string, place: string | Buffer): Step {
-    const fd = openSync(place, folderFlags)
+    const fd = openSync(place, directoryFlags)
     return { name, fd, mtime: this.#isChanged ? fstatSync(fd).mtimeMs / 1000 : undefined }
   }
 
@@ -219,18 +219,18 @@ function readText(fd: number | undefined, path: string): string {
 
 /** Its descriptor, good for its facts alone. */
 function findBelow(root: string, path: string): number | undefined {
-  const folder = new LayerFolder(root, { isChanged: false })
+  const directory = new LayerDirectory(root, { isChanged: false })
   try {
     const ahead = partsOf(Buffer.from(path).toString('latin1'))
     for (let links = 0; links <= linksMax; links++) {
       const name = ahead.at(-1) === '..' ? undefined : ahead.pop()
-      folder.go(ahead, missing)
-      if (name === undefined) return openSync(`/proc/self/fd/${folder.here.fd}`, O_PATH)
-      const found = openSync(folder.place(name), O_PATH | constants.O_NOFOLLOW)
+      directory.go(ahead, missing)
+      if (name === undefined) return openSync(`/proc/self/fd/${directory.here.fd}`, O_PATH)
+      const found = openSync(directory.place(name), O_PATH | constants.O_NOFOLLOW)
       if (!fstatSync(found).isSymbolicLink()) return found
       closeSync(found)
-      const target = readlinkSync(folder.place(name), 'latin1')
-      const from = target.startsWith('/') ? [] : partsOf(folder.path)
+      const target = readlinkSync(directory.place(name), 'latin1')
+      const from = target.startsWith('/') ? [] : partsOf(directory.path)
       ahead.splice(0, ahead.length, ...from, ...partsOf(target))
     }
     return undefined
@@ -240,7 +240,7 @@ function findBelow(root: string, path: string): number | undefined {
     if (isMissing || hasCode(error, 'invalid-argument', 'not-found')) return undefined
     throw error
   } finally {
-    folder.close()
+    directory.close()
   }
 }
 
@@ -261,7 +261,7 @@ export function removeTree(place: string | Buffer, depth = 0): void {
     if (codeOf(error) !== 'EISDIR') throw error
   }
   if (depth >= depthMax) throw refused(`more than ${depthMax} folders in each other`)
-  const fd = openSync(place, folderFlags)
+  const fd = openSync(place, directoryFlags)
   try {
     const here = `/proc/self/fd/${fd}`
     for (const name of readdirSync(here, 'latin1')) {

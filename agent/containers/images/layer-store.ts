@@ -25,7 +25,7 @@ export type LayerLimits = typeof usualLimits
 
 export interface LayerStoreOptions {
   /** Where the folders of all layers are. */
-  readonly folder: string
+  readonly directory: string
   readonly index: ImageIndex
   readonly disk: Disk
   readonly clock: Clock
@@ -109,8 +109,8 @@ export class LayerStore {
     diffId: string | undefined,
     signal: AbortSignal,
   ): Promise<LayerRow> {
-    const { disk, clock, folder } = this.#options
-    const name = this.#index.nextFolder()
+    const { disk, clock, directory } = this.#options
+    const name = this.#index.nextDirectory()
     const into = this.#pathOf(`new-${name}`)
     try {
       const wanted = diffId === undefined ? {} : { diffId }
@@ -124,7 +124,7 @@ export class LayerStore {
         return known
       }
       await disk.rename(into, this.#pathOf(name))
-      await disk.syncFolder(folder)
+      await disk.syncDirectory(directory)
       const layer = { ...result, folder: name, usedAtMs: clock.nowMs() }
       this.#index.layers.set(layer.diffId, layer)
       // Known from now on: a pull that breaks off goes on from here, also after a restart.
@@ -213,7 +213,7 @@ export class LayerStore {
   }
 
   #pathOf(name: string): string {
-    return `${this.#options.folder}/${name}`
+    return `${this.#options.directory}/${name}`
   }
 }
 

@@ -31,7 +31,7 @@ import { codeOf } from '../../../core/base/system-faults.ts'
 import { makeFifo, makeWhiteout, setAttribute } from '../../../net/linux/file.ts'
 import { overlayAttribute } from '../../../net/linux/user-namespace.ts'
 import { hasErrno } from '../../../net/native/ffi.ts'
-import { LayerFolder, partsOf, removeTree } from './layer-folder.ts'
+import { LayerDirectory, partsOf, removeTree } from './layer-folder.ts'
 import type { LayerRecorder } from './layer-record.ts'
 import { noRoom } from './spool.ts'
 import type { TarEntry, TarHandler } from './tar/tar-reader.ts'
@@ -64,9 +64,9 @@ const lookBytes = 32 * 1024 * 1024
 const entryBytes = 512
 
 export class LayerWriter implements TarHandler {
-  readonly #folder: LayerFolder
+  readonly #directory: LayerDirectory
   /** Another way in, for targets of hard links: the first one stays where the work is. */
-  readonly #targets: LayerFolder
+  readonly #targets: LayerDirectory
   readonly #recorder: Recorder
   readonly #limits: LayerLimits
   readonly #path: string
@@ -87,8 +87,8 @@ export class LayerWriter implements TarHandler {
     this.#mayReplace = options.mayReplace
     this.#recorder = options.recorder
     this.#limits = options.limits
-    this.#folder = new LayerFolder(path, { isChanged: true })
-    this.#targets = new LayerFolder(path, { isChanged: false })
+    this.#directory = new LayerDirectory(path, { isChanged: true })
+    this.#targets = new LayerDirectory(path, { isChanged: false })
   }
 
   get entries(): number {
@@ -100,7 +100,7 @@ export class LayerWriter implements TarHandler {
   }
 
   /** Folders that the archive has files for, and says nothing about: root's, with mode 0755. */
-  get impliedFolders(): readonly string[] {
+  get impliedDirectories(): readonly string[] {
     return [...this.#implied]
   }
 
@@ -110,12 +110,12 @@ export class LayerWriter implements TarHandler {
     const parts = partsOf(entry.path)
     if (parts.includes('..')) throw refused(entry, 'its name leads out of the layer')
     const name = parts.pop()
-    this.#folder.go(parts, (part) => {
-      mkdirSync(this.#folder.place(part), 0o755)
+    this.#directory.go(parts, (part) => {
+      mkdirSync(this.#directory.place(part), 0o755)
       this.#implied.add(this.#pathOf(part))
     })
-    if (name === undefined) this.#dressFolder(entry)
-    else if (name === opaqueMark) setAttribute(this.#folder.here.fd, opaqueAttribute, opaqueYes)
+    if (name === undefined) this.#dressDirectory(entry)
+    else if (name === opaqueMark) setAttribute(this.#directory.here.fd, opaqueAttribute, opaqueYes)
     else if (name.startsWith(whiteoutPrefix)) this.#hide(name.slice(whiteoutPrefix.length))
     else this.#make(name, entry)
     if (entry.size > 0 && this.#file === undefined) {
@@ -147,7 +147,7 @@ export class LayerWriter implements TarHandler {
   close(): void {
     if (this.#file !== undefined) closeSync(this.#file.fd)
     this.#file = undefined
-    this.#folder.close()
+    this.#directory.close()
     this.#targets.close()
   }
 
@@ -176,8 +176,8 @@ export class LayerWriter implements TarHandler {
 
   #make(name: string, entry: TarEntry): void {
     switch (entry.type) {
-      case 'folder':
-        return this.#makeFolder(name, entry)
+      case 'directory':
+        return this.#makeDirectory(name, entry)
       case 'file': {
         const fd = this.#place(name, entry, (place) => openSync(place, fileFlags, 0o600))
         const { sparse, size } = entry
@@ -205,12 +205,12 @@ export class LayerWriter implements TarHandler {
 
   /** Of something in the folder where we are. */
   #pathOf(name: string): string {
-    return joined(this.#folder.path, name)
+    return joined(this.#directory.path, name)
   }
 
   /** Makes something of that name; what an earlier member has put there gives way. */
   #place<T>(name: string, entry: TarEntry, make: (place: Buffer) => T): T {
-    const place = this.#folder.place(name)
+    const place = this.#directory.place(name)
     try {
       return make(place)
     } catch (error) {
@@ -221,7 +221,7 @@ export class LayerWriter implements TarHandler {
   }
 
   #remove(name: string, { type }: TarEntry, there: Stats): void {
-    const place = this.#folder.place(name)
+    const place = this.#directory.place(name)
     this.#mayReplace?.(this.#pathOf(name), there, type)
     // Its content cannot be written into an archive again.
     if (!isWhiteout(there)) this.#recorder.lose()
@@ -229,19 +229,19 @@ export class LayerWriter implements TarHandler {
     removeTree(place)
   }
 
-  #makeFolder(name: string, entry: TarEntry): void {
-    const place = this.#folder.place(name)
+  #makeDirectory(name: string, entry: TarEntry): void {
+    const place = this.#directory.place(name)
     const there = lstatSync(place, { throwIfNoEntry: false })
     if (there?.isDirectory() !== true) {
       if (there !== undefined) this.#remove(name, entry, there)
       mkdirSync(place, 0o755)
     }
-    this.#folder.go([...partsOf(this.#folder.path), name], () => undefined)
+    this.#directory.go([...partsOf(this.#directory.path), name], () => undefined)
     // It was hidden and is made anew: what lies below it stays hidden.
     if (there !== undefined && isWhiteout(there)) {
-      setAttribute(this.#folder.here.fd, opaqueAttribute, opaqueYes)
+      setAttribute(this.#directory.here.fd, opaqueAttribute, opaqueYes)
     }
-    this.#dressFolder(entry)
+    this.#dressDirectory(entry)
   }
 
   #linkHard(name: string, entry: TarEntry): void {
@@ -263,7 +263,7 @@ export class LayerWriter implements TarHandler {
       if (there === undefined && this.#devices.has(joined(this.#targets.path, target))) return
       return there === undefined || there.isDirectory() ? missing() : { from, there }
     }
-    const place = this.#folder.place(name)
+    const place = this.#directory.place(name)
     const own = lstatSync(place, { throwIfNoEntry: false })
     const found = find()
     // A link onto itself would first remove what it links to.
@@ -277,7 +277,7 @@ export class LayerWriter implements TarHandler {
   /** A file of the layers below is gone. One of this layer is not: it came after. */
   #hide(name: string): void {
     if (['', '.', '..'].includes(name) || name.startsWith(whiteoutPrefix)) return
-    const place = this.#folder.place(name)
+    const place = this.#directory.place(name)
     const there = lstatSync(place, { throwIfNoEntry: false })
     if (there === undefined) return makeWhiteout(place)
     if (!there.isDirectory()) return
@@ -299,16 +299,16 @@ export class LayerWriter implements TarHandler {
     this.#file = undefined
   }
 
-  #dressFolder(entry: TarEntry): void {
-    if (entry.type !== 'folder') throw refused(entry, 'the layer itself is a folder')
-    const step = this.#folder.here
-    this.#implied.delete(this.#folder.path)
+  #dressDirectory(entry: TarEntry): void {
+    if (entry.type !== 'directory') throw refused(entry, 'the layer itself is a folder')
+    const step = this.#directory.here
+    this.#implied.delete(this.#directory.path)
     dress(step.fd, entry)
     step.mtime = entry.mtime
   }
 
   #dressPlace(name: string, { uid, gid, mtime }: TarEntry): void {
-    const place = this.#folder.place(name)
+    const place = this.#directory.place(name)
     lchownSync(place, uid, gid)
     lutimesSync(place, mtime, mtime)
   }
@@ -316,8 +316,8 @@ export class LayerWriter implements TarHandler {
 
 const opaqueYes = Buffer.from('y')
 
-function joined(folder: string, name: string): string {
-  return folder === '' ? name : `${folder}/${name}`
+function joined(directory: string, name: string): string {
+  return directory === '' ? name : `${directory}/${name}`
 }
 
 /** A hole at the end has no piece behind it. */

@@ -71,30 +71,30 @@ async function* prepended(
 /** The stream, for as long as the disk has room for more than this. */
 export async function* withRoom(
   source: AsyncIterable<Uint8Array>,
-  folder: string,
+  directory: string,
 ): AsyncGenerator<Uint8Array> {
   let lookInBytes = 0
   for await (const bytes of source) {
     lookInBytes -= bytes.length
     if (lookInBytes < 0) {
-      lookInBytes = Math.min(lookBytes, await checkRoom(folder, bytes.length))
+      lookInBytes = Math.min(lookBytes, await checkRoom(directory, bytes.length))
     }
     yield bytes
   }
 }
 
 /** How many bytes images may take beside those about to come. Throws disk-full if not even these. */
-export async function checkRoom(folder: string, comingBytes: number): Promise<number> {
-  const { bavail, blocks, bsize } = await statfs(folder)
+export async function checkRoom(directory: string, comingBytes: number): Promise<number> {
+  const { bavail, blocks, bsize } = await statfs(directory)
   const free = bavail * bsize
   const least = Math.min(freeBytesMost, Math.floor(blocks * bsize * freeShareMin))
   const spare = free - comingBytes - least
   if (spare >= 0) return spare
-  throw noRoom(folder, free, least)
+  throw noRoom(directory, free, least)
 }
 
-export function noRoom(folder: string, freeBytes: number, leastBytes: number): CodedError {
-  const text = `no room on the disk of ${folder}: ${freeBytes} bytes free, ${leastBytes} have to remain beside the image`
+export function noRoom(directory: string, freeBytes: number, leastBytes: number): CodedError {
+  const text = `no room on the disk of ${directory}: ${freeBytes} bytes free, ${leastBytes} have to remain beside the image`
   return new CodedError('disk-full', `${text}: ${makeRoom}`)
 }
 
@@ -104,12 +104,12 @@ export function noRoom(folder: string, freeBytes: number, leastBytes: number): C
  */
 export async function spoolUnnamed(
   source: AsyncIterable<Uint8Array>,
-  folder: string,
+  directory: string,
   isNeeded: (name: string) => boolean,
 ): Promise<{ readonly archive: FileRange; readonly close: () => void }> {
   const bytes = source[Symbol.asyncIterator]()
   const head = await takeHead(bytes)
-  const path = `${mkdtempSync(`${folder}/skep-`)}/archive`
+  const path = `${mkdtempSync(`${directory}/skep-`)}/archive`
   const fd = openSync(path, 'wx+', 0o600)
   rmSync(dirname(path), { recursive: true })
   let [at, isKept] = [0, true]

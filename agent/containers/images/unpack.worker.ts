@@ -84,7 +84,7 @@ async function unpack(job: Extract<UnpackJob, { type: 'unpack' }>): Promise<Unpa
     )
   }
   if (!recorder.isWhole) await keepArchive(job)
-  const implied = writer.impliedFolders
+  const implied = writer.impliedDirectories
   if (implied.length > 0)
     writeFileSync(`${job.into}/${layerParts.implied}`, JSON.stringify(implied))
   const fd = openSync(job.into, 'r')

@@ -26,7 +26,7 @@ import { type DeviceRule, filterDevices } from '../../../net/linux/device-filter
 import { mountCgroups } from '../../../net/linux/mount.ts'
 import { readTextIfAny } from '../../../net/linux/text-file.ts'
 import {
-  type CgroupFolder,
+  type CgroupDirectory,
   cgroupMountsIn,
   readCpuNs,
   readField,
@@ -92,7 +92,7 @@ const periodUs = 100_000
 const nanoPerCpu = 1_000_000_000
 
 /** Where they are mounted everywhere. */
-const usualFolder = '/sys/fs/cgroup'
+const usualDirectory = '/sys/fs/cgroup'
 
 /**
  * The cgroups of this machine. Mounts them where nobody has: sysvinit leaves that to those who need them. Throws
@@ -104,13 +104,13 @@ export function openCgroups(): Cgroups {
   if (found !== undefined) return found
   let reason = ''
   try {
-    mountCgroups(usualFolder)
+    mountCgroups(usualDirectory)
   } catch (error) {
     reason = ` (${reasonOf(error)})`
   }
   const mounted = find()
   if (mounted !== undefined) return mounted
-  const remedy = `mount -t cgroup2 none ${usualFolder}`
+  const remedy = `mount -t cgroup2 none ${usualDirectory}`
   const text = `no cgroups are mounted, so no container can be limited${reason}: ${remedy}`
   throw new CodedError('unavailable', text)
 }
@@ -137,14 +137,14 @@ interface Setting {
 }
 
 function firstVersion(trees: ReadonlyMap<string, string>): Cgroups {
-  const folder = (controller: string, id: string): string =>
+  const directory = (controller: string, id: string): string =>
     join(trees.get(controller) ?? '', parent, id)
-  const folders = (id: string): readonly string[] => [
-    ...new Set([...trees.keys()].map((controller) => folder(controller, id))),
+  const directories = (id: string): readonly string[] => [
+    ...new Set([...trees.keys()].map((controller) => directory(controller, id))),
   ]
   const limit = (id: string, limits: ContainerLimits): void => {
     for (const setting of firstSettings(limits)) {
-      if (trees.has(setting.controller)) apply(folder(setting.controller, id), setting)
+      if (trees.has(setting.controller)) apply(directory(setting.controller, id), setting)
     }
   }
   const offers = (controller: Controller): boolean => trees.has(controller)
@@ -161,37 +161,40 @@ function firstVersion(trees: ReadonlyMap<string, string>): Cgroups {
     discarded: (limits) => discardedOf(firstSettings(limits), offers),
     canFilterDevices: filter === undefined,
     make: ({ id, limits, devices }) =>
-      made(folders(id), () => {
+      made(directories(id), () => {
         limit(id, limits)
         if (devices === undefined || filter !== undefined) return
-        denyAll(folder('devices', id))
+        denyAll(directory('devices', id))
         for (const rule of devices) {
-          writeFileSync(join(folder('devices', id), 'devices.allow'), deviceLine(rule))
+          writeFileSync(join(directory('devices', id), 'devices.allow'), deviceLine(rule))
         }
       }),
     procsFiles: (id) =>
-      folders(id)
-        .filter((path) => path !== folder('blkio', id) || existsSync(path))
+      directories(id)
+        .filter((path) => path !== directory('blkio', id) || existsSync(path))
         .map(procsFileOf),
-    processes: (id) => pidsIn(folders(id)[0] ?? ''),
-    remove: (id) => removeAll(folders(id)),
+    processes: (id) => pidsIn(directories(id)[0] ?? ''),
+    remove: (id) => removeAll(directories(id)),
     usage: (id) => {
-      const memory = folder('memory', id)
+      const memory = directory('memory', id)
       return {
-        cpuNs: readCpuNs({ version: 1, path: folder('cpuacct', id) }) ?? 0,
+        cpuNs: readCpuNs({ version: 1, path: directory('cpuacct', id) }) ?? 0,
         ...memoryIn({ version: 1, path: memory }),
         memoryBytesMax: numberIn(join(memory, 'memory.limit_in_bytes')),
-        processes: numberIn(join(folder('pids', id), 'pids.current')),
+        processes: numberIn(join(directory('pids', id), 'pids.current')),
       }
     },
-    oomKills: (id) => readField(join(folder('memory', id), 'memory.oom_control'), 'oom_kill') ?? 0,
+    oomKills: (id) =>
+      readField(join(directory('memory', id), 'memory.oom_control'), 'oom_kill') ?? 0,
     freeze: (id, isFrozen) => {
-      writeFileSync(join(folder('freezer', id), 'freezer.state'), isFrozen ? 'FROZEN' : 'THAWED')
+      writeFileSync(join(directory('freezer', id), 'freezer.state'), isFrozen ? 'FROZEN' : 'THAWED')
     },
     // Also FREEZING, for as long as one of them is busy in the kernel.
-    isFrozen: (id) => textIn(join(folder('freezer', id), 'freezer.state')).startsWith('FR'),
+    isFrozen: (id) => textIn(join(directory('freezer', id), 'freezer.state')).startsWith('FR'),
     list: (beforeMs) => [
-      ...new Set([...trees.values()].flatMap((tree) => subfolders(join(tree, parent), beforeMs))),
+      ...new Set(
+        [...trees.values()].flatMap((tree) => subdirectories(join(tree, parent), beforeMs)),
+      ),
     ],
     limit,
   }
@@ -235,11 +238,11 @@ function quotaUs(nanoCpus: number): number {
 }
 
 function secondVersion(root: string): Cgroups {
-  const folder = (id: string): string => join(root, parent, id)
+  const directory = (id: string): string => join(root, parent, id)
   let offered = enableControllers(root)
   const limit = (id: string, limits: ContainerLimits): void => {
     for (const setting of secondSettings(limits)) {
-      if (offered.has(setting.controller)) apply(folder(id), setting)
+      if (offered.has(setting.controller)) apply(directory(id), setting)
     }
   }
   const offers = (controller: Controller): boolean => offered.has(controller)
@@ -254,31 +257,31 @@ function secondVersion(root: string): Cgroups {
     make: ({ id, limits, devices }) => {
       // Others (systemd) may have changed it.
       offered = enableControllers(root)
-      return made([folder(id)], () => {
+      return made([directory(id)], () => {
         limit(id, limits)
-        if (devices !== undefined && filter === undefined) filterDevices(folder(id), devices)
+        if (devices !== undefined && filter === undefined) filterDevices(directory(id), devices)
       })
     },
     procsFiles: (id, pid) => {
       // Where a container hands controllers on to cgroups of its own, no process may join the one above them.
-      const isDivided = textIn(join(folder(id), 'cgroup.subtree_control')) !== ''
+      const isDivided = textIn(join(directory(id), 'cgroup.subtree_control')) !== ''
       const [, path] = /^0::(.+)$/m.exec(isDivided ? textIn(`/proc/${pid}/cgroup`) : '') ?? []
-      return [procsFileOf(path === undefined ? folder(id) : join(root, path))]
+      return [procsFileOf(path === undefined ? directory(id) : join(root, path))]
     },
-    processes: (id) => pidsIn(folder(id)),
-    remove: (id) => removeAll([folder(id)]),
+    processes: (id) => pidsIn(directory(id)),
+    remove: (id) => removeAll([directory(id)]),
     usage: (id) => ({
-      cpuNs: readCpuNs({ version: 2, path: folder(id) }) ?? 0,
-      ...memoryIn({ version: 2, path: folder(id) }),
-      memoryBytesMax: numberIn(join(folder(id), 'memory.max')),
-      processes: numberIn(join(folder(id), 'pids.current')),
+      cpuNs: readCpuNs({ version: 2, path: directory(id) }) ?? 0,
+      ...memoryIn({ version: 2, path: directory(id) }),
+      memoryBytesMax: numberIn(join(directory(id), 'memory.max')),
+      processes: numberIn(join(directory(id), 'pids.current')),
     }),
-    oomKills: (id) => readField(join(folder(id), 'memory.events'), 'oom_kill') ?? 0,
+    oomKills: (id) => readField(join(directory(id), 'memory.events'), 'oom_kill') ?? 0,
     freeze: (id, isFrozen) => {
-      writeFileSync(join(folder(id), 'cgroup.freeze'), isFrozen ? '1' : '0')
+      writeFileSync(join(directory(id), 'cgroup.freeze'), isFrozen ? '1' : '0')
     },
-    isFrozen: (id) => textIn(join(folder(id), 'cgroup.freeze')) === '1',
-    list: (beforeMs) => subfolders(join(root, parent), beforeMs),
+    isFrozen: (id) => textIn(join(directory(id), 'cgroup.freeze')) === '1',
+    list: (beforeMs) => subdirectories(join(root, parent), beforeMs),
     limit,
   }
 }
@@ -289,12 +292,12 @@ function secondVersion(root: string): Cgroups {
  * wants none beside those who get controllers.
  */
 function enableControllers(root: string): ReadonlySet<string> {
-  const folders = [root, join(root, parent)]
+  const directories = [root, join(root, parent)]
   mkdirSync(join(root, parent), { recursive: true })
-  for (const folder of folders) {
-    const path = join(folder, 'cgroup.subtree_control')
+  for (const directory of directories) {
+    const path = join(directory, 'cgroup.subtree_control')
     const enabled = wordsIn(path)
-    const there = wordsIn(join(folder, 'cgroup.controllers'))
+    const there = wordsIn(join(directory, 'cgroup.controllers'))
     for (const controller of ['cpu', 'memory', 'pids', 'io']) {
       if (enabled.has(controller) || !there.has(controller)) continue
       try {
@@ -350,23 +353,23 @@ function tryFilter(root: string, denyAll: (path: string) => void): string | unde
   }
 }
 
-function made(folders: readonly string[], fill: () => void): readonly string[] {
+function made(directories: readonly string[], fill: () => void): readonly string[] {
   try {
-    for (const folder of folders) mkdirSync(folder, { recursive: true })
+    for (const directory of directories) mkdirSync(directory, { recursive: true })
     fill()
-    return folders.map(procsFileOf)
+    return directories.map(procsFileOf)
   } catch (error) {
-    removeAll(folders)
+    removeAll(directories)
     throw error
   }
 }
 
-function procsFileOf(folder: string): string {
-  return join(folder, 'cgroup.procs')
+function procsFileOf(directory: string): string {
+  return join(directory, 'cgroup.procs')
 }
 
-function apply(folder: string, { controller, file, value, isOptional }: Setting): void {
-  const path = join(folder, file)
+function apply(directory: string, { controller, file, value, isOptional }: Setting): void {
+  const path = join(directory, file)
   if (isOptional === true && !existsSync(path)) return
   try {
     writeFileSync(path, value)
@@ -403,12 +406,12 @@ function discardedOf(
 }
 
 /** With those that a container has made in them. False if one of them is in use. */
-function removeAll(folders: readonly string[]): boolean {
+function removeAll(directories: readonly string[]): boolean {
   let areGone = true
-  for (const folder of folders) {
-    removeAll(subfolders(folder).map((name) => join(folder, name)))
+  for (const directory of directories) {
+    removeAll(subdirectories(directory).map((name) => join(directory, name)))
     try {
-      rmdirSync(folder)
+      rmdirSync(directory)
     } catch (error) {
       if ((error as NodeJS.ErrnoException).code !== 'ENOENT') areGone = false
     }
@@ -422,16 +425,16 @@ function deviceLine({ kind, major, minor, canMake, canUse }: DeviceRule): string
 }
 
 /** With those in cgroups that a container has made. */
-function pidsIn(folder: string): readonly number[] {
-  const own = textIn(procsFileOf(folder)).split('\n').map(Number).filter(Boolean)
-  return [...own, ...subfolders(folder).flatMap((name) => pidsIn(join(folder, name)))]
+function pidsIn(directory: string): readonly number[] {
+  const own = textIn(procsFileOf(directory)).split('\n').map(Number).filter(Boolean)
+  return [...own, ...subdirectories(directory).flatMap((name) => pidsIn(join(directory, name)))]
 }
 
-function subfolders(path: string, beforeMs = Number.POSITIVE_INFINITY): readonly string[] {
+function subdirectories(path: string, beforeMs = Number.POSITIVE_INFINITY): readonly string[] {
   try {
     const entries = readdirSync(path, { withFileTypes: true })
-    const folders = entries.filter((entry) => entry.isDirectory()).map(({ name }) => name)
-    return folders.filter((name) => {
+    const directories = entries.filter((entry) => entry.isDirectory()).map(({ name }) => name)
+    return directories.filter((name) => {
       const stat = statSync(join(path, name), { throwIfNoEntry: false })
       return stat !== undefined && stat.ctimeMs < beforeMs
     })
@@ -449,7 +452,7 @@ function numberIn(path: string): number {
   return readNumber(path) ?? 0
 }
 
-function memoryIn(folder: CgroupFolder): Pick<CgroupUsage, 'memoryBytes' | 'cacheBytes'> {
-  const { bytes = 0, cacheBytes = 0 } = readMemory(folder) ?? {}
+function memoryIn(directory: CgroupDirectory): Pick<CgroupUsage, 'memoryBytes' | 'cacheBytes'> {
+  const { bytes = 0, cacheBytes = 0 } = readMemory(directory) ?? {}
   return { memoryBytes: bytes, cacheBytes }
 }

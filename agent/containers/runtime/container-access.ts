@@ -27,7 +27,7 @@ import { type ContainerTerminal, openTerminal } from './terminal.ts'
 export interface AccessOptions {
   readonly cgroups: Cgroups
   readonly clock: Clock
-  readonly folderOf: (id: string) => string
+  readonly directoryOf: (id: string) => string
   /** Throws not-found for a container whose image is gone. */
   readonly sourcesOf: (config: ResolvedConfig) => PlanSources
 }
@@ -43,9 +43,9 @@ export class ContainerAccess {
   }
 
   logs(held: HeldContainer, options: ReadOptions, signal: AbortSignal): AsyncIterable<LogEntry> {
-    const folder = this.#options.folderOf(held.config.id)
+    const directory = this.#options.directoryOf(held.config.id)
     const isRunning = (): boolean => held.state.status === 'running'
-    return readLog({ folder, isRunning }, options, signal)
+    return readLog({ directory, isRunning }, options, signal)
   }
 
   usage({ config, state }: HeldContainer): ContainerUsage {
@@ -62,7 +62,7 @@ export class ContainerAccess {
 
   /** Throws failed-precondition for a container without a terminal, or one that does not run. */
   terminal({ config, state }: HeldContainer): ContainerTerminal {
-    const status = readStatus(this.#options.folderOf(config.id))
+    const status = readStatus(this.#options.directoryOf(config.id))
     if (!config.isTty || state.status !== 'running' || status === undefined) {
       const text = `container ${config.name} has no terminal, or does not run`
       throw new CodedError('failed-precondition', text)
@@ -73,9 +73,9 @@ export class ContainerAccess {
 
   async files({ config, state }: HeldContainer, hasMounts: boolean): Promise<StoppedFiles> {
     if (state.status === 'running' && hasMounts) return viewRunning(state.pid, config.id)
-    const { folder, layersFolder, layers } = this.#options.sourcesOf(config)
+    const { directory, layersDirectory, layers } = this.#options.sourcesOf(config)
     const isDisposable = config.isDisposable === true || !hasMounts
-    return await viewFiles({ folder, layersFolder, layers, isDisposable }, spawnFromMemory)
+    return await viewFiles({ directory, layersDirectory, layers, isDisposable }, spawnFromMemory)
   }
 
   /** Stops or continues all its processes. Throws conflict when it is so already, or does not run. */

@@ -51,29 +51,29 @@ const parts = ['upper', 'work', 'root'] as const
 const openMode = 0o755
 
 export class ContainerFiles {
-  readonly #folder: string
+  readonly #directory: string
   readonly #files: DurableFiles
   readonly #hidden: HiddenParts
 
   constructor(
-    folder: string,
+    directory: string,
     { files, hidden }: { readonly files: DurableFiles; readonly hidden: HiddenParts },
   ) {
-    this.#folder = folder
+    this.#directory = directory
     this.#files = files
     this.#hidden = hidden
   }
 
   /** The folder of a container. */
   at(id: string): string {
-    return `${this.#folder}/${id}`
+    return `${this.#directory}/${id}`
   }
 
   /** What earlier agents have left; for a start, before anything else is done here. */
   open(): StoredContainers {
     const containers: StoredContainer[] = []
     const [gone, damaged] = [new Set<string>(), new Set(this.#damaged())]
-    const names = this.#files.list(this.#folder)
+    const names = this.#files.list(this.#directory)
     for (const name of names ?? []) {
       const [, id = '', mark] = namePattern.exec(name) ?? []
       // Not ours: lost+found, or what somebody has put there.
@@ -86,7 +86,7 @@ export class ContainerFiles {
       } else {
         gone.add(id)
         this.#hidden.forget(id)
-        this.#files.disk.remove(`${this.#folder}/${name}`).catch(() => undefined)
+        this.#files.disk.remove(`${this.#directory}/${name}`).catch(() => undefined)
       }
     }
     return { containers, gone: [...gone], damaged: [...damaged], isWhole: names !== undefined }
@@ -94,7 +94,7 @@ export class ContainerFiles {
 
   /** Those of earlier starts. */
   #damaged(): readonly string[] {
-    const names = this.#files.list(`${this.#folder}.damaged`) ?? []
+    const names = this.#files.list(`${this.#directory}.damaged`) ?? []
     return names.flatMap((name) => namePattern.exec(name)?.[1] ?? [])
   }
 
@@ -121,7 +121,7 @@ export class ContainerFiles {
     }
     const remedy =
       'it does not run any more; what it has written is in its folder upper: make it anew, and copy what you need'
-    damages.setAside({ path, reason, remedy }, `${this.#folder}.damaged`).catch(() => undefined)
+    damages.setAside({ path, reason, remedy }, `${this.#directory}.damaged`).catch(() => undefined)
   }
 
   #stored(open: OpenConfig): StoredContainer {
@@ -153,8 +153,8 @@ export class ContainerFiles {
   /** Makes the folder for one that is to come. */
   async prepare(id: string): Promise<void> {
     const { disk } = this.#files
-    await disk.makeFolder(this.at(id), openMode)
-    await Promise.all(parts.map((part) => disk.makeFolder(`${this.at(id)}/${part}`, openMode)))
+    await disk.makeDirectory(this.at(id), openMode)
+    await Promise.all(parts.map((part) => disk.makeDirectory(`${this.at(id)}/${part}`, openMode)))
   }
 
   /** It is a container from now on, also after a loss of power. Throws disk-full. */
@@ -162,13 +162,13 @@ export class ContainerFiles {
     const { id } = config
     const isHidden = this.#hidden.isHidden(config)
     this.#hidden.keep({ config, request })
-    const named = [parentOf(this.#folder), this.#folder]
+    const named = [parentOf(this.#directory), this.#directory]
     await Promise.all([
       this.#files.create([
         ...(isHidden ? [] : [[this.#path(id, 'request'), JSON.stringify(request)] as const]),
         [this.#path(id, 'config'), JSON.stringify(this.#hidden.open(config))],
       ]),
-      ...named.map((folder) => this.#files.disk.syncFolder(folder)),
+      ...named.map((directory) => this.#files.disk.syncDirectory(directory)),
     ])
     this.#hidden.setHidden(config, isHidden)
     if (isHidden !== this.#hidden.isHidden(config)) await this.followHiding({ config, request })
@@ -230,7 +230,7 @@ export class ContainerFiles {
       if (!isAbsent(error)) throw error
     })
     this.#hidden.forget(id)
-    await disk.syncFolder(this.#folder)
+    await disk.syncDirectory(this.#directory)
   }
 
   async clear(id: string): Promise<void> {

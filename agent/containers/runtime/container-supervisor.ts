@@ -99,10 +99,10 @@ export class ContainerSupervisor {
     const { clock, files } = this.#options
     const { id } = held.config
     await held.cleared
-    const folder = files.at(id)
+    const directory = files.at(id)
     if (held.hasEnd) await files.begin(id)
     held.hasEnd = false
-    rmSync(join(folder, launchFiles.status), { force: true })
+    rmSync(join(directory, launchFiles.status), { force: true })
     const isStarted = Promise.withResolvers<void>()
     let program: Program
     try {
@@ -113,7 +113,7 @@ export class ContainerSupervisor {
       throw error
     }
     await isStarted.promise
-    const status = readStatus(folder)
+    const status = readStatus(directory)
     if (status !== undefined && Number(status.phase) !== phases.failed) return
     const failure = failureOf(status, program)
     const state = { ...createdState, status: 'ended' as const, ...failure }
@@ -129,7 +129,7 @@ export class ContainerSupervisor {
     const { config } = held
     const { id, limits } = config
     const { cgroups, files, hidden, networks, running, sourcesOf } = this.#options
-    const folder = files.at(id)
+    const directory = files.at(id)
     const descriptors: number[] = []
     const open = (path: string, flags: number): number => {
       const fd = openSync(path, flags)
@@ -140,11 +140,14 @@ export class ContainerSupervisor {
       const devices = deviceRulesOf(config)
       const procsFiles = cgroups.make({ id, limits, ...defined({ devices }) })
       const nothing = open('/dev/null', constants.O_RDWR)
-      const notify = open(join(folder, launchFiles.notify), constants.O_RDWR | constants.O_NONBLOCK)
+      const notify = open(
+        join(directory, launchFiles.notify),
+        constants.O_RDWR | constants.O_NONBLOCK,
+      )
       const { networkFd, portFds, ports, addresses, resolvConf } = networks.open(config)
       if (networkFd !== undefined) descriptors.push(networkFd)
       descriptors.push(...portFds)
-      writeVolatile(join(folder, 'ports.json'), JSON.stringify(ports))
+      writeVolatile(join(directory, 'ports.json'), JSON.stringify(ports))
       const neighbors = hostsEntries(config, running(), networks)
       const host = { procsFiles, resolvConf, addresses, neighbors }
       const own = [networkFd ?? nothing, on.input ?? nothing, notify, ...portFds]
@@ -153,10 +156,10 @@ export class ContainerSupervisor {
       const plan = planOf({ ...config, hosts }, { ...sourcesOf(config), ...host })
       const isGiven = on.input !== undefined && config.hasInput
       const program = launchProgram(isGiven ? { ...plan, input: 'given' } : plan, given.length)
-      writeVolatile(join(folder, 'boot'), this.#bootId)
-      held.notifyFifo = openNotifyFifo(folder, this.#onNotify(held, on.onNotified))
+      writeVolatile(join(directory, 'boot'), this.#bootId)
+      held.notifyFifo = openNotifyFifo(directory, this.#onNotify(held, on.onNotified))
       // The program says what the container runs, and with which environment.
-      const spawn = hidden.isHidden(config) ? spawnFromMemory : spawnLauncher.bind(null, folder)
+      const spawn = hidden.isHidden(config) ? spawnFromMemory : spawnLauncher.bind(null, directory)
       waitForEnd(spawn(program.bytes, given))
       return program
     } catch (error) {
@@ -320,8 +323,8 @@ export class ContainerSupervisor {
   adopt(held: HeldContainer, { end, missing }: StoredContainer): void {
     const { config } = held
     if (end !== undefined) return
-    const folder = this.#options.files.at(config.id)
-    const status = readStatus(folder)
+    const directory = this.#options.files.at(config.id)
+    const status = readStatus(directory)
     if (missing.length > 0 && status === undefined) {
       const error = `this machine was started anew, and its manager is locked: ${missing.join(', ')} gone`
       this.#endedUnseen(held, { ...createdState, exitCode: lostExitCode, error })
@@ -337,12 +340,12 @@ export class ContainerSupervisor {
     held.state = runningState(status)
     // A launcher that answers was started in this boot; what a file says of the boot may be lost.
     const isAlive = this.#listen(held)
-    if (!isAlive && readTextIfAny(join(folder, 'boot')) !== this.#bootId) {
+    if (!isAlive && readTextIfAny(join(directory, 'boot')) !== this.#bootId) {
       const error = 'this machine was started anew'
       this.#endedUnseen(held, { ...held.state, error, exitCode: lostExitCode })
       return
     }
-    this.#options.networks.adopt(config, portsIn(folder))
+    this.#options.networks.adopt(config, portsIn(directory))
     const seen = this.#readStatus(held, { isGone: !isAlive })
     if (seen !== undefined) this.#endedUnseen(held, seen)
   }
@@ -401,7 +404,7 @@ function failureOf(
 }
 
 /** The ports that a container was given when it was started in this boot. */
-function portsIn(folder: string): readonly ForwardedPort[] {
-  const found = parseJson(readTextIfAny(join(folder, 'ports.json')))
+function portsIn(directory: string): readonly ForwardedPort[] {
+  const found = parseJson(readTextIfAny(join(directory, 'ports.json')))
   return Array.isArray(found) ? (found as readonly ForwardedPort[]) : []
 }

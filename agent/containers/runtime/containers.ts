@@ -64,14 +64,14 @@ export interface ImageSource {
    */
   readonly settleHolders: (holders: ReadonlyMap<string, string | undefined>) => void
   /** Where the folders of all layers are. */
-  readonly layersFolder: string
+  readonly layersDirectory: string
 }
 
 export interface ContainersOptions {
-  readonly folder: string
+  readonly directory: string
   readonly files: DurableFiles
   /** For what must not be on the disk of a node whose manager locks. */
-  readonly memoryFolder: string
+  readonly memoryDirectory: string
   readonly images: ImageSource
   readonly volumes: VolumeStore
   readonly networks: Networks
@@ -121,13 +121,13 @@ export class Containers {
   /** Takes over what an earlier agent has left: running containers go on as they are. */
   constructor(options: ContainersOptions) {
     this.#options = options
-    const { folder, files, images, networks } = options
-    mkdirSync(folder, { recursive: true, mode: 0o700 })
+    const { directory, files, images, networks } = options
+    mkdirSync(directory, { recursive: true, mode: 0o700 })
     this.#hidden = new HiddenParts(options)
-    this.#files = new ContainerFiles(folder, { files, hidden: this.#hidden })
+    this.#files = new ContainerFiles(directory, { files, hidden: this.#hidden })
     const sourcesOf = (config: ResolvedConfig): PlanSources => this.#sourcesOf(config)
-    const folderOf = (id: string): string => this.folderOf(id)
-    this.#access = new ContainerAccess({ ...options, folderOf, sourcesOf })
+    const directoryOf = (id: string): string => this.directoryOf(id)
+    this.#access = new ContainerAccess({ ...options, directoryOf, sourcesOf })
     this.#supervisor = new ContainerSupervisor({
       ...options,
       files: this.#files,
@@ -140,7 +140,7 @@ export class Containers {
     this.#damaged = isWhole ? damaged : [...damaged, '']
     for (const id of damaged) {
       // What nobody knows cannot be kept from running twice.
-      if (endLauncher(this.folderOf(id))) void this.#supervisor.removeCgroups(id)
+      if (endLauncher(this.directoryOf(id))) void this.#supervisor.removeCgroups(id)
     }
     for (const stored of containers) {
       const held = holdContainer(stored)
@@ -212,7 +212,7 @@ export class Containers {
     return () => this.#listeners.delete(listener)
   }
 
-  folderOf(id: string): string {
+  directoryOf(id: string): string {
     return this.#files.at(id)
   }
 
@@ -258,10 +258,10 @@ export class Containers {
     if (image === undefined) {
       throw new CodedError('not-found', `No such image: ${config.image.reference}`)
     }
-    const { layersFolder } = images
-    const layers = image.layers.map((layer) => relative(layersFolder, layer))
-    const folder = this.folderOf(config.id)
-    return { folder, layersFolder, layers, cgroups, appArmor, selinux, volumes }
+    const { layersDirectory } = images
+    const layers = image.layers.map((layer) => relative(layersDirectory, layer))
+    const directory = this.directoryOf(config.id)
+    return { directory, layersDirectory, layers, cgroups, appArmor, selinux, volumes }
   }
 
   // Create, start, stop, remove
@@ -284,7 +284,7 @@ export class Containers {
       await this.#files.prepare(id)
       if (!this.#hasUsualFilter) prepareUsualFilter(this.#options.cgroups)
       this.#hasUsualFilter = true
-      makeFifo(join(this.folderOf(id), launchFiles.notify))
+      makeFifo(join(this.directoryOf(id), launchFiles.notify))
       for (const mount of config.mounts) {
         if (mount.type !== 'volume' || mount.noCopy === true) continue
         await volumes.fill(mount.name, { layers: found.layers, path: mount.target })

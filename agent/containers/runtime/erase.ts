@@ -16,17 +16,17 @@ const waitMs = 50
 
 export interface EraseOptions {
   /** Of the runtime. */
-  readonly folder: string
+  readonly directory: string
   readonly files: DurableFiles
   readonly clock: Clock
 }
 
 /** Returns how many containers were ended. Fine where no runtime was. */
-export async function eraseRuntime({ folder, files, clock }: EraseOptions): Promise<number> {
-  const containers = join(folder, 'containers')
+export async function eraseRuntime({ directory, files, clock }: EraseOptions): Promise<number> {
+  const containers = join(directory, 'containers')
   const ids = files.list(containers) ?? []
   const ended = ids.filter((id) => endLauncher(join(containers, id))).length
-  const networks = files.look(join(folder, 'networks.json'), parseNetworks)
+  const networks = files.look(join(directory, 'networks.json'), parseNetworks)
   if (ids.length === 0 && networks.type === 'absent') return 0
   const cgroups = openCgroups()
   let left = ids
@@ -49,7 +49,7 @@ export async function eraseRuntime({ folder, files, clock }: EraseOptions): Prom
 const usualNetwork: RuntimeNetwork = ownNetworkOn({ subnet: '', gateway: '' })
 
 /** Names of the volumes that a person has named: they go by his word alone. */
-export function namedVolumes({ folder, files, clock }: EraseOptions): readonly string[] {
-  const volumes = openVolumes({ folder: join(folder, 'volumes'), files, clock }).list()
+export function namedVolumes({ directory, files, clock }: EraseOptions): readonly string[] {
+  const volumes = openVolumes({ directory: join(directory, 'volumes'), files, clock }).list()
   return volumes.flatMap(({ name, isAnonymous }) => (isAnonymous ? [] : name))
 }

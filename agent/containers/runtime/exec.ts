@@ -40,7 +40,7 @@ import { type ContainerTerminal, openTerminal } from './terminal.ts'
 export interface ExecRequest {
   readonly args: readonly string[]
   readonly env?: readonly string[]
-  readonly folder?: string
+  readonly directory?: string
   readonly user?: string
   readonly isPrivileged?: boolean
   readonly isTty?: boolean

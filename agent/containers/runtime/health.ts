@@ -117,7 +117,7 @@ export class HealthChecks {
     this.#states.set(id, { status, failures, log })
     if (status === before.status) return
     try {
-      const path = join(this.#options.containers.folderOf(id), fileName)
+      const path = join(this.#options.containers.directoryOf(id), fileName)
       writeVolatile(path, JSON.stringify(this.#states.get(id)))
     } catch {
       // A full disk: the next agent will begin with this check again.
@@ -127,7 +127,7 @@ export class HealthChecks {
 
   #stored(id: string): HealthState | undefined {
     try {
-      const path = join(this.#options.containers.folderOf(id), fileName)
+      const path = join(this.#options.containers.directoryOf(id), fileName)
       return JSON.parse(readFileSync(path, 'utf8')) as HealthState
     } catch {
       return undefined

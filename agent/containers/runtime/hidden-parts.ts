@@ -84,7 +84,7 @@ interface Whole {
 
 export class HiddenParts {
   /** Where a tmpfs may be mounted. */
-  readonly #folder: string
+  readonly #directory: string
   readonly #log: Log
   /** Of containers whose whole was lost, what is missing. */
   readonly #cut = new Map<string, readonly string[]>()
@@ -93,8 +93,8 @@ export class HiddenParts {
   /** The manager of this node locks. */
   isHiding = false
 
-  constructor({ memoryFolder, log }: { readonly memoryFolder: string; readonly log: Log }) {
-    this.#folder = memoryFolder
+  constructor({ memoryDirectory, log }: { readonly memoryDirectory: string; readonly log: Log }) {
+    this.#directory = memoryDirectory
     this.#log = log
   }
 
@@ -138,10 +138,10 @@ export class HiddenParts {
   keep({ config, request }: Whole): void {
     if (!this.isHidden(config) || this.#cut.has(config.id)) return
     try {
-      if (!isMemory(this.#folder)) mountMemory(this.#folder)
-      const folder = join(this.#folder, config.id)
-      mkdirSync(folder, { recursive: true, mode: 0o700 })
-      writeVolatile(join(folder, wholeName), JSON.stringify({ config, request }))
+      if (!isMemory(this.#directory)) mountMemory(this.#directory)
+      const directory = join(this.#directory, config.id)
+      mkdirSync(directory, { recursive: true, mode: 0o700 })
+      writeVolatile(join(directory, wholeName), JSON.stringify({ config, request }))
     } catch (error) {
       // This agent knows it, the next one will not: then it has no health check, for one.
       const fields = { container: config.id, error: reasonOf(error) }
@@ -155,7 +155,7 @@ export class HiddenParts {
     if (missing === undefined) return { config, request, missing: [] }
     this.#open.add(config.id)
     try {
-      const text = readFileSync(join(this.#folder, config.id, wholeName), 'utf8')
+      const text = readFileSync(join(this.#directory, config.id, wholeName), 'utf8')
       const whole = JSON.parse(text) as Readonly<Record<string, unknown>>
       return {
         config: parseContainer(JSON.stringify(whole['config'])),
@@ -173,11 +173,11 @@ export class HiddenParts {
   forget(id: string): void {
     this.#cut.delete(id)
     this.#open.delete(id)
-    rmSync(join(this.#folder, id), { recursive: true, force: true })
+    rmSync(join(this.#directory, id), { recursive: true, force: true })
   }
 
   /** Nothing is hidden any more. */
   erase(): void {
-    eraseMemory(this.#folder)
+    eraseMemory(this.#directory)
   }
 }

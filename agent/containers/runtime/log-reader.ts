@@ -25,7 +25,7 @@ import {
 import { findStart } from './log-start.ts'
 
 export interface LogSource {
-  readonly folder: string
+  readonly directory: string
   /** False once the container has ended: what is there then is all. */
   readonly isRunning: () => boolean
 }
@@ -47,8 +47,8 @@ export interface ReadOptions extends LogOptions {
 }
 
 /** Keeps all that is written from now on, for a reader who is to come. Returns what lets go of it. */
-export function holdLog(folder: string): () => void {
-  const fd = openSync(join(folder, launchFiles.log), 'a', 0o640)
+export function holdLog(directory: string): () => void {
+  const fd = openSync(join(directory, launchFiles.log), 'a', 0o640)
   lockShared(fd)
   let isHeld = true
   return () => {
@@ -101,20 +101,20 @@ async function* entries(
 ): AsyncIterable<TimedEntry | 'caught-up'> {
   const { follow, isRaw = false, heldUntil, tail, sinceMs } = options
   const lines = isRaw ? pieces : new Lines()
-  const changes = follow ? new Changes(source.folder) : undefined
+  const changes = follow ? new Changes(source.directory) : undefined
   let file: LogFile | undefined
   let next: LogFile | undefined
   let isFirst = true
   try {
-    file = await oldest(source.folder)
+    file = await oldest(source.directory)
     // The launcher says that its container runs before it opens the log.
     while (file === undefined && changes !== undefined && source.isRunning() && !signal.aborted) {
       await changes.next(signal)
-      file = await oldest(source.folder)
+      file = await oldest(source.directory)
     }
-    file ??= await oldest(source.folder)
+    file ??= await oldest(source.directory)
     if (file !== undefined && !isRaw && (tail !== undefined || sinceMs !== undefined)) {
-      file = await skipOlder(source.folder, file, options)
+      file = await skipOlder(source.directory, file, options)
     }
     if (heldUntil !== undefined) file?.hold()
     heldUntil?.()
@@ -122,7 +122,7 @@ async function* entries(
       // Asked before reading: what comes after the last words is not lost.
       const isRunning = source.isRunning()
       for await (const record of file.records()) yield* lines.take(record)
-      next = await following(source.folder, file)
+      next = await following(source.directory, file)
       if (next !== undefined) {
         if (heldUntil !== undefined) next.hold()
         // Its last words may have come after we had looked, and before it was full.
@@ -147,13 +147,13 @@ async function* entries(
 // Files
 
 /** The file in which reading may begin, this one or a newer, set to that place. The others are closed. */
-async function skipOlder(folder: string, first: LogFile, options: LogOptions): Promise<LogFile> {
+async function skipOlder(directory: string, first: LogFile, options: LogOptions): Promise<LogFile> {
   const files = [first]
   let found = first
   try {
     // No more than there are now: a container may make them faster than we open them.
-    for (let left = ages(folder).length - 1; left > 0; left--) {
-      const next = await following(folder, files.at(-1) ?? first)
+    for (let left = ages(directory).length - 1; left > 0; left--) {
+      const next = await following(directory, files.at(-1) ?? first)
       if (next === undefined) break
       files.push(next)
     }
@@ -227,13 +227,13 @@ class LogFile {
  * wrong, it is closed: Node ends a process that leaves that to its garbage collection.
  */
 async function opened(
-  folder: string,
+  directory: string,
   age: number,
   isRight: () => boolean,
 ): Promise<LogFile | 'another' | undefined> {
   let handle: FileHandle
   try {
-    handle = await open(join(folder, logName(age)), 'r')
+    handle = await open(join(directory, logName(age)), 'r')
   } catch (error) {
     if ((error as NodeJS.ErrnoException).code !== 'ENOENT') throw error
     return isRight() ? undefined : 'another'
@@ -248,9 +248,9 @@ async function opened(
   }
 }
 
-function ages(folder: string): readonly number[] {
+function ages(directory: string): readonly number[] {
   const pattern = new RegExp(`^${launchFiles.log}(?:\\.(\\d+))?$`)
-  return readdirSync(folder)
+  return readdirSync(directory)
     .flatMap((name) => {
       const match = pattern.exec(name)
       return match === null ? [] : [Number(match[1] ?? 0)]
@@ -258,34 +258,34 @@ function ages(folder: string): readonly number[] {
     .sort((left, right) => right - left)
 }
 
-async function oldest(folder: string): Promise<LogFile | undefined> {
+async function oldest(directory: string): Promise<LogFile | undefined> {
   for (;;) {
-    const [age] = ages(folder)
+    const [age] = ages(directory)
     if (age === undefined) return undefined
     // It may have grown older before it was opened, and another have taken its name.
-    const file = await opened(folder, age, () => ages(folder)[0] === age)
+    const file = await opened(directory, age, () => ages(directory)[0] === age)
     if (file !== 'another') return file
   }
 }
 
 /** The file that came after this one; undefined while it is the newest. */
-async function following(folder: string, file: LogFile): Promise<LogFile | undefined> {
+async function following(directory: string, file: LogFile): Promise<LogFile | undefined> {
   for (;;) {
-    const [eldest = 0] = ages(folder)
+    const [eldest = 0] = ages(directory)
     // The newest first: files grow older while we look, and none is overlooked that way.
     const all = Array.from({ length: eldest + 2 }, (_, age) => age)
-    const own = all.find((age) => inodeOf(folder, age) === file.inode)
+    const own = all.find((age) => inodeOf(directory, age) === file.inode)
     if (own === 0) return undefined
     // One that is gone: we were slower than the container, and go on with the oldest there is.
-    if (own === undefined) return oldest(folder)
+    if (own === undefined) return oldest(directory)
     // Older ones are renamed first: where ours still is, the next was what its name says.
-    const next = await opened(folder, own - 1, () => inodeOf(folder, own) === file.inode)
+    const next = await opened(directory, own - 1, () => inodeOf(directory, own) === file.inode)
     if (next !== 'another') return next
   }
 }
 
-function inodeOf(folder: string, age: number): number | undefined {
-  return statSync(join(folder, logName(age)), { throwIfNoEntry: false })?.ino
+function inodeOf(directory: string, age: number): number | undefined {
+  return statSync(join(directory, logName(age)), { throwIfNoEntry: false })?.ino
 }
 
 /** Notices when something in a folder may have changed, also since it was last asked. */
@@ -294,14 +294,14 @@ class Changes {
   #hasChanged = false
   #wake: () => void = () => undefined
 
-  constructor(folder: string) {
+  constructor(directory: string) {
     const notice = (): void => {
       this.#hasChanged = true
       this.#wake()
     }
     // Without a watch (there may be too many on this machine) the timer is enough.
     try {
-      this.#watcher = watch(folder, { persistent: false }, notice)
+      this.#watcher = watch(directory, { persistent: false }, notice)
       this.#watcher.on('error', () => undefined)
     } catch {
       this.#watcher = undefined

@@ -12,8 +12,8 @@ export function namedVolumesOf(
   clock: Pick<Clock, 'nowMs'>,
 ): VolumeSource {
   const found = (name: string): FoundVolume => {
-    const folder = volumes.folderOf(name)
-    return { name, home: dirname(folder), folder }
+    const directory = volumes.directoryOf(name)
+    return { name, home: dirname(directory), directory }
   }
   return {
     list: async () =>

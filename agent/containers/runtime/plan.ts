@@ -37,8 +37,8 @@ import type { VolumeStore } from './volumes.ts'
 /** What a container is made of on this host. */
 export interface PlanSources {
   /** The container's own. */
-  readonly folder: string
-  readonly layersFolder: string
+  readonly directory: string
+  readonly layersDirectory: string
   /** Names in the folder of the layers, the top one first. */
   readonly layers: readonly string[]
   readonly cgroups: Cgroups
@@ -63,7 +63,7 @@ export function processOf(
   config: ResolvedConfig,
   context: Pick<
     PlanContext,
-    'folder' | 'layersFolder' | 'layers' | 'cgroups' | 'appArmor' | 'selinux'
+    'directory' | 'layersDirectory' | 'layers' | 'cgroups' | 'appArmor' | 'selinux'
   > & {
     /** It runs: the folder of its first process in /proc, open. Its users are those it has now. */
     readonly processFd?: number
@@ -71,7 +71,7 @@ export function processOf(
   request: {
     readonly args?: readonly string[]
     readonly env?: readonly string[]
-    readonly folder?: string
+    readonly directory?: string
     readonly user?: string
     readonly isPrivileged?: boolean
     readonly isTty?: boolean
@@ -94,7 +94,7 @@ export function processOf(
   return {
     args: request.args ?? commandOf(config),
     env: env.some((each) => each.startsWith('HOME=')) ? env : [...env, `HOME=${home}`],
-    folder: request.folder ?? (config.folder === '' ? '/' : config.folder),
+    directory: request.directory ?? (config.folder === '' ? '/' : config.folder),
     ...defined({ oomScoreAdj: config.oomScoreAdj }),
     ...user,
     limits: resourceLimits(config.ulimits),
@@ -106,11 +106,11 @@ export function processOf(
 
 /** Folders that the container's files come from, the top one first. */
 function placesOf({
-  folder,
-  layersFolder,
+  directory,
+  layersDirectory,
   layers,
-}: Pick<PlanContext, 'folder' | 'layersFolder' | 'layers'>): readonly string[] {
-  return [join(folder, 'upper'), ...layers.map((layer) => join(layersFolder, layer))]
+}: Pick<PlanContext, 'directory' | 'layersDirectory' | 'layers'>): readonly string[] {
+  return [join(directory, 'upper'), ...layers.map((layer) => join(layersDirectory, layer))]
 }
 
 function capabilitiesFor(
@@ -168,16 +168,16 @@ const maskedSys = ['/sys/firmware', '/sys/devices/virtual/powercap'] as const
 
 /** How hot and busy each processor is tells of what others compute. */
 function throttlePaths(): readonly string[] {
-  const folder = '/sys/devices/system/cpu'
-  return (existsSync(folder) ? readdirSync(folder) : [])
+  const directory = '/sys/devices/system/cpu'
+  return (existsSync(directory) ? readdirSync(directory) : [])
     .filter((name) => /^cpu\d+$/.test(name))
-    .map((name) => `${folder}/${name}/thermal_throttle`)
+    .map((name) => `${directory}/${name}/thermal_throttle`)
     .filter((path) => existsSync(path))
 }
 
 /** The whole plan. Writes the container's hosts, hostname and resolv.conf. Throws invalid-argument. */
 export function planOf(config: ResolvedConfig, context: PlanContext): LaunchPlan {
-  const { folder, cgroups, procsFiles, layersFolder, layers } = context
+  const { directory, cgroups, procsFiles, layersDirectory, layers } = context
   const process = processOf(config, context)
   if (process.args.length === 0) {
     throw new CodedError('invalid-argument', 'No command specified')
@@ -191,8 +191,8 @@ export function planOf(config: ResolvedConfig, context: PlanContext): LaunchPlan
     process,
     procsFiles,
     root: {
-      folder,
-      layersFolder,
+      directory,
+      layersDirectory,
       layers,
       isDisposable: config.isDisposable === true,
       mounts: inOrder([
@@ -205,7 +205,7 @@ export function planOf(config: ResolvedConfig, context: PlanContext): LaunchPlan
       ]),
       devices: isMapped ? [] : devices,
       cgroupVersion: cgroups.version,
-      workingFolder: resolveInImage(placesOf(context), process.folder),
+      workingDirectory: resolveInImage(placesOf(context), process.directory),
       maskedPaths: [...maskedSys, ...throttlePaths()],
       shmBytes: config.shmBytes,
       sysctls: checkedSysctls(config),
@@ -236,7 +236,7 @@ ff02::2\tip6-allrouters
 
 /** The three files that every container has of its own; it may write to them unless all is read-only. */
 function ownFiles(config: ResolvedConfig, context: PlanContext): readonly MountPlan[] {
-  const { folder, resolvConf, addresses, neighbors } = context
+  const { directory, resolvConf, addresses, neighbors } = context
   const { hostname, domainname, hosts } = config
   const names = domainname === undefined ? hostname : `${hostname}.${domainname} ${hostname}`
   const lines = [
@@ -252,7 +252,7 @@ function ownFiles(config: ResolvedConfig, context: PlanContext): readonly MountP
     'resolv.conf': resolvConf,
   }
   return Object.entries(files).map(([name, text]) => {
-    const source = join(folder, name)
+    const source = join(directory, name)
     writeFileSync(source, text)
     chmodSync(source, 0o644)
     const target = resolveInImage(placesOf(context), `/etc/${name}`)
@@ -309,7 +309,7 @@ function mountOf(mount: ContainerMount, context: PlanContext): MountPlan {
       }
     }
     case 'volume': {
-      const source = volumes.folderOf(mount.name)
+      const source = volumes.directoryOf(mount.name)
       const { subpath } = mount
       if (subpath === undefined) return bindOf(source, target, { isFile: false, isReadOnly })
       const isFile = isFileInside(source, subpath)
@@ -347,10 +347,10 @@ function isFileAt(source: string, canMake: boolean): boolean {
 }
 
 /** Only to know what to make in the container: the launcher opens it so that no link leads out. */
-function isFileInside(folder: string, subpath: string): boolean {
+function isFileInside(directory: string, subpath: string): boolean {
   const path = posix.normalize(subpath)
   const isOut = path.startsWith('/') || path.split('/')[0] === '..'
-  const found = isOut ? undefined : statBelow(folder, path)
+  const found = isOut ? undefined : statBelow(directory, path)
   if (found !== undefined) return !found.isDirectory()
   const why = isOut ? 'it leads out of the volume' : 'no such file or directory'
   throw new CodedError('invalid-argument', `volume subpath ${subpath}: ${why}`)

@@ -56,9 +56,9 @@ export interface Runtime {
 export type HealthListener = (container: Container, status: ContainerHealth) => void
 
 export interface RuntimeOptions {
-  readonly folder: string
+  readonly directory: string
   /** Where a tmpfs may be mounted; default: inside the folder. */
-  readonly memoryFolder?: string
+  readonly memoryDirectory?: string
   readonly images: RuntimeImages
   readonly clock: Clock
   readonly log: Log
@@ -71,21 +71,21 @@ export interface RuntimeOptions {
 
 /** Opens it; containers that run are taken over. Throws unavailable where none can run. */
 export function openRuntime(options: RuntimeOptions): Runtime {
-  const { folder, images, clock, log, cgroups = openCgroups(), disk = realDisk } = options
-  mkdirSync(folder, { recursive: true, mode: 0o700 })
+  const { directory, images, clock, log, cgroups = openCgroups(), disk = realDisk } = options
+  mkdirSync(directory, { recursive: true, mode: 0o700 })
   const { damages = new Damages({ disk, log }) } = options
   const files = new DurableFiles({ disk, damages, log })
   const appArmor = openAppArmor({ clock, log })
-  const selinux = openSelinux({ folder, clock, log })
-  const volumes = openVolumes({ folder: join(folder, 'volumes'), files, clock })
+  const selinux = openSelinux({ directory, clock, log })
+  const volumes = openVolumes({ directory: join(directory, 'volumes'), files, clock })
   const networks = new Networks({
-    path: join(folder, 'networks.json'),
+    path: join(directory, 'networks.json'),
     files,
-    forwarding: new Forwarding(join(folder, forwardingFile)),
+    forwarding: new Forwarding(join(directory, forwardingFile)),
   })
   const containers = new Containers({
-    folder: join(folder, 'containers'),
-    memoryFolder: options.memoryFolder ?? join(folder, 'memory'),
+    directory: join(directory, 'containers'),
+    memoryDirectory: options.memoryDirectory ?? join(directory, 'memory'),
     files,
     images,
     volumes,

@@ -8,7 +8,7 @@ import { readPrefix } from '../../../net/base/streams.ts'
 import { CLONE_NEWNS, SIGCHLD } from '../../../net/linux/constants.ts'
 import { openPipe, waitForEnd } from '../../../net/linux/spawn.ts'
 import { readPipe } from '../../base/sockets.ts'
-import { LayerFolder, readTextBelow } from '../images/layer-folder.ts'
+import { LayerDirectory, readTextBelow } from '../images/layer-folder.ts'
 import { LayerWriter, type LayerWriterOptions } from '../images/layer-writer.ts'
 import { describeFault, type SpawnInMemory } from './exec.ts'
 import { type ImageMountPlan, leaveMounts, mountImage } from './launcher/host-program.ts'
@@ -17,7 +17,7 @@ import { openProcess } from './processes.ts'
 
 /** What is there is the container's to decide, also while we look: so there is no path to it, only functions. */
 export interface StoppedFiles {
-  readonly enter: () => LayerFolder
+  readonly enter: () => LayerDirectory
   readonly write: (options: LayerWriterOptions) => LayerWriter
   readonly close: () => void
 }
@@ -45,7 +45,7 @@ function viewOf(path: string, end: () => void): StoppedFiles {
   const fd = openSync(path, constants.O_RDONLY | constants.O_DIRECTORY)
   const root = `/proc/self/fd/${fd}/.`
   return {
-    enter: () => new LayerFolder(root, { isChanged: false }),
+    enter: () => new LayerDirectory(root, { isChanged: false }),
     write: (options) => new LayerWriter(root, options),
     close: () => {
       closeSync(fd)
@@ -74,7 +74,7 @@ export async function viewFiles(plan: ImageMountPlan, spawn: SpawnInMemory): Pro
     report.length < reportBytes ? [-1] : [0, 8].map((at) => Number(report.readBigInt64LE(at)))
   if (instruction === 0) {
     try {
-      return viewOf(`/proc/${result}/root${plan.folder}/root`, () => closeSync(hold.write))
+      return viewOf(`/proc/${result}/root${plan.directory}/root`, () => closeSync(hold.write))
     } catch (error) {
       closeSync(hold.write)
       throw error

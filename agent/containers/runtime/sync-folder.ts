@@ -14,16 +14,16 @@ import { ProgramBuilder } from './launcher/syscall-program.ts'
 
 /** The program begins as a file in the folder. Throws with the errno of syncfs(2). */
 export async function syncFileSystem(path: string): Promise<void> {
-  const folder = openSync(path, constants.O_RDONLY | constants.O_DIRECTORY)
+  const directory = openSync(path, constants.O_RDONLY | constants.O_DIRECTORY)
   const reports = openPipe()
   let pid: number
   try {
-    pid = spawnLauncher(path, syncProgram(), [folder, reports.write])
+    pid = spawnLauncher(path, syncProgram(), [directory, reports.write])
   } catch (error) {
     closeSync(reports.read)
     throw error
   } finally {
-    closeSync(folder)
+    closeSync(directory)
     closeSync(reports.write)
     rmSync(join(path, launchFiles.program), { force: true })
   }

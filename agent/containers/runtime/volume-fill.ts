@@ -42,28 +42,28 @@ const turns = new Map<string, Promise<void>>()
  * Fills the volume in that folder from the image's folder, if it has nothing yet; on the disk when it
  * resolves. Throws too-large, and the errors of node:fs; the volume is still empty then.
  */
-export async function fillVolume(folder: string, place: PlaceInImage): Promise<void> {
-  const before = turns.get(folder) ?? Promise.resolve()
-  const own = before.catch(() => undefined).then(() => fill(folder, place))
-  turns.set(folder, own)
+export async function fillVolume(directory: string, place: PlaceInImage): Promise<void> {
+  const before = turns.get(directory) ?? Promise.resolve()
+  const own = before.catch(() => undefined).then(() => fill(directory, place))
+  turns.set(directory, own)
   try {
     await own
   } finally {
-    if (turns.get(folder) === own) turns.delete(folder)
+    if (turns.get(directory) === own) turns.delete(directory)
   }
 }
 
-async function fill(folder: string, { layers, path }: PlaceInImage): Promise<void> {
-  const [filling, filled] = [join(folder, 'filling'), join(folder, 'filled')]
-  const data = join(folder, '_data')
+async function fill(directory: string, { layers, path }: PlaceInImage): Promise<void> {
+  const [filling, filled] = [join(directory, 'filling'), join(directory, 'filled')]
+  const data = join(directory, '_data')
   await rm(filling, { recursive: true, force: true })
   if (!existsSync(filled)) {
     const source = readdirSync(data).length > 0 ? undefined : findInImage(layers, path)
     if (source?.stat.isDirectory() !== true) return
     try {
       await mkdir(filling, { mode: 0o700 })
-      await copyFolder(source, filling, { left: filesMax, path })
-      if (readdirSync(filling).length > 0) await syncFileSystem(folder)
+      await copyDirectory(source, filling, { left: filesMax, path })
+      if (readdirSync(filling).length > 0) await syncFileSystem(directory)
     } catch (error) {
       await rm(filling, { recursive: true, force: true })
       throw error
@@ -81,7 +81,7 @@ async function fill(folder: string, { layers, path }: PlaceInImage): Promise<voi
   const { mode, uid, gid } = await stat(filled)
   await chown(data, uid, gid)
   await chmod(data, mode & 0o7777)
-  if (names.length > 0) await syncFileSystem(folder)
+  if (names.length > 0) await syncFileSystem(directory)
   await rm(filled, { recursive: true, force: true })
 }
 
@@ -106,7 +106,7 @@ interface Budget {
   readonly path: string
 }
 
-async function copyFolder(source: ImageEntry, target: string, budget: Budget): Promise<void> {
+async function copyDirectory(source: ImageEntry, target: string, budget: Budget): Promise<void> {
   for (const name of namesIn(source.places)) {
     const entry = entryIn(source.places, name)
     if (entry === undefined) continue
@@ -129,7 +129,7 @@ async function copyEntry(entry: ImageEntry, target: string, budget: Budget): Pro
   const source = places[0] ?? ''
   if (stat.isDirectory()) {
     await mkdir(target)
-    await copyFolder(entry, target, budget)
+    await copyDirectory(entry, target, budget)
   } else if (stat.isSymbolicLink()) {
     await symlink(await readlink(source), target)
     await lchown(target, stat.uid, stat.gid)

@@ -32,7 +32,7 @@ export interface VolumeStore {
   readonly find: (name: string) => Volume | undefined
   readonly list: () => readonly Volume[]
   /** Where its files are. */
-  readonly folderOf: (name: string) => string
+  readonly directoryOf: (name: string) => string
   /** Fills it from the image's folder at that path, if it has nothing yet. */
   readonly fill: (name: string, image: PlaceInImage) => Promise<void>
   /** With all its files. Fine when gone. */
@@ -42,7 +42,7 @@ export interface VolumeStore {
 }
 
 export interface VolumesOptions {
-  readonly folder: string
+  readonly directory: string
   readonly files: DurableFiles
   readonly clock: Pick<Clock, 'nowMs'>
 }
@@ -55,11 +55,11 @@ const goneMark = '.gone-'
 const nameLengthMax = 255
 const openMode = 0o755
 
-export function openVolumes({ folder, files, clock }: VolumesOptions): VolumeStore {
+export function openVolumes({ directory, files, clock }: VolumesOptions): VolumeStore {
   const { disk } = files
-  const pathOf = (name: string): string => join(folder, checkedName(name))
+  const pathOf = (name: string): string => join(directory, checkedName(name))
   const gonePathOf = (name: string): string =>
-    join(folder, `${goneMark}${name}`.slice(0, nameLengthMax))
+    join(directory, `${goneMark}${name}`.slice(0, nameLengthMax))
   const known = new Map<string, Volume>()
   /** Making and removing of one name come one after the other. */
   const queue = createKeyedQueue()
@@ -87,8 +87,8 @@ export function openVolumes({ folder, files, clock }: VolumesOptions): VolumeSto
     const path = pathOf(volume.name)
     const found = known.get(volume.name) ?? look(volume.name)
     if (found === undefined) {
-      for (const each of [path, join(path, '_data')]) await disk.makeFolder(each, openMode)
-      const named = [dirname(folder), folder].map((each) => disk.syncFolder(each))
+      for (const each of [path, join(path, '_data')]) await disk.makeDirectory(each, openMode)
+      const named = [dirname(directory), directory].map((each) => disk.syncDirectory(each))
       await Promise.all([files.write(join(path, 'volume.json'), JSON.stringify(volume)), ...named])
     }
     known.set(volume.name, found ?? volume)
@@ -96,11 +96,11 @@ export function openVolumes({ folder, files, clock }: VolumesOptions): VolumeSto
     return found ?? volume
   }
 
-  for (const name of files.list(folder) ?? []) {
+  for (const name of files.list(directory) ?? []) {
     if (name.startsWith(goneMark)) {
       // What an earlier agent has begun; it is tried again at each start.
       const removed = name.slice(goneMark.length)
-      queue.run(removed, () => disk.remove(join(folder, name))).catch(() => undefined)
+      queue.run(removed, () => disk.remove(join(directory, name))).catch(() => undefined)
     }
     const volume = namePattern.test(name) ? look(name) : undefined
     if (volume !== undefined) known.set(name, volume)
@@ -113,7 +113,7 @@ export function openVolumes({ folder, files, clock }: VolumesOptions): VolumeSto
     },
     find: (name) => known.get(name),
     list: () => [...known.values()],
-    folderOf: (name) => join(pathOf(name), '_data'),
+    directoryOf: (name) => join(pathOf(name), '_data'),
     fill: (name, place) => fillVolume(pathOf(name), place),
     remove: (name) =>
       queue.run(name, async () => {
@@ -124,7 +124,7 @@ export function openVolumes({ folder, files, clock }: VolumesOptions): VolumeSto
         await disk.rename(pathOf(name), gone)
         known.delete(name)
         tell()
-        await disk.syncFolder(folder)
+        await disk.syncDirectory(directory)
         await disk.remove(gone)
       }),
     listen: (listener) => {

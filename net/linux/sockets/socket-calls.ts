@@ -17,7 +17,7 @@ import {
   IPPROTO_TCP,
   MSG_DONTWAIT,
   MSG_NOSIGNAL,
-  SO_KEEPALIVE,
+  SO_ALIVE,
   SOCK_STREAM,
   SOL_SOCKET,
   TCP_NODELAY,
@@ -27,7 +27,7 @@ import type { SocketAddress } from './socket-address.ts'
 
 const flags = 0o2004000 // SOCK_CLOEXEC | SOCK_NONBLOCK, and the same for pipes
 const SO_LINGER = 13
-const TCP_KEEPIDLE = 4
+const TCP_IDLE = 4
 const IP_TRANSPARENT = 19
 const IP_BIND_ADDRESS_NO_PORT = 24
 const IPV6_TRANSPARENT = 75
@@ -94,8 +94,8 @@ export class SocketCalls {
   tuneListener(fd: number): void {
     const { setsockopt } = this.#callees
     this.#syscalls.add(setsockopt, fd, IPPROTO_TCP, TCP_NODELAY, this.#one, 4)
-    this.#syscalls.add(setsockopt, fd, SOL_SOCKET, SO_KEEPALIVE, this.#one, 4)
-    this.#syscalls.add(setsockopt, fd, IPPROTO_TCP, TCP_KEEPIDLE, this.#idle, 4)
+    this.#syscalls.add(setsockopt, fd, SOL_SOCKET, SO_ALIVE, this.#one, 4)
+    this.#syscalls.add(setsockopt, fd, IPPROTO_TCP, TCP_IDLE, this.#idle, 4)
     this.#syscalls.run()
   }
 

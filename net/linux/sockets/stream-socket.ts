@@ -8,7 +8,7 @@ import {
   EINPROGRESS,
   IPPROTO_TCP,
   O_NONBLOCK,
-  SO_KEEPALIVE,
+  SO_ALIVE,
   SOCK_CLOEXEC,
   SOCK_NONBLOCK,
   SOCK_STREAM,
@@ -61,7 +61,7 @@ export function connectError(fd: number): number {
 export function tuneStream(fd: number): void {
   libc().fcntl(fd, F_SETFL, BigInt(O_NONBLOCK))
   setNumber(fd, { level: IPPROTO_TCP, name: TCP_NODELAY, value: 1 })
-  setNumber(fd, { level: SOL_SOCKET, name: SO_KEEPALIVE, value: 1 })
+  setNumber(fd, { level: SOL_SOCKET, name: SO_ALIVE, value: 1 })
   setNumber(fd, { level: IPPROTO_TCP, name: TCP_USER_TIMEOUT, value: userTimeoutMs })
   setNumber(fd, { level: IPPROTO_TCP, name: TCP_NOTSENT_LOWAT, value: unsentBytesMax })
   setCongestion(fd, 'cubic')

@@ -11,7 +11,7 @@ import { createMemoryBackend, type MemoryBackend } from './memory-backend.ts'
 export interface TestApi {
   readonly backend: MemoryBackend
   readonly socket: string
-  readonly folder: string
+  readonly directory: string
   readonly ask: (method: string, path: string, body?: unknown, headers?: Headers) => Promise<Answer>
   /** The same for answers in JSON. */
   readonly json: (method: string, path: string, body?: unknown) => Promise<Json>
@@ -25,8 +25,8 @@ type Headers = Readonly<Record<string, string>>
 export type Json = any
 
 export async function startApi(options: { engineSocket?: string } = {}): Promise<TestApi> {
-  const folder = mkdtempSync(join(tmpdir(), 'skep-api-'))
-  const socket = join(folder, 'agent.sock')
+  const directory = mkdtempSync(join(tmpdir(), 'skep-api-'))
+  const socket = join(directory, 'agent.sock')
   const backend = createMemoryBackend()
   const server = createApiServer({
     backend,
@@ -40,12 +40,12 @@ export async function startApi(options: { engineSocket?: string } = {}): Promise
   return {
     backend,
     socket,
-    folder,
+    directory,
     ask,
     json: async (method, path, body) => JSON.parse((await ask(method, path, body)).body),
     close: async () => {
       await server.close()
-      rmSync(folder, { recursive: true, force: true })
+      rmSync(directory, { recursive: true, force: true })
     },
   }
 }

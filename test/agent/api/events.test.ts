@@ -19,8 +19,8 @@ interface Started {
 }
 
 async function start(t: Test): Promise<Started> {
-  const folder = mkdtempSync(join(tmpdir(), 'skep-events-'))
-  const engineSocket = join(folder, 'engine.sock')
+  const directory = mkdtempSync(join(tmpdir(), 'skep-events-'))
+  const engineSocket = join(directory, 'engine.sock')
   const open: ServerResponse[] = []
   const upstream = await startUpstream(engineSocket, {
     answer: ({ url }, response) => {
@@ -34,7 +34,7 @@ async function start(t: Test): Promise<Started> {
   t.teardown(async () => {
     await api.close()
     await upstream.close()
-    rmSync(folder, { recursive: true, force: true })
+    rmSync(directory, { recursive: true, force: true })
   })
   return { api, upstream, open }
 }
@@ -137,8 +137,8 @@ t.test('a client that leaves is gone for the engine too', async (t) => {
 })
 
 t.test('an engine that starts later joins the stream', async (t) => {
-  const folder = mkdtempSync(join(tmpdir(), 'skep-events-'))
-  const engineSocket = join(folder, 'engine.sock')
+  const directory = mkdtempSync(join(tmpdir(), 'skep-events-'))
+  const engineSocket = join(directory, 'engine.sock')
   const api = await startCluster({ engineSocket })
   const stream = await listen(t, api)
   await api.ask('POST', '/services/create', serviceBody('web', 1))
@@ -150,7 +150,7 @@ t.test('an engine that starts later joins the stream', async (t) => {
   t.teardown(async () => {
     await api.close()
     await upstream.close()
-    rmSync(folder, { recursive: true, force: true })
+    rmSync(directory, { recursive: true, force: true })
   })
   await waitFor({ what: 'event of the engine', ...within }, () => stream.lines().includes(line))
   t.pass('its events are there')

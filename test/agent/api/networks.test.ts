@@ -25,8 +25,8 @@ interface Stage {
 }
 
 async function start(t: Test): Promise<Stage> {
-  const folder = mkdtempSync(join(tmpdir(), 'skep-networks-'))
-  const engineSocket = join(folder, 'engine.sock')
+  const directory = mkdtempSync(join(tmpdir(), 'skep-networks-'))
+  const engineSocket = join(directory, 'engine.sock')
   const engine: Json[] = [...local]
   const reached: string[] = []
   const answer = (request: IncomingMessage, response: ServerResponse): void => {
@@ -53,7 +53,7 @@ async function start(t: Test): Promise<Stage> {
   t.teardown(async () => {
     await api.close()
     await upstream.close()
-    rmSync(folder, { recursive: true, force: true })
+    rmSync(directory, { recursive: true, force: true })
   })
   return { api, reached, engine }
 }

@@ -30,15 +30,15 @@ t.test('a node without a cluster refuses in the words of Docker', async (t) => {
 })
 
 t.test('beside a Swarm of the engine a cluster gives networks other addresses', async (t) => {
-  const folder = mkdtempSync(join(tmpdir(), 'skep-beside-'))
-  const engineSocket = join(folder, 'engine.sock')
+  const directory = mkdtempSync(join(tmpdir(), 'skep-beside-'))
+  const engineSocket = join(directory, 'engine.sock')
   let state = 'active'
   const upstream = await startUpstream(engineSocket, {
     answer: (_, response) => response.end(JSON.stringify({ Swarm: { LocalNodeState: state } })),
   })
   t.teardown(async () => {
     await upstream.close()
-    rmSync(folder, { recursive: true, force: true })
+    rmSync(directory, { recursive: true, force: true })
   })
   const poolOf = async (body: Json): Promise<Json> => {
     const api = await startApi({ engineSocket })

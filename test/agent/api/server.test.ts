@@ -14,10 +14,10 @@ import { createMemoryBackend } from './memory-backend.ts'
 
 const within = { timeoutMs: 20_000, everyMs: 5 }
 
-function folderOf(t: Test): string {
-  const folder = mkdtempSync(join(tmpdir(), 'skep-server-'))
-  t.teardown(() => rmSync(folder, { recursive: true, force: true }))
-  return folder
+function directoryOf(t: Test): string {
+  const directory = mkdtempSync(join(tmpdir(), 'skep-server-'))
+  t.teardown(() => rmSync(directory, { recursive: true, force: true }))
+  return directory
 }
 
 function serverAt(socketPath: string): ReturnType<typeof createApiServer> {
@@ -49,7 +49,7 @@ t.test('the socket is for its owner and group alone', async (t) => {
 })
 
 t.test('a socket that a dead daemon left is taken over', async (t) => {
-  const path = join(folderOf(t), 'agent.sock')
+  const path = join(directoryOf(t), 'agent.sock')
   // A listener that is closed without its file being removed, as after kill -9.
   const dead = createServer()
   await new Promise<void>((resolve) => dead.listen(path, resolve))
@@ -70,7 +70,7 @@ t.test('a path that no socket can have is refused by name', async (t) => {
     code: 'invalid-argument',
     message: /has at most 107 bytes, this has 111/,
   })
-  const path = join(folderOf(t), 'nowhere', 'agent.sock')
+  const path = join(directoryOf(t), 'nowhere', 'agent.sock')
   await t.rejects(serverAt(path).listen(), {
     code: 'unavailable',
     message: `cannot listen on ${path}: `,
@@ -78,7 +78,7 @@ t.test('a path that no socket can have is refused by name', async (t) => {
 })
 
 t.test('closing ends streams that would never end', async (t) => {
-  const path = join(folderOf(t), 'agent.sock')
+  const path = join(directoryOf(t), 'agent.sock')
   const server = serverAt(path)
   await server.listen()
   const ended = Promise.withResolvers<void>()
@@ -146,7 +146,7 @@ t.test('Expect: 100-continue is answered before the body', async (t) => {
 })
 
 t.test('an error that nobody foresaw is a 500 with its text, and is logged', async (t) => {
-  const path = join(folderOf(t), 'agent.sock')
+  const path = join(directoryOf(t), 'agent.sock')
   const lines: string[] = []
   const backend = createMemoryBackend()
   const server = createApiServer({

@@ -5,20 +5,20 @@ import { existsSync, mkdirSync, mkdtempSync, rmSync, statSync, writeFileSync } f
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import t from 'tap'
-import { makeFolder } from '../../../agent/base/folders.ts'
+import { makeDirectory } from '../../../agent/base/folders.ts'
 
 const root = join(import.meta.dirname, '../../..')
 const place = mkdtempSync(join(tmpdir(), 'skep-folders-'))
 t.teardown(() => rmSync(place, { recursive: true }))
 
-const folder = (path: string) => ({ path, flag: 'state-dir', mode: 0o700 })
+const directory = (path: string) => ({ path, flag: 'state-dir', mode: 0o700 })
 
 t.test('all that is missing is made, and what is there stays', async (t) => {
   const path = join(place, 'a/b/c')
-  makeFolder(folder(path))
+  makeDirectory(directory(path))
   t.equal(statSync(path).mode & 0o777, 0o700)
   mkdirSync(join(path, 'kept'))
-  makeFolder(folder(path))
+  makeDirectory(directory(path))
   t.ok(existsSync(join(path, 'kept')))
 })
 
@@ -27,7 +27,7 @@ t.test('what cannot be a folder is refused by path and flag', async (t) => {
   writeFileSync(file, '')
   for (const path of [file, join(file, 'below'), '/proc/x', '/proc/x/y', '/proc/self/fd/x/y']) {
     const refusal = { code: 'invalid-argument', message: `--state-dir ${path}` }
-    t.throws(() => makeFolder(folder(path)), refusal, path)
+    t.throws(() => makeDirectory(directory(path)), refusal, path)
   }
 })
 

@@ -28,8 +28,8 @@ const log = (): void => undefined
 
 /** A node: its engine, its disk, and an agent that may be started anew. */
 class TestNode {
-  readonly folder = mkdtempSync(join(tmpdir(), 'skep-keeper-'))
-  #data = join(this.folder, 'engine/volumes')
+  readonly directory = mkdtempSync(join(tmpdir(), 'skep-keeper-'))
+  #data = join(this.directory, 'engine/volumes')
   readonly #changed = new Set<() => void>()
   #listed = new Set<string>()
   keeper: VolumeKeeper
@@ -37,20 +37,20 @@ class TestNode {
   constructor(t: Test) {
     // What it writes behind a look may be on its way yet.
     const patience = { maxRetries: 20, retryDelay: 20 }
-    t.teardown(() => rmSync(this.folder, { recursive: true, force: true, ...patience }))
+    t.teardown(() => rmSync(this.directory, { recursive: true, force: true, ...patience }))
     mkdirSync(this.#data, { recursive: true })
     this.keeper = this.#start()
   }
 
   #start(): VolumeKeeper {
     const files = new DurableFiles({ disk, damages: new Damages({ disk, log }), log })
-    const memory = { path: join(this.folder, 'volumes.json'), files }
+    const memory = { path: join(this.directory, 'volumes.json'), files }
     return new VolumeKeeper({ source: this.#source(), clock: systemClock, memory })
   }
 
   #source(): VolumeSource {
     const found = (name: string) => {
-      return { name, home: join(this.#data, name), folder: this.at(name) }
+      return { name, home: join(this.#data, name), directory: this.at(name) }
     }
     return {
       list: async () => [...this.#listed].map(found),
@@ -85,7 +85,7 @@ class TestNode {
 
   /** The agent and the engine start anew, with or without the disk. */
   reboot({ hasDisk = true } = {}): void {
-    const away = join(this.folder, 'disk')
+    const away = join(this.directory, 'disk')
     if (hasDisk && existsSync(away)) {
       rmSync(this.#data, { recursive: true })
       renameSync(away, this.#data)
@@ -99,7 +99,7 @@ class TestNode {
 
   /** The engine begins anew in another folder, and what was stays in the old one. */
   moveData(): void {
-    this.#data = join(this.folder, 'engine/new')
+    this.#data = join(this.directory, 'engine/new')
     mkdirSync(this.#data)
     this.reboot()
   }
@@ -107,7 +107,7 @@ class TestNode {
   /** Mounts it while both run: the engine does not look. */
   mount(): void {
     rmSync(this.#data, { recursive: true })
-    renameSync(join(this.folder, 'disk'), this.#data)
+    renameSync(join(this.directory, 'disk'), this.#data)
   }
 
   async place(task: Task): Promise<void> {
@@ -168,7 +168,7 @@ t.test('what no task has had is missed too, unless its owner has removed it', as
   t.match(present, [{ name: 'db', createdAtMs: Number }])
   t.ok(Math.abs((present[0]?.createdAtMs ?? 0) - Date.now()) < 60_000)
   // Nobody waits for this to be on the disk.
-  const memory = join(node.folder, 'volumes.json')
+  const memory = join(node.directory, 'volumes.json')
   await waitFor({ what: memory, timeoutMs: 10_000 }, async () => existsSync(memory))
   node.reboot({ hasDisk: false })
   t.same(await node.look(), { names: [], missing: ['db'] })
@@ -203,12 +203,12 @@ t.test('a mount point without its disk is no volume', async (t) => {
   await node.place(taskWith('db'))
   writeFileSync(join(node.at('db'), 'table'), 'honey')
   await node.look()
-  renameSync(node.at('db'), join(node.folder, 'db'))
+  renameSync(node.at('db'), join(node.directory, 'db'))
   mkdirSync(node.at('db'))
   t.same(await node.look(), { names: [], missing: ['db'] })
   await t.rejects(node.place(taskWith('db', false)), missing)
   rmSync(node.at('db'), { recursive: true })
-  renameSync(join(node.folder, 'db'), node.at('db'))
+  renameSync(join(node.directory, 'db'), node.at('db'))
   await node.place(taskWith('db', false))
 })
 
@@ -241,7 +241,7 @@ t.test('an engine that makes a volume anew by itself is found out', async (t) =>
   const { signal } = new AbortController()
   const placed = await node.keeper.place(taskWith('db'), signal)
   await node.keeper.confirm(placed)
-  renameSync(node.at('db'), join(node.folder, 'kept, for its inode'))
+  renameSync(node.at('db'), join(node.directory, 'kept, for its inode'))
   node.make('db')
   await t.rejects(node.keeper.confirm(placed), missing)
   await node.keeper.undo(placed, signal)

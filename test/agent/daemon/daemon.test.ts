@@ -21,10 +21,10 @@ import { leaveNetwork } from '../../support/runtime.ts'
 import { request, requestJson } from '../../support/unix-http.ts'
 import { startUpstream } from '../api/upstream.ts'
 
-const folder = mkdtempSync(join(tmpdir(), 'skep-daemon-'))
-const stateFolder = join(folder, 'state')
-const socket = join(folder, 'agent.sock')
-const engineSocket = join(folder, 'engine.sock')
+const directory = mkdtempSync(join(tmpdir(), 'skep-daemon-'))
+const stateDirectory = join(directory, 'state')
+const socket = join(directory, 'agent.sock')
+const engineSocket = join(directory, 'engine.sock')
 
 /** What an engine answers that runs nothing. */
 function answer({ url = '' }: IncomingMessage, response: ServerResponse): void {
@@ -57,7 +57,7 @@ async function freePort(): Promise<number> {
 
 async function start(flags: readonly string[]): Promise<Daemon> {
   const config = parseDaemonConfig([
-    ...['--state-dir', stateFolder, '--socket', socket],
+    ...['--state-dir', stateDirectory, '--socket', socket],
     ...['--runtime', 'docker', '--docker-host', engineSocket, ...flags],
   ])
   return await startDaemon({
@@ -120,7 +120,7 @@ t.test('a machine and its cluster', async (t) => {
     await daemon.close()
     await engine.close()
     returnToHost()
-    rmSync(folder, { recursive: true })
+    rmSync(directory, { recursive: true })
   })
 
   await t.test('without a cluster all that needs one is refused', async (t) => {
@@ -164,7 +164,7 @@ t.test('a machine and its cluster', async (t) => {
 
   await t.test('a node that cannot be read is given up only by force', async (t) => {
     await daemon.close()
-    writeFileSync(join(stateFolder, 'node.state'), 'no state file')
+    writeFileSync(join(stateDirectory, 'node.state'), 'no state file')
     daemon = await start(flags)
     t.equal(await localState(), 'error')
     t.match(await ask('POST', '/swarm/init', {}), /^503 .*leave --force/)

@@ -9,13 +9,13 @@ import { type Ended, run } from '../../../scripts/process.ts'
 import { waitFor } from '../../support/wait.ts'
 
 t.test('the script starts, keeps up and ends what it is for', async (t) => {
-  const folder = mkdtempSync(join(tmpdir(), 'skep-init-'))
+  const directory = mkdtempSync(join(tmpdir(), 'skep-init-'))
   const [script, program, state] = [
-    join(folder, 'skep'),
-    join(folder, 'an agent'),
-    join(folder, 's'),
+    join(directory, 'skep'),
+    join(directory, 'an agent'),
+    join(directory, 's'),
   ]
-  const [pidPath, markPath] = [join(folder, 'pid'), join(folder, 'mark')]
+  const [pidPath, markPath] = [join(directory, 'pid'), join(directory, 'mark')]
   // It says which process it is, and at its end whether containers are to end, too.
   const lines = [
     '#!/bin/sh',
@@ -32,7 +32,7 @@ t.test('the script starts, keeps up and ends what it is for', async (t) => {
     run('env', [`RUNLEVEL=${level}`, script, verb], { timeoutMs: 20_000 })
   t.teardown(async () => {
     await call('stop')
-    rmSync(folder, { recursive: true })
+    rmSync(directory, { recursive: true })
   })
   const log = (): readonly string[] =>
     existsSync(logPath) ? readFileSync(logPath, 'utf8').trimEnd().split('\n') : []

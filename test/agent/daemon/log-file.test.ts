@@ -18,9 +18,9 @@ import { boundLogFile } from '../../../agent/daemon/log-file.ts'
 const line = 'a line of the log\n'
 
 t.test('a log takes twice its bound at most, and keeps the newest lines', async (t) => {
-  const folder = mkdtempSync(join(tmpdir(), 'skep-log-'))
-  t.teardown(() => rmSync(folder, { recursive: true }))
-  const [path, other] = [join(folder, 'agent.log'), join(folder, 'other.log')]
+  const directory = mkdtempSync(join(tmpdir(), 'skep-log-'))
+  t.teardown(() => rmSync(directory, { recursive: true }))
+  const [path, other] = [join(directory, 'agent.log'), join(directory, 'other.log')]
   const bytesMax = 100 * line.length
   const write = (target: string, count: number): void => {
     const fd = openSync(target, 'a')

@@ -12,16 +12,16 @@ import { realDisk } from '../../../agent/storage/disk.ts'
 import { DurableFiles } from '../../../agent/storage/durable-files.ts'
 
 t.test('Docker where it answers; a member stays with what it has', async (t) => {
-  const stateFolder = mkdtempSync(join(tmpdir(), 'skep-choice-'))
-  t.teardown(() => rmSync(stateFolder, { recursive: true }))
-  const engineSocket = join(stateFolder, 'docker.sock')
+  const stateDirectory = mkdtempSync(join(tmpdir(), 'skep-choice-'))
+  t.teardown(() => rmSync(stateDirectory, { recursive: true }))
+  const engineSocket = join(stateDirectory, 'docker.sock')
   const logged: string[] = []
   const log = (_level: string, event: string): void => void logged.push(event)
   const disk = realDisk
   const files = new DurableFiles({ disk, damages: new Damages({ disk, log }), log })
   const choose = (isMember: boolean, runtime?: 'docker' | 'embedded'): Promise<string> =>
     chooseRuntime(
-      { stateFolder, engineSocket, ...(runtime === undefined ? {} : { runtime }) },
+      { stateDirectory, engineSocket, ...(runtime === undefined ? {} : { runtime }) },
       { isMember, files, log },
     )
   t.equal(await choose(true), 'docker', 'a member from before there was a choice')
@@ -32,8 +32,8 @@ t.test('Docker where it answers; a member stays with what it has', async (t) => 
   t.same(logged, ['runtime.docker-unused'])
   t.equal(await choose(false), 'docker')
   t.equal(await choose(true, 'embedded'), 'embedded', 'by hand')
-  const path = join(stateFolder, 'runtime-kind')
-  mkdirSync(join(stateFolder, 'runtime/images'), { recursive: true })
+  const path = join(stateDirectory, 'runtime-kind')
+  mkdirSync(join(stateDirectory, 'runtime/images'), { recursive: true })
   for (const text of ['', 'embed', '\0\0\0']) {
     writeFileSync(path, text)
     t.equal(await choose(true), 'embedded', 'its containers say what it was')

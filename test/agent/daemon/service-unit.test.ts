@@ -41,7 +41,7 @@ t.test('where SELinux is enforced, systemd is given a program that it may start'
   const root = mkdtempSync(join(tmpdir(), 'skep-selinux-'))
   t.teardown(() => rmSync(root, { recursive: true }))
   const [home, bin] = [join(root, 'home'), join(root, 'bin')]
-  for (const folder of [home, bin]) mkdirSync(folder)
+  for (const directory of [home, bin]) mkdirSync(directory)
   const [program, place] = [join(home, 'agent'), join(bin, 'agent')]
   writeFileSync(program, 'the agent')
   // New files have the label of their folder.

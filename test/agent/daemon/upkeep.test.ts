@@ -1,16 +1,16 @@
 // When the agent looks after what it has in the kernel: soon after a change, and not for ever at once.
 
 import t from 'tap'
-import { type Mend, startUpkeep } from '../../../agent/daemon/upkeep.ts'
+import { type Repairer, startRepairLoop } from '../../../agent/daemon/upkeep.ts'
 import { CodedError } from '../../../core/base/error.ts'
 
 /** A clock with one timer; `run` goes to its time. */
-function openWorld(...menders: readonly Mend[]) {
+function openWorld(...repairers: readonly Repairer[]) {
   let nowMs = 0
   let timer: { readonly atMs: number; readonly act: () => void } | undefined
   let change = (): void => undefined
   const logged: string[] = []
-  const stop = startUpkeep({
+  const stop = startRepairLoop({
     clock: {
       steadyMs: () => nowMs,
       after: (ms, act) => {
@@ -22,7 +22,7 @@ function openWorld(...menders: readonly Mend[]) {
       },
     },
     log: (_level, event, fields) => logged.push(`${event} ${Object.values(fields ?? {})}`),
-    menders: () => menders,
+    repairers: () => repairers,
     watch: (onChange) => {
       change = onChange
     },
@@ -91,7 +91,7 @@ t.test('what the kernel refuses is said once, and tried again', async (t) => {
 })
 
 t.test('what cannot be mended holds up nothing else', async (t) => {
-  const fails: Mend = () => {
+  const fails: Repairer = () => {
     throw new CodedError('unavailable', 'no memory')
   }
   const { run, logged } = openWorld(fails, () => ['table'])

@@ -10,9 +10,9 @@ import { AF_UNIX, MSG_DONTWAIT, SOCK_DGRAM } from '../../../net/linux/constants.
 import { checked, closeFd, libc } from '../../../net/native/ffi.ts'
 
 t.test('an agent that runs says so, often enough', async (t) => {
-  const folder = mkdtempSync(join(tmpdir(), 'skep-notify-'))
-  t.teardown(() => rmSync(folder, { recursive: true }))
-  for (const socketPath of [join(folder, 'notify'), `@${folder}`]) {
+  const directory = mkdtempSync(join(tmpdir(), 'skep-notify-'))
+  t.teardown(() => rmSync(directory, { recursive: true }))
+  for (const socketPath of [join(directory, 'notify'), `@${directory}`]) {
     const fd = checked('socket', libc().socket(AF_UNIX, SOCK_DGRAM, 0))
     const name = Buffer.from(socketPath.replace(/^@/, '\0'))
     const address = Buffer.concat([Buffer.of(AF_UNIX, 0), name])

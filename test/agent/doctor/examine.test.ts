@@ -90,7 +90,7 @@ t.test('faults come before limits', async (t) => {
 
 t.test('this machine can be read, whoever asks', async (t) => {
   const facts = await readMachineFacts({
-    stateFolder: '/nowhere/skep',
+    stateDirectory: '/nowhere/skep',
     agentSocket: '/nowhere/a',
     dockerSocket: '/nowhere/d',
     port: 1,

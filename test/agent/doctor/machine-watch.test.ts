@@ -5,7 +5,7 @@ import { rmSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import t from 'tap'
 import { createMachineWatch, nextFullDisk } from '../../../agent/doctor/machine-watch.ts'
-import { scratchFolder } from '../../support/scratch.ts'
+import { scratchDirectory } from '../../support/scratch.ts'
 
 t.test('a disk is full from 90 % until below 85 %, and small moves are not told', async (t) => {
   const table = [
@@ -29,14 +29,14 @@ t.test(
   'a real disk that fills and empties',
   { skip: process.getuid?.() !== 0 && 'needs root' },
   async (t) => {
-    const folder = scratchFolder(t)
-    t.equal(spawnSync('mount', ['-t', 'tmpfs', '-o', 'size=10m', 'tmpfs', folder]).status, 0)
+    const directory = scratchDirectory(t)
+    t.equal(spawnSync('mount', ['-t', 'tmpfs', '-o', 'size=10m', 'tmpfs', directory]).status, 0)
     try {
       let steadyMs = 0
       const clock = { steadyMs: () => steadyMs }
       const watch = createMachineWatch({
-        stateFolder: folder,
-        otherFolders: ['/no/such'],
+        stateDirectory: directory,
+        otherDirectories: ['/no/such'],
         init: 'systemd',
         clock,
       })
@@ -44,20 +44,20 @@ t.test(
       t.match(texts(), '10 MB are free')
       t.match(texts(), 'is in memory')
       const before = watch.look()
-      writeFileSync(join(folder, 'a'), Buffer.alloc(2 ** 21))
+      writeFileSync(join(directory, 'a'), Buffer.alloc(2 ** 21))
       steadyMs += 3_600_000
       t.equal(watch.look(), before, 'other numbers are no news')
-      writeFileSync(join(folder, 'b'), Buffer.alloc(7.25 * 2 ** 20))
-      const df = spawnSync('df', ['--output=pcent,avail', '-B1', folder], {
+      writeFileSync(join(directory, 'b'), Buffer.alloc(7.25 * 2 ** 20))
+      const df = spawnSync('df', ['--output=pcent,avail', '-B1', directory], {
         encoding: 'utf8',
       }).stdout
       const [percent, freeBytes] = (df.match(/\d+/g) ?? []).map(Number)
       t.same(watch.look().fullDisk, { percent, freeBytes })
       t.notMatch(texts(), 'MB are free', 'one thing, not two')
-      rmSync(join(folder, 'b'))
+      rmSync(join(directory, 'b'))
       t.equal(watch.look().fullDisk, undefined)
     } finally {
-      spawnSync('umount', [folder])
+      spawnSync('umount', [directory])
     }
   },
 )

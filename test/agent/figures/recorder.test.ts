@@ -1,7 +1,7 @@
 // When the kernel is read, in virtual time: each container here keeps one processor busy from its start.
 
 import t from 'tap'
-import { LazyFigures } from '../../../agent/figures/lazy-figures.ts'
+import { LazyUsage } from '../../../agent/figures/lazy-figures.ts'
 import { Recorder } from '../../../agent/figures/recorder.ts'
 import { asId } from '../../../core/base/id.ts'
 import { historyOf } from '../../../core/figures/curves.ts'
@@ -28,7 +28,7 @@ function open() {
     clock,
     running: () => [...running.values()],
     ports: () => [],
-    diskFolders: [],
+    diskDirectories: [],
     onFatal: (error: unknown) => t.error(error),
   }
   const recorder = new Recorder(kernel, options)
@@ -56,7 +56,7 @@ function open() {
 
 t.test('a node without containers has no timer', async (t) => {
   const { clock, options } = open()
-  new LazyFigures(options as unknown as ConstructorParameters<typeof LazyFigures>[0]).started()
+  new LazyUsage(options as unknown as ConstructorParameters<typeof LazyUsage>[0]).started()
   await clock.pass(1_000)
   t.equal(clock.countTimers(), 0)
 })

@@ -16,7 +16,7 @@ import { fitsKey } from '../../../net/secure/x509-chain.ts'
 import { create, spec } from '../../core/machine/support/one-service.ts'
 import { SmallCluster } from '../../core/machine/support/small-cluster.ts'
 import { waitFor } from '../../support/wait.ts'
-import { trustFolder } from '../../support/web/acme-client.ts'
+import { trustDirectory } from '../../support/web/acme-client.ts'
 import { makeSite } from '../../support/web/site-certificate.ts'
 import {
   problem,
@@ -38,7 +38,7 @@ class Manager {
   /** Throws where the leader is not to take it. */
   gate: (what: string) => void = () => undefined
   readonly #timers = new Set<{ readonly atMs: number; readonly callback: () => void }>()
-  readonly #folder: string
+  readonly #directory: string
   #watcher: ((applied: readonly Applied[]) => void) | undefined
   #part: { readonly close: () => void } | undefined
   #services = 0
@@ -46,7 +46,7 @@ class Manager {
   constructor(t: Test, authority: SmallAuthority) {
     this.authority = authority
     const { directoryUrl, root } = authority
-    this.#folder = trustFolder(t, { directoryUrl, root: root.certificate })
+    this.#directory = trustDirectory(t, { directoryUrl, root: root.certificate })
     this.pass(Date.now() - this.cluster.nowMs)
     this.submit({ type: 'acme.set', settings: { directoryUrl } })
     this.start()
@@ -64,7 +64,7 @@ class Manager {
     this.#part = keepHostCertificates({
       nodeId: asId<NodeId>('n1'),
       clock: this.#clock(),
-      certificatesFolder: this.#folder,
+      certificatesDirectory: this.#directory,
       host: {
         watch,
         get view() {

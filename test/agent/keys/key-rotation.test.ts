@@ -29,7 +29,7 @@ import { SmallCluster } from '../../core/machine/support/small-cluster.ts'
 import { manualClock } from '../../support/memory-net.ts'
 import { createPowerDisk, type PowerDisk } from '../storage/power-disk.ts'
 
-const folder = '/state'
+const directory = '/state'
 const hourMs = 3_600_000
 const dayMs = 24 * hourMs
 const clusterKey = makeSigningKeys()
@@ -144,7 +144,7 @@ interface Started {
 
 async function createNode(role: 'worker' | 'manager', clock: Clock): Promise<Place> {
   const disk = createPowerDisk()
-  const place = { disk, folder }
+  const place = { disk, directory }
   const nodeKeys = await NodeKeys.make(place, { nowMs: clock.nowMs() })
   const managerKeys = role === 'manager' ? await ManagerKeys.make(place) : undefined
   const keys = {
@@ -154,7 +154,7 @@ async function createNode(role: 'worker' | 'manager', clock: Clock): Promise<Pla
   const registry = new Registry(role, keys)
   // What it was given when it joined.
   const value = registry.certify(keys)
-  await saveState(disk, `${folder}/node.state`, { value })
+  await saveState(disk, `${directory}/node.state`, { value })
   registry.index++
   return { disk, registry }
 }
@@ -168,10 +168,10 @@ async function start(place: Place, clock: Clock, powerCut?: PowerCut): Promise<S
     powerCut.isDead = true
     return new Promise(() => undefined)
   }
-  const isManager = (await loadState(disk, `${folder}/manager.key`)).type !== 'absent'
-  const nodeKeys = await NodeKeys.load({ disk, folder })
-  const managerKeys = isManager ? await ManagerKeys.load({ disk, folder }) : undefined
-  const file = await loadState(disk, `${folder}/node.state`)
+  const isManager = (await loadState(disk, `${directory}/manager.key`)).type !== 'absent'
+  const nodeKeys = await NodeKeys.load({ disk, directory })
+  const managerKeys = isManager ? await ManagerKeys.load({ disk, directory }) : undefined
+  const file = await loadState(disk, `${directory}/node.state`)
   let held = (file.type === 'value' ? file.value : {}) as KeyCertificates
   let row: MemberRow | undefined
   let redials = 0
@@ -186,7 +186,7 @@ async function start(place: Place, clock: Clock, powerCut?: PowerCut): Promise<S
     member: () => row,
     saveCertificates: async (certificates) => {
       const value = { ...held, ...certificates }
-      await saveState(disk, `${folder}/node.state`, { value })
+      await saveState(disk, `${directory}/node.state`, { value })
       held = value
     },
     service: {
@@ -299,7 +299,7 @@ t.test('90 days are waited for, though no timer can', async (t) => {
 t.test("a manager's key that lay open is changed once the keys are sealed", async (t) => {
   const clock = openClock()
   const place = await createNode('manager', clock)
-  const [at, unlockKey] = [{ disk: place.disk, folder }, makeUnlockKey()]
+  const [at, unlockKey] = [{ disk: place.disk, directory }, makeUnlockKey()]
   const open = await loadManagerKeys(at)
   if (open.type !== 'open') throw new Error('no keys')
   const old = open.keys.managerKey
@@ -425,7 +425,7 @@ for (const role of ['worker', 'manager'] as const) {
     for (let dieAt = 0; dieAt < 100; dieAt++) {
       const clock = openClock()
       const place = await createNode(role, clock)
-      const storageKey = (await loadNodeKeys({ disk: place.disk, folder }))?.storageKey
+      const storageKey = (await loadNodeKeys({ disk: place.disk, directory }))?.storageKey
       const powerCut = { moments: 0, dieAt, isDead: false }
       const first = await start(place, clock, powerCut)
       await first.connect()
@@ -464,7 +464,7 @@ t.test(
     for (let dieAt = 0; dieAt < 100; dieAt++) {
       const clock = openClock()
       const place = await createNode('manager', clock)
-      const [at, unlockKey] = [{ disk: place.disk, folder }, makeUnlockKey()]
+      const [at, unlockKey] = [{ disk: place.disk, directory }, makeUnlockKey()]
       const managerKeys = await loadManagerKeys(at)
       if (managerKeys.type === 'open')
         await saveManagerKeys(at, { keys: managerKeys.keys, unlockKey })

@@ -16,8 +16,8 @@ import { makeClusterKeys } from '../../support/cluster-keys.ts'
 t.test(
   'a key that a table has brought before the log is let in by all who are behind',
   async (t) => {
-    const folder = mkdtempSync(`${tmpdir()}/skep-certificates-`)
-    t.teardown(() => rmSync(folder, { recursive: true, force: true }))
+    const directory = mkdtempSync(`${tmpdir()}/skep-certificates-`)
+    t.teardown(() => rmSync(directory, { recursive: true, force: true }))
     const { clusterId, key, identity } = makeClusterKeys()
     const [before, after] = [identity(1), identity(1)]
     const { nodeId } = before
@@ -33,12 +33,12 @@ t.test(
     trust.take(encodeTable(tableWith(after, 30), key.privateKey))
     const view = { cluster: () => ({ id: clusterId, key }), get: () => undefined }
     const certificates = new NodeCertificates({
-      stateFolder: folder,
+      stateDirectory: directory,
       trust,
       clock,
       log: () => undefined,
       renewSession: () => undefined,
-      nodeKeys: await NodeKeys.make({ disk: realDisk, folder }, { nowMs: clock.nowMs() }),
+      nodeKeys: await NodeKeys.make({ disk: realDisk, directory }, { nowMs: clock.nowMs() }),
       identity: {
         nodeId,
         clusterId,

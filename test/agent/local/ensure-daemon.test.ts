@@ -7,10 +7,10 @@ import t from 'tap'
 import { run } from '../../../scripts/process.ts'
 
 t.test('a daemon that takes long to start is waited for while it lives', async (t) => {
-  const folder = mkdtempSync(join(tmpdir(), 'skep-slow-'))
-  t.teardown(() => rmSync(folder, { recursive: true }))
+  const directory = mkdtempSync(join(tmpdir(), 'skep-slow-'))
+  t.teardown(() => rmSync(directory, { recursive: true }))
   const program = join(import.meta.dirname, 'slow-daemon.program.ts')
-  const words = ['--disable-warning=ExperimentalWarning', program, 'init', folder]
+  const words = ['--disable-warning=ExperimentalWarning', program, 'init', directory]
   const ended = await run(process.execPath, words, { timeoutMs: 30_000 })
   t.match(ended, { stdout: 'up\n', stderr: '', code: 0 })
 })

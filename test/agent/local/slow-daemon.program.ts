@@ -14,14 +14,14 @@ if (verb === 'daemon') {
   server.listen(words[words.indexOf('--socket') + 1])
   setTimeout(() => process.exit(), 60_000).unref()
 } else {
-  const [folder = ''] = words
+  const [directory = ''] = words
   const clock = {
     ...systemClock,
     steadyMs: () => systemClock.steadyMs() * haste,
     sleep: (ms: number) => systemClock.sleep(ms / haste),
   }
   await ensureDaemon({
-    flags: { 'state-dir': folder, socket: `${folder}/agent.sock` },
+    flags: { 'state-dir': directory, socket: `${directory}/agent.sock` },
     isServiceWanted: false,
     check: async () => undefined,
     clock,

@@ -48,13 +48,13 @@ function openManager(t: Test) {
   const sent: TableChange[] = []
   const sendToAll = (_kind: string, body: unknown): void =>
     void sent.push(readTableChange(decode(encode(body))))
-  const stateFolder = mkdtempSync(`${tmpdir()}/skep-members-`)
+  const stateDirectory = mkdtempSync(`${tmpdir()}/skep-members-`)
   t.teardown(async () => {
-    await removeMembers(stateFolder)
-    rmSync(stateFolder, { recursive: true })
+    await removeMembers(stateDirectory)
+    rmSync(stateDirectory, { recursive: true })
   })
   const publisher = createMemberTablePublisher({
-    stateFolder,
+    stateDirectory,
     trust,
     clock,
     log: () => undefined,

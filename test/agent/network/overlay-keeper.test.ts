@@ -59,7 +59,7 @@ interface World {
   /** Why what it does fails. */
   failure: Partial<Record<'create' | 'remotes' | 'plane' | 'remove', Error>>
   /** What another program has left of the links. */
-  kernel: 'whole' | 'mended' | undefined
+  kernel: 'whole' | 'repaired' | undefined
   /** Called when the engine is asked for a network. */
   onEnsure: () => void
   /** Called when it is asked to remove one. */
@@ -84,7 +84,7 @@ function openWorld(): World {
             if (failure !== undefined) throw failure
             done.push(`remotes ${remotes.map((each) => each.id)}`)
           },
-          mend: () => world.kernel,
+          repair: () => world.kernel,
           remove: () => done.push('links removed'),
         },
       }

@@ -36,7 +36,7 @@ const clock: Clock = {
 interface Stage {
   readonly membership: Membership
   readonly lifecycle: ManagerLifecycle
-  readonly folder: string
+  readonly directory: string
   readonly identity: () => NodeIdentity
   /** Sessions that were opened anew, and tasks that were dropped. */
   readonly counts: { sessions: number; drops: number }
@@ -53,8 +53,8 @@ async function openStage(
   t: Test,
   start: { readonly isManager?: boolean; readonly unlockKey?: Uint8Array } = {},
 ): Promise<Stage> {
-  const folder = mkdtempSync(`${tmpdir()}/skep-membership-`)
-  const place = { disk: realDisk, folder }
+  const directory = mkdtempSync(`${tmpdir()}/skep-membership-`)
+  const place = { disk: realDisk, directory }
   const cluster = makeClusterKeys()
   const { clusterId, key: clusterKey } = cluster
   const certify = (role: 'worker' | 'manager', key: Uint8Array): Uint8Array =>
@@ -78,7 +78,7 @@ async function openStage(
   const onFatal = (error: unknown): void => void t.fail('the process would end', { error })
   const renewSession = (): void => void counts.sessions++
   const certificates = new NodeCertificates({
-    stateFolder: folder,
+    stateDirectory: directory,
     trust,
     nodeKeys,
     clock,
@@ -113,7 +113,7 @@ async function openStage(
   const isClosing = (): boolean => closing.signal.aborted
   const closing = new AbortController()
   const lifecycle = new ManagerLifecycle({
-    stateFolder: folder,
+    stateDirectory: directory,
     handlers,
     peers,
     trust,
@@ -162,7 +162,7 @@ async function openStage(
     closing.abort()
     await lifecycle.close()
     await peers.close()
-    rmSync(folder, { recursive: true, force: true })
+    rmSync(directory, { recursive: true, force: true })
   })
   if (lifecycle.keys?.isLocked === false) await lifecycle.open({ initialState: joinState(epoch) })
   const settle = async (): Promise<void> => {
@@ -179,7 +179,7 @@ async function openStage(
   return {
     membership,
     lifecycle,
-    folder,
+    directory,
     identity: () => certificates.identity,
     counts,
     events,
@@ -213,7 +213,7 @@ async function openStage(
 }
 
 t.test('a promoted worker makes keys first, and is a manager with a certificate', async (t) => {
-  const { table, welcome, lifecycle, identity, counts, events, folder } = await openStage(t)
+  const { table, welcome, lifecycle, identity, counts, events, directory } = await openStage(t)
   await table({ role: 'worker' })
   t.equal(lifecycle.keys, undefined)
   await table({ role: 'manager' })
@@ -225,7 +225,7 @@ t.test('a promoted worker makes keys first, and is a manager with a certificate'
   await welcome({ isManager: true })
   t.ok(lifecycle.manager)
   t.equal(identity().manager?.memberId, ownId)
-  t.ok(existsSync(`${folder}/raft`))
+  t.ok(existsSync(`${directory}/raft`))
   t.ok(events.includes('manager.opened'))
 })
 
@@ -239,15 +239,15 @@ t.test('a certificate that comes after a demotion makes no manager', async (t) =
 })
 
 t.test('a demoted manager is a worker, and has no log and no keys of a manager', async (t) => {
-  const { table, lifecycle, identity, folder, events } = await openStage(t, { isManager: true })
+  const { table, lifecycle, identity, directory, events } = await openStage(t, { isManager: true })
   await table({ role: 'manager' })
   t.ok(lifecycle.manager)
   await table({ role: 'worker' })
   t.equal(lifecycle.manager, undefined)
   t.equal(lifecycle.keys, undefined)
   t.equal(identity().manager, undefined)
-  t.notOk(existsSync(`${folder}/raft`))
-  t.notOk(existsSync(`${folder}/manager.key`))
+  t.notOk(existsSync(`${directory}/raft`))
+  t.notOk(existsSync(`${directory}/manager.key`))
   t.same(events.slice(-1), ['manager.closed'])
 })
 

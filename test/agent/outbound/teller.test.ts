@@ -7,11 +7,11 @@ import { createServer as createSecureServer } from 'node:https'
 import type { AddressInfo } from 'node:net'
 import { text } from 'node:stream/consumers'
 import t, { type Test } from 'tap'
-import { Teller, type TellerOptions } from '../../../agent/outbound/teller.ts'
+import { Notifier, type NotifierOptions } from '../../../agent/outbound/teller.ts'
 import { encodeText } from '../../../core/base/text.ts'
 import type { AlertMessage } from '../../../core/object/alert.ts'
 import { manualClock } from '../../support/memory-net.ts'
-import { scratchFolder } from '../../support/scratch.ts'
+import { scratchDirectory } from '../../support/scratch.ts'
 import { testAuthority, testServer } from '../../support/web/certificates.ts'
 
 t.setTimeout(120_000)
@@ -36,14 +36,17 @@ async function listen(t: Test, server: Server): Promise<string> {
   return `127.0.0.1:${(server.address() as AddressInfo).port}`
 }
 
-function open(t: Test, options: Partial<TellerOptions> = {}) {
+function open(t: Test, options: Partial<NotifierOptions> = {}) {
   const time = manualClock()
   const clock = { after: time.after, nowMs: Date.now }
-  const teller = new Teller({ clock, log: () => undefined, proxies: {}, ...options })
-  t.teardown(() => teller.close())
+  const notifier = new Notifier({ clock, log: () => undefined, proxies: {}, ...options })
+  t.teardown(() => notifier.close())
   const tell = (url: string, format = 'webhook') =>
-    teller.tell({ name: 'phone', labels: { 'skep.alert': format }, data: encodeText(url) }, message)
-  return { teller, tell, time }
+    notifier.tell(
+      { name: 'phone', labels: { 'skep.alert': format }, data: encodeText(url) },
+      message,
+    )
+  return { notifier, tell, time }
 }
 
 t.test('a message arrives with its text as text, and a login as RFC 7617 has it', async (t) => {
@@ -116,10 +119,10 @@ t.test('one that delays is given 20 s, and holds up no other', async (t) => {
 t.test('closing ends what is on its way; a closed port is a reason', async (t) => {
   const server = createServer()
   const url = `http://${await listen(t, server)}/`
-  const { teller, tell } = open(t)
+  const { notifier, tell } = open(t)
   const told = tell(url)
   await once(server, 'request')
-  teller.close()
+  notifier.close()
   t.match(await told, { isRefusal: false })
   server.close()
   t.same(await open(t).tell(url), { reason: 'connection refused', isRefusal: false })
@@ -130,13 +133,13 @@ t.test('HTTPS is told once its root is trusted, and the reason has no host', asy
     t,
     createSecureServer(testServer, (_, response) => response.end()),
   )
-  const certificatesFolder = scratchFolder(t)
-  const { tell } = open(t, { certificatesFolder })
+  const certificatesDirectory = scratchDirectory(t)
+  const { tell } = open(t, { certificatesDirectory })
   const reason =
     'its certificate is not trusted; put its root into /etc/docker/certs.d/HOST:PORT/ca.crt'
   t.same(await tell(`https://${place}/s3cr3t`), { reason, isRefusal: false })
-  mkdirSync(`${certificatesFolder}/${place}`)
-  writeFileSync(`${certificatesFolder}/${place}/ca.crt`, testAuthority)
+  mkdirSync(`${certificatesDirectory}/${place}`)
+  writeFileSync(`${certificatesDirectory}/${place}/ca.crt`, testAuthority)
   t.equal(await tell(`https://${place}/s3cr3t`), undefined)
 })
 

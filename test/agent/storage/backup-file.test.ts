@@ -40,9 +40,9 @@ t.test('another key, another file and a damaged one are distinguished', async (t
 })
 
 t.test('where managers lock, a restored one never has its keys open on the disk', async (t) => {
-  const folder = mkdtempSync(`${tmpdir()}/skep-restore-`)
-  t.teardown(() => rmSync(folder, { recursive: true, force: true }))
-  const place = { disk: realDisk, folder }
+  const directory = mkdtempSync(`${tmpdir()}/skep-restore-`)
+  t.teardown(() => rmSync(directory, { recursive: true, force: true }))
+  const place = { disk: realDisk, directory }
   const unlockKey = makeUnlockKey()
   const { id: _, sizeBytes: __, ...snapshot } = snapshotAt(7)
   const nodeId = asId<NodeId>('n'.repeat(25))
@@ -60,15 +60,19 @@ t.test('where managers lock, a restored one never has its keys open on the disk'
     manager: { certificate: new Uint8Array(1), memberId: nodeId },
   }
   for (const lock of [undefined, unlockKey]) {
-    rmSync(folder, { recursive: true, force: true })
+    rmSync(directory, { recursive: true, force: true })
     const cluster = { kind: 'cluster', unlockKey: lock } as unknown as ClusterObject
     const managerKeys = makeManagerKeys()
     const parts = { madeAtMs: 1, identity, nodeKeys: makeNodeKeys(1), managerKeys, snapshot }
     const bytes = makeBackup({ ...parts, objects: [cluster] }, unlockKey)
     const configured = { listen: address, advertise: address }
     const addresses = { listenOn: address, managerAddress: address, address, configured }
-    await realDisk.makeFolder(folder)
-    const restored = await restoreBackup(folder, { bytes, key: unlockKey, addresses }, systemClock)
+    await realDisk.makeDirectory(directory)
+    const restored = await restoreBackup(
+      directory,
+      { bytes, key: unlockKey, addresses },
+      systemClock,
+    )
     t.same(restored.unlockKey, lock)
     t.equal((await loadManagerKeys(place)).type, lock === undefined ? 'open' : 'locked')
     const found = await loadManagerKeys(place, unlockKey)

@@ -30,14 +30,14 @@ import {
   saveNodeKeys,
 } from '../../../agent/storage/keystore.ts'
 import { recordStart } from '../../../agent/storage/starts.ts'
-import { openStateFolder } from '../../../agent/storage/state-folder.ts'
+import { openStateDirectory } from '../../../agent/storage/state-folder.ts'
 import { makeSigningKeys, sign, verify } from '../../../net/secure/crypto.ts'
 import { hardState } from './wal-model.ts'
 
-function folderOf(test: Test): string {
-  const folder = mkdtempSync(`${tmpdir()}/skep-state-`)
-  test.teardown(() => rmSync(folder, { recursive: true, force: true }))
-  return folder
+function directoryOf(test: Test): string {
+  const directory = mkdtempSync(`${tmpdir()}/skep-state-`)
+  test.teardown(() => rmSync(directory, { recursive: true, force: true }))
+  return directory
 }
 
 t.test('an unlock key is read and written in the form that Swarm gives it', async (t) => {
@@ -60,15 +60,18 @@ t.test('an unlock key is read and written in the form that Swarm gives it', asyn
 t.test(
   'a sealed key file opens with its key only, and shows nothing of what it holds',
   async (t) => {
-    const place = { disk: realDisk, folder: folderOf(t) }
+    const place = { disk: realDisk, directory: directoryOf(t) }
     t.same(await loadManagerKeys(place), { type: 'absent' })
     const keys = makeManagerKeys(makeSigningKeys())
     const unlockKey = makeUnlockKey()
     await saveManagerKeys(place, { keys, unlockKey: undefined })
     t.same(await loadManagerKeys(place), { type: 'open', keys, isSealed: false })
     t.same(await loadManagerKeys(place, unlockKey), { type: 'open', keys, isSealed: false })
-    t.equal(statSync(`${place.folder}/manager.key`).mode & 0o777, 0o600)
-    t.ok(findInFolder(place.folder, keys.managerKey.privateKey), 'plain: the search does find it')
+    t.equal(statSync(`${place.directory}/manager.key`).mode & 0o777, 0o600)
+    t.ok(
+      findInDirectory(place.directory, keys.managerKey.privateKey),
+      'plain: the search does find it',
+    )
 
     await saveManagerKeys(place, { keys, unlockKey })
     t.same(await loadManagerKeys(place), { type: 'locked' })
@@ -79,13 +82,14 @@ t.test(
     await t.rejects(loadManagerKeys(place, otherLength), refusal)
     const { managerKey, clusterKey, dataKeys } = keys
     const secrets = [managerKey.privateKey, clusterKey?.privateKey, dataKeys[0].key, unlockKey]
-    for (const secret of secrets) t.notOk(findInFolder(place.folder, secret ?? new Uint8Array(1)))
+    for (const secret of secrets)
+      t.notOk(findInDirectory(place.directory, secret ?? new Uint8Array(1)))
   },
 )
 
-function findInFolder(folder: string, secret: Uint8Array): boolean {
-  return readdirSync(folder).some((name) => {
-    const bytes = readFileSync(`${folder}/${name}`)
+function findInDirectory(directory: string, secret: Uint8Array): boolean {
+  return readdirSync(directory).some((name) => {
+    const bytes = readFileSync(`${directory}/${name}`)
     return bytes.includes(secret) || bytes.includes(Buffer.from(secret).toString('base64'))
   })
 }
@@ -93,7 +97,7 @@ function findInFolder(folder: string, secret: Uint8Array): boolean {
 t.test(
   'keys work after they were stored, and old data keys go when they are not needed',
   async (t) => {
-    const place = { disk: realDisk, folder: folderOf(t) }
+    const place = { disk: realDisk, directory: directoryOf(t) }
     const clusterKey = makeSigningKeys()
     const first = makeManagerKeys(clusterKey)
     const second = addDataKey(first)
@@ -120,8 +124,8 @@ t.test(
 )
 
 t.test('a state file with a flipped bit is refused wherever it is', async (t) => {
-  const folder = folderOf(t)
-  const path = `${folder}/file`
+  const directory = directoryOf(t)
+  const path = `${directory}/file`
   await saveState(realDisk, path, { value: { hello: 'world', bytes: new Uint8Array(3) } })
   const good = readFileSync(path)
   for (let at = 0; at < good.length; at++) {
@@ -132,73 +136,73 @@ t.test('a state file with a flipped bit is refused wherever it is', async (t) =>
   }
   writeFileSync(path, good.subarray(0, 10))
   await t.rejects(loadState(realDisk, path), { code: 'damaged-data' })
-  t.same(await loadState(realDisk, `${folder}/none`), { type: 'absent' })
+  t.same(await loadState(realDisk, `${directory}/none`), { type: 'absent' })
 })
 
 t.test('a state folder belongs to root, and a newer version is refused', async (t) => {
-  const folder = `${folderOf(t)}/state`
-  mkdirSync(folder, { mode: 0o755 })
-  const open = await openStateFolder(realDisk, folder)
-  t.equal(statSync(folder).mode & 0o777, 0o700)
-  await saveNodeKeys({ disk: realDisk, folder }, makeNodeKeys(0))
-  writeFileSync(`${folder}/manager.key.new`, 'left by a crash')
+  const directory = `${directoryOf(t)}/state`
+  mkdirSync(directory, { mode: 0o755 })
+  const open = await openStateDirectory(realDisk, directory)
+  t.equal(statSync(directory).mode & 0o777, 0o700)
+  await saveNodeKeys({ disk: realDisk, directory }, makeNodeKeys(0))
+  writeFileSync(`${directory}/manager.key.new`, 'left by a crash')
   open.close()
-  const again = await openStateFolder(realDisk, folder)
-  t.notOk(readdirSync(folder).includes('manager.key.new'))
+  const again = await openStateDirectory(realDisk, directory)
+  t.notOk(readdirSync(directory).includes('manager.key.new'))
   again.close()
-  writeFileSync(`${folder}/version`, `${stateLevel + 1}\n`)
-  await t.rejects(openStateFolder(realDisk, folder), {
+  writeFileSync(`${directory}/version`, `${stateLevel + 1}\n`)
+  await t.rejects(openStateDirectory(realDisk, directory), {
     code: 'not-supported',
-    message: `state folder ${folder} has version ${stateLevel + 1}, this agent knows versions up to ${stateLevel}: start the newer agent again, or restore a backup made by this one`,
+    message: `state folder ${directory} has version ${stateLevel + 1}, this agent knows versions up to ${stateLevel}: start the newer agent again, or restore a backup made by this one`,
   })
 })
 
 t.test('a version or a lock that says nothing keeps no agent from starting', async (t) => {
-  const folder = folderOf(t)
+  const directory = directoryOf(t)
   const logged: string[] = []
   const log = (level: string, event: string, fields?: object): void =>
     void logged.push(`${level} ${event} ${JSON.stringify(fields)}`)
   const open = async (): Promise<readonly string[]> => {
-    const opened = await openStateFolder(realDisk, folder, log)
+    const opened = await openStateDirectory(realDisk, directory, log)
     opened.close()
     return opened.damages.texts()
   }
   await open()
-  const version = readFileSync(`${folder}/version`, 'utf8')
-  await saveNodeKeys({ disk: realDisk, folder }, makeNodeKeys(0))
+  const version = readFileSync(`${directory}/version`, 'utf8')
+  await saveNodeKeys({ disk: realDisk, directory }, makeNodeKeys(0))
   const texts = ['', 'x', '-1', '0']
   for (const [at, text] of texts.entries()) {
-    writeFileSync(`${folder}/version`, text)
+    writeFileSync(`${directory}/version`, text)
     t.equal((await open()).length, at + 1, 'it is reported for as long as the file is there')
-    t.equal(readFileSync(`${folder}/version`, 'utf8'), version)
+    t.equal(readFileSync(`${directory}/version`, 'utf8'), version)
   }
-  const aside = readdirSync(folder).filter((name) => name.startsWith('version.damaged'))
+  const aside = readdirSync(directory).filter((name) => name.startsWith('version.damaged'))
   t.same(
-    aside.map((name) => readFileSync(`${folder}/${name}`, 'utf8')),
+    aside.map((name) => readFileSync(`${directory}/${name}`, 'utf8')),
     texts,
   )
   t.match(logged[0], /^error storage\.unreadable .*state-\w+\/version"/)
-  for (const name of aside) rmSync(`${folder}/${name}`)
+  for (const name of aside) rmSync(`${directory}/${name}`)
   t.same(await open(), [])
-  rmSync(`${folder}/version`)
+  rmSync(`${directory}/version`)
   t.match((await open())[0], /version cannot be read \(it is missing\)/)
   t.same(await open(), [])
 
-  writeFileSync(`${folder}/lock`, 'x'.repeat(4_096))
-  const held = await openStateFolder(realDisk, folder)
-  await t.rejects(openStateFolder(realDisk, folder), { code: 'conflict' })
+  writeFileSync(`${directory}/lock`, 'x'.repeat(4_096))
+  const held = await openStateDirectory(realDisk, directory)
+  await t.rejects(openStateDirectory(realDisk, directory), { code: 'conflict' })
   held.close()
 })
 
 t.test('a second agent is kept out, and let in when the first is killed', async (t) => {
-  const folder = folderOf(t)
-  const held = await openStateFolder(realDisk, folder)
-  await t.rejects(openStateFolder(realDisk, folder), { code: 'conflict' }, 'in one process')
+  const directory = directoryOf(t)
+  const held = await openStateDirectory(realDisk, directory)
+  await t.rejects(openStateDirectory(realDisk, directory), { code: 'conflict' }, 'in one process')
   held.close()
   const code = `
-    const { openStateFolder } = await import(${JSON.stringify(`${import.meta.dirname}/../../../agent/storage/state-folder.ts`)})
+    const { openStateDirectory } = await import(${JSON.stringify(`${import.meta.dirname}/../../../agent/storage/state-folder.ts`)})
     const { realDisk } = await import(${JSON.stringify(`${import.meta.dirname}/../../../agent/storage/disk.ts`)})
-    await openStateFolder(realDisk, ${JSON.stringify(folder)})
+    await openStateDirectory(realDisk, ${JSON.stringify(directory)})
     console.log('held')
     setInterval(() => {}, 1000)`
   const other = spawn(process.execPath, ['--input-type=module', '-e', code], {
@@ -206,18 +210,18 @@ t.test('a second agent is kept out, and let in when the first is killed', async 
   })
   const gone = new Promise((resolve) => other.once('exit', resolve))
   for await (const _ of createInterface({ input: other.stdout })) break
-  await t.rejects(openStateFolder(realDisk, folder), {
+  await t.rejects(openStateDirectory(realDisk, directory), {
     code: 'conflict',
     message: new RegExp(`in use by another agent .process ${other.pid} on `),
   })
   other.kill('SIGKILL')
   await gone
-  const mine = await openStateFolder(realDisk, folder)
+  const mine = await openStateDirectory(realDisk, directory)
   mine.close()
 })
 
 t.test('a log that is behind its start file is refused', async (t) => {
-  const folder = folderOf(t)
+  const directory = directoryOf(t)
   const start = (
     state: { incarnation: number; term: number; commit: number } | undefined,
   ): ReturnType<typeof recordStart> => {
@@ -228,7 +232,7 @@ t.test('a log that is behind its start file is refused', async (t) => {
             ...hardState(state.term, state.commit),
             incarnation: { counter: state.incarnation, nonce: 1, foundTerm: 0, foundIndex: 0 },
           }
-    return recordStart(realDisk, folder, { hardState: found, bootId: 'b1' })
+    return recordStart(realDisk, directory, { hardState: found, bootId: 'b1' })
   }
   t.same(await start(undefined), { count: 1, rewound: undefined })
   t.same(await start({ incarnation: 1, term: 1, commit: 5 }), { count: 2, rewound: undefined })
@@ -238,6 +242,6 @@ t.test('a log that is behind its start file is refused', async (t) => {
   t.match(await start({ incarnation: 2, term: 3, commit: 8 }), { rewound: /commit 8/ })
   t.match(await start(undefined), { rewound: /incarnation 0/ })
   t.match(await start({ incarnation: 2, term: 3, commit: 9 }), { rewound: undefined })
-  rmSync(`${folder}/starts`)
+  rmSync(`${directory}/starts`)
   t.match(await start({ incarnation: 3, term: 3, commit: 9 }), { rewound: /is gone/ })
 })

@@ -23,18 +23,18 @@ interface File {
   size: number
   pending: Write[]
 }
-interface Folder {
-  readonly type: 'folder'
+interface Directory {
+  readonly type: 'directory'
   /** By a program, and not there from the start. */
   readonly isMade: boolean
   readonly names: Map<string, Node>
   readonly durable: Map<string, Node>
 }
-type Node = File | Folder
+type Node = File | Directory
 
 /** One change of names, in one or two folders: all of it is on the platter, or nothing. */
 type NameChange = readonly {
-  readonly folder: Folder
+  readonly directory: Directory
   readonly name: string
   readonly node: Node | undefined
 }[]
@@ -52,50 +52,54 @@ export interface PowerDisk extends Disk {
 
 /** An empty disk, or one with files that are surely there. */
 export function createPowerDisk(start: ReadonlyMap<string, Uint8Array> = new Map()): PowerDisk {
-  const root = makeFolder(false)
+  const root = makeDirectory(false)
   for (const [path, bytes] of start) {
     const parts = partsOf(path)
     const name = parts.pop() ?? ''
-    let folder = root
-    for (const part of parts) folder = standingFolder(folder, part)
+    let directory = root
+    for (const part of parts) directory = standingDirectory(directory, part)
     const file = makeFile(bytes)
-    folder.names.set(name, file)
-    folder.durable.set(name, file)
+    directory.names.set(name, file)
+    directory.durable.set(name, file)
   }
   return diskOf(root, [])
 }
 
-function diskOf(root: Folder, pending: readonly NameChange[]): PowerDisk {
+function diskOf(root: Directory, pending: readonly NameChange[]): PowerDisk {
   let changes = pending
   const change = (...entries: NameChange): void => {
     apply(entries, ({ names }) => names)
     changes = [...changes, entries]
   }
   /** Those that nobody has made are there when they are needed. */
-  const folderAt = (path: string): Folder => {
-    let folder = root
+  const directoryAt = (path: string): Directory => {
+    let directory = root
     for (const part of partsOf(path)) {
-      const next = folder.names.get(part)
-      if (next?.type === 'folder') folder = next
-      else if (next === undefined && !folder.isMade) folder = standingFolder(folder, part)
+      const next = directory.names.get(part)
+      if (next?.type === 'directory') directory = next
+      else if (next === undefined && !directory.isMade)
+        directory = standingDirectory(directory, part)
       else throw fault(next === undefined ? 'ENOENT' : 'ENOTDIR', path)
     }
-    return folder
+    return directory
   }
-  const placeOf = (path: string): { folder: Folder; name: string; node: Node | undefined } => {
+  const placeOf = (
+    path: string,
+  ): { directory: Directory; name: string; node: Node | undefined } => {
     const name = partsOf(path).at(-1) ?? ''
-    const folder = folderAt(parentOf(path))
-    return { folder, name, node: folder.names.get(name) }
+    const directory = directoryAt(parentOf(path))
+    return { directory, name, node: directory.names.get(name) }
   }
   const remove = (path: string): void => {
-    const { folder, name, node } = placeOf(path)
+    const { directory, name, node } = placeOf(path)
     if (node === undefined) return
-    if (node.type === 'folder') for (const each of [...node.names.keys()]) remove(`${path}/${each}`)
-    change({ folder, name, node: undefined })
+    if (node.type === 'directory')
+      for (const each of [...node.names.keys()]) remove(`${path}/${each}`)
+    change({ directory, name, node: undefined })
   }
   const listNow = (path: string): readonly string[] => {
     try {
-      return [...folderAt(path).names.keys()].sort()
+      return [...directoryAt(path).names.keys()].sort()
     } catch (error) {
       if (codeOf(error) === 'ENOENT') return []
       throw error
@@ -104,12 +108,12 @@ function diskOf(root: Folder, pending: readonly NameChange[]): PowerDisk {
   const disk: PowerDisk = {
     onSync: undefined,
     open: async (path, mode) => {
-      const { folder, name, node } = placeOf(path)
-      if (node?.type === 'folder') throw fault('EISDIR', path)
+      const { directory, name, node } = placeOf(path)
+      if (node?.type === 'directory') throw fault('EISDIR', path)
       if (node !== undefined) return openFile(path, node, () => disk.onSync?.())
       if (mode !== 'create') throw fault('ENOENT', path)
       const file = makeFile(new Uint8Array(0))
-      change({ folder, name, node: file })
+      change({ directory, name, node: file })
       return openFile(path, file, () => disk.onSync?.())
     },
     list: async (path) => listNow(path),
@@ -119,18 +123,18 @@ function diskOf(root: Folder, pending: readonly NameChange[]): PowerDisk {
       if (node?.type !== 'file') throw fault(node === undefined ? 'ENOENT' : 'EISDIR', path)
       return node.current.slice(0, node.size)
     },
-    makeFolder: async (path) => {
-      let folder = root
+    makeDirectory: async (path) => {
+      let directory = root
       for (const name of partsOf(path)) {
-        const next = folder.names.get(name)
+        const next = directory.names.get(name)
         if (next?.type === 'file') throw fault('EEXIST', path)
-        const node = next ?? makeFolder(true)
+        const node = next ?? makeDirectory(true)
         if (next === undefined) {
-          change({ folder, name, node })
+          change({ directory, name, node })
           // Nobody above it is this program's: it is where the test begins.
-          if (!folder.isMade) folder.durable.set(name, node)
+          if (!directory.isMade) directory.durable.set(name, node)
         }
-        folder = node
+        directory = node
       }
     },
     rename: async (from, to) => {
@@ -138,22 +142,22 @@ function diskOf(root: Folder, pending: readonly NameChange[]): PowerDisk {
       if (source.node === undefined) throw fault('ENOENT', from)
       const target = placeOf(to)
       change(
-        { folder: source.folder, name: source.name, node: undefined },
-        { folder: target.folder, name: target.name, node: source.node },
+        { directory: source.directory, name: source.name, node: undefined },
+        { directory: target.directory, name: target.name, node: source.node },
       )
     },
     remove: async (path) => remove(path),
-    syncFolder: async (path) => {
+    syncDirectory: async (path) => {
       await disk.onSync?.()
-      const synced = settledBy(changes, folderAt(path))
+      const synced = settledBy(changes, directoryAt(path))
       for (const each of synced) apply(each, ({ durable }) => durable)
       changes = changes.filter((each) => !synced.has(each))
     },
     cut: (random) => {
-      const found = new Map<Folder, Map<string, Node>>()
-      const namesIn = (folder: Folder): Map<string, Node> => {
-        const names = found.get(folder) ?? new Map(folder.durable)
-        found.set(folder, names)
+      const found = new Map<Directory, Map<string, Node>>()
+      const namesIn = (directory: Directory): Map<string, Node> => {
+        const names = found.get(directory) ?? new Map(directory.durable)
+        found.set(directory, names)
         return names
       }
       const kept = below(random, changes.length + 1)
@@ -162,8 +166,8 @@ function diskOf(root: Folder, pending: readonly NameChange[]): PowerDisk {
       const survivor = (node: Node): Node =>
         node.type === 'file'
           ? makeFile(survivingBytes(node, { random, luck }))
-          : makeFolder(node.isMade, mapValues(namesIn(node), survivor))
-      return diskOf(survivor(root) as Folder, [])
+          : makeDirectory(node.isMade, mapValues(namesIn(node), survivor))
+      return diskOf(survivor(root) as Directory, [])
     },
     kill: () => {
       const copies = new Map<Node, Node>()
@@ -172,23 +176,23 @@ function diskOf(root: Folder, pending: readonly NameChange[]): PowerDisk {
         if (known !== undefined) return known
         const { type } = node
         const made: Node =
-          type === 'folder'
+          type === 'directory'
             ? { type, isMade: node.isMade, names: new Map(), durable: new Map() }
             : { ...node, durable: node.durable.slice(), current: node.current.slice() }
         copies.set(node, made)
-        if (node.type === 'folder' && made.type === 'folder') {
+        if (node.type === 'directory' && made.type === 'directory') {
           for (const [name, each] of node.names) made.names.set(name, copy(each))
           for (const [name, each] of node.durable) made.durable.set(name, copy(each))
         } else if (made.type === 'file') made.pending = [...made.pending]
         return made
       }
       const copyChange = (entries: NameChange): NameChange =>
-        entries.map(({ folder, name, node }) => ({
-          folder: copy(folder) as Folder,
+        entries.map(({ directory, name, node }) => ({
+          directory: copy(directory) as Directory,
           name,
           node: node && copy(node),
         }))
-      return diskOf(copy(root) as Folder, changes.map(copyChange))
+      return diskOf(copy(root) as Directory, changes.map(copyChange))
     },
     files: () => new Map(filesIn(root, '')),
   }
@@ -196,21 +200,21 @@ function diskOf(root: Folder, pending: readonly NameChange[]): PowerDisk {
 }
 
 /** What a sync of the folder has to write: its changes, and those that came before in the same folders. */
-function settledBy(changes: readonly NameChange[], folder: Folder): ReadonlySet<NameChange> {
+function settledBy(changes: readonly NameChange[], directory: Directory): ReadonlySet<NameChange> {
   const settled = new Set<NameChange>()
-  const folders = new Set([folder])
+  const directories = new Set([directory])
   for (const change of changes.toReversed()) {
-    if (!change.some((entry) => folders.has(entry.folder))) continue
+    if (!change.some((entry) => directories.has(entry.directory))) continue
     settled.add(change)
-    for (const entry of change) folders.add(entry.folder)
+    for (const entry of change) directories.add(entry.directory)
   }
   return new Set(changes.filter((change) => settled.has(change)))
 }
 
-function apply(entries: NameChange, namesIn: (folder: Folder) => Map<string, Node>): void {
-  for (const { folder, name, node } of entries) {
-    if (node === undefined) namesIn(folder).delete(name)
-    else namesIn(folder).set(name, node)
+function apply(entries: NameChange, namesIn: (directory: Directory) => Map<string, Node>): void {
+  for (const { directory, name, node } of entries) {
+    if (node === undefined) namesIn(directory).delete(name)
+    else namesIn(directory).set(name, node)
   }
 }
 
@@ -220,22 +224,22 @@ function makeFile(bytes: Uint8Array): File {
   return { type: 'file', durable, durableSize: size, current, size, pending: [] }
 }
 
-function makeFolder(isMade: boolean, names: ReadonlyMap<string, Node> = new Map()): Folder {
-  return { type: 'folder', isMade, names: new Map(names), durable: new Map(names) }
+function makeDirectory(isMade: boolean, names: ReadonlyMap<string, Node> = new Map()): Directory {
+  return { type: 'directory', isMade, names: new Map(names), durable: new Map(names) }
 }
 
-function standingFolder(parent: Folder, name: string): Folder {
+function standingDirectory(parent: Directory, name: string): Directory {
   const found = parent.names.get(name)
-  if (found?.type === 'folder') return found
-  const made = makeFolder(false)
+  if (found?.type === 'directory') return found
+  const made = makeDirectory(false)
   parent.names.set(name, made)
   parent.durable.set(name, made)
   return made
 }
 
-function* filesIn(folder: Folder, path: string): Generator<[string, Uint8Array]> {
-  for (const [name, node] of folder.names) {
-    if (node.type === 'folder') yield* filesIn(node, `${path}/${name}`)
+function* filesIn(directory: Directory, path: string): Generator<[string, Uint8Array]> {
+  for (const [name, node] of directory.names) {
+    if (node.type === 'directory') yield* filesIn(node, `${path}/${name}`)
     else yield [`${path}/${name}`, node.current.subarray(0, node.size)]
   }
 }

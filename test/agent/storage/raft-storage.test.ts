@@ -26,20 +26,20 @@ import { entriesOf, hardState, snapshotAt } from './wal-model.ts'
 const keys = [makeDataKey()] as const
 const membership = { members: [{ id: 'm1', address: 'a', isVoter: true }], removed: [] }
 
-function folderOf(test: Test): string {
-  const folder = mkdtempSync(`${tmpdir()}/skep-raft-`)
-  test.teardown(() => rmSync(folder, { recursive: true, force: true }))
-  return `${folder}/raft`
+function directoryOf(test: Test): string {
+  const directory = mkdtempSync(`${tmpdir()}/skep-raft-`)
+  test.teardown(() => rmSync(directory, { recursive: true, force: true }))
+  return `${directory}/raft`
 }
 
 function openOn(
-  folder: string,
+  directory: string,
   disk: Disk = realDisk,
   more: { acceptLossAtTail?: boolean; levels?: LevelKeeper; keys?: DataKeys } = {},
 ): Promise<RaftStorage> {
   return openRaftStorage({
     disk,
-    folder,
+    directory,
     keys,
     levels: { known: 1, mark: async () => undefined },
     ...more,
@@ -64,8 +64,8 @@ async function valuesIn(storage: RaftStorage, id: string): Promise<unknown[]> {
 const values = Array.from({ length: 3_000 }, (_, at) => ({ id: `object-${at}`, size: at }))
 
 t.test('a member begins, takes a snapshot, compacts, and is there again', async (t) => {
-  const folder = folderOf(t)
-  const storage = await openOn(folder)
+  const directory = directoryOf(t)
+  const storage = await openOn(directory)
   t.equal(storage.restored, undefined)
   const epoch = { counter: 1, id: 'e', parent: undefined }
   await storage.begin(bootstrapState({ membership, epoch }))
@@ -78,7 +78,7 @@ t.test('a member begins, takes a snapshot, compacts, and is there again', async 
   const snapshot = await storage.takeSnapshot(headAt(15), values)
   await storage.save({ id: 2, commit: 0, compactTo: 12, hardState: hardState(2, 18) })
   await storage.close()
-  const again = await openOn(folder)
+  const again = await openOn(directory)
   t.same(again.restored, {
     hardState: hardState(2, 18),
     snapshot,
@@ -90,31 +90,34 @@ t.test('a member begins, takes a snapshot, compacts, and is there again', async 
   const recovered = recoverState(again.restored ?? bootstrapState({ membership, epoch }), id)
   await again.begin(recovered)
   await again.close()
-  const third = await openOn(folder)
+  const third = await openOn(directory)
   t.same(third.restored, recovered)
   t.same(await valuesIn(third, snapshot.id), values)
   await third.close()
 })
 
 t.test('a damaged newest snapshot is passed over if the log reaches back behind it', async (t) => {
-  const folder = folderOf(t)
-  const storage = await openOn(folder)
+  const directory = directoryOf(t)
+  const storage = await openOn(directory)
   await storage.save({ id: 1, commit: 0, hardState: hardState(1, 30), entries: entriesOf(1, 30) })
   const older = await storage.takeSnapshot(headAt(10), values.slice(0, 5))
   await storage.takeSnapshot(headAt(20), values)
   await storage.save({ id: 2, commit: 0, compactTo: 10 })
   await storage.close()
-  const name = readdirSync(`${folder}/snapshots`).at(-1)
-  const path = `${folder}/snapshots/${name}`
+  const name = readdirSync(`${directory}/snapshots`).at(-1)
+  const path = `${directory}/snapshots/${name}`
   const bytes = readFileSync(path)
   bytes[1000] = (bytes[1000] ?? 0) ^ 1
   writeFileSync(path, bytes)
-  const again = await openOn(folder)
+  const again = await openOn(directory)
   t.same(again.restored?.snapshot, older)
   t.equal(again.restored?.entries[0]?.index, 11)
   await again.save({ id: 3, commit: 0, compactTo: 15 })
   await again.close()
-  await t.rejects(openOn(folder), { code: 'damaged-data', message: /no good snapshot reaches it/ })
+  await t.rejects(openOn(directory), {
+    code: 'damaged-data',
+    message: /no good snapshot reaches it/,
+  })
 })
 
 /** The snapshot in pieces, its installation, and two entries behind it. */
@@ -149,7 +152,7 @@ async function saveAll(to: RaftStorage, operations: readonly StorageOperation[])
 t.test(
   'a snapshot on its way in is installed whole or not at all, whenever the power goes',
   async (t) => {
-    const source = await openOn(folderOf(t))
+    const source = await openOn(directoryOf(t))
     await source.save({
       id: 1,
       commit: 0,
@@ -191,7 +194,7 @@ t.test(
 )
 
 t.test('a snapshot waits for entries that wait behind an install', async (t) => {
-  const source = await openOn(folderOf(t))
+  const source = await openOn(directoryOf(t))
   await source.save({ id: 1, commit: 0, hardState: hardState(3, 100), entries: entriesOf(1, 100) })
   const snapshot = await source.takeSnapshot(headAt(90), values)
   const disk = createPowerDisk()
@@ -211,35 +214,35 @@ t.test('a snapshot waits for entries that wait behind an install', async (t) => 
 })
 
 t.test('a member that was sent a snapshot starts again when that is replaced', async (t) => {
-  const source = await openOn(folderOf(t))
+  const source = await openOn(directoryOf(t))
   await source.save({ id: 1, commit: 0, hardState: hardState(3, 100), entries: entriesOf(1, 100) })
   const snapshot = await source.takeSnapshot(headAt(90), values)
-  const folder = folderOf(t)
-  const target = await openOn(folder)
+  const directory = directoryOf(t)
+  const target = await openOn(directory)
   await saveAll(target, await operationsOf(source, snapshot))
   const entries = entriesOf(93, 100)
   await target.save({ id: 90, commit: 100, hardState: hardState(3, 100), entries })
   await target.close()
-  const names = (): readonly string[] => readdirSync(`${folder}/snapshots`)
+  const names = (): readonly string[] => readdirSync(`${directory}/snapshots`)
   const [installed = ''] = names()
 
-  const again = await openOn(folder)
+  const again = await openOn(directory)
   // Raft keeps thousands of entries behind a snapshot, so the log is not cut for these.
   for (const index of [95, 99]) await again.takeSnapshot(headAt(index), [{ at: index }])
   await again.close()
   t.notOk(names().includes(installed))
-  const third = await openOn(folder)
+  const third = await openOn(directory)
   t.same([third.restored?.snapshot?.index, third.restored?.entries[0]?.index], [99, 92])
   await third.close()
 
   // As the first release left it: the log begins at 90, and that snapshot is gone.
-  const left = folderOf(t)
+  const left = directoryOf(t)
   const first = await openOn(left)
   await saveAll(first, await operationsOf(source, snapshot))
   await first.save({ id: 90, commit: 100, hardState: hardState(3, 100), entries })
   await first.close()
   for (const name of names())
-    copyFileSync(`${folder}/snapshots/${name}`, `${left}/snapshots/${name}`)
+    copyFileSync(`${directory}/snapshots/${name}`, `${left}/snapshots/${name}`)
   rmSync(`${left}/snapshots/${installed}`)
   for (const entry of [91, 92]) {
     const opened = await openOn(left)
@@ -250,9 +253,9 @@ t.test('a member that was sent a snapshot starts again when that is replaced', a
 })
 
 /** Flips a bit in the last record of the only segment in use. */
-function damageTail(folder: string): void {
-  for (const name of readdirSync(`${folder}/wal`)) {
-    const path = `${folder}/wal/${name}`
+function damageTail(directory: string): void {
+  for (const name of readdirSync(`${directory}/wal`)) {
+    const path = `${directory}/wal/${name}`
     const bytes = readFileSync(path)
     const at = bytes.findLastIndex((byte) => byte !== 0)
     if (at < 0) continue
@@ -262,8 +265,8 @@ function damageTail(folder: string): void {
 }
 
 t.test('a log that lost its tail gives way to a snapshot ahead of it', async (t) => {
-  const folder = folderOf(t)
-  const storage = await openOn(folder)
+  const directory = directoryOf(t)
+  const storage = await openOn(directory)
   await storage.begin(bootstrapState({ membership, epoch: hardState(1).epoch }))
   await storage.save({ id: 1, commit: 9, hardState: hardState(2, 1), entries: entriesOf(2, 10) })
   await storage.takeSnapshot(headAt(8), values.slice(0, 3))
@@ -272,10 +275,10 @@ t.test('a log that lost its tail gives way to a snapshot ahead of it', async (t)
   // The snapshot at 8, the only one that the log will reach, is pruned.
   for (const index of [20, 30]) await storage.takeSnapshot(headAt(index), [{ at: index }])
   await storage.close()
-  damageTail(folder)
-  await t.rejects(openOn(folder), { code: 'damaged-data', message: /fails its checksum/ })
+  damageTail(directory)
+  await t.rejects(openOn(directory), { code: 'damaged-data', message: /fails its checksum/ })
 
-  const again = await openOn(folder, realDisk, { acceptLossAtTail: true })
+  const again = await openOn(directory, realDisk, { acceptLossAtTail: true })
   const { restored } = again
   t.equal(restored?.snapshot?.index, 30)
   t.equal(restored?.entries.at(-1)?.index, 10)
@@ -290,7 +293,7 @@ t.test('a log that lost its tail gives way to a snapshot ahead of it', async (t)
   await again.save({ id: 2, commit: 30, entries: entriesOf(31, 33, { term: 2 }) })
   await again.close()
 
-  const last = await openOn(folder)
+  const last = await openOn(directory)
   t.equal(last.restored?.snapshot?.index, 30)
   t.equal(last.restored?.hardState.incarnation.counter, 2)
   t.same(
@@ -340,14 +343,14 @@ t.test('the state folder is marked before what needs a newer agent is on the dis
   ] as const) {
     const marked: number[] = []
     const mark = async (level: number): Promise<void> => void marked.push(level)
-    const follower = await openOn(folderOf(t), realDisk, { levels: { known: 2, mark } })
+    const follower = await openOn(directoryOf(t), realDisk, { levels: { known: 2, mark } })
     await saveAll(follower, await operationsOf(storage, from))
     t.same([follower.level, marked], [wanted, wanted === 1 ? [1] : [1, 2]], 'a follower likewise')
     await follower.close()
   }
 
-  const folder = folderOf(t)
-  const older = await openOn(folder)
+  const directory = directoryOf(t)
+  const older = await openOn(directory)
   const pieces = (await operationsOf(storage, snapshot)).slice(0, -1)
   const install = pieces.pop()
   for (const piece of pieces) await older.save(piece)
@@ -358,7 +361,7 @@ t.test('the state folder is marked before what needs a newer agent is on the dis
   if (install !== undefined) await t.rejects(older.save(install), refusal)
   await t.rejects(older.save({ id: 9, commit: 0, entries: rise }), refusal)
   await older.close()
-  const clean = await openOn(folder)
+  const clean = await openOn(directory)
   t.equal(clean.restored, undefined, 'nothing of it was kept')
   await clean.close()
   await storage.close()

@@ -23,14 +23,14 @@ function headAt(index: number): SnapshotHead {
   }
 }
 
-function folderOf(test: Test): string {
-  const folder = mkdtempSync(`${tmpdir()}/skep-snap-`)
-  test.teardown(() => rmSync(folder, { recursive: true, force: true }))
-  return `${folder}/snapshots`
+function directoryOf(test: Test): string {
+  const directory = mkdtempSync(`${tmpdir()}/skep-snap-`)
+  test.teardown(() => rmSync(directory, { recursive: true, force: true }))
+  return `${directory}/snapshots`
 }
 
-function openStore(folder: string): Promise<SnapshotStore> {
-  return openSnapshots({ disk: realDisk, folder, keys, log: () => {} })
+function openStore(directory: string): Promise<SnapshotStore> {
+  return openSnapshots({ disk: realDisk, directory, keys, log: () => {} })
 }
 
 function bytesOf(count: number): Uint8Array {
@@ -49,13 +49,13 @@ async function readAll(store: SnapshotStore, id: string): Promise<Buffer> {
 
 for (const size of [0, 1, 65_536, 65_537, 1_000_000]) {
   t.test(`a snapshot of ${size} bytes comes back after a restart`, async (t) => {
-    const folder = folderOf(t)
+    const directory = directoryOf(t)
     const bytes = bytesOf(size)
-    const store = await openStore(folder)
+    const store = await openStore(directory)
     const made = await store.make(headAt(7), inChunks(bytes, 10_000))
     t.equal(made.sizeBytes, size)
     await store.close()
-    const again = await openStore(folder)
+    const again = await openStore(directory)
     t.same(
       again.list().map((each) => each.snapshot),
       [made],
@@ -68,18 +68,18 @@ for (const size of [0, 1, 65_536, 65_537, 1_000_000]) {
 }
 
 t.test('a flipped bit anywhere in a snapshot is found', async (t) => {
-  const folder = folderOf(t)
-  const store = await openStore(folder)
+  const directory = directoryOf(t)
+  const store = await openStore(directory)
   const bytes = bytesOf(150_000)
   const { id } = await store.make(headAt(7), [bytes])
-  const path = `${folder}/${readdirSync(folder)[0]}`
+  const path = `${directory}/${readdirSync(directory)[0]}`
   const whole = readFileSync(path)
   const places = [0, 9, 14, 28, 29, 33, 40, 5_000, 66_000, 131_500, whole.length - 300]
   for (const place of [...places, whole.length - 17, whole.length - 9, whole.length - 1]) {
     const bad = Buffer.from(whole)
     bad[place] = (bad[place] ?? 0) ^ 4
     writeFileSync(path, bad)
-    const opened = await openStore(folder).catch((error: unknown) => error)
+    const opened = await openStore(directory).catch((error: unknown) => error)
     const isRefused = hasCode(opened, 'damaged-data', 'not-supported')
     const isFound =
       isRefused ||
@@ -90,11 +90,11 @@ t.test('a flipped bit anywhere in a snapshot is found', async (t) => {
 })
 
 t.test('a received snapshot is adopted only when it is whole and the right one', async (t) => {
-  const folder = folderOf(t)
-  const source = await openStore(`${folder}-source`)
+  const directory = directoryOf(t)
+  const source = await openStore(`${directory}-source`)
   const bytes = bytesOf(300_000)
   const made = await source.make(headAt(9), [bytes])
-  const store = await openStore(folder)
+  const store = await openStore(directory)
   const stage = async (count: number): Promise<void> => {
     for (let offset = 0; offset < count; offset += 100_000) {
       const part = await source.readAt(made.id, { offset, count: 100_000 })
@@ -107,16 +107,16 @@ t.test('a received snapshot is adopted only when it is whole and the right one',
   await t.rejects(store.stage({ snapshotId: 'x', offset: 5, bytes }), { code: 'out-of-sequence' })
   await store.complete(made)
   t.same(store.list(), [])
-  const again = await openStore(folder)
+  const again = await openStore(directory)
   await t.rejects(again.adopt('other'), { code: 'damaged-data' })
   await again.adopt(made.id)
   t.ok((await readAll(again, made.id)).equals(bytes))
   await source.close()
-  rmSync(`${folder}-source`, { recursive: true })
+  rmSync(`${directory}-source`, { recursive: true })
 })
 
 t.test('pruning keeps two and what is being sent', async (t) => {
-  const store = await openStore(folderOf(t))
+  const store = await openStore(directoryOf(t))
   const ids: string[] = []
   for (let index = 1; index <= 5; index++) {
     ids.push((await store.make(headAt(index), [bytesOf(index)])).id)
@@ -132,7 +132,7 @@ t.test('as many older snapshots are kept as asked for, one at least', async (t) 
     [0, 2],
     [3, 4],
   ] as const) {
-    const options = { disk: realDisk, folder: folderOf(t), keys, log: () => {} }
+    const options = { disk: realDisk, directory: directoryOf(t), keys, log: () => {} }
     const olderKept = asked === undefined ? {} : { olderKept: () => asked }
     const store = await openSnapshots({ ...options, ...olderKept })
     for (const index of [1, 2, 3, 4, 5, 6]) {

@@ -6,10 +6,10 @@ import { realDisk } from '../../../agent/storage/disk.ts'
 import { openWal } from '../../../agent/storage/wal.ts'
 import { entriesOf, hardState } from './wal-model.ts'
 
-const [folder = '', key = ''] = process.argv.slice(2)
+const [directory = '', key = ''] = process.argv.slice(2)
 const wal = await openWal({
   disk: realDisk,
-  folder,
+  directory,
   keys: [asDataKey(new Uint8Array(Buffer.from(key, 'hex')))],
   log: () => {},
   onFatal: (error) => {

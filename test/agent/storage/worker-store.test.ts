@@ -15,7 +15,7 @@ import { makeTask } from '../containers/task.ts'
 import { type Driven, drive } from './power-cuts.ts'
 import { createPowerDisk } from './power-disk.ts'
 
-const folder = '/state/worker'
+const directory = '/state/worker'
 const storageKey = new Uint8Array(32).fill(7)
 /** Whoever closes the store waits for all that it has to write. */
 const clock = { nowMs: () => 5, after: () => () => undefined } as unknown as Clock
@@ -33,7 +33,7 @@ function memoryOf(random: Random, number: number): StoredWorkerMemory {
 
 function storeOn(disk: Disk, log: Log, damages?: Damages) {
   const reported = damages === undefined ? {} : { damages }
-  return createWorkerStore({ disk, folder, storageKey, clock, log, ...reported })
+  return createWorkerStore({ disk, directory, storageKey, clock, log, ...reported })
 }
 
 t.test('what was stored is there after any loss of power', async (t) => {
@@ -73,7 +73,7 @@ t.test('what cannot be read is set aside, and the rest is there', async (t) => {
       const overlay = { ...emptyOverlay }
       first.store({ tasks, files: [], overlay, mesh: noMeshChange })
       await first.close()
-      const path = `${folder}/${name}`
+      const path = `${directory}/${name}`
       const spoilt = spoil(disk.files().get(path) ?? new Uint8Array(1))
       const file = await disk.open(path, 'write')
       await file.resize(0)
@@ -109,7 +109,7 @@ t.test('what finds no room is stored once there is some', async (t) => {
   }
   const waiting = { ...clock, after }
   const log = (): void => undefined
-  const store = createWorkerStore({ disk: small, folder, storageKey, clock: waiting, log })
+  const store = createWorkerStore({ disk: small, directory, storageKey, clock: waiting, log })
   const tasks = [makeTask({ image: 'web:1' })]
   store.store({ tasks, files: [], overlay: emptyOverlay, mesh: noMeshChange })
   await store.flush()
@@ -141,10 +141,10 @@ t.test('the keys of host names lie sealed, and their file goes with the last nam
   store.store({ ...withoutSites, sites })
   await store.flush()
   t.same((await storeOn(disk, () => undefined).load()).sites, sites)
-  t.notMatch(Buffer.from(disk.files().get(`${folder}/sites`) ?? 'honey').toString(), 'honey')
+  t.notMatch(Buffer.from(disk.files().get(`${directory}/sites`) ?? 'honey').toString(), 'honey')
   store.store(withoutSites)
   await store.flush()
-  t.notOk(disk.files().has(`${folder}/sites`))
+  t.notOk(disk.files().has(`${directory}/sites`))
 })
 
 t.test('where the sites find no room the tasks are stored, and they later', async (t) => {

@@ -3,7 +3,7 @@
 import t from 'tap'
 import { judge } from '../../../agent/ui/actions.ts'
 import { type Action, wordsOf } from '../../../agent/ui/protocol.ts'
-import { type Plan, standingsFor } from './overviews.ts'
+import { type Plan, statusesFor } from './overviews.ts'
 
 const scale = (replicas: number): Action => ({ type: 'scale', service: 'web', replicas })
 const drain: Action = { type: 'drain', node: 'n1' }
@@ -97,7 +97,7 @@ const cases: readonly (Plan & { name: string; action: Action; want: RegExp })[] 
 
 for (const { name, action, want, ...plan } of cases) {
   t.test(name, async (t) => {
-    const { isRefused, effect, undo } = judge(action, standingsFor(plan))
+    const { isRefused, effect, undo } = judge(action, statusesFor(plan))
     t.match(
       `${isRefused ? 'no Run' : 'Run'}: ${effect} undo: ${undo ? wordsOf(undo).join(' ') : 'none'}`,
       want,

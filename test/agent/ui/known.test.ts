@@ -59,10 +59,10 @@ t.test('figures that have broken are not shown as new, and grey nothing', async 
   const value = { AtMs: 0, EveryMs: 2000, Nodes: [], Services: [], Tasks: [], Missed: [] }
   const known = after(
     whole,
-    { type: 'figures', value },
-    { type: 'broken', source: 'figures', message: 'why' },
+    { type: 'usage', value },
+    { type: 'broken', source: 'usage', message: 'why' },
   )
-  t.same([known.figures, whyGrey(known)], [undefined, undefined])
+  t.same([known.usage, whyGrey(known)], [undefined, undefined])
 })
 
 t.test("Docker's events become sentences, or nothing", async (t) => {

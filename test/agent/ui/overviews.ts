@@ -1,6 +1,6 @@
 // Small overviews for the tests of the page: a test names only what matters to it.
 
-import { type Standings, standingsOf } from '../../../agent/ui/standing.ts'
+import { type Statuses, statusesOf } from '../../../agent/ui/standing.ts'
 import type {
   ConditionRow,
   NodeRow,
@@ -18,13 +18,13 @@ export interface Plan {
   readonly conditions?: readonly Partial<ConditionRow>[]
 }
 
-export function standingsFor({
+export function statusesFor({
   nodes = [],
   service,
   tasks = [{}, {}],
   conditions = [],
-}: Plan): Standings {
-  return standingsOf({
+}: Plan): Statuses {
+  return statusesOf({
     NowMs: 0,
     MoreConditions: 0,
     Cluster: { Name: 'berlin', Scope: 'cluster', AnsweredBy: 'n1', UtcOffsetMs: 0 },

@@ -13,7 +13,7 @@ function reading(atMs: number, byNode: Readonly<Record<string, number>>): PortRe
   }))
   return {
     atMs,
-    figures: {
+    usage: {
       Ports: [{ ...counts, PublishedPort: 80, TargetPort: 80, Protocol: 'tcp', Nodes, Tasks: [] }],
     },
   }

@@ -1,7 +1,7 @@
 // Which tone and word a service has, and what a node is called in addresses and commands.
 
 import t from 'tap'
-import { type Plan, standingsFor } from './overviews.ts'
+import { type Plan, statusesFor } from './overviews.ts'
 
 const Update = { State: 'updating', Done: 0, Total: 2, OnFailure: 'pause', Message: '' } as const
 
@@ -40,7 +40,7 @@ const services: readonly (Plan & { name: string; want: string })[] = [
 
 for (const { name, want, ...plan } of services) {
   t.test(name, async (t) => {
-    const service = standingsFor(plan).services.get('id-web')
+    const service = statusesFor(plan).services.get('id-web')
     t.equal(`${service?.tone} ${service?.word}`, want)
   })
 }
@@ -48,14 +48,14 @@ for (const { name, want, ...plan } of services) {
 t.test('a node that is down is red unless it was drained or has left', async (t) => {
   const plans = [{}, { Availability: 'drain' }, { HasLeft: true }] as const
   const tones = plans.map(
-    (node) => standingsFor({ nodes: [{ State: 'down', ...node }] }).nodes.get('id-n1')?.tone,
+    (node) => statusesFor({ nodes: [{ State: 'down', ...node }] }).nodes.get('id-n1')?.tone,
   )
   t.same(tones, ['bad', 'well', 'well'])
 })
 
 t.test("a node goes by its id where its name is another's too, or no plain word", async (t) => {
   const references = ['n1', 'n2', '--help', 'a b', ''].map(
-    (Name) => standingsFor({ nodes: [{ Name }] }).nodes.get('id-n1')?.reference,
+    (Name) => statusesFor({ nodes: [{ Name }] }).nodes.get('id-n1')?.reference,
   )
   t.same(references, ['n1', 'id-n1', 'id-n1', 'id-n1', 'id-n1'])
 })
@@ -63,6 +63,6 @@ t.test("a node goes by its id where its name is another's too, or no plain word"
 t.test('a task that keeps failing is red also while it waits for its next try', async (t) => {
   const tasks = [{ State: 'ready', Error: 'starts again in 3 s' }] as const
   const toneWith = (conditions: NonNullable<Plan['conditions']>): string | undefined =>
-    standingsFor({ tasks, conditions }).nodes.get('id-n1')?.tasks[0]?.tone
+    statusesFor({ tasks, conditions }).nodes.get('id-n1')?.tasks[0]?.tone
   t.same([toneWith([]), toneWith([{ ServiceID: 'id-web' }])], ['wait', 'bad'])
 })

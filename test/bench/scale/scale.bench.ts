@@ -106,14 +106,14 @@ async function measure(subject: Subject, nodes: readonly SizedNode[]): Promise<v
   /** For each node the figures of its rounds. */
   const inTurn = async (
     rounds: number,
-    figureOf: (node: SizedNode, round: number) => Promise<number | readonly number[]>,
+    measurementOf: (node: SizedNode, round: number) => Promise<number | readonly number[]>,
   ): Promise<readonly number[][]> => {
-    const figures = nodes.map((): number[] => [])
+    const measurements = nodes.map((): number[] => [])
     for (let round = 0; round < rounds; round++) {
       for (const [at, node] of nodes.entries())
-        figures[at]?.push(...[await figureOf(node, round)].flat())
+        measurements[at]?.push(...[await measurementOf(node, round)].flat())
     }
-    return figures
+    return measurements
   }
   const made = await inTurn(1, (node) => node.makeMs())
   // Before the rest: else the larger size would gain by all that the compiler has done while it was made.

@@ -4,7 +4,7 @@
 
 import { type ClientHttp2Session, connect } from 'node:http2'
 import { connect as connectSocket } from 'node:net'
-import { rootFolder } from '../../../scripts/lab/root-folder.ts'
+import { rootDirectory } from '../../../scripts/lab/root-folder.ts'
 import { type Daemon, tail } from '../../support/daemon.ts'
 import type { Host } from '../../support/lab.ts'
 import { request } from '../../support/unix-http.ts'
@@ -38,7 +38,7 @@ const timeoutMs = 20_000
 
 /** For `openLab`: the rivals' root folder with etcd. */
 export async function etcdRoot(): Promise<string> {
-  return rootFolder({ release: 'forky', packages: ['etcd-server'], base: await rivalsRoot() })
+  return rootDirectory({ release: 'forky', packages: ['etcd-server'], base: await rivalsRoot() })
 }
 
 /** Starts one on each of the hosts, which may be the same, and waits until they have a leader. */
@@ -50,9 +50,9 @@ export async function startEtcd(hosts: readonly Host[], timing: EtcdTiming): Pro
   }))
   const initial = places.map(({ name, peer }) => `${name}=${peer}`).join()
   const start = async ({ host, name, peer }: (typeof places)[number]): Promise<EtcdNode> => {
-    const socket = `${host.folder}/${name}.sock`
+    const socket = `${host.directory}/${name}.sock`
     const daemon = host.start(name, [
-      ...['etcd', '--name', name, '--data-dir', `${host.folder}/${name}`],
+      ...['etcd', '--name', name, '--data-dir', `${host.directory}/${name}`],
       // It wants a host and a port to advertise, which nobody reads.
       ...['--listen-client-urls', `unix://${socket}`, '--advertise-client-urls', peer],
       ...['--listen-peer-urls', peer, '--initial-advertise-peer-urls', peer],

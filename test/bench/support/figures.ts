@@ -8,7 +8,7 @@
 // ratio to something else measured in the same run. A budget that is not met is printed, not
 // failed: scripts/test/bench.ts counts those lines.
 
-export interface Figure {
+export interface Measurement {
   readonly what: string
   readonly value: number
   readonly unit: Unit
@@ -46,8 +46,8 @@ export type Unit = keyof typeof units
 export const overBudget = 'OVER BUDGET'
 
 /** Prints a table of figures under a title. */
-export function printFigures(title: string, figures: readonly Figure[]): void {
-  const rows = figures.map(cellsOf)
+export function printMeasurements(title: string, measurements: readonly Measurement[]): void {
+  const rows = measurements.map(cellsOf)
   const widths = columns.map((name, column) =>
     Math.max(name.length, ...rows.map((cells) => cells[column]?.length ?? 0)),
   )
@@ -65,24 +65,26 @@ export function printFigures(title: string, figures: readonly Figure[]): void {
 const columns: readonly string[] = ['ratio', 'what', 'ours', 'beside', 'budget', '']
 const rightAligned: ReadonlySet<number> = new Set([0, 2])
 
-function cellsOf(figure: Figure): string[] {
-  const { what, value, unit, beside, budget } = figure
+function cellsOf(measurement: Measurement): string[] {
+  const { what, value, unit, beside, budget } = measurement
   return [
-    beside === undefined ? '' : `${ratioOf(figure).toFixed(2)}x`,
+    beside === undefined ? '' : `${ratioOf(measurement).toFixed(2)}x`,
     what,
     formatValue(value, unit),
     beside === undefined ? '' : `${beside.name}: ${formatValue(beside.value, unit)}`,
     budget === undefined ? '' : formatBudget(budget, unit),
-    budget === undefined || isMet(figure, budget) ? '' : overBudget,
+    budget === undefined || isMet(measurement, budget) ? '' : overBudget,
   ]
 }
 
-function ratioOf(figure: Figure): number {
-  return figure.beside === undefined ? Number.NaN : figure.value / figure.beside.value
+function ratioOf(measurement: Measurement): number {
+  return measurement.beside === undefined
+    ? Number.NaN
+    : measurement.value / measurement.beside.value
 }
 
-function isMet(figure: Figure, budget: Budget): boolean {
-  const judged = budget.of === 'value' ? figure.value : ratioOf(figure)
+function isMet(measurement: Measurement, budget: Budget): boolean {
+  const judged = budget.of === 'value' ? measurement.value : ratioOf(measurement)
   return judged <= (budget.max ?? Infinity) && judged >= (budget.min ?? -Infinity)
 }
 

@@ -56,8 +56,8 @@ const shared = '/mnt'
 export async function startIngressLab(lab: Lab): Promise<IngressLab> {
   const [near, far] = [lab.host(0), lab.host(1)]
   const clients = await mountRivals(far)
-  writeFileSync(join(far.folder, 'small'), 'x'.repeat(512))
-  writeFileSync(join(far.folder, 'large'), Buffer.alloc(largeMB * 1_000_000))
+  writeFileSync(join(far.directory, 'small'), 'x'.repeat(512))
+  writeFileSync(join(far.directory, 'large'), Buffer.alloc(largeMB * 1_000_000))
   const { engine, container, nearPid, farPid } = await startCluster(near, far)
   const task = await serveIn(clients, engine, container)
   const here = { name: 'ours', host: far.address, port: 8_080, udpPort: 5_380, pids: [farPid] }
@@ -79,9 +79,9 @@ export async function startIngressLab(lab: Lab): Promise<IngressLab> {
 async function mountRivals(host: Host): Promise<Clients> {
   const root = await rivalsRoot()
   const binds = [
-    [host.folder, shared],
+    [host.directory, shared],
     ['/dev', '/dev'],
-    [host.folder, '/var/lib/nginx'],
+    [host.directory, '/var/lib/nginx'],
   ] as const
   for (const [from, to] of binds) {
     const { code, stderr } = await host.run(['mount', '--bind', from, join(root, to)])
@@ -123,7 +123,7 @@ async function serveIn(clients: Clients, engine: Engine, container: string): Pro
   const name = `page-${pid}`
   const config = `http { access_log off; keepalive_requests 1000000; sendfile on;
   server { listen ${pagePort} backlog=4096; root ${shared}; } }`
-  writeFileSync(join(host.folder, name), `${nginxHead(name)}\n${config}\n`)
+  writeFileSync(join(host.directory, name), `${nginxHead(name)}\n${config}\n`)
   const enter = ['nsenter', `--net=/proc/${pid}/ns/net`, '--']
   host.start(name, [...enter, ...chroot, 'nginx', '-e', 'stderr', '-c', join(shared, name)])
   host.start(`echo-${pid}`, [...enter, ...loadProgram, 'echo', String(echoPort)])
@@ -143,7 +143,7 @@ async function startRival(
 ): Promise<Relay> {
   const { words, config, ...proxy } = plan
   const file = `${words[0]}.cfg`
-  writeFileSync(join(host.folder, file), config)
+  writeFileSync(join(host.directory, file), config)
   const daemon = host.start(plan.name, [...chroot, ...words, join(shared, file)])
   await awaitPage(host, { host: host.address, port: plan.port })
   return { ...proxy, host: host.address, pids: [present(daemon.pid, 'its pid')] }

@@ -43,7 +43,7 @@ export function startVxlan(hosts: Hosts): Promise<Ends> {
 export function startWireguard(hosts: Hosts): Promise<Ends> {
   const keys = new Map(hosts.map((host) => [host, makeExchangeKeys()]))
   return onBoth(hosts, async ({ host, other, number }) => {
-    const config = join(host.folder, 'wg0.conf')
+    const config = join(host.directory, 'wg0.conf')
     writeFileSync(
       config,
       `[Interface]
@@ -69,7 +69,7 @@ Endpoint = ${other.address}:51820
 
 /** With AES, and the queues that its manual advises for speed. It has no offloads to turn on. */
 export async function startNebula(hosts: Hosts): Promise<Ends> {
-  const file = (name: string): string => join(hosts[0].folder, `nebula-${name}`)
+  const file = (name: string): string => join(hosts[0].directory, `nebula-${name}`)
   const certify = async (name: string, ...words: readonly string[]): Promise<void> => {
     const files = ['-out-crt', file(`${name}.crt`), '-out-key', file(`${name}.key`)]
     const ended = await hosts[0].run(['nebula-cert', ...words, '-name', name, ...files])

@@ -18,12 +18,12 @@ export const v8Threads = 'node-V8Worker'
 
 /** CPU time of the process since its start, in ms: of all its threads, or of those that have that name. */
 export function cpuMs(pid: number | 'self', name?: string): number {
-  const folder = `/proc/${pid}/task`
+  const directory = `/proc/${pid}/task`
   const isCounted = (thread: string): boolean =>
-    name === undefined || readFileSync(`${folder}/${thread}/comm`, 'utf8').trim() === name
-  const nanoseconds = readdirSync(folder)
+    name === undefined || readFileSync(`${directory}/${thread}/comm`, 'utf8').trim() === name
+  const nanoseconds = readdirSync(directory)
     .filter(isCounted)
-    .map((thread) => Number(readFileSync(`${folder}/${thread}/schedstat`, 'utf8').split(' ')[0]))
+    .map((thread) => Number(readFileSync(`${directory}/${thread}/schedstat`, 'utf8').split(' ')[0]))
   return nanoseconds.reduce((sum, each) => sum + each, 0) / 1e6
 }
 

@@ -1,7 +1,7 @@
 // The programs that ours is measured beside, in the newest release that Debian has that day: a root folder for
 // the hosts of a lab.
 
-import { rootFolder } from '../../../scripts/lab/root-folder.ts'
+import { rootDirectory } from '../../../scripts/lab/root-folder.ts'
 import type { Host } from '../../support/lab.ts'
 
 const packages = [
@@ -13,7 +13,7 @@ const packages = [
 
 /** For `openLab`; built if need be, which takes minutes. */
 export function rivalsRoot(): Promise<string> {
-  return rootFolder({ release: 'forky', packages })
+  return rootDirectory({ release: 'forky', packages })
 }
 
 /** "haproxy 3.0.11-1, caddy 2.6.2-12", as that host has them. */

@@ -1,6 +1,6 @@
 // Curves as figures: the cost at ten times the usual size, and beside it that at the usual size.
 
-import { type Figure, printFigures, type Unit } from './figures.ts'
+import { type Measurement, printMeasurements, type Unit } from './figures.ts'
 
 export interface Curve {
   readonly what: string
@@ -21,22 +21,22 @@ export function printCurves(
   sizes: readonly number[],
   curves: readonly Curve[],
 ): void {
-  const figureOf = (what: string, unit: Unit, values: readonly number[]): Figure => ({
+  const measurementOf = (what: string, unit: Unit, values: readonly number[]): Measurement => ({
     what: `${what}: ${values.map((value) => Number(value.toPrecision(3))).join(', ')}`,
     unit,
     value: values.at(-1) ?? Number.NaN,
     beside: { name: `at ${sizes[0]}`, value: values[0] ?? Number.NaN },
   })
-  printFigures(
+  printMeasurements(
     `${title}: ${sizes.join(', ')}`,
-    curves.flatMap(({ what, unit, values, concerns, floors = [] }): readonly Figure[] => {
+    curves.flatMap(({ what, unit, values, concerns, floors = [] }): readonly Measurement[] => {
       const more = ((floors.at(-1) ?? 0) - (floors[0] ?? 0)) / (values[0] ?? 1)
       const max = Number((budgets[concerns] + (floors.length === 0 ? 0 : more)).toFixed(2))
       return [
-        { ...figureOf(what, unit, values), budget: { of: 'ratio', max } },
+        { ...measurementOf(what, unit, values), budget: { of: 'ratio', max } },
         ...(floors.length === 0
           ? []
-          : [figureOf("  the kernel's part, in a bare loop", unit, floors)]),
+          : [measurementOf("  the kernel's part, in a bare loop", unit, floors)]),
       ]
     }),
   )

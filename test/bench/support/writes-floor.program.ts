@@ -10,7 +10,7 @@ import { connect, createServer, type Socket } from 'node:net'
 import { join } from 'node:path'
 import { segmentBytes } from '../../../agent/storage/segment.ts'
 
-const [folder = '', ...followerHosts] = process.argv.slice(2)
+const [directory = '', ...followerHosts] = process.argv.slice(2)
 const port = 2390
 /** As much as the entry of a config of 100 bytes has. */
 const entryBytes = 370
@@ -21,7 +21,7 @@ const answer = `HTTP/1.1 201 Created\r\nContent-Length: ${id.length}\r\n\r\n${id
 
 /** Returns what appends so many bytes; those that come during a sync share the next. */
 function openLog(onDurable: (sizeBytes: number) => void): (count: number) => void {
-  const fd = openSync(join(folder, 'floor.log'), 'w')
+  const fd = openSync(join(directory, 'floor.log'), 'w')
   writeSync(fd, zeros)
   fsyncSync(fd)
   let [wantedBytes, durableBytes, position] = [0, 0, 0]
@@ -87,7 +87,7 @@ function lead(): void {
       if (unsentCount() === 1) setImmediate(sendBatch)
     })
   })
-  server.listen(join(folder, 'floor.sock'), () => console.log('ready'))
+  server.listen(join(directory, 'floor.sock'), () => console.log('ready'))
 }
 
 if (followerHosts.length === 0) follow()

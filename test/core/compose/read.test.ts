@@ -124,7 +124,11 @@ t.test('a file tells all its problems at once, each with its place', async (t) =
   )
 })
 
-const around = { folder: '/srv/shop', env: { HOME: '/home/me', B: 'outside' }, envFiles: new Map() }
+const around = {
+  directory: '/srv/shop',
+  env: { HOME: '/home/me', B: 'outside' },
+  envFiles: new Map(),
+}
 
 t.test('paths start at the folder, and empty variables come from outside', async (t) => {
   const envFiles = new Map([['/srv/shop/a.env', ['A=file', 'B=', 'C=file']]])

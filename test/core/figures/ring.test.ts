@@ -33,8 +33,8 @@ t.test(
   async (t) => {
     const amounts = fc.double({ min: 0, max: 7, noNaN: true }).map((power) => 10 ** power * 64)
     fc.assert(
-      fc.property(fc.constantFrom(...measures), amounts, (measure, figure) => {
-        const amount = measure === 'Cpu' ? figure / 1e6 : figure * 1e4
+      fc.property(fc.constantFrom(...measures), amounts, (measure, usageValue) => {
+        const amount = measure === 'Cpu' ? usageValue / 1e6 : usageValue * 1e4
         const back = decodeAmount(measure, encodeAmount(measure, amount)) ?? 0
         return Math.abs(back / amount - 1) < 0.000_251
       }),
@@ -48,7 +48,7 @@ t.test(
 type List = (Amounts | undefined)[]
 
 /** The same curves by no ring and no logarithm. */
-function plainCurves(list: List, isNode: boolean): Record<string, (number | null)[]> {
+function plainSeries(list: List, isNode: boolean): Record<string, (number | null)[]> {
   const now = list.length - 1
   const known = (from: number, count: number, measure: 'Sent' | 'Memory'): number[] =>
     from < 0 ? [] : list.slice(from, from + count).flatMap((one) => one?.[measure] ?? [])
@@ -117,7 +117,7 @@ t.test(
       }
       const nowMs = (lists.node.length + silent + 0.5) * minuteMs
       return (['node', 'web'] as const).every((name) => {
-        const want = plainCurves(
+        const want = plainSeries(
           [...lists[name], ...Array(silent).fill(undefined)],
           name === 'node',
         )

@@ -2,7 +2,7 @@
 
 import t from 'tap'
 import { asId, type NodeId, type TaskId } from '../../../core/base/id.ts'
-import { countersOf, figuresOf } from '../../../core/figures/summary.ts'
+import { countersOf, snapshotOf } from '../../../core/figures/summary.ts'
 import type { Task } from '../../../core/object/task.ts'
 
 const capacity = { cpus: 2, memoryBytes: 4e9 }
@@ -33,13 +33,13 @@ t.test(
       },
       { node: node('n1'), report: { capacity, node: { Cpu: 1 / 3 }, tasks: [used('a', 0.5)] } },
     ]
-    const figures = figuresOf({ answered, missed: [] }, taskOf)
-    t.same(figures.Services, [{ ID: 'ssssssssssss', Name: 'web', Tasks: 2, Cpu: 1.5, Memory: 200 }])
-    t.same(figures.Nodes, [
+    const usage = snapshotOf({ answered, missed: [] }, taskOf)
+    t.same(usage.Services, [{ ID: 'ssssssssssss', Name: 'web', Tasks: 2, Cpu: 1.5, Memory: 200 }])
+    t.same(usage.Nodes, [
       { ID: 'n10000000000', Name: 'n1', Cpus: 2, MemoryTotal: 4e9, Cpu: 0.3333, Tasks: 1 },
       { ID: 'n20000000000', Name: 'n2', Cpus: 2, MemoryTotal: 4e9, Tasks: 1 },
     ])
-    t.match(figures.Tasks, [{ ID: 'b', Slot: 3, NodeID: 'n20000000000' }, { ID: 'a' }])
+    t.match(usage.Tasks, [{ ID: 'b', Slot: 3, NodeID: 'n20000000000' }, { ID: 'a' }])
   },
 )
 

@@ -89,7 +89,7 @@ t.test(
       isUrgent: true,
       text: /^n3 is down since 00:17\. report\.1 waits for it/,
     })
-    cluster.mend('n3')
+    cluster.repair('n3')
     cluster.advance(5 * minuteMs - 1)
     t.equal(inbox.arrivals.length, 1)
     pass(cluster, 70)
@@ -103,7 +103,7 @@ const quiet: Readonly<Record<string, (cluster: SmallCluster) => void>> = {
   'is back within a minute': (cluster) => {
     cluster.cut('n3')
     cluster.advance(55_000)
-    cluster.mend('n3')
+    cluster.repair('n3')
   },
   'is drained': (cluster) => {
     drain(cluster, 'n3')
@@ -179,7 +179,7 @@ function flap(
   for (let count = 0; count < times; count++) {
     cluster.cut('n3')
     pass(cluster, 2)
-    cluster.mend('n3')
+    cluster.repair('n3')
     pass(cluster, upMinutes)
   }
 }
@@ -215,7 +215,7 @@ t.test('messages wait for one target, one for each condition, and the others do 
   pass(cluster, 3)
   cluster.cut('n4')
   pass(cluster, 18)
-  cluster.mend('n3')
+  cluster.repair('n3')
   pass(cluster, 10)
   cluster.changeLeader()
   pass(cluster, 10)
@@ -321,7 +321,7 @@ t.test('what is told is no conflict for who changes settings, and no news for no
   t.equal(kindOfTableChange([{ index: after.version, before, after }]), 'none')
   updateLabels(cluster, { a: 'b' }, before.version)
   t.equal(kindOfTableChange([{ index: 0, before: after, after: clusterOf(cluster) }]), 'other')
-  cluster.mend('n3')
+  cluster.repair('n3')
   pass(cluster, 6)
   t.throws(() => updateLabels(cluster, {}, after.version), /out of sequence/)
 })
@@ -436,7 +436,7 @@ for (let seed = 1; seed <= 4; seed++) {
           below(random, 2) === 0 ? 'phone' : 'chat',
         ]
         const what = below(random, 6)
-        if (what < 2) cluster[cluster.worker(node).isCut ? 'mend' : 'cut'](node)
+        if (what < 2) cluster[cluster.worker(node).isCut ? 'repair' : 'cut'](node)
         else if (what === 2 && !inbox.faults.delete(target)) inbox.faults.set(target, noRoute)
         else if (what === 3) changeLeader()
         inbox.answerMs = 1 + below(random, 15_000)
@@ -458,7 +458,7 @@ for (let seed = 1; seed <= 4; seed++) {
       pass(cluster, 65)
       const truth = nodes.map((node) => (cluster.worker(node).isCut ? 'begun' : 'over'))
       t.same([lastStates('phone'), lastStates('chat')], [truth, truth])
-      for (const node of nodes) if (cluster.worker(node).isCut) cluster.mend(node)
+      for (const node of nodes) if (cluster.worker(node).isCut) cluster.repair(node)
       pass(cluster, 6)
       for (const target of ['phone', 'chat']) {
         t.same(lastStates(target), ['over', 'over'])

@@ -20,11 +20,11 @@ function play(seed: number): { readonly broken: readonly string[]; readonly faul
   const world = new CertificateWorld(ids)
   const { authority, managers } = world
   const broken = new Set<string>()
-  const mends = new Map<string, { readonly atMs: number; readonly mend: () => void }>()
+  const repairs = new Map<string, { readonly atMs: number; readonly repair: () => void }>()
   let faultCount = 0
-  const suffer = (who: string, ms: number, mend: () => void): void => {
+  const suffer = (who: string, ms: number, repair: () => void): void => {
     faultCount++
-    mends.set(who, { atMs: world.nowMs + below(random, ms), mend })
+    repairs.set(who, { atMs: world.nowMs + below(random, ms), repair })
   }
   const faults: readonly ((id: string) => void)[] = [
     (id) => {
@@ -41,16 +41,16 @@ function play(seed: number): { readonly broken: readonly string[]; readonly faul
     },
     (id) => managers.handOver(id),
     () => {
-      if (mends.has('authority')) return
+      if (repairs.has('authority')) return
       authority.isUp = false
       suffer('authority', 2 * hourMs, () => Object.assign(authority, { isUp: true }))
     },
   ]
   const look = (): void => {
-    for (const [who, { atMs, mend }] of mends) {
+    for (const [who, { atMs, repair }] of repairs) {
       if (atMs > world.nowMs) continue
-      mends.delete(who)
-      mend()
+      repairs.delete(who)
+      repair()
     }
     const views = ids.filter((id) => world.isRunning(id)).map((id) => managers.manager(id).machine)
     for (const { name, issued } of views
@@ -67,7 +67,7 @@ function play(seed: number): { readonly broken: readonly string[]; readonly faul
   world.delaysMs = () =>
     [[0], [0], [0], [], [0, below(random, 8_000)], [below(random, 8_000)]][below(random, 6)] ?? []
   world.afterStep = (step, id) => {
-    if (step !== 'watch-renewal' && !mends.has(id) && below(random, 5) === 0)
+    if (step !== 'watch-renewal' && !repairs.has(id) && below(random, 5) === 0)
       faults[below(random, faults.length)]?.(id)
   }
   world.pass(13 * dayMs, look)

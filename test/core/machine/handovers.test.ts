@@ -111,7 +111,7 @@ t.test('a global service is updated without the node that is away', async (t) =>
   cluster.advance(30_000)
   t.same(places(cluster, id), ['good:2@n1', 'good:2@n2'])
   t.equal(service(cluster, id).updateStatus?.state, 'completed')
-  cluster.mend('n3')
+  cluster.repair('n3')
   cluster.advance(30_000)
   t.same(places(cluster, id), ['good:2@n1', 'good:2@n2', 'good:2@n3'])
   t.equal(service(cluster, id).updateStatus?.state, 'completed')

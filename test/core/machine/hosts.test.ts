@@ -201,7 +201,7 @@ t.test(
     cluster.cut('n2')
     cluster.restart('n2', { isReboot: false })
     t.same(cluster.worker('n2').hosts.sites, [])
-    cluster.mend('n2')
+    cluster.repair('n2')
     t.equal(siteOn(cluster, 'n2', 'own.lan')?.certificate?.key, keysOf('own.lan').key)
   },
 )
@@ -222,7 +222,7 @@ t.test('a locked manager gets no key, and leaves to others what needs one', asyn
   )
   t.same(machine.namesWithoutKey.toSorted(), ['both.lan', 'shop.lan'])
   cluster.locked.clear()
-  cluster.mend('n2')
+  cluster.repair('n2')
   t.ok(hasKey(cluster, 'n2', 'shop.lan'))
   t.same(machine.namesWithoutKey, [])
 })

@@ -156,7 +156,7 @@ t.test(
       ['1 complete/running', '2 complete/running', '2 shutdown/orphaned'].sort(),
     )
     cluster.advance(4_000)
-    cluster.mend('n2')
+    cluster.repair('n2')
     cluster.advance(20_000)
     t.equal(counts(cluster, id), '0/2 (2)')
   },

@@ -63,7 +63,7 @@ t.test('a node that is lost is taken out, and its port too when it is unpublishe
   cluster.cut('n3')
   cluster.advance(4_500)
   t.notOk(places(cluster, 'n1')?.includes('n3'), 'nobody is sent to it')
-  cluster.mend('n3')
+  cluster.repair('n3')
   cluster.advance(10_000)
   const service = cluster.view.get('service', id)
   const { version = 0 } = service ?? {}

@@ -341,7 +341,7 @@ t.test("an address of a node that is lost is nobody else's until it is back", as
   const given = addresses(tasks(cluster, full))
   t.equal(given.length, 11)
   t.notOk(given.includes(addresses(lost === undefined ? [] : [lost])[0] ?? ''))
-  cluster.mend('n2')
+  cluster.repair('n2')
   cluster.advance(5_000)
   t.equal(cluster.view.get('task', lost?.id ?? ''), undefined)
   t.equal(addresses(living(cluster, full)).length, 12, 'it is back, and its address free')

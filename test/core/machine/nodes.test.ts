@@ -125,7 +125,7 @@ t.test('a node that comes back stops the replaced copy and nothing else', async 
   made.cut('n2')
   made.advance(10_000)
   const before = made.worker('n3').startCount + made.worker('n4').startCount
-  made.mend('n2')
+  made.repair('n2')
   made.advance(3_000)
   t.equal(made.view.get('node', 'n2')?.status.state, 'ready')
   t.equal(
@@ -148,7 +148,7 @@ t.test('a node that is back before its tasks found another place keeps them', as
   made.cut('n2')
   made.advance(10_000)
   t.same(running(made, id), {})
-  made.mend('n2')
+  made.repair('n2')
   made.advance(2_000)
   t.same(running(made, id), { n2: 2 })
   t.equal(made.worker('n2').startCount, 2, 'none was started anew')
@@ -163,8 +163,8 @@ t.test('when many nodes fall silent together nothing is moved for a while', asyn
   made.advance(6_000)
   t.equal(made.view.get('node', 'n2')?.status.state, 'unknown')
   t.equal(tasks(made, id).length, 4)
-  made.mend('n2')
-  made.mend('n3')
+  made.repair('n2')
+  made.repair('n3')
   made.advance(20_000)
   t.same(running(made, id), { n1: 1, n2: 1, n3: 1, n4: 1 })
   made.cut('n2')
@@ -179,7 +179,7 @@ t.test('a node that was called down and was not is given a longer grace', async 
   made.cut('n2')
   made.advance(4_000)
   t.equal(made.view.get('node', 'n2')?.status.state, 'down')
-  made.mend('n2')
+  made.repair('n2')
   made.advance(1_000)
   made.cut('n2')
   made.advance(5_000)
@@ -243,7 +243,7 @@ t.test(
     t.equal(made.worker('n2').startCount, 2, 'for a while a manager may still say what to do')
     made.advance(4_000)
     t.equal(made.worker('n2').startCount, 3)
-    made.mend('n2')
+    made.repair('n2')
     made.advance(3_000)
     t.same(running(made, id), { n2: 2 })
     t.equal(made.worker('n2').startCount, 3)
@@ -276,7 +276,7 @@ t.test('a service that wants no copy on a node cut off has none there', async (t
   made.advance(7_000)
   const left = [...made.worker('n2').containers.values()].filter((each) => each.state === 'running')
   t.same(left, [])
-  made.mend('n2')
+  made.repair('n2')
   made.advance(5_000)
   t.equal(
     Object.values(running(made, id)).reduce((a, b) => a + b),
@@ -302,7 +302,7 @@ t.test('a leased task never has two copies, however long its node is cut off', a
     made.cut('n2')
     let most = 0
     for (let atMs = 0; atMs < 30_000; atMs += 100) {
-      if (atMs === cutMs) made.mend('n2')
+      if (atMs === cutMs) made.repair('n2')
       made.advance(100)
       const slots = new Map<number, number>()
       for (const hostname of ['n1', 'n2', 'n3', 'n4']) {

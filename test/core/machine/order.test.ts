@@ -164,7 +164,7 @@ t.test('a node that reaches no manager keeps the order among its own tasks', asy
     [...containers.values()].some(({ task, state }) => task.serviceId === id && state === 'running')
   t.same([isUp(db), isUp(web)], [true, false])
   // The managers think that all of it runs; it goes on all the same.
-  cluster.mend('n2')
+  cluster.repair('n2')
   cluster.advance(1_000)
   t.same([isUp(db), isUp(web)], [true, false])
   cluster.advance(10_000)
@@ -190,7 +190,7 @@ t.test('after a power cut all start in their order again', async (t) => {
     cluster.cutPower()
     for (const name of first === 'n1' ? ['n1', 'n2'] : ['n2', 'n1']) {
       cluster.restart(name, { isReboot: true })
-      cluster.mend(name)
+      cluster.repair(name)
       cluster.advance(2_000)
     }
     cluster.advance(30_000)

@@ -84,7 +84,7 @@ t.test('a task waits for its node, and a person may give up what is there', asyn
   cluster.submit({ type: 'volume.remove', name: 'data' })
   cluster.advance(2_000)
   t.equal(state(cluster, id), 'n3 running')
-  cluster.mend('n2')
+  cluster.repair('n2')
   cluster.advance(20_000)
   t.equal(state(cluster, id), 'n3 running')
   const running = [...cluster.worker('n2').containers.values()].filter(
@@ -131,7 +131,7 @@ t.test('a node that reaches no manager makes no empty volume after a reboot', as
   cluster.lookAtDisk('n2')
   cluster.advance(60_000)
   t.ok([...containers.values()].some((container) => container.state === 'running'))
-  cluster.mend('n2')
+  cluster.repair('n2')
   cluster.advance(2_000)
   t.equal(state(cluster, id), 'n2 running')
 })
@@ -190,7 +190,7 @@ t.test('a volume that was made while nobody heard of it binds all the same', asy
   cluster.submit({ type: 'node.update', id: node.id, version: node.version, spec: paused })
   cluster.worker('n2').disk.unmount()
   cluster.restart('n2', { isReboot: true })
-  cluster.mend('n2')
+  cluster.repair('n2')
   cluster.advance(10_000)
   t.match(state(cluster, id), /^waits for n2 \(pause\), which has volume data/)
 })
@@ -227,7 +227,7 @@ t.test(
     cluster.submit({ type: 'service.remove', id: asId<ServiceId>(first.id) })
     cluster.submit({ type: 'service.create', spec: busy() })
     cluster.advance(1_000)
-    cluster.mend('n2')
+    cluster.repair('n2')
     cluster.advance(1_500)
     cluster.restart('n2', { isReboot: false })
     let most = 0
@@ -254,7 +254,7 @@ t.test(
       cluster.advance(3_500)
       cluster.submit({ type: 'service.remove', id })
       cluster.advance(ms - 3_500)
-      cluster.mend('n2')
+      cluster.repair('n2')
       cluster.advance(20_000)
       const all = [...cluster.worker('n2').containers.values()]
       if (all.some((container) => container.state === 'running')) left.push(ms)
@@ -382,7 +382,7 @@ t.test(
     const id = create(cluster)
     cluster.advance(1_000)
     t.match(state(cluster, id), /^waits for n3 \(down\), which has volume data/)
-    cluster.mend('n3')
+    cluster.repair('n3')
     cluster.advance(2_000)
     t.equal(state(cluster, id), 'n3 running')
   },

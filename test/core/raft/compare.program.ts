@@ -5,9 +5,9 @@ import { readdirSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { playScenario } from './scenario.ts'
 
-const folder = join(import.meta.dirname, 'scenarios')
-for (const name of readdirSync(folder).sort()) {
-  const text = readFileSync(join(folder, name), 'utf8')
+const directory = join(import.meta.dirname, 'scenarios')
+for (const name of readdirSync(directory).sort()) {
+  const text = readFileSync(join(directory, name), 'utf8')
   let played = ''
   try {
     played = playScenario(text)

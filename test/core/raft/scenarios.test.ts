@@ -6,10 +6,10 @@ import { join } from 'node:path'
 import t from 'tap'
 import { playScenario } from './scenario.ts'
 
-const folder = join(import.meta.dirname, 'scenarios')
-for (const name of readdirSync(folder).sort()) {
+const directory = join(import.meta.dirname, 'scenarios')
+for (const name of readdirSync(directory).sort()) {
   t.test(name, async (t) => {
-    const path = join(folder, name)
+    const path = join(directory, name)
     const text = readFileSync(path, 'utf8')
     const played = playScenario(text)
     if (process.env['REWRITE'] === '1') writeFileSync(path, played)

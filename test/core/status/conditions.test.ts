@@ -245,7 +245,7 @@ t.test(
       '  web.1 waits for it: no node meets node.labels.printer==yes',
     ])
     labelNode(small, 'n2', {})
-    small.mend('n2')
+    small.repair('n2')
     small.advance(5_000)
     t.same(wrongIn(small), ['! web.1 waits: no node meets node.labels.printer==yes'])
   },

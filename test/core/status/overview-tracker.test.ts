@@ -5,7 +5,7 @@ import fc from 'fast-check'
 import t from 'tap'
 import { CodedError } from '../../../core/base/error.ts'
 import { applyChange, type Overview, type OverviewChange } from '../../../core/status/overview.ts'
-import { OverviewTracker, type Sight } from '../../../core/status/overview-tracker.ts'
+import { type OverviewInput, OverviewTracker } from '../../../core/status/overview-tracker.ts'
 import { ownView } from '../../../core/status/own-view.ts'
 import { Store } from '../../../core/store/store.ts'
 import { labelNode } from '../machine/support/host-story.ts'
@@ -16,9 +16,9 @@ import { objectsOf } from './small-store.ts'
 
 const sent = (line: OverviewChange): OverviewChange => JSON.parse(JSON.stringify(line))
 
-function fresh(sight: Sight): Overview {
+function fresh(input: OverviewInput): Overview {
   const tracker = new OverviewTracker()
-  tracker.look(sight, 0)
+  tracker.look(input, 0)
   return applyChange(undefined, sent(tracker.whole()))
 }
 
@@ -54,13 +54,13 @@ t.test('rows have what a page shows: the failure between two tries, and who wait
 })
 
 t.test('without a leader it says how old it is', async (t) => {
-  const sight = {
+  const input = {
     view: viewOf(berlin()),
     nowMs,
     ownName: 'edge-1',
     leaderlessSinceMs: nowMs - 2_000,
   }
-  t.match(fresh(sight).Cluster, {
+  t.match(fresh(input).Cluster, {
     IsStale: true,
     Notice: 'no manager leads for 2 s: this is what edge-1 knows',
   })
@@ -176,7 +176,7 @@ const deed: fc.Arbitrary<Deed> = fc.oneof(
   node.map(
     (each): Deed =>
       (small) =>
-        small.worker(each).isCut ? small.mend(each) : small.cut(each),
+        small.worker(each).isCut ? small.repair(each) : small.cut(each),
   ),
   fc.tuple(node, fc.constantFrom('active' as const, 'drain' as const)).map(
     ([each, to]): Deed =>
@@ -215,12 +215,12 @@ t.test('changes laid over an overview equal a fresh overview', async (t) => {
         for (let look = 0; look <= looks; look++) {
           small.advance(look % 2 === 0 ? 300 : 2_000)
           tracker.note(store.restore(small.entryCount, objectsOf(small)))
-          const sight = { view: store.committed, nowMs: small.nowMs, ownName: 'n1' }
+          const input = { view: store.committed, nowMs: small.nowMs, ownName: 'n1' }
           // By a clock so fast that conditions are made at each look.
-          const change = tracker.look(sight, small.nowMs * 100) ?? { NowMs: small.nowMs }
+          const change = tracker.look(input, small.nowMs * 100) ?? { NowMs: small.nowMs }
           if (overview !== undefined) for (const field of Object.keys(change)) fields.add(field)
           overview = applyChange(overview, sent(overview === undefined ? tracker.whole() : change))
-          deepStrictEqual(overview, fresh(sight))
+          deepStrictEqual(overview, fresh(input))
         }
       }
     }),

@@ -21,7 +21,7 @@ await docker.engineMust('tag', shell, pushed)
 await docker.engineMust('push', pushed)
 const bare = await openBareNode(docker.lab, docker.client)
 // A registry that needs no TLS is one on loopback: the bare node gets a copy of it.
-const [from, to] = [docker.host, bare.host].map(({ folder }) => join(folder, 'registry'))
+const [from, to] = [docker.host, bare.host].map(({ directory }) => join(directory, 'registry'))
 cpSync(`${from}`, `${to}`, { recursive: true })
 await startRegistry(bare.host)
 

@@ -238,11 +238,11 @@ t.test('run, exec, attach, cp and logs go through to the engine', async (t) => {
   t.match((await tty(`run --rm -it ${shell} tty`)).stdout, '/dev/pts/0')
   t.equal(await node.must('exec', 'own', 'echo', 'inside'), 'inside')
 
-  writeFileSync(join(node.host.folder, 'in.txt'), 'carried')
-  await node.must('cp', join(node.host.folder, 'in.txt'), 'own:/tmp/in.txt')
+  writeFileSync(join(node.host.directory, 'in.txt'), 'carried')
+  await node.must('cp', join(node.host.directory, 'in.txt'), 'own:/tmp/in.txt')
   t.equal(await node.must('exec', 'own', 'cat', '/tmp/in.txt'), 'carried')
-  await node.must('cp', 'own:/tmp/in.txt', join(node.host.folder, 'out.txt'))
-  t.equal(readFileSync(join(node.host.folder, 'out.txt'), 'utf8'), 'carried')
+  await node.must('cp', 'own:/tmp/in.txt', join(node.host.directory, 'out.txt'))
+  t.equal(readFileSync(join(node.host.directory, 'out.txt'), 'utf8'), 'carried')
 
   const docker = (...args: readonly string[]): readonly string[] => [
     ...['docker', '--host', node.agent.url],

@@ -147,7 +147,7 @@ async function furnish(patient: Patient): Promise<void> {
 }
 
 const [host, dockerHost, liarHost] = [lab.host(0), lab.host(1), lab.host(2)]
-const probePath = join(host.folder, 'memory')
+const probePath = join(host.directory, 'memory')
 const patient = new Patient(
   await startAgent(host, {
     command: agentWith('memory-probe.program.ts'),
@@ -272,7 +272,7 @@ await surface('a kernel that refuses', async (t) => {
     if (pid === undefined) return
     const wrong = drawWrong(random)
     const work = (): Promise<unknown> => Promise.all([liveOnce(patient, turn), look(patient)])
-    refused += await withWrongKernel(pid, wrong, { tracePath: join(host.folder, 'trace'), work })
+    refused += await withWrongKernel(pid, wrong, { tracePath: join(host.directory, 'trace'), work })
     if (patient.agent.pid === undefined) t.fail(`the agent has ended: ${wrong}`)
   })
   t.comment(`${refused} calls refused in ${count} rounds`)
@@ -313,7 +313,7 @@ async function look(patient: Patient): Promise<void> {
 await surface('an engine that answers wrongly', async (t) => {
   const engine = await startEngine(dockerHost)
   await importImage(engine, shellImage('shell'))
-  const socket = join(dockerHost.folder, 'crooked.sock')
+  const socket = join(dockerHost.directory, 'crooked.sock')
   const proxy = await startProgram(dockerHost, 'crooked-proxy', socket, engine.socket, String(seed))
   const flags = ['--docker-host', `unix://${socket}`]
   const other = new Patient(await startAgent(dockerHost, { flags }))

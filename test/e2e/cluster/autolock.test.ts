@@ -21,9 +21,9 @@ function unlock(key: string): { readonly status: number | null; readonly stderr:
   return spawnSync('docker', args, { input: `${key}\n`, encoding: 'utf8' })
 }
 
-function filesUnder(folder: string): string[] {
-  return readdirSync(folder, { recursive: true, encoding: 'utf8' })
-    .map((name) => join(folder, name))
+function filesUnder(directory: string): string[] {
+  return readdirSync(directory, { recursive: true, encoding: 'utf8' })
+    .map((name) => join(directory, name))
     .filter((path) => statSync(path).isFile())
 }
 
@@ -45,11 +45,11 @@ t.test('locked, it answers nothing but unlock, info and ping', async (t) => {
   await node.awaitRunning('web', { count: 2 })
   // The worker stores its assignments a second after they change: on the disk, and whole in memory, each by a timer
   // of its own. Both files are there before, with the few bytes of an empty list.
-  const folders = [node.agent.stateFolder, dirname(node.agent.socket)]
+  const directories = [node.agent.stateDirectory, dirname(node.agent.socket)]
   await waitFor({ what: 'stored assignments', timeoutMs: 10_000 }, async () => {
     const found = await node.host.run([
       'find',
-      ...folders,
+      ...directories,
       '-name',
       'assignments',
       '-size',
@@ -118,7 +118,7 @@ t.test('a wrong key and no key are told apart, the right one opens', async (t) =
 
 t.test('nothing of the unlock key stands in the state folder', async (t) => {
   const bytes = Buffer.from(key.slice('SWMKEY-1-'.length), 'base64')
-  for (const path of filesUnder(node.agent.stateFolder)) {
+  for (const path of filesUnder(node.agent.stateDirectory)) {
     const content = readFileSync(path)
     t.notOk(content.includes(bytes) || content.includes(key), path)
   }
@@ -141,7 +141,7 @@ const kinds = ['secret', 'config', 'env', 'arg', 'health', 'label', 'login'] as 
 async function plant(name: string): Promise<readonly string[]> {
   const word = (kind: string): string => `${name}-${kind}-horse`
   for (const kind of ['secret', 'config'] as const) {
-    const path = join(bare.host.folder, kind)
+    const path = join(bare.host.directory, kind)
     writeFileSync(path, word(kind))
     await bare.must(kind, 'create', `${name}-${kind}`, path)
   }
@@ -198,24 +198,24 @@ t.test(
     await bare.must('swarm', 'init')
     await bare.create('plain', shell)
     const early = await plant('early')
-    const { stateFolder } = bare.agent
+    const { stateDirectory } = bare.agent
     await waitFor({ what: 'stored assignments', timeoutMs: 10_000 }, () =>
-      filesUnder(stateFolder).includes(join(stateFolder, 'worker/assignments')),
+      filesUnder(stateDirectory).includes(join(stateDirectory, 'worker/assignments')),
     )
     const token = await bare.must('swarm', 'join-token', '-q', 'manager')
     const before = [...early, token.split('-')[3] ?? '']
-    const copy = join(bare.host.folder, 'copy')
+    const copy = join(bare.host.directory, 'copy')
     const filter = (path: string): boolean => !/\.sock$|\/bell$/.test(path)
-    cpSync(stateFolder, copy, { recursive: true, filter })
+    cpSync(stateDirectory, copy, { recursive: true, filter })
     const found = findWords(plunder([copy]), before)
     for (const word of before) t.match(found.join('\n'), word, 'unlocked, all can be read')
     const text = await bare.must('swarm', 'update', '--autolock=true')
     key = /SWMKEY-1-\S+/.exec(text)?.[0] ?? ''
-    t.same(findWords(plunder([stateFolder]), [...before, key]), [], 'once it is answered')
+    t.same(findWords(plunder([stateDirectory]), [...before, key]), [], 'once it is answered')
     const late = await plant('late')
     const check = (what: string): void => {
-      t.same(findWords(plunder([stateFolder]), [...before, ...late, key]), [], what)
-      t.same(findWords(plunder([stateFolder, copy]), [...late, key]), [], `${what}, with a copy`)
+      t.same(findWords(plunder([stateDirectory]), [...before, ...late, key]), [], what)
+      t.same(findWords(plunder([stateDirectory, copy]), [...late, key]), [], `${what}, with a copy`)
     }
     check('running')
     await bare.agent.restart('kill')

@@ -20,11 +20,11 @@ t.test('a manager is restored on an empty machine, and the worker goes on', asyn
   await cluster.must(0, ...create, '--constraint', 'node.role==worker', ...sleep)
   const [before] = await cluster.awaitRunning('keeps', 1)
   const token = await cluster.must(0, 'token', 'worker', '-q')
-  const file = join(manager.host.folder, 'cluster.backup')
+  const file = join(manager.host.directory, 'cluster.backup')
   const said = await cluster.must(0, 'backup', file)
   const key = /SWMKEY-1-\S+/.exec(said)?.[0] ?? ''
   t.match(await cluster.cli(0, 'backup', file), { code: 1, stderr: /it exists/ })
-  const keyFile = join(manager.host.folder, 'key')
+  const keyFile = join(manager.host.directory, 'key')
   writeFileSync(keyFile, key)
   t.match(await cluster.cli(0, 'restore', '--key-file', keyFile, file), {
     code: 1,
@@ -56,9 +56,9 @@ t.test('a manager is restored on an empty machine, and the worker goes on', asyn
 
 t.test('on a machine with another address the worker is found, and finds it', async (t) => {
   const [old, next] = [cluster.agent(0), cluster.agent(2)]
-  const file = join(old.host.folder, 'second.backup')
+  const file = join(old.host.directory, 'second.backup')
   const key = /SWMKEY-1-\S+/.exec(await cluster.must(0, 'backup', file))?.[0] ?? ''
-  const keyFile = join(old.host.folder, 'second.key')
+  const keyFile = join(old.host.directory, 'second.key')
   writeFileSync(keyFile, key)
   const before = (await cluster.running('keeps')).map(({ ID }) => ID)
   await old.kill()

@@ -90,7 +90,7 @@ const hourMs = 3_600_000
 
 /** What the node finds when it starts: keys that it has had for so long. */
 async function age(index: number, ms: number): Promise<Uint8Array> {
-  const place = { disk: realDisk, folder: cluster.agent(index).stateFolder }
+  const place = { disk: realDisk, directory: cluster.agent(index).stateDirectory }
   const ring = await loadNodeKeys(place)
   if (ring === undefined) throw new Error(`node ${index} has no keys`)
   await saveNodeKeys(place, { ...ring, madeAtMs: Date.now() - ms })
@@ -98,7 +98,10 @@ async function age(index: number, ms: number): Promise<Uint8Array> {
 }
 
 async function nodeKeyOf(index: number): Promise<Uint8Array | undefined> {
-  const ring = await loadNodeKeys({ disk: realDisk, folder: cluster.agent(index).stateFolder })
+  const ring = await loadNodeKeys({
+    disk: realDisk,
+    directory: cluster.agent(index).stateDirectory,
+  })
   return ring?.next === undefined ? ring?.keys.privateKey : undefined
 }
 
@@ -164,7 +167,7 @@ function unlock(index: number, words: readonly string[], text: string): Promise<
 }
 
 function ringOf(index: number, unlockKey?: Uint8Array): ReturnType<typeof loadManagerKeys> {
-  const place = { disk: realDisk, folder: cluster.agent(index).stateFolder }
+  const place = { disk: realDisk, directory: cluster.agent(index).stateDirectory }
   return loadManagerKeys(place, unlockKey)
 }
 
@@ -188,8 +191,10 @@ t.test('managers lock: those that are there, and one that comes to be', async (t
   t.match(text, 'Swarm updated.\nTo unlock a swarm manager after it restarts, run the')
   key = /SWMKEY-1-\S+/.exec(text)?.[0] ?? ''
   for (const index of [0, 2]) t.equal(await cluster.must(index, 'swarm', 'unlock-key', '-q'), key)
-  await run('sh', ['-c', `printf '${planted}' > ${cluster.lab.folder}/plant`], { timeoutMs: 5_000 })
-  await cluster.must(0, 'secret', 'create', 'horse', `${cluster.lab.folder}/plant`)
+  await run('sh', ['-c', `printf '${planted}' > ${cluster.lab.directory}/plant`], {
+    timeoutMs: 5_000,
+  })
+  await cluster.must(0, 'secret', 'create', 'horse', `${cluster.lab.directory}/plant`)
   await cluster.must(0, 'node', 'promote', 'n6')
   await cluster.awaitNodes((lines) =>
     lines.some(({ hostname, manager }) => hostname === 'n6' && manager === 'Reachable'),
@@ -267,7 +272,7 @@ t.test('nothing that makes a manager can be read on its disk', async (t) => {
     const { managerKey, clusterKey, dataKeys } = ring.keys
     const keys = [managerKey, clusterKey].flatMap((pair) => pair?.privateKey ?? [])
     const hidden = [...secrets, unlockKey, ...keys, ...dataKeys.map((each) => each.key)]
-    const state = cluster.agent(index).stateFolder
+    const state = cluster.agent(index).stateDirectory
     // The agent runs: a file that it is just writing may have another name by the time that it is read.
     const files = await waitFor({ what: `all files of ${state}`, timeoutMs: 20_000 }, () =>
       readdirSync(state, { recursive: true, encoding: 'utf8' })
@@ -330,12 +335,12 @@ t.test(
 
 /** What the worker of the node would go on with if it were cut off. */
 async function memoryOf(index: number): ReturnType<ReturnType<typeof createWorkerStore>['load']> {
-  const folder = cluster.agent(index).stateFolder
-  const storageKey = (await loadNodeKeys({ disk: realDisk, folder }))?.storageKey
+  const directory = cluster.agent(index).stateDirectory
+  const storageKey = (await loadNodeKeys({ disk: realDisk, directory }))?.storageKey
   if (storageKey === undefined) throw new Error(`node ${index} has no keys`)
   return createWorkerStore({
     disk: realDisk,
-    folder: join(folder, 'worker'),
+    directory: join(directory, 'worker'),
     storageKey,
     clock: systemClock,
     log: () => undefined,

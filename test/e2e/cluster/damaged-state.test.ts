@@ -16,11 +16,11 @@ const lab = await openLab({ hosts: 1 })
 t.teardown(() => lab.close())
 const host = lab.host(0)
 const agent = await startAgent(host)
-const state = agent.stateFolder
+const state = agent.stateDirectory
 const must = (...args: readonly string[]): Promise<string> =>
   mustDocker({ host: agent.url }, ...args)
 
-const archive = join(host.folder, 'shell.tar')
+const archive = join(host.directory, 'shell.tar')
 writeFileSync(archive, imageArchive(shellImage()))
 await must('import', archive, 'shell:1')
 await agent.mustCli('init', '--advertise-addr', host.address)

@@ -19,8 +19,8 @@ await first.mustCli('init')
 /** Kills the second agent as soon as it has written that, and starts it again. */
 async function killAt(file: string, ask: () => Promise<unknown>): Promise<void> {
   const { promise: killed, resolve } = Promise.withResolvers<void>()
-  const { pid, stateFolder } = second
-  const watcher = watch(stateFolder, (_event, name) => {
+  const { pid, stateDirectory } = second
+  const watcher = watch(stateDirectory, (_event, name) => {
     if (name !== file || pid === undefined) return
     process.kill(pid, 'SIGKILL')
     watcher.close()
@@ -64,7 +64,7 @@ t.test('a promotion that is killed goes on', async () => {
 })
 
 t.test('a restore that is killed is done, or can be repeated', async () => {
-  const [backup, key] = [join(lab.folder, 'backup'), join(lab.folder, 'key')]
+  const [backup, key] = [join(lab.directory, 'backup'), join(lab.directory, 'key')]
   writeFileSync(key, /SWMKEY-1-\S+/.exec(await first.mustCli('backup', backup))?.[0] ?? '')
   await first.kill()
   const words = ['restore', '--key-file', key, backup]

@@ -62,7 +62,7 @@ t.test('flags of init that are wrong are named, and nothing is begun', async (t)
 t.test('an agent that is killed while it makes a cluster has made one, or none', async (t) => {
   for (const file of ['node.key', 'node.state', 'raft']) {
     const asked = node.agent.cli('init')
-    const path = join(node.agent.stateFolder, file)
+    const path = join(node.agent.stateDirectory, file)
     await waitFor({ what: path, timeoutMs: 10_000, everyMs: 1 }, () => existsSync(path))
     await node.agent.kill()
     await asked
@@ -179,13 +179,13 @@ t.test('leave takes our containers away, and no others', async (t) => {
 
 t.test('init starts the agent where none runs, whatever flags it has', async (t) => {
   const host = node.lab.host(1)
-  const [socket, state] = [join(host.folder, 'own.sock'), join(host.folder, 'own-state')]
+  const [socket, state] = [join(host.directory, 'own.sock'), join(host.directory, 'own-state')]
   const where = ['--socket', socket, '--state-dir', state]
   const type = (...words: readonly string[]) => host.run([...agentCommand(), ...words])
   t.teardown(() => type('uninstall', '--force', ...where))
   const init = ['init', '--no-service', '--runtime', 'embedded', ...where]
   const joining = ['join', ...init.slice(1)]
-  const taker = host.start('taker', ['busybox', 'httpd', '-f', '-p', '2399', '-h', host.folder])
+  const taker = host.start('taker', ['busybox', 'httpd', '-f', '-p', '2399', '-h', host.directory])
   t.teardown(() => taker.kill())
   await waitFor({ what: 'listener on 2399', timeoutMs: 10_000 }, async () =>
     (await host.run(['ss', '-ltn'])).stdout.includes(':2399'),
@@ -221,19 +221,19 @@ t.test('init starts the agent where none runs, whatever flags it has', async (t)
   )
   t.match(right.stdout, 'Swarm initialized', right.stderr)
   const cli = (...words: readonly string[]) => type('--host', `unix://${socket}`, ...words)
-  writeFileSync(join(host.folder, 'word'), 'planted-secret')
-  await cli('secret', 'create', 'word', join(host.folder, 'word'))
+  writeFileSync(join(host.directory, 'word'), 'planted-secret')
+  await cli('secret', 'create', 'word', join(host.directory, 'word'))
   const service = ['service', 'create', '--detach', '--name', 'db', '--secret', 'word']
   await cli(...service, '--env', 'WORD=planted-variable', 'localhost/db', 'db', 'planted-argument')
   const taskId = await waitFor({ what: 'a task of db', timeoutMs: 60_000 }, async () => {
     return (await cli('service', 'ps', '--quiet', 'db')).stdout.split('\n')[0] || undefined
   })
-  const report = join(host.folder, 'report.tar.gz')
+  const report = join(host.directory, 'report.tar.gz')
   const doctor = await type('doctor', '--save', report, '--socket', socket, '--state-dir', state)
   t.match(doctor.stderr, `Saved ${report}`)
   const again = await type('doctor', '--save', report, '--socket', socket, '--state-dir', state)
   t.match(again, { code: 1, stderr: `create ${report}: it exists; choose another name\n` })
-  const others = ['--socket', socket, '--state-dir', join(host.folder, 'other-state')]
+  const others = ['--socket', socket, '--state-dir', join(host.directory, 'other-state')]
   for (const words of [['stop'], ['uninstall', '--force']]) {
     const refused = await type(...words, ...others)
     t.match(

@@ -5,11 +5,11 @@ import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import t, { type Test } from 'tap'
 import { engineRoot } from '../../../scripts/lab/engines.ts'
-import { rootFolder } from '../../../scripts/lab/root-folder.ts'
+import { rootDirectory } from '../../../scripts/lab/root-folder.ts'
 import { agentCommand } from '../../support/agent.ts'
 import { savedImage } from '../../support/images/image-store.ts'
 import { imageArchive, webImage } from '../../support/images/images.ts'
-import { type Host, openLab, sharedFolders } from '../../support/lab.ts'
+import { type Host, openLab, sharedDirectories } from '../../support/lab.ts'
 import { waitFor } from '../../support/wait.ts'
 
 const web = 'nigelpoulton/ddd-web:1.0'
@@ -47,7 +47,7 @@ await t.test('sysvinit', (t) => live(t, first))
 await t.test('OpenRC', async (t) => live(t, await rootOf(['openrc'], first)))
 
 function rootOf(packages: readonly string[], base: string | undefined): Promise<string> {
-  return rootFolder({ release: 'trixie', packages, ...(base === undefined ? {} : { base }) })
+  return rootDirectory({ release: 'trixie', packages, ...(base === undefined ? {} : { base }) })
 }
 
 async function live(t: Test, root: string): Promise<void> {
@@ -56,7 +56,7 @@ async function live(t: Test, root: string): Promise<void> {
   const host = lab.host(0)
   const plan = webImage('1.0')
   const layers = [imageArchive(plan)]
-  const images = join(host.folder, 'images.tar')
+  const images = join(host.directory, 'images.tar')
   writeFileSync(images, savedImage({ layers, names: [web], config: { Cmd: plan.command } }))
   const agent = agentCommand().join(' ')
   const powerOn = async (): Promise<void> => {
@@ -66,8 +66,8 @@ async function live(t: Test, root: string): Promise<void> {
       ...words,
       'boot',
       root,
-      `${host.folder}/machine`,
-      ...sharedFolders(),
+      `${host.directory}/machine`,
+      ...sharedDirectories(),
     ])
     await waitFor({ what: 'an init that has started all', timeoutMs: waitMs }, () =>
       must(host, 'runlevel | grep 2; ! pgrep -f "[i]nit.d/rc|[o]penrc"'),

@@ -33,7 +33,7 @@ async function refused(t: Test, ...args: readonly string[]): Promise<string> {
   t.equal(ended.code, 1, `${ended.stdout}${ended.stderr}`)
   t.ok(tookMs < 5_000 * slowness, `it took ${Math.round(tookMs)} ms`)
   for (const name of ['node.state', 'node.key', 'manager.key', 'members.state', 'raft']) {
-    t.notOk(existsSync(join(spare.stateFolder, name)), name)
+    t.notOk(existsSync(join(spare.stateDirectory, name)), name)
   }
   const info = (await spare.json({ path: '/info' })) as { Swarm: { LocalNodeState: string } }
   t.equal(info.Swarm.LocalNodeState, 'inactive')
@@ -205,7 +205,7 @@ t.test('agents with no protocol version in common say which they speak', async (
   const range = 'agent \\S+ speaks protocol versions'
   const why = `no common protocol version: here ${range} 2 to 3, there ${range} 1 to 1; upgrade the older`
   t.match(ended.stderr, new RegExp(why))
-  t.notOk(existsSync(join(other.stateFolder, 'node.state')), 'nothing is left of it')
+  t.notOk(existsSync(join(other.stateDirectory, 'node.state')), 'nothing is left of it')
   const through = `${cluster.lab.host(1).address}:2377`
   t.equal(
     await other.mustCli('join', bare(token), through),

@@ -139,17 +139,22 @@ t.test('a wrong flag and a taken socket end the daemon with a word', async (t) =
   t.equal(bogus.code, 125)
   t.match(bogus.stderr, '--bogus')
   const taken = await daemon(
-    ...['--state-dir', join(node.host.folder, 'other'), '--socket', node.agent.socket],
+    ...['--state-dir', join(node.host.directory, 'other'), '--socket', node.agent.socket],
     ...['--docker-host', node.engine.url],
   )
   t.equal(taken.code, 1)
   t.match(taken.stderr, node.agent.socket)
   const same = await daemon(
-    ...['--state-dir', node.agent.stateFolder, '--socket', join(node.host.folder, 'other.sock')],
+    ...[
+      '--state-dir',
+      node.agent.stateDirectory,
+      '--socket',
+      join(node.host.directory, 'other.sock'),
+    ],
     ...['--docker-host', node.engine.url],
   )
   t.equal(same.code, 1, 'two daemons may not share a state folder')
-  t.match(same.stderr, node.agent.stateFolder)
+  t.match(same.stderr, node.agent.stateDirectory)
   t.match(await node.must('node', 'ls'), 'Leader', 'the first one is unharmed')
 })
 
@@ -159,7 +164,7 @@ t.test(
     await node.must('swarm', 'leave', '--force')
     await node.agent.stop()
     const mount = async (options: string): Promise<void> => {
-      const state = node.agent.stateFolder
+      const state = node.agent.stateDirectory
       const done = await node.host.run(['mount', ...options.split(' '), state])
       if (done.code !== 0) throw new Error(done.stderr)
     }
@@ -173,7 +178,7 @@ t.test(
     await full.awaitRunning('kept', { count: 1 })
 
     // The daemon has its own mount namespace: the file is written there.
-    const ballast = join(small.stateFolder, 'ballast')
+    const ballast = join(small.stateDirectory, 'ballast')
     const fill = ['sh', '-c', `busybox cat /dev/zero > ${ballast}; true`]
     const answered = new Map<string, string>()
     const create = async (name: string): Promise<{ status: number; body: string }> => {

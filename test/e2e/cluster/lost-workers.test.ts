@@ -90,7 +90,7 @@ t.test('a worker whose machine is shut down ends its containers, then says so', 
   const [place = 3] = workers
   const host = cluster.lab.host(place)
   // What an agent sees of systemd while that takes the machine down.
-  const systemctl = join(host.folder, 'systemctl')
+  const systemctl = join(host.directory, 'systemctl')
   writeFileSync(systemctl, '#!/bin/sh\necho stopping; exit 1\n', { mode: 0o755 })
   const stage = `mkdir -p /run/systemd/system; mount --bind ${systemctl} "$(command -v systemctl)"`
   t.equal((await host.run(['sh', '-ec', stage])).code, 0)
@@ -169,7 +169,7 @@ t.test('half of the nodes cut off at once are Unknown first, and nothing is move
   for (const place of lost) await awaitStatus(place, 'Unknown')
   const tasks = (await cluster.running('web')).length
   t.equal(tasks, 12, 'no task was given up')
-  for (const place of lost) cluster.lab.host(place).mend()
+  for (const place of lost) cluster.lab.host(place).repair()
   await cluster.awaitNodes(isAllReady)
   t.same((await settled(12)).map(({ container }) => container).sort(), before)
 })

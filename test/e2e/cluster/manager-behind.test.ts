@@ -28,7 +28,7 @@ t.test('it votes with one that has changed its keys while it was away', async (t
   const changing = cluster.agent(1)
   await cluster.agent(2).stop()
   await changing.stop()
-  const place = { disk: realDisk, folder: changing.stateFolder }
+  const place = { disk: realDisk, directory: changing.stateDirectory }
   const ring = await loadNodeKeys(place)
   if (ring === undefined) throw new Error('n2 has no keys')
   await saveNodeKeys(place, { ...ring, madeAtMs: Date.now() - yearMs })

@@ -37,12 +37,12 @@ t.test('a worker becomes a manager, a worker again, and a manager again', async 
   await waitFor({ what: 'answer of the new manager', timeoutMs: 30_000 }, async () => {
     return (await cluster.cli(3, 'node', 'ls')).code === 0
   })
-  t.ok(existsSync(join(cluster.agent(3).stateFolder, 'raft')))
+  t.ok(existsSync(join(cluster.agent(3).stateDirectory, 'raft')))
   t.equal(await cluster.must(0, 'node', 'promote', 'n4'), `Node ${idOf(3)} is already a manager.`)
 
   t.equal(await cluster.must(0, 'node', 'demote', 'n4'), 'Manager n4 demoted in the swarm.')
   await awaitManager('n4', '', 0)
-  const state = cluster.agent(3).stateFolder
+  const state = cluster.agent(3).stateDirectory
   await waitFor({ what: 'end of the manager', timeoutMs: 30_000 }, () => {
     return !existsSync(join(state, 'raft')) && !existsSync(join(state, 'manager.key'))
   })
@@ -191,7 +191,7 @@ t.test('answers are true while leaders are cut off and killed, refusals too', as
   const first = await cluster.leader()
   cluster.lab.host(first).cut()
   const second = await another(first)
-  cluster.lab.host(first).mend()
+  cluster.lab.host(first).repair()
   await cluster.agent(second).kill()
   await another(second)
   await cluster.agent(second).start()

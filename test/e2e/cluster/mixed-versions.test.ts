@@ -51,20 +51,22 @@ await t.test('a state folder of the release opens whole, and is written to', asy
   const host = lab.host(0)
   const fixture = join(import.meta.dirname, `../fixtures/state-${releasedCommit}.tar.gz`)
   const words = ['--extract', '--xattrs', '--xattrs-include=*', '--file', fixture]
-  const unpacked = await run('tar', [...words, '--directory', host.folder], { timeoutMs: 30_000 })
+  const unpacked = await run('tar', [...words, '--directory', host.directory], {
+    timeoutMs: 30_000,
+  })
   t.equal(unpacked.code, 0, unpacked.stderr)
-  const layers = join(host.folder, 'state/runtime/images/layers')
+  const layers = join(host.directory, 'state/runtime/images/layers')
   for (const name of readdirSync(layers)) {
     copyFileSync('/bin/busybox', join(layers, name, 'fs/bin/busybox'))
   }
   const agent = new Agent(host, {})
   await agent.start()
   t.match(await agent.cli('service', 'ls'), { code: 1, stderr: /needs to be unlocked/ })
-  const UnlockKey = readFileSync(join(host.folder, 'unlock-key'), 'utf8')
+  const UnlockKey = readFileSync(join(host.directory, 'unlock-key'), 'utf8')
   await agent.json({ method: 'POST', path: '/swarm/unlock', body: { UnlockKey } })
   const parse = (text: string): unknown => JSON.parse(text.replaceAll(/\/tmp\/skep-in[^/]+/g, ''))
   const now = parse(JSON.stringify(await recordApi(agent)))
-  const then = parse(readFileSync(join(host.folder, 'answers.json'), 'utf8'))
+  const then = parse(readFileSync(join(host.directory, 'answers.json'), 'utf8'))
   t.same(lost(then, now), [])
 
   await agent.mustCli('node', 'update', '--availability', 'active', 'n1')
@@ -101,7 +103,7 @@ t.teardown(() => cluster?.lab.close())
 async function work(t: Test, name: string, port: number): Promise<void> {
   let turn = 0
   const ask = (...words: readonly string[]): Promise<string> => cluster.must(turn++ % 3, ...words)
-  const file = join(cluster.lab.folder, name)
+  const file = join(cluster.lab.directory, name)
   writeFileSync(file, `${name}\n`)
   await Promise.all([
     ask('secret', 'create', `${name}-secret`, file),
@@ -257,7 +259,7 @@ function parcels(place: number): Promise<unknown> {
 
 /** What the state folder says that an agent must know. */
 function versionOf(place: number): string {
-  return readFileSync(join(cluster.agent(place).stateFolder, 'version'), 'utf8').trim()
+  return readFileSync(join(cluster.agent(place).stateDirectory, 'version'), 'utf8').trim()
 }
 
 /** What is committed may be known to a manager before its own disk has it. */
@@ -307,8 +309,8 @@ await t.test('who is put back meanwhile is no manager, and loses nothing', { ski
 
 await t.test('such a cluster has no released managers, and they hear why', { skip }, async (t) => {
   await cluster.agent(0).stop()
-  const { stateFolder, socket } = cluster.agent(0)
-  const flags = ['--state-dir', stateFolder, '--socket', socket]
+  const { stateDirectory, socket } = cluster.agent(0)
+  const flags = ['--state-dir', stateDirectory, '--socket', socket]
   t.match(await cluster.lab.host(0).run([...cluster.commands.released, 'daemon', ...flags]), {
     code: 1,
     stderr: /has version 4, this agent knows versions up to 1: start the newer agent again, or/,

@@ -45,7 +45,7 @@ networks: { front: { driver: overlay } }
 
 const lab = await openLab({ hosts: 3 })
 t.teardown(() => lab.close())
-const files = { shop: join(lab.folder, 'shop.yml'), site: join(lab.folder, 'site.yml') }
+const files = { shop: join(lab.directory, 'shop.yml'), site: join(lab.directory, 'site.yml') }
 writeFileSync(files.shop, shopFile)
 writeFileSync(files.site, siteFile)
 const engines = await Promise.all(

@@ -14,7 +14,7 @@ const url = `http://${node.host.address}:8080/`
 async function unitCommand(): Promise<readonly string[]> {
   const unit = await node.agent.mustCli(
     'service-unit',
-    ...['--state-dir', node.agent.stateFolder, '--socket', node.agent.socket],
+    ...['--state-dir', node.agent.stateDirectory, '--socket', node.agent.socket],
     ...['--listen-addr', `${node.host.address}:2377`, '--advertise-addr', node.host.address],
     ...['--docker-host', node.engine.url],
   )
@@ -121,11 +121,11 @@ t.test('kill -9 in the middle of a scale: it completes, and nothing starts twice
 
 t.test('uninstall takes off what the agent has put there, and nothing else', async (t) => {
   await node.engineMust('run', '--detach', '--name', 'mine', shell)
-  const where = ['--state-dir', node.agent.stateFolder, '--socket', node.agent.socket]
+  const where = ['--state-dir', node.agent.stateDirectory, '--socket', node.agent.socket]
   const said = await node.agent.mustCli('uninstall', '--force', ...where)
-  t.match(said, `Removed ${node.agent.stateFolder} and ${node.agent.socket}.`)
+  t.match(said, `Removed ${node.agent.stateDirectory} and ${node.agent.socket}.`)
   t.equal(await node.engineMust('ps', '--all', '--format', '{{.Names}}'), 'mine')
-  t.notOk(existsSync(node.agent.stateFolder), 'its state is gone')
+  t.notOk(existsSync(node.agent.stateDirectory), 'its state is gone')
   await waitFor({ what: 'end of its process', timeoutMs: 10_000 }, () => daemon?.isRunning !== true)
   t.match(await node.agent.mustCli('uninstall', '--force', ...where), 'Nothing of it was here')
 })

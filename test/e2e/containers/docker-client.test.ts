@@ -30,15 +30,15 @@ t.teardown(() => lab.close())
 const memfdRule = '/proc/sys/vm/memfd_noexec'
 if (existsSync(memfdRule)) await lab.host(0).run(['sh', '-c', `echo 2 > ${memfdRule}`])
 const agent = await startAgent(lab.host(0))
-const folder = mkdtempSync(`${tmpdir()}/skep-own-engine-`)
-t.teardown(() => rmSync(folder, { recursive: true, force: true }))
+const directory = mkdtempSync(`${tmpdir()}/skep-own-engine-`)
+t.teardown(() => rmSync(directory, { recursive: true, force: true }))
 
 const must = (...args: readonly string[]): Promise<string> =>
   mustDocker({ host: agent.url }, ...args)
 const ask = (...args: readonly string[]) => docker({ host: agent.url }, ...args)
 
 await t.test('images are imported, listed, saved, loaded and removed', async (t) => {
-  const path = join(folder, 'shell.tar')
+  const path = join(directory, 'shell.tar')
   writeFileSync(path, imageArchive(shellImage()))
   const id = await must('import', '--change', 'CMD ["sh"]', '--change', 'ENV A=b', path, 'shell:1')
   t.match(id, /^sha256:[a-f0-9]{64}$/)
@@ -47,7 +47,7 @@ await t.test('images are imported, listed, saved, loaded and removed', async (t)
     `shell 1 ${id.slice(7, 19)}`,
   )
   t.equal(await must('inspect', '--format', '{{json .Config.Env}}', 'shell:1'), '["A=b"]')
-  const saved = join(folder, 'saved.tar')
+  const saved = join(directory, 'saved.tar')
   await must('save', '--output', saved, 'shell:1')
   t.match(await must('rmi', 'shell:1'), new RegExp(`^Untagged: shell:1\nDeleted: ${id}`))
   t.equal(await must('images', '--quiet'), '')
@@ -122,7 +122,7 @@ const lines: readonly (readonly string[])[] = [
 await t.test("the agent's own commands say what docker's client says", async (t) => {
   const type = async (client: 'docker' | 'agent', line: readonly string[]) => {
     // Of one length: columns are as wide as what is in them.
-    const [name, own] = [client === 'docker' ? 'typed-a' : 'typed-b', join(folder, client)]
+    const [name, own] = [client === 'docker' ? 'typed-a' : 'typed-b', join(directory, client)]
     mkdirSync(own, { recursive: true })
     const words = line.map((word) => word.replace('NAME', name).replace('FOLDER', own))
     const told = client === 'docker' ? ask : agent.cli.bind(agent)
@@ -137,7 +137,7 @@ await t.test("the agent's own commands say what docker's client says", async (t)
   for (const line of lines) {
     t.equal(await type('agent', line), await type('docker', line), line.join(' '))
   }
-  const read = (client: string): string => readFileSync(join(folder, client, 'back'), 'utf8')
+  const read = (client: string): string => readFileSync(join(directory, client, 'back'), 'utf8')
   t.equal(read('agent'), readFileSync('/etc/hostname', 'utf8'))
 })
 
@@ -158,21 +158,21 @@ await t.test('a container is looked into, talked to, and stopped', async (t) => 
   const typed = await run('script', ['-qec', terminal, '/dev/null'], { timeoutMs: 30_000 })
   t.match(typed.stdout, /\/dev\/pts\/\d+\r\n<xterm>/)
 
-  writeFileSync(join(folder, 'note'), 'a note')
-  await must('cp', join(folder, 'note'), 'web:/tmp/note')
+  writeFileSync(join(directory, 'note'), 'a note')
+  await must('cp', join(directory, 'note'), 'web:/tmp/note')
   t.equal(await must('exec', 'web', 'cat', '/tmp/note'), 'a note')
   await must('exec', 'web', 'ln', '-s', '/etc/hostname', '/tmp/link')
-  await must('cp', '--follow-link', 'web:/tmp/link', join(folder, 'copy'))
-  t.not(readFileSync(join(folder, 'copy'), 'utf8'), readFileSync('/etc/hostname', 'utf8'))
-  await must('cp', 'web:/', join(folder, 'whole'))
-  t.equal(readFileSync(join(folder, 'whole/tmp/note'), 'utf8'), 'a note')
-  t.same(readdirSync(join(folder, 'whole/proc')), [], 'what the kernel makes up is no file')
-  t.match((await ask('cp', 'web:/proc/version', folder)).stderr, /Could not find the file/)
+  await must('cp', '--follow-link', 'web:/tmp/link', join(directory, 'copy'))
+  t.not(readFileSync(join(directory, 'copy'), 'utf8'), readFileSync('/etc/hostname', 'utf8'))
+  await must('cp', 'web:/', join(directory, 'whole'))
+  t.equal(readFileSync(join(directory, 'whole/tmp/note'), 'utf8'), 'a note')
+  t.same(readdirSync(join(directory, 'whole/proc')), [], 'what the kernel makes up is no file')
+  t.match((await ask('cp', 'web:/proc/version', directory)).stderr, /Could not find the file/)
   await must('exec', 'web', 'ln', '-s', '/tmp', '/way')
-  await must('cp', 'web:/way/', join(folder, 'by-docker'))
-  await agent.mustCli('container', 'cp', 'web:/way/', join(folder, 'by-agent'))
+  await must('cp', 'web:/way/', join(directory, 'by-docker'))
+  await agent.mustCli('container', 'cp', 'web:/way/', join(directory, 'by-agent'))
   for (const name of ['by-docker', 'by-agent']) {
-    t.equal(readFileSync(join(folder, name, 'note'), 'utf8'), 'a note', name)
+    t.equal(readFileSync(join(directory, name, 'note'), 'utf8'), 'a note', name)
   }
 
   await must('stop', 'web')
@@ -302,14 +302,14 @@ await t.test('one that cannot be started says why, and leaves nothing with --rm'
 })
 
 await t.test('files are copied while it does not run, too', async (t) => {
-  writeFileSync(join(folder, 'word'), 'from outside')
+  writeFileSync(join(directory, 'word'), 'from outside')
   await must('create', '--name', 'still', 'shell:1', 'sh', '-c', 'cat /tmp/word; echo new > /out')
-  await must('cp', join(folder, 'word'), 'still:/tmp/word')
+  await must('cp', join(directory, 'word'), 'still:/tmp/word')
   t.equal(await must('start', '--attach', 'still'), 'from outside')
-  await must('cp', 'still:/out', join(folder, 'out'))
-  t.equal(readFileSync(join(folder, 'out'), 'utf8'), 'new\n')
-  await must('export', '--output', join(folder, 'all.tar'), 'still')
-  const { stdout } = await run('tar', ['-tf', join(folder, 'all.tar')], { timeoutMs: 30_000 })
+  await must('cp', 'still:/out', join(directory, 'out'))
+  t.equal(readFileSync(join(directory, 'out'), 'utf8'), 'new\n')
+  await must('export', '--output', join(directory, 'all.tar'), 'still')
+  const { stdout } = await run('tar', ['-tf', join(directory, 'all.tar')], { timeoutMs: 30_000 })
   t.match(stdout, /^\.\/out$/m)
   t.match(stdout, /^\.\/bin\/busybox$/m)
   await must('rm', 'still')
@@ -318,10 +318,10 @@ await t.test('files are copied while it does not run, too', async (t) => {
 await t.test(
   'files that are copied into it leave its mounts and folders as they are',
   async (t) => {
-    const source = join(folder, 'source')
+    const source = join(directory, 'source')
     writeFileSync(source, 'of the host')
     await must('run', '-d', '--name', 'kept', '-v', `${source}:/given`, 'shell:1', 'sleep', '1000')
-    const note = join(folder, 'other')
+    const note = join(directory, 'other')
     writeFileSync(note, 'another')
     for (const path of ['/given', '/etc/hosts']) {
       t.match((await ask('cp', note, `kept:${path}`)).stderr, `${path} is a mount of the container`)

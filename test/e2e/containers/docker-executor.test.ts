@@ -547,7 +547,7 @@ t.test('a registry: pulled once for all, by digest not at all, with its password
 t.test(
   'a registry that says nothing is asked for the first task, and not for the next',
   async (t) => {
-    const asked = join(host.folder, 'asked')
+    const asked = join(host.directory, 'asked')
     const answer = ['sh', '-c', `echo >> ${asked}; sleep 99`]
     const silent = host.start('silent', ['busybox', 'nc', '-ll', '-p', '5001', '-e', ...answer])
     t.teardown(() => silent.kill())

@@ -126,7 +126,7 @@ t.test('an executor may be there before its engine', async (t) => {
   const lab = await openLab({ hosts: 1 })
   t.teardown(() => lab.close())
   const host = lab.host(0)
-  const socket = `${host.folder}/docker.sock`
+  const socket = `${host.directory}/docker.sock`
   const options = { socket, nodeId: testNode, log: () => undefined, clock: systemClock }
   const executor = createDockerExecutor(options)
   t.teardown(() => executor.close())

@@ -88,7 +88,7 @@ async function checkOverlay(t: Test, stage: Stage): Promise<void> {
   const create = ['service', 'create', '--detach', '--network', 'net', '--mode', 'global', '--name']
   const port = 'mode=host,published=8090,target=8080'
   await must(manager, ...create, 'web', '--publish', '8080:8080', '--publish', port, web)
-  const secret = join(manager.agent.host.folder, 'word')
+  const secret = join(manager.agent.host.directory, 'word')
   writeFileSync(secret, 'open sesame')
   await must(manager, 'secret', 'create', 'word', secret)
   await must(manager, ...create, 'asker', '--secret', 'source=word,mode=0400', shell)
@@ -141,7 +141,7 @@ function transfers({ agent }: Node, name: string): number {
 async function checkImages(t: Test, stage: Stage): Promise<void> {
   const { manager } = stage
   const build = async (node: Node, name: string, version: string): Promise<string> => {
-    const path = join(node.agent.host.folder, 'image.tar')
+    const path = join(node.agent.host.directory, 'image.tar')
     const files = [{ path: 'version', content: `${version}\n` }]
     writeFileSync(path, imageArchive({ ...shellImage(), files }))
     const command = "CMD cat /version; trap 'exit 0' TERM; sleep 1000 & wait"
@@ -187,7 +187,7 @@ async function checkImages(t: Test, stage: Stage): Promise<void> {
 /** A service is pinned to a registry's digest, and the node that runs it does not reach the registry. */
 async function checkPinnedImage(t: Test, { manager, worker }: Stage): Promise<void> {
   const { host } = manager.agent
-  const layer = join(host.folder, 'layer.tar')
+  const layer = join(host.directory, 'layer.tar')
   writeFileSync(layer, imageArchive(shellImage()))
   const program = join(import.meta.dirname, '../../support/programs/registry.program.ts')
   const node = [process.execPath, '--disable-warning=ExperimentalWarning']

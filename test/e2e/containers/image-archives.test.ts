@@ -52,7 +52,7 @@ await t.test(
   async (t) => {
     const { store, reopen } = await makeStore(t)
     const base = tarOf([
-      { path: 'etc/', isFolder: true },
+      { path: 'etc/', isDirectory: true },
       { path: 'etc/a', content: 'base' },
     ])
     const top = tarOf([{ path: 'etc/a', content: 'top' }])
@@ -77,29 +77,29 @@ await t.test(
 await t.test('owners, modes, links and times are those of the archive', async (t) => {
   const { store } = await makeStore(t)
   const image = await importLayer(store, [
-    { path: './', isFolder: true, mode: 0o751 },
-    { path: 'bin/', isFolder: true, mode: 0o1777 },
+    { path: './', isDirectory: true, mode: 0o751 },
+    { path: 'bin/', isDirectory: true, mode: 0o1777 },
     { path: 'bin/su', content: 'x', mode: 0o4755, owner: 7 },
     { path: 'bin/su2', link: 'bin/su', type: '1' },
     { path: 'bin/abs', link: '/etc/passwd' },
     { path: 'usr/lib/x/deep', content: 'deep' },
   ])
-  const folder = layerOf(image)
-  const su = statSync(`${folder}/bin/su`)
+  const directory = layerOf(image)
+  const su = statSync(`${directory}/bin/su`)
   t.strictSame([su.mode & 0o7777, su.uid, su.gid, su.nlink, su.mtimeMs], [0o4755, 7, 7, 2, 0])
-  t.equal(statSync(`${folder}/bin`).mode & 0o7777, 0o1777)
-  t.equal(statSync(`${folder}/bin`).mtimeMs, 0, 'what was put into a folder does not show')
-  t.equal(statSync(folder).mode & 0o7777, 0o751)
-  t.equal(readlinkSync(`${folder}/bin/abs`), '/etc/passwd')
-  t.equal(readFileSync(`${folder}/usr/lib/x/deep`, 'utf8'), 'deep')
+  t.equal(statSync(`${directory}/bin`).mode & 0o7777, 0o1777)
+  t.equal(statSync(`${directory}/bin`).mtimeMs, 0, 'what was put into a folder does not show')
+  t.equal(statSync(directory).mode & 0o7777, 0o751)
+  t.equal(readlinkSync(`${directory}/bin/abs`), '/etc/passwd')
+  t.equal(readFileSync(`${directory}/usr/lib/x/deep`, 'utf8'), 'deep')
 })
 
 await t.test('what a layer takes away becomes a sign for overlayfs', async (t) => {
   const { store } = await makeStore(t)
   const image = await importLayer(store, [
-    { path: 'etc/', isFolder: true },
+    { path: 'etc/', isDirectory: true },
     { path: 'etc/.wh.gone', content: '' },
-    { path: 'var/', isFolder: true },
+    { path: 'var/', isDirectory: true },
     { path: 'var/.wh..wh..opq', content: '' },
     { path: 'var/new', content: 'new' },
     { path: '.wh..wh.plnk', content: '' },
@@ -111,12 +111,12 @@ await t.test('what a layer takes away becomes a sign for overlayfs', async (t) =
 })
 
 await t.test('a link on the way is followed inside of the layer only', async (t) => {
-  const { store, folder } = await makeStore(t)
-  const outside = join(folder, '../outside')
+  const { store, directory } = await makeStore(t)
+  const outside = join(directory, '../outside')
   mkdirSync(outside)
   writeFileSync(`${outside}/kept`, 'kept')
   const image = await importLayer(store, [
-    { path: 'usr/lib/', isFolder: true },
+    { path: 'usr/lib/', isDirectory: true },
     { path: 'lib', link: 'usr/lib' },
     { path: 'lib/libc', content: 'c' },
     { path: 'out', link: outside },
@@ -166,7 +166,7 @@ const bad: readonly { readonly what: string; readonly members: readonly TarMembe
   {
     what: 'folders without end',
     members: [
-      { path: 'a/'.repeat(49), isFolder: true },
+      { path: 'a/'.repeat(49), isDirectory: true },
       { path: 'a/'.repeat(49).slice(0, -1), type: 'L' },
     ],
   },
@@ -178,7 +178,7 @@ const bad: readonly { readonly what: string; readonly members: readonly TarMembe
 ]
 
 await t.test('hostile archives are refused, and nothing stays', async (t) => {
-  const { store, folder } = await makeStore(t)
+  const { store, directory } = await makeStore(t)
   for (const { what, members } of bad) {
     await t.rejects(
       importLayer(store, members),
@@ -186,12 +186,12 @@ await t.test('hostile archives are refused, and nothing stays', async (t) => {
       what,
     )
   }
-  t.notOk(existsSync(join(folder, '../outside')))
+  t.notOk(existsSync(join(directory, '../outside')))
   t.strictSame(store.list(), [])
   // Removal is a job like any other: when the next one is done, it is too.
   await importLayer(store, [{ path: 'a', content: 'x' }])
-  t.equal(readdirSync(`${folder}/layers`).length, 1)
-  t.strictSame(readdirSync(`${folder}/incoming`), [])
+  t.equal(readdirSync(`${directory}/layers`).length, 1)
+  t.strictSame(readdirSync(`${directory}/incoming`), [])
 })
 
 await t.test('devices are left out, and links to them', async (t) => {
@@ -230,12 +230,12 @@ await t.test('a file with holes comes as tar writes it, and is saved again', asy
   })
   await store.load(inPieces(savedImage({ layers, names: ['holes:1'] })), { signal })
   const image = store.find('holes:1')
-  for (const [at, folder] of (image?.layers.toReversed() ?? []).entries()) {
+  for (const [at, directory] of (image?.layers.toReversed() ?? []).entries()) {
     const format = formats[at]
     t.ok((layers[at]?.length ?? size) < size, `${format}: tar has left holes out`)
-    t.ok(readFileSync(`${folder}/holes`).equals(expected), format)
-    t.equal(readFileSync(`${folder}/next`, 'utf8'), 'next')
-    t.ok(statSync(`${folder}/holes`).blocks * 512 < size, 'the disk has them, too')
+    t.ok(readFileSync(`${directory}/holes`).equals(expected), format)
+    t.equal(readFileSync(`${directory}/next`, 'utf8'), 'next')
+    t.ok(statSync(`${directory}/holes`).blocks * 512 < size, 'the disk has them, too')
   }
   const [again] = await other.load(store.save(['holes:1']), { signal })
   t.equal(again?.image.id, image?.id)
@@ -297,23 +297,23 @@ await t.test(
   async (t) => {
     const { store } = await makeStore(t)
     const base = tarOf([
-      { path: 'tmp/', isFolder: true, mode: 0o1777 },
-      { path: 'srv/', isFolder: true, mode: 0o700 },
-      { path: 'srv/app/', isFolder: true, mode: 0o750, owner: 33 },
+      { path: 'tmp/', isDirectory: true, mode: 0o1777 },
+      { path: 'srv/', isDirectory: true, mode: 0o700 },
+      { path: 'srv/app/', isDirectory: true, mode: 0o750, owner: 33 },
     ])
-    const middle = tarOf([{ path: 'srv/', isFolder: true, mode: 0o711, owner: 5 }])
+    const middle = tarOf([{ path: 'srv/', isDirectory: true, mode: 0o711, owner: 5 }])
     const top = tarOf([
       { path: 'tmp/file', content: 'x' },
       { path: 'srv/app/new/file', content: 'x' },
       { path: 'etc/app.conf', content: 'x' },
-      { path: 'etc/', isFolder: true, mode: 0o500 },
+      { path: 'etc/', isDirectory: true, mode: 0o500 },
     ])
     await store.load(inPieces(savedImage({ layers: [base, middle, top], names: ['a:1'] })), {
       signal,
     })
-    const folder = layerOf(store.find('a:1') as StoredImage)
+    const directory = layerOf(store.find('a:1') as StoredImage)
     const rows = ['tmp', 'srv', 'srv/app', 'srv/app/new', 'etc'].map((path) => {
-      const { mode, uid } = statSync(`${folder}/${path}`)
+      const { mode, uid } = statSync(`${directory}/${path}`)
       return [path, (mode & 0o7777).toString(8), uid]
     })
     t.strictSame(rows, [
@@ -393,11 +393,11 @@ function savedByOldEngine(layers: readonly Uint8Array[], form: 'first' | 'later'
     container_config: { ...config, Cmd: ['/bin/sh', '-c', '#(nop) CMD ["sh"]'] },
   }
   const ids = layers.map((_, at) => hexOf(`layer ${at}`))
-  const folders = layers.flatMap((content, at): TarMember[] => {
+  const directories = layers.flatMap((content, at): TarMember[] => {
     const [id, first] = [ids[at], layers.indexOf(content)]
     const isLink = form === 'later' && first < at
     return [
-      { path: `${id}/`, isFolder: true },
+      { path: `${id}/`, isDirectory: true },
       { path: `${id}/VERSION`, content: '1.0' },
       { path: `${id}/json`, content: JSON.stringify({ id, parent: ids[at - 1], ...legacy }) },
       {
@@ -416,7 +416,7 @@ function savedByOldEngine(layers: readonly Uint8Array[], form: 'first' | 'later'
     { Config: `${hexOf(parent)}.json`, RepoTags: null, Layers: Layers.slice(0, 1) },
   ]
   const members = [
-    ...folders,
+    ...directories,
     ...[parent, child].map((content) => ({ path: `${hexOf(content)}.json`, content })),
     { path: 'manifest.json', content: `${JSON.stringify(rows)}\n` },
     { path: 'repositories', content: `${JSON.stringify({ 'shop/web': { 2: ids.at(-1) } })}\n` },
@@ -477,7 +477,7 @@ await t.test('an archive that breaks off, or is not what it says, is refused', a
 })
 
 await t.test('whoever gives up leaves nothing, and others go on', async (t) => {
-  const { store, folder } = await makeStore(t)
+  const { store, directory } = await makeStore(t)
   const leaving = new AbortController()
   const many = tarOf(Array.from({ length: 3_000 }, (_, at) => ({ path: `f${at}`, content: 'x' })))
   const given = store.import(inPieces(many), { signal: leaving.signal })
@@ -486,14 +486,14 @@ await t.test('whoever gives up leaves nothing, and others go on', async (t) => {
   await t.rejects(given, { message: 'enough' })
   t.strictSame(readdirSync(layerOf(await other)), ['a'])
   await importLayer(store, [{ path: 'b', content: 'x' }])
-  t.equal(readdirSync(`${folder}/layers`).length, 2)
+  t.equal(readdirSync(`${directory}/layers`).length, 2)
 })
 
 await t.test('what is saved is what was loaded, byte for byte of its layers', async (t) => {
   const { store } = await makeStore(t)
   const { store: other } = await makeStore(t)
   const base = tarOf([
-    { path: 'bin/', isFolder: true },
+    { path: 'bin/', isDirectory: true },
     { path: 'bin/sh', content: Buffer.alloc(300_000, 'sh'), mode: 0o4755 },
     { path: 'bin/ash', link: 'bin/sh', type: '1' },
     { path: 'dev/sda', type: '4' },
@@ -514,7 +514,7 @@ await t.test('what is saved is what was loaded, byte for byte of its layers', as
 })
 
 await t.test('an image goes with its last name, unless a container has it', async (t) => {
-  const { store, folder, reopen } = await makeStore(t)
+  const { store, directory, reopen } = await makeStore(t)
   const base = tarOf([{ path: 'base', content: 'x' }])
   const top = tarOf([{ path: 'top', content: 'x' }])
   const load = (names: readonly string[], layers: readonly Uint8Array[]) =>
@@ -543,13 +543,13 @@ await t.test('an image goes with its last name, unless a container has it', asyn
   t.strictSame([removed[0], removed[1]], [{ untagged: 'web:1' }, { deleted: id }])
   t.strictSame(again.list(), [])
   await importLayer(again, [{ path: 'a', content: 'x' }])
-  t.equal(readdirSync(`${folder}/layers`).length, 1, 'and its layers')
+  t.equal(readdirSync(`${directory}/layers`).length, 1, 'and its layers')
 })
 
 await t.test('an agent that is killed at any moment leaves a store that is sound', async (t) => {
-  const { folder, reopen } = await makeStore(t)
+  const { directory, reopen } = await makeStore(t)
   const program = join(import.meta.dirname, '../../support/programs/image-import.program.ts')
-  const options = ['--disable-warning=ExperimentalWarning', program, folder]
+  const options = ['--disable-warning=ExperimentalWarning', program, directory]
   let found = 0
   for (let round = 0; round < 5; round++) {
     const child = spawn(process.execPath, [...options, String(round)], {

@@ -220,21 +220,21 @@ await t.test('who is not on this machine nor listed is spoken to with TLS only',
 })
 
 await t.test("Debian's docker-registry gives an image to who has logged in", async (t) => {
-  const folder = mkdtempSync(`${tmpdir()}/skep-registry-`)
-  t.teardown(() => rmSync(folder, { recursive: true, force: true }))
+  const directory = mkdtempSync(`${tmpdir()}/skep-registry-`)
+  t.teardown(() => rmSync(directory, { recursive: true, force: true }))
   const port = 20_000 + (process.pid % 10_000)
   // ann:secret, by bcrypt.
   const line = 'ann:$2b$05$abcdefghijklmnopqrstuuOQiyCxlgf/oeuTqixKmWdcYUh4Hjl0a'
-  writeFileSync(`${folder}/users`, `${line}\n`)
+  writeFileSync(`${directory}/users`, `${line}\n`)
   const settings = {
     version: 0.1,
     log: { level: 'error' },
-    storage: { filesystem: { rootdirectory: `${folder}/data` } },
+    storage: { filesystem: { rootdirectory: `${directory}/data` } },
     http: { addr: `127.0.0.1:${port}` },
-    auth: { htpasswd: { realm: 'test', path: `${folder}/users` } },
+    auth: { htpasswd: { realm: 'test', path: `${directory}/users` } },
   }
-  writeFileSync(`${folder}/config.yml`, JSON.stringify(settings))
-  const server = spawn('docker-registry', ['serve', `${folder}/config.yml`], { stdio: 'ignore' })
+  writeFileSync(`${directory}/config.yml`, JSON.stringify(settings))
+  const server = spawn('docker-registry', ['serve', `${directory}/config.yml`], { stdio: 'ignore' })
   t.teardown(() => server.kill())
   const host = `127.0.0.1:${port}`
   const headers = { Authorization: `Basic ${btoa('ann:secret')}` }
@@ -265,7 +265,7 @@ await t.test(
     const registry = await startRegistry(t)
     let [nowMs, freeBytes] = [Date.now(), 600]
     let lookAround = (): void => undefined
-    const { folder, reopen, ...opened } = await makeStore(t, {
+    const { directory, reopen, ...opened } = await makeStore(t, {
       clock: {
         ...systemClock,
         nowMs: () => nowMs,
@@ -291,7 +291,7 @@ await t.test(
       lookAround()
       const what = { what: `images ${wanted}`, timeoutMs: 20_000, describe: names }
       const isCleared = (): boolean =>
-        readdirSync(`${folder}/layers`).length === wanted.split(' ').length
+        readdirSync(`${directory}/layers`).length === wanted.split(' ').length
       return waitFor(what, () => names() === wanted && isCleared())
     }
     await bring('kept', true)
@@ -341,8 +341,8 @@ await t.test(
       execFileSync('umount', ['--lazy', disk])
       rmSync(disk, { recursive: true })
     })
-    const folder = `${disk}/images`
-    const { store } = await makeStore(t, { folder })
+    const directory = `${disk}/images`
+    const { store } = await makeStore(t, { directory })
     const megabyte = 2 ** 20
     registry.push('web', 'wide', [layerOf('a', 'low'), layerOf('a', new Uint8Array(20 * megabyte))])
     registry.push('web', 'long', [layerOf('a', 'low'), layerOf('a', noise(18 * megabyte))])
@@ -353,7 +353,7 @@ await t.test(
       })
       await waitFor({ what: 'nothing left', timeoutMs: 10_000 }, () =>
         ['layers', 'partial', 'incoming'].every(
-          (part) => readdirSync(`${folder}/${part}`).length === 0,
+          (part) => readdirSync(`${directory}/${part}`).length === 0,
         ),
       )
     }

@@ -30,7 +30,7 @@ for (const [kind, agent] of Object.entries(agents)) {
     { timeout: 140_000 },
     async (t) => {
       await agent.mustCli('init')
-      const path = join(lab.folder, 'web.tar')
+      const path = join(lab.directory, 'web.tar')
       const [program = '', ...rest] = agentCommand()
       const words = [
         ...rest,

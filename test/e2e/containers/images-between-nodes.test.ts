@@ -34,7 +34,7 @@ async function importVersion(
   name: string,
   version: string,
 ): Promise<string> {
-  const path = join(agent.host.folder, 'image.tar')
+  const path = join(agent.host.directory, 'image.tar')
   const files = [{ path: 'version', content: `${version}\n` }]
   writeFileSync(path, imageArchive({ ...shellImage(), files }))
   const command = "CMD cat /version; trap 'exit 0' TERM; sleep 1000 & wait"
@@ -95,7 +95,7 @@ await t.test(
       return Buffer.from(savedImage({ layers, names: [`pushed:${version}`] }))
     }
     const count = (text: string, word: string): number => text.split(`: ${word}\n`).length - 1
-    const path = join(lab.folder, 'pushed.tar')
+    const path = join(lab.directory, 'pushed.tar')
     const damaged = saved('1')
     damaged[damaged.lastIndexOf(two.subarray(600, 900))] ^= 1
     writeFileSync(path, damaged)
@@ -152,7 +152,7 @@ await t.test('one login for all nodes, with Docker and without', async (t) => {
   await mustDocker({ host: withDocker.url }, 'rmi', '--force', image)
   registries.push(await startGuardedRegistry(bare[0].host))
   t.teardown(() => Promise.all(registries.map(({ daemon }) => daemon.stop())))
-  const dataOf = (agent: typeof withDocker): string => join(agent.host.folder, 'registry/data')
+  const dataOf = (agent: typeof withDocker): string => join(agent.host.directory, 'registry/data')
   cpSync(dataOf(withDocker), dataOf(bare[0]), { recursive: true })
 
   const cluster = withDocker

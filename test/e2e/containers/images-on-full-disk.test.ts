@@ -18,7 +18,7 @@ const megabyte = 2 ** 20
 const lab = await openLab({ hosts: 1 })
 t.teardown(() => lab.close())
 const host = lab.host(0)
-const state = join(host.folder, 'state')
+const state = join(host.directory, 'state')
 
 const must = async (...command: readonly string[]): Promise<string> => {
   const { code, stdout, stderr } = await host.run(command)
@@ -35,9 +35,9 @@ const files = Array.from({ length: 64 }, (_, at) => ({
   content: new Uint8Array(megabyte),
 }))
 const layers = [tarOf(files.slice(0, 8)), tarOf(files)]
-const packed = join(host.folder, 'packed.tar')
+const packed = join(host.directory, 'packed.tar')
 writeFileSync(packed, savedImage({ layers, names: ['big:1'], pack: gzipSync }))
-const plain = join(host.folder, 'plain.tar')
+const plain = join(host.directory, 'plain.tar')
 writeFileSync(plain, savedImage({ layers, names: ['big:1'] }))
 
 /** What the node's images take, in KiB. */

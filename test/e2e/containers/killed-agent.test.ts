@@ -25,18 +25,18 @@ const host = lab.host(0)
 async function hostState(): Promise<string> {
   const script = `cat /proc/sys/net/ipv4/ip_forward /proc/sys/net/ipv6/conf/all/forwarding
     grep . /proc/sys/net/ipv6/conf/{all,default,eth0}/accept_ra; nft list ruleset; ip rule; ip -6 rule
-    ip route show table all | grep -v fe80; ls ${host.folder} | grep task; ip -o link | cut -d' ' -f2 | sort; grep -c ${host.folder}/ /proc/self/mounts`
+    ip route show table all | grep -v fe80; ls ${host.directory} | grep task; ip -o link | cut -d' ' -f2 | sort; grep -c ${host.directory}/ /proc/self/mounts`
   return (await host.run(['bash', '-c', script])).stdout
 }
 
 const hostBefore = await hostState()
 const agent = await startAgent(host)
-const archive = join(host.folder, 'shell.tar')
+const archive = join(host.directory, 'shell.tar')
 writeFileSync(archive, imageArchive(shellImage()))
 const must = (...args: readonly string[]): Promise<string> =>
   mustDocker({ host: agent.url }, ...args)
 await must('import', archive, 'shell:1')
-const containers = join(agent.stateFolder, 'runtime/containers')
+const containers = join(agent.stateDirectory, 'runtime/containers')
 
 /** All that containers of the host may leave on it. */
 async function traces(): Promise<Readonly<Record<string, readonly string[]>>> {
@@ -48,12 +48,12 @@ async function traces(): Promise<Readonly<Record<string, readonly string[]>>> {
   const links = await lines('ip', '-o', 'link')
   const processes = await lines('ps', '-eo', 'args')
   return {
-    mounts: mounts.filter((line) => line.includes(agent.stateFolder)),
+    mounts: mounts.filter((line) => line.includes(agent.stateDirectory)),
     links: links.filter((line) => line.includes('@')).map((line) => line.split(' ')[1] ?? ''),
     processes: processes.filter(
       (line) => /sleep 100[0-9]/.test(line) || line.includes('/launcher'),
     ),
-    folders: readdirSync(containers),
+    directories: readdirSync(containers),
     cgroups: ownCgroups(),
   }
 }
@@ -80,7 +80,7 @@ async function removeAll(): Promise<void> {
   })
 }
 
-const clean = { mounts: [], links: [], processes: [], folders: [], cgroups: [] }
+const clean = { mounts: [], links: [], processes: [], directories: [], cgroups: [] }
 
 async function awaitClean(): Promise<void> {
   let last: object = {}
@@ -142,7 +142,7 @@ t.test('without power in the middle, it begins afresh', async () => {
 t.test('killed, and uninstalled while it is dead, it leaves the host as it was', async (t) => {
   await must('swarm', 'init')
   await must('network', 'create', '--driver', 'overlay', '--ipv6', 'six')
-  const word = join(host.folder, 'word')
+  const word = join(host.directory, 'word')
   writeFileSync(word, 'horse')
   await must('secret', 'create', 'word', word)
   const wishes = ['--network', 'six', '--publish', '8080:80', '--secret', 'word']
@@ -152,7 +152,7 @@ t.test('killed, and uninstalled while it is dead, it leaves the host as it was',
   remember()
   t.equal(ownCgroups().length, 1)
   await agent.kill()
-  const where = ['--state-dir', agent.stateFolder, '--socket', agent.socket]
+  const where = ['--state-dir', agent.stateDirectory, '--socket', agent.socket]
   await agent.mustCli('uninstall', '--force', ...where)
   t.equal(await hostState(), hostBefore)
   t.same(ownCgroups(), [])

@@ -46,10 +46,10 @@ await waitFor({ what: 'three nodes that are ready', timeoutMs: 60_000 }, async (
 
 /** Into the agent's store, before it runs. */
 async function putImages(host: Host, plans: readonly ImagePlan[]): Promise<void> {
-  const folder = join(host.folder, 'state/runtime/images')
-  mkdirSync(folder, { recursive: true })
+  const directory = join(host.directory, 'state/runtime/images')
+  mkdirSync(directory, { recursive: true })
   const log = (): void => undefined
-  const store = await openImageStore({ folder, disk: realDisk, clock: systemClock, log })
+  const store = await openImageStore({ directory, disk: realDisk, clock: systemClock, log })
   const signal = AbortSignal.timeout(60_000)
   for (const plan of plans) {
     const archive = (async function* () {
@@ -88,9 +88,9 @@ async function awaitRunning(name: string, count: number): Promise<readonly strin
 
 /** Processes on the host whose name is so. */
 function pidsOf(agent: Agent, word: string): readonly string[] {
-  const folder = join(agent.stateFolder, 'runtime/containers')
-  return readdirSync(folder).filter((id) => {
-    const text = readFileSync(join(folder, id, 'config.json'), 'utf8')
+  const directory = join(agent.stateDirectory, 'runtime/containers')
+  return readdirSync(directory).filter((id) => {
+    const text = readFileSync(join(directory, id, 'config.json'), 'utf8')
     return text.includes(word)
   })
 }

@@ -26,15 +26,15 @@ function runThere(how: {
 }
 
 t.test("with SELinux, secrets lie on a tmpfs that Docker's containers may read", async (t) => {
-  const folder = mkdtempSync(join(tmpdir(), 'skep-label-'))
-  t.teardown(() => rmSync(folder, { recursive: true }))
+  const directory = mkdtempSync(join(tmpdir(), 'skep-label-'))
+  t.teardown(() => rmSync(directory, { recursive: true }))
   const mountsWith = (shell: string): readonly string[] =>
     runThere({
       shell: `mount -t tmpfs none /sys/fs; ${shell}`,
       before: 'strace -qq -s 200 -e trace=mount -e signal=none',
       program: `
         import { mountMemory } from './agent/base/memory-folder.ts'
-        mountMemory(${JSON.stringify(folder)})`,
+        mountMemory(${JSON.stringify(directory)})`,
     })
       .stderr.trim()
       .split('\n')
@@ -46,9 +46,9 @@ t.test("with SELinux, secrets lie on a tmpfs that Docker's containers may read",
 })
 
 t.test('a container does not see how hot the processors are', async (t) => {
-  const folder = '/sys/devices/system/cpu'
+  const directory = '/sys/devices/system/cpu'
   const { stdout } = runThere({
-    shell: `mount -t tmpfs none ${folder}; cd ${folder}
+    shell: `mount -t tmpfs none ${directory}; cd ${directory}
       mkdir -p cpu0/thermal_throttle cpu0/topology cpu11/thermal_throttle
       touch cpu0/thermal_throttle/count cpu0/topology/core_id cpu11/thermal_throttle/count; cd - >/dev/null`,
     // Its own /sys is the kernel's, which lacks them: they are bound into it.
@@ -56,9 +56,9 @@ t.test('a container does not see how hot the processors are', async (t) => {
       import { leaveNetwork, openTestRuntime, runToEnd, script } from './test/support/runtime.ts'
       leaveNetwork()
       const host = openTestRuntime()
-      const mounts = [{ type: 'bind', source: '${folder}', target: '${folder}' }]
+      const mounts = [{ type: 'bind', source: '${directory}', target: '${directory}' }]
       try {
-        const task = script('cd ${folder}; echo */*/*', { mounts })
+        const task = script('cd ${directory}; echo */*/*', { mounts })
         console.log((await runToEnd(host.executor, task)).output.trim())
       } finally {
         await host.close()

@@ -212,7 +212,7 @@ t.test('nor does one in a volume, for the next container', async (t) => {
 })
 
 t.test('what is mounted below a link in a volume stays inside', async (t) => {
-  const source = join(field.folder, 'given')
+  const source = join(field.directory, 'given')
   writeFileSync(source, 'given')
   const volume = volumeAt('/v', 'links')
   await runToEnd(field.executor, script(links, { mounts: [volume] }))
@@ -255,7 +255,7 @@ t.test('a mount is not led into /proc, nor over the root', async (t) => {
 
 t.test('an image cannot have its own /proc, /dev or /sys', async (t) => {
   for (const name of ['proc', 'dev', 'sys']) {
-    const link = join(field.folder, 'layers/1/files', name)
+    const link = join(field.directory, 'layers/1/files', name)
     symlinkSync('data', link)
     t.match(await attempt(script('echo ran')), new RegExp(`mount of \\w+ on /${name}: `))
     rmSync(link)
@@ -297,7 +297,7 @@ t.test('the program that starts others cannot be written to from inside', async 
   const task = script(spy)
   const id = await begin(task)
   const { containers } = field.runtime
-  const launcher = join(containers.folderOf(id), launchFiles.program)
+  const launcher = join(containers.directoryOf(id), launchFiles.program)
   const before = readFileSync(launcher)
   for (let round = 0; round < 10; round++) {
     await (await containers.exec(id, { args: ['/proc/self/exe'] })).ended
@@ -308,7 +308,7 @@ t.test('the program that starts others cannot be written to from inside', async 
 })
 
 t.test('an empty volume is filled in itself, wherever others lead its folders', async (t) => {
-  const sub = join(field.folder, 'layers/1/files/data/sub')
+  const sub = join(field.directory, 'layers/1/files/data/sub')
   mkdirSync(sub)
   t.teardown(() => rmSync(sub, { recursive: true }))
   for (const number of range(0, 400)) writeFileSync(join(sub, String(number)), 'evil')
@@ -474,7 +474,7 @@ t.test(
   async (t) => {
     forget(['openat2', 'close_range', 'mount_setattr'])
     const volume = volumeAt('/v', 'old')
-    const source = join(field.folder, 'given')
+    const source = join(field.directory, 'given')
     const given = (target: string): Mount => ({ type: 'bind', source, target, readOnly: true })
     const text = `${links}; mkdir /v/y; ln -s y /v/z; sleep 100`
     const id = await begin(

@@ -110,7 +110,7 @@ function addKey(name: string): void {
 }
 
 t.test('a program of 32 bits runs, behind the same filter', async (t) => {
-  const path = join(host.folder, 'narrow')
+  const path = join(host.directory, 'narrow')
   writeFileSync(path, narrowProgram(), { mode: 0o755 })
   const isKnown = spawnSync(path).stdout.length > 0 // Some kernels run none.
   const mounts = [{ type: 'bind', source: path, target: '/narrow', readOnly: true }] as const
@@ -119,7 +119,7 @@ t.test('a program of 32 bits runs, behind the same filter', async (t) => {
 })
 
 t.test('a program of 32 bits makes sockets by socketcall, as its C library does', async (t) => {
-  const path = join(host.folder, 'socket')
+  const path = join(host.directory, 'socket')
   writeFileSync(path, socketProgram({ family: 2, type: 1 }), { mode: 0o755 })
   const isKnown = spawnSync(path).status === 0
   const mounts = [{ type: 'bind', source: path, target: '/socket', readOnly: true }] as const
@@ -149,8 +149,8 @@ t.test('only the first create works out the usual filter', async (t) => {
 })
 
 t.test('what a spec says is what the program finds', async (t) => {
-  mkdirSync(join(host.folder, 'bound'))
-  writeFileSync(join(host.folder, 'bound/file'), 'bound\n')
+  mkdirSync(join(host.directory, 'bound'))
+  writeFileSync(join(host.directory, 'bound/file'), 'bound\n')
   const task = script(
     `id; pwd; env | sort; cat /etc/hosts | tail -2; hostname; ulimit -n; ulimit -u
     cat /proc/sys/net/core/somaxconn /proc/sys/kernel/msgmax; touch /x 2>&1; cat /in/file; touch /in/y 2>&1
@@ -170,7 +170,7 @@ t.test('what a spec says is what the program finds', async (t) => {
       sysctls: { 'net.core.somaxconn': '321', 'kernel.msgmax': '9000' },
       readOnly: true,
       mounts: [
-        { type: 'bind', source: join(host.folder, 'bound'), target: '/in', readOnly: true },
+        { type: 'bind', source: join(host.directory, 'bound'), target: '/in', readOnly: true },
         { type: 'tmpfs', target: '/scratch', tmpfs: { sizeBytes: 1024 * 1024 } },
         { type: 'volume', source: 'comb-data', target: '/data' },
         { type: 'volume', source: 'named', target: '/named' },
@@ -204,13 +204,13 @@ t.test('what a spec says is what the program finds', async (t) => {
 })
 
 t.test('what the host mounts later is seen by who asks for it', async (t) => {
-  const folder = join(host.folder, 'later')
-  mkdirSync(folder)
-  execFileSync('mount', ['-t', 'tmpfs', 'skep-test', folder])
-  t.teardown(() => execFileSync('umount', ['-lR', folder]))
-  execFileSync('mount', ['--make-shared', folder])
-  mkdirSync(join(folder, 'sub'))
-  const bind = { type: 'bind', source: folder } as const
+  const directory = join(host.directory, 'later')
+  mkdirSync(directory)
+  execFileSync('mount', ['-t', 'tmpfs', 'skep-test', directory])
+  t.teardown(() => execFileSync('umount', ['-lR', directory]))
+  execFileSync('mount', ['--make-shared', directory])
+  mkdirSync(join(directory, 'sub'))
+  const bind = { type: 'bind', source: directory } as const
   const task = script(
     'while [ ! -e /slave/sub/x ]; do sleep 0.05; done; ls /private/sub; echo seen',
     {
@@ -222,8 +222,8 @@ t.test('what the host mounts later is seen by who asks for it', async (t) => {
   )
   await executor.prepare(task, soon())
   await executor.start(task, soon())
-  execFileSync('mount', ['-t', 'tmpfs', 'skep-test', join(folder, 'sub')])
-  writeFileSync(join(folder, 'sub/x'), '')
+  execFileSync('mount', ['-t', 'tmpfs', 'skep-test', join(directory, 'sub')])
+  writeFileSync(join(directory, 'sub/x'), '')
   await executor.wait(task.id, soon())
   t.equal(await outputOf(executor, task), 'seen\n')
   await executor.remove(task.id, soon())
@@ -316,10 +316,10 @@ t.test('what was written is bounded on the disk, and its newest part is there', 
   const [container] = runtime.containers
     .list()
     .filter(({ config }) => config.name.endsWith(task.id))
-  const folder = runtime.containers.folderOf(container?.config.id ?? '')
-  const logs = readdirSync(folder).filter((name) => name.startsWith('log'))
+  const directory = runtime.containers.directoryOf(container?.config.id ?? '')
+  const logs = readdirSync(directory).filter((name) => name.startsWith('log'))
   t.same(logs.sort(), ['log', 'log.1'])
-  const bytes = logs.map((name) => statSync(join(folder, name)).size)
+  const bytes = logs.map((name) => statSync(join(directory, name)).size)
   t.ok(Math.max(...bytes) < 20_480 + 17_000, String(bytes))
   const output = await outputOf(executor, task)
   t.match(output, /\n19998\n19999\n20000\nhalf\nend$/)
@@ -408,7 +408,7 @@ t.test('nothing is left after many rounds', async () => {
     mounts: readFileSync('/proc/self/mounts', 'utf8').split('\n').length,
     cgroups: runtime.cgroups.list().length,
     links: links().trim().split('\n').length,
-    folders: readdirSync(join(host.folder, 'runtime/containers')).length,
+    directories: readdirSync(join(host.directory, 'runtime/containers')).length,
     volumes: runtime.volumes.list().length,
     descriptors: readdirSync('/proc/self/fd').length,
   })
@@ -435,16 +435,16 @@ t.test('the next agent takes over what runs, and what has ended meanwhile', asyn
   for (const task of [runs, ends, dies, old]) await first.executor.prepare(task, soon())
   for (const task of [runs, ends, dies, old]) await first.executor.start(task, soon())
   const all = first.runtime.containers.list()
-  const folderOf = (task: typeof old): string => {
+  const directoryOf = (task: typeof old): string => {
     const found = all.find(({ config }) => config.name.endsWith(task.id))
-    return first.runtime.containers.folderOf(found?.config.id ?? '')
+    return first.runtime.containers.directoryOf(found?.config.id ?? '')
   }
-  const launcherOf = (task: typeof old): number => Number(readStatus(folderOf(task))?.launcher)
+  const launcherOf = (task: typeof old): number => Number(readStatus(directoryOf(task))?.launcher)
   first.runtime.close()
   // From here on nobody listens.
   for (const task of [dies, old]) process.kill(launcherOf(task), 'SIGKILL')
   // As if this machine had been started anew since.
-  writeFileSync(join(folderOf(old), 'boot'), 'another')
+  writeFileSync(join(directoryOf(old), 'boot'), 'another')
   await waitFor({ what: 'the end of the other', timeoutMs: 10_000 }, () => {
     const other = all.find(({ config }) => config.name.endsWith(ends.id))
     return !existsSync(`/proc/${other?.state.pid}`)

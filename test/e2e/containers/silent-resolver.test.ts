@@ -34,7 +34,7 @@ const proxy = createServer((incoming, answer) => {
   answer.on('close', () => ask.destroy())
   incoming.pipe(ask)
 })
-const socket = join(host.folder, 'proxy.sock')
+const socket = join(host.directory, 'proxy.sock')
 await once(proxy.listen(socket), 'listening')
 t.teardown(() => proxy.close().closeAllConnections())
 

@@ -31,10 +31,10 @@ t.setTimeout(timeoutMs)
 t.test("containers run where root is not the host's", async (t) => {
   const lab = await openLab({ hosts: 1 })
   t.teardown(() => lab.close())
-  const folder = lab.host(0).folder
+  const directory = lab.host(0).directory
   const plan = webImage('1.0')
   const layers = [imageArchive(plan)]
-  const images = join(folder, 'images.tar')
+  const images = join(directory, 'images.tar')
   writeFileSync(images, savedImage({ layers, names: [web], config: { Cmd: plan.command } }))
   const agent = (await agentCommandForAll(lab.host(0))).join(' ')
   const inside = `

@@ -38,18 +38,18 @@ t.teardown(() => node.close().closeAllConnections())
 async function start(
   options: PebbleOptions,
 ): Promise<{ pebble: Pebble; client: AcmeClient; http: AuthorityHttp }> {
-  const folder = mkdtempSync(join(tmpdir(), 'skep-pebble-'))
-  t.teardown(() => rmSync(folder, { recursive: true, force: true }))
+  const directory = mkdtempSync(join(tmpdir(), 'skep-pebble-'))
+  t.teardown(() => rmSync(directory, { recursive: true, force: true }))
   const pebble = await startPebble(
     {
-      folder,
+      directory,
       startOnSwitch: (name, command) =>
         new Daemon({
           name,
           enter: [],
           command,
           isForked: false,
-          logPath: join(folder, `${name}.log`),
+          logPath: join(directory, `${name}.log`),
         }),
       runOnSwitch: ([program = '', ...words]) => run(program, words, { timeoutMs: 30_000 }),
     },

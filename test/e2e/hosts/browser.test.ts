@@ -29,7 +29,7 @@ let browsers = 0
 
 /** A new browser opens the site once on each of these nodes. It finds no other name. */
 async function visit(nodes: readonly string[], root?: string): Promise<readonly Visit[]> {
-  const home = join(lab.folder, `browser-${++browsers}`)
+  const home = join(lab.directory, `browser-${++browsers}`)
   if (root !== undefined) await trust(home, root)
   mkdirSync(home, { recursive: true })
   // It has one address for a name and port: ports stand for the nodes, as behind a router that forwards them.
@@ -53,13 +53,13 @@ async function visit(nodes: readonly string[], root?: string): Promise<readonly 
 
 /** As "Import" in the browser's settings does. */
 async function trust(home: string, root: string): Promise<void> {
-  const folder = join(home, '.pki/nssdb')
-  mkdirSync(folder, { recursive: true })
+  const directory = join(home, '.pki/nssdb')
+  mkdirSync(directory, { recursive: true })
   for (const words of [
     ['-N', '--empty-password'],
     ['-A', '-n', 'root', '-t', 'C,,', '-i', root],
   ]) {
-    const ended = await run('certutil', ['-d', `sql:${folder}`, ...words], { timeoutMs: 60_000 })
+    const ended = await run('certutil', ['-d', `sql:${directory}`, ...words], { timeoutMs: 60_000 })
     if (ended.code !== 0) throw new Error(`certutil ${words.join(' ')}: ${ended.stderr}`)
   }
 }

@@ -32,15 +32,15 @@ const lab = await openLab({ hosts: 5 })
 t.teardown(() => lab.close())
 const [worker, stranger] = [lab.host(3), lab.host(4)]
 const fileOf = (name: string, text: string): string => {
-  writeFileSync(join(lab.folder, name), text)
-  return join(lab.folder, name)
+  writeFileSync(join(lab.directory, name), text)
+  return join(lab.directory, name)
 }
 
 const pebble = await startPebble(lab)
 const small = startSmallAuthorityIn(lab, () => worker.address)
 t.teardown(() => small.close())
 const smallRoot = fileOf('small.pem', small.root.certificate)
-stranger.start('httpd', ['busybox', 'httpd', '-f', '-p', '80', '-h', stranger.folder])
+stranger.start('httpd', ['busybox', 'httpd', '-f', '-p', '80', '-h', stranger.directory])
 
 // Each way to trust a private authority: as one of the machine's, and by Node's own variable.
 const env = { ...pebble.env, SSL_CERT_FILE: smallRoot }
@@ -245,21 +245,21 @@ t.test('the manager that orders is killed after each step, and there is one orde
   const [ordersBefore, finalizedBefore] = [small.count('new-order'), small.count('finalize')]
   const killed: string[] = []
   // No manager dies while it answers the command line.
-  let mended: Promise<unknown> = create('hardy', 'hardy.example', '--detach')
+  let repaired: Promise<unknown> = create('hardy', 'hardy.example', '--detach')
   small.intercept = async ({ step, from }, answer) => {
     const reply = answer()
     const agent = agents.find(({ host }) => host.address === from)
     if (step !== steps[killed.length] || agent === undefined) return reply
     killed.push(step)
     // The one before comes back first, for a majority; and only now, so that another had to take over.
-    mended = mended.then(async () => {
+    repaired = repaired.then(async () => {
       await Promise.all(agents.filter(({ pid }) => pid === undefined).map((each) => each.start()))
       await cluster.awaitNodes((lines) => lines.every(({ manager }) => manager !== 'Unreachable'), {
         index: agents.indexOf(agent),
       })
       await agent.kill()
     })
-    await mended
+    await repaired
     return reply
   }
   const living = (): Agent => agents.find(({ pid }) => pid !== undefined) ?? cluster.agent(0)
@@ -267,7 +267,7 @@ t.test('the manager that orders is killed after each step, and there is one orde
     { what: 'four deaths', timeoutMs: 4 * timeoutMs, describe },
     () => killed.length === 4,
   )
-  await mended
+  await repaired
   t.match(await visit('hardy.example', { node: living(), root: smallRoot }), 'ddd-web')
   t.equal(small.count('new-order') - ordersBefore, 1)
   t.equal(small.count('finalize') - finalizedBefore, 1)

@@ -89,7 +89,7 @@ t.test('a locked manager says that it serves no HTTPS', async (t) => {
 t.test('the released agent is said to be too old', { skip: await releasedLack() }, async (t) => {
   await agent.stop()
   agent.wipe()
-  const command = await releasedCommand(join(lab.folder, 'released'))
+  const command = await releasedCommand(join(lab.directory, 'released'))
   for (const engine of [cluster.engines[0], undefined]) {
     const how = engine === undefined ? { flags: ['--runtime', 'embedded'] } : { engine }
     const old = await startAgent(host, { command, ...how })

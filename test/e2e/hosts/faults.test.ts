@@ -130,7 +130,7 @@ eachWay('bodies come whole, bytes are counted, and nothing stays open', async (t
   }
   await until('all is closed', () => open() <= before)
   await until('all is counted', () => {
-    const [totals] = web.ingress.hostFigures()[0]?.totals ?? []
+    const [totals] = web.ingress.hostStats()[0]?.totals ?? []
     return totals?.connections === 42 && Math.min(totals.bytesIn, totals.bytesOut) > body.length
   })
 })

@@ -53,7 +53,7 @@ async function ask(url: string, ...words: readonly string[]): Promise<string> {
 }
 
 await t.test("a password in Traefik's labels is asked for, on all of its prefix", async (t) => {
-  const file = join(lab.folder, 'stack.yml')
+  const file = join(lab.directory, 'stack.yml')
   writeFileSync(file, stack)
   await manager.mustCli(
     'stack',

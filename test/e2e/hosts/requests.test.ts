@@ -70,7 +70,7 @@ t.test('name and path lead to a service, in clear and by TLS', async (t) => {
   t.match(await web.ask('https://part.test/else'), { status: 404, text: /this path of part\.test/ })
   await t.rejects(web.ask('https://other.test/'), { message: /unrecognized name/ })
   await until('the answers are counted', () =>
-    web.ingress.hostFigures().some((one) => one.serviceName === 'any' && one.answers[2] === 2),
+    web.ingress.hostStats().some((one) => one.serviceName === 'any' && one.answers[2] === 2),
   )
 })
 

@@ -28,7 +28,7 @@ for (const place of [1, 2]) {
   await importTestImages(cluster.agent(place))
 }
 await cluster.awaitNodes((lines) => lines.filter(({ status }) => status === 'Ready').length === 3)
-const root = join(cluster.lab.folder, 'root.crt')
+const root = join(cluster.lab.directory, 'root.crt')
 
 /** A page with the node's name and the port, on each of these addresses. */
 function serving(...addresses: readonly string[]): string {
@@ -136,7 +136,7 @@ await t.test('after a power cut a node serves from its disk, with no manager', a
   await cluster.lab.host(1).powerOn()
   await cluster.agent(1).start()
   await awaitPages(1, ['n2 8080'])
-  const grep = ['grep', '-r', '-l', 'PRIVATE KEY', join(cluster.agent(1).stateFolder, 'worker')]
+  const grep = ['grep', '-r', '-l', 'PRIVATE KEY', join(cluster.agent(1).stateDirectory, 'worker')]
   t.match(await cluster.lab.host(1).run(grep), { code: 1 }, 'the key lies there sealed')
 })
 

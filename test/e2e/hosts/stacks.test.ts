@@ -26,9 +26,9 @@ function deploy(
     const labels = typeof said === 'string' ? { 'skep.host': said } : said
     return [key, { image: 'web', deploy: { replicas: 0, labels } }]
   })
-  if (secret !== undefined) writeFileSync(join(lab.folder, 'tls.pem'), secret)
+  if (secret !== undefined) writeFileSync(join(lab.directory, 'tls.pem'), secret)
   const secrets = secret === undefined ? {} : { secrets: { tls: { file: './tls.pem' } } }
-  const path = join(lab.folder, 'stack.yml')
+  const path = join(lab.directory, 'stack.yml')
   writeFileSync(path, JSON.stringify({ services: Object.fromEntries(all), ...secrets }))
   const words = ['--detach=true', '--resolve-image=never', ...flags, '-c', path, stack]
   return agent.cli('stack', 'deploy', ...words)

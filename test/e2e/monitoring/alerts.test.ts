@@ -37,11 +37,11 @@ t.test('what is no target is refused, by docker too and in a stack file', async 
 
 /** A stack with a target that holds this. */
 function deploy(content: string) {
-  const folder = manager.host.folder
-  writeFileSync(join(folder, 'url'), content)
+  const directory = manager.host.directory
+  writeFileSync(join(directory, 'url'), content)
   const chat = { file: './url', labels: { 'skep.alert': '{"text":{{json .Message}}}' } }
   const idle = { image: 'idle.example/none', deploy: { replicas: 0 } }
-  const path = join(folder, 'stack.yml')
+  const path = join(directory, 'stack.yml')
   writeFileSync(path, JSON.stringify({ services: { idle }, secrets: { chat } }))
   return manager.cli('stack', 'deploy', '--detach', '--resolve-image', 'never', '-c', path, 'ops')
 }

@@ -16,7 +16,7 @@ t.teardown(desk.close)
 let played = 0
 
 async function open(t: Test, size: Size) {
-  const agent = await playAgent(join(desk.folder, `${++played}.sock`), size)
+  const agent = await playAgent(join(desk.directory, `${++played}.sock`), size)
   t.teardown(agent.close)
   const { tab, link } = await desk.open(agent.url)
   await tab.setScreen({ width: 1280, theme: 'light' })

@@ -24,7 +24,7 @@ const [first, second, third] = agents
 await first.mustCli('init', '--acme', 'off')
 const token = await first.mustCli('token', 'manager', '-q')
 for (const agent of [second, third]) await agent.mustCli('join', token)
-const archive = join(lab.folder, 'shell.tar')
+const archive = join(lab.directory, 'shell.tar')
 writeFileSync(archive, imageArchive(shellImage()))
 await third.mustCli('image', 'import', archive, 'skep/shell:1')
 await first.mustCli(
@@ -33,12 +33,12 @@ await first.mustCli(
 )
 
 // As docs/seeing.md has it, but more often.
-const config = join(lab.folder, 'prometheus.yml')
+const config = join(lab.directory, 'prometheus.yml')
 const job = { job_name: 'skep', honor_labels: true, static_configs: [{ targets }] }
 writeFileSync(config, JSON.stringify({ global: { scrape_interval: '2s' }, scrape_configs: [job] }))
 const prometheus = lab.startOnSwitch('prometheus', [
   ...['prometheus', `--config.file=${config}`, '--web.listen-address=10.99.0.1:9090'],
-  `--storage.tsdb.path=${join(lab.folder, 'tsdb')}`,
+  `--storage.tsdb.path=${join(lab.directory, 'tsdb')}`,
 ])
 t.teardown(() => prometheus.kill())
 
@@ -87,7 +87,7 @@ t.test('when the leader dies the same series go on, and so does the page', async
   t.match(await look.next('log', ({ type }) => type === 'log'), {
     lines: [{ task: 'web.1', node: 'n3', text: 'hello' }],
   })
-  await look.next('figures', (line) => line.type === 'figures' && line.value.Tasks.length === 1)
+  await look.next('usage', (line) => line.type === 'usage' && line.value.Tasks.length === 1)
   t.match(JSON.parse((await page.ask({ path: '/ports?service=web' })).text), {
     Ports: [{ PublishedPort: 8080 }],
   })
@@ -102,7 +102,12 @@ t.test('when the leader dies the same series go on, and so does the page', async
 })
 
 t.test('a taken address is refused before an agent starts', async (t) => {
-  const own = ['--state-dir', join(lab.folder, 'other'), '--socket', join(lab.folder, 'other.sock')]
+  const own = [
+    '--state-dir',
+    join(lab.directory, 'other'),
+    '--socket',
+    join(lab.directory, 'other.sock'),
+  ]
   const words = [
     ...own,
     '--listen-addr',

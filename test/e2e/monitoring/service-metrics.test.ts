@@ -5,7 +5,12 @@ import { request } from 'node:http'
 import { join } from 'node:path'
 import { createInterface } from 'node:readline'
 import t from 'tap'
-import type { Figures, History, Points, ServiceTrends } from '../../../core/figures/figures.ts'
+import type {
+  History,
+  Points,
+  ServiceTrends,
+  UsageSnapshot,
+} from '../../../core/figures/figures.ts'
 import { run } from '../../../scripts/process.ts'
 import { type Agent, agentCommand, startAgent } from '../../support/agent.ts'
 import { startEngine } from '../../support/engine.ts'
@@ -18,7 +23,7 @@ t.setTimeout(600_000)
 const timeoutMs = 120_000
 const lack = await releasedLack()
 const lab = await openLab({ hosts: lack === undefined ? 3 : 2 })
-const tmuxSocket = join(lab.folder, 'tmux.sock')
+const tmuxSocket = join(lab.directory, 'tmux.sock')
 const tmux = async (...words: readonly string[]): Promise<string> =>
   (await run('tmux', ['-u', '-f', '/dev/null', '-S', tmuxSocket, ...words], { timeoutMs })).stdout
 t.teardown(async () => {
@@ -40,10 +45,10 @@ const get = async <T>(query: string, agent: Agent = manager): Promise<T> =>
   (await agent.json({ path: `/skep/figures?${query}` })) as T
 
 /** The first line of followed figures that is as wanted. */
-async function awaitFigures(
+async function awaitUsage(
   query: string,
-  isWanted: (figures: Figures) => boolean,
-): Promise<Figures> {
+  isWanted: (usage: UsageSnapshot) => boolean,
+): Promise<UsageSnapshot> {
   const path = `/skep/figures?follow=true&${query}`
   const call = request({ socketPath: manager.socket, path, signal: AbortSignal.timeout(timeoutMs) })
   let last = ''
@@ -63,7 +68,7 @@ async function awaitFigures(
   throw new Error(`no figures for which ${isWanted}: ${last}`)
 }
 
-const serviceIn = ({ Services }: Figures, name: string) =>
+const serviceIn = ({ Services }: UsageSnapshot, name: string) =>
   Services.find(({ Name }) => Name === name)
 const create = (name: string, ...words: readonly string[]): Promise<string> =>
   manager.mustCli('service', 'create', '--detach', '--no-resolve-image', '--name', name, ...words)
@@ -78,7 +83,7 @@ t.test('outside a cluster there are none', async (t) => {
 t.test('nodes without containers have figures of now, and no history', async (t) => {
   await manager.mustCli('swarm', 'init')
   await worker.mustCli('join', await token())
-  const { Nodes, Services, Missed, EveryMs } = await get<Figures>('')
+  const { Nodes, Services, Missed, EveryMs } = await get<UsageSnapshot>('')
   t.match(Nodes, [
     { Name: 'n1', Tasks: 0, Cpu: Number, Sent: Number },
     { Name: 'n2', Disk: Number },
@@ -95,9 +100,9 @@ const burn = `trap 'exit 0' TERM
 
 t.test('tasks that take the place of others are in the figures', async (t) => {
   await create('burner', '--mode', 'global', 'skep/shell:1', 'sh', '-c', burn)
-  const haveBurnt = (figures: Figures): boolean =>
-    (serviceIn(figures, 'burner')?.Memory ?? 0) > 40 * 2 ** 20
-  const burnt = await awaitFigures('service=burner', haveBurnt)
+  const haveBurnt = (usage: UsageSnapshot): boolean =>
+    (serviceIn(usage, 'burner')?.Memory ?? 0) > 40 * 2 ** 20
+  const burnt = await awaitUsage('service=burner', haveBurnt)
   // Both are replaced before any minute is over: what they have used must not go with them.
   await manager.mustCli(
     'service',
@@ -108,11 +113,10 @@ t.test('tasks that take the place of others are in the figures', async (t) => {
     '0',
     'burner',
   )
-  const anew = await awaitFigures(
+  const anew = await awaitUsage(
     'service=burner',
-    (figures) =>
-      haveBurnt(figures) &&
-      figures.Tasks.every(({ ID }) => burnt.Tasks.every((old) => old.ID !== ID)),
+    (usage) =>
+      haveBurnt(usage) && usage.Tasks.every(({ ID }) => burnt.Tasks.every((old) => old.ID !== ID)),
   )
   await create(
     'web',
@@ -129,22 +133,19 @@ t.test('tasks that take the place of others are in the figures', async (t) => {
 t.test(
   'a service is the sum of its tasks on all nodes, which come if they are asked for',
   async (t) => {
-    const figures = await awaitFigures(
+    const usage = await awaitUsage(
       'service=burner',
       (one) => serviceIn(one, 'plain')?.Cpu !== undefined,
     )
-    const sum = figures.Tasks.reduce((all, { Memory = 0 }) => all + Memory, 0)
-    t.same(
-      figures.Tasks.map(({ NodeID }) => NodeID).sort(),
-      figures.Nodes.map(({ ID }) => ID).sort(),
-    )
-    t.ok(Math.abs(sum / (serviceIn(figures, 'burner')?.Memory ?? 0) - 1) < 0.002)
+    const sum = usage.Tasks.reduce((all, { Memory = 0 }) => all + Memory, 0)
+    t.same(usage.Tasks.map(({ NodeID }) => NodeID).sort(), usage.Nodes.map(({ ID }) => ID).sort())
+    t.ok(Math.abs(sum / (serviceIn(usage, 'burner')?.Memory ?? 0) - 1) < 0.002)
     t.equal(
-      serviceIn(figures, 'plain')?.Sent,
+      serviceIn(usage, 'plain')?.Sent,
       undefined,
       "the host's network is counted for the node alone",
     )
-    t.same((await get<Figures>('')).Tasks, [])
+    t.same((await get<UsageSnapshot>('')).Tasks, [])
   },
 )
 
@@ -152,8 +153,8 @@ t.test(
   'connections and bytes count where the task runs, by whichever node they come',
   async (t) => {
     let isSeen = false
-    const seen = awaitFigures('', (figures) => {
-      const { Connections = 0, Sent = 0 } = serviceIn(figures, 'web') ?? {}
+    const seen = awaitUsage('', (usage) => {
+      const { Connections = 0, Sent = 0 } = serviceIn(usage, 'web') ?? {}
       return Connections > 0 && Sent > 0
     }).finally(() => {
       isSeen = true
@@ -167,8 +168,8 @@ t.test(
 )
 
 t.test('a worker tells of itself alone', async (t) => {
-  const figures = await get<Figures>('service=web', worker)
-  t.match(figures, {
+  const usage = await get<UsageSnapshot>('service=web', worker)
+  t.match(usage, {
     IsAlone: true,
     Nodes: { length: 1, 0: { Name: 'n2', Tasks: 2 } },
     Tasks: { length: 1 },
@@ -247,7 +248,7 @@ t.test(
   'a node of the release is named, and the others are shown',
   { skip: lack ?? false },
   async (t) => {
-    const command = await releasedCommand(join(lab.folder, 'released'))
+    const command = await releasedCommand(join(lab.directory, 'released'))
     const old = await startAgent(lab.host(2), { command, flags })
     await old.mustCli(
       'swarm',
@@ -258,7 +259,7 @@ t.test(
       await token(),
       manager.host.address,
     )
-    const { Nodes } = await awaitFigures('', ({ Missed }) =>
+    const { Nodes } = await awaitUsage('', ({ Missed }) =>
       /too old.*upgrade it/.test(Missed[0]?.Reason ?? ''),
     )
     t.same(
@@ -270,7 +271,7 @@ t.test(
       stderr: /tells no figures: upgrade it/,
     })
     await old.mustCli('swarm', 'leave')
-    await awaitFigures('', ({ Missed }) => Missed.length === 0)
+    await awaitUsage('', ({ Missed }) => Missed.length === 0)
     await manager.mustCli('node', 'rm', '--force', 'n3')
     await old.stop()
   },
@@ -278,13 +279,13 @@ t.test(
 
 t.test('a node that is cut off is named until it is back', async (t) => {
   lab.host(1).cut()
-  const lost = await awaitFigures('', ({ Missed }) => Missed[0]?.Reason === 'the node is down')
+  const lost = await awaitUsage('', ({ Missed }) => Missed[0]?.Reason === 'the node is down')
   t.match(lost, { Nodes: { length: 1 }, Missed: [{ Name: 'n2' }] })
   t.match(await get<History>('history=true&service=web'), { Missed: [{ Name: 'n2' }] })
   const top = await manager.cli('top', '--format', '{{.Name}}')
   t.match(top, { code: 0, stderr: 'WARNING: the figures of n2 are missing: the node is down' })
-  lab.host(1).mend()
-  await awaitFigures('', ({ Nodes }) => Nodes.length === 2)
+  lab.host(1).repair()
+  await awaitUsage('', ({ Nodes }) => Nodes.length === 2)
   t.match(await get<History>('history=true&node=n2'), {
     Missed: { length: 0 },
   })
@@ -294,7 +295,7 @@ t.test(
   'on a metered link they come each ten seconds, and a node that is silent is not waited for',
   async (t) => {
     await manager.mustCli('swarm', 'update', '--link', 'metered')
-    await awaitFigures('', ({ EveryMs }) => EveryMs === 10_000)
+    await awaitUsage('', ({ EveryMs }) => EveryMs === 10_000)
     worker.pause()
     const { Missed } = await get<History>('history=true&service=burner').finally(() =>
       worker.resume(),

@@ -48,7 +48,7 @@ t.test(
 )
 
 t.test('a backup is noted', async (t) => {
-  await cluster.must(1, 'backup', `${cluster.lab.host(1).folder}/cluster.backup`)
+  await cluster.must(1, 'backup', `${cluster.lab.host(1).directory}/cluster.backup`)
   const line = (await cluster.agent(0).json({ path: '/skep/overview' })) as OverviewChange
   t.type(line.Cluster?.LastBackupMs, 'number')
 })

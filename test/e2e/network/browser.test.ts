@@ -33,7 +33,7 @@ t.test('a browser sees the page on every node, through a rolling update', async 
   const program = join(import.meta.dirname, '../support/browser.program.ts')
   const browser = cluster.lab.startOnSwitch('browser', [
     ...[process.execPath, '--disable-warning=ExperimentalWarning', program],
-    ...[join(cluster.lab.folder, 'profile'), ...urls],
+    ...[join(cluster.lab.directory, 'profile'), ...urls],
   ])
   const visits = (): readonly Visit[] =>
     browser

@@ -8,7 +8,7 @@ import { join } from 'node:path'
 import t, { type Test } from 'tap'
 import { systemClock } from '../../../agent/base/clock.ts'
 import type { RuntimeNetwork } from '../../../agent/containers/runtime/network/network.ts'
-import { startUpkeep } from '../../../agent/daemon/upkeep.ts'
+import { startRepairLoop } from '../../../agent/daemon/upkeep.ts'
 import { Firewalld } from '../../../agent/firewall/firewalld.ts'
 import { Forwarding, forwardingFile } from '../../../agent/firewall/forwarding.ts'
 import { closedPorts } from '../../../agent/firewall/other-firewalls.ts'
@@ -147,49 +147,49 @@ t.test('what other programs take from the kernel is put back, as soon as it says
   const honey = async (): Promise<true | undefined> =>
     (await lan.ask('10.9.1.1', 8081)) === 'honey' || undefined
   await waitFor({ what: 'published port', timeoutMs: 10_000 }, honey)
-  t.same(runtime.networks.mend(), [], 'nothing to mend')
+  t.same(runtime.networks.repair(), [], 'nothing to mend')
   execFileSync('nft', ['flush', 'ruleset'])
   t.equal(await lan.ask('10.9.2.2', 80), 'plant', 'the host is open')
 
-  const mended: string[] = []
-  const stop = startUpkeep({
+  const repaired: string[] = []
+  const stop = startRepairLoop({
     clock: systemClock,
     log: () => undefined,
     watch: watchKernelChanges,
-    menders: () => [
+    repairers: () => [
       () => {
-        const found = runtime.networks.mend()
-        mended.push(...found)
+        const found = runtime.networks.repair()
+        repaired.push(...found)
         return found
       },
     ],
   })
   t.teardown(stop)
-  const awaitMended = async (...what: readonly string[]): Promise<void> => {
-    const isMended = (): true | undefined =>
-      what.every((each) => mended.includes(each)) || undefined
-    await waitFor({ what: what.join(), timeoutMs: 10_000 }, isMended)
+  const awaitRepaired = async (...what: readonly string[]): Promise<void> => {
+    const isRepaired = (): true | undefined =>
+      what.every((each) => repaired.includes(each)) || undefined
+    await waitFor({ what: what.join(), timeoutMs: 10_000 }, isRepaired)
     await waitFor({ what: `published port after ${what.join()}`, timeoutMs: 10_000 }, honey)
   }
   execFileSync('nft', ['flush', 'ruleset'])
   setSysctl('net/ipv4/ip_forward', '0')
   execFileSync('ip', ['address', 'flush', 'dev', 'skep0'])
-  await awaitMended('table skep-runtime', 'forwarding', 'bridge skep0')
+  await awaitRepaired('table skep-runtime', 'forwarding', 'bridge skep0')
   execFileSync('nft', ['delete', 'table', 'inet', 'skep-forward'])
   execFileSync('ip', ['link', 'delete', 'skep0'])
   // As on a line of PPPoE, or in most clouds.
   execFileSync('ip', ['link', 'set', 'eth0', 'mtu', '1400'])
   execFileSync('ip', ['route', 'add', 'default', 'via', '10.9.1.2'])
-  await awaitMended('table skep-forward', '1 ports of bridges')
+  await awaitRepaired('table skep-forward', '1 ports of bridges')
   const client = await runToEnd(executor, script('cat /sys/class/net/eth0/mtu'))
   t.equal(client.output, '1400\n', "no larger than the host's own way outside takes")
   execFileSync('ip', ['route', 'delete', 'default'])
   execFileSync('ip', ['link', 'set', 'eth0', 'mtu', '1500'])
   // As ufw does it, at its start and at each reload.
   for (const words of ['-P FORWARD DROP', '-F FORWARD']) {
-    mended.length = 0
+    repaired.length = 0
     execFileSync('iptables', words.split(' '))
-    await awaitMended("the way through another program's firewall")
+    await awaitRepaired("the way through another program's firewall")
   }
   const shown = execFileSync('iptables', ['-S', 'FORWARD'], { encoding: 'utf8' })
   t.match(shown, /-A FORWARD -i skep0 .*-j ACCEPT/, 'iptables can still read its table')
@@ -227,8 +227,8 @@ t.test("another engine's containers get out, and keep the way when ours are gone
 
 t.test('virtual machines on a bridge of the LAN reach each other, and no other link', async (t) => {
   setSysctl('net/ipv4/ip_forward', '0')
-  const folder = mkdtempSync(join(tmpdir(), 'skep-forwarding-'))
-  t.teardown(() => rmSync(folder, { recursive: true }))
+  const directory = mkdtempSync(join(tmpdir(), 'skep-forwarding-'))
+  t.teardown(() => rmSync(directory, { recursive: true }))
   const [one, other] = [openNeighbor('vnet0', 5, 'br0'), openNeighbor('vnet1', 5, 'br0')]
   t.teardown(() => [one, other].forEach((machine) => void machine.close()))
   const netlink = new Netlink()
@@ -242,7 +242,7 @@ t.test('virtual machines on a bridge of the LAN reach each other, and no other l
   one.answer(80, 'one')
   other.routeByHost('10.9.2.0/24')
   plant.routeByHost('10.9.5.0/24')
-  const forwarding = new Forwarding(join(folder, forwardingFile))
+  const forwarding = new Forwarding(join(directory, forwardingFile))
   forwarding.guard([])
   forwarding.open([4, 6])
   t.teardown(() => forwarding.close())
@@ -253,12 +253,12 @@ t.test('virtual machines on a bridge of the LAN reach each other, and no other l
 
 t.test('firewalld is asked to trust the bridges of containers', async (t) => {
   // What it answers to, with the rules that it writes: the whole one is a kind in scripts/lab/machines.ts.
-  const folder = mkdtempSync(join(tmpdir(), 'skep-firewalld-'))
+  const directory = mkdtempSync(join(tmpdir(), 'skep-firewalld-'))
   const path = process.env['PATH']
   t.teardown(() => {
     process.env['PATH'] = path
     execFileSync('nft', ['delete', 'table', 'inet', 'firewalld'])
-    rmSync(folder, { recursive: true, force: true })
+    rmSync(directory, { recursive: true, force: true })
   })
   const program = `#!/bin/sh
 for word; do case $word in
@@ -266,8 +266,8 @@ for word; do case $word in
   --remove-interface=*) nft flush chain inet firewalld zones ;;
 esac; done
 `
-  writeFileSync(join(folder, 'firewall-cmd'), program, { mode: 0o755 })
-  process.env['PATH'] = `${folder}:${path}`
+  writeFileSync(join(directory, 'firewall-cmd'), program, { mode: 0o755 })
+  process.env['PATH'] = `${directory}:${path}`
   const firewalld = new Firewalld()
   t.equal(firewalld.trust(['skep0']), true, 'it does not run')
   execFileSync('nft', ['add table inet firewalld; add chain inet firewalld zones'])

@@ -83,7 +83,7 @@ t.test('datagrams cross nodes and come back', async (t) => {
   const lend = (path: string, target = path): readonly string[] => [
     ...['--mount', `type=bind,source=${path},target=${target},readonly`],
   ]
-  const program = join(cluster.lab.host(worker).folder, 'echo.cjs')
+  const program = join(cluster.lab.host(worker).directory, 'echo.cjs')
   writeFileSync(program, echoProgram)
   await cluster.must(
     ...([
@@ -242,7 +242,7 @@ t.test(
       return /(broken by \w+|ended)/.exec(reader.log())?.[1]
     })
     t.equal(end, 'broken by ECONNRESET')
-    cluster.lab.host(worker).mend()
+    cluster.lab.host(worker).repair()
     await reader.stop()
   },
 )

@@ -306,7 +306,7 @@ t.test('a connection lives on while its task does, and is reset when that is gon
   const { names, errors } = await client.stop()
   t.same(Object.keys(names), ['n2'])
   t.match(errors, [/ECONNRESET|EPIPE/])
-  n2.mend()
+  n2.repair()
 })
 
 t.test('a UDP client that never pauses is with a living task within a second', async (t) => {
@@ -319,7 +319,7 @@ t.test('a UDP client that never pauses is with a living task within a second', a
   services.setState(stateOf(tasks.filter((each) => each !== host).map((each) => endpoint(each))))
   const { atMs = Number.POSITIVE_INFINITY, name: other } = await client.heard(name)
   t.ok(atMs - goneMs < 1_000, `${other} answers after ${atMs - goneMs} ms`)
-  host.mend()
+  host.repair()
   const stopping = tasks.find((each) => each.name === other) ?? n3
   const rest = tasks.filter((each) => each !== host && each !== stopping)
   const stoppedMs = Date.now()
@@ -479,7 +479,7 @@ t.test('without free descriptors names go on, and new containers get theirs late
 t.test('nothing leaks in 200 rounds', async (t) => {
   const own = startServices()
   own.setState(stateOf([endpoint(n2)]))
-  const netns = join(lab.folder, 'netns')
+  const netns = join(lab.directory, 'netns')
   const open = (): number => readdirSync('/proc/self/fd').length
   async function attachAndDetach(round: number): Promise<void> {
     symlinkSync(netnsOf(asker), netns)
@@ -590,7 +590,7 @@ interface NamesNode {
 /** Orders to names-node.program.ts in the host's namespace. */
 function startNode(host: Host, resolvers: readonly string[] = ['127.0.0.9']): NamesNode {
   const program = join(import.meta.dirname, '../support/names-node.program.ts')
-  const resolvConf = join(host.folder, 'names-resolv.conf')
+  const resolvConf = join(host.directory, 'names-resolv.conf')
   const setResolvers = (all: readonly string[]): void => {
     const lines = all.map((resolver) => `nameserver ${resolver}\n`)
     writeFileSync(resolvConf, `${lines.join('')}search corp.example\n`)

@@ -26,7 +26,7 @@ const relay = createServer((near: Socket) => {
   near.on('close', () => far.destroy()).pipe(far)
   far.on('data', (bytes) => void held.then(() => near.write(bytes)))
   far.on('close', () => void held.then(() => near.end()))
-}).listen(join(host.folder, 'relay.sock'))
+}).listen(join(host.directory, 'relay.sock'))
 t.teardown(async () => {
   relay.close()
   await lab.close()

@@ -46,14 +46,14 @@ async function udp(port: number): Promise<string> {
 }
 
 t.test('one service publishes several ports, TCP and UDP, and one that was picked', async (t) => {
-  writeFileSync(join(host.folder, 'echo.cjs'), echoProgram)
+  writeFileSync(join(host.directory, 'echo.cjs'), echoProgram)
   const script = 'echo page > /www/index.html; httpd -p 8080 -h /www; exec /lent/node /echo.cjs'
   await node.create(
     ...(['many', '-p', '8080:8080', '-p', '5353:5353/udp', '-p', '8080'] as const),
     ...['-p', 'published=9001,target=8080', '--replicas', '2'],
     ...['--mount', lend(dirname(process.execPath), '/lent'), '--mount', lend('/usr')],
     ...['--mount', lend('/lib'), '--mount', lend('/lib64')],
-    ...['--mount', lend(join(host.folder, 'echo.cjs'), '/echo.cjs')],
+    ...['--mount', lend(join(host.directory, 'echo.cjs'), '/echo.cjs')],
     ...[shell, 'sh', '-c', script],
   )
   await node.awaitRunning('many', { count: 2 })

@@ -23,9 +23,9 @@ t.teardown(() => bareLab.close())
 const bareNode = await openBareNode(bareLab, bareLab.host(0), engineFlags)
 await bareNode.must('swarm', 'init')
 
-const envFile = join(node.lab.folder, 'env')
+const envFile = join(node.lab.directory, 'env')
 writeFileSync(envFile, '# a comment\nFROM_FILE=1\nB=file\n')
-const file = join(node.lab.folder, 'file')
+const file = join(node.lab.directory, 'file')
 writeFileSync(file, 'text\n')
 
 type Run = (...args: readonly string[]) => Promise<string>
@@ -36,7 +36,7 @@ interface Way {
   readonly run: Run
   readonly port: number
   /** Docker's API of its containers, and the folder of its host. */
-  readonly engine: { readonly url: string; readonly host: { readonly folder: string } }
+  readonly engine: { readonly url: string; readonly host: { readonly directory: string } }
 }
 
 const real: Way = {
@@ -199,7 +199,7 @@ async function containerOf(way: Way, isFirst: boolean): Promise<ContainerJson> {
   const { port, engine } = way
   const text = (await mustDocker({ host: engine.url }, 'inspect', await newestOf(way, isFirst)))
     .replaceAll(new RegExp(`"${port}"|"${port + 10}"`, 'g'), '"1"')
-    .replaceAll(engine.host.folder, '')
+    .replaceAll(engine.host.directory, '')
   const [{ Path, Args, Config, HostConfig, Mounts }] = JSON.parse(text) as [ContainerJson]
   const labels = Object.entries(Config.Labels).filter(
     ([key]) => !(key in added) && !key.startsWith('com.docker.swarm.'),
@@ -300,7 +300,7 @@ t.test('update', async (t) => {
 t.test('templates see the task, its node and the other files', async (t) => {
   const text =
     '{{.Node.Hostname}} {{.Service.Name}} {{.Task.Slot}} {{secret "secret-one"}} {{env "X"}} {{.Service.Labels.a}}'
-  const path = join(node.lab.folder, 'template')
+  const path = join(node.lab.directory, 'template')
   writeFileSync(path, text)
   await node.must('config', 'create', '--template-driver', 'golang', 'told', path)
   const env = ['--env', 'X={{.Service.Name}}/{{.Node.Platform}}', '--env', 'S={{.Task.Slot}}']

@@ -106,7 +106,7 @@ t.test('a scheduled job waits for its time', async (t) => {
 })
 
 t.test('a stack waits for its migration, and keeps what it has when that fails', async (t) => {
-  const path = join(node.lab.folder, 'shop.yml')
+  const path = join(node.lab.directory, 'shop.yml')
   const deploy = (version: number, migration: string): ReturnType<typeof node.agent.cli> => {
     writeFileSync(
       path,

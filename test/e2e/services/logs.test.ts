@@ -82,7 +82,7 @@ t.test('a node that cannot be reached is named once, and the rest is shown', asy
     t.equal(ended.stderr.match(/warning: incomplete log stream/g)?.length, 1, ended.stderr)
     t.match(ended.stderr, `node ${gone.name} is not available`, how)
   }
-  gone.mend()
+  gone.repair()
   await cluster.awaitNodes((lines) => lines.every(({ status }) => status === 'Ready'))
   await waitFor({ what: 'logs of all nodes', timeoutMs: 20_000 }, async () => {
     const text = await cluster.must(0, 'service', 'logs', 'talk')

@@ -16,11 +16,11 @@ const password = 'hunter2-7f3a9c-never-on-a-disk'
 const settings = 'listen=8080-5d1e-never-on-a-disk'
 
 const node = await openOneNode(t)
-const passwordFile = join(node.lab.folder, 'password')
-const settingsFile = join(node.lab.folder, 'settings')
+const passwordFile = join(node.lab.directory, 'password')
+const settingsFile = join(node.lab.directory, 'settings')
 writeFileSync(passwordFile, password)
 writeFileSync(settingsFile, settings)
-const tasksFolder = join(node.host.folder, 'tasks')
+const tasksDirectory = join(node.host.directory, 'tasks')
 
 /** Runs `agent ARGS` with this standard input. */
 async function agentWith(input: string | Uint8Array, ...args: readonly string[]) {
@@ -43,7 +43,7 @@ async function owner(task: TaskJson | undefined, path: string): Promise<string> 
 
 /** The folders of tasks on the node's tmpfs, as the host itself sees them. */
 async function placed(): Promise<readonly string[]> {
-  const listed = await node.host.run(['find', tasksFolder, '-mindepth', '2', '-maxdepth', '2'])
+  const listed = await node.host.run(['find', tasksDirectory, '-mindepth', '2', '-maxdepth', '2'])
   return listed.stdout.split('\n').filter((line) => line !== '')
 }
 
@@ -103,7 +103,7 @@ t.test('what breaks a rule is refused in the words of Swarm', async (t) => {
     `${rpc} InvalidArgument desc = invalid name, only 64`,
     ...['secret', 'create', '.x', passwordFile],
   )
-  const big = join(node.lab.folder, 'big')
+  const big = join(node.lab.directory, 'big')
   writeFileSync(big, Buffer.alloc(500 * 1024, 'x'))
   await sameRefusal(
     t,
@@ -199,12 +199,12 @@ t.test('nothing of it is written to a disk, to the engine or to a log', async (t
   for (const text of [password, settings]) {
     const encoded = Buffer.from(text).toString('base64').slice(0, 24)
     // From outside the host, where its mounts in memory are not seen: what its disk holds.
-    const grep = ['-rlF', '-e', text, '-e', encoded, node.host.folder]
+    const grep = ['-rlF', '-e', text, '-e', encoded, node.host.directory]
     const found = await run('grep', grep, { timeoutMs: 60_000 })
     t.equal(found.stdout, '', `${text} is in no file`)
   }
   t.same(
-    readdirSync(tasksFolder).flatMap((id) => readdirSync(join(tasksFolder, id))),
+    readdirSync(tasksDirectory).flatMap((id) => readdirSync(join(tasksDirectory, id))),
     [],
   )
   const [task] = await node.tasks('web')
@@ -330,12 +330,12 @@ t.test('an update gives new tasks other files, by both CLIs', async (t) => {
 
 t.test('kill -9 of the agent: the task keeps its files, and strays are swept', async (t) => {
   const [before] = await node.awaitRunning('web', { count: 1 })
-  const [folder = ''] = await placed()
-  const stray = `${join(folder, '..')}/${'z'.repeat(25)}`
-  await node.host.run(['mkdir', stray, `${join(folder, '..')}/.unfinished`])
+  const [directory = ''] = await placed()
+  const stray = `${join(directory, '..')}/${'z'.repeat(25)}`
+  await node.host.run(['mkdir', stray, `${join(directory, '..')}/.unfinished`])
   await node.agent.restart('kill')
   await awaitPlaced(1)
-  t.same(await placed(), [folder])
+  t.same(await placed(), [directory])
   const [after] = await node.awaitRunning('web', { count: 1 })
   t.equal(after?.ID, before?.ID)
   t.equal(await inside(after, 'cat /run/secrets/pw'), password)
@@ -409,10 +409,10 @@ t.test('events tell of both kinds', async (t) => {
 })
 
 t.test('a node that leaves takes its place in memory away', async (t) => {
-  t.match((await node.host.run(['cat', '/proc/mounts'])).stdout, `tmpfs ${tasksFolder}`)
+  t.match((await node.host.run(['cat', '/proc/mounts'])).stdout, `tmpfs ${tasksDirectory}`)
   await node.must('swarm', 'leave', '--force')
-  t.notMatch((await node.host.run(['cat', '/proc/mounts'])).stdout, `tmpfs ${tasksFolder}`)
-  t.notOk(existsSync(tasksFolder))
+  t.notMatch((await node.host.run(['cat', '/proc/mounts'])).stdout, `tmpfs ${tasksDirectory}`)
+  t.notOk(existsSync(tasksDirectory))
 })
 
 t.test('where nothing can be mounted a task is refused, and nothing is written', async (t) => {
@@ -426,7 +426,9 @@ t.test('where nothing can be mounted a task is refused, and nothing is written',
   await node.must('secret', 'create', 'pw', passwordFile)
   await node.create('web', '--restart-condition', 'none', '--secret', 'pw', shell)
   await node.awaitPs('web', /Rejected .*kept in memory only.* not permitted .*run as root/)
-  const found = await run('grep', ['-rlF', '-e', password, node.host.folder], { timeoutMs: 60_000 })
+  const found = await run('grep', ['-rlF', '-e', password, node.host.directory], {
+    timeoutMs: 60_000,
+  })
   t.equal(found.stdout, '')
   await node.remove('web')
 })

@@ -11,7 +11,7 @@ import { waitFor } from '../../support/wait.ts'
 import { openOneNode, type TaskJson } from '../support/one-node.ts'
 import { normalise, printed } from '../support/transcript.ts'
 
-const folder = join(import.meta.dirname, '../../agent/cli/fixtures/stacks')
+const directory = join(import.meta.dirname, '../../agent/cli/fixtures/stacks')
 /** What database.yml asks of the environment. */
 process.env['DB_NAME'] = 'shop'
 
@@ -43,7 +43,7 @@ const agent: Cli = (...args) => node.agent.cli(...args)
 const docker: Cli = (...args) => node.docker(...args)
 
 function deploy(cli: Cli, stack: Stack): Promise<Ended> {
-  const paths = stacks[stack].files.flatMap((file) => ['-c', join(folder, file)])
+  const paths = stacks[stack].files.flatMap((file) => ['-c', join(directory, file)])
   return cli('stack', 'deploy', '--detach=true', '--resolve-image=never', ...paths, stack)
 }
 
@@ -135,7 +135,7 @@ t.test('a file of today runs as it says', async (t) => {
   const made = await mkdtemp(join(tmpdir(), 'skep-today-'))
   t.teardown(() => rm(made, { recursive: true, force: true }))
   Object.assign(process.env, { MADE: made, TODAY_TOKEN: 'from outside' })
-  const deployed = await agent('stack', 'deploy', '-c', join(folder, 'today.yaml'))
+  const deployed = await agent('stack', 'deploy', '-c', join(directory, 'today.yaml'))
   t.equal(deployed.code, 0, deployed.stderr)
   t.match(deployed.stderr, /left out, as their profiles are not asked for: shell \(debug\)/)
   await node.awaitRunning('today_web', { count: 1, image: 'shop/web:1.0' })
@@ -151,7 +151,7 @@ t.test('a file of today runs as it says', async (t) => {
   t.match(seen, /^Seccomp:\s+0$/m)
   t.match(seen, /^750 5 directory\n\d+ 0 directory\n\d+ 0 character special file$/m)
   t.match(seen, /^from outsidehello today$/m)
-  const diff = await agent('stack', 'diff', '-c', join(folder, 'today.yaml'))
+  const diff = await agent('stack', 'diff', '-c', join(directory, 'today.yaml'))
   t.equal(diff.stdout, 'Nothing would change in stack today\n')
   t.equal((await agent('stack', 'rm', '--detach=false', 'today')).code, 0)
 })

@@ -22,7 +22,7 @@ t.teardown(() => lab.close())
 
 /** Where the volumes of a host are. */
 function volumesOf(host: Host): string {
-  return join(host.folder, host.name === 'n3' ? 'data/volumes' : 'state/runtime/volumes')
+  return join(host.directory, host.name === 'n3' ? 'data/volumes' : 'state/runtime/volumes')
 }
 
 /** An engine that starts mounts its folder over itself where it is no mount yet, and would hide the disk. */
@@ -32,7 +32,7 @@ const mountScript = `
   mount --bind "$1" "$2"`
 
 async function mount(host: Host): Promise<void> {
-  const words = ['sh', '-ec', mountScript, 'mount', join(host.folder, 'disk'), volumesOf(host)]
+  const words = ['sh', '-ec', mountScript, 'mount', join(host.directory, 'disk'), volumesOf(host)]
   const { code, stderr } = await host.run(words)
   if (code !== 0) throw new Error(stderr)
 }
@@ -71,7 +71,7 @@ async function create(name: Name, ...flags: readonly string[]): Promise<void> {
 
 /** What the volume holds, on the host's disk. */
 function tableOf(name: Name): readonly string[] {
-  const path = join(homeOf(name).folder, `disk/${name}-data/_data/table`)
+  const path = join(homeOf(name).directory, `disk/${name}-data/_data/table`)
   return existsSync(path) ? readFileSync(path, 'utf8').trim().split('\n') : []
 }
 
@@ -178,7 +178,7 @@ t.test('some seconds without network: nothing starts elsewhere', async (t) => {
     refused.stderr,
     /remove bare-data: node n2 has it and does not answer .*"agent volume rm -f"/,
   )
-  for (const host of away) host.mend()
+  for (const host of away) host.repair()
   await cluster.awaitNodes(isReady)
   await both((name) => awaitAtHome(name, tableOf(name).length))
 })

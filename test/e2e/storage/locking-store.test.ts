@@ -19,8 +19,8 @@ t.test('locked, opened and locked again, it still knows the whole tasks', async 
   const open = (): LockingStore =>
     createLockingStore({
       disk: realDisk,
-      folder: root,
-      memoryFolder: join(root, 'run/memory'),
+      directory: root,
+      memoryDirectory: join(root, 'run/memory'),
       storageKey: new Uint8Array(32).fill(7),
       clock: systemClock,
       log: () => {},
@@ -51,7 +51,7 @@ t.test(
   'while it locks, the keys of host names are neither on the disk nor in memory',
   async (t) => {
     const root = mkdtempSync(join(tmpdir(), 'skep-lock-'))
-    const memoryFolder = join(root, 'run/memory')
+    const memoryDirectory = join(root, 'run/memory')
     const common = {
       disk: realDisk,
       storageKey: new Uint8Array(32),
@@ -61,16 +61,16 @@ t.test(
     let isLocked = false
     const store = createLockingStore({
       ...common,
-      folder: root,
-      memoryFolder,
+      directory: root,
+      memoryDirectory,
       isLocking: () => isLocked,
     })
     t.teardown(() => {
       store.erase()
       rmSync(root, { recursive: true, force: true })
     })
-    const sitesIn = async (folder: string) =>
-      sitesOf((await createWorkerStore({ ...common, folder }).load()).sites ?? noSites)
+    const sitesIn = async (directory: string) =>
+      sitesOf((await createWorkerStore({ ...common, directory }).load()).sites ?? noSites)
     const certificate = {
       isStandIn: false,
       isOffline: true,
@@ -83,7 +83,7 @@ t.test(
     isLocked = true
     await store.followLock()
     t.match(await sitesIn(root), { sites: [{ name: 'shop.lan' }] })
-    t.notMatch(JSON.stringify([await sitesIn(root), await sitesIn(memoryFolder)]), 'honey')
+    t.notMatch(JSON.stringify([await sitesIn(root), await sitesIn(memoryDirectory)]), 'honey')
     isLocked = false
     await store.followLock()
     t.same(await sitesIn(root), sitesOf(sites))

@@ -23,13 +23,13 @@ t.setTimeout(180_000)
 const timeoutMs = 30_000
 const stallMs = 3_000
 
-function folderOf(test: Test): string {
-  const folder = mkdtempSync(`${tmpdir()}/skep-disk-`)
-  test.teardown(() => rmSync(folder, { recursive: true, force: true }))
-  return folder
+function directoryOf(test: Test): string {
+  const directory = mkdtempSync(`${tmpdir()}/skep-disk-`)
+  test.teardown(() => rmSync(directory, { recursive: true, force: true }))
+  return directory
 }
 
-async function open(test: Test, root = folderOf(test)): Promise<MemberClient> {
+async function open(test: Test, root = directoryOf(test)): Promise<MemberClient> {
   const client = await startMembers(root)
   test.teardown(() => client.close())
   return client
@@ -129,7 +129,7 @@ t.test('a leader whose disk stalls for 3 s hands over once, in good order', asyn
 
 /** A disk of its own for each, of 48 MB, that can really be full. */
 function smallDisks(test: Test): string {
-  const root = folderOf(test)
+  const root = directoryOf(test)
   for (const number of [1, 2, 3]) {
     const path = `${root}/${number}`
     mkdirSync(path)

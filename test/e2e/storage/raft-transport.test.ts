@@ -48,8 +48,8 @@ async function openTrio(
     for (const member of all) if (member.failure() !== undefined) throw member.failure()
   })
   const start: Trio['start'] = async (options) => {
-    const folder = `${root}/${options.memberId ?? options.number}`
-    const member = await startMember({ cluster, folder, ...more, ...options })
+    const directory = `${root}/${options.memberId ?? options.number}`
+    const member = await startMember({ cluster, directory, ...more, ...options })
     all.push(member)
     return member
   }

@@ -20,13 +20,13 @@ import { applied, digestOf, entriesOf, randomOperation } from '../../agent/stora
 t.setTimeout(240_000)
 
 const keys = [makeDataKey()] as const
-const folder = '/state/wal'
+const directory = '/state/wal'
 const operationsMax = 40
 
-function openOn(disk: Disk, at = folder): Promise<Wal> {
+function openOn(disk: Disk, at = directory): Promise<Wal> {
   return openWal({
     disk,
-    folder: at,
+    directory: at,
     keys,
     log: () => {},
     onFatal: (error) => t.fail(error.message),
@@ -42,7 +42,7 @@ async function tryReal(found: PowerDisk, want: string): Promise<string> {
       mkdirSync(dirname(`${root}${path}`), { recursive: true })
       writeFileSync(`${root}${path}`, bytes)
     }
-    const wal = await openOn(realDisk, `${root}${folder}`)
+    const wal = await openOn(realDisk, `${root}${directory}`)
     await wal.close()
     const got = digestOf(wal.restored)
     return got === want ? '' : `on a real disk: ${got.slice(0, 300)} is not ${want.slice(0, 300)}`

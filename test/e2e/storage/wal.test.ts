@@ -17,16 +17,16 @@ t.setTimeout(240_000)
 
 const keys = [makeDataKey()] as const
 
-function folderOf(test: Test): string {
-  const folder = mkdtempSync(`${tmpdir()}/skep-wal-`)
-  test.teardown(() => rmSync(folder, { recursive: true, force: true }))
-  return `${folder}/wal`
+function directoryOf(test: Test): string {
+  const directory = mkdtempSync(`${tmpdir()}/skep-wal-`)
+  test.teardown(() => rmSync(directory, { recursive: true, force: true }))
+  return `${directory}/wal`
 }
 
-function reopen(folder: string, more: Partial<WalOptions> = {}): Promise<Wal> {
+function reopen(directory: string, more: Partial<WalOptions> = {}): Promise<Wal> {
   return openWal({
     disk: realDisk,
-    folder,
+    directory,
     keys,
     log: () => {},
     onFatal: (error) => t.fail(error.message),
@@ -47,8 +47,8 @@ function withSync(sync: (file: DiskFile) => Promise<void>): Disk {
 }
 
 t.test('what was saved comes back after a restart', async (t) => {
-  const folder = folderOf(t)
-  const wal = await reopen(folder)
+  const directory = directoryOf(t)
+  const wal = await reopen(directory)
   t.equal(wal.restored.hardState, undefined)
   await Promise.all([
     wal.save({ hardState: hardState(1) }),
@@ -57,15 +57,15 @@ t.test('what was saved comes back after a restart', async (t) => {
   ])
   t.equal(wal.stats().records, 1, 'one record for all that waited')
   await wal.close()
-  const again = await reopen(folder)
+  const again = await reopen(directory)
   t.same(again.restored.hardState, hardState(2, 5))
   t.same(again.restored.entries, [...entriesOf(1, 7), ...entriesOf(8, 12, { term: 2 })])
   await again.close()
 })
 
 t.test('a log of many segments is compacted, and its files are used again', async (t) => {
-  const folder = folderOf(t)
-  const wal = await reopen(folder)
+  const directory = directoryOf(t)
+  const wal = await reopen(directory)
   let last = 0
   for (let round = 0; round < 40; round++) {
     await wal.save({
@@ -79,7 +79,7 @@ t.test('a log of many segments is compacted, and its files are used again', asyn
   t.ok(segments <= 4 && spares <= 3, `${segments} segments, ${spares} spares`)
   await wal.save({ entries: entriesOf(last + 1, last + 1, { bytes: 9_000_000 }) })
   await wal.close()
-  const again = await reopen(folder)
+  const again = await reopen(directory)
   t.equal(again.restored.compactedTo, last - 15)
   const entries = [
     ...entriesOf(last - 14, last, { bytes: 50_000 }),
@@ -93,8 +93,8 @@ t.test('a log of many segments is compacted, and its files are used again', asyn
 t.test(
   'old segments go exactly when nothing in them is needed, and the rest is remembered',
   async (t) => {
-    const folder = folderOf(t)
-    const wal = await reopen(folder)
+    const directory = directoryOf(t)
+    const wal = await reopen(directory)
     await wal.save({ hardState: hardState(7, 1) })
     let last = 0
     while (wal.stats().segments < 2) {
@@ -105,7 +105,7 @@ t.test(
     await wal.compact(last - 2)
     t.equal(wal.stats().segments, 2)
     await wal.close()
-    const again = await reopen(folder)
+    const again = await reopen(directory)
     t.same(
       again.restored.entries.map((entry) => entry.index),
       [last - 1, last],
@@ -113,7 +113,7 @@ t.test(
     await again.compact(last - 1)
     t.equal(again.stats().segments, 1)
     await again.close()
-    const third = await reopen(folder)
+    const third = await reopen(directory)
     t.same(third.restored.hardState, hardState(7, 1))
     t.equal(third.restored.entries.length, 1)
     await third.close()
@@ -123,31 +123,31 @@ t.test(
 t.test(
   'a log that was left at the start of a segment does not write its entries again',
   async (t) => {
-    const folder = folderOf(t)
-    const wal = await reopen(folder)
+    const directory = directoryOf(t)
+    const wal = await reopen(directory)
     for (let round = 0; round < 6; round++) {
       await wal.save({ entries: entriesOf(round + 1, round + 1, { bytes: 900_000 }) })
     }
     await wal.changeKey(keys)
     await wal.close()
-    const again = await reopen(folder)
+    const again = await reopen(directory)
     await again.save({ hardState: hardState(3) })
     t.equal(
-      digestOf((await closed(again, folder)).restored),
+      digestOf((await closed(again, directory)).restored),
       digestOf({ ...again.restored, hardState: hardState(3) }),
     )
   },
 )
 
 t.test('an installed snapshot takes the place of the log', async (t) => {
-  const folder = folderOf(t)
-  const wal = await reopen(folder)
+  const directory = directoryOf(t)
+  const wal = await reopen(directory)
   await wal.save({ hardState: hardState(1), entries: entriesOf(1, 10) })
   const installed = snapshotAt(50, 3)
   await wal.save({ install: installed, hardState: hardState(3, 50) })
   await wal.save({ entries: entriesOf(51, 52, { term: 3 }) })
   await wal.close()
-  const again = await reopen(folder)
+  const again = await reopen(directory)
   t.same(again.restored.installed, installed)
   const want = { installed, compactedTo: 50, hardState: hardState(3, 50) }
   t.equal(digestOf(again.restored), digestOf({ ...want, entries: entriesOf(51, 52, { term: 3 }) }))
@@ -155,31 +155,31 @@ t.test('an installed snapshot takes the place of the log', async (t) => {
 })
 
 t.test('a new data key seals all that there is, and the old one opens nothing', async (t) => {
-  const folder = folderOf(t)
-  const wal = await reopen(folder)
+  const directory = directoryOf(t)
+  const wal = await reopen(directory)
   await wal.save({ hardState: hardState(1), entries: entriesOf(1, 10) })
   const both = [makeDataKey(), ...keys] as const
   await wal.changeKey(both)
   await wal.save({ entries: entriesOf(11, 12) })
   t.same(wal.stats().keyIds, [both[0].id])
   await wal.close()
-  await t.rejects(reopen(folder), { code: 'damaged-data', message: /data key/ })
-  const last = await reopen(folder, { keys: [both[0]] })
+  await t.rejects(reopen(directory), { code: 'damaged-data', message: /data key/ })
+  const last = await reopen(directory, { keys: [both[0]] })
   t.equal(last.restored.entries.length, 12)
   await last.close()
 })
 
 t.test('a flipped bit is named with its file and offset, or has touched nothing', async (t) => {
-  const folder = folderOf(t)
-  const wal = await reopen(folder)
+  const directory = directoryOf(t)
+  const wal = await reopen(directory)
   let last = 0
   for (let round = 0; round < 20; round++) {
     await wal.save({ entries: entriesOf(last + 1, last + 5, { bytes: 50_000 }) })
     last += 5
   }
   await wal.save({ hardState: hardState(2), entries: entriesOf(last + 1, last + 2) })
-  const want = digestOf((await closed(wal, folder)).restored)
-  const [older = '', current = ''] = readdirSync(folder).map((name) => `${folder}/${name}`)
+  const want = digestOf((await closed(wal, directory)).restored)
+  const [older = '', current = ''] = readdirSync(directory).map((name) => `${directory}/${name}`)
   const whole = readFileSync(current)
   const sectors = Math.floor(whole.findLastIndex((byte) => byte !== 0) / 512)
   const places: readonly [what: string, path: string, offset: number, isRefused: boolean][] = [
@@ -202,7 +202,7 @@ t.test('a flipped bit is named with its file and offset, or has touched nothing'
     const bad = Buffer.from(good)
     bad[offset] = (bad[offset] ?? 0) ^ 0x10
     writeFileSync(path, bad)
-    const opened = await reopen(folder).catch((error: unknown) => error)
+    const opened = await reopen(directory).catch((error: unknown) => error)
     if (hasCode(opened, 'damaged-data')) {
       const sector = Math.floor(offset / 512) * 512
       t.ok(isRefused, `${what}: refused`)
@@ -217,9 +217,9 @@ t.test('a flipped bit is named with its file and offset, or has touched nothing'
   }
 })
 
-async function closed(wal: Wal, folder: string): Promise<Wal> {
+async function closed(wal: Wal, directory: string): Promise<Wal> {
   await wal.close()
-  const again = await reopen(folder)
+  const again = await reopen(directory)
   await again.close()
   return again
 }
@@ -227,10 +227,10 @@ async function closed(wal: Wal, folder: string): Promise<Wal> {
 t.test(
   'a torn record is blanked out, so that its rest is never mixed with the next one',
   async (t) => {
-    const folder = folderOf(t)
-    const wal = await reopen(folder)
+    const directory = directoryOf(t)
+    const wal = await reopen(directory)
     await wal.save({ hardState: hardState(1) })
-    const [path = ''] = readdirSync(folder).map((name) => `${folder}/${name}`)
+    const [path = ''] = readdirSync(directory).map((name) => `${directory}/${name}`)
     const end = readFileSync(path).findLastIndex((byte) => byte !== 0)
     const start = Math.ceil(end / 512) * 512
     await wal.save({ entries: entriesOf(1, 1, { bytes: 1_500 }) })
@@ -239,7 +239,7 @@ t.test(
     const torn = readFileSync(path)
     t.ok(torn.subarray(start + 512).some((byte) => byte !== 0))
     writeFileSync(path, torn.fill(0, start, start + 512))
-    const again = await reopen(folder)
+    const again = await reopen(directory)
     await again.close()
     t.equal(again.restored.entries.length, 0)
     t.same(again.restored.hardState, hardState(1))
@@ -252,19 +252,19 @@ t.test(
 )
 
 t.test('a removed segment is missed', async (t) => {
-  const folder = folderOf(t)
-  const wal = await reopen(folder)
+  const directory = directoryOf(t)
+  const wal = await reopen(directory)
   for (let round = 0; round < 10; round++) {
     await wal.save({ entries: entriesOf(round * 20 + 1, round * 20 + 20, { bytes: 50_000 }) })
   }
   await wal.close()
-  const [first = ''] = readdirSync(folder)
-  rmSync(`${folder}/${first}`)
-  await t.rejects(reopen(folder), { code: 'damaged-data', message: /missing/ })
+  const [first = ''] = readdirSync(directory)
+  rmSync(`${directory}/${first}`)
+  await t.rejects(reopen(directory), { code: 'damaged-data', message: /missing/ })
 })
 
 t.test('a failed sync ends it: said once, never tried again', async (t) => {
-  const folder = folderOf(t)
+  const directory = directoryOf(t)
   let syncs = 0
   let fatal = 0
   let isBad = false
@@ -273,7 +273,7 @@ t.test('a failed sync ends it: said once, never tried again', async (t) => {
     if (isBad) throw Object.assign(new Error('EIO: i/o error, fdatasync'), { code: 'EIO' })
     await file.sync()
   })
-  const wal = await reopen(folder, { disk, onFatal: () => fatal++ })
+  const wal = await reopen(directory, { disk, onFatal: () => fatal++ })
   await wal.save({ hardState: hardState(1) })
   isBad = true
   const before = syncs
@@ -289,14 +289,14 @@ t.test('a failed sync ends it: said once, never tried again', async (t) => {
 })
 
 t.test('a sync that hangs for 3 s leaves the event loop running', async (t) => {
-  const folder = folderOf(t)
+  const directory = directoryOf(t)
   let release = (): void => {}
   let isStalling = false
   const disk = withSync(async (file) => {
     if (isStalling) await new Promise<void>((resolve) => (release = resolve))
     await file.sync()
   })
-  const wal = await reopen(folder, { disk })
+  const wal = await reopen(directory, { disk })
   isStalling = true
   const saves = [wal.save({ entries: entriesOf(1, 1) })]
   // The loop turns though the disk stands still: were it held up, this would never end.
@@ -312,12 +312,12 @@ t.test('a sync that hangs for 3 s leaves the event loop running', async (t) => {
 })
 
 t.test('kill -9 of a writer loses nothing that it was told was safe', async (t) => {
-  const folder = folderOf(t)
+  const directory = directoryOf(t)
   const key = Buffer.from(keys[0].key).toString('hex')
   for (let round = 0; round < 20; round++) {
     const writer = spawn(
       process.execPath,
-      [`${import.meta.dirname}/../../agent/storage/wal-writer.program.ts`, folder, key],
+      [`${import.meta.dirname}/../../agent/storage/wal-writer.program.ts`, directory, key],
       {
         stdio: ['ignore', 'pipe', 'inherit'],
       },
@@ -331,7 +331,7 @@ t.test('kill -9 of a writer loses nothing that it was told was safe', async (t) 
       if (++lines === 5 + round * 3) writer.kill('SIGKILL')
     }
     await gone
-    const wal = await reopen(folder)
+    const wal = await reopen(directory)
     const { entries, compactedTo } = wal.restored
     const last = entries[entries.length - 1]?.index ?? compactedTo
     t.ok(last >= acknowledged, `round ${round}: ${acknowledged} promised, ${last} there`)
@@ -342,12 +342,12 @@ t.test('kill -9 of a writer loses nothing that it was told was safe', async (t) 
 
 const isRoot = process.getuid?.() === 0
 t.test('a full disk is waited for', { skip: isRoot ? false : 'mounting needs root' }, async (t) => {
-  const folder = folderOf(t)
-  const mount = folder.replace(/\/wal$/, '')
+  const directory = directoryOf(t)
+  const mount = directory.replace(/\/wal$/, '')
   execFileSync('mount', ['-t', 'tmpfs', '-o', 'size=9m', 'tmpfs', mount])
   t.teardown(() => execFileSync('umount', [mount]))
   const states: boolean[] = []
-  const wal = await reopen(folder, { onSpace: (isFull) => states.push(isFull) })
+  const wal = await reopen(directory, { onSpace: (isFull) => states.push(isFull) })
   let last = 0
   let isDone = true
   // Until one is not done while others had the time to be: it waits for room.
@@ -367,7 +367,7 @@ t.test('a full disk is waited for', { skip: isRoot ? false : 'mounting needs roo
   t.ok(await wal.retrySpace())
   await behind
   t.same(states, [true, false])
-  const { restored } = await closed(wal, folder)
+  const { restored } = await closed(wal, directory)
   t.equal(restored.entries.length, last)
   t.equal(restored.hardState?.term, 5)
 })

@@ -80,7 +80,7 @@ t.test('a host that is cut off is out of reach until it is mended', async (t) =>
   t.equal((await a.run(ping)).code, 0)
   b.cut()
   t.not((await a.run(ping)).code, 0)
-  b.mend()
+  b.repair()
   await waitFor({ what: 'answer of n2', timeoutMs: 10_000 }, async () => {
     return (await a.run(ping)).code === 0
   })

@@ -33,7 +33,7 @@ export async function openMixedCluster(): Promise<MixedCluster> {
     const [node = '', ...rest] = sourceCommand
     const program = join(import.meta.dirname, '../../support/programs/later-agent.program.ts')
     const commands = {
-      released: await releasedCommand(join(lab.folder, 'released')),
+      released: await releasedCommand(join(lab.directory, 'released')),
       present: agentCommand(),
       later: [node, '--import', program, ...rest],
     }

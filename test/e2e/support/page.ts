@@ -19,27 +19,27 @@ export interface OpenPage {
 export interface Desk {
   readonly browser: Browser
   /** For files of the test; it goes with the desk. */
-  readonly folder: string
+  readonly directory: string
   /** Runs `agent ui` for the agent at that address, and opens its link in a new tab. */
   readonly open: (host: string, ...flags: readonly string[]) => Promise<OpenPage>
   readonly close: () => Promise<void>
 }
 
 export async function openDesk(command: readonly string[]): Promise<Desk> {
-  const folder = mkdtempSync(join(tmpdir(), 'skep-page-'))
-  const browser = await openBrowser(folder, [
+  const directory = mkdtempSync(join(tmpdir(), 'skep-page-'))
+  const browser = await openBrowser(directory, [
     '--host-resolver-rules=MAP * ~NOTFOUND,EXCLUDE 127.0.0.1',
   ])
   const uis: Daemon[] = []
   return {
     browser,
-    folder,
+    directory,
     open: async (host, ...flags) => {
       const ui = new Daemon({
         name: 'agent ui',
         enter: [],
         isForked: false,
-        logPath: join(folder, `ui-${uis.length}.log`),
+        logPath: join(directory, `ui-${uis.length}.log`),
         command: [...command, '--host', host, 'ui', '--port', '0', ...flags],
         env: { DISPLAY: '', WAYLAND_DISPLAY: '', SSH_CONNECTION: '', SSH_TTY: '' },
       })
@@ -51,7 +51,7 @@ export async function openDesk(command: readonly string[]): Promise<Desk> {
     },
     close: async () => {
       await Promise.all([browser.close(), ...uis.map((ui) => ui.kill())])
-      rmSync(folder, { recursive: true, force: true, maxRetries: 10 })
+      rmSync(directory, { recursive: true, force: true, maxRetries: 10 })
     },
   }
 }
@@ -59,16 +59,16 @@ export async function openDesk(command: readonly string[]): Promise<Desk> {
 /** What is hard to read on the screen that the tab shows, in both themes and three widths. SHOTS=FOLDER keeps pictures. */
 export async function lookOver(tab: Tab, name: string): Promise<readonly string[]> {
   const found: string[] = []
-  const folder = process.env['SHOTS']
+  const directory = process.env['SHOTS']
   for (const width of [320, 390, 1280]) {
     for (const theme of ['dark', 'light'] as const) {
       await tab.setScreen({ width, theme, height: 1400 })
       found.push(
         ...(await tab.run(findIllegible)).map((what) => `${name}, ${theme}, ${width}: ${what}`),
       )
-      if (folder === undefined) continue
-      mkdirSync(folder, { recursive: true })
-      writeFileSync(join(folder, `${name}-${theme}-${width}.png`), await tab.screenshot())
+      if (directory === undefined) continue
+      mkdirSync(directory, { recursive: true })
+      writeFileSync(join(directory, `${name}-${theme}-${width}.png`), await tab.screenshot())
     }
   }
   return found

@@ -3,7 +3,12 @@
 
 import { once } from 'node:events'
 import { createServer, type ServerResponse } from 'node:http'
-import type { Curves, Figures, History, ServiceTrends } from '../../../core/figures/figures.ts'
+import type {
+  History,
+  ServiceTrends,
+  UsageSeries,
+  UsageSnapshot,
+} from '../../../core/figures/figures.ts'
 import type { OverviewChange, PackedTask } from '../../../core/status/overview.ts'
 
 export interface PlayedAgent {
@@ -36,7 +41,7 @@ export async function playAgent(socket: string, size: Size): Promise<PlayedAgent
     } else if (pathname.endsWith('/events')) response.write(events.map(line).join(''))
     else if (query.has('history'))
       response.end(line(query.has('service') || query.has('node') ? history : trendsOf(size)))
-    else if (pathname.endsWith('/skep/figures')) response.write(line(figuresOf(size)))
+    else if (pathname.endsWith('/skep/figures')) response.write(line(snapshotOf(size)))
     else if (pathname.endsWith('/_ping')) response.end('OK')
     else response.writeHead(404).end(line({ message: 'page not found' }))
   })
@@ -132,7 +137,7 @@ export function overviewOf({ nodes, services, replicas }: Size): OverviewChange 
   }
 }
 
-function figuresOf({ nodes, services, replicas }: Size): Figures {
+function snapshotOf({ nodes, services, replicas }: Size): UsageSnapshot {
   const usage = { Cpu: 0.46, Memory: 412e6, Received: 4e5, Sent: 16e5, Connections: 38 }
   const machine = { Cpus: 4, MemoryTotal: 8.2e9, Disk: 48e9, DiskTotal: 118e9, Tasks: 0 }
   return {
@@ -156,7 +161,7 @@ function figuresOf({ nodes, services, replicas }: Size): Figures {
 }
 
 /** Highest at two thirds of the time, with a hole before. */
-function curvesOf(count: number, StepMs: number): Curves {
+function seriesOf(count: number, StepMs: number): UsageSeries {
   const hill = (top: number): (number | null)[] =>
     numbers(count).map((at) =>
       Math.round((at / count) * 20) === 4
@@ -176,13 +181,13 @@ function curvesOf(count: number, StepMs: number): Curves {
 
 const history: History = {
   AtMs: playedNowMs,
-  Hour: curvesOf(60, minuteMs),
-  Day: curvesOf(288, 5 * minuteMs),
+  Hour: seriesOf(60, minuteMs),
+  Day: seriesOf(288, 5 * minuteMs),
   Missed: [],
 }
 
 function trendsOf({ services }: Size): ServiceTrends {
-  const { Cpu = [], StepMs } = curvesOf(48, 30 * minuteMs)
+  const { Cpu = [], StepMs } = seriesOf(48, 30 * minuteMs)
   const Services = numbers(services).map((service) => ({
     ID: `s${service}`,
     Name: `app${service}`,

@@ -34,10 +34,10 @@ export async function replay(
   client: Client,
   steps: readonly Step[],
 ): Promise<readonly Step[]> {
-  const folder = mkdtempSync(join(tmpdir(), 'skep-replay-'))
+  const directory = mkdtempSync(join(tmpdir(), 'skep-replay-'))
   try {
     for (const [index, { socket }] of players.entries()) {
-      writeScripts(join(folder, `n${index + 1}`), {
+      writeScripts(join(directory, `n${index + 1}`), {
         docker: client === 'docker' ? byDocker(socket) : byAgent(socket),
         tty: 'exec script -qec "$*" /dev/null',
       })
@@ -47,22 +47,22 @@ export async function replay(
       const player = players[Number(host.slice(1)) - 1]
       if (player === undefined) throw new Error(`${line}: there is no host ${host}`)
       if (asksForState.test(line) && !line.endsWith('# at once')) await settle(players)
-      const ask = (): Promise<string> => textOf({ line, host, player, folder })
+      const ask = (): Promise<string> => textOf({ line, host, player, directory })
       const text = await ask()
       // A manager wrote to the service between the client's reading and its writing: as in a Swarm.
       played.push({ host, line, text: text.includes('out of sequence') ? await ask() : text })
     }
     return played
   } finally {
-    rmSync(folder, { recursive: true, force: true })
+    rmSync(directory, { recursive: true, force: true })
   }
 }
 
-function writeScripts(folder: string, scripts: Readonly<Record<string, string>>): void {
-  mkdirSync(folder)
+function writeScripts(directory: string, scripts: Readonly<Record<string, string>>): void {
+  mkdirSync(directory)
   for (const [name, script] of Object.entries(scripts)) {
-    writeFileSync(join(folder, name), `#!/bin/sh\n${script}\n`)
-    chmodSync(join(folder, name), 0o755)
+    writeFileSync(join(directory, name), `#!/bin/sh\n${script}\n`)
+    chmodSync(join(directory, name), 0o755)
   }
 }
 
@@ -79,9 +79,9 @@ async function textOf(plan: {
   readonly line: string
   readonly host: string
   readonly player: Player
-  readonly folder: string
+  readonly directory: string
 }): Promise<string> {
-  const { line, host, player, folder } = plan
+  const { line, host, player, directory } = plan
   if (line === 'poweroff') {
     await player.machine.powerOff()
     return ''
@@ -91,11 +91,11 @@ async function textOf(plan: {
     await player.start()
     return ''
   }
-  const path = `${join(folder, host)}:${process.env['PATH']}`
+  const path = `${join(directory, host)}:${process.env['PATH']}`
   const ended = await run('bash', ['-c', line], {
     timeoutMs: lineTimeoutMs,
-    cwd: folder,
-    env: { ...process.env, PATH: path, DOCKER_CONFIG: folder, DOCKER_CLI_HINTS: 'false' },
+    cwd: directory,
+    env: { ...process.env, PATH: path, DOCKER_CONFIG: directory, DOCKER_CLI_HINTS: 'false' },
   })
   return linesOf(ended)
 }

@@ -4,8 +4,8 @@ import t from 'tap'
 import { readAsset } from '../../../net/base/assets.ts'
 
 t.test('an asset is found by its path from the root, wherever the process runs', async (t) => {
-  const folder = process.cwd()
-  t.teardown(() => process.chdir(folder))
+  const directory = process.cwd()
+  t.teardown(() => process.chdir(directory))
   process.chdir('/')
   t.match(readAsset('package.json'), '"name": "skep"')
   t.throws(() => readAsset('agent/none.html'), { code: 'ENOENT' })

@@ -55,11 +55,11 @@ interface Nodes {
 }
 
 function openNodes(t: Test): Nodes {
-  const folder = mkdtempSync(join(tmpdir(), 'skep-outbound-'))
-  const tap = openSync(join(folder, 'tap'), 'w')
+  const directory = mkdtempSync(join(tmpdir(), 'skep-outbound-'))
+  const tap = openSync(join(directory, 'tap'), 'w')
   t.teardown(() => {
     closeSync(tap)
-    rmSync(folder, { recursive: true })
+    rmSync(directory, { recursive: true })
   })
   const [near, far] = [makeSide(t, true), makeSide(t, false)]
   const [nearNetwork, farNetwork] = [makeNetwork(-1), makeNetwork(tap)]
@@ -98,7 +98,7 @@ function openNodes(t: Test): Nodes {
         inbound.take({ memory: far.memory, at, length, origin })
       })
       inbound.flush()
-      return readFileSync(join(folder, 'tap'))
+      return readFileSync(join(directory, 'tap'))
     },
   }
 }

@@ -12,8 +12,8 @@ import { makeRequest, makeRoot } from '../../../net/secure/x509.ts'
 import { fitsKey, readChain, readKeyedChain } from '../../../net/secure/x509-chain.ts'
 import { makeSite } from '../../support/web/site-certificate.ts'
 
-const folder = mkdtempSync(join(tmpdir(), 'skep-x509-'))
-t.teardown(() => rmSync(folder, { recursive: true, force: true }))
+const directory = mkdtempSync(join(tmpdir(), 'skep-x509-'))
+t.teardown(() => rmSync(directory, { recursive: true, force: true }))
 
 const dayMs = 86_400_000
 const nowMs = Date.UTC(2026, 11, 20, 12)
@@ -22,8 +22,12 @@ const root = makeRoot('Skep test')
 const site = makeSite({ root, names, nowMs })
 
 function openssl(words: string, files: Record<string, string | Uint8Array> = {}): string {
-  for (const [name, data] of Object.entries(files)) writeFileSync(join(folder, name), data)
-  return execFileSync('openssl', words.split(' '), { cwd: folder, encoding: 'utf8', stdio: 'pipe' })
+  for (const [name, data] of Object.entries(files)) writeFileSync(join(directory, name), data)
+  return execFileSync('openssl', words.split(' '), {
+    cwd: directory,
+    encoding: 'utf8',
+    stdio: 'pipe',
+  })
 }
 
 /** A certificate by openssl, with its key. */
@@ -31,7 +35,7 @@ function foreign(newKey: string): { chain: string; key: string } {
   const chain = openssl(
     `req -x509 -newkey ${newKey} -noenc -keyout key.pem -subj /CN=old.example -days 30 -addext subjectAltName=DNS:Shop.Example,email:a@b.example`,
   )
-  return { chain, key: readFileSync(join(folder, 'key.pem'), 'utf8') }
+  return { chain, key: readFileSync(join(directory, 'key.pem'), 'utf8') }
 }
 
 t.test("a site's certificate passes OpenSSL's strict rules, for its names alone", (t) => {

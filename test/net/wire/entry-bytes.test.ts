@@ -8,7 +8,7 @@ import type { Entry } from '../../../core/raft/types.ts'
 import { decode, encode } from '../../../net/wire/codec.ts'
 import { encodeEntries } from '../../../net/wire/entry-bytes.ts'
 import { readRaftMessage } from '../../../net/wire/raft-messages.ts'
-import { scratchFolder } from '../../support/scratch.ts'
+import { scratchDirectory } from '../../support/scratch.ts'
 
 /** Indexes of the entries whose data was looked at. */
 const looked = new Set<number>()
@@ -78,7 +78,7 @@ t.test('few runs are remembered, and few bytes', async (t) => {
 t.test('none is remembered when the log is closed', async (t) => {
   const log = await openWal({
     disk: realDisk,
-    folder: scratchFolder(t),
+    directory: scratchDirectory(t),
     keys: [{ id: 'k', key: new Uint8Array(32) }],
     log: () => {},
     onFatal: t.threw,

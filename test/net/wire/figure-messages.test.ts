@@ -16,11 +16,11 @@ import { decode, encode } from '../../../net/wire/codec.ts'
 import {
   createUsageReader,
   createUsageWriter,
-  figuresFrameBytesMax,
   readExcerpt,
-  readFiguresQuestion,
   readTotals,
   readTrends,
+  readUsageRequest,
+  usageFrameBytesMax,
   writeExcerpt,
   writeTrends,
 } from '../../../net/wire/figure-messages.ts'
@@ -79,7 +79,7 @@ t.test(
     t.same(readTrends(sent(writeTrends(trends))), trends)
     const slot = { service: 's'.repeat(63), slot: 99_999, totals: amountsBy(() => 1e12 + 0.5) }
     const totals = { capacity, node: {}, slots: Array(limits.measuredTasksMax).fill(slot) }
-    t.ok(encode(totals).length < figuresFrameBytesMax / 2)
+    t.ok(encode(totals).length < usageFrameBytesMax / 2)
     t.same(readTotals(sent(totals)).slots.at(-1), slot)
   },
 )
@@ -87,8 +87,8 @@ t.test(
 const rows = new Uint8Array(1)
 const usage = (message: unknown): unknown => createUsageReader()(message)
 const wrong: readonly [(message: unknown) => unknown, unknown, RegExp][] = [
-  [readFiguresQuestion, { type: 'all' }, /field type must be one of usage/],
-  [readFiguresQuestion, { type: 'history', service: 's'.repeat(300) }, /field service has 300/],
+  [readUsageRequest, { type: 'all' }, /field type must be one of usage/],
+  [readUsageRequest, { type: 'history', service: 's'.repeat(300) }, /field service has 300/],
   [usage, { ids: [], rows }, /capacity must be a record/],
   [usage, { capacity, rows }, /ids must be a list/],
   [usage, { capacity: { ...capacity, cpus: 0 }, ids: [], rows }, /field cpus is 0/],

@@ -21,26 +21,26 @@ export interface Registry {
 
 /** Starts it on port 5000 and waits until it answers. */
 export async function startGuardedRegistry(host: Host): Promise<Registry> {
-  const folder = join(host.folder, 'registry')
+  const directory = join(host.directory, 'registry')
   const name = '127.0.0.1:5000'
-  mkdirSync(folder)
-  writeFileSync(join(folder, 'passwords'), `bee:${honey}\n`)
+  mkdirSync(directory)
+  writeFileSync(join(directory, 'passwords'), `bee:${honey}\n`)
   writeFileSync(
-    join(folder, 'registry.yml'),
+    join(directory, 'registry.yml'),
     JSON.stringify({
       version: 0.1,
-      storage: { filesystem: { rootdirectory: join(folder, 'data') } },
+      storage: { filesystem: { rootdirectory: join(directory, 'data') } },
       http: { addr: name },
-      auth: { htpasswd: { realm: 'bees', path: join(folder, 'passwords') } },
+      auth: { htpasswd: { realm: 'bees', path: join(directory, 'passwords') } },
     }),
   )
   const daemon = host.start('registry', [
-    ...['docker-registry', 'serve', join(folder, 'registry.yml')],
+    ...['docker-registry', 'serve', join(directory, 'registry.yml')],
   ])
   await waitFor({ what: 'registry', timeoutMs: 10_000 }, async () => {
     return (await host.run(['curl', '-s', `http://${name}/v2/`])).code === 0
   })
-  const login = join(folder, 'config')
+  const login = join(directory, 'config')
   mkdirSync(login)
   const auths = { [name]: { auth: Buffer.from('bee:honey').toString('base64') } }
   writeFileSync(join(login, 'config.json'), JSON.stringify({ auths }))

@@ -14,7 +14,7 @@ import { realDisk } from '../../../agent/storage/disk.ts'
 import { type TarMember, tarOf } from './tar.ts'
 
 export interface StorePlace {
-  readonly folder: string
+  readonly directory: string
   readonly store: ImageStore
   /** Opens it again, as after a restart. */
   readonly reopen: () => Promise<ImageStore>
@@ -26,16 +26,16 @@ export async function makeStore(
   options: Partial<ImageStoreOptions> = {},
 ): Promise<StorePlace> {
   const root = mkdtempSync(`${tmpdir()}/skep-images-`)
-  const folder = `${root}/images`
+  const directory = `${root}/images`
   const open = (): Promise<ImageStore> =>
-    openImageStore({ folder, disk: realDisk, clock: systemClock, log: () => {}, ...options })
+    openImageStore({ directory, disk: realDisk, clock: systemClock, log: () => {}, ...options })
   let store = await open()
   test.teardown(async () => {
     await store.close()
     rmSync(root, { recursive: true, force: true })
   })
   return {
-    folder,
+    directory,
     store,
     reopen: async () => {
       await store.close()

@@ -136,9 +136,9 @@ export async function importTestImages(engine: Pick<Engine, 'request'>): Promise
 
 /** Its layer; with the busybox of another architecture where one is given. */
 export function imageArchive(plan: ImagePlan, program = busybox): Uint8Array {
-  const folders = ['bin', 'etc', 'tmp', 'www', 'proc', 'sys', 'dev']
+  const directories = ['bin', 'etc', 'tmp', 'www', 'proc', 'sys', 'dev']
   return tarOf([
-    ...folders.map((path): TarMember => ({ path, isFolder: true, ...modeOf(path) })),
+    ...directories.map((path): TarMember => ({ path, isDirectory: true, ...modeOf(path) })),
     { path: 'bin/busybox', mode: 0o755, content: readFileSync(program) },
     ...commandNames().map((name): TarMember => ({ path: `bin/${name}`, link: 'busybox' })),
     { path: 'etc/passwd', content: 'root:x:0:0:root:/:/bin/sh\nnobody:x:65534:65534::/:/bin/sh\n' },
@@ -147,8 +147,8 @@ export function imageArchive(plan: ImagePlan, program = busybox): Uint8Array {
   ])
 }
 
-function modeOf(folder: string): { mode: number } {
-  return { mode: folder === 'tmp' ? 0o1777 : 0o755 }
+function modeOf(directory: string): { mode: number } {
+  return { mode: directory === 'tmp' ? 0o1777 : 0o755 }
 }
 
 function commandNames(): string[] {

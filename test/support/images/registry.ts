@@ -8,10 +8,10 @@ import { waitFor } from '../wait.ts'
 
 /** Starts a registry at 127.0.0.1:5000 of the host, where engines need no TLS. */
 export async function startRegistry(host: Host): Promise<Daemon> {
-  const folder = join(host.folder, 'registry')
-  mkdirSync(folder, { recursive: true })
-  const config = join(folder, 'registry.yml')
-  const storage = { filesystem: { rootdirectory: join(folder, 'data') } }
+  const directory = join(host.directory, 'registry')
+  mkdirSync(directory, { recursive: true })
+  const config = join(directory, 'registry.yml')
+  const storage = { filesystem: { rootdirectory: join(directory, 'data') } }
   const http = { addr: '127.0.0.1:5000' }
   writeFileSync(config, JSON.stringify({ version: 0.1, storage, http }))
   const registry = host.start('registry', ['docker-registry', 'serve', config])

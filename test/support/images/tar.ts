@@ -10,7 +10,7 @@ export interface TarMember {
   readonly mode?: number
   readonly content?: string | Uint8Array
   readonly link?: string
-  readonly isFolder?: boolean
+  readonly isDirectory?: boolean
   /** The letter of the member's type, where it does not follow from the rest ('1': hard link). */
   readonly type?: string
   readonly owner?: number
@@ -32,7 +32,7 @@ function headerOf(member: TarMember, size: number): Buffer {
   const octal = (value: number, at: number, digits: number): void => {
     header.write(`${value.toString(8).padStart(digits, '0')}\0`, at, 'latin1')
   }
-  const plain = member.isFolder === true ? '5' : member.link === undefined ? '0' : '2'
+  const plain = member.isDirectory === true ? '5' : member.link === undefined ? '0' : '2'
   const type = member.type ?? plain
   header.write(member.path, 0, 'utf8')
   octal(member.mode ?? (type === '0' ? 0o644 : 0o755), 100, 7)

@@ -53,7 +53,7 @@ export async function nameThePage(machine: Machine): Promise<void> {
 
 /** Waits until a stranger who trusts the cluster's root gets the page by that name, and by HTTP/2. */
 export async function awaitNamedPage(lab: Lab, machine: Machine): Promise<void> {
-  const root = join(lab.folder, 'root.pem')
+  const root = join(lab.directory, 'root.pem')
   writeFileSync(
     root,
     await waitFor({ what: 'the root', ...patience }, () => machine.must('agent host ca')),

@@ -54,9 +54,9 @@ export class Machine {
     this.address = `10.99.0.20${plan.number}`
     this.#lab = lab
     this.#plan = plan
-    this.#disk = plan.isFirst === true ? plan.parts.disk : join(lab.folder, `${this.name}.disk`)
+    this.#disk = plan.isFirst === true ? plan.parts.disk : join(lab.directory, `${this.name}.disk`)
     this.#socket = lab.addSocket(plan.number)
-    this.#sessionPath = join(lab.folder, `${this.name}.session`)
+    this.#sessionPath = join(lab.directory, `${this.name}.session`)
   }
 
   /** Goes on from the saved state, on a copy of its disk; boots where there is no such state. */
@@ -169,7 +169,7 @@ export class Machine {
 
   async #start(...more: readonly string[]): Promise<QemuMonitor> {
     const { hardware, kernel, initrd, words } = this.#plan.parts
-    const path = join(this.#lab.folder, `${this.name}.monitor`)
+    const path = join(this.#lab.directory, `${this.name}.monitor`)
     const format = this.#plan.isFirst === true ? 'raw' : 'qcow2'
     const line = `root=/dev/vda rw console=ttyS0 mitigations=off ${words} ${this.#kernelWords}`
     const qemu = this.#lab.startOnSwitch(this.name, [

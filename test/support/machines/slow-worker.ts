@@ -28,7 +28,7 @@ export async function openSlowScene(lab: Lab, agent: string): Promise<SlowScene>
     flags: ['--runtime', 'embedded'],
   })
   await leader.mustCli('swarm', 'init', '--availability', 'drain')
-  const images = join(lab.folder, 'images.tar')
+  const images = join(lab.directory, 'images.tar')
   const plan = webImage('1.0')
   const config = { Cmd: plan.command }
   writeFileSync(images, savedImage({ layers: [imageArchive(plan)], names: [web], config }))

@@ -8,9 +8,9 @@ import { realDisk } from '../../../agent/storage/disk.ts'
 import { inPieces, savedImage } from '../images/image-store.ts'
 import { tarOf } from '../images/tar.ts'
 
-const [folder = '', start = '0'] = process.argv.slice(2)
+const [directory = '', start = '0'] = process.argv.slice(2)
 const log = (): void => undefined
-const store = await openImageStore({ folder, disk: realDisk, clock: systemClock, log })
+const store = await openImageStore({ directory, disk: realDisk, clock: systemClock, log })
 const signal = AbortSignal.timeout(60_000)
 for (let round = Number(start) * 1_000; ; round++) {
   const files = Array.from({ length: 200 }, (_, at) => ({ path: `f${at}`, content: `${round}` }))

@@ -31,9 +31,9 @@ const disk: Disk = {
     }
     return { ...file, sync }
   },
-  syncFolder: async (path) => {
+  syncDirectory: async (path) => {
     await stall
-    await realDisk.syncFolder(path)
+    await realDisk.syncDirectory(path)
   },
 }
 
@@ -54,12 +54,12 @@ function statusOf({ raft, machine, roles, events }: Member): MemberStatus {
   }
 }
 
-const { number, start, folder, port, tickMs, electionTicks } = given
+const { number, start, directory, port, tickMs, electionTicks } = given
 const member = await startMember({
   cluster: makeClusterKeys('c', { publicKey, privateKey }),
   number,
   start,
-  folder,
+  directory,
   disk,
   ...(tickMs === undefined ? {} : { tickMs }),
   ...(electionTicks === undefined ? {} : { electionTicks }),

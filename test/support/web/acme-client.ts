@@ -29,13 +29,13 @@ export interface Customer {
 
 export const never: AbortSignal = new AbortController().signal
 
-export function trustFolder(t: Test, { directoryUrl, root }: Trusted): string {
-  const folder = mkdtempSync(join(tmpdir(), 'skep-acme-'))
-  t.teardown(() => rmSync(folder, { recursive: true, force: true }))
-  const own = join(folder, new URL(directoryUrl).host)
+export function trustDirectory(t: Test, { directoryUrl, root }: Trusted): string {
+  const directory = mkdtempSync(join(tmpdir(), 'skep-acme-'))
+  t.teardown(() => rmSync(directory, { recursive: true, force: true }))
+  const own = join(directory, new URL(directoryUrl).host)
   mkdirSync(own)
   writeFileSync(join(own, 'ca.crt'), root)
-  return folder
+  return directory
 }
 
 export function openClient(
@@ -43,8 +43,13 @@ export function openClient(
   trusted: Trusted,
   more: Partial<AuthorityHttpOptions> = {},
 ): { readonly client: AcmeClient; readonly http: AuthorityHttp } {
-  const certificatesFolder = trustFolder(t, trusted)
-  const http = new AuthorityHttp({ proxies: {}, clock: systemClock, certificatesFolder, ...more })
+  const certificatesDirectory = trustDirectory(t, trusted)
+  const http = new AuthorityHttp({
+    proxies: {},
+    clock: systemClock,
+    certificatesDirectory,
+    ...more,
+  })
   t.teardown(() => http.close())
   const client = new AcmeClient({ directoryUrl: trusted.directoryUrl, http, clock: systemClock })
   return { client, http }

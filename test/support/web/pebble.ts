@@ -17,7 +17,7 @@ import { waitFor } from '../wait.ts'
 import { makeSite } from './site-certificate.ts'
 
 /** Where it runs: a lab, or anything that is like one in this. */
-export type PebblePlace = Pick<Lab, 'folder' | 'startOnSwitch' | 'runOnSwitch'>
+export type PebblePlace = Pick<Lab, 'directory' | 'startOnSwitch' | 'runOnSwitch'>
 
 export interface PebbleOptions {
   /** On which all of it listens (default: the switch's). */
@@ -54,8 +54,8 @@ export async function startPebble(
   options: PebbleOptions = {},
 ): Promise<Pebble> {
   const { address = switchAddress, dnsPort = 53, refusedNonces = 5 } = options
-  const folder = join(place.folder, 'pebble')
-  const { configPath, trustPath } = writeSettings(folder, { ...options, address })
+  const directory = join(place.directory, 'pebble')
+  const { configPath, trustPath } = writeSettings(directory, { ...options, address })
   const dns = place.startOnSwitch('challtestsrv', [
     ...['pebble-challtestsrv', '-dns01', `${address}:${dnsPort}`],
     ...['-management', `${address}:${ports.records}`],
@@ -74,7 +74,7 @@ export async function startPebble(
   const change = (what: string, body: object): Promise<string> =>
     curl('--data', JSON.stringify(body), `http://${address}:${ports.records}/${what}`)
   const directoryUrl = `https://${address}:${ports.acme}/dir`
-  const rootPath = join(folder, 'issuing-root.pem')
+  const rootPath = join(directory, 'issuing-root.pem')
   const describe = (): string => [pebble, dns].map((each: Daemon) => tail(each.log())).join('\n')
   await waitFor({ what: 'answer of Pebble', timeoutMs: 60_000, describe }, async () => {
     await curl('--output', rootPath, `https://${address}:${ports.management}/roots/0`)
@@ -103,13 +103,13 @@ export async function startPebble(
 }
 
 function writeSettings(
-  folder: string,
+  directory: string,
   { address, httpPort = 80, bindings }: PebbleOptions & { readonly address: string },
 ): { readonly configPath: string; readonly trustPath: string } {
-  mkdirSync(folder, { recursive: true })
+  mkdirSync(directory, { recursive: true })
   const write = (name: string, text: string): string => {
-    writeFileSync(join(folder, name), text)
-    return join(folder, name)
+    writeFileSync(join(directory, name), text)
+    return join(directory, name)
   }
   const root = makeRoot('HTTPS of Pebble')
   const site = makeSite({ root, names: [address], nowMs: Date.now() })

@@ -21,7 +21,14 @@ import {
   storedBytes,
 } from './tar-sparse.ts'
 
-export type TarType = 'file' | 'hard-link' | 'symlink' | 'character' | 'block' | 'folder' | 'fifo'
+export type TarType =
+  | 'file'
+  | 'hard-link'
+  | 'symlink'
+  | 'character'
+  | 'block'
+  | 'directory'
+  | 'fifo'
 
 export interface TarEntry {
   readonly type: TarType
@@ -64,7 +71,7 @@ const types: Readonly<Record<string, TarType>> = {
   '2': 'symlink',
   '3': 'character',
   '4': 'block',
-  '5': 'folder',
+  '5': 'directory',
   '6': 'fifo',
 }
 
@@ -207,8 +214,8 @@ export class TarReader {
       throw notTar(`${path}: members of type ${JSON.stringify(flag)} are not read`)
     }
     // Old archives mark a folder by the slash alone.
-    const isFolder = type === 'folder' || (type === 'file' && path.endsWith('/'))
-    const contentBytes = type === 'file' && !isFolder ? size : 0
+    const isDirectory = type === 'directory' || (type === 'file' && path.endsWith('/'))
+    const contentBytes = type === 'file' && !isDirectory ? size : 0
     const target = this.#name('linkpath', () =>
       untilZero(block.subarray(157, 257)).toString('latin1'),
     )
@@ -216,7 +223,7 @@ export class TarReader {
     this.#contentLeft = contentBytes
     this.#paddingLeft = paddingOf(contentBytes)
     const entry: TarEntry = {
-      type: isFolder ? 'folder' : type,
+      type: isDirectory ? 'directory' : type,
       path,
       size: contentBytes,
       mode: readNumber(block, 100, 8) & 0o7777,

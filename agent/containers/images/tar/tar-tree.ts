@@ -12,7 +12,7 @@ import {
 } from 'node:fs'
 import { CodedError } from '../../../../core/base/error.ts'
 import { codeOf } from '../../../../core/base/system-faults.ts'
-import { type LayerFolder, openFile, partsOf } from '../layer-folder.ts'
+import { type LayerDirectory, openFile, partsOf } from '../layer-folder.ts'
 import { paddingOf } from './tar-reader.ts'
 import { type TarHead, tarHeader } from './tar-writer.ts'
 
@@ -43,8 +43,8 @@ const madeUp = {
 const madeUpTypes: ReadonlySet<number> = new Set(Object.values(madeUp))
 
 /** True for a folder of /proc, /sys and the like: there is nothing to copy, as with Docker. */
-export function isMadeUp(folder: LayerFolder): boolean {
-  return madeUpTypes.has(statfsSync(`/proc/self/fd/${folder.here.fd}`).type)
+export function isMadeUp(directory: LayerDirectory): boolean {
+  return madeUpTypes.has(statfsSync(`/proc/self/fd/${directory.here.fd}`).type)
 }
 
 /**
@@ -52,7 +52,7 @@ export function isMadeUp(folder: LayerFolder): boolean {
  * has the path. Without a name it is that folder itself. The end of the archive is the caller's to write.
  */
 export function* packTree(
-  folder: LayerFolder,
+  directory: LayerDirectory,
   tree: {
     readonly name: string
     readonly path: string
@@ -63,8 +63,8 @@ export function* packTree(
   const { name, path } = tree
   const stat =
     name === ''
-      ? fstatSync(folder.here.fd)
-      : lstatSync(folder.place(name), { throwIfNoEntry: false })
+      ? fstatSync(directory.here.fd)
+      : lstatSync(directory.place(name), { throwIfNoEntry: false })
   if (stat === undefined) return
   const head = {
     path,
@@ -75,22 +75,23 @@ export function* packTree(
     mtime: stat.mtimeMs / 1000,
   }
   if (stat.isSymbolicLink()) {
-    const target = unlessGone(() => readlinkSync(folder.place(name), 'latin1'))
+    const target = unlessGone(() => readlinkSync(directory.place(name), 'latin1'))
     if (target !== undefined) yield tarHeader({ ...head, type: 'symlink', target })
-  } else if (stat.isFile()) yield* fileMember(folder.place(name), head)
+  } else if (stat.isFile()) yield* fileMember(directory.place(name), head)
   else if (stat.isDirectory()) {
-    const here = partsOf(folder.path)
+    const here = partsOf(directory.path)
     // A link that has taken its place since would lead anywhere in the container, without end.
-    if (name !== '' && !folder.step(name)) return
-    yield tarHeader({ ...head, type: 'folder', path: `${path}/` })
-    if (isMadeUp(folder)) return
-    const names = unlessGone(() => readdirSync(`/proc/self/fd/${folder.here.fd}`, 'latin1')) ?? []
-    const inside = partsOf(folder.path)
+    if (name !== '' && !directory.step(name)) return
+    yield tarHeader({ ...head, type: 'directory', path: `${path}/` })
+    if (isMadeUp(directory)) return
+    const names =
+      unlessGone(() => readdirSync(`/proc/self/fd/${directory.here.fd}`, 'latin1')) ?? []
+    const inside = partsOf(directory.path)
     for (const each of names) {
-      folder.go(inside, gone)
-      yield* packTree(folder, { ...tree, name: each, path: `${path}/${each}` })
+      directory.go(inside, gone)
+      yield* packTree(directory, { ...tree, name: each, path: `${path}/${each}` })
     }
-    folder.go(here, gone)
+    directory.go(here, gone)
   }
 }
 

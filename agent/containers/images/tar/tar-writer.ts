@@ -23,7 +23,7 @@ const letters: Readonly<Record<TarType, string>> = {
   symlink: '2',
   character: '3',
   block: '4',
-  folder: '5',
+  directory: '5',
   fifo: '6',
 }
 

@@ -39,9 +39,9 @@ export interface HostSource {
 
 export interface ImageMountPlan {
   /** Of the container: has upper, work and root. */
-  readonly folder: string
+  readonly directory: string
   /** Where the layers are, and their names in it, the top one first. */
-  readonly layersFolder: string
+  readonly layersDirectory: string
   readonly layers: readonly string[]
   /** Its own files are not needed after a loss of power: nothing waits for the disk then. */
   readonly isDisposable: boolean
@@ -100,17 +100,17 @@ export function mountImage(
   program: ProgramBuilder,
   plan: ImageMountPlan & { readonly isView?: boolean },
 ): void {
-  const { folder, layersFolder, layers, isDisposable, isView = false } = plan
+  const { directory, layersDirectory, layers, isDisposable, isView = false } = plan
   const overlay = program.text('overlay')
-  const path = program.text(`${folder}/root`)
+  const path = program.text(`${directory}/root`)
   // Relative to the layers' folder: the kernel takes a page of options.
-  program.callPath('chdir', [program.text(layersFolder)])
+  program.callPath('chdir', [program.text(layersDirectory)])
   const lower = layers.map(escaped).join(':')
-  const own = `${escaped(folder)}/upper`
-  const folders = isView
+  const own = `${escaped(directory)}/upper`
+  const directories = isView
     ? `lowerdir=${own}:${lower}`
-    : `lowerdir=${lower},upperdir=${own},workdir=${escaped(folder)}/work`
-  const places = isInUserNamespace() ? `${folders},userxattr` : folders
+    : `lowerdir=${lower},upperdir=${own},workdir=${escaped(directory)}/work`
+  const places = isInUserNamespace() ? `${directories},userxattr` : directories
   const done = program.label()
   // Without it the end of a container writes out all that this disk has not written yet.
   const options = program.text(`${places},volatile`)
@@ -140,11 +140,11 @@ export function gatherSources(program: ProgramBuilder, sources: readonly HostSou
   const isMapped = isInUserNamespace() // Then nobody makes devices, and the host's own is shown.
   const node = isMapped ? ([S_IFREG | 0o600, 0] as const) : ([S_IFCHR | 0o666, nullDevice] as const)
   program.callPath('mknodat', [gathered, program.text('null'), ...node], { what })
-  const [folder, empty] = [program.text(`/proc/self/fd/${gathered}`), program.text(emptyFile)]
+  const [directory, empty] = [program.text(`/proc/self/fd/${gathered}`), program.text(emptyFile)]
   const device = isMapped ? program.text('/dev/null') : empty
   program.callPath('mount', [device, empty, 0, MS_BIND, 0], { what })
   // Else a source that has all of the host in it would have these once more. Not so what is in it.
-  program.callPath('mount', [0, folder, 0, MS_UNBINDABLE, 0], { what })
+  program.callPath('mount', [0, directory, 0, MS_UNBINDABLE, 0], { what })
   sources.forEach((source, index) => {
     gather(program, source, index)
   })

@@ -80,7 +80,7 @@ export function holdRoot(program: ProgramBuilder, path = '/'): void {
 
 function openRoot(program: ProgramBuilder, path: string): ProgramValue {
   const fd = program.variable()
-  const flags = O_PATH | O_CLOEXEC | openFlags(program.processor).folder
+  const flags = O_PATH | O_CLOEXEC | openFlags(program.processor).directory
   program.callPath('openat', [here, program.text(path), flags, 0], {
     to: fd,
     what: `open of ${path}`,
@@ -114,14 +114,14 @@ function openByParts(
   path: string,
   { to, from = root, flags = O_PATH, what, onError }: OpenOptions,
 ): void {
-  const { folder, noFollow } = openFlags(program.processor)
+  const { directory, noFollow } = openFlags(program.processor)
   const options: InstructionOptions = { to, what, ...defined({ onError }) }
   const parts = partsOf(path)
   const before = program.variable()
-  program.callPath('openat', [from, program.text('.'), O_PATH | O_CLOEXEC | folder, 0], options)
+  program.callPath('openat', [from, program.text('.'), O_PATH | O_CLOEXEC | directory, 0], options)
   parts.forEach((part, index) => {
     const isLast = index === parts.length - 1
-    const how = (isLast ? flags : O_PATH | folder) | noFollow | O_CLOEXEC
+    const how = (isLast ? flags : O_PATH | directory) | noFollow | O_CLOEXEC
     program.subtract(to, 0, { to: before })
     program.callPath('openat', [before, program.text(part), how, 0], options)
     program.call('close', [before])
@@ -164,7 +164,7 @@ function reach(program: ProgramBuilder, path: string, options: ReachOptions): vo
 }
 
 /** Makes a folder with all above it that is missing. Where it cannot be, it is missed by its user. */
-export function makeFolder(program: ProgramBuilder, path: string): void {
+export function makeDirectory(program: ProgramBuilder, path: string): void {
   const end = program.label()
   reach(program, path, { what: `folder ${path}`, onError: end })
   program.place(end)
@@ -178,9 +178,9 @@ export function mountTop(
 ): void {
   const what = `mount of ${plan.kind} on /${name}`
   const fd = program.variable()
-  const { folder, noFollow } = openFlags(program.processor)
+  const { directory, noFollow } = openFlags(program.processor)
   program.callPath('mkdirat', [root, program.text(name), 0o755], { onError: 'ignore' })
-  const flags = O_PATH | O_CLOEXEC | folder | noFollow
+  const flags = O_PATH | O_CLOEXEC | directory | noFollow
   program.callPath('openat', [root, program.text(name), flags, 0], { to: fd, what })
   hold(program, fd, target)
   mountAt(program, targetPath, { ...plan, what })
@@ -229,7 +229,7 @@ function checkTarget(program: ProgramBuilder, path: string): void {
 export function makeDeviceInside(program: ProgramBuilder, node: DeviceNode): void {
   const { dir, base } = posix.parse(node.path)
   reach(program, dir, { what: `device ${node.path}` })
-  makeDevice(program, { ...node, path: base, folder: target })
+  makeDevice(program, { ...node, path: base, directory: target })
 }
 
 /** Hides what is there, as `mask` does. */
@@ -261,7 +261,7 @@ export function makeRootReadOnly(program: ProgramBuilder): void {
  * Makes the folder the working folder of this process. All that was open before should be closed: what
  * is reached by a path then is the container's.
  */
-export function enterFolder(
+export function enterDirectory(
   program: ProgramBuilder,
   path: string,
   { onError }: { readonly onError?: Label } = {},
@@ -270,7 +270,7 @@ export function enterFolder(
   const [fd, first, done] = [program.variable(), program.variable(), program.label()]
   // A limit of open files may be set by now, so no numbers of ours.
   const from = openRoot(program, '/')
-  const flags = O_PATH | openFlags(program.processor).folder
+  const flags = O_PATH | openFlags(program.processor).directory
   openInside(program, path, { ...options, from, to: fd, flags })
   program.call('fchdir', [fd], options)
   program.call('close', [fd])

@@ -28,10 +28,10 @@ export const phases = { running: 1, failed: 2, ended: 3 } as const
 export type LaunchStatus = Readonly<Record<(typeof statusWords)[number], bigint>>
 
 /** Undefined while the launcher has not said anything. */
-export function readStatus(folder: string): LaunchStatus | undefined {
+export function readStatus(directory: string): LaunchStatus | undefined {
   let bytes: Buffer
   try {
-    bytes = readFileSync(join(folder, launchFiles.status))
+    bytes = readFileSync(join(directory, launchFiles.status))
   } catch {
     return undefined
   }

@@ -89,7 +89,7 @@ export function launchProgram(plan: LaunchPlan, given: number): Program {
   const statusFile = program.variable(-1)
 
   leaveAgent(program, given)
-  program.callPath('chdir', [program.text(plan.root.folder)])
+  program.callPath('chdir', [program.text(plan.root.directory)])
   const statusFlags = O_WRONLY | O_CREAT | O_TRUNC | O_CLOEXEC
   program.callPath('openat', [here, program.text(launchFiles.status), statusFlags, 0o600], {
     to: statusFile,
@@ -254,8 +254,8 @@ export function setOomScore(program: ProgramBuilder, { oomScoreAdj }: ProcessPla
  */
 export function setProfile(program: ProgramBuilder, { profile }: ProcessPlan): void {
   if (profile === undefined) return
-  const { name, folder } = profile
-  writeHost(program, `${folder}/exec`, { text: `exec ${name}`, what: profileStep(name) })
+  const { name, directory } = profile
+  writeHost(program, `${directory}/exec`, { text: `exec ${name}`, what: profileStep(name) })
 }
 
 /**
@@ -264,8 +264,11 @@ export function setProfile(program: ProgramBuilder, { profile }: ProcessPlan): v
  */
 function takeProfile(program: ProgramBuilder, { profile }: ProcessPlan): void {
   if (profile === undefined) return
-  const { name, folder } = profile
-  writeOwn(program, `${folder}/current`, { text: `changeprofile ${name}`, what: profileStep(name) })
+  const { name, directory } = profile
+  writeOwn(program, `${directory}/current`, {
+    text: `changeprofile ${name}`,
+    what: profileStep(name),
+  })
 }
 
 function profileStep(name: string): string {

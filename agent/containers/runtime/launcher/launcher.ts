@@ -18,10 +18,13 @@ export interface NotifyFifo {
  * however it came. None is passed on once it is closed.
  */
 export function openNotifyFifo(
-  folder: string,
+  directory: string,
   on: { readonly change: () => void; readonly end: () => void },
 ): NotifyFifo {
-  const fd = openSync(join(folder, launchFiles.notify), constants.O_RDONLY | constants.O_NONBLOCK)
+  const fd = openSync(
+    join(directory, launchFiles.notify),
+    constants.O_RDONLY | constants.O_NONBLOCK,
+  )
   const socket = readPipe(fd)
   let isOpen = true
   socket.on('data', () => isOpen && on.change())
@@ -40,36 +43,36 @@ export function openNotifyFifo(
  * tell: the container may run.
  */
 export function findNotifyFifo(
-  folder: string,
+  directory: string,
   on: Parameters<typeof openNotifyFifo>[1],
 ): NotifyFifo | undefined {
   let fd: number
   try {
-    fd = openSync(join(folder, launchFiles.notify), constants.O_WRONLY | constants.O_NONBLOCK)
+    fd = openSync(join(directory, launchFiles.notify), constants.O_WRONLY | constants.O_NONBLOCK)
   } catch (error) {
     // Nobody reads there, or there never was a fifo.
     if (codeOf(error) === 'ENXIO' || isAbsent(error)) return undefined
     throw error
   }
   try {
-    return openNotifyFifo(folder, on)
+    return openNotifyFifo(directory, on)
   } finally {
     closeSync(fd)
   }
 }
 
 /** Ends a launcher, and its container with it. False if the folder's is gone. */
-export function endLauncher(folder: string): boolean {
-  const pid = Number(readStatus(folder)?.launcher ?? 0)
-  if (pid <= 1 || !isIn(pid, folder)) return false
+export function endLauncher(directory: string): boolean {
+  const pid = Number(readStatus(directory)?.launcher ?? 0)
+  if (pid <= 1 || !isIn(pid, directory)) return false
   process.kill(pid, 'SIGKILL')
   return true
 }
 
 /** A launcher stands in its folder. Its number alone may be another program's by now. */
-function isIn(pid: number, folder: string): boolean {
+function isIn(pid: number, directory: string): boolean {
   try {
-    const [here, there] = [statSync(folder), statSync(`/proc/${pid}/cwd`)]
+    const [here, there] = [statSync(directory), statSync(`/proc/${pid}/cwd`)]
     return here.ino === there.ino && here.dev === there.dev
   } catch {
     return false
@@ -81,11 +84,11 @@ let runsFromMemory = false
 
 /** Starts a launcher from its folder, or from memory where that is on a file system without programs. */
 export function spawnLauncher(
-  folder: string,
+  directory: string,
   bytes: Buffer,
   descriptors: readonly number[],
 ): number {
-  const path = join(folder, launchFiles.program)
+  const path = join(directory, launchFiles.program)
   if (!runsFromMemory) {
     try {
       writeFileSync(path, bytes, { mode: 0o700 })

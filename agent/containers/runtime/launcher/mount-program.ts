@@ -25,7 +25,7 @@ import {
   bindInside,
   holdRoot,
   makeDeviceInside,
-  makeFolder,
+  makeDirectory,
   makeRootReadOnly,
   maskInside,
   mountInside,
@@ -66,7 +66,7 @@ export interface RootPlan extends ImageMountPlan {
   /** Mounts of the cgroup trees; seen by the container from its own root on. */
   readonly cgroupVersion: 1 | 2
   /** Made if it is missing. */
-  readonly workingFolder: string
+  readonly workingDirectory: string
   readonly shmBytes: number
   readonly sysctls: Readonly<Record<string, string>>
   readonly isReadOnly: boolean
@@ -107,11 +107,11 @@ const deviceLinks = {
 
 /** Makes the root and goes into it; `insideDev` adds instructions once /dev is there. */
 export function enterRoot(program: ProgramBuilder, plan: RootPlan, insideDev: () => void): void {
-  const { folder, mounts, isPrivileged } = plan
+  const { directory, mounts, isPrivileged } = plan
   program.call('umask', [0])
   leaveMounts(program)
   mountImage(program, plan)
-  holdRoot(program, `${folder}/root`)
+  holdRoot(program, `${directory}/root`)
   // In a user namespace the kernel wants to see the host's beside these two.
   mountTop(program, 'proc', { kind: 'proc', flags: unsafe })
   mountTop(program, 'sys', { kind: 'sysfs', flags: unsafe | (isPrivileged ? 0 : readOnly) })
@@ -144,7 +144,7 @@ export function enterRoot(program: ProgramBuilder, plan: RootPlan, insideDev: ()
   // The user may have mounted the host's.
   if (!isPrivileged) for (const path of plan.maskedPaths) maskInside(program, path, emptyFile)
   leaveSources(program)
-  makeFolder(program, plan.workingFolder)
+  makeDirectory(program, plan.workingDirectory)
   if (plan.isReadOnly) makeRootReadOnly(program)
 }
 
@@ -170,14 +170,14 @@ function fillDev(program: ProgramBuilder, plan: RootPlan): void {
 
 /** In its own cgroup namespace the container sees its own limits, and no others. */
 function mountCgroups(program: ProgramBuilder, { cgroupVersion, isPrivileged }: RootPlan): void {
-  const folder = '/sys/fs/cgroup'
+  const directory = '/sys/fs/cgroup'
   const flags = unsafe | (isPrivileged ? 0 : readOnly)
-  if (cgroupVersion === 2) return mountOwn(program, folder, { kind: 'cgroup2', flags })
-  mountOwn(program, folder, { kind: 'tmpfs', flags: unsafe, options: 'mode=755' })
+  if (cgroupVersion === 2) return mountOwn(program, directory, { kind: 'cgroup2', flags })
+  mountOwn(program, directory, { kind: 'tmpfs', flags: unsafe, options: 'mode=755' })
   for (const options of ['memory', 'cpu', 'cpuacct', 'pids']) {
     // Some machines have two of them in one tree, which then has another name.
     const plan = { kind: 'cgroup', flags, options, isOptional: true }
-    mountOwn(program, `${folder}/${options}`, plan)
+    mountOwn(program, `${directory}/${options}`, plan)
   }
-  if (!isPrivileged) makeReadOnly(program, folder)
+  if (!isPrivileged) makeReadOnly(program, directory)
 }

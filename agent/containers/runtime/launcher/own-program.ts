@@ -63,30 +63,30 @@ export function bindOwn(program: ProgramBuilder, source: string, path: string): 
 /** Makes nodes in /dev, and the folders that they are in. */
 export function makeDevices(program: ProgramBuilder, nodes: readonly DeviceNode[]): void {
   const made = new Set(['/dev'])
-  const makeFolder = (path: string): void => {
+  const makeDirectory = (path: string): void => {
     if (made.has(path)) return
-    makeFolder(posix.dirname(path))
+    makeDirectory(posix.dirname(path))
     program.callPath('mkdirat', [here, program.text(path), 0o755])
     made.add(path)
   }
   for (const { path, ...node } of nodes) {
-    makeFolder(posix.dirname(path))
-    makeDevice(program, { ...node, path, folder: here })
+    makeDirectory(posix.dirname(path))
+    makeDevice(program, { ...node, path, directory: here })
   }
 }
 
 /** Makes a node; `path` begins at the folder, and is one name where that is a container's. */
 export function makeDevice(
   program: ProgramBuilder,
-  plan: DeviceNode & { readonly folder: number },
+  plan: DeviceNode & { readonly directory: number },
 ): void {
-  const { folder, path, isBlock, major, minor, mode, uid, gid } = plan
+  const { directory, path, isBlock, major, minor, mode, uid, gid } = plan
   const what = `device ${path}`
   const number = ((major & 0xfff) << 8) | (minor & 0xff) | ((minor & ~0xff) << 12)
   const kind = isBlock ? S_IFBLK : S_IFCHR
-  program.callPath('mknodat', [folder, program.text(path), kind | mode, number], { what })
+  program.callPath('mknodat', [directory, program.text(path), kind | mode, number], { what })
   if (uid === 0 && gid === 0) return
-  program.callPath('fchownat', [folder, program.text(path), uid, gid, AT_SYMLINK_NOFOLLOW], {
+  program.callPath('fchownat', [directory, program.text(path), uid, gid, AT_SYMLINK_NOFOLLOW], {
     what,
   })
 }

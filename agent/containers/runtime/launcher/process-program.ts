@@ -13,7 +13,7 @@ import {
   capabilityNumber,
   capabilityWords,
 } from '../security/capabilities.ts'
-import { enterFolder, execInside } from './inside-program.ts'
+import { enterDirectory, execInside } from './inside-program.ts'
 import type { ProgramBuilder, ProgramValue } from './syscall-program.ts'
 
 /** A program to be run in a container. */
@@ -21,7 +21,7 @@ export interface ProcessPlan {
   readonly args: readonly string[]
   /** NAME=value, all of them. */
   readonly env: readonly string[]
-  readonly folder: string
+  readonly directory: string
   /** Absent: 0, whatever the agent's own is. */
   readonly oomScoreAdj?: number
   readonly uid: number
@@ -41,7 +41,7 @@ export interface ProcessPlan {
 /** A profile of AppArmor, and the folder in /proc where a process names its own. */
 export interface ProcessProfile {
   readonly name: string
-  readonly folder: string
+  readonly directory: string
 }
 
 /** RLIMIT_*, in its own unit; -1 is none. */
@@ -54,7 +54,7 @@ export interface ResourceLimit {
 /** Where a fault is reported until the program runs: all above it is closed. */
 export const controlDescriptor = 3
 const PR_SET_PDEATHSIG = 1
-const PR_SET_KEEPCAPS = 8
+const PR_SET_CAPS = 8
 const PR_CAPBSET_DROP = 24
 const PR_SET_NO_NEW_PRIVS = 38
 const SIG_SETMASK = 2
@@ -113,10 +113,10 @@ export function becomeUser(
   plan: ProcessPlan,
   { streams }: { readonly streams: readonly number[] },
 ): void {
-  const { folder, uid, gid, groups, limits, capabilities, filter, hasNoNewPrivileges } = plan
+  const { directory, uid, gid, groups, limits, capabilities, filter, hasNoNewPrivileges } = plan
   closeFrom(program, controlDescriptor + 1)
   const [refused, isThere, done] = [program.label(), program.variable(), program.label()]
-  enterFolder(program, folder, { onError: refused })
+  enterDirectory(program, directory, { onError: refused })
   program.subtract(1, 0, { to: isThere })
   program.place(refused)
   leaveKeyring(program)
@@ -136,7 +136,7 @@ export function becomeUser(
     if (capabilities.has(one)) continue
     program.call('prctl', [PR_CAPBSET_DROP, capabilityNumber(one)], { onError: 'ignore' })
   }
-  program.call('prctl', [PR_SET_KEEPCAPS, 1])
+  program.call('prctl', [PR_SET_CAPS, 1])
   const list = Buffer.alloc(Math.max(4, groups.length * 4))
   groups.forEach((group, index) => {
     list.writeUInt32LE(group, index * 4)
@@ -155,7 +155,7 @@ export function becomeUser(
   program.call('capset', [program.bytes(header), program.bytes(sets)])
   // A file system of the network may keep root out, and let the user in.
   program.subtract(isThere, 1, { onZero: done })
-  enterFolder(program, folder)
+  enterDirectory(program, directory)
   program.place(done)
   if (!hasNoNewPrivileges) return
   program.call('prctl', [PR_SET_NO_NEW_PRIVS, 1])
@@ -208,5 +208,5 @@ function candidates(name: string, env: readonly string[]): readonly string[] {
   const given = env.findLast((each) => each.startsWith('PATH='))?.slice('PATH='.length)
   return (given ?? defaultPath)
     .split(':')
-    .map((folder) => `${folder === '' ? '.' : folder}/${name}`)
+    .map((directory) => `${directory === '' ? '.' : directory}/${name}`)
 }

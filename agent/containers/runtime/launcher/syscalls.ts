@@ -19,12 +19,12 @@ export const here = -100
 
 /** O_DIRECTORY and O_NOFOLLOW, the flags of open(2) that have other numbers on another processor. */
 export function openFlags(processor: Processor): {
-  readonly folder: number
+  readonly directory: number
   readonly noFollow: number
 } {
   return processor === 'x64'
-    ? { folder: 0o200000, noFollow: 0o400000 }
-    : { folder: 0o40000, noFollow: 0o100000 }
+    ? { directory: 0o200000, noFollow: 0o400000 }
+    : { directory: 0o40000, noFollow: 0o100000 }
 }
 
 /** "name:number on x86-64:number on arm64"; the last two may be empty. */

@@ -22,7 +22,7 @@ interface ContainerList {
     readonly config: ResolvedConfig
     readonly state: ContainerState
   }[]
-  readonly folderOf: (id: string) => string
+  readonly directoryOf: (id: string) => string
 }
 
 /** Keeps the names right from now on. Returns what ends it. */
@@ -35,7 +35,7 @@ export function updateHostsEntries(
     const running = containers.list().filter(({ state }) => state.status === 'running')
     const configs = running.map(({ config }) => config)
     for (const config of configs) {
-      const path = join(containers.folderOf(config.id), 'hosts')
+      const path = join(containers.directoryOf(config.id), 'hosts')
       writeTail(path, hostsEntries(config, configs, networks))
     }
   })

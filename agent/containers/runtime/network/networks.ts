@@ -266,7 +266,7 @@ export class Networks {
   }
 
   /** Puts back what other programs have taken from this host, and names it. Throws the kernel's errors. */
-  mend(): readonly string[] {
+  repair(): readonly string[] {
     // An earlier agent has raised those of containers that were running.
     const used = [...this.#running.values()].flatMap(({ config }) => config.endpoints)
     for (const { networkId } of used) {
@@ -280,7 +280,7 @@ export class Networks {
       ...changed,
       ...(ports === 0 ? [] : [`${ports} ports of bridges`]),
       ...(this.#mendRules() ? ['table skep-runtime'] : []),
-      ...this.#options.forwarding.mend(),
+      ...this.#options.forwarding.repair(),
     ]
   }
 

@@ -44,9 +44,9 @@ export interface AppArmorHost {
   readonly parser: string | undefined
 }
 
-const securityFolder = '/sys/kernel/security/apparmor'
+const securityDirectory = '/sys/kernel/security/apparmor'
 /** Since Linux 5.8 beside the older one, which other security modules may hold. */
-const attributeFolders = ['attr/apparmor', 'attr']
+const attributeDirectories = ['attr/apparmor', 'attr']
 /** Without it rules mean what the newest kernel makes of them. */
 const abiFile = '/etc/apparmor.d/abi/3.0'
 const parsers = ['/usr/sbin/apparmor_parser', '/sbin/apparmor_parser']
@@ -59,9 +59,9 @@ const retryMs = 60_000
 function thisHost(): AppArmorHost {
   const enabled = '/sys/module/apparmor/parameters/enabled'
   return {
-    isOn: existsSync(securityFolder) && readTextIfAny(enabled).startsWith('Y'),
-    attributes: attributeFolders.find((path) => existsSync(`/proc/self/${path}`)) ?? '',
-    profilesPath: `${securityFolder}/profiles`,
+    isOn: existsSync(securityDirectory) && readTextIfAny(enabled).startsWith('Y'),
+    attributes: attributeDirectories.find((path) => existsSync(`/proc/self/${path}`)) ?? '',
+    profilesPath: `${securityDirectory}/profiles`,
     parser: parsers.find((path) => existsSync(path)),
   }
 }
@@ -105,7 +105,7 @@ export function openAppArmor(
       if (!isOn && !isOurs && name !== 'unconfined') throw notHere(name)
       if (!isOn || (isOurs && !ensure())) return undefined
       const isFree = isOurs && processFd !== undefined && isUnconfined(processFd)
-      return { name: isFree ? 'unconfined' : name, folder: `/proc/self/${attributes}` }
+      return { name: isFree ? 'unconfined' : name, directory: `/proc/self/${attributes}` }
     },
     lack: () =>
       isOn && failure !== undefined ? `no AppArmor profile confines them: ${failure}` : undefined,

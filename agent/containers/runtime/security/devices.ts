@@ -61,8 +61,8 @@ export function givenDevices(given: readonly ContainerDevice[]): {
 
 /** A folder stands for all devices in it. */
 function nodesAt(source: string, target: string): readonly DeviceNode[] {
-  const isFolder = statSync(source, { throwIfNoEntry: false })?.isDirectory() === true
-  if (!isFolder) return [nodeOf(source, target)]
+  const isDirectory = statSync(source, { throwIfNoEntry: false })?.isDirectory() === true
+  if (!isDirectory) return [nodeOf(source, target)]
   return hostDevices(source).map((node) => ({
     ...node,
     path: `${target}${node.path.slice(source.length)}`,
@@ -70,9 +70,9 @@ function nodesAt(source: string, target: string): readonly DeviceNode[] {
 }
 
 /** All devices of this host: for privileged containers. */
-export function hostDevices(folder = '/dev'): readonly DeviceNode[] {
-  return readdirSync(folder, { withFileTypes: true }).flatMap((entry) => {
-    const path = `${folder}/${entry.name}`
+export function hostDevices(directory = '/dev'): readonly DeviceNode[] {
+  return readdirSync(directory, { withFileTypes: true }).flatMap((entry) => {
+    const path = `${directory}/${entry.name}`
     const isOwn = ['/dev/pts', '/dev/shm', '/dev/mqueue', '/dev/ptmx', '/dev/console'].includes(
       path,
     )

@@ -39,14 +39,14 @@ interface SelinuxContainer {
 
 export interface SelinuxOptions {
   /** Of the runtime. */
-  readonly folder: string
+  readonly directory: string
   readonly clock: Pick<Clock, 'after' | 'sleep' | 'steadyMs'>
 }
 
 /** What a machine has of it. */
 export interface PolicyHost {
   readonly isOn: boolean
-  readonly procFolder: string
+  readonly procDirectory: string
   readonly isValid: (context: string) => boolean
   readonly findSemodule: () => string | undefined
 }
@@ -64,7 +64,7 @@ const namesMax = 3
 function thisHost(): PolicyHost {
   return {
     isOn: hasSelinux(),
-    procFolder: '/proc',
+    procDirectory: '/proc',
     isValid: isValidContext,
     findSemodule: () => ['/usr/sbin/semodule', '/sbin/semodule'].find((path) => existsSync(path)),
   }
@@ -72,13 +72,13 @@ function thisHost(): PolicyHost {
 
 /** This machine's. Where the module is not loaded, it is being installed when this returns. */
 export function openSelinux(
-  { folder, clock, log }: SelinuxOptions & { readonly log: Log },
+  { directory, clock, log }: SelinuxOptions & { readonly log: Log },
   host = thisHost(),
 ): Selinux {
   if (!host.isOn) {
     return { pending: () => undefined, contextOf: () => undefined, lack: () => undefined }
   }
-  const own = readContext(`${host.procFolder}/self`)
+  const own = readContext(`${host.procDirectory}/self`)
   const [, role = '', type = ''] = own.split(':')
   const { text, stamp } = policyModule({ role, type })
   const isLoaded = (): boolean => host.isValid(withType(own, stamp))
@@ -86,8 +86,8 @@ export function openSelinux(
   let failure: { readonly text: string; readonly atMs: number } | undefined
   const install = async (): Promise<void> => {
     try {
-      writeVolatile(join(folder, moduleFile), text)
-      await runSemodule(['--install', join(folder, moduleFile)], { host, clock })
+      writeVolatile(join(directory, moduleFile), text)
+      await runSemodule(['--install', join(directory, moduleFile)], { host, clock })
       if (!isLoaded()) throw new Error(`the kernel refuses ${withType(own, containerType)}`)
       failure = undefined
       log('info', 'selinux.installed', { module: moduleName })
@@ -129,7 +129,7 @@ function describeEarlier(
 ): string | undefined {
   const names = containers.flatMap(({ config, state }) => {
     if (state.status !== 'running' || isExempt(config)) return []
-    const context = readContext(`${host.procFolder}/${state.pid}`)
+    const context = readContext(`${host.procDirectory}/${state.pid}`)
     return context === '' || isOurs(context) ? [] : config.name
   })
   if (names.length === 0) return undefined
@@ -139,20 +139,20 @@ function describeEarlier(
 
 /** Takes the module off this machine, once the runtime's containers have ended. Says so where it stays. */
 export async function removeSelinuxModule(
-  { folder, clock, say }: SelinuxOptions & { readonly say: (line: string) => void },
+  { directory, clock, say }: SelinuxOptions & { readonly say: (line: string) => void },
   host = thisHost(),
 ): Promise<void> {
-  const { procFolder } = host
+  const { procDirectory } = host
   const isLoaded =
-    host.isOn && host.isValid(withType(readContext(`${procFolder}/self`), containerType))
+    host.isOn && host.isValid(withType(readContext(`${procDirectory}/self`), containerType))
   // With the file alone, the semodule of an agent that has just ended may be at it.
-  const wasTried = existsSync(join(folder, moduleFile)) && host.findSemodule() !== undefined
+  const wasTried = existsSync(join(directory, moduleFile)) && host.findSemodule() !== undefined
   if (!isLoaded && !wasTried) return
   const stays = (why: string): void =>
     say(`SELinux module ${moduleName} stays until "semodule --remove ${moduleName}": ${why}`)
   // Without their domain another agent's containers could do nothing any more. A zombie has no command line.
-  const pid = readdirSync(procFolder).find((name) => {
-    const path = join(procFolder, name)
+  const pid = readdirSync(procDirectory).find((name) => {
+    const path = join(procDirectory, name)
     return isOurs(readContext(path)) && readTextIfAny(`${path}/cmdline`) !== ''
   })
   if (pid !== undefined) return stays(`process ${pid} runs as ${containerType}`)
@@ -221,8 +221,8 @@ function isExempt({ capabilityAdd, isPrivileged, isLabelDisabled }: SelinuxWish)
 }
 
 /** USER:ROLE:TYPE:LEVEL of a process; '' where it is gone. */
-function readContext(processFolder: string): string {
-  return readTextIfAny(`${processFolder}/attr/current`).replaceAll('\0', '').trim()
+function readContext(processDirectory: string): string {
+  return readTextIfAny(`${processDirectory}/attr/current`).replaceAll('\0', '').trim()
 }
 
 /** User and role stay, for policies let few domains change them. */

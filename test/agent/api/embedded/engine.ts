@@ -28,22 +28,27 @@ export async function startEngine(
   t: Test,
   options: Pick<ImageStoreOptions, 'registries'> = {},
 ): Promise<TestEngine> {
-  const folder = mkdtempSync(join(tmpdir(), 'skep-engine-'))
+  const directory = mkdtempSync(join(tmpdir(), 'skep-engine-'))
   const log = (): void => undefined
   const files = new DurableFiles({ disk, damages: new Damages({ disk, log }), log })
-  const containers = openContainers({ folder: join(folder, 'c'), files, memoryFolder: folder, log })
-  const volumes = openVolumes({ folder: join(folder, 'v'), files, clock })
+  const containers = openContainers({
+    directory: join(directory, 'c'),
+    files,
+    memoryDirectory: directory,
+    log,
+  })
+  const volumes = openVolumes({ directory: join(directory, 'v'), files, clock })
   const { store: images } = await makeStore(t, options)
   const cgroups = { version: 2, offers: () => true }
   const parts = { images, runtime: { containers, volumes, cgroups }, clock, log, labels: {} }
-  const socketPath = join(folder, 'engine.sock')
+  const socketPath = join(directory, 'engine.sock')
   const server = await startEngineServer(
     parts as unknown as Parameters<typeof startEngineServer>[0],
     socketPath,
   )
   t.teardown(async () => {
     await server.close()
-    rmSync(folder, { recursive: true })
+    rmSync(directory, { recursive: true })
   })
   return {
     socketPath,

@@ -15,9 +15,9 @@ import { join } from 'node:path'
 import t from 'tap'
 import { bytesUnder } from '../../../../agent/api/embedded/file-sizes.ts'
 
-const folder = mkdtempSync(join(tmpdir(), 'skep-sizes-'))
-t.teardown(() => rmSync(folder, { recursive: true, force: true }))
-const [inside, outside] = [join(folder, 'inside'), join(folder, 'outside')]
+const directory = mkdtempSync(join(tmpdir(), 'skep-sizes-'))
+t.teardown(() => rmSync(directory, { recursive: true, force: true }))
+const [inside, outside] = [join(directory, 'inside'), join(directory, 'outside')]
 for (const path of [inside, outside]) mkdirSync(path)
 writeFileSync(join(outside, 'large'), Buffer.alloc(1024 * 1024))
 
@@ -25,13 +25,13 @@ t.test('files in folders count, and links do not lead away', async (t) => {
   mkdirSync(join(inside, 'a/b'), { recursive: true })
   writeFileSync(join(inside, 'a/b/file'), Buffer.alloc(8192))
   t.equal(await bytesUnder(inside), 8192)
-  t.equal(await bytesUnder(join(folder, 'nothing')), 0)
+  t.equal(await bytesUnder(join(directory, 'nothing')), 0)
   for (let count = 0; count < 1_000; count++) mkdirSync(join(inside, String(count)))
   const names = readdirSync(inside).filter((name) => name !== 'a')
   const last = join(inside, names.at(-1) ?? '')
   const counted = bytesUnder(inside)
   // By then it has the list of folders, and is far from the last one.
-  for (let look = 0; look < 20; look++) await lstat(folder)
+  for (let look = 0; look < 20; look++) await lstat(directory)
   rmdirSync(last)
   symlinkSync(outside, last)
   t.equal(await counted, 8192)

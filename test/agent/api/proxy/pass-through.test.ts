@@ -15,22 +15,22 @@ async function start(
   t: Test,
   handlers: UpstreamHandlers,
 ): Promise<{ readonly api: TestApi; readonly upstream: Upstream }> {
-  const folder = mkdtempSync(join(tmpdir(), 'skep-engine-'))
-  const engineSocket = join(folder, 'engine.sock')
+  const directory = mkdtempSync(join(tmpdir(), 'skep-engine-'))
+  const engineSocket = join(directory, 'engine.sock')
   const upstream = await startUpstream(engineSocket, handlers)
   const api = await startApi({ engineSocket })
   t.teardown(async () => {
     await api.close()
     await upstream.close()
-    rmSync(folder, { recursive: true, force: true })
+    rmSync(directory, { recursive: true, force: true })
   })
   return { api, upstream }
 }
 
 /** An engine that answers every request with the same bytes, and closes at once. */
 async function startRaw(t: Test, bytes: string): Promise<{ readonly api: TestApi }> {
-  const folder = mkdtempSync(join(tmpdir(), 'skep-engine-'))
-  const engineSocket = join(folder, 'engine.sock')
+  const directory = mkdtempSync(join(tmpdir(), 'skep-engine-'))
+  const engineSocket = join(directory, 'engine.sock')
   const listener = createServer((socket) => {
     socket.on('error', () => {})
     socket.once('data', () => socket.end(bytes, () => socket.destroy()))
@@ -40,7 +40,7 @@ async function startRaw(t: Test, bytes: string): Promise<{ readonly api: TestApi
   t.teardown(async () => {
     await api.close()
     await new Promise((resolve) => listener.close(resolve))
-    rmSync(folder, { recursive: true, force: true })
+    rmSync(directory, { recursive: true, force: true })
   })
   return { api }
 }

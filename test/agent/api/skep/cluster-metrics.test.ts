@@ -43,7 +43,7 @@ const counters = {
   ],
   missed: [],
 }
-backend.figures = async () => ({ counters: async () => counters })
+backend.usage = async () => ({ counters: async () => counters })
 
 /** The lines of figures, without `instance`. */
 async function scrape(): Promise<readonly string[]> {

@@ -16,8 +16,8 @@ async function start(
   t: Test,
   fault?: { readonly status: number; readonly message: string },
 ): Promise<{ readonly api: TestApi; readonly upstream: Upstream }> {
-  const folder = mkdtempSync(join(tmpdir(), 'skep-logins-'))
-  const engineSocket = join(folder, 'engine.sock')
+  const directory = mkdtempSync(join(tmpdir(), 'skep-logins-'))
+  const engineSocket = join(directory, 'engine.sock')
   const upstream = await startUpstream(engineSocket, {
     answer: (request, response) => {
       let body = ''
@@ -37,7 +37,7 @@ async function start(
   t.teardown(async () => {
     await api.close()
     await upstream.close()
-    rmSync(folder, { recursive: true, force: true })
+    rmSync(directory, { recursive: true, force: true })
   })
   return { api, upstream }
 }

@@ -10,12 +10,12 @@ import { openMetricsServer } from '../../../../agent/api/skep/metrics-server.ts'
 import { request } from '../../../support/unix-http.ts'
 import { waitFor } from '../../../support/wait.ts'
 
-const folder = mkdtempSync(join(tmpdir(), 'skep-metrics-'))
-t.teardown(() => rmSync(folder, { recursive: true }))
+const directory = mkdtempSync(join(tmpdir(), 'skep-metrics-'))
+t.teardown(() => rmSync(directory, { recursive: true }))
 const log = (): void => undefined
 
 t.test('it serves /metrics once the agent has started, and nothing else', async (t) => {
-  const socket = join(folder, 'new', 'a.sock')
+  const socket = join(directory, 'new', 'a.sock')
   const server = await openMetricsServer(socket, log)
   t.teardown(server.close)
   t.equal(statSync(socket).mode & 0o777, 0o666)
@@ -33,7 +33,7 @@ t.test('it serves /metrics once the agent has started, and nothing else', async 
 })
 
 t.test('who asks at the same time gets the same text; one that failed is made anew', async (t) => {
-  const socket = join(folder, 'b.sock')
+  const socket = join(directory, 'b.sock')
   const server = await openMetricsServer(socket, log)
   t.teardown(server.close)
   const first = Promise.withResolvers<string>()
@@ -50,7 +50,7 @@ t.test('who asks at the same time gets the same text; one that failed is made an
 })
 
 t.test('connections have a limit', async (t) => {
-  const socket = join(folder, 'c.sock')
+  const socket = join(directory, 'c.sock')
   t.teardown((await openMetricsServer(socket, log)).close)
   const held = Array.from({ length: 32 }, () => connect(socket).on('error', () => undefined))
   await Promise.all(held.map((one) => once(one, 'connect')))
@@ -65,6 +65,6 @@ t.test('an address that is taken is refused with the flag', async (t) => {
   await t.rejects(openMetricsServer({ host: '127.0.0.1', port }, log), {
     message: `cannot listen on 127.0.0.1:${port}: another program has this address; choose another --metrics-addr`,
   })
-  writeFileSync(join(folder, 'file'), '')
-  await t.rejects(openMetricsServer(join(folder, 'file'), log), /no socket: .* --metrics-addr/)
+  writeFileSync(join(directory, 'file'), '')
+  await t.rejects(openMetricsServer(join(directory, 'file'), log), /no socket: .* --metrics-addr/)
 })

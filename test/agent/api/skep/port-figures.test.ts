@@ -1,7 +1,7 @@
 // What nodes have counted of a service's ports, as one document.
 
 import t from 'tap'
-import { formatFigures } from '../../../../agent/api/skep/port-figures.ts'
+import { formatPortStats } from '../../../../agent/api/skep/port-figures.ts'
 import { asId, type NodeId, type ServiceId, type TaskId } from '../../../../core/base/id.ts'
 import type { BackendReport, PortReport } from '../../../../core/object/port-report.ts'
 import type { PortConfig } from '../../../../core/object/service.ts'
@@ -15,7 +15,7 @@ const port: PortConfig = {
   publishMode: 'ingress',
 }
 
-function backend(figures: Partial<BackendReport>): BackendReport {
+function backend(usage: Partial<BackendReport>): BackendReport {
   return {
     taskId: asId<TaskId>('t1'),
     place: '',
@@ -27,7 +27,7 @@ function backend(figures: Partial<BackendReport>): BackendReport {
     bytesIn: 0,
     bytesOut: 0,
     failures: 0,
-    ...figures,
+    ...usage,
   }
 }
 
@@ -63,7 +63,7 @@ t.test('what crosses nodes is counted once, and who says nothing is named', asyn
     { connections: 3, carried: 2, bytesIn: 30, servedBytesIn: 30, servedBytesOut: 300 },
     backend({ isHere: true, connectionsTotal: 3, carried: 2, bytesIn: 30, bytesOut: 300 }),
   )
-  const document = formatFigures(new Store().committed, {
+  const document = formatPortStats(new Store().committed, {
     ports: [port],
     answers: [
       { nodeId: asId<NodeId>('a'), reports: [a] },
@@ -111,7 +111,7 @@ t.test(
     const [a, b] = [2, 1_000_000].map((connectionsTotal) =>
       report({ connections: 2 }, backend({ isHere: true, connectionsTotal })),
     )
-    const document = formatFigures(draft, {
+    const document = formatPortStats(draft, {
       ports: [port],
       answers: [a, b].map((each, at) => ({
         nodeId: asId<NodeId>(at === 0 ? 'a' : 'b'),

@@ -10,7 +10,7 @@ function build(...line: readonly string[]): Readonly<Record<string, unknown>> {
   const [image = '', ...command] = rest
   const flags = flagValues(runFlags, values)
   const own = { env: flags.all('env'), labels: flags.all('label'), securityOptions: [] }
-  return buildContainer({ flags, image, command, folder: '/home/me', ...own })
+  return buildContainer({ flags, image, command, directory: '/home/me', ...own })
 }
 
 t.test('streams are ours unless flags say otherwise', async (t) => {

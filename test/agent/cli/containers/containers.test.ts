@@ -26,18 +26,18 @@ t.test('ports in a row are one, and those that are another outside stand behind'
 })
 
 t.test('a copy goes into a folder that is there, else by the name that is given', async (t) => {
-  const file = { isFolder: false, isContents: false, name: 'a' }
-  const folder = { isFolder: true, isContents: false, name: 'a' }
+  const file = { isDirectory: false, isContents: false, name: 'a' }
+  const directory = { isDirectory: true, isContents: false, name: 'a' }
   const rows = [
-    [file, '/to', folder, '/to a'],
-    [folder, '/to', folder, '/to a'],
-    [{ ...folder, isContents: true }, '/to', folder, '/to .'],
+    [file, '/to', directory, '/to a'],
+    [directory, '/to', directory, '/to a'],
+    [{ ...directory, isContents: true }, '/to', directory, '/to .'],
     [file, '/to', file, '/ to'],
-    [folder, '/to', file, /cannot copy directory/],
+    [directory, '/to', file, /cannot copy directory/],
     [file, '/to', undefined, '/ to'],
-    [folder, '/to/', undefined, '/ to'],
+    [directory, '/to/', undefined, '/ to'],
     [file, '/to/', undefined, /no such directory/],
-    [file, '/', folder, '/ a'],
+    [file, '/', directory, '/ a'],
   ] as const
   for (const [source, given, there, want] of rows) {
     const path = given.replace(/(.)\/$/, '$1')

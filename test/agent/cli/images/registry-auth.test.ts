@@ -23,12 +23,12 @@ function ioWith(config: object | string, env: Readonly<Record<string, string>> =
 }
 
 /** A folder of helpers, in front of all other programs. */
-const folder = mkdtempSync(join(tmpdir(), 'skep-helpers-'))
+const directory = mkdtempSync(join(tmpdir(), 'skep-helpers-'))
 const pathBefore = process.env['PATH']
-process.env['PATH'] = `${folder}:${pathBefore}`
+process.env['PATH'] = `${directory}:${pathBefore}`
 t.teardown(() => {
   process.env['PATH'] = pathBefore
-  rmSync(folder, { recursive: true })
+  rmSync(directory, { recursive: true })
 })
 const helpers = {
   good: `read -r at; echo "{\\"ServerURL\\":\\"$at\\",\\"Username\\":\\"ann\\",\\"Secret\\":\\"for $at\\"}"`,
@@ -38,8 +38,8 @@ const helpers = {
   odd: 'echo hello',
 }
 for (const [name, script] of Object.entries(helpers)) {
-  writeFileSync(join(folder, `docker-credential-${name}`), `#!/bin/sh\n${script}\n`)
-  chmodSync(join(folder, `docker-credential-${name}`), 0o755)
+  writeFileSync(join(directory, `docker-credential-${name}`), `#!/bin/sh\n${script}\n`)
+  chmodSync(join(directory, `docker-credential-${name}`), 0o755)
 }
 
 t.test('a login is found where docker finds it', async (t) => {

@@ -69,10 +69,10 @@ t.test('of two tasks in a slot the one that is wanted longer counts', async (t) 
   const web = service({ Replicated: { Replicas: 1 } })
   const view = progressView(web, write)
   const leaving = task(1, 'running', { DesiredState: 'shutdown' })
-  const sight = { service: web, nodes, isRollback: false }
-  t.notOk(view({ ...sight, tasks: [leaving, task(1, 'ready')] }))
-  t.notOk(view({ ...sight, tasks: [task(1, 'running', { NodeID: 'gone' })] }), 'its node is down')
-  t.ok(view({ ...sight, tasks: [task(1, 'running'), leaving] }))
+  const input = { service: web, nodes, isRollback: false }
+  t.notOk(view({ ...input, tasks: [leaving, task(1, 'ready')] }))
+  t.notOk(view({ ...input, tasks: [task(1, 'running', { NodeID: 'gone' })] }), 'its node is down')
+  t.ok(view({ ...input, tasks: [task(1, 'running'), leaving] }))
   t.match(taken(), 'overall progress: 1 out of 1 tasks\n')
 })
 
@@ -99,38 +99,38 @@ t.test('on a terminal each line is rewritten in place', async (t) => {
 
 t.test('a global service waits for its tasks, a job for its completions', async (t) => {
   const { write, taken } = screen({ isTty: false })
-  const sight = { nodes, isRollback: false }
+  const input = { nodes, isRollback: false }
   const everywhere = service({ Global: {} })
   const global = progressView(everywhere, write)
-  t.notOk(global({ ...sight, service: everywhere, tasks: [] }))
+  t.notOk(global({ ...input, service: everywhere, tasks: [] }))
   t.equal(taken(), 'overall progress: waiting for new tasks\n')
   const both = [task(0, 'running'), task(0, 'running', { NodeID: 'n2' })]
-  t.ok(global({ ...sight, service: everywhere, tasks: both }))
+  t.ok(global({ ...input, service: everywhere, tasks: both }))
   t.equal(taken(), 'overall progress: 0 out of 2 tasks\noverall progress: 2 out of 2 tasks\n')
 
   const status = { JobStatus: { JobIteration: { Index: 3 } } }
   const once = { JobIteration: { Index: 3 } }
   const job = service({ ReplicatedJob: { MaxConcurrent: 1, TotalCompletions: 2 } }, status)
   const view = progressView(job, write)
-  t.notOk(view({ ...sight, service: job, tasks: [task(0, 'running', once), task(1, 'new', {})] }))
+  t.notOk(view({ ...input, service: job, tasks: [task(0, 'running', once), task(1, 'new', {})] }))
   t.equal(
     taken(),
     'active tasks: 0 out of 1 tasks\n1/2:  \n2/2:  \nactive tasks: 1 out of 1 tasks\n',
   )
   const ended = [task(0, 'complete', once), task(1, 'complete', once)]
-  t.ok(view({ ...sight, service: job, tasks: ended }))
+  t.ok(view({ ...input, service: job, tasks: ended }))
   t.equal(taken(), 'active tasks: 0 out of 0 tasks\n')
   const half = [task(0, 'complete', once), task(1, 'failed', once)]
-  t.throws(() => view({ ...sight, service: job, tasks: half }), {
+  t.throws(() => view({ ...input, service: job, tasks: half }), {
     message: 'job failed: 1 of 2 tasks did not complete',
   })
   taken()
 
   const all = service({ GlobalJob: {} }, status)
   const each = progressView(all, write)
-  t.notOk(each({ ...sight, service: all, tasks: [] }))
-  t.notOk(each({ ...sight, service: all, tasks: [task(0, 'running', once)] }))
-  t.ok(each({ ...sight, service: all, tasks: [task(0, 'complete', once)] }))
+  t.notOk(each({ ...input, service: all, tasks: [] }))
+  t.notOk(each({ ...input, service: all, tasks: [task(0, 'running', once)] }))
+  t.ok(each({ ...input, service: all, tasks: [task(0, 'complete', once)] }))
   t.equal(taken(), 'job progress: waiting for tasks\n')
 })
 

@@ -5,27 +5,27 @@
 import { mkdirSync, readFileSync, rmdirSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import t from 'tap'
-import { rootFolder } from '../../../../scripts/lab/root-folder.ts'
+import { rootDirectory } from '../../../../scripts/lab/root-folder.ts'
 import { run as runProgram } from '../../../../scripts/process.ts'
 import { startApiServer } from '../support/api-server.ts'
 import { run } from '../support/memory-io.ts'
 import { changesOf, stackRoutes } from '../support/stack-server.ts'
 
-const folder = join(import.meta.dirname, '../fixtures/compose')
-const printed = join(folder, 'printed.yaml')
+const directory = join(import.meta.dirname, '../fixtures/compose')
+const printed = join(directory, 'printed.yaml')
 /** Where the files lie in the recording. */
-const recordedFolder = '/tmp/shop'
+const recordedDirectory = '/tmp/shop'
 
 if (process.env['REWRITE'] === '1') {
-  const root = await rootFolder({ release: 'forky', packages: ['docker-compose'] })
-  const inside = join(root, recordedFolder)
+  const root = await rootDirectory({ release: 'forky', packages: ['docker-compose'] })
+  const inside = join(root, recordedDirectory)
   mkdirSync(inside)
   try {
     const script =
       'mount --bind "$1" "$2" && exec chroot "$3" sh -c "cd $4 && exec docker-compose config"'
     const ended = await runProgram(
       'unshare',
-      ['--mount', 'bash', '-c', script, 'config', folder, inside, root, recordedFolder],
+      ['--mount', 'bash', '-c', script, 'config', directory, inside, root, recordedDirectory],
       { timeoutMs: 60_000, env: { PATH: process.env['PATH'] } },
     )
     if (ended.code !== 0) throw new Error(ended.stderr)
@@ -52,8 +52,8 @@ async function deployed(t: Tap, path: string, files: Readonly<Record<string, str
 type Tap = Parameters<Parameters<typeof t.test>[1]>[0]
 
 t.test('a file of today and what Compose prints of it are deployed alike', async (t) => {
-  const text = readFileSync(printed, 'utf8').replaceAll(recordedFolder, folder)
-  const ours = await deployed(t, join(folder, 'compose.yaml'))
+  const text = readFileSync(printed, 'utf8').replaceAll(recordedDirectory, directory)
+  const ours = await deployed(t, join(directory, 'compose.yaml'))
   const theirs = await deployed(t, '/printed/compose.yaml', { '/printed/compose.yaml': text })
   // Compose makes missing folders of the host for short binds too; a cluster has them on one node at best.
   const alike = theirs.changes.map((each) =>
@@ -66,7 +66,7 @@ t.test('a file of today and what Compose prints of it are deployed alike', async
 })
 
 t.test('what our own config prints is deployed alike', async (t) => {
-  const path = join(folder, 'compose.yaml')
+  const path = join(directory, 'compose.yaml')
   const words = ['stack', 'config', '--escape-dollars', '-c', path]
   const { out } = await run(words, { env, isReadingFiles: true })
   t.match(out, 'a $$b')

@@ -10,7 +10,7 @@ import { startApiServer } from '../support/api-server.ts'
 import { run } from '../support/memory-io.ts'
 import { changesOf, stackRoutes } from '../support/stack-server.ts'
 
-const folder = join(import.meta.dirname, '../fixtures/stacks')
+const directory = join(import.meta.dirname, '../fixtures/stacks')
 const fixture = join(import.meta.dirname, '../fixtures/stack-requests.json')
 const env = { DB_NAME: 'shop', DEBUG: '1' }
 
@@ -32,7 +32,7 @@ interface Recorded {
 }
 
 function argsOf(host: string, files: readonly string[]): readonly string[] {
-  const paths = files.flatMap((file) => ['-c', join(folder, file)])
+  const paths = files.flatMap((file) => ['-c', join(directory, file)])
   return ['-H', host, 'stack', 'deploy', '--detach=true', ...paths, 'shop']
 }
 

@@ -39,7 +39,7 @@ export async function startApiServer(
   version = '1.50',
   onUpgrade?: (socket: Duplex) => void,
 ): Promise<ApiServer> {
-  const folder = await mkdtemp(join(tmpdir(), 'skep-cli-'))
+  const directory = await mkdtemp(join(tmpdir(), 'skep-cli-'))
   const requests: SeenRequest[] = []
   const server = createServer(async (incoming, outgoing) => {
     const request = await readRequest(incoming)
@@ -65,7 +65,7 @@ export async function startApiServer(
     socket.write('HTTP/1.1 101 UPGRADED\r\nConnection: Upgrade\r\nUpgrade: tcp\r\n\r\n')
     onUpgrade?.(socket)
   })
-  const path = join(folder, 'api.sock')
+  const path = join(directory, 'api.sock')
   await new Promise<void>((resolve) => server.listen(path, resolve))
   return {
     host: `unix://${path}`,
@@ -73,7 +73,7 @@ export async function startApiServer(
     close: async () => {
       server.closeAllConnections()
       await new Promise((resolve) => server.close(resolve))
-      await rm(folder, { recursive: true })
+      await rm(directory, { recursive: true })
     },
   }
 }

@@ -83,7 +83,7 @@ export function memoryIo(written: { out: string; err: string }, options: MemoryO
       setRaw: async () => () => undefined,
     },
     env: options.env ?? {},
-    folder: '/home/me',
+    directory: '/home/me',
     now: () => nowMs,
     sleep: async (ms) => {
       nowMs += ms

@@ -77,7 +77,7 @@ const night = {
     ],
     MoreConditions: 0,
   },
-  figures: {
+  usage: {
     Nodes: [
       { ID: 'edge-1', ...machine, Disk: 40.2 },
       { ID: 'edge-4', ...machine, Disk: 93 },

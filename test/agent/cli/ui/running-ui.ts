@@ -40,7 +40,7 @@ export async function runningUi(
   spec.TaskTemplate.ContainerSpec.Env = ['PASSWORD=hunter2']
   await api.ask('POST', '/services/create', spec)
   // Nothing runs in it that a kernel could count.
-  api.backend.figures = async () => ({
+  api.backend.usage = async () => ({
     follow: async function* (signal: AbortSignal) {
       yield { AtMs: 0, EveryMs: 2_000, Nodes: [], Services: [], Tasks: [], Missed: [] }
       await once(signal, 'abort')

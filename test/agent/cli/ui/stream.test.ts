@@ -31,7 +31,7 @@ function logOf(look: Look, count: number): Promise<readonly LogLine[]> {
 t.test('overview, figures and events come as one, and go on', async (t) => {
   const { link, api } = await runningUi(t)
   const look = await (await openPage(link)).look()
-  const wanted = [has('overview', '"IsWhole"'), has('event', '"web"'), has('figures', '"AtMs"')]
+  const wanted = [has('overview', '"IsWhole"'), has('event', '"web"'), has('usage', '"AtMs"')]
   const describe = (): string => JSON.stringify(look.lines)
   const awaitAll = (all: typeof wanted) =>
     waitFor({ what: 'lines', timeoutMs: 60_000, describe }, () =>
@@ -42,7 +42,7 @@ t.test('overview, figures and events come as one, and go on', async (t) => {
   await api.ask('POST', '/services/create', serviceBody('db'))
   await awaitAll([has('overview', '"db"'), has('event', '"db.1"')])
   const begun = look.lines.flatMap((line) => (line.type === 'begun' ? [line.source] : []))
-  t.same(begun.sort(), ['events', 'figures', 'overview'])
+  t.same(begun.sort(), ['events', 'usage', 'overview'])
 })
 
 t.test('lines of a log have their time, task and node; long ones are cut', async (t) => {
@@ -99,7 +99,7 @@ t.test('when the agent is back, the same stream has a whole overview again', asy
   await api.close()
   await look.next('break', has('broken', 'Is the agent running?'))
   t.equal((await page.ask({ path: '/ports?service=web' })).status, 503)
-  mkdirSync(api.folder)
+  mkdirSync(api.directory)
   const { backend, socket: socketPath } = api
   const again = createApiServer({ backend, socketPath, engineSocket: undefined, log: () => {} })
   t.teardown(again.close)

@@ -67,7 +67,7 @@ t.test('a taken port is named with the remedy; so is an agent without a page', a
     out: '',
     err: `cannot listen on 127.0.0.1:${port}: port ${port} is taken. If that is another agent ui, press Enter there for a link; else choose a port: agent ui --port 7378\n`,
   })
-  t.match(await ui(`unix://${api.folder}/none`), { exitCode: 1, err: /Is the agent running/ })
+  t.match(await ui(`unix://${api.directory}/none`), { exitCode: 1, err: /Is the agent running/ })
   const old = await startApiServer({})
   t.teardown(old.close)
   t.match(await ui(old.host), { exitCode: 1, err: /has no page: .* upgrade it/ })
@@ -147,11 +147,11 @@ t.test('as a process', async (t) => {
   await t.test(
     "the link that opens this machine's browser holds for this user alone",
     async (t) => {
-      const opened = join(api.folder, 'opened')
-      writeFileSync(join(api.folder, 'xdg-open'), `#!/bin/sh\necho "$1" >${opened}\n`, {
+      const opened = join(api.directory, 'opened')
+      writeFileSync(join(api.directory, 'xdg-open'), `#!/bin/sh\necho "$1" >${opened}\n`, {
         mode: 0o755,
       })
-      const ui = await startUi(host, { env: { DISPLAY: ':9', PATH: api.folder } })
+      const ui = await startUi(host, { env: { DISPLAY: ':9', PATH: api.directory } })
       t.teardown(() => ui.stop())
       const link = await waitFor(
         { what: 'browser', timeoutMs },
@@ -178,9 +178,9 @@ t.test('as a process', async (t) => {
 
   await t.test('over ssh one login carries all, and ends with it', { skip: !hasSsh }, async (t) => {
     const ssh = prepareSsh(t)
-    const folder = join(api.folder, 'tmp')
-    mkdirSync(folder)
-    const ui = await startUi(`${ssh.url}${api.socket}`, { env: { TMPDIR: folder } })
+    const directory = join(api.directory, 'tmp')
+    mkdirSync(directory)
+    const ui = await startUi(`${ssh.url}${api.socket}`, { env: { TMPDIR: directory } })
     t.teardown(() => ui.stop())
     const page = await openPage(ui.link)
     const look = await page.look('?logs=web')
@@ -192,7 +192,7 @@ t.test('as a process', async (t) => {
     t.match(scaled.text, '{"type":"exit","code":0}')
     t.equal(ssh.servers().length, 1)
     t.equal(await ui.stop(), 0)
-    t.same(readdirSync(folder), [])
+    t.same(readdirSync(directory), [])
     await waitFor(
       { what: 'end of the login', timeoutMs },
       () => !existsSync(`/proc/${ssh.servers()[0]}/fd/0`),

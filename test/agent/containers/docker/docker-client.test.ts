@@ -25,8 +25,8 @@ async function fakeEngine(
   version: string | undefined,
   handle: Handle,
 ): Promise<FakeEngine> {
-  const folder = mkdtempSync(join(tmpdir(), 'skep-engine-'))
-  const socket = join(folder, 's')
+  const directory = mkdtempSync(join(tmpdir(), 'skep-engine-'))
+  const socket = join(directory, 's')
   const asked: string[] = []
   const server = createServer((request, response) => {
     if (request.url === '/_ping') {
@@ -43,7 +43,7 @@ async function fakeEngine(
     await client.close()
     server.closeAllConnections()
     server.close()
-    rmSync(folder, { recursive: true })
+    rmSync(directory, { recursive: true })
   })
   return { client, server, asked }
 }

@@ -22,23 +22,23 @@ const failures = [
 
 for (const line of failures) {
   t.test(`a load that fails by ${Object.keys(line)} leaves no image`, async (t) => {
-    const folder = mkdtempSync(join(tmpdir(), 'skep-exchange-'))
+    const directory = mkdtempSync(join(tmpdir(), 'skep-exchange-'))
     const asked: string[] = []
     const engine = createServer((request, response) => {
       asked.push(`${request.method} ${request.url}`)
       response.writeHead(request.url?.endsWith('/json') ? 404 : 200, { 'api-version': '1.44' })
       request.resume().on('end', () => response.end(`${JSON.stringify(line)}\n`))
-    }).listen(join(folder, 's'))
+    }).listen(join(directory, 's'))
     await once(engine, 'listening')
-    const client = new DockerClient(join(folder, 's'))
+    const client = new DockerClient(join(directory, 's'))
     t.teardown(async () => {
       await client.close()
       engine.close()
-      rmSync(folder, { recursive: true })
+      rmSync(directory, { recursive: true })
     })
     const archive = savedImage({ layers: [new Uint8Array(1_024)], names: ['app:1'] })
     const image = present(parseImage('app:1'), 'an image')
-    const images = createDockerImageExchange(client, { disk: realDisk, folder })
+    const images = createDockerImageExchange(client, { disk: realDisk, directory })
     const options = { image, isTrusted: true, signal: AbortSignal.timeout(30_000) }
     await t.rejects(images.take(Readable.from([archive]), options), {
       code: 'engine',

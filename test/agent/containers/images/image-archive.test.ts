@@ -17,12 +17,12 @@ import { tarEnd, tarHeader } from '../../../../agent/containers/images/tar/tar-w
 import { configOf, digestOf } from '../../../support/images/image-store.ts'
 import { type TarMember, tarOf } from '../../../support/images/tar.ts'
 
-const folder = mkdtempSync(`${tmpdir()}/skep-archive-`)
-t.teardown(() => rmSync(folder, { recursive: true, force: true }))
+const directory = mkdtempSync(`${tmpdir()}/skep-archive-`)
+t.teardown(() => rmSync(directory, { recursive: true, force: true }))
 
 /** Writes pieces behind each other; a number is so many bytes that take no room. */
 function fileOf(name: string, pieces: readonly (Uint8Array | number)[]) {
-  const path = `${folder}/${name}`
+  const path = `${directory}/${name}`
   const fd = openSync(path, 'w')
   let at = 0
   for (const piece of pieces) {

@@ -11,18 +11,18 @@ import {
   resolveInImage,
 } from '../../../../agent/containers/images/image-files.ts'
 
-const folder = mkdtempSync(join(tmpdir(), 'skep-layers-'))
-t.teardown(() => rmSync(folder, { recursive: true }))
-const [top, base] = [join(folder, 'top'), join(folder, 'base')]
+const directory = mkdtempSync(join(tmpdir(), 'skep-layers-'))
+t.teardown(() => rmSync(directory, { recursive: true }))
+const [top, base] = [join(directory, 'top'), join(directory, 'base')]
 for (const path of ['top/etc', 'base/etc', 'base/var/lib', 'base/run']) {
-  mkdirSync(join(folder, path), { recursive: true })
+  mkdirSync(join(directory, path), { recursive: true })
 }
-writeFileSync(join(folder, 'outside'), 'of the host')
+writeFileSync(join(directory, 'outside'), 'of the host')
 writeFileSync(join(base, 'etc/passwd'), 'old')
 writeFileSync(join(top, 'etc/passwd'), 'new')
 writeFileSync(join(base, 'etc/group'), 'base')
 symlinkSync('../../../../../../outside', join(top, 'etc/up'))
-symlinkSync(join(folder, 'outside'), join(top, 'etc/absolute'))
+symlinkSync(join(directory, 'outside'), join(top, 'etc/absolute'))
 symlinkSync('../run/systemd/resolv.conf', join(top, 'etc/resolv.conf'))
 symlinkSync('/var/lib', join(top, 'data'))
 symlinkSync('ring', join(top, 'ring'))

@@ -15,19 +15,19 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import t from 'tap'
 import {
-  LayerFolder,
+  LayerDirectory,
   openFile,
   readTextBelow,
   removeTree,
   statBelow,
 } from '../../../../agent/containers/images/layer-folder.ts'
 
-const folder = mkdtempSync(join(tmpdir(), 'skep-below-'))
-t.teardown(() => rmSync(folder, { recursive: true }))
-const root = join(folder, 'root')
+const directory = mkdtempSync(join(tmpdir(), 'skep-below-'))
+t.teardown(() => rmSync(directory, { recursive: true }))
+const root = join(directory, 'root')
 mkdirSync(join(root, 'etc'), { recursive: true })
 mkdirSync(join(root, 'run/deep'), { recursive: true })
-writeFileSync(join(folder, 'outside'), 'of the host')
+writeFileSync(join(directory, 'outside'), 'of the host')
 writeFileSync(join(root, 'run/deep/passwd'), 'inside')
 spawnSync('mkfifo', [join(root, 'etc/pipe')])
 for (const [name, target] of [
@@ -36,7 +36,7 @@ for (const [name, target] of [
   ['chain', 'near'],
   ['folder', '/run/deep/..'],
   ['up', '../../../../outside'],
-  ['host', join(folder, 'outside')],
+  ['host', join(directory, 'outside')],
   ['ring', 'ring'],
   ['magic', '/proc/self/root/etc/passwd'],
 ] as const) {
@@ -64,7 +64,7 @@ t.test('a device is not opened, nor read what is too large', async (t) => {
 })
 
 t.test('a link to a folder is none to step into', async (t) => {
-  const way = new LayerFolder(root, { isChanged: false })
+  const way = new LayerDirectory(root, { isChanged: false })
   t.teardown(() => way.close())
   t.equal(way.step('etc'), true)
   for (const name of ['folder', 'near', 'nothing', 'pipe']) t.equal(way.step(name), false, name)
@@ -72,7 +72,7 @@ t.test('a link to a folder is none to step into', async (t) => {
 })
 
 t.test('what goes takes nothing along that its links lead to', async (t) => {
-  const gone = join(folder, 'gone')
+  const gone = join(directory, 'gone')
   mkdirSync(join(gone, 'a/b'), { recursive: true })
   writeFileSync(join(gone, 'a/b/file'), '')
   symlinkSync(root, join(gone, 'a/link'))

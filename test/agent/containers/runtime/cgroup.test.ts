@@ -17,10 +17,10 @@ function openTree(controllers: string): {
 } {
   const root = mkdtempSync(join(tmpdir(), 'skep-cgroup2-'))
   t.teardown(() => rmSync(root, { recursive: true, force: true }))
-  for (const folder of [root, join(root, 'skep')]) {
-    mkdirSync(folder, { recursive: true })
-    writeFileSync(join(folder, 'cgroup.controllers'), controllers)
-    writeFileSync(join(folder, 'cgroup.subtree_control'), controllers)
+  for (const directory of [root, join(root, 'skep')]) {
+    mkdirSync(directory, { recursive: true })
+    writeFileSync(join(directory, 'cgroup.controllers'), controllers)
+    writeFileSync(join(directory, 'cgroup.subtree_control'), controllers)
   }
   return { root, cgroups: present(cgroupsIn(`cgroup2 ${root} cgroup2 rw 0 0\n`), 'cgroups') }
 }
@@ -35,8 +35,11 @@ t.test('limits become the files of version 2', async (t) => {
     memoryReservationBytes: 32 * megabyte,
   }
   t.same(cgroups.make({ id: 'c1', limits }), [join(root, 'skep/c1/cgroup.procs')])
-  const folder = join(root, 'skep/c1')
-  const files = readdirSync(folder).map((name) => [name, readFileSync(join(folder, name), 'utf8')])
+  const directory = join(root, 'skep/c1')
+  const files = readdirSync(directory).map((name) => [
+    name,
+    readFileSync(join(directory, name), 'utf8'),
+  ])
   t.same(Object.fromEntries(files), {
     'cpu.max': '150000 100000',
     'cpu.weight': '39',

@@ -34,18 +34,18 @@ t.teardown(() => rmSync(root, { recursive: true }))
 const silent: Log = () => undefined
 const soon = (): AbortSignal => AbortSignal.timeout(10_000)
 
-function open(folder: string, disk: Disk = realDisk, log: Log = silent): Containers {
+function open(directory: string, disk: Disk = realDisk, log: Log = silent): Containers {
   const files = new DurableFiles({ disk, log, damages: new Damages({ disk, log }) })
-  return openContainers({ folder, files, memoryFolder: `${folder}-memory`, log })
+  return openContainers({ directory, files, memoryDirectory: `${directory}-memory`, log })
 }
 
 /** The disk under test, with its folders also on the real one: that has the launcher's fifo. */
-function withFolders(disk: Disk): Disk {
+function withDirectories(disk: Disk): Disk {
   return {
     ...disk,
-    makeFolder: async (path, mode) => {
+    makeDirectory: async (path, mode) => {
       mkdirSync(path, { recursive: true })
-      await disk.makeFolder(path, mode)
+      await disk.makeDirectory(path, mode)
     },
   }
 }
@@ -53,12 +53,12 @@ function withFolders(disk: Disk): Disk {
 t.test('what was answered is there after any loss of power', async (t) => {
   const first = Number(process.env['SEED'] ?? 1)
   for (let seed = first; seed < first + (process.env['SEED'] === undefined ? 3 : 1); seed++) {
-    const folder = join(root, `cuts-${seed}`)
+    const directory = join(root, `cuts-${seed}`)
     const life = await drive({
       seed,
       operations: 12,
       open: async (disk, log) => {
-        const containers = open(folder, withFolders(disk), log)
+        const containers = open(directory, withDirectories(disk), log)
         return {
           state: () =>
             JSON.stringify(
@@ -133,31 +133,31 @@ t.test('a disk that is full leaves nothing of a container', async (t) => {
       throw Object.assign(new Error('no space left'), { code: 'ENOSPC' })
     },
   }
-  const folder = join(root, 'full')
-  const containers = open(folder, full)
+  const directory = join(root, 'full')
+  const containers = open(directory, full)
   await t.rejects(containers.create(containerOf(1)), { code: 'disk-full' })
   t.same(containers.list(), [])
-  t.same(realDisk.listNow(folder), [])
+  t.same(realDisk.listNow(directory), [])
   containers.close()
 })
 
 /** What a launcher writes into its container's folder. */
 function writeStatus(
-  folder: string,
+  directory: string,
   status: Partial<Readonly<Record<(typeof statusWords)[number], number>>>,
 ): void {
   const bytes = Buffer.alloc(statusWords.length * 8)
   for (const [at, word] of statusWords.entries()) {
     bytes.writeBigInt64LE(BigInt(status[word] ?? 0), at * 8)
   }
-  writeFileSync(join(folder, launchFiles.status), bytes)
+  writeFileSync(join(directory, launchFiles.status), bytes)
 }
 
 interface Adopted {
   readonly containers: Containers
   readonly config: ResolvedConfig
   /** Of the container. */
-  readonly folder: string
+  readonly directory: string
   readonly events: ContainerEvent[]
   /** Its launcher writes a byte into the fifo. */
   readonly notify: () => void
@@ -171,9 +171,12 @@ async function adopt(t: Test, name: string): Promise<Adopted> {
   const before = open(join(root, name))
   await before.create(config)
   before.close()
-  const folder = before.folderOf(config.id)
-  const fifo = openSync(join(folder, launchFiles.notify), constants.O_RDWR | constants.O_NONBLOCK)
-  writeStatus(folder, { phase: phases.running, pid: process.pid, startedSeconds: 5 })
+  const directory = before.directoryOf(config.id)
+  const fifo = openSync(
+    join(directory, launchFiles.notify),
+    constants.O_RDWR | constants.O_NONBLOCK,
+  )
+  writeStatus(directory, { phase: phases.running, pid: process.pid, startedSeconds: 5 })
   const containers = open(join(root, name))
   t.teardown(() => containers.close())
   const events: ContainerEvent[] = []
@@ -181,7 +184,7 @@ async function adopt(t: Test, name: string): Promise<Adopted> {
   return {
     containers,
     config,
-    folder,
+    directory,
     events,
     notify: () => void writeSync(fifo, '.'),
     end: () => closeSync(fifo),
@@ -191,10 +194,15 @@ async function adopt(t: Test, name: string): Promise<Adopted> {
 t.test(
   'a container that runs goes on under the next agent, which is told of its end',
   async (t) => {
-    const { containers, config, folder, events, notify, end } = await adopt(t, 'adopted')
+    const { containers, config, directory, events, notify, end } = await adopt(t, 'adopted')
     const running = { status: 'running', pid: process.pid, startedAtMs: 5_000 }
     t.match(containers.find(config.id)?.state, running)
-    writeStatus(folder, { phase: phases.ended, startedSeconds: 5, wait: 3 << 8, endedSeconds: 9 })
+    writeStatus(directory, {
+      phase: phases.ended,
+      startedSeconds: 5,
+      wait: 3 << 8,
+      endedSeconds: 9,
+    })
     notify()
     const ended = { status: 'ended', pid: 0, exitCode: 3, startedAtMs: 5_000, endedAtMs: 9_000 }
     t.match(await containers.wait(config.id, soon()), ended)
@@ -221,8 +229,8 @@ t.test('what ran when the machine went down has ended, nobody knows how', async 
   const before = open(join(root, 'reboot'))
   await before.create(config)
   before.close()
-  writeStatus(before.folderOf(config.id), { phase: phases.running, pid: 1 })
-  writeFileSync(join(before.folderOf(config.id), 'boot'), 'an earlier one')
+  writeStatus(before.directoryOf(config.id), { phase: phases.running, pid: 1 })
+  writeFileSync(join(before.directoryOf(config.id), 'boot'), 'an earlier one')
   const containers = open(join(root, 'reboot'))
   const state = containers.find(config.id)?.state
   t.match(state, { status: 'ended', exitCode: 255, error: 'this machine was started anew' })

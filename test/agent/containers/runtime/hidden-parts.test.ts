@@ -15,11 +15,11 @@ import { DurableFiles } from '../../../../agent/storage/durable-files.ts'
 import { createPowerDisk, type PowerDisk } from '../../storage/power-disk.ts'
 import { containerOf, openContainers } from './stored.ts'
 
-const folder = mkdtempSync(join(tmpdir(), 'skep-hidden-'))
-const memoryFolder = join(folder, 'memory')
+const directory = mkdtempSync(join(tmpdir(), 'skep-hidden-'))
+const memoryDirectory = join(directory, 'memory')
 t.teardown(() => {
-  eraseMemory(memoryFolder)
-  rmSync(folder, { recursive: true, force: true })
+  eraseMemory(memoryDirectory)
+  rmSync(directory, { recursive: true, force: true })
 })
 
 const word = 'correct-horse'
@@ -36,7 +36,7 @@ const request = { Env: [`WORD=${word}`], HostConfig: { Memory: 5 } }
 function start(disk: PowerDisk, isHiding = false) {
   const log = (): void => undefined
   const files = new DurableFiles({ disk, damages: new Damages({ disk, log }), log })
-  const hidden = new HiddenParts({ memoryFolder, log })
+  const hidden = new HiddenParts({ memoryDirectory, log })
   const containers = new ContainerFiles('/containers', { files, hidden })
   const found = containers.open()
   hidden.isHiding = isHiding
@@ -87,7 +87,7 @@ t.test('a manager locks later, and no more: the disk follows', async (t) => {
   const last = start(kept)
   await last.containers.followHiding({ config: task, request })
   last.hidden.erase()
-  t.notOk(isMemory(memoryFolder))
+  t.notOk(isMemory(memoryDirectory))
   t.match(start(kept.kill()).stored, { config: task, request, missing: [] })
 })
 
@@ -110,7 +110,7 @@ t.test('cut off anywhere while it is hidden, the next agent finds out and goes o
 t.test('a machine that is started anew has the rest, and says what is missing', async (t) => {
   const disk = createPowerDisk()
   await make(disk, true)
-  eraseMemory(memoryFolder)
+  eraseMemory(memoryDirectory)
   const { stored, hidden, containers } = start(disk.kill(), true)
   const missing = ['labels', 'command', 'environment', 'health check']
   t.same(stored?.missing, missing)
@@ -118,24 +118,24 @@ t.test('a machine that is started anew has the rest, and says what is missing', 
   t.match(stored?.config, { id: task.id, name: task.name, env: [], command: [] })
   // It stays so: half of it must never be taken for the whole.
   if (stored !== undefined) await containers.change(stored)
-  t.notOk(isMemory(memoryFolder))
+  t.notOk(isMemory(memoryDirectory))
 })
 
 t.test('what is removed is gone from memory, also when the agent ended in between', async (t) => {
   const disk = createPowerDisk()
   const { containers } = await make(disk, true)
-  t.same(readdirSync(memoryFolder), [task.id])
+  t.same(readdirSync(memoryDirectory), [task.id])
   const cut = disk.kill()
   await cut.rename(containers.at(task.id), `${containers.at(task.id)}.gone`)
   t.same(start(cut).found.gone, [task.id])
-  t.same(readdirSync(memoryFolder), [])
+  t.same(readdirSync(memoryDirectory), [])
   await containers.change({ config: task, request })
   await containers.remove(task.id)
-  t.same(readdirSync(memoryFolder), [])
+  t.same(readdirSync(memoryDirectory), [])
 })
 
 t.test('a disk that is full, or a container that just goes, ends no agent', async (t) => {
-  const place = join(folder, 'containers')
+  const place = join(directory, 'containers')
   let isFull = false
   const disk: Disk = {
     ...realDisk,
@@ -147,7 +147,10 @@ t.test('a disk that is full, or a container that just goes, ends no agent', asyn
   const logged: string[] = []
   const log = (_level: string, event: string): void => void logged.push(event)
   const files = new DurableFiles({ disk, damages: new Damages({ disk, log }), log })
-  const made = new ContainerFiles(place, { files, hidden: new HiddenParts({ memoryFolder, log }) })
+  const made = new ContainerFiles(place, {
+    files,
+    hidden: new HiddenParts({ memoryDirectory, log }),
+  })
   const [going, staying] = [task, { ...task, id: containerOf(2).id, name: 'c2' }]
   for (const config of [going, staying]) {
     await made.prepare(config.id)
@@ -160,7 +163,7 @@ t.test('a disk that is full, or a container that just goes, ends no agent', asyn
     again = callback
     return () => undefined
   }
-  const containers = openContainers({ folder: place, files, memoryFolder, log, after })
+  const containers = openContainers({ directory: place, files, memoryDirectory, log, after })
   rmSync(join(place, going.id), { recursive: true })
   isFull = true
   await containers.hide(true)

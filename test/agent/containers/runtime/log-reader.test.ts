@@ -31,21 +31,21 @@ function record(seconds: number, stream: 'out' | 'err', text: string | Buffer): 
   return bytes
 }
 
-function folderWith(t: Test, files: Readonly<Record<string, readonly Buffer[]>>): string {
-  const folder = mkdtempSync(join(tmpdir(), 'skep-log-'))
-  t.teardown(() => rmSync(folder, { recursive: true, force: true }))
+function directoryWith(t: Test, files: Readonly<Record<string, readonly Buffer[]>>): string {
+  const directory = mkdtempSync(join(tmpdir(), 'skep-log-'))
+  t.teardown(() => rmSync(directory, { recursive: true, force: true }))
   for (const [name, records] of Object.entries(files)) {
-    writeFileSync(join(folder, name), Buffer.concat(records))
+    writeFileSync(join(directory, name), Buffer.concat(records))
   }
-  return folder
+  return directory
 }
 
 const signal = AbortSignal.timeout(110_000)
 
-async function linesOf(folder: string, options: Partial<LogOptions> = {}): Promise<string[]> {
+async function linesOf(directory: string, options: Partial<LogOptions> = {}): Promise<string[]> {
   const lines: string[] = []
   const all = { stdout: true, stderr: true, follow: false, ...options }
-  for await (const entry of readLog({ folder, isRunning: () => false }, all, signal)) {
+  for await (const entry of readLog({ directory, isRunning: () => false }, all, signal)) {
     const text = Buffer.from(entry.data).toString().replace('\n', '$')
     lines.push(`${entry.time.slice(17, 19)} ${entry.stream.slice(3)} ${text}`)
   }
@@ -53,12 +53,12 @@ async function linesOf(folder: string, options: Partial<LogOptions> = {}): Promi
 }
 
 t.test('lines are put together, each with the time of its beginning', async (t) => {
-  const folder = folderWith(t, {
+  const directory = directoryWith(t, {
     'log.1': [record(1, 'out', 'one\ntwo\nhal')],
     log: [record(2, 'err', 'oops\n'), record(3, 'out', 'f\n\nrest')],
     'status.new': [],
   })
-  t.same(await linesOf(folder), [
+  t.same(await linesOf(directory), [
     '01 out one$',
     '01 out two$',
     '02 err oops$',
@@ -66,39 +66,39 @@ t.test('lines are put together, each with the time of its beginning', async (t) 
     '03 out $',
     '03 out rest',
   ])
-  t.same(await linesOf(folder, { tail: 2 }), ['03 out $', '03 out rest'])
-  t.same(await linesOf(folder, { tail: 0 }), [])
-  t.same(await linesOf(folder, { stdout: false }), ['02 err oops$'])
-  t.same(await linesOf(folder, { sinceMs: 2_000, stderr: false }), ['03 out $', '03 out rest'])
-  t.same(await linesOf(folder, { untilMs: 1_500 }), ['01 out one$', '01 out two$'])
+  t.same(await linesOf(directory, { tail: 2 }), ['03 out $', '03 out rest'])
+  t.same(await linesOf(directory, { tail: 0 }), [])
+  t.same(await linesOf(directory, { stdout: false }), ['02 err oops$'])
+  t.same(await linesOf(directory, { sinceMs: 2_000, stderr: false }), ['03 out $', '03 out rest'])
+  t.same(await linesOf(directory, { untilMs: 1_500 }), ['01 out one$', '01 out two$'])
 })
 
 t.test('a long line comes in pieces of 16 KiB', async (t) => {
-  const folder = folderWith(t, { log: [record(1, 'out', `${'x'.repeat(40_000)}\n`)] })
+  const directory = directoryWith(t, { log: [record(1, 'out', `${'x'.repeat(40_000)}\n`)] })
   t.same(
-    (await linesOf(folder)).map((line) => line.length - '01 out '.length),
+    (await linesOf(directory)).map((line) => line.length - '01 out '.length),
     [16_384, 16_384, 7_233],
   )
 })
 
 t.test('half a record at the end is no line yet', async (t) => {
-  const folder = folderWith(t, {
+  const directory = directoryWith(t, {
     log: [record(1, 'out', 'a\n'), record(2, 'out', 'b\n').subarray(0, 25)],
   })
-  t.same(await linesOf(folder), ['01 out a$'])
+  t.same(await linesOf(directory), ['01 out a$'])
 })
 
 t.test('a follower goes on through a change of files', async (t) => {
-  const folder = folderWith(t, { log: [record(1, 'out', 'a\n')] })
+  const directory = directoryWith(t, { log: [record(1, 'out', 'a\n')] })
   let isRunning = true
   const seen: string[] = []
   const all = { stdout: true, stderr: true, follow: true }
-  for await (const { data } of readLog({ folder, isRunning: () => isRunning }, all, signal)) {
+  for await (const { data } of readLog({ directory, isRunning: () => isRunning }, all, signal)) {
     seen.push(Buffer.from(data).toString().trim())
-    if (seen.length === 1) appendFileSync(join(folder, 'log'), record(2, 'out', 'b\n'))
+    if (seen.length === 1) appendFileSync(join(directory, 'log'), record(2, 'out', 'b\n'))
     if (seen.length === 2) {
-      renameSync(join(folder, 'log'), join(folder, 'log.1'))
-      writeFileSync(join(folder, 'log'), record(3, 'out', 'c\n'))
+      renameSync(join(directory, 'log'), join(directory, 'log.1'))
+      writeFileSync(join(directory, 'log'), record(3, 'out', 'c\n'))
     }
     if (seen.length === 3) isRunning = false
   }
@@ -116,8 +116,8 @@ t.test('what a power cut has left in the middle is passed over', async (t) => {
     cut: record(minute + 2, 'out', 'lost words').subarray(0, 30),
     'a time that is none': Buffer.alloc(24, 0xff),
   })) {
-    const folder = folderWith(t, { log: [before, hole, after, after] })
-    const lines = await linesOf(folder)
+    const directory = directoryWith(t, { log: [before, hole, after, after] })
+    const lines = await linesOf(directory)
     t.equal(lines[0], '01 out a$', name)
     t.ok(lines.includes('09 err b$'), name)
   }
@@ -150,24 +150,32 @@ t.test('the last lines are those that reading all would end with', async (t) => 
     'a program that prints records': { log: [...early, ...printedRecords] },
   }
   for (const [name, files] of Object.entries(logs)) {
-    const folder = folderWith(t, files)
-    const all = await linesOf(folder)
+    const directory = directoryWith(t, files)
+    const all = await linesOf(directory)
     const errors = all.filter((line) => line.startsWith('err', 3))
     for (const tail of [1, 10, 700, 1_400]) {
-      t.equal((await linesOf(folder, { tail })).join(), all.slice(-tail).join(), `${name}: ${tail}`)
+      t.equal(
+        (await linesOf(directory, { tail })).join(),
+        all.slice(-tail).join(),
+        `${name}: ${tail}`,
+      )
     }
-    t.same(await linesOf(folder, { tail: 200, stdout: false }), errors.slice(-200), name)
+    t.same(await linesOf(directory, { tail: 200, stdout: false }), errors.slice(-200), name)
     const since = all.slice(2_500).filter((line) => !line.includes(' line 1.'))
-    t.equal((await linesOf(folder, { sinceMs: 1_025_000 })).join(), since.join(), `${name}: since`)
+    t.equal(
+      (await linesOf(directory, { sinceMs: 1_025_000 })).join(),
+      since.join(),
+      `${name}: since`,
+    )
   }
-  t.match(await linesOf(folderWith(t, { log: early }), { untilMs: 1_009_500, tail: 2 }), [
+  t.match(await linesOf(directoryWith(t, { log: early }), { untilMs: 1_009_500, tail: 2 }), [
     'line 1000.998',
     'line 1000.999',
   ])
 })
 
 t.test('for the last lines of a long log only its end is read', async (t) => {
-  const folder = folderWith(t, {
+  const directory = directoryWith(t, {
     'log.1': manyRecords(1_000, 20_000),
     log: manyRecords(1_200, 20_000),
   })
@@ -175,27 +183,27 @@ t.test('for the last lines of a long log only its end is read', async (t) => {
     Number(/^rchar: (\d+)/.exec(readFileSync('/proc/self/io', 'utf8'))?.[1])
   for (const options of [{ tail: 100 }, { sinceMs: 1_399_000 }]) {
     const before = readBytes()
-    t.equal((await linesOf(folder, options)).length, 100)
+    t.equal((await linesOf(directory, options)).length, 100)
     t.ok(readBytes() - before < 400_000, 'of 4 MB')
   }
 })
 
 t.test('a folder that vanishes while its log is opened leaves no file open', async (t) => {
-  const folder = folderWith(t, {})
-  const path = join(folder, 'log')
+  const directory = directoryWith(t, {})
+  const path = join(directory, 'log')
   // To open a FIFO takes until somebody opens its other end.
   execFileSync('mkfifo', [path])
-  const refused = t.rejects(linesOf(folder), { code: 'ENOENT' })
+  const refused = t.rejects(linesOf(directory), { code: 'ENOENT' })
   await waitFor({ what: 'reader of the log', timeoutMs: 10_000, everyMs: 5 }, () => {
     // Throws until somebody waits for it, who goes on after this turn.
     closeSync(openSync(path, constants.O_WRONLY | constants.O_NONBLOCK))
-    rmSync(folder, { recursive: true })
+    rmSync(directory, { recursive: true })
     return true
   })
   await refused
   const open = readdirSync('/proc/self/fd').flatMap((fd) => {
     const target = linkOf(`/proc/self/fd/${fd}`)
-    return target.startsWith(folder) ? [target] : []
+    return target.startsWith(directory) ? [target] : []
   })
   t.same(open, [])
 })

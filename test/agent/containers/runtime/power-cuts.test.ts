@@ -31,11 +31,11 @@ async function write(disk: Disk, path: string, text: string): Promise<void> {
   const file = await disk.open(path, 'create')
   await file.write(0, Buffer.from(text))
   await file.sync()
-  await disk.syncFolder(path.slice(0, path.lastIndexOf('/')))
+  await disk.syncDirectory(path.slice(0, path.lastIndexOf('/')))
 }
 
 async function openContainers(disk: Disk, log: Log): Promise<Driven> {
-  const hidden = new HiddenParts({ memoryFolder: '/memory', log })
+  const hidden = new HiddenParts({ memoryDirectory: '/memory', log })
   const files = new ContainerFiles('/runtime/containers', { files: filesOn(disk, log), hidden })
   const known = new Map(files.open().containers.map((each) => [each.config.id, { ...each }]))
   return {
@@ -99,11 +99,11 @@ const never = { end: undefined, isWanted: undefined, missing: [] }
 /** Each has a file that a container wrote there. */
 async function openVolumesOn(disk: Disk, log: Log): Promise<Driven> {
   const clock = { nowMs: () => 5 }
-  const volumes = openVolumes({ folder: '/runtime/volumes', files: filesOn(disk, log), clock })
+  const volumes = openVolumes({ directory: '/runtime/volumes', files: filesOn(disk, log), clock })
   const hasData = new Set(
     volumes
       .list()
-      .flatMap(({ name }) => (disk.listNow(volumes.folderOf(name)).length > 0 ? name : [])),
+      .flatMap(({ name }) => (disk.listNow(volumes.directoryOf(name)).length > 0 ? name : [])),
   )
   return {
     state: () =>
@@ -122,7 +122,7 @@ async function openVolumesOn(disk: Disk, log: Log): Promise<Driven> {
         await volumes.remove(name)
         hasData.delete(name)
       } else {
-        await write(disk, `${volumes.folderOf(name)}/file`, 'precious')
+        await write(disk, `${volumes.directoryOf(name)}/file`, 'precious')
         hasData.add(name)
       }
     },
@@ -156,12 +156,12 @@ async function openNetworks(disk: Disk, log: Log): Promise<Driven> {
 
 /** Layers are folders with a file; an image is there with all of its own, or not at all. */
 async function openImages(disk: Disk, log: Log): Promise<Driven> {
-  const folder = '/images'
+  const directory = '/images'
   const damages = new Damages({ disk, log })
-  const index = await ImageIndex.open({ disk, folder, damages, reserveBytes: 600 })
-  for (const name of await index.rubbish()) await disk.remove(`${folder}/layers/${name}`)
+  const index = await ImageIndex.open({ disk, directory, damages, reserveBytes: 600 })
+  for (const name of await index.rubbish()) await disk.remove(`${directory}/layers/${name}`)
   const partsOf = (row: Parameters<ImageIndex['layersOf']>[0]): readonly unknown[] =>
-    index.layersOf(row).map((layer) => disk.listNow(`${folder}/layers/${layer.folder}`))
+    index.layersOf(row).map((layer) => disk.listNow(`${directory}/layers/${layer.folder}`))
   return {
     state: () =>
       JSON.stringify(
@@ -176,7 +176,7 @@ async function openImages(disk: Disk, log: Log): Promise<Driven> {
         one.references = [...one.references, `tag:${number}`]
         return await index.save()
       }
-      await addImage({ disk, index, folder, number, content: Buffer.from('files') })
+      await addImage({ disk, index, directory, number, content: Buffer.from('files') })
     },
   }
 }

@@ -49,7 +49,7 @@ export function containerOf(number: number): ResolvedConfig {
   }
 }
 
-type Given = Pick<ContainersOptions, 'folder' | 'files' | 'memoryFolder' | 'log'>
+type Given = Pick<ContainersOptions, 'directory' | 'files' | 'memoryDirectory' | 'log'>
 
 /** The containers of that folder, as an agent finds them; none of them is to be started, or stopped. */
 export function openContainers(
@@ -79,22 +79,22 @@ export function openContainers(
 export async function addImage(options: {
   readonly disk: Disk
   readonly index: ImageIndex
-  readonly folder: string
+  readonly directory: string
   readonly number: number
   readonly content: Uint8Array
 }): Promise<void> {
-  const { disk, index, folder, number, content } = options
+  const { disk, index, directory, number, content } = options
   const diffId = digestOf(Buffer.from(`layer ${number}`))
-  const name = index.nextFolder()
-  const layers = `${folder}/layers`
-  await disk.makeFolder(`${layers}/new-${name}`)
+  const name = index.nextDirectory()
+  const layers = `${directory}/layers`
+  await disk.makeDirectory(`${layers}/new-${name}`)
   const file = await disk.open(`${layers}/new-${name}/fs`, 'create')
   await file.write(0, content)
   await file.sync()
   await file.close()
-  await disk.syncFolder(`${layers}/new-${name}`)
+  await disk.syncDirectory(`${layers}/new-${name}`)
   await disk.rename(`${layers}/new-${name}`, `${layers}/${name}`)
-  await disk.syncFolder(layers)
+  await disk.syncDirectory(layers)
   const sizes = { sizeBytes: 1, archiveBytes: 1, usedAtMs: number }
   index.layers.set(diffId, { diffId, folder: name, ...sizes })
   await index.save()

@@ -35,8 +35,14 @@ async function stage(): Promise<PowerDisk> {
     await write(disk, `${parts.containers.at(config.id)}/upper/file`, written)
     const volume = { name: `v${number}`, labels: {}, createdAtMs: 5, options: {} }
     await parts.volumes.ensure({ ...volume, isAnonymous: true })
-    await write(disk, `${parts.volumes.folderOf(volume.name)}/file`, written)
-    await addImage({ disk, index: parts.images, folder: '/runtime/images', number, content: layer })
+    await write(disk, `${parts.volumes.directoryOf(volume.name)}/file`, written)
+    await addImage({
+      disk,
+      index: parts.images,
+      directory: '/runtime/images',
+      number,
+      content: layer,
+    })
   }
   await parts.networks.put({
     id: networkId,
@@ -67,13 +73,13 @@ async function open(disk: Disk) {
   const files = new DurableFiles({ disk, damages, log })
   const images = await ImageIndex.open({
     disk,
-    folder: '/runtime/images',
+    directory: '/runtime/images',
     damages,
     reserveBytes: 9,
   })
-  const volumes = openVolumes({ folder: '/runtime/volumes', files, clock })
+  const volumes = openVolumes({ directory: '/runtime/volumes', files, clock })
   const networks = new NetworkList({ path: '/runtime/networks.json', files })
-  const hidden = new HiddenParts({ memoryFolder: '/memory', log })
+  const hidden = new HiddenParts({ memoryDirectory: '/memory', log })
   const containers = new ContainerFiles('/runtime/containers', { files, hidden })
   const found = containers.open()
   networks.recall(found.containers.map(({ config }) => ({ config, network: 'own' })))
@@ -169,23 +175,23 @@ for (const path of paths) {
 
 t.test('a folder that cannot be listed may have anything in it', async (t) => {
   const id = containerOf(1).id
-  const folders = ['', `/${id}/upper`].map((name) => `/runtime/containers${name}`)
+  const directories = ['', `/${id}/upper`].map((name) => `/runtime/containers${name}`)
   const parts = ['volumes', 'images', 'images/layers', 'images/holders']
-  for (const folder of [...folders, ...parts.map((name) => `/runtime/${name}`)]) {
+  for (const directory of [...directories, ...parts.map((name) => `/runtime/${name}`)]) {
     const disk = await stage()
-    if (folder.endsWith('upper')) await disk.remove(`/runtime/containers/${id}/config.json`)
+    if (directory.endsWith('upper')) await disk.remove(`/runtime/containers/${id}/config.json`)
     const before = [...disk.files()].filter(([path]) => !isSpare(path))
     const listNow: Disk['listNow'] = (wanted) => {
-      if (wanted !== folder) return disk.listNow(wanted)
-      throw Object.assign(new Error(`EIO: ${folder}`), { code: 'EIO', syscall: 'scandir' })
+      if (wanted !== directory) return disk.listNow(wanted)
+      throw Object.assign(new Error(`EIO: ${directory}`), { code: 'EIO', syscall: 'scandir' })
     }
     const { damages, found, images } = await open({
       ...disk,
       listNow,
       list: async (wanted) => listNow(wanted),
     })
-    if (!/images(\/holders)?$/.test(folder)) t.match(damages.texts().join(), folder)
-    t.equal(found.isWhole, folder !== '/runtime/containers')
+    if (!/images(\/holders)?$/.test(directory)) t.match(damages.texts().join(), directory)
+    t.equal(found.isWhole, directory !== '/runtime/containers')
     t.same(found.gone, [])
     t.same(images.unusedLayers(), [])
     await images.save()

@@ -16,9 +16,9 @@ import t from 'tap'
 import { fillVolume } from '../../../../agent/containers/runtime/volume-fill.ts'
 import { mountTmpfs, unmount } from '../../../../net/linux/mount.ts'
 
-const folder = mkdtempSync(join(tmpdir(), 'skep-fill-'))
-t.teardown(() => rmSync(folder, { recursive: true }))
-const layer = join(folder, 'layer')
+const directory = mkdtempSync(join(tmpdir(), 'skep-fill-'))
+t.teardown(() => rmSync(directory, { recursive: true }))
+const layer = join(directory, 'layer')
 mkdirSync(join(layer, 'data/sub'), { recursive: true, mode: 0o750 })
 mkdirSync(join(layer, 'empty'), { mode: 0o710 })
 for (const name of ['one', 'two', 'sub/three']) writeFileSync(join(layer, 'data', name), name)
@@ -28,7 +28,7 @@ const all = ['link', 'one', 'sub', 'two']
 
 /** A volume's folder, with these files in it, also beside `_data`. */
 function volume(...files: readonly string[]): string {
-  const path = mkdtempSync(join(folder, 'volume-'))
+  const path = mkdtempSync(join(directory, 'volume-'))
   mkdirSync(join(path, '_data'))
   for (const name of files) {
     mkdirSync(dirname(join(path, name)), { recursive: true })

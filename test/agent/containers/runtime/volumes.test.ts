@@ -10,15 +10,15 @@ import { realDisk as disk } from '../../../../agent/storage/disk.ts'
 import { DurableFiles } from '../../../../agent/storage/durable-files.ts'
 import { containerOf, openContainers } from './stored.ts'
 
-const folder = mkdtempSync(join(tmpdir(), 'skep-volumes-'))
-t.teardown(() => rmSync(folder, { recursive: true }))
+const directory = mkdtempSync(join(tmpdir(), 'skep-volumes-'))
+t.teardown(() => rmSync(directory, { recursive: true }))
 const log = (): void => undefined
 const files = new DurableFiles({ disk, damages: new Damages({ disk, log }), log })
 const common = { createdAtMs: 5, labels: {}, options: {}, isAnonymous: false }
 
 t.test('one with the longest name that there can be goes, too', async (t) => {
-  const place = join(folder, 'volumes')
-  const volumes = openVolumes({ folder: place, files, clock: { nowMs: () => 5 } })
+  const place = join(directory, 'volumes')
+  const volumes = openVolumes({ directory: place, files, clock: { nowMs: () => 5 } })
   const name = 'v'.repeat(255)
   await volumes.ensure({ ...common, name })
   await volumes.remove(name)
@@ -26,9 +26,10 @@ t.test('one with the longest name that there can be goes, too', async (t) => {
 })
 
 t.test('any volume may be of a container that cannot be read', async (t) => {
-  const place = join(folder, 'containers')
+  const place = join(directory, 'containers')
   const { id } = containerOf(7)
-  const open = () => openContainers({ folder: place, files, memoryFolder: join(folder, 'm'), log })
+  const open = () =>
+    openContainers({ directory: place, files, memoryDirectory: join(directory, 'm'), log })
   t.notOk(open().isOfDamaged({ ...common, name: 'db' }))
   mkdirSync(join(place, id))
   writeFileSync(join(place, id, 'config.json'), '')
@@ -39,8 +40,8 @@ t.test('any volume may be of a container that cannot be read', async (t) => {
 })
 
 t.test('one that is asked for while it goes is there afterwards', async (t) => {
-  const place = join(folder, 'again')
-  const volumes = openVolumes({ folder: place, files, clock: { nowMs: () => 5 } })
+  const place = join(directory, 'again')
+  const volumes = openVolumes({ directory: place, files, clock: { nowMs: () => 5 } })
   const volume = { ...common, name: 'db' }
   await volumes.ensure(volume)
   await Promise.all([volumes.remove(volume.name), volumes.ensure(volume)])
@@ -56,9 +57,9 @@ t.test('a container that is being made has its volumes already', async (t) => {
   }
   const containers = openContainers({
     hold,
-    folder: join(folder, 'making'),
+    directory: join(directory, 'making'),
     files,
-    memoryFolder: join(folder, 'm'),
+    memoryDirectory: join(directory, 'm'),
     log,
     volumes: { fill: async (name) => void seen.push(...containers.usersOf(name)) },
   })
@@ -78,9 +79,9 @@ t.test('a container goes, and all hear of it, though its volume cannot', async (
   const name = `${id.slice(0, 32)}-0`
   const logged: string[] = []
   const containers = openContainers({
-    folder: join(folder, 'going'),
+    directory: join(directory, 'going'),
     files,
-    memoryFolder: join(folder, 'm'),
+    memoryDirectory: join(directory, 'm'),
     log: (_level, event) => void logged.push(event),
     volumes: {
       fill: async () => undefined,

@@ -179,7 +179,7 @@ export function tellOrderStory(seed: number): string | undefined {
     let fault: string | undefined
     for (const name of nodes.toSorted(() => chance() - 0.5)) {
       cluster.restart(name, { isReboot: true })
-      cluster.mend(name)
+      cluster.repair(name)
       fault ??= pass(Math.floor(chance() * 2_500))
     }
     if (!isWell || fault !== undefined) return fault
@@ -221,7 +221,7 @@ export function tellOrderStory(seed: number): string | undefined {
         cluster.changeLeader()
         return undefined
       case 'cut':
-        if (cluster.worker(node).isCut) cluster.mend(node)
+        if (cluster.worker(node).isCut) cluster.repair(node)
         else cluster.cut(node)
         return undefined
       case 'drain':
@@ -240,7 +240,7 @@ export function tellOrderStory(seed: number): string | undefined {
   const fault = pass(120_000) ?? story.silent()
   if (fault !== undefined) return spoilt(`at rest: ${fault}`)
   for (const name of nodes) {
-    if (cluster.worker(name).isCut) cluster.mend(name)
+    if (cluster.worker(name).isCut) cluster.repair(name)
     setNode(cluster, name, 'active')
   }
   for (const name of ['db', 'cache', 'migrate', 'web'] as const) story.deploy(name, images[name][0])

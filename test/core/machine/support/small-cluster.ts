@@ -355,7 +355,7 @@ export class SmallCluster {
   }
 
   /** It is back: the same agent opens a new session. */
-  mend(hostname: string): void {
+  repair(hostname: string): void {
     const worker = this.worker(hostname)
     worker.isCut = false
     this.#reopen(worker)

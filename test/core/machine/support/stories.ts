@@ -60,7 +60,7 @@ const badImages = [
   ...['broken', 'sick', 'well:60000'],
 ] as const
 
-interface Teller {
+interface Notifier {
   readonly cluster: SmallCluster
   readonly id: ServiceId
   readonly chance: () => number
@@ -69,8 +69,8 @@ interface Teller {
 
 /** Tells the story of that number. What went wrong, and after what; undefined if nothing did. */
 export function tellStory(seed: number): string | undefined {
-  const teller = begin(numberedRandom(seed))
-  const { cluster, id, chance, pick } = teller
+  const notifier = begin(numberedRandom(seed))
+  const { cluster, id, chance, pick } = notifier
   const name = pick('no limit', ...Object.keys(limits))
   const limit = limits[name] ?? { task: {}, perNode: Infinity }
   const rules = new UptimeRules(cluster, id, limit)
@@ -79,13 +79,13 @@ export function tellStory(seed: number): string | undefined {
   const spoilt = (fault: string): string =>
     `seed ${seed}: ${fault}\n  after ${told.join('\n        ')}`
   change(
-    teller,
+    notifier,
     { ...limit.task },
     limit.endpoint === undefined ? {} : { endpoint: limit.endpoint },
   )
   cluster.advance(30_000)
   for (let step = 0; step < stepCount; step++) {
-    told.push(`${cluster.nowMs}: ${act(teller)}`)
+    told.push(`${cluster.nowMs}: ${act(notifier)}`)
     rules.disturbed()
     const untilMs = cluster.nowMs + 200 + Math.floor(chance() * 15_000)
     while (cluster.nowMs < untilMs) {
@@ -97,11 +97,11 @@ export function tellStory(seed: number): string | undefined {
   cluster.advance(900_000)
   const left = faultAtRest(cluster, id, limit)
   if (left !== undefined) return spoilt(`at rest: ${left}`)
-  const unmended = mend(teller)
-  return unmended === undefined ? undefined : spoilt(`with a good version: ${unmended}`)
+  const unrepaired = repair(notifier)
+  return unrepaired === undefined ? undefined : spoilt(`with a good version: ${unrepaired}`)
 }
 
-function begin(random: Random): Teller {
+function begin(random: Random): Notifier {
   const chance = (): number => random.uint32() / 2 ** 32
   const pick = <T>(...items: readonly [T, ...T[]]): T =>
     items[Math.floor(chance() * items.length)] ?? items[0]
@@ -115,7 +115,7 @@ function begin(random: Random): Teller {
   return { cluster, id, chance, pick }
 }
 
-function drawConfig({ pick }: Pick<Teller, 'chance' | 'pick'>): UpdateConfig {
+function drawConfig({ pick }: Pick<Notifier, 'chance' | 'pick'>): UpdateConfig {
   return {
     order: pick('start-first', 'stop-first'),
     parallelism: pick(0, 1, 2),
@@ -126,14 +126,18 @@ function drawConfig({ pick }: Pick<Teller, 'chance' | 'pick'>): UpdateConfig {
   }
 }
 
-function change({ cluster, id }: Teller, task: TaskChange, rest: Partial<ServiceSpec> = {}): void {
+function change(
+  { cluster, id }: Notifier,
+  task: TaskChange,
+  rest: Partial<ServiceSpec> = {},
+): void {
   const now = service(cluster, id).spec
   update(cluster, id, { ...now, ...rest, task: { ...now.task, ...task } })
 }
 
 /** Something happens; what, in words. */
-function act(teller: Teller): string {
-  const { cluster, id, pick } = teller
+function act(notifier: Notifier): string {
+  const { cluster, id, pick } = notifier
   const todo = pick(
     ...(['image', 'image', 'image', 'scale', 'drain', 'rollback', 'settings'] as const),
     ...(['leader', 'rebalance', 'cut', 'kill', 'force', 'mistake'] as const),
@@ -142,7 +146,7 @@ function act(teller: Teller): string {
   switch (todo) {
     case 'image': {
       const image = pick<string>(...goodImages, ...badImages)
-      change(teller, { container: { image } })
+      change(notifier, { container: { image } })
       return image
     }
     case 'mistake': {
@@ -150,18 +154,18 @@ function act(teller: Teller): string {
       const image = pick<string>(...goodImages)
       const isMistaken = now.task.placement?.constraints?.includes('node.labels.disk==ssd')
       const constraints = isMistaken ? [] : ['node.labels.disk==ssd']
-      change(teller, { container: { image }, placement: { ...now.task.placement, constraints } })
+      change(notifier, { container: { image }, placement: { ...now.task.placement, constraints } })
       return isMistaken
         ? `${image}, the mistake corrected`
         : `${image}, for a label that no node has`
     }
     case 'force':
-      change(teller, { forceUpdate: now.task.forceUpdate + 1 })
+      change(notifier, { forceUpdate: now.task.forceUpdate + 1 })
       return 'force'
     case 'scale': {
       if (now.mode.type !== 'replicated') return 'nothing'
       const replicas = pick(1, 2, 3, 5)
-      change(teller, {}, { mode: { type: 'replicated', replicas } })
+      change(notifier, {}, { mode: { type: 'replicated', replicas } })
       return `scale ${replicas}`
     }
     case 'drain': {
@@ -171,8 +175,8 @@ function act(teller: Teller): string {
       return `drain ${drained}`
     }
     case 'settings': {
-      const config = { update: drawConfig(teller), rollback: drawConfig(teller) }
-      change(teller, {}, config)
+      const config = { update: drawConfig(notifier), rollback: drawConfig(notifier) }
+      change(notifier, {}, config)
       return JSON.stringify(config)
     }
     case 'rollback':
@@ -185,9 +189,9 @@ function act(teller: Teller): string {
     case 'cut': {
       const name = pick('n2', 'n3')
       const { isCut } = cluster.worker(name)
-      if (isCut) cluster.mend(name)
+      if (isCut) cluster.repair(name)
       else cluster.cut(name)
-      return `${isCut ? 'mend' : 'cut'} ${name}`
+      return `${isCut ? 'repair' : 'cut'} ${name}`
     }
     case 'kill': {
       const [first, ...more] = running(cluster, id)
@@ -204,13 +208,17 @@ function act(teller: Teller): string {
 }
 
 /** A good version after all that: every task runs it, and the update says that it is done. */
-function mend(teller: Teller): string | undefined {
-  const { cluster, id } = teller
+function repair(notifier: Notifier): string | undefined {
+  const { cluster, id } = notifier
   for (const name of nodes) {
-    if (cluster.worker(name).isCut) cluster.mend(name)
+    if (cluster.worker(name).isCut) cluster.repair(name)
     setNode(cluster, name, 'active')
   }
-  change(teller, { container: { image: 'good:3' }, placement: {}, resources: {} }, { endpoint: {} })
+  change(
+    notifier,
+    { container: { image: 'good:3' }, placement: {}, resources: {} },
+    { endpoint: {} },
+  )
   cluster.advance(300_000)
   const { spec: last, updateStatus } = service(cluster, id)
   const wanted = last.mode.type === 'replicated' ? last.mode.replicas : nodes.length

@@ -35,7 +35,7 @@ export class VolumeDisk {
     const made = names.filter((name) => this.content(name) === undefined)
     for (const name of made) {
       const content: VolumeContent = new Map()
-      this.#folders(name).set(name, content)
+      this.#directories(name).set(name, content)
       this.#births.set(content, ++births)
       this.#known.add(name)
     }
@@ -43,16 +43,16 @@ export class VolumeDisk {
   }
 
   content(name: string): VolumeContent | undefined {
-    return this.#folders(name).get(name)
+    return this.#directories(name).get(name)
   }
 
-  #folders(name: string): Map<string, VolumeContent> {
+  #directories(name: string): Map<string, VolumeContent> {
     return this.#isAway(name) ? this.#below : this.#mounted
   }
 
   /** By a person, on this node. */
   remove(name: string): void {
-    this.#folders(name).delete(name)
+    this.#directories(name).delete(name)
     this.#known.delete(name)
   }
 

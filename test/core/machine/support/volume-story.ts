@@ -95,7 +95,7 @@ class VolumeStory {
   end(): string | undefined {
     for (const name of nodes) {
       this.#mount(name)
-      if (this.#cluster.worker(name).isCut) this.#cluster.mend(name)
+      if (this.#cluster.worker(name).isCut) this.#cluster.repair(name)
       this.#setNode(name, 'active')
     }
     this.#advance(1_000)
@@ -188,9 +188,9 @@ class VolumeStory {
       case 0:
       case 1:
         if (name === 'n1') return 'nothing'
-        if (isCut) cluster.mend(name)
+        if (isCut) cluster.repair(name)
         else cluster.cut(name)
-        return `${isCut ? 'mend' : 'cut'} ${name}`
+        return `${isCut ? 'repair' : 'cut'} ${name}`
       case 2: {
         disk.mountAll()
         // A node that never had one cannot know that a disk is missing.

@@ -66,13 +66,13 @@ const portOf = ({ host }: TestRegistry): number => Number(host.split(':')[1])
 
 /** A folder like /etc/docker/certs.d, with these files for reg.example. */
 function certificates(t: Test, files: Readonly<Record<string, string>>): string {
-  const folder = mkdtempSync(join(tmpdir(), 'skep-certs-'))
-  t.teardown(() => rmSync(folder, { recursive: true }))
-  mkdirSync(join(folder, 'reg.example'))
+  const directory = mkdtempSync(join(tmpdir(), 'skep-certs-'))
+  t.teardown(() => rmSync(directory, { recursive: true }))
+  mkdirSync(join(directory, 'reg.example'))
   for (const [name, text] of Object.entries(files)) {
-    writeFileSync(join(folder, 'reg.example', name), text)
+    writeFileSync(join(directory, 'reg.example', name), text)
   }
-  return folder
+  return directory
 }
 
 t.test('a registry without TLS is used on port 80, however it is listed', async (t) => {
@@ -106,7 +106,10 @@ t.test('certificates are found where docker has them', async (t) => {
   registry.push('shop/web', '1', [layer])
   const proxy = await startProxy(t, portOf(registry))
   const ask = (files: Readonly<Record<string, string>>) => {
-    const options = { proxies: { https: proxy.host }, certificatesFolder: certificates(t, files) }
+    const options = {
+      proxies: { https: proxy.host },
+      certificatesDirectory: certificates(t, files),
+    }
     return clientFor(t, options).manifest(web('reg.example'), '1', nobody)
   }
   const own = { 'client.cert': testClient.cert, 'client.key': testClient.key }
@@ -118,9 +121,9 @@ t.test('certificates are found where docker has them', async (t) => {
   await t.rejects(ask({ 'ca.crt': testAuthority, 'client.cert': testClient.cert }), {
     message: /lacks client\.key/,
   })
-  const folder = certificates(t, {})
-  symlinkSync('/nowhere', join(folder, 'reg.example', 'ca.crt'))
-  const options = { proxies: { https: proxy.host }, certificatesFolder: folder }
+  const directory = certificates(t, {})
+  symlinkSync('/nowhere', join(directory, 'reg.example', 'ca.crt'))
+  const options = { proxies: { https: proxy.host }, certificatesDirectory: directory }
   await t.rejects(clientFor(t, options).manifest(web('reg.example'), '1', nobody), {
     message: /^the certificate .*reg\.example\/ca\.crt cannot be read: no such file or directory$/,
   })
@@ -220,10 +223,14 @@ t.test('a SOCKS proxy leads to registries, with TLS and without', async (t) => {
   const registry = await startRegistry(t, undefined, testServer)
   registry.push('shop/web', '1', [layer])
   const socks = await startSocks(t, portOf(registry))
-  const certificatesFolder = certificates(t, { 'ca.crt': testAuthority })
+  const certificatesDirectory = certificates(t, { 'ca.crt': testAuthority })
   const ask = (login: string) => {
     const proxies = { https: `socks5://${login}@${socks.host}` }
-    return clientFor(t, { proxies, certificatesFolder }).manifest(web('reg.example'), '1', nobody)
+    return clientFor(t, { proxies, certificatesDirectory }).manifest(
+      web('reg.example'),
+      '1',
+      nobody,
+    )
   }
   await t.resolves(ask('ann:pw'))
   t.strictSame(socks.asked, ['reg.example:443'])
@@ -302,9 +309,9 @@ t.test('a mirror that sends something else is passed over', async (t) => {
 })
 
 t.test("dockerd's settings of registries hold too", async (t) => {
-  const folder = mkdtempSync(join(tmpdir(), 'skep-settings-'))
-  t.teardown(() => rmSync(folder, { recursive: true }))
-  const path = join(folder, 'daemon.json')
+  const directory = mkdtempSync(join(tmpdir(), 'skep-settings-'))
+  t.teardown(() => rmSync(directory, { recursive: true }))
+  const path = join(directory, 'daemon.json')
   const logged: unknown[] = []
   const log = (_level: string, event: string, fields: object): void => {
     logged.push({ event, ...fields })

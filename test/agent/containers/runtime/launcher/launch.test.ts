@@ -23,8 +23,8 @@ import { usualDevices } from '../../../../../agent/containers/runtime/security/d
 
 const plan: LaunchPlan = {
   root: {
-    folder: '/containers/1',
-    layersFolder: '/layers',
+    directory: '/containers/1',
+    layersDirectory: '/layers',
     layers: ['2', '1'],
     isDisposable: true,
     mounts: [
@@ -40,7 +40,7 @@ const plan: LaunchPlan = {
     ],
     devices: usualDevices,
     cgroupVersion: 1,
-    workingFolder: '/',
+    workingDirectory: '/',
     shmBytes: 1_024,
     sysctls: { 'net.core.somaxconn': '9' },
     isReadOnly: true,
@@ -51,7 +51,7 @@ const plan: LaunchPlan = {
   process: {
     args: ['sh'],
     env: ['PATH=/bin:/sbin'],
-    folder: '/',
+    directory: '/',
     uid: 1,
     gid: 1,
     groups: [7],
@@ -134,19 +134,19 @@ const { noFollow } = openFlags('x64')
 for (const canOpenInside of [true, false]) {
   const kernel = canOpenInside ? 'openat2' : 'a kernel without openat2'
   t.test(`paths of a container are followed inside it alone, by ${kernel}`, async (t) => {
-    const paths = { folder: theirPath, mounts: fc.array(theirMount, { maxLength: 4 }) }
+    const paths = { directory: theirPath, mounts: fc.array(theirMount, { maxLength: 4 }) }
     fc.assert(
-      fc.property(fc.record(paths), ({ folder, mounts }) => {
+      fc.property(fc.record(paths), ({ directory, mounts }) => {
         const program = new ProgramBuilder('x64', canOpenInside)
         const device = { isBlock: false, major: 1, minor: 3, mode: 0o666, uid: 1, gid: 1 }
         const paths = [`/${mark}/dev`, `/dev/../${mark}/dev`, `${mark}/dev`]
         const devices = [...usualDevices, ...paths.map((path) => ({ ...device, path }))]
         enterRoot(
           program,
-          { ...plan.root, mounts, devices, workingFolder: folder },
+          { ...plan.root, mounts, devices, workingDirectory: directory },
           () => undefined,
         )
-        becomeUser(program, { ...plan.process, folder }, { streams: [] })
+        becomeUser(program, { ...plan.process, directory }, { streams: [] })
         program.place(program.fault)
         const calls = callsOf(program.build().bytes)
         const isTheirs = ({ args }: Call): boolean =>

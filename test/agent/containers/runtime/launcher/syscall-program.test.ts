@@ -16,13 +16,13 @@ import type { Processor } from '../../../../../agent/containers/runtime/launcher
 const emulator = '/usr/bin/qemu-aarch64-static'
 
 function run(program: Program, processor: Processor): ReturnType<typeof spawnSync> {
-  const folder = mkdtempSync(join(tmpdir(), 'skep-program-'))
+  const directory = mkdtempSync(join(tmpdir(), 'skep-program-'))
   try {
-    const path = join(folder, 'program')
+    const path = join(directory, 'program')
     writeFileSync(path, program.bytes, { mode: 0o755 })
     return processor === process.arch ? spawnSync(path) : spawnSync(emulator, [path])
   } finally {
-    rmSync(folder, { recursive: true })
+    rmSync(directory, { recursive: true })
   }
 }
 

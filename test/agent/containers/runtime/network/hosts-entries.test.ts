@@ -12,25 +12,25 @@ import type {
 import { updateHostsEntries } from '../../../../../agent/containers/runtime/network/hosts-entries.ts'
 import { asId, type NetworkId } from '../../../../../core/base/id.ts'
 
-const folder = mkdtempSync(join(tmpdir(), 'skep-neighbors-'))
-t.teardown(() => rmSync(folder, { recursive: true }))
+const directory = mkdtempSync(join(tmpdir(), 'skep-neighbors-'))
+t.teardown(() => rmSync(directory, { recursive: true }))
 const networkId = asId<NetworkId>('net')
 
 function container(id: string, address: string): Container {
   const endpoints = [{ networkId, addresses: [address], mac: '' }]
   const config = { id, name: id, endpoints } as unknown as ResolvedConfig
-  mkdirSync(join(folder, id))
-  writeFileSync(join(folder, id, 'hosts'), '127.0.0.1\tlocalhost\n')
+  mkdirSync(join(directory, id))
+  writeFileSync(join(directory, id, 'hosts'), '127.0.0.1\tlocalhost\n')
   return { config, state: { status: 'running', pid: 1, exitCode: 0, isOomKilled: false } }
 }
 
 t.test('names are kept, but not read back from a file of any size', async (t) => {
   const [one, two] = [container('one', '10.0.0.1'), container('two', '10.0.0.2')]
-  truncateSync(join(folder, 'two/hosts'), 2 ** 40)
+  truncateSync(join(directory, 'two/hosts'), 2 ** 40)
   const listeners: ((event: ContainerEvent) => void)[] = []
   const containers = {
     list: () => [one, two],
-    folderOf: (id: string) => join(folder, id),
+    directoryOf: (id: string) => join(directory, id),
     listen: (listener: (event: ContainerEvent) => void) => {
       listeners.push(listener)
       return () => undefined
@@ -40,5 +40,5 @@ t.test('names are kept, but not read back from a file of any size', async (t) =>
   const network = { name: 'n', bridge: 'b', mtu: 1500, isInternal: false, subnets: [] }
   updateHostsEntries(containers, { locals: () => [{ ...network, id: networkId, local }] })
   for (const listener of listeners) listener({ type: 'started', container: one })
-  t.match(readFileSync(join(folder, 'one/hosts'), 'utf8'), /\n10\.0\.0\.2\ttwo\n$/)
+  t.match(readFileSync(join(directory, 'one/hosts'), 'utf8'), /\n10\.0\.0\.2\ttwo\n$/)
 })

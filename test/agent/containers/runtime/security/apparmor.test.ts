@@ -21,10 +21,10 @@ interface TestHost {
 
 /** A host whose parser runs these words after it has read the profile; PROFILES is the kernel's list. */
 function openHost(t: Test, words: string): TestHost {
-  const folder = mkdtempSync(join(tmpdir(), 'skep-apparmor-'))
-  t.teardown(() => rmSync(folder, { recursive: true }))
+  const directory = mkdtempSync(join(tmpdir(), 'skep-apparmor-'))
+  t.teardown(() => rmSync(directory, { recursive: true }))
   const [parser, profilesPath, tried] = ['parser', 'profiles', 'tried'].map((name) =>
-    join(folder, name),
+    join(directory, name),
   ) as [string, string, string]
   const script = `#!/bin/sh\nPROFILES=${profilesPath}\ncat >/dev/null\ntrap 'echo >>${tried}' EXIT\n${words}\n`
   writeFileSync(parser, script, { mode: 0o755 })
@@ -67,7 +67,7 @@ t.test('a parser that says nothing is told by its exit code', async (t) => {
 
 t.test('what somebody has taken out of the kernel is loaded again', async (t) => {
   const { appArmor, profilesPath, tries } = openHost(t, 'echo "skep-default (enforce)" >$PROFILES')
-  const confined = { name: 'skep-default', folder: '/proc/self/attr' }
+  const confined = { name: 'skep-default', directory: '/proc/self/attr' }
   t.same(appArmor.profileOf(wish), confined)
   await waitFor({ what: 'both tries', timeoutMs: 10_000 }, () => tries() === 2)
   t.same(appArmor.profileOf({ ...wish, appArmorProfile: 'docker-default' }), confined)

@@ -21,10 +21,10 @@ const works = 'if [ $1 = --install ]; then cp $2 kernel; else rm kernel; fi'
 
 /** A host whose semodule runs these words; the file `kernel` is its loaded policy. */
 function openHost(t: Test, words: string, other: Partial<PolicyHost> = {}) {
-  const folder = mkdtempSync(join(tmpdir(), 'skep-selinux-'))
-  t.teardown(() => rmSync(folder, { recursive: true }))
-  const at = (name: string): string => join(folder, name)
-  writeFileSync(at('semodule'), `#!/bin/sh\ncd ${folder}\necho >>tried\n${words}\n`, {
+  const directory = mkdtempSync(join(tmpdir(), 'skep-selinux-'))
+  t.teardown(() => rmSync(directory, { recursive: true }))
+  const at = (name: string): string => join(directory, name)
+  writeFileSync(at('semodule'), `#!/bin/sh\ncd ${directory}\necho >>tried\n${words}\n`, {
     mode: 0o755,
   })
   const addProcess = (name: string, context: string): string => {
@@ -36,7 +36,7 @@ function openHost(t: Test, words: string, other: Partial<PolicyHost> = {}) {
   addProcess('self', agents)
   const host: PolicyHost = {
     isOn: true,
-    procFolder: folder,
+    procDirectory: directory,
     findSemodule: () => at('semodule'),
     isValid: (context) => readTextIfAny(at('kernel')).includes(` ${context.split(':')[2]})`),
     ...other,
@@ -53,8 +53,9 @@ function openHost(t: Test, words: string, other: Partial<PolicyHost> = {}) {
     at,
     addProcess,
     said,
-    open: () => openSelinux({ folder, clock, log: (_level, event) => void said.push(event) }, host),
-    remove: () => removeSelinuxModule({ folder, clock, say: (line) => said.push(line) }, host),
+    open: () =>
+      openSelinux({ directory, clock, log: (_level, event) => void said.push(event) }, host),
+    remove: () => removeSelinuxModule({ directory, clock, say: (line) => said.push(line) }, host),
     tries: () => readTextIfAny(at('tried')).length,
     logged: (count: number) =>
       waitFor({ what: 'line in the log', timeoutMs: 30_000 }, () => said.length === count),
