@@ -20,8 +20,8 @@ import type {
   DisconnectRequest,
   EndpointRequest,
 } from '../containers/standalone-endpoint.ts'
-import type { ClusterUsage } from '../figures/cluster-figures.ts'
 import type { InitRequest, RecoveryPlan } from '../node/requests.ts'
+import type { ClusterUsage } from '../usage/cluster-usage.ts'
 
 export interface ControlApi {
   /** How this node stands to a cluster, for /info and for refusing calls. */

@@ -59,7 +59,7 @@ const hosts = () => import('./skep/hosts.ts')
 const acme = () => import('./skep/acme.ts')
 const hostLabels = () => import('./skep/host-labels.ts')
 /** Nor does an agent whose figures nobody asks for. */
-const usage = () => import('./skep/figures.ts')
+const usage = () => import('./skep/usage.ts')
 
 /** In the order in which they are tried. */
 export const routes: readonly Route<Shared>[] = [

@@ -41,7 +41,7 @@ import { findImageId, pinImage } from './proxy/digest.ts'
 import { engineNetworks } from './proxy/engine-networks.ts'
 import { readView } from './read-view.ts'
 import { authFor } from './skep/logins.ts'
-import { portStats } from './skep/port-figures.ts'
+import { portStats } from './skep/port-stats.ts'
 
 /** GET /services, with counts of tasks if `status=true` (API 1.41). */
 export async function listServices(call: ClusterRequestContext): Promise<void> {

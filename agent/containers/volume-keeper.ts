@@ -30,7 +30,14 @@ import { createSemaphore } from '../../net/base/semaphore.ts'
 import type { Clock } from '../base/clock.ts'
 import type { DurableFiles } from '../storage/durable-files.ts'
 import type { ListedVolumes, NamedVolumes } from './executor.ts'
-import { birthOf, isRemoved, isThere, type KnownVolume, lookAt, recall } from './volume-folder.ts'
+import {
+  birthOf,
+  isRemoved,
+  isThere,
+  type KnownVolume,
+  lookAt,
+  recall,
+} from './volume-directory.ts'
 
 /** Volumes as one runtime has them. */
 export interface VolumeSource {

@@ -22,15 +22,15 @@ import type { NodeOptions } from '../node/node-options.ts'
 import { type Damages, isUnreadable } from '../storage/damage.ts'
 import { realDisk } from '../storage/disk.ts'
 import { DurableFiles } from '../storage/durable-files.ts'
-import { openStateDirectory, type StateDirectory } from '../storage/state-folder.ts'
+import { openStateDirectory, type StateDirectory } from '../storage/state-directory.ts'
 import { initKind } from './boot-service.ts'
 import { LocalControlApi } from './control-api.ts'
 import type { Embedded } from './embedded.ts'
 import { loadKernelModules } from './kernel-modules.ts'
 import { LocalNode } from './local-node.ts'
 import { ownCpuMs, startTrimming } from './memory.ts'
+import { startRepairLoop } from './repair-loop.ts'
 import { chooseRuntime } from './runtime-choice.ts'
-import { startRepairLoop } from './upkeep.ts'
 
 export interface Daemon {
   /** Containers run on, unless the machine itself goes down: then they end in good order, and others are told. */

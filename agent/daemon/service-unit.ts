@@ -13,7 +13,7 @@ import {
 } from 'node:fs'
 import { dirname } from 'node:path'
 import { sha256 } from '../../net/secure/crypto.ts'
-import { makeDirectory } from '../base/folders.ts'
+import { makeDirectory } from '../base/directories.ts'
 
 export const unitName = 'skep.service'
 const unitPath = `/etc/systemd/system/${unitName}`

@@ -21,7 +21,7 @@ import { loadState, replaceFile, saveState } from '../storage/files.ts'
 import { loadNodeKeys } from '../storage/keystore.ts'
 import { removeMembers } from '../storage/members.ts'
 import { forgetStarts } from '../storage/starts.ts'
-import { markStateDirectory } from '../storage/state-folder.ts'
+import { markStateDirectory } from '../storage/state-directory.ts'
 
 export interface NodeIdentity {
   readonly nodeId: NodeId

@@ -8,7 +8,7 @@ import { isAlertTarget } from '../../core/object/alert.ts'
 import type { ClusterObject } from '../../core/object/object.ts'
 import type { Clock } from '../base/clock.ts'
 import { localOffsetMs } from '../base/time-zones.ts'
-import type { Notifier } from '../outbound/teller.ts'
+import type { Notifier } from '../outbound/notifier.ts'
 import type { ManagerHost } from './manager-host.ts'
 
 export interface AlertsOptions {
@@ -30,7 +30,7 @@ export function keepAlerts({ machine, host, clock, log, onFatal }: AlertsOptions
   const load = async (): Promise<void> => {
     stopWatching()
     const { AlertRunner } = await import('../../core/machine/alert-runner.ts')
-    const { Notifier } = await import('../outbound/teller.ts')
+    const { Notifier } = await import('../outbound/notifier.ts')
     if (isClosed) return
     notifier = new Notifier({ clock, log })
     machine.addAlerts(

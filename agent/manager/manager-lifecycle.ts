@@ -18,7 +18,7 @@ import { type Damages, isUnreadable } from '../storage/damage.ts'
 import { realDisk } from '../storage/disk.ts'
 import { type KeyPlace, removeManagerKeys } from '../storage/keystore.ts'
 import { forgetStarts } from '../storage/starts.ts'
-import { markStateDirectory } from '../storage/state-folder.ts'
+import { markStateDirectory } from '../storage/state-directory.ts'
 import { addHandlers, type Handlers, type HandlerTable, removeHandlers } from './handler-table.ts'
 import {
   beginLog,

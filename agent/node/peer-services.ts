@@ -12,7 +12,6 @@ import type { Peers } from '../../net/cluster/peers.ts'
 import type { Clock } from '../base/clock.ts'
 import type { Executor } from '../containers/executor.ts'
 import type { LocalImages } from '../containers/neighbor-images.ts'
-import { usageKind } from '../figures/stream-kind.ts'
 import type { Trust } from '../keys/trust.ts'
 import type { Handlers } from '../manager/handler-table.ts'
 import { createImagePermits } from '../manager/image-permits.ts'
@@ -32,6 +31,7 @@ import { createNodeLogs, type LogRequest, type NodeLogs } from '../peers/node-lo
 import { createNodeStreams, type NodeStreams, type RelayRow } from '../peers/node-streams.ts'
 import { createPortReports, type PortReports, portReportKind } from '../peers/port-reports.ts'
 import { openRemoteApi, remoteApiHandlers, remoteApiKind } from '../peers/remote-api.ts'
+import { usageKind } from '../usage/stream-kind.ts'
 
 export interface PeerServicesOptions {
   readonly ownId: NodeId

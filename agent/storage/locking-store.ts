@@ -19,7 +19,7 @@ import {
   type SiteState,
   sitesOf,
 } from '../../core/dispatch/sites.ts'
-import { eraseMemory, isMemory, mountMemory } from '../base/memory-folder.ts'
+import { eraseMemory, isMemory, mountMemory } from '../base/memory-directory.ts'
 import {
   createWorkerStore,
   type StoredWorkerMemory,

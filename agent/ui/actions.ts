@@ -9,7 +9,7 @@ import {
   type NodeStatus,
   type ServiceStatus,
   type Statuses,
-} from './standing.ts'
+} from './status.ts'
 
 export interface Verdict {
   /** What would come of it. */

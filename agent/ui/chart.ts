@@ -2,7 +2,7 @@
 // in words.
 
 import { hourMs, minuteMs } from '../../core/base/time.ts'
-import type { Points } from '../../core/figures/figures.ts'
+import type { Points } from '../../core/usage/usage.ts'
 import { boxOf, rankOf, type Tone } from './marks.ts'
 import { type Content, classes, h, type Tree } from './tree.ts'
 import type { View } from './view.ts'

@@ -2,7 +2,7 @@
 // until its signal says otherwise.
 
 import { minuteMs } from '../../core/base/time.ts'
-import type { History, ServiceTrends } from '../../core/figures/figures.ts'
+import type { History, ServiceTrends } from '../../core/usage/usage.ts'
 import { askJson, askLines, Refused, whyFailed } from './client.ts'
 import { isPlainName, type Place } from './place.ts'
 import { type PortReading, portRatesOf } from './port-rates.ts'

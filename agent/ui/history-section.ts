@@ -1,8 +1,8 @@
 // The curves of a service or of a node, with what is missing from them and since when they are kept.
 
 import { hourMs } from '../../core/base/time.ts'
-import type { History, Points, UsageSeries } from '../../core/figures/figures.ts'
 import { formatClock } from '../../core/status/wording.ts'
+import type { History, Points, UsageSeries } from '../../core/usage/usage.ts'
 import { type Bend, type Chart, chart } from './chart.ts'
 import { heading, note } from './parts.ts'
 import { type Content, h, type Tree } from './tree.ts'

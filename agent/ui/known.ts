@@ -1,7 +1,7 @@
 // All that the stream of `agent ui` has told, and what one more line makes of it.
 
-import type { UsageSnapshot } from '../../core/figures/figures.ts'
 import { applyChange, type Overview } from '../../core/status/overview.ts'
+import type { UsageSnapshot } from '../../core/usage/usage.ts'
 import { type Happening, happeningOf, isEcho } from './events.ts'
 import { type Hello, type LogLine, logLinesMax, type Source, type StreamLine } from './protocol.ts'
 

@@ -1,13 +1,13 @@
 // The map of the cluster, twice: rows, each a node with the names of its tasks; and small, for a thumb, a box for a
 // node and a square for a task. From 13 nodes on only those in trouble keep a row.
 
-import type { NodeUsage } from '../../core/figures/figures.ts'
 import type { NodeRow, TaskRow } from '../../core/status/overview.ts'
 import { formatAge, formatBytes, formatCount } from '../../core/status/wording.ts'
+import type { NodeUsage } from '../../core/usage/usage.ts'
 import { boxOf, colourOf, mark, type Tone } from './marks.ts'
 import { byId, track } from './parts.ts'
 import { formatPlace } from './place.ts'
-import { type NodeStatus, type TaskStatus, worstFirst } from './standing.ts'
+import { type NodeStatus, type TaskStatus, worstFirst } from './status.ts'
 import { type Content, classes, h, type Tree } from './tree.ts'
 import type { View } from './view.ts'
 import { formatPercent } from './words.ts'

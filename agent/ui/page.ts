@@ -10,7 +10,7 @@ import { type Known, nothingKnown, takeLine, whyGrey } from './known.ts'
 import { formatPlace, type Place, parsePlace } from './place.ts'
 import { beatEveryMs, keyHeader, type StreamLine, secretPattern } from './protocol.ts'
 import { runAction } from './run-action.ts'
-import { findNode, findService, type Statuses, statusesOf } from './standing.ts'
+import { findNode, findService, type Statuses, statusesOf } from './status.ts'
 import type { Local, Panel, View } from './view.ts'
 
 let known: Known = nothingKnown

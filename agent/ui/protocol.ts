@@ -3,7 +3,7 @@
 //   GET  /  /page.css  /page.js    the page, to anybody; the script is a module (<script type="module">)
 //   POST /key      KeyRequest      the secret behind the link's # buys a key, once
 //   GET  /stream   StreamQuery     lines of JSON (StreamLine), for as long as a tab is visible
-//   GET  /history  ?service=NAME or ?node=NAME: History; without either: ServiceTrends (core/figures/figures.ts)
+//   GET  /history  ?service=NAME or ?node=NAME: History; without either: ServiceTrends (core/usage/usage.ts)
 //   GET  /ports    ?service=NAME: PortFigures
 //   POST /run      RunRequest      lines of JSON (RunLine), until the command has ended
 //
@@ -14,8 +14,8 @@
 //   401 no key or link that holds  404 no such thing        429 too many browsers, streams or commands
 //   503 the agent does not answer
 
-import type { UsageSnapshot } from '../../core/figures/figures.ts'
 import type { OverviewChange } from '../../core/status/overview.ts'
+import type { UsageSnapshot } from '../../core/usage/usage.ts'
 
 export const paths = {
   page: '/',

@@ -1,11 +1,11 @@
 // View: all that a screen is made of. A screen is a function from this to a tree.
 
-import type { History, ServiceTrends } from '../../core/figures/figures.ts'
 import type { Overview } from '../../core/status/overview.ts'
+import type { History, ServiceTrends } from '../../core/usage/usage.ts'
 import type { Known } from './known.ts'
 import type { PortRates } from './port-rates.ts'
 import type { Action } from './protocol.ts'
-import type { Statuses } from './standing.ts'
+import type { Statuses } from './status.ts'
 import type { Clock } from './words.ts'
 
 export interface View {

@@ -19,7 +19,7 @@ import { isEnded, isWanted, isYetToCome, type Task } from '../object/task.ts'
 import type { ControlPass } from './controller.ts'
 import { findWait } from './dependencies.ts'
 import { isWelcome } from './enforce.ts'
-import { createSlotSummary, type SlotSummary } from './outlook.ts'
+import { createSlotSummary, type SlotSummary } from './slot-summary.ts'
 import {
   goalOf,
   isPlaced,

@@ -16,7 +16,7 @@ import { tarOf } from '../../test/support/images/tar.ts'
 import { openLab } from '../../test/support/lab.ts'
 import { run } from '../process.ts'
 import { engineRoot, engines } from './engines.ts'
-import { rootDirectory } from './root-folder.ts'
+import { rootDirectory } from './root-directory.ts'
 
 const directory = mkdtempSync(join(tmpdir(), 'skep-archives-'))
 const target = join(import.meta.dirname, '../../test/e2e/fixtures/image-archives.tar.gz')

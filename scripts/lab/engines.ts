@@ -8,7 +8,7 @@ import { spawnSync } from 'node:child_process'
 import { copyFileSync, mkdirSync, readFileSync, renameSync } from 'node:fs'
 import { join } from 'node:path'
 import { isInPath, newerPrograms } from './packages.ts'
-import { rootDirectory } from './root-folder.ts'
+import { rootDirectory } from './root-directory.ts'
 
 export interface EngineRelease {
   /** Debian's name of the release. */

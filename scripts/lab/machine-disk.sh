@@ -1,5 +1,5 @@
 #!/bin/bash
-# machine-disk.sh ROOT FOLDER RESOLV-CONF HOSTS: makes of a root folder (scripts/lab/root-folder.sh) the disk of
+# machine-disk.sh ROOT FOLDER RESOLV-CONF HOSTS: makes of a root folder (scripts/lab/root-directory.sh) the disk of
 # a machine that boots: FOLDER gets disk, kernel, initrd, and the key that opens it by ssh as root; also words for
 # the kernel where it needs some.
 # scripts/lab/machines.ts calls it in a mount namespace of its own; the root folder stays as it is.

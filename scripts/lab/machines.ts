@@ -4,7 +4,7 @@
 //   const parts = await machineParts('debian')                         // minutes, once
 //   const machine = await startMachine(lab, { number: 1, parts })      // test/support/machines/machine.ts: seconds
 //
-// A kind is a root folder of a Debian release (root-folder.ts) with a kernel, made a disk (machine-disk.sh)
+// A kind is a root folder of a Debian release (root-directory.ts) with a kernel, made a disk (machine-disk.sh)
 // and booted once, when `setup` is typed on it. Its disk and its memory of then are kept beside the root
 // folders, as long as those; each machine of that kind goes on from there.
 
@@ -14,7 +14,7 @@ import { join } from 'node:path'
 import type { Architecture } from '../build/node-binary.ts'
 import { run } from '../process.ts'
 import { arm64MachineNeeds, cacheDirectory, installMissing, machineNeeds } from './packages.ts'
-import { prepareDirectory, rootDirectory } from './root-folder.ts'
+import { prepareDirectory, rootDirectory } from './root-directory.ts'
 
 export interface MachineKind {
   readonly about: string

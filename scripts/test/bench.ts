@@ -5,7 +5,7 @@
 
 import { existsSync, readdirSync } from 'node:fs'
 import { join } from 'node:path'
-import { overBudget } from '../../test/bench/support/figures.ts'
+import { overBudget } from '../../test/bench/support/measurements.ts'
 import { freshAgent } from '../build/fresh-agent.ts'
 import { engineNeeds, installMissing } from '../lab/packages.ts'
 import { endGroupsOnSignal, run } from '../process.ts'

@@ -58,7 +58,7 @@ export const mayImport: Readonly<Record<string, readonly string[]>> = {
     'core/store',
     'core/allocate',
   ],
-  'core/figures': ['core/base', 'core/object', 'core/status'],
+  'core/usage': ['core/base', 'core/object', 'core/status'],
   'core/status': [
     'core/base',
     'core/object',
@@ -73,14 +73,7 @@ export const mayImport: Readonly<Record<string, readonly string[]>> = {
   'net/native': ['core/base', 'net/base'],
   'net/linux': ['core/base', 'net/base', 'net/native'],
   'net/vip': ['core/base', 'core/dispatch', 'net/linux'],
-  'net/wire': [
-    'core/base',
-    'core/object',
-    'core/raft',
-    'core/dispatch',
-    'core/figures',
-    'net/base',
-  ],
+  'net/wire': ['core/base', 'core/object', 'core/raft', 'core/dispatch', 'core/usage', 'net/base'],
   'net/secure': ['core/base', 'core/dispatch', 'net/base', 'net/native', 'net/linux', 'net/wire'],
   'net/cluster': [
     'core/base',
@@ -162,7 +155,7 @@ export const mayImport: Readonly<Record<string, readonly string[]>> = {
     'agent/storage',
   ],
   'agent/peers': ['core/*', 'net/*', 'agent/base', 'agent/containers'],
-  'agent/figures': ['core/*', 'net/*', 'agent/base', 'agent/containers', 'agent/peers'],
+  'agent/usage': ['core/*', 'net/*', 'agent/base', 'agent/containers', 'agent/peers'],
   'agent/outbound': ['core/*', 'net/base', 'net/native', 'net/linux', 'agent/base'],
   'agent/hosts': ['core/*', 'net/*', 'agent/base', 'agent/outbound'],
   'agent/manager': [
@@ -195,7 +188,7 @@ export const mayImport: Readonly<Record<string, readonly string[]>> = {
     'agent/manager',
     'agent/network',
     'agent/worker',
-    'agent/figures',
+    'agent/usage',
   ],
   'agent/api': [
     'core/*',
@@ -205,7 +198,7 @@ export const mayImport: Readonly<Record<string, readonly string[]>> = {
     'agent/base',
     'agent/storage',
     'agent/containers',
-    'agent/figures',
+    'agent/usage',
     'agent/node',
     'agent/outbound',
   ],

@@ -3,7 +3,7 @@
 import { startAlertLab } from '../support/alert-lab.ts'
 import { mustDocker } from '../support/docker-cli.ts'
 import { openLab } from '../support/lab.ts'
-import { printMeasurements } from './support/figures.ts'
+import { printMeasurements } from './support/measurements.ts'
 
 const lab = await openLab({ hosts: 2 })
 try {

@@ -2,8 +2,8 @@
 // objects are services without replicas, so that no container is in the way.
 
 import { type Contender, pageImage, withContenders } from './support/contenders.ts'
-import { type Measurement, median, printMeasurements } from './support/figures.ts'
 import { LeanClient } from './support/lean-client.ts'
+import { type Measurement, median, printMeasurements } from './support/measurements.ts'
 import { specOf } from './support/swarm-client.ts'
 
 const listPaths = ['/services', '/tasks', '/nodes'] as const

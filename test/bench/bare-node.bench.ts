@@ -15,7 +15,7 @@ import { tarOf } from '../support/images/tar.ts'
 import { type Host, openLab } from '../support/lab.ts'
 import { type Ask, requestJson } from '../support/unix-http.ts'
 import { waitFor } from '../support/wait.ts'
-import { type Measurement, median, printMeasurements } from './support/figures.ts'
+import { type Measurement, median, printMeasurements } from './support/measurements.ts'
 import { cpuMsDuring, memoryOf } from './support/process-usage.ts'
 
 const pulls = 3

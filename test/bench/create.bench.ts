@@ -2,7 +2,7 @@
 // beside a Swarm of one node, in turns, so that both meet the same machine.
 
 import { type Contender, pageImage, pageImageNew, withContenders } from './support/contenders.ts'
-import { type Measurement, median, printMeasurements } from './support/figures.ts'
+import { type Measurement, median, printMeasurements } from './support/measurements.ts'
 
 /** A thing to do with a contender, timed by itself. */
 interface Exercise {

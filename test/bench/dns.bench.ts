@@ -11,7 +11,7 @@ import { mustDocker } from '../support/docker-cli.ts'
 import { startEngine } from '../support/engine.ts'
 import { importImage, shellImage } from '../support/images/images.ts'
 import { type Host, openLab } from '../support/lab.ts'
-import { type Measurement, median, printMeasurements } from './support/figures.ts'
+import { type Measurement, median, printMeasurements } from './support/measurements.ts'
 import { cpuMsDuring } from './support/process-usage.ts'
 
 const rounds = 5

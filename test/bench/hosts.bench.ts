@@ -18,7 +18,7 @@ import { type Host, openLab } from '../support/lab.ts'
 import { waitFor } from '../support/wait.ts'
 import { makeSite } from '../support/web/site-certificate.ts'
 import { builtAgent } from './support/contenders.ts'
-import { type Measurement, median, printMeasurements } from './support/figures.ts'
+import { type Measurement, median, printMeasurements } from './support/measurements.ts'
 import { cpuMsDuring, memoryOf } from './support/process-usage.ts'
 import { rivalsRoot, versionsOf } from './support/rivals.ts'
 

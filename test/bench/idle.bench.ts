@@ -12,7 +12,7 @@ import { startEngine } from '../support/engine.ts'
 import { type Host, openLab } from '../support/lab.ts'
 import { waitFor } from '../support/wait.ts'
 import { builtAgent } from './support/contenders.ts'
-import { type Measurement, printMeasurements } from './support/figures.ts'
+import { type Measurement, printMeasurements } from './support/measurements.ts'
 import { cpuMs } from './support/process-usage.ts'
 
 const roles = ['manager', 'manager', 'worker', 'worker'] as const

@@ -7,7 +7,7 @@ import { mustDocker } from '../support/docker-cli.ts'
 import { openLab } from '../support/lab.ts'
 import { waitFor } from '../support/wait.ts'
 import { pageImage, startOurs } from './support/contenders.ts'
-import { type Measurement, median, printMeasurements } from './support/figures.ts'
+import { type Measurement, median, printMeasurements } from './support/measurements.ts'
 import { cpuMsDuring } from './support/process-usage.ts'
 
 const rounds = 3

@@ -8,7 +8,6 @@
 
 import { openLab } from '../support/lab.ts'
 import { waitFor } from '../support/wait.ts'
-import { type Measurement, median, printMeasurements } from './support/figures.ts'
 import {
   type Clients,
   type IngressLab,
@@ -18,6 +17,7 @@ import {
   type RelayName,
   startIngressLab,
 } from './support/ingress-lab.ts'
+import { type Measurement, median, printMeasurements } from './support/measurements.ts'
 import { cpuMsDuring, memoryOf } from './support/process-usage.ts'
 
 /** What a load has brought about in its second. */

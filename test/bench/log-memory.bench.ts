@@ -9,7 +9,7 @@ import { raftLimits } from '../../core/raft/limits.ts'
 import { createRaft } from '../../core/raft/raft.ts'
 import type { Raft, RaftUpdate } from '../../core/raft/types.ts'
 import { collectGarbage } from '../../net/native/garbage.ts'
-import { type Measurement, median, printMeasurements } from './support/figures.ts'
+import { type Measurement, median, printMeasurements } from './support/measurements.ts'
 
 const count = 100_000
 const dataBytes = 100

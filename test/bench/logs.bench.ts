@@ -8,7 +8,7 @@ import { startEngine } from '../support/engine.ts'
 import { importImage, shellImage } from '../support/images/images.ts'
 import { openLab } from '../support/lab.ts'
 import { waitFor } from '../support/wait.ts'
-import { type Measurement, printMeasurements } from './support/figures.ts'
+import { type Measurement, printMeasurements } from './support/measurements.ts'
 import { cpuMsDuring, memoryOf } from './support/process-usage.ts'
 
 const lineBytes = 100

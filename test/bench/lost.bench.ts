@@ -11,7 +11,7 @@ import { importTestImages } from '../support/images/images.ts'
 import { type Host, openLab } from '../support/lab.ts'
 import { waitFor } from '../support/wait.ts'
 import { pageImage, pageImageNew } from './support/contenders.ts'
-import { type Measurement, printMeasurements } from './support/figures.ts'
+import { type Measurement, printMeasurements } from './support/measurements.ts'
 
 const nodes = 3
 const ratePerSecond = 200

@@ -13,7 +13,7 @@ import { installMissing } from '../../scripts/lab/packages.ts'
 import { openLab } from '../support/lab.ts'
 import { waitFor } from '../support/wait.ts'
 import { builtAgent, pageImage, type Ring, startOurs } from './support/contenders.ts'
-import { type Measurement, printMeasurements } from './support/figures.ts'
+import { type Measurement, printMeasurements } from './support/measurements.ts'
 import { cpuMsDuring, fsyncsDuring, type Memory, memoryOf } from './support/process-usage.ts'
 
 const megabyte = 1e6

@@ -17,7 +17,7 @@ import { importImage, webImage } from '../support/images/images.ts'
 import { type Host, openLab } from '../support/lab.ts'
 import { waitFor } from '../support/wait.ts'
 import { builtAgent, pageImage } from './support/contenders.ts'
-import { type Measurement, median, printMeasurements } from './support/figures.ts'
+import { type Measurement, median, printMeasurements } from './support/measurements.ts'
 import { cpuMsDuring, memoryOf } from './support/process-usage.ts'
 import { SwarmClient } from './support/swarm-client.ts'
 

@@ -7,7 +7,7 @@ import { spawnSync } from 'node:child_process'
 import { openLab } from '../support/lab.ts'
 import { startLoad, startPlanes, type TestPlane, waitForPaths } from '../support/planes.ts'
 import { wireHost } from '../support/wire.ts'
-import { type Measurement, printMeasurements } from './support/figures.ts'
+import { type Measurement, printMeasurements } from './support/measurements.ts'
 
 const seconds = 8
 const loss = Number(process.argv[2] ?? 0.01)

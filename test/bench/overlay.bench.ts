@@ -27,7 +27,7 @@ import {
   median,
   printMeasurements,
   type Unit,
-} from './support/figures.ts'
+} from './support/measurements.ts'
 import {
   type Ends,
   startBareLoop,

@@ -13,7 +13,7 @@ import { OverviewTracker } from '../../core/status/overview-tracker.ts'
 import { Store } from '../../core/store/store.ts'
 import { create, open, spec } from '../core/machine/support/one-service.ts'
 import { objectsOf } from '../core/status/small-store.ts'
-import { type Measurement, median, printMeasurements } from './support/figures.ts'
+import { type Measurement, median, printMeasurements } from './support/measurements.ts'
 
 const kB = (value: unknown): number => JSON.stringify(value).length / 1000
 

@@ -8,7 +8,7 @@ import { openDesk } from '../e2e/support/page.ts'
 import { playAgent, playedNowMs } from '../e2e/support/played-agent.ts'
 import type { Tab } from '../e2e/support/tab.ts'
 import { agentCommand } from '../support/agent.ts'
-import { type Measurement, printMeasurements } from './support/figures.ts'
+import { type Measurement, printMeasurements } from './support/measurements.ts'
 
 const changes = 20
 

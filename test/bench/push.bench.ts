@@ -10,7 +10,7 @@ import { savedImage } from '../support/images/image-store.ts'
 import { startRegistry } from '../support/images/registry.ts'
 import { tarOf } from '../support/images/tar.ts'
 import { openLab } from '../support/lab.ts'
-import { median, printMeasurements } from './support/figures.ts'
+import { median, printMeasurements } from './support/measurements.ts'
 
 const rounds = 5
 const layerOf = (megabytes: number): Uint8Array =>

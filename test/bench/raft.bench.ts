@@ -12,7 +12,7 @@ import { configCommand } from '../support/manager-member.ts'
 import { type MemberProcessOptions, startMembers } from '../support/member-client.ts'
 import { waitFor } from '../support/wait.ts'
 import { type EtcdTiming, etcdRoot, startEtcd } from './support/etcd.ts'
-import { type Measurement, median, printMeasurements } from './support/figures.ts'
+import { type Measurement, median, printMeasurements } from './support/measurements.ts'
 import { cpuMs } from './support/process-usage.ts'
 import { versionsOf } from './support/rivals.ts'
 

@@ -5,7 +5,7 @@ import { asId, type ServiceId } from '../../core/base/id.ts'
 import { ManagerMachine } from '../../core/machine/manager.ts'
 import type { ServiceSpec } from '../../core/object/service.ts'
 import { SmallCluster } from '../core/machine/support/small-cluster.ts'
-import { type Measurement, median, printMeasurements } from './support/figures.ts'
+import { type Measurement, median, printMeasurements } from './support/measurements.ts'
 
 const sizes = [10, 10_000] as const
 const nodes = 50

@@ -35,7 +35,7 @@ import {
   soon,
   type TestRuntime,
 } from '../support/runtime.ts'
-import { type Measurement, median, printMeasurements } from './support/figures.ts'
+import { type Measurement, median, printMeasurements } from './support/measurements.ts'
 
 const singles = 7
 const crowd = 20

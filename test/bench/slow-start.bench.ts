@@ -7,7 +7,7 @@ import { machineParts } from '../../scripts/lab/machines.ts'
 import { openLab } from '../support/lab.ts'
 import { type Machine, startMachine } from '../support/machines/machine.ts'
 import { builtAgent } from './support/contenders.ts'
-import { type Measurement, median, printMeasurements } from './support/figures.ts'
+import { type Measurement, median, printMeasurements } from './support/measurements.ts'
 
 const rounds = Number(process.env['ROUNDS'] || 3)
 const daemons = {

@@ -6,7 +6,7 @@ import { join } from 'node:path'
 import { mustDocker } from '../support/docker-cli.ts'
 import { waitFor } from '../support/wait.ts'
 import { type Contender, pageImage, withContenders } from './support/contenders.ts'
-import { median, printMeasurements } from './support/figures.ts'
+import { median, printMeasurements } from './support/measurements.ts'
 
 const services = 20
 const rounds = Number(process.env['ROUNDS'] || 3)

@@ -11,7 +11,7 @@ import { numberedRandom } from '../../core/base/random.ts'
 import { must, strippedNode } from '../../scripts/build/node-binary.ts'
 import { run } from '../../scripts/process.ts'
 import { builtAgent, withContenders } from './support/contenders.ts'
-import { median, printMeasurements } from './support/figures.ts'
+import { median, printMeasurements } from './support/measurements.ts'
 
 /** A command, and what its runs took. */
 interface Runner {

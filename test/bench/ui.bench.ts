@@ -5,7 +5,7 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import { paths } from '../../agent/ui/protocol.ts'
 import { serviceBody, startCluster } from '../agent/api/api.ts'
 import { askPage, openAnswer, openPage, startUi } from '../support/ui.ts'
-import { type Measurement, printMeasurements } from './support/figures.ts'
+import { type Measurement, printMeasurements } from './support/measurements.ts'
 import { memoryOf } from './support/process-usage.ts'
 
 const seconds = 15

@@ -34,7 +34,7 @@ export interface LabOptions {
   /** How their kernels slow down when packets are lost (default: as this machine's does). */
   readonly congestion?: 'reno'
   /**
-   * Root folder of a Debian release (scripts/lab/root-folder.ts) that machines have in place of this
+   * Root folder of a Debian release (scripts/lab/root-directory.ts) that machines have in place of this
    * machine's. They write to a layer of their own; this checkout and TMPDIR are there, too.
    */
   readonly root?: string | undefined

@@ -1,7 +1,7 @@
 // `docker cp` and `docker export`: files of a container, as archives both ways.
 //
 // A container's links are its own: one that says /etc must not lead to the host's. So its root is walked
-// part by part, as a layer's is when it is unpacked (runtime/layer-folder.ts).
+// part by part, as a layer's is when it is unpacked (runtime/layer-directory.ts).
 
 import { fstatSync, lstatSync, readlinkSync, type Stats } from 'node:fs'
 import { posix } from 'node:path'
@@ -10,7 +10,7 @@ import { codeOf } from '../../../core/base/system-faults.ts'
 import { formatTime } from '../../../core/base/time.ts'
 import { mountPoints } from '../../../net/linux/mount-points.ts'
 import { drained } from '../../base/drained.ts'
-import { type LayerDirectory, partsOf } from '../../containers/images/layer-folder.ts'
+import { type LayerDirectory, partsOf } from '../../containers/images/layer-directory.ts'
 import type { LayerWriterOptions } from '../../containers/images/layer-writer.ts'
 import { TarReader } from '../../containers/images/tar/tar-reader.ts'
 import { isMadeUp, packTree } from '../../containers/images/tar/tar-tree.ts'

@@ -8,11 +8,11 @@ import { clusterName } from '../../../core/status/cluster-name.ts'
 import { conditionsOf } from '../../../core/status/conditions.ts'
 import { findSecret } from '../../../core/store/query.ts'
 import { systemClock } from '../../base/clock.ts'
-import { Notifier } from '../../outbound/teller.ts'
+import { Notifier } from '../../outbound/notifier.ts'
 import type { ClusterRequestContext } from '../cluster-context.ts'
 import { param, sendJson } from '../http/request-context.ts'
 import { readView } from '../read-view.ts'
-import { createViewSource } from './overview-sight.ts'
+import { createViewSource } from './overview-source.ts'
 
 /** Throws not-found, failed-precondition (it is no target), unavailable (it has not taken the message). */
 export async function tellTarget(call: ClusterRequestContext): Promise<void> {

@@ -5,7 +5,6 @@
 
 import { CodedError } from '../../../core/base/error.ts'
 import { certificateStatus } from '../../../core/control/certificate-status.ts'
-import type { ClusterCounters, NodeCounters, Totals } from '../../../core/figures/counters.ts'
 import { type Node, nodeName } from '../../../core/object/node.ts'
 import type { Service } from '../../../core/object/service.ts'
 import { shownSlot, slotKey, type Task } from '../../../core/object/task.ts'
@@ -15,9 +14,10 @@ import { shortId } from '../../../core/status/overview.ts'
 import { hostsOf } from '../../../core/store/hosts.ts'
 import { countTasks, type ServiceCounts } from '../../../core/store/query.ts'
 import type { View } from '../../../core/store/view.ts'
+import type { ClusterCounters, NodeCounters, Totals } from '../../../core/usage/counters.ts'
 import { type Column, type Metric, single, tabulate } from '../../base/metrics.ts'
 import type { ControlApi } from '../backend.ts'
-import { createViewSource } from './overview-sight.ts'
+import { createViewSource } from './overview-source.ts'
 
 /** Nodes have 5 s to answer, and Prometheus waits for 10. */
 const countersMsMax = 8_000

@@ -10,7 +10,7 @@ import { OverviewTracker } from '../../../core/status/overview-tracker.ts'
 import { systemClock } from '../../base/clock.ts'
 import type { ControlApi } from '../backend.ts'
 import type { ClusterRequestContext } from '../cluster-context.ts'
-import { createViewSource, type ViewSource } from './overview-sight.ts'
+import { createViewSource, type ViewSource } from './overview-source.ts'
 
 const lineGapMsMin = 250
 const lookGapMsMax = 1_000

@@ -5,7 +5,7 @@ import type { ClusterRequestContext } from '../cluster-context.ts'
 import { readFlag, sendJson } from '../http/request-context.ts'
 import { staleHeader } from '../read-view.ts'
 import { followOverview } from './overview-feed.ts'
-import { createViewSource } from './overview-sight.ts'
+import { createViewSource } from './overview-source.ts'
 
 /** `follow=true`: then what changes. `services=false`: without services and tasks. Throws bad-request, resource-exhausted. */
 export async function showOverview(call: ClusterRequestContext): Promise<void> {

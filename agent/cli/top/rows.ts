@@ -1,9 +1,9 @@
 // The rows of `agent top`: the overview and the figures as texts, and their order. How wide they are is left to layout.ts.
 
 import { shownText } from '../../../core/base/text.ts'
-import type { NodeUsage, Usage, UsageSnapshot } from '../../../core/figures/figures.ts'
 import type { NodeRow, Overview, ServiceWithTasks, TaskRow } from '../../../core/status/overview.ts'
 import { formatAge, formatBytes } from '../../../core/status/wording.ts'
+import type { NodeUsage, Usage, UsageSnapshot } from '../../../core/usage/usage.ts'
 import type { Colour } from '../output/colour.ts'
 import { capitalize } from '../output/list.ts'
 

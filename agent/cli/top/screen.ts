@@ -2,8 +2,8 @@
 // size has changed, and gives the terminal back as it was, however it ends. Only lines that differ are written.
 
 import { Writable } from 'node:stream'
-import type { UsageSnapshot } from '../../../core/figures/figures.ts'
 import { applyChange, type Overview, type OverviewChange } from '../../../core/status/overview.ts'
+import type { UsageSnapshot } from '../../../core/usage/usage.ts'
 import type { CliIo } from '../cli-io.ts'
 import type { CommandContext } from '../command.ts'
 import { paint } from '../output/colour.ts'

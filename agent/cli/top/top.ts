@@ -2,8 +2,8 @@
 // once, or follows both on a screen (screen.ts).
 
 import { CodedError } from '../../../core/base/error.ts'
-import type { UsageSnapshot } from '../../../core/figures/figures.ts'
 import { applyChange, type Overview, type OverviewChange } from '../../../core/status/overview.ts'
+import type { UsageSnapshot } from '../../../core/usage/usage.ts'
 import type { ApiClient } from '../api.ts'
 import { type CommandContext, exitError } from '../command.ts'
 import { readJsonLines } from '../json-lines.ts'

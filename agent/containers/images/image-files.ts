@@ -9,7 +9,7 @@ import { lstatSync, readdirSync, readlinkSync, type Stats } from 'node:fs'
 import { CodedError } from '../../../core/base/error.ts'
 import { overlayAttribute } from '../../../net/linux/user-namespace.ts'
 import { cString, libc } from '../../../net/native/ffi.ts'
-import { readTextAt } from './layer-folder.ts'
+import { readTextAt } from './layer-directory.ts'
 
 /** Something in an image. */
 export interface ImageEntry {

@@ -19,7 +19,7 @@ export const layerParts = {
   record: 'record',
   /** Only where the record does not do. */
   archive: 'archive',
-  /** Folders whose owner and mode the layers below are still to say (implied-folders.ts). */
+  /** Folders whose owner and mode the layers below are still to say (implied-directories.ts). */
   implied: 'implied',
 } as const
 

@@ -4,7 +4,7 @@
 //   .wh..wh..opq   ->  nothing of this folder in the layers below is seen: an attribute
 //   .wh..wh.*      ->  notes of an older file system, left out
 //
-// The archive is a stranger's. Its names lead nowhere but into the folder (layer-folder.ts), it has
+// The archive is a stranger's. Its names lead nowhere but into the folder (layer-directory.ts), it has
 // bounds, and of what it wants to be, only files, folders, links and pipes are made: devices are left
 // out, since a container's /dev is the runtime's.
 
@@ -31,7 +31,7 @@ import { codeOf } from '../../../core/base/system-faults.ts'
 import { makeFifo, makeWhiteout, setAttribute } from '../../../net/linux/file.ts'
 import { overlayAttribute } from '../../../net/linux/user-namespace.ts'
 import { hasErrno } from '../../../net/native/ffi.ts'
-import { LayerDirectory, partsOf, removeTree } from './layer-folder.ts'
+import { LayerDirectory, partsOf, removeTree } from './layer-directory.ts'
 import type { LayerRecorder } from './layer-record.ts'
 import { noRoom } from './spool.ts'
 import type { TarEntry, TarHandler } from './tar/tar-reader.ts'

@@ -18,7 +18,7 @@ import {
 import { reasonOf } from '../../../core/base/error.ts'
 import type { Log } from '../../../core/base/log-record.ts'
 import type { JsonRecord } from '../../../core/base/loose-json.ts'
-import { eraseMemory, isMemory, mountMemory } from '../../base/memory-folder.ts'
+import { eraseMemory, isMemory, mountMemory } from '../../base/memory-directory.ts'
 import { writeVolatile } from '../../base/volatile-file.ts'
 import { taskLabel } from '../labels.ts'
 import type { ContainerState, ResolvedConfig } from './container.ts'

@@ -26,7 +26,7 @@ import { CodedError, hasCode } from '../../../core/base/error.ts'
 import { renameNew } from '../../../net/linux/file.ts'
 import { hasErrno } from '../../../net/native/ffi.ts'
 import { entryIn, findInImage, type ImageEntry, namesIn } from '../images/image-files.ts'
-import { syncFileSystem } from './sync-folder.ts'
+import { syncFileSystem } from './sync-directory.ts'
 
 export interface PlaceInImage {
   /** Folders of the layers, the top one first. */

@@ -30,7 +30,7 @@ import {
   saveNodeKeys,
 } from '../../../agent/storage/keystore.ts'
 import { recordStart } from '../../../agent/storage/starts.ts'
-import { openStateDirectory } from '../../../agent/storage/state-folder.ts'
+import { openStateDirectory } from '../../../agent/storage/state-directory.ts'
 import { makeSigningKeys, sign, verify } from '../../../net/secure/crypto.ts'
 import { hardState } from './wal-model.ts'
 
@@ -200,7 +200,7 @@ t.test('a second agent is kept out, and let in when the first is killed', async 
   await t.rejects(openStateDirectory(realDisk, directory), { code: 'conflict' }, 'in one process')
   held.close()
   const code = `
-    const { openStateDirectory } = await import(${JSON.stringify(`${import.meta.dirname}/../../../agent/storage/state-folder.ts`)})
+    const { openStateDirectory } = await import(${JSON.stringify(`${import.meta.dirname}/../../../agent/storage/state-directory.ts`)})
     const { realDisk } = await import(${JSON.stringify(`${import.meta.dirname}/../../../agent/storage/disk.ts`)})
     await openStateDirectory(realDisk, ${JSON.stringify(directory)})
     console.log('held')

@@ -1,6 +1,6 @@
 // Small overviews for the tests of the page: a test names only what matters to it.
 
-import { type Statuses, statusesOf } from '../../../agent/ui/standing.ts'
+import { type Statuses, statusesOf } from '../../../agent/ui/status.ts'
 import type {
   ConditionRow,
   NodeRow,

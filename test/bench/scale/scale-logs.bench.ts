@@ -4,7 +4,7 @@
 import { request } from 'node:http'
 import { openLab } from '../../support/lab.ts'
 import { waitFor } from '../../support/wait.ts'
-import { median } from '../support/figures.ts'
+import { median } from '../support/measurements.ts'
 import { cpuMs, cpuMsDuring, memoryOf } from '../support/process-usage.ts'
 import { printCurves } from '../support/scale-curves.ts'
 import { type ScaleNode, startScaleNode } from '../support/scale-node.ts'

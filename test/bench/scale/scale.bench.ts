@@ -9,7 +9,7 @@
 
 import { setTimeout as sleep } from 'node:timers/promises'
 import { type Host, openLab } from '../../support/lab.ts'
-import { median } from '../support/figures.ts'
+import { median } from '../support/measurements.ts'
 import { cpuMs, cpuMsDuring } from '../support/process-usage.ts'
 import { printCurves } from '../support/scale-curves.ts'
 import { type ScaleNode, startScaleNode } from '../support/scale-node.ts'

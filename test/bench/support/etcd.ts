@@ -4,7 +4,7 @@
 
 import { type ClientHttp2Session, connect } from 'node:http2'
 import { connect as connectSocket } from 'node:net'
-import { rootDirectory } from '../../../scripts/lab/root-folder.ts'
+import { rootDirectory } from '../../../scripts/lab/root-directory.ts'
 import { type Daemon, tail } from '../../support/daemon.ts'
 import type { Host } from '../../support/lab.ts'
 import { request } from '../../support/unix-http.ts'

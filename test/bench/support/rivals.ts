@@ -1,7 +1,7 @@
 // The programs that ours is measured beside, in the newest release that Debian has that day: a root folder for
 // the hosts of a lab.
 
-import { rootDirectory } from '../../../scripts/lab/root-folder.ts'
+import { rootDirectory } from '../../../scripts/lab/root-directory.ts'
 import type { Host } from '../../support/lab.ts'
 
 const packages = [

@@ -1,6 +1,6 @@
 // Curves as figures: the cost at ten times the usual size, and beside it that at the usual size.
 
-import { type Measurement, printMeasurements, type Unit } from './figures.ts'
+import { type Measurement, printMeasurements, type Unit } from './measurements.ts'
 
 export interface Curve {
   readonly what: string

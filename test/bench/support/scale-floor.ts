@@ -9,7 +9,7 @@ import { Nftables } from '../../../net/linux/netlink/nftables.ts'
 import type { VipPlan, VipRow } from '../../../net/vip/vip.ts'
 import { vipBatch } from '../../../net/vip/vip-rules.ts'
 import { vipStep } from '../../../net/vip/vip-step.ts'
-import { median } from './figures.ts'
+import { median } from './measurements.ts'
 import { cpuMs } from './process-usage.ts'
 
 const rounds = 9

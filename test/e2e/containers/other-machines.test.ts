@@ -33,7 +33,7 @@ t.test("with SELinux, secrets lie on a tmpfs that Docker's containers may read",
       shell: `mount -t tmpfs none /sys/fs; ${shell}`,
       before: 'strace -qq -s 200 -e trace=mount -e signal=none',
       program: `
-        import { mountMemory } from './agent/base/memory-folder.ts'
+        import { mountMemory } from './agent/base/memory-directory.ts'
         mountMemory(${JSON.stringify(directory)})`,
     })
       .stderr.trim()

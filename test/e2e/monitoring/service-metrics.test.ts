@@ -5,12 +5,7 @@ import { request } from 'node:http'
 import { join } from 'node:path'
 import { createInterface } from 'node:readline'
 import t from 'tap'
-import type {
-  History,
-  Points,
-  ServiceTrends,
-  UsageSnapshot,
-} from '../../../core/figures/figures.ts'
+import type { History, Points, ServiceTrends, UsageSnapshot } from '../../../core/usage/usage.ts'
 import { run } from '../../../scripts/process.ts'
 import { type Agent, agentCommand, startAgent } from '../../support/agent.ts'
 import { startEngine } from '../../support/engine.ts'

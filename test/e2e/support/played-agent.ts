@@ -3,13 +3,13 @@
 
 import { once } from 'node:events'
 import { createServer, type ServerResponse } from 'node:http'
+import type { OverviewChange, PackedTask } from '../../../core/status/overview.ts'
 import type {
   History,
   ServiceTrends,
   UsageSeries,
   UsageSnapshot,
-} from '../../../core/figures/figures.ts'
-import type { OverviewChange, PackedTask } from '../../../core/status/overview.ts'
+} from '../../../core/usage/usage.ts'
 
 export interface PlayedAgent {
   readonly url: string

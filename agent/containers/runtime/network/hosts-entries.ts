@@ -8,7 +8,7 @@
 import { closeSync, ftruncateSync, openSync, writeSync } from 'node:fs'
 import { join } from 'node:path'
 import { hasCode } from '../../../../core/base/error.ts'
-import { readTextAt } from '../../images/layer-folder.ts'
+import { readTextAt } from '../../images/layer-directory.ts'
 import type { ContainerState, ResolvedConfig } from '../container.ts'
 import type { Networks } from './networks.ts'
 

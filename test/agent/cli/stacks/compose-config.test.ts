@@ -5,7 +5,7 @@
 import { mkdirSync, readFileSync, rmdirSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import t from 'tap'
-import { rootDirectory } from '../../../../scripts/lab/root-folder.ts'
+import { rootDirectory } from '../../../../scripts/lab/root-directory.ts'
 import { run as runProgram } from '../../../../scripts/process.ts'
 import { startApiServer } from '../support/api-server.ts'
 import { run } from '../support/memory-io.ts'

@@ -42,7 +42,7 @@ t.test('overview, figures and events come as one, and go on', async (t) => {
   await api.ask('POST', '/services/create', serviceBody('db'))
   await awaitAll([has('overview', '"db"'), has('event', '"db.1"')])
   const begun = look.lines.flatMap((line) => (line.type === 'begun' ? [line.source] : []))
-  t.same(begun.sort(), ['events', 'usage', 'overview'])
+  t.same(begun.sort(), ['events', 'overview', 'usage'])
 })
 
 t.test('lines of a log have their time, task and node; long ones are cut', async (t) => {

@@ -1,11 +1,11 @@
 // When the kernel is read, in virtual time: each container here keeps one processor busy from its start.
 
 import t from 'tap'
-import { LazyUsage } from '../../../agent/figures/lazy-figures.ts'
-import { Recorder } from '../../../agent/figures/recorder.ts'
+import { LazyUsage } from '../../../agent/usage/lazy-usage.ts'
+import { Recorder } from '../../../agent/usage/recorder.ts'
 import { asId } from '../../../core/base/id.ts'
-import { historyOf } from '../../../core/figures/curves.ts'
 import type { RunningTask } from '../../../core/machine/worker.ts'
+import { historyOf } from '../../../core/usage/series.ts'
 import { testClock } from './clock.ts'
 
 function open() {

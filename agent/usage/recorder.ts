@@ -5,8 +5,10 @@ import { defined } from '../../core/base/defined.ts'
 import type { TaskId } from '../../core/base/id.ts'
 import { limits } from '../../core/base/limits.ts'
 import { minuteMs } from '../../core/base/time.ts'
-import { type Trend, trendCodes } from '../../core/figures/curves.ts'
-import { Ledger, type TotalsReport } from '../../core/figures/ledger.ts'
+import type { RunningTask } from '../../core/machine/worker.ts'
+import type { PortReport } from '../../core/object/port-report.ts'
+import { shownSlot } from '../../core/object/task.ts'
+import { Ledger, type TotalsReport } from '../../core/usage/ledger.ts'
 import {
   type Capacity,
   type Counted,
@@ -15,11 +17,9 @@ import {
   reportBetween,
   type TaskReading,
   type UsageReport,
-} from '../../core/figures/reading.ts'
-import { type Excerpt, Ring } from '../../core/figures/ring.ts'
-import type { RunningTask } from '../../core/machine/worker.ts'
-import type { PortReport } from '../../core/object/port-report.ts'
-import { shownSlot } from '../../core/object/task.ts'
+} from '../../core/usage/reading.ts'
+import { type Excerpt, Ring } from '../../core/usage/ring.ts'
+import { type Trend, trendCodes } from '../../core/usage/series.ts'
 import type { Clock } from '../base/clock.ts'
 import { createTurnstile } from '../base/turn-limiter.ts'
 import type { ContainerSources, Kernel } from './kernel.ts'

@@ -6,8 +6,8 @@ import { mkdirSync, mkdtempSync, rmSync, symlinkSync, writeFileSync } from 'node
 import { tmpdir } from 'node:os'
 import { dirname, join } from 'node:path'
 import t from 'tap'
-import { Kernel } from '../../../agent/figures/kernel.ts'
-import type { Amounts } from '../../../core/figures/measure.ts'
+import { Kernel } from '../../../agent/usage/kernel.ts'
+import type { Amounts } from '../../../core/usage/measure.ts'
 
 type Files = Readonly<Record<string, string>>
 

@@ -6,6 +6,8 @@ import { CodedError, hasCode, reasonOf } from '../../core/base/error.ts'
 import type { NodeId } from '../../core/base/id.ts'
 import { shownText } from '../../core/base/text.ts'
 import { decode, decodeLimits, encode } from '../../net/wire/codec.ts'
+import { createFrameParser, encodeFrame } from '../../net/wire/length-frames.ts'
+import type { MuxStream } from '../../net/wire/mux-stream.ts'
 import {
   createUsageWriter,
   readUsageRequest,
@@ -13,9 +15,7 @@ import {
   usageFrameBytesMax,
   writeExcerpt,
   writeTrends,
-} from '../../net/wire/figure-messages.ts'
-import { createFrameParser, encodeFrame } from '../../net/wire/length-frames.ts'
-import type { MuxStream } from '../../net/wire/mux-stream.ts'
+} from '../../net/wire/usage-messages.ts'
 import type { NodeStreams } from '../peers/node-streams.ts'
 import type { Recorder } from './recorder.ts'
 import { usageKind } from './stream-kind.ts'

@@ -3,15 +3,10 @@
 import fc from 'fast-check'
 import t from 'tap'
 import { limits } from '../../../core/base/limits.ts'
-import { addTrends, historyOf, trendCodes } from '../../../core/figures/curves.ts'
-import type { History, Points } from '../../../core/figures/figures.ts'
-import {
-  type Amounts,
-  decodeAmount,
-  encodeAmount,
-  measures,
-} from '../../../core/figures/measure.ts'
-import { type Excerpt, Ring } from '../../../core/figures/ring.ts'
+import { type Amounts, decodeAmount, encodeAmount, measures } from '../../../core/usage/measure.ts'
+import { type Excerpt, Ring } from '../../../core/usage/ring.ts'
+import { addTrends, historyOf, trendCodes } from '../../../core/usage/series.ts'
+import type { History, Points } from '../../../core/usage/usage.ts'
 
 const minuteMs = 60_000
 const atMs = 1_800_000_000_000

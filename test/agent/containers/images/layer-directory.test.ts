@@ -20,7 +20,7 @@ import {
   readTextBelow,
   removeTree,
   statBelow,
-} from '../../../../agent/containers/images/layer-folder.ts'
+} from '../../../../agent/containers/images/layer-directory.ts'
 
 const directory = mkdtempSync(join(tmpdir(), 'skep-below-'))
 t.teardown(() => rmSync(directory, { recursive: true }))

@@ -6,9 +6,9 @@
 
 import { existsSync, readlinkSync, statfsSync } from 'node:fs'
 import { defined } from '../../core/base/defined.ts'
-import type { Amounts } from '../../core/figures/measure.ts'
-import type { Capacity } from '../../core/figures/reading.ts'
 import type { ContainerStatus } from '../../core/object/task.ts'
+import type { Amounts } from '../../core/usage/measure.ts'
+import type { Capacity } from '../../core/usage/reading.ts'
 import { parseProcessorTimes } from '../../net/linux/processor-times.ts'
 import { readTextIfAny } from '../../net/linux/text-file.ts'
 import {

@@ -1,6 +1,6 @@
 #!/bin/bash
-# root-folder.sh FOLDER RELEASE BASE PACKAGE...: makes FOLDER the root folder of that Debian release with
-# these packages, on top of what the root folder BASE has, if not ''. scripts/lab/root-folder.ts calls it, under a lock and in namespaces of its own: mounts
+# root-directory.sh FOLDER RELEASE BASE PACKAGE...: makes FOLDER the root folder of that Debian release with
+# these packages, on top of what the root folder BASE has, if not ''. scripts/lab/root-directory.ts calls it, under a lock and in namespaces of its own: mounts
 # and processes that it leaves end with it. FOLDER appears only when all is in it.
 #
 # Mirror, proxy, passwords and keyring are those of this machine's apt.

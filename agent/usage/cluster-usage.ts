@@ -4,35 +4,35 @@
 import { defined } from '../../core/base/defined.ts'
 import { CodedError } from '../../core/base/error.ts'
 import type { NodeId, TaskId } from '../../core/base/id.ts'
-import type { ClusterCounters } from '../../core/figures/counters.ts'
-import { historyOf } from '../../core/figures/curves.ts'
-import type { History, ServiceTrends, UsageSnapshot } from '../../core/figures/figures.ts'
-import type { UsageReport } from '../../core/figures/reading.ts'
-import {
-  type Answers,
-  countersOf,
-  type NamedNode,
-  snapshotOf,
-  trendsOf,
-} from '../../core/figures/summary.ts'
 import { hasLeft, type Node } from '../../core/object/node.ts'
 import type { Task } from '../../core/object/task.ts'
 import { trafficProfileLabel } from '../../core/object/traffic-profile.ts'
 import { shortId } from '../../core/status/overview.ts'
 import { findNode, findService } from '../../core/store/query.ts'
 import type { View } from '../../core/store/view.ts'
+import type { ClusterCounters } from '../../core/usage/counters.ts'
+import type { UsageReport } from '../../core/usage/reading.ts'
+import { historyOf } from '../../core/usage/series.ts'
+import {
+  type Answers,
+  countersOf,
+  type NamedNode,
+  snapshotOf,
+  trendsOf,
+} from '../../core/usage/summary.ts'
+import type { History, ServiceTrends, UsageSnapshot } from '../../core/usage/usage.ts'
 import {
   createUsageReader,
   readExcerpt,
   readTotals,
   readTrends,
   type UsageRequest,
-} from '../../net/wire/figure-messages.ts'
+} from '../../net/wire/usage-messages.ts'
 import type { NodeStreams } from '../peers/node-streams.ts'
-import { requestUsage } from './figure-streams.ts'
 import { type NodeAnswer, NodeWatch, noAnswerYet } from './node-watch.ts'
 import { type Recorder, type RecorderOptions, reportEveryMs } from './recorder.ts'
 import { SharedFeed } from './shared-feed.ts'
+import { requestUsage } from './usage-streams.ts'
 
 export interface ClusterUsageOptions extends Pick<RecorderOptions, 'running' | 'clock'> {
   readonly ownId: NodeId

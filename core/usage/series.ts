@@ -2,7 +2,6 @@
 // it was asked for, so points of one age are added, whatever the nodes' clocks say.
 
 import { minuteMs } from '../base/time.ts'
-import type { History, MissedNode, Points, UsageSeries } from './figures.ts'
 import {
   absentCode,
   decodeAmount,
@@ -14,6 +13,7 @@ import {
   rounded,
 } from './measure.ts'
 import { dayPoints, type Excerpt, hourPoints, minutesPerDayPoint } from './ring.ts'
+import type { History, MissedNode, Points, UsageSeries } from './usage.ts'
 
 export const trendPoints = 48
 const dayPointsPerTrendPoint = dayPoints / trendPoints

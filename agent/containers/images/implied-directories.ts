@@ -19,7 +19,7 @@ import {
 } from 'node:fs'
 import { list, parseJson, text } from '../../../core/base/loose-json.ts'
 import { syncFileSystem } from '../../../net/linux/file.ts'
-import { LayerDirectory, partsOf } from './layer-folder.ts'
+import { LayerDirectory, partsOf } from './layer-directory.ts'
 import { layerParts } from './layer-record.ts'
 
 export function hasImplied(layer: string): boolean {

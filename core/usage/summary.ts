@@ -6,11 +6,11 @@ import type { NodeId, TaskId } from '../base/id.ts'
 import { shownSlot, type Task } from '../object/task.ts'
 import { shortId } from '../status/overview.ts'
 import type { ClusterCounters, Totals } from './counters.ts'
-import { addTrends, type Trend, trendStepMs } from './curves.ts'
-import type { MissedNode, ServiceTrends, TaskUsage, UsageSnapshot } from './figures.ts'
 import { slotKey, type TotalsReport } from './ledger.ts'
 import { type Amounts, addAmounts, amountsBy, rounded } from './measure.ts'
 import type { UsageReport } from './reading.ts'
+import { addTrends, type Trend, trendStepMs } from './series.ts'
+import type { MissedNode, ServiceTrends, TaskUsage, UsageSnapshot } from './usage.ts'
 
 export interface NamedNode {
   readonly id: NodeId

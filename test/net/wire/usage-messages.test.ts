@@ -10,8 +10,8 @@ import {
   decodeAmount,
   encodeAmount,
   measures,
-} from '../../../core/figures/measure.ts'
-import { Ring } from '../../../core/figures/ring.ts'
+} from '../../../core/usage/measure.ts'
+import { Ring } from '../../../core/usage/ring.ts'
 import { decode, encode } from '../../../net/wire/codec.ts'
 import {
   createUsageReader,
@@ -23,7 +23,7 @@ import {
   usageFrameBytesMax,
   writeExcerpt,
   writeTrends,
-} from '../../../net/wire/figure-messages.ts'
+} from '../../../net/wire/usage-messages.ts'
 
 const capacity = { cpus: 4, memoryBytes: 8e9, diskBytes: 1e11 }
 const idOf = (number: number): TaskId => asId<TaskId>(String(number).padStart(25, 'a'))

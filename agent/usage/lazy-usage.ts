@@ -3,7 +3,7 @@
 
 import type { TaskId } from '../../core/base/id.ts'
 import type { StreamHandler } from '../../net/cluster/connection.ts'
-import type { ClusterUsage, ClusterUsageOptions } from './cluster-figures.ts'
+import type { ClusterUsage, ClusterUsageOptions } from './cluster-usage.ts'
 import type { Recorder, RecorderOptions } from './recorder.ts'
 import { usageKind } from './stream-kind.ts'
 
@@ -12,7 +12,7 @@ export class LazyUsage {
     [usageKind]: {
       from: ['manager'],
       handle: async (_peer, stream) => {
-        const { serveUsage } = await import('./figure-streams.ts')
+        const { serveUsage } = await import('./usage-streams.ts')
         await serveUsage(await this.#loadRecorder(), stream)
       },
     },
@@ -43,7 +43,7 @@ export class LazyUsage {
   /** For those who ask. */
   async cluster(): Promise<ClusterUsage> {
     const recorder = await this.#loadRecorder()
-    const { ClusterUsage } = await import('./cluster-figures.ts')
+    const { ClusterUsage } = await import('./cluster-usage.ts')
     this.#cluster ??= new ClusterUsage(recorder, this.#options)
     if (this.#isClosed) this.#cluster.close()
     return this.#cluster

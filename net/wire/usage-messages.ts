@@ -9,8 +9,7 @@
 import { equal } from '../../core/base/equal.ts'
 import type { TaskId } from '../../core/base/id.ts'
 import { limits } from '../../core/base/limits.ts'
-import { type Trend, trendPoints } from '../../core/figures/curves.ts'
-import type { SlotTotals, TotalsReport } from '../../core/figures/ledger.ts'
+import type { SlotTotals, TotalsReport } from '../../core/usage/ledger.ts'
 import {
   type Amounts,
   absentCode,
@@ -18,9 +17,10 @@ import {
   decodeAmount,
   encodeAmount,
   measures,
-} from '../../core/figures/measure.ts'
-import type { Capacity, UsageReport } from '../../core/figures/reading.ts'
-import { dayPoints, type Excerpt, hourPoints, minutesPerDayPoint } from '../../core/figures/ring.ts'
+} from '../../core/usage/measure.ts'
+import type { Capacity, UsageReport } from '../../core/usage/reading.ts'
+import { dayPoints, type Excerpt, hourPoints, minutesPerDayPoint } from '../../core/usage/ring.ts'
+import { type Trend, trendPoints } from '../../core/usage/series.ts'
 import {
   bytes,
   count,

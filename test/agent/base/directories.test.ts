@@ -5,7 +5,7 @@ import { existsSync, mkdirSync, mkdtempSync, rmSync, statSync, writeFileSync } f
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import t from 'tap'
-import { makeDirectory } from '../../../agent/base/folders.ts'
+import { makeDirectory } from '../../../agent/base/directories.ts'
 
 const root = join(import.meta.dirname, '../../..')
 const place = mkdtempSync(join(tmpdir(), 'skep-folders-'))

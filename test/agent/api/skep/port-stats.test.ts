@@ -1,7 +1,7 @@
 // What nodes have counted of a service's ports, as one document.
 
 import t from 'tap'
-import { formatPortStats } from '../../../../agent/api/skep/port-figures.ts'
+import { formatPortStats } from '../../../../agent/api/skep/port-stats.ts'
 import { asId, type NodeId, type ServiceId, type TaskId } from '../../../../core/base/id.ts'
 import type { BackendReport, PortReport } from '../../../../core/object/port-report.ts'
 import type { PortConfig } from '../../../../core/object/service.ts'

@@ -2,9 +2,9 @@
 
 import t from 'tap'
 import { asId, type TaskId } from '../../../core/base/id.ts'
-import { Ledger } from '../../../core/figures/ledger.ts'
-import type { Amounts } from '../../../core/figures/measure.ts'
-import { type Reading, reportBetween, type TaskReading } from '../../../core/figures/reading.ts'
+import { Ledger } from '../../../core/usage/ledger.ts'
+import type { Amounts } from '../../../core/usage/measure.ts'
+import { type Reading, reportBetween, type TaskReading } from '../../../core/usage/reading.ts'
 
 const capacity = { cpus: 4, memoryBytes: 8e9 }
 

@@ -2,7 +2,7 @@
 // long is given up; `resume` tries again, and the reason stays until it has answered.
 
 import type { Clock } from '../base/clock.ts'
-import { missedReason } from './figure-streams.ts'
+import { missedReason } from './usage-streams.ts'
 
 export type NodeAnswer<Report> = { readonly report: Report } | { readonly reason: string }
 

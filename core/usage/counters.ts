@@ -1,6 +1,6 @@
 // Counters: what nodes and slots have used in all, for those who make rates themselves, as Prometheus does.
 
-import type { MissedNode } from './figures.ts'
+import type { MissedNode } from './usage.ts'
 
 /** All but `memoryBytes` only grow while the node's agent runs. What the kernel does not count is absent. */
 export interface Totals {

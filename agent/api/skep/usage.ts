@@ -1,10 +1,10 @@
 // GET /skep/figures: what nodes, services and tasks use, now, followed, or over a day. The forms of the query and of
-// the answers are in core/figures/figures.ts. No leader is needed: figures are the nodes' own.
+// the answers are in core/usage/usage.ts. No leader is needed: figures are the nodes' own.
 
 import { CodedError } from '../../../core/base/error.ts'
-import type { History, ServiceTrends, UsageSnapshot } from '../../../core/figures/figures.ts'
+import type { History, ServiceTrends, UsageSnapshot } from '../../../core/usage/usage.ts'
 import { drained } from '../../base/drained.ts'
-import type { ClusterUsage } from '../../figures/cluster-figures.ts'
+import type { ClusterUsage } from '../../usage/cluster-usage.ts'
 import type { ClusterRequestContext } from '../cluster-context.ts'
 import { readFlag, sendJson } from '../http/request-context.ts'
 

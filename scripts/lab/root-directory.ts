@@ -33,7 +33,7 @@ export interface RootDirectoryPlan {
 }
 
 const rootDirectories = join(cacheDirectory, 'root-folders')
-const buildScript = join(import.meta.dirname, 'root-folder.sh')
+const buildScript = join(import.meta.dirname, 'root-directory.sh')
 const buildTimeoutMs = 20 * 60_000
 /** The largest one, twice: it may be built on a copy of another. */
 const freeBytesMin = 3e9

@@ -2,8 +2,8 @@
 
 import t from 'tap'
 import { asId, type NodeId, type TaskId } from '../../../core/base/id.ts'
-import { countersOf, snapshotOf } from '../../../core/figures/summary.ts'
 import type { Task } from '../../../core/object/task.ts'
+import { countersOf, snapshotOf } from '../../../core/usage/summary.ts'
 
 const capacity = { cpus: 2, memoryBytes: 4e9 }
 const node = (name: string) => ({ id: asId<NodeId>(name.padEnd(25, '0')), name })

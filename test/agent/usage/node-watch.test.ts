@@ -1,7 +1,7 @@
 // How long a node is waited for, in virtual time, and what is said of one that does not answer as it should.
 
 import t from 'tap'
-import { NodeWatch } from '../../../agent/figures/node-watch.ts'
+import { NodeWatch } from '../../../agent/usage/node-watch.ts'
 import { CodedError } from '../../../core/base/error.ts'
 import { testClock } from './clock.ts'
 

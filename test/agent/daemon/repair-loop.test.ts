@@ -1,7 +1,7 @@
 // When the agent looks after what it has in the kernel: soon after a change, and not for ever at once.
 
 import t from 'tap'
-import { type Repairer, startRepairLoop } from '../../../agent/daemon/upkeep.ts'
+import { type Repairer, startRepairLoop } from '../../../agent/daemon/repair-loop.ts'
 import { CodedError } from '../../../core/base/error.ts'
 
 /** A clock with one timer; `run` goes to its time. */
