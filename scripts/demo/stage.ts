@@ -140,7 +140,8 @@ export class Stage {
 function envOf(host: Host): NodeJS.ProcessEnv {
   const systemPath = '/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin'
   return {
-    PATH: `${join(host.directory, 'bin')}:${systemPath}`,
+    // The story looks for programs in this process's PATH, which includes those that the tests unpack.
+    PATH: `${join(host.directory, 'bin')}:${systemPath}:${process.env['PATH']}`,
     HOME: join(host.directory, 'home'),
     LANG: 'C.UTF-8',
     DOCKER_CLI_HINTS: 'false',
