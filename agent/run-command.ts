@@ -1,10 +1,13 @@
-// A program of its own in the executable: all commands but `agent daemon`, which would keep their code in memory.
+// The entry point of every command except `agent daemon`. It is a separate program in the
+// executable, so that the daemon does not keep the code of the commands in memory.
 
 import { systemClock } from './base/clock.ts'
 import { runCli } from './cli/cli.ts'
 import { processIo } from './cli/process-io.ts'
 
-/** Runs a command line, without the program's own name in it, and resolves with the exit code. */
+/**
+ * Runs a command line and resolves with the exit code. `args` does not include the program name.
+ */
 export function runCommand(args: readonly string[]): Promise<number> {
   const io = processIo({
     now: systemClock.nowMs,

@@ -1,4 +1,5 @@
-// The flags of `agent daemon` and their defaults: what commands must know of them. config.ts reads and checks them.
+// The flags of `agent daemon` and their defaults. This file has only what the CLI needs to know
+// about the flags; config.ts parses and validates them.
 
 import { logLevels } from './log.ts'
 
@@ -11,7 +12,7 @@ interface FlagRow {
   readonly help: string
 }
 
-/** Flag -> how its value is called, what it does. The index of `agent daemon --help`. */
+/** The value syntax and the help text of each flag, as shown by `agent daemon --help`. */
 export const daemonFlags = {
   'state-dir': {
     value: 'path',

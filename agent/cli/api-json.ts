@@ -1,5 +1,6 @@
-// Shapes of the Docker Engine API's JSON, as far as the commands read or write them. Field names and
-// their order are the API's own. A daemon leaves out what is empty, so almost all is optional.
+// Types for the JSON of the Docker Engine API, limited to the fields that commands read or write.
+// Field names and their order follow the API. A daemon omits empty values, so almost every field is
+// optional.
 
 type Text = Readonly<Record<string, string>>
 
@@ -208,7 +209,7 @@ export interface ServiceSpecJson {
   readonly Mode?: ModeJson
   readonly UpdateConfig?: UpdateConfigJson
   readonly RollbackConfig?: UpdateConfigJson
-  /** Where networks stood before API 1.25. */
+  /** The location of the service's networks before API 1.25. */
   readonly Networks?: TaskSpecJson['Networks']
   readonly EndpointSpec?: EndpointSpecJson
 }
@@ -237,7 +238,10 @@ export interface IngressJson {
       readonly ID?: string
       readonly Slot?: number
       readonly NodeID?: string
-      /** Connections for which the task saw a node's address, by the reason. */
+      /**
+       * The number of connections for which the task saw a node's address instead of the client's,
+       * by reason.
+       */
       readonly HiddenClients?: Readonly<Record<string, number>>
     })[]
   })[]
@@ -254,7 +258,10 @@ export interface ServiceJson {
   readonly Spec?: ServiceSpecJson
   readonly PreviousSpec?: ServiceSpecJson
   readonly Endpoint?: { readonly Ports?: readonly PortJson[] }
-  /** Ours: what all nodes have counted of its published ports. */
+  /**
+   * A Skep extension: traffic statistics of the service's published ports, collected from all
+   * nodes.
+   */
   readonly Ingress?: IngressJson
   readonly UpdateStatus?: {
     readonly State?: string
@@ -270,7 +277,7 @@ export interface ServiceJson {
   readonly JobStatus?: {
     readonly JobIteration?: VersionJson
     readonly LastExecution?: string
-    /** Ours: when a scheduled job runs next. */
+    /** A Skep extension: the time of the next run of a scheduled job. */
     readonly NextExecution?: string
   }
 }
@@ -307,7 +314,7 @@ export interface NodeSpecJson {
   readonly Availability?: string
 }
 
-/** A field of ours in a node, and in `info`. */
+/** A Skep extension to the JSON of a node and of `info` that identifies the agent's version. */
 export interface AgentJson {
   readonly Version?: string
   readonly Commit?: string
@@ -339,9 +346,9 @@ export interface NodeJson {
     readonly Reachability?: string
     readonly Addr?: string
   }
-  /** Ours: which agent it runs. */
+  /** A Skep extension: the version of the agent that the node runs. */
   readonly Agent?: AgentJson
-  /** Ours: published ports that it cannot listen on. */
+  /** A Skep extension: the published ports on which the node cannot listen. */
   readonly DeafPorts?: readonly {
     readonly Port?: number
     readonly Protocol?: string
@@ -430,7 +437,7 @@ export interface NetworkJson {
   readonly Labels?: Text | null
 }
 
-/** Of one node. */
+/** A volume on one node. */
 export interface VolumeJson {
   readonly Name: string
   readonly Driver?: string
@@ -439,7 +446,7 @@ export interface VolumeJson {
   readonly Labels?: Text | null
   readonly UsageData?: { readonly Size?: number }
   readonly Node?: { readonly ID?: string; readonly Hostname?: string }
-  /** Names of slots. */
+  /** The names of the tasks that use the volume or wait for it, such as "shop_db.1". */
   readonly Tasks?: readonly string[]
   readonly State?: 'used' | 'unused' | 'missing' | 'unreachable'
 }

@@ -1,9 +1,11 @@
-// The Docker Engine API as the commands use it: a path, a query, JSON both ways. A daemon's error becomes
-// a CodedError with docker's words, except that it names our own commands.
+// The client of the Docker Engine API that all commands use. It sends and receives JSON. An error
+// response becomes a CodedError with Docker's text, in which Docker's commands are replaced by the
+// matching `agent` commands.
 //
-// The API version is negotiated once: by /_ping, as docker does, or, where a command begins with a GET, by the
-// answer to that, which saves a round trip. A request without a version in its path gets the newest one that
-// the daemon has; if that is newer than ours, it is sent again with ours.
+// The API version is negotiated once. The client calls /_ping, as Docker does, unless the command's
+// first request is a GET. That request is sent without a version in its path, which saves a round
+// trip, and the daemon responds with its newest version. If that version is newer than the
+// client's, the request is repeated with the client's version.
 
 import { defined } from '../../core/base/defined.ts'
 import { CodedError, type ErrorCode, hasCode } from '../../core/base/error.ts'
@@ -13,30 +15,30 @@ import type { Conversation } from './client/http-upgrade.ts'
 import { HttpClient, type HttpResponse, type HttpTarget } from './client/unix-http.ts'
 import { connectFailure, parseHost } from './daemon-host.ts'
 
-/** Names and values behind a `?`; a value left out is not sent. */
+/** The query parameters of a request. Undefined values are not sent. */
 export type Query = Readonly<Record<string, string | undefined>>
 
-/** Values of filters by name. */
+/** Maps each filter name to its values. */
 export type FilterValues = Readonly<Record<string, readonly string[]>>
 
-/** What a request has besides its method and path. */
+/** The optional parts of a request, in addition to its method and path. */
 export interface ApiRequest {
   readonly query?: Query
-  /** Bytes go as they are, anything else as JSON. */
+  /** The request body. A Uint8Array is sent unchanged, and any other value is sent as JSON. */
   readonly body?: unknown
-  /** Sent as it is, in place of a body. */
+  /** A stream that is sent unchanged instead of `body`. */
   readonly stream?: AsyncIterable<Uint8Array>
   readonly headers?: Readonly<Record<string, string>>
   readonly signal?: AbortSignal
 }
 
-/** An answer as text and as its parsed value. */
+/** A response body, both as text and as a parsed value. */
 export interface RawAnswer<T> {
   readonly value: T
   readonly text: string
 }
 
-/** A connection to one daemon. `close` it when the command ends. */
+/** A connection to one daemon. Call `close` when the command finishes. */
 export class ApiClient {
   readonly host: string
   readonly #client: HttpClient
@@ -44,13 +46,13 @@ export class ApiClient {
   #nodeId: string | undefined
   #staleMs: number | undefined
 
-  /** Throws invalid-argument for a host that is neither unix://, tcp:// nor ssh://. */
+  /** Throws invalid-argument unless the host starts with unix://, tcp:// or ssh://. */
   constructor(host: string, target: HttpTarget = parseHost(host)) {
     this.host = host
     this.#client = new HttpClient(target)
   }
 
-  /** The version that both sides speak. */
+  /** Returns the newest API version that both the client and the daemon support. */
   async version(): Promise<string> {
     if (this.#version !== undefined) return this.#version
     let answer = await this.#send({ method: 'HEAD', path: '/_ping' })
@@ -65,7 +67,10 @@ export class ApiClient {
     return this.#version
   }
 
-  /** The id of the node that answers; undefined where the daemon is Docker's, or in no swarm. */
+  /**
+   * Returns the ID of the daemon's node, or undefined if the daemon is Docker or is not part of a
+   * swarm.
+   */
   async nodeId(): Promise<string | undefined> {
     await this.version()
     return this.#nodeId
@@ -75,18 +80,21 @@ export class ApiClient {
     return (await this.getRaw<T>(path, request)).value
   }
 
-  /** As `get`, with the text that the daemon sent. */
+  /** Works like `get`, but also returns the response text. */
   async getRaw<T>(path: string, request: ApiRequest = {}): Promise<RawAnswer<T>> {
     const answer = await this.stream('GET', path, request)
     return decode<T>(await readText(answer.body), path)
   }
 
-  /** Sends a body as JSON; an answer without a body is undefined. */
+  /** Sends a POST request with a JSON body. Returns undefined if the response has no body. */
   post<T>(path: string, request: ApiRequest = {}): Promise<T> {
     return this.#change<T>('POST', path, request)
   }
 
-  /** Upgrades a request to a stream of raw bytes in both directions. Throws the daemon's refusal. */
+  /**
+   * Upgrades a request to a bidirectional byte stream. Throws the daemon's error if it rejects the
+   * upgrade.
+   */
   async upgrade(path: string, body?: unknown): Promise<Conversation> {
     const target = parseHost(this.host)
     const request = { path: `/v${await this.version()}${path}`, body }
@@ -106,7 +114,10 @@ export class ApiClient {
     return text.trim() === '' ? (undefined as T) : decode<T>(text, path).value
   }
 
-  /** The answer with its body unread. Throws the daemon's error when the status is 400 or more. */
+  /**
+   * Returns the response without reading its body. Throws the daemon's error if the status is 400
+   * or higher.
+   */
   async stream(method: string, path: string, request: ApiRequest = {}): Promise<HttpResponse> {
     checkName(path)
     const answer =
@@ -118,7 +129,10 @@ export class ApiClient {
     return answer
   }
 
-  /** The answer to a command's first request, if a version need not be known to ask it. */
+  /**
+   * Sends a command's first GET request without negotiating a version. Returns undefined if the
+   * caller must negotiate a version and send the request itself.
+   */
   async #firstAnswer(
     method: string,
     path: string,
@@ -131,7 +145,8 @@ export class ApiClient {
       answer.leave()
       return undefined
     }
-    // What the agent passes through has the version of the engine behind it, which is not its own.
+    // A response that the agent forwards from its engine carries the engine's API version, not the
+    // agent's.
     if (agent !== undefined) {
       this.#version = version
       this.#nodeId = node
@@ -155,8 +170,9 @@ export class ApiClient {
   }
 
   /**
-   * How long ago the leader last answered, when an answer came from a manager without one: the most
-   * of all answers, as its header Skep-Stale says. Undefined when all answers were up to date.
+   * The time since the leader last responded, if a response came from a manager without a leader.
+   * This is the largest Skep-Stale header of all responses, or undefined if all responses were up
+   * to date.
    */
   get staleMs(): number | undefined {
     return this.#staleMs
@@ -170,21 +186,28 @@ export class ApiClient {
     try {
       return await this.#client.send(request)
     } catch (error) {
-      // What was to be sent may have failed by the same errno: a file that is not there.
+      // Only connection errors are translated, because reading the request body can fail with the
+      // same errno (ENOENT).
       if (!hasCode(error, 'unavailable')) throw error
       throw connectFailure(this.host, error.cause) ?? error
     }
   }
 }
 
-/** An empty name would ask for the list of all objects instead of for one. */
+/**
+ * Rejects a path with an empty object name, which would request the list of all objects instead of
+ * one object.
+ */
 function checkName(path: string): void {
   const [, kind] = /^\/(\w+)s\/(?:\/|$)/.exec(path) ?? []
   if (kind === undefined) return
   throw new CodedError('bad-request', `invalid ${kind} name or ID: value is empty`)
 }
 
-/** Filters as the API wants them in a query; undefined when there are none. */
+/**
+ * Encodes filters for the API's `filters` query parameter. Returns undefined if there are no
+ * filters.
+ */
 export function formatFilters(filters: FilterValues): string | undefined {
   const names = Object.keys(filters)
   if (names.length === 0) return undefined
@@ -203,7 +226,8 @@ function formatQuery(query: Query): string {
 
 function decode<T>(text: string, path: string): RawAnswer<T> {
   try {
-    // A daemon is trusted to speak its own API: every field of the shapes in api-json.ts is optional.
+    // The JSON is not validated, because the daemon is trusted to follow its own API and the fields
+    // in api-json.ts are optional.
     return { value: JSON.parse(text) as T, text: text.trim() }
   } catch (cause) {
     throw new CodedError(
@@ -228,7 +252,7 @@ async function refusal(status: number, text: string): Promise<CodedError> {
       message = String(body.message).trim()
     }
   } catch {
-    // Not JSON: the text itself is the best that is known.
+    // The body is not JSON, so its text is used as the message.
   }
   if (message === '') message = `request returned status ${status} with no message`
   const { explainEngine } = await import('../../core/spec/pull-faults.ts')
@@ -237,14 +261,14 @@ async function refusal(status: number, text: string): Promise<CodedError> {
 }
 
 /**
- * A daemon advises in Docker's words, which its clients look for: `Use "docker swarm init"`. Whoever typed
- * `agent` is told `Use "agent init"`.
+ * Replaces Docker's commands in an error message with the matching `agent` commands. The daemon
+ * must keep Docker's text, such as `Use "docker swarm init"`, because Docker clients match on it.
  */
 function withOwnCommands(message: string): string {
   return message.replace(/"docker swarm (init|join|leave|unlock)"/g, '"agent $1"')
 }
 
-/** How errors begin that the daemon has answered with. */
+/** The prefix of every error message that comes from the daemon. */
 export const daemonPrefix = 'Error response from daemon: '
 
 const codes: Readonly<Record<number, ErrorCode>> = {

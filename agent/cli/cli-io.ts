@@ -1,12 +1,19 @@
-// What a command may use besides the API: streams, environment, clock. The program makes it from the process
-// (process-io.ts), tests from buffers. Nothing else in this folder asks the process for these.
+// The interface through which commands reach streams, files, the environment and the clock.
+// process-io.ts implements it for the real process, and tests implement it with buffers. No other
+// file in this directory uses the process directly for these.
 
 import type { Writable } from 'node:stream'
 
-/** Where a command writes. `columns` is a terminal's width, and absent when it is none. */
+/**
+ * An output stream of a command. `columns` is the width of the terminal, and is absent if the
+ * stream is not a terminal.
+ */
 export interface CliOutput {
   readonly write: (text: string | Uint8Array) => void
-  /** Resolves when the reader has caught up: whoever writes without end waits for it. */
+  /**
+   * Resolves when the reader has caught up. Commands with unbounded output must wait for this
+   * promise.
+   */
   readonly drained: () => Promise<void>
   readonly isTty: boolean
   readonly columns?: number | undefined
@@ -15,15 +22,21 @@ export interface CliOutput {
   readonly onResize: (handler: () => void) => () => void
 }
 
-/** Where a command reads. `readSecretLine` does not echo what is typed. */
+/** The input stream of a command. `readSecretLine` does not echo the typed characters. */
 export interface CliInput {
   readonly isTty: boolean
   readonly readAll: (sizeBytesMax: number) => Promise<Uint8Array>
   readonly readLine: () => Promise<string>
   readonly readSecretLine: () => Promise<string>
-  /** Writes all that comes, and its end, until the returned function is called. */
+  /**
+   * Copies all input to the target, including the end of input, until the returned function is
+   * called.
+   */
   readonly pipe: (target: Writable) => () => void
-  /** Gives each key as it is typed, without an echo, and shows output as it is, until the returned function is called. */
+  /**
+   * Puts the terminal in raw mode until the returned function is called. Keys are delivered
+   * immediately without an echo, and output is not post-processed.
+   */
   readonly setRaw: () => Promise<() => void>
 }
 
@@ -31,18 +44,22 @@ export interface LocalFile {
   readonly isDirectory: boolean
 }
 
-/** Files of this machine as tar archives. What goes wrong is an invalid-argument. */
+/** Reads and writes local files as tar archives. All failures are reported as invalid-argument. */
 export interface LocalFiles {
-  /** What is there; undefined: nothing. */
+  /** Returns the type of the file at a path, or undefined if the path does not exist. */
   readonly find: (path: string, isFollowed: boolean) => LocalFile | undefined
-  /** A file, or a folder with all in it, by another name. `isOwned`: each file keeps its owner, else it is root. */
+  /**
+   * Packs a file or a directory tree under the given name. If `isOwned` is true, files keep their
+   * owners; otherwise root owns them.
+   */
   readonly pack: (
     path: string,
     how: { readonly name: string; readonly isFollowed: boolean; readonly isOwned: boolean },
   ) => AsyncIterable<Uint8Array>
   /**
-   * Writes what an archive has into a folder, by another name; "." for what is in it. `isRoot`: the
-   * archive is that of a root folder, whose members have no common name.
+   * Extracts an archive into a directory under the given name. The name "." extracts the contents
+   * directly into the directory. `isRoot` means that the archive holds a root file system, whose
+   * entries have no common top-level name.
    */
   readonly unpack: (
     archive: AsyncIterable<Uint8Array>,
@@ -55,43 +72,53 @@ export interface LocalFiles {
   ) => Promise<void>
 }
 
-/** An image on this machine, ready to be sent. */
+/** A local image that is ready to be sent to a node. */
 export interface ArchivedImage {
-  /** The configuration, byte for byte. */
+  /** The exact bytes of the image configuration. */
   readonly source: Uint8Array
   readonly references: readonly string[]
-  /** The lowest first. */
+  /** The layers of the image, starting with the base layer. */
   readonly layers: readonly ArchivedLayer[]
 }
 
 export interface ArchivedLayer {
-  /** Of the layer as it is unpacked. */
+  /** The digest of the uncompressed layer. */
   readonly diffId: string
-  /** As it lies in the archive, compressed or not. */
+  /** The size of the layer in the archive, where it may be compressed. */
   readonly archiveBytes: number
   readonly content: () => AsyncIterable<Uint8Array>
 }
 
-/** Archives of images, as all tools write them. What is wrong with one is an invalid-argument. */
+/**
+ * Reads and writes image archives in the formats that common tools produce. An invalid archive
+ * causes invalid-argument.
+ */
 export interface ImageArchives {
   /**
-   * The images of a file, '-' for standard input, or of a stream. Of a stream the layers in `needless` may be left
-   * out. Of an image for several machines it is that for the `machine`, as `uname -m` has it. `close` it at the end.
+   * Reads the images from a file ('-' means standard input) or a stream. When reading a stream, it
+   * may skip the layers in `needless`. From a multi-platform image, it selects the variant for
+   * `machine`, a name as printed by `uname -m`. Call `close` afterwards.
    */
   readonly open: (
     source: string | AsyncIterable<Uint8Array>,
     options: { readonly machine: string | undefined; readonly needless?: ReadonlySet<string> },
   ) => Promise<{ readonly images: readonly ArchivedImage[]; readonly close: () => void }>
-  /** An archive as of `docker save`, without the layers in `without`, whose reader has them. */
+  /**
+   * Writes an archive in the format of `docker save`. It omits the layers in `without`, which the
+   * recipient already has.
+   */
   readonly write: (image: ArchivedImage, without: ReadonlySet<string>) => AsyncIterable<Uint8Array>
-  /** Compressed, for a thin line. */
+  /** Compresses a stream for transfer over a slow link. */
   readonly pack: (
     bytes: AsyncIterable<Uint8Array>,
     form: 'gzip' | 'zstd',
   ) => AsyncIterable<Uint8Array>
 }
 
-/** What a program has written, and why it has failed: "ends with code 1"; absent if it has not. */
+/**
+ * The output of a program. `failure` describes why the program failed, and is absent if it
+ * succeeded.
+ */
 export interface ProgramResult {
   readonly output: string
   readonly failure?: string
@@ -103,34 +130,44 @@ export interface CliIo {
   readonly stdin: CliInput
   readonly env: Readonly<Record<string, string | undefined>>
   readonly directory: string
-  /** Milliseconds since 1970. */
+  /** Returns the current time in milliseconds since 1970. */
   readonly now: () => number
-  /** Resolves after the time, or at once when the signal is aborted; never rejects. */
+  /** Resolves after the delay, or immediately when the signal is aborted. It never rejects. */
   readonly sleep: (ms: number, signal?: AbortSignal) => Promise<void>
-  /** Reads a file whole, or at most so many bytes of it. Where there is none, the error has `detail.isMissing`. */
+  /**
+   * Reads a whole file, or at most `sizeBytesMax` bytes. If the file does not exist, the error has
+   * `detail.isMissing`.
+   */
   readonly readFile: (path: string, sizeBytesMax?: number) => Promise<Uint8Array>
   /**
-   * Makes a file that only its owner can read, unless the mode says more. That it can be made is seen before `make` takes its time. Throws if
-   * there is one of that name, and leaves none that is not whole.
+   * Creates a file that only its owner can read, unless `mode` allows more. It checks that the file
+   * can be created before it calls `make`, which may be slow. Throws if the file exists, and never
+   * leaves a partial file.
    */
   readonly writeFile: (
     path: string,
     make: () => Promise<Uint8Array>,
     mode?: number,
   ) => Promise<void>
-  /** Reads a file as it comes; standard input for '-'. */
+  /** Reads a file as a stream. The path '-' means standard input. */
   readonly streamFile: (path: string) => AsyncIterable<Uint8Array>
-  /** Writes a file as the bytes come; what was there stays until all have come. Only its owner can read it. */
+  /**
+   * Writes a stream to a file that only its owner can read. An existing file is replaced only after
+   * the whole stream has been written.
+   */
   readonly saveFile: (path: string, bytes: AsyncIterable<Uint8Array>) => Promise<void>
   readonly localFiles: () => Promise<LocalFiles>
   readonly imageArchives: () => Promise<ImageArchives>
-  /** Runs a program to its end. What it writes to standard error is shown. */
+  /** Runs a program until it exits. The program's standard error is shown to the user. */
   readonly runProgram: (
     words: readonly [string, ...string[]],
     options: { readonly input: string; readonly timeoutMs: number },
   ) => Promise<ProgramResult>
   /** Calls the handler on Ctrl-C until the returned function is called. */
   readonly onInterrupt: (handler: () => void) => () => void
-  /** The same for every signal that would end this process, with its name. */
+  /**
+   * Calls the handler with the name of any signal that would terminate this process, until the
+   * returned function is called.
+   */
   readonly onSignal: (handler: (signal: string) => void) => () => void
 }

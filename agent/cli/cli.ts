@@ -1,10 +1,11 @@
-// The command line: finds the command, reads its flags, runs it, turns errors into texts and exit codes.
+// Runs a command line. This file finds the command, parses its flags, runs it, and converts errors
+// into messages and exit codes.
 //
-//   agent [global flags] group verb [flags] args     exit 125: a flag is wrong
-//                                                    exit 1: anything else went wrong
+//   agent [global flags] group verb [flags] args     exit 125: a flag is invalid
+//                                                    exit 1: any other failure
 //
-// The API's commands stand in commands.ts; the program adds those that act on this machine (init, daemon,
-// service-unit...) by the same kind of row: see agent/local/local-commands.ts.
+// The commands that call the API are listed in commands.ts. The program adds the commands that act
+// on the local machine, such as `init` and `daemon`, from agent/local/local-commands.ts.
 
 import { CodedError } from '../../core/base/error.ts'
 import { similarNames } from '../../core/base/similar.ts'
@@ -24,16 +25,19 @@ import { type Flag, flagValues, parseFlags } from './flags/flags.ts'
 import { writeLine, writeWarning } from './messages.ts'
 import { formatHumanDuration } from './output/units.ts'
 
-/** Commands of the host, beside those of the API. */
+/** The commands that act on the local machine instead of only calling the API. */
 export type LocalCommands = readonly AnyCommand[]
 
-/** The program's name, as help and errors show it. */
+/** The program name shown in help texts and errors. */
 const programName = 'agent'
 const programShort = 'A container orchestrator in one executable'
-/** Columns of help when there is no terminal to ask. */
+/** The width of help texts when the output is not a terminal. */
 const columnsDefault = 80
 
-/** Flags that stand before the command, and behind it where the command has none of that name. */
+/**
+ * Global flags may precede the command. They may also follow it, unless the command has a flag with
+ * the same name.
+ */
 const globalFlags: readonly Flag[] = [
   {
     name: 'host',
@@ -51,8 +55,8 @@ const versionFlag: Flag = {
 }
 
 /**
- * Runs a command line, without the program's own name in it, and resolves with the exit code. Errors are
- * written to stderr; only a bug throws.
+ * Runs a command line and resolves with the exit code. `argv` does not include the program name.
+ * Errors are written to stderr, so this function throws only because of a bug.
  */
 export function runCli(
   argv: readonly string[],
@@ -63,7 +67,7 @@ export function runCli(
   return invoke({ argv, io, loadCommands, connect: (host) => new ApiClient(host) })
 }
 
-/** The same for a command of the API, in a process that has its own way to the agent. */
+/** Works like `runCli` for API commands only, and uses `connect` to reach the agent. */
 export function runCliAt(
   connect: () => ApiClient,
   line: Pick<Invocation, 'argv' | 'io'>,
@@ -144,7 +148,9 @@ async function dispatch(invocation: Invocation): Promise<number> {
   })
 }
 
-/** Asked by the shell at each Tab: see completion.ts. */
+/**
+ * Handles `agent __complete`, which the shell runs when the user presses Tab. See completion.ts.
+ */
 async function completeLine(
   { io, loadCommands }: Invocation,
   words: readonly string[],
@@ -165,7 +171,7 @@ function findCommand(commands: readonly AnyCommand[], word: string): AnyCommand 
 interface CommandInvocation {
   readonly resolved: { readonly command: CliCommand; readonly path: string }
   readonly words: readonly string[]
-  /** Global flags that stood before the command. */
+  /** The global flags that preceded the command. */
   readonly given: Values
 }
 
@@ -212,7 +218,7 @@ async function runCommand(
   }
 }
 
-/** Parses flags; an error comes with the command's usage. */
+/** Parses flags, and appends the command's usage to any error. */
 function parseOrExplain(
   words: readonly string[],
   how: {

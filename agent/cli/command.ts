@@ -1,22 +1,23 @@
-// What a command is: a row of a table, with its flags and how many arguments it takes. The code behind
-// it is loaded when it runs, so that a table of all commands costs nothing.
+// Defines the entries of the command tables, and helpers for commands. An entry declares a
+// command's flags and arguments. The command's code is loaded only when the command runs, so the
+// tables are cheap to load.
 
 import { CodedError } from '../../core/base/error.ts'
 import type { ApiClient } from './api.ts'
 import type { CliIo } from './cli-io.ts'
 import type { Flag, FlagValues } from './flags/flags.ts'
 
-/** What a running command is given. */
+/** The arguments, flags and resources that a running command receives. */
 export interface CommandContext {
   readonly io: CliIo
   readonly api: ApiClient
-  /** Words that name the command, e.g. "agent service ls". */
+  /** The full name of the command, such as "agent service ls". */
   readonly path: string
   readonly args: readonly string[]
   readonly flags: FlagValues
 }
 
-/** How many arguments a command takes; `max` absent: any number. */
+/** The number of arguments that a command accepts. If `max` is absent, there is no upper limit. */
 export interface ArgumentRule {
   readonly min: number
   readonly max?: number
@@ -26,23 +27,32 @@ export interface CliCommand {
   readonly type: 'command'
   readonly name: string
   readonly aliases?: readonly string[]
-  /** Other full names that help shows as aliases. */
+  /** The full names that the help lists as aliases of the command. */
   readonly aliasPaths?: readonly string[]
-  /** What follows the name in the usage line. */
+  /** The text that follows the command's name in the usage line. */
   readonly usage: string
   readonly short: string
   readonly arguments: ArgumentRule
   readonly flags: readonly Flag[]
-  /** false: the first argument ends the flags, as a command line of its own follows. */
+  /**
+   * If false, flag parsing stops at the first argument, because the remaining words form another
+   * command line.
+   */
   readonly isInterspersed?: boolean
   readonly isHidden?: boolean
-  /** Without any flag there is nothing to do, and help is shown. */
+  /** If true, running the command without flags prints its help. */
   readonly isHelpWithoutFlags?: boolean
-  /** It starts the daemon if none runs, and asks for its API version only then. */
+  /**
+   * If true, the command starts the daemon when necessary, and checks flags against the API version
+   * only after that.
+   */
   readonly isAgentStarter?: boolean
-  /** Says what is wrong with the arguments, for rules that a count does not tell. */
+  /** Throws if the arguments break a rule other than their count. */
   readonly checkArguments?: (args: readonly string[], command: ResolvedCommand) => void
-  /** Resolves with an exit code, or nothing for 0. Throws CodedError. */
+  /**
+   * Runs the command and resolves with its exit code, where undefined means 0. Throws CodedError on
+   * failure.
+   */
   readonly run: (context: CommandContext) => Promise<number | undefined>
 }
 
@@ -55,34 +65,39 @@ export interface CommandGroup {
 
 export type AnyCommand = CliCommand | CommandGroup
 
-/** A command and the words that lead to it. */
+/** A command together with its full name. */
 export interface ResolvedCommand {
   readonly command: AnyCommand
   readonly path: string
 }
 
-/** No arguments, exactly n, at least n, between two numbers. */
+/** Shorthands for the argument rules in the command tables. */
 export const none: ArgumentRule = { min: 0, max: 0 }
 export const exactly = (count: number): ArgumentRule => ({ min: count, max: count })
 export const atLeast = (min: number): ArgumentRule => ({ min })
 export const between = (min: number, max: number): ArgumentRule => ({ min, max })
 
-/** The line that shows how a command is called. */
+/** Returns the usage line of a command. */
 export function usageLine({ command, path }: ResolvedCommand): string {
   return command.type === 'group' ? path : `${path} ${command.usage}`.trim()
 }
 
-/** An error that ends the command with an exit code of its own. */
+/** Returns an error that makes the command exit with the given code. */
 export function exitError(message: string, exitCode: number): CodedError {
   return new CodedError('invalid-argument', message, { detail: { exitCode } })
 }
 
-/** Errors of several objects, one a line, as one error. Nothing happens when there are none. */
+/**
+ * Throws one error that has each message on its own line. Does nothing if there are no messages.
+ */
 export function throwAll(messages: readonly string[]): void {
   if (messages.length > 0) throw new CodedError('bad-request', messages.join('\n'))
 }
 
-/** Does the same for each name. What goes wrong is thrown at the end, as one error. */
+/**
+ * Calls `work` for each name, even after a failure. All failures are thrown at the end as one
+ * error.
+ */
 export async function forEachName(
   names: readonly string[],
   work: (name: string) => Promise<void>,
@@ -98,7 +113,7 @@ export async function forEachName(
   throwAll(errors)
 }
 
-/** Does something; an error says first what was tried. */
+/** Runs `work`, and prefixes the message of any error with `what`. */
 export async function attempt<T>(what: string, work: () => Promise<T>): Promise<T> {
   try {
     return await work()
@@ -107,7 +122,7 @@ export async function attempt<T>(what: string, work: () => Promise<T>): Promise<
   }
 }
 
-/** The text of what was thrown; a bug is thrown on. */
+/** Returns the message of a CodedError. Any other error indicates a bug and is rethrown. */
 export function messageOf(error: unknown): string {
   if (error instanceof CodedError) return error.message
   throw error

@@ -1,5 +1,7 @@
-// Every command that is a client of the API. Each group has its table beside its code: the table is loaded when
-// the group is named, the code when a row runs. Commands that act on this machine stand in agent/local/local-commands.ts.
+// The table of all commands that are API clients. Each group keeps its own table next to its code.
+// A group's table is loaded when the command line names the group, and a command's code is loaded
+// when the command runs. Commands that act on the local machine are listed in
+// agent/local/local-commands.ts.
 
 import type { AnyCommand, CommandGroup } from './command.ts'
 
@@ -73,7 +75,7 @@ export const commandGroups: readonly CommandGroup[] = [
   },
 ]
 
-/** The groups, and the commands beside them. */
+/** Returns the command groups and the top-level API commands. */
 export async function loadApiCommands(): Promise<readonly AnyCommand[]> {
   return [...commandGroups, ...(await import('./plain-commands.ts')).plainCommands]
 }

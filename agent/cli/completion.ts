@@ -1,9 +1,9 @@
-// Completion in the shell. `agent completion bash` prints a few lines for the shell; they ask
-// `agent __complete -- WORDS...` at each Tab, which answers with one candidate a line, its description
-// behind a tab, or with ":files" where names of files are wanted.
+// Shell completion. `agent completion bash` prints a script that runs `agent __complete --
+// WORDS...` whenever the user presses Tab. That command prints one candidate per line, followed by
+// a tab and a description, or ":files" if the shell should complete a file name.
 //
-// There is no separate list to maintain: usage lines say what the arguments are ("SERVICE"), help texts which
-// values a flag has ("worker", "manager"), and the API which objects there are.
+// Completion needs no table of its own. Argument types come from usage lines ("SERVICE"), flag
+// values come from help texts ("worker", "manager"), and object names come from the API.
 
 import { CodedError } from '../../core/base/error.ts'
 import { ApiClient, formatFilters } from './api.ts'
@@ -73,7 +73,7 @@ complete -c agent -f -a '(__agent_complete)'
 `,
 }
 
-/** completion SHELL */
+/** Implements `agent completion SHELL`. */
 export async function showCompletionScript({ args, io }: CommandContext): Promise<undefined> {
   const [shell = ''] = args
   const script = Object.hasOwn(scripts, shell) ? scripts[shell] : undefined
@@ -84,9 +84,9 @@ export async function showCompletionScript({ args, io }: CommandContext): Promis
   return undefined
 }
 
-/** What is on the command line, and what it could mean. */
+/** The command line to complete, and the commands and flags that are available. */
 export interface CompletionRequest {
-  /** All words behind "agent"; the last is the one to complete, and may be empty. */
+  /** All words after "agent". The last word is the one to complete, and may be empty. */
   readonly words: readonly string[]
   readonly commands: readonly AnyCommand[]
   readonly globalFlags: readonly Flag[]
@@ -99,7 +99,9 @@ interface Candidate {
 
 const files: readonly Candidate[] = [{ value: ':files' }]
 
-/** Writes what may stand in place of the last word. Whatever goes wrong, it is silent. */
+/**
+ * Prints the candidates for the last word. Failures, such as an unreachable agent, print nothing.
+ */
 export async function completeWords(io: CliIo, request: CompletionRequest): Promise<void> {
   const cursor = await readCursor(request)
   const names = async (kind: string): Promise<readonly Candidate[]> => {
@@ -122,17 +124,20 @@ export async function completeWords(io: CliIo, request: CompletionRequest): Prom
   }
 }
 
-/** Where the cursor is. */
+/** The position of the cursor within the syntax of the command line. */
 interface CursorPosition {
-  /** What is typed of the last word. */
+  /** The part of the last word that the user has typed so far. */
   readonly start: string
-  /** What stands before that in the same word: `--name=`. bash takes it for a word of its own. */
+  /**
+   * The `--name=` part that precedes `start` in the same word. It is empty for bash, which passes
+   * that part as separate words.
+   */
   readonly prefix: string
-  /** Commands that may follow; empty behind a command. */
+  /** The commands that may follow. The list is empty once the line names a complete command. */
   readonly commands: readonly AnyCommand[]
   readonly command: CliCommand | undefined
   readonly flags: readonly Flag[]
-  /** The flag whose value is wanted. */
+  /** The flag whose value is being completed. */
   readonly flag: Flag | undefined
   readonly args: readonly string[]
   readonly host: string | undefined
@@ -150,7 +155,7 @@ async function readCursor({
   let host: string | undefined
   const args: string[] = []
   for (const word of words.slice(0, -1)) {
-    // bash takes "--name=value" for three words.
+    // bash splits "--name=value" into three words.
     if (word === '=') continue
     if (flag !== undefined) {
       if (flag.name === 'host') host = word
@@ -175,7 +180,7 @@ async function readCursor({
   return { start, prefix, commands, command, flags, flag, args, host }
 }
 
-/** The flag that a word names, if its value is the next word. */
+/** Returns the flag that a word names, if that flag takes a value. */
 function valueFlag(flags: readonly Flag[], word: string): Flag | undefined {
   const flag = flags.find((one) =>
     [`--${one.name}`, `--${one.alias ?? one.name}`, `-${one.short}`].includes(word),
@@ -200,7 +205,10 @@ async function candidatesOf(cursor: CursorPosition, names: Names): Promise<reado
     .map(({ name, short }) => ({ value: name, description: short }))
 }
 
-/** Choices stand in the help: `Role of the node ("worker", "manager")`. */
+/**
+ * Returns the candidates for a flag's value. Fixed choices are read from the help text, as in `Role
+ * of the node ("worker", "manager")`.
+ */
 function flagValues(
   flag: Flag,
   names: Names,
@@ -212,7 +220,10 @@ function flagValues(
   return /file|cert|key|path|dir|^input$|^save$/.test(flag.name) ? files : []
 }
 
-/** The usage line says what an argument is: `[OPTIONS] SERVICE [SERVICE...]`. */
+/**
+ * Returns the candidates for an argument. Its type is read from the usage line, as in `[OPTIONS]
+ * SERVICE [SERVICE...]`.
+ */
 async function argumentsOf(
   { args }: CursorPosition,
   command: CliCommand,
@@ -225,7 +236,7 @@ async function argumentsOf(
     const [kind = '', rest] = word.split('=')
     if (kind === 'file') return files
     if (kind === '' || kind === '-') continue
-    // What is made has no name yet.
+    // Existing names are not offered to `create`, because it needs a new name.
     if (lists[kind] === undefined) {
       if (/^[a-z-]+$/.test(kind)) found.push({ value: kind })
     } else if (command.name !== 'create') {
@@ -236,7 +247,7 @@ async function argumentsOf(
   return found.filter(({ value }) => !args.includes(value))
 }
 
-/** The shell is blocked meanwhile. */
+/** The time limit for API requests. It is short because the shell is blocked during completion. */
 const waitMsMax = 1500
 
 async function namesAt<T>(
@@ -252,7 +263,7 @@ function named(names: readonly (string | undefined)[]): readonly string[] {
   return [...new Set(names)].filter((name) => name !== undefined && name !== '') as string[]
 }
 
-/** The word of usage lines -> how to list what it stands for. */
+/** Maps each placeholder in a usage line to a function that lists the matching object names. */
 const lists: Readonly<Record<string, (api: ApiClient) => Promise<readonly string[]>>> = {
   SERVICE: (api) => namesAt<ServiceJson>(api, '/services', (one) => one.Spec?.Name),
   NODE: (api) => namesAt<NodeJson>(api, '/nodes', (one) => one.Description?.Hostname),
@@ -269,7 +280,7 @@ const lists: Readonly<Record<string, (api: ApiClient) => Promise<readonly string
       (one) => one.RepoTags?.[0],
     ),
   NETWORK: (api) => namesAt<NetworkJson>(api, '/networks', (one) => one.Name),
-  // Without its dot: SERVICE.SLOT
+  // This key is the placeholder SERVICE.SLOT, from which `argumentsOf` has removed the dot.
   SERVICESLOT: async (api) => {
     const signal = AbortSignal.timeout(waitMsMax)
     const filters = formatFilters({ 'desired-state': ['running'] })

@@ -1,4 +1,5 @@
-// Where the daemon is: --host as unix://, tcp:// or ssh://, and the error when it cannot be reached.
+// Parses the daemon's address (--host with unix://, tcp:// or ssh://), and builds the error for an
+// unreachable daemon.
 
 import { CodedError } from '../../core/base/error.ts'
 import { defaultSocket } from '../base/daemon-flags.ts'
@@ -6,10 +7,10 @@ import type { HttpTarget } from './client/unix-http.ts'
 import { invalid } from './flags/invalid.ts'
 import { parseUint } from './flags/number.ts'
 
-/** Where the agent listens by default. */
+/** The address on which the agent listens by default. */
 export const hostDefault = `unix://${defaultSocket}`
 
-/** Reads `unix:///path`, `tcp://host:port` or `ssh://user@host:port`. */
+/** Parses `unix:///path`, `tcp://host:port` or `ssh://user@host:port`. */
 export function parseHost(host: string): HttpTarget {
   if (host.startsWith('unix://')) return { type: 'unix', path: host.slice('unix://'.length) }
   if (host.startsWith('ssh://')) return parseSshHost(host)
@@ -22,8 +23,8 @@ export function parseHost(host: string): HttpTarget {
 }
 
 /**
- * Through ssh: it runs `agent dial-stdio` there, as docker runs its own helper. A path after
- * the host is that of the agent's socket.
+ * Returns an ssh command that runs `agent dial-stdio` on the remote machine, in the same way as
+ * Docker does. An optional path after the host names the agent's socket.
  */
 function parseSshHost(host: string): HttpTarget {
   const form = /^ssh:\/\/(?:([\w.][\w.-]*)@)?(\[[\da-f:.]+\]|\w[\w.-]*)(?::(\d+))?(\/[\w./-]*)?$/i
@@ -47,7 +48,9 @@ function invalidHost(host: string, why: string): CodedError {
 
 const connectErrors = ['ENOENT', 'ECONNREFUSED', 'EACCES', 'EHOSTUNREACH', 'ETIMEDOUT', 'ENOTFOUND']
 
-/** The error of a command that cannot reach the agent; undefined if `cause` is another one. */
+/**
+ * Returns the error for an unreachable agent, or undefined if `cause` is not a connection failure.
+ */
 export function connectFailure(host: string, cause: unknown): CodedError | undefined {
   const code = cause instanceof Error && 'code' in cause ? String(cause.code) : ''
   if (!connectErrors.includes(code)) return undefined

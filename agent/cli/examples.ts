@@ -1,10 +1,11 @@
-// Examples of each command, for its help. They are words behind "agent"; test/agent/cli/examples.test.ts
-// reads them as the command line would, so that none goes stale.
+// The examples in the help of each command, without the leading "agent".
+// test/agent/cli/examples.test.ts parses every example as a command line, so that none becomes
+// outdated.
 
 const token = 'SWMTKN-1-4f2...-8k1...'
 const image = 'nginx:1.27'
 
-/** Path of a command -> lines that show what people do with it. */
+/** Maps the name of each command to its examples. */
 const examples: Readonly<Record<string, readonly string[]>> = {
   backup: ['backup cluster.backup'],
   ca: ['ca', 'ca --rotate', 'ca --rotate --compromised'],
@@ -167,7 +168,7 @@ const examples: Readonly<Record<string, readonly string[]>> = {
   'volume rm': ['volume rm shop_pgdata', 'volume rm --force shop_pgdata'],
 }
 
-/** Examples of the command at a path such as "agent service ls"; none for a group. */
+/** Returns the examples for a command such as "agent service ls". A group has no examples. */
 export function examplesOf(path: string): readonly string[] {
   const [program = '', ...words] = path.split(' ')
   const name = words.join(' ')

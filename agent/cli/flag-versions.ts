@@ -1,14 +1,14 @@
-// Flags that are newer than the daemon, which may be an older one than this command line.
+// Rejects flags that the daemon does not support because it is older than the CLI.
 
 import { compareVersions } from '../base/api-version.ts'
 import type { ApiClient } from './api.ts'
 import { exitError } from './command.ts'
 import type { FlagValues } from './flags/flags.ts'
 
-/** Versions below this are spoken by every daemon. */
+/** Every daemon supports API versions up to this one. */
 const versionAlways = '1.25'
 
-/** Throws when a given flag is newer than the daemon. */
+/** Throws if a flag on the command line requires a newer API version than the daemon has. */
 export async function checkFlagVersions(api: ApiClient, flags: FlagValues): Promise<void> {
   const errors: string[] = []
   for (const flag of flags.given()) {

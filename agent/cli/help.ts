@@ -1,12 +1,12 @@
-// Help texts in the form of docker's: usage, options in two columns wrapped to the terminal, groups of
-// commands. Printed by --help, and in part by usage errors.
+// Formats the output of --help in Docker's style: a usage line, lists of commands, and options in
+// two columns that are wrapped to the width of the terminal.
 
 import type { AnyCommand, CommandGroup, ResolvedCommand } from './command.ts'
 import { usageLine } from './command.ts'
 import { type Flag, shownKind } from './flags/flags.ts'
 import { compareText } from './output/natural-order.ts'
 
-/** The help of a command or of a group, with the newline that ends it. */
+/** Returns the help of a command or a group, including the final newline. */
 export async function formatHelp(
   resolved: ResolvedCommand,
   columns: number,
@@ -35,7 +35,7 @@ export async function formatHelp(
   return `${parts.join('\n\n')}\n`
 }
 
-/** The help of the whole program. */
+/** Returns the top-level help. */
 export function formatRootHelp(
   root: {
     readonly name: string
@@ -63,10 +63,10 @@ function aliasesOf(path: string, aliases: readonly string[] = []): readonly stri
   return aliases.length === 0 ? [] : [path, ...aliases.map((alias) => `${parent} ${alias}`)]
 }
 
-/** As docker has it. */
+/** The minimum width of the column of command names, which matches Docker's. */
 const nameWidthMin = 11
 
-/** Name of a command and what it does, one a line, by name. */
+/** Lists commands in alphabetical order, each on one line with its description. */
 function formatCommands(commands: readonly AnyCommand[]): string {
   const shown = commands.filter((command) => command.type === 'group' || command.isHidden !== true)
   const width = Math.max(nameWidthMin, ...shown.map(({ name }) => name.length))
@@ -76,12 +76,12 @@ function formatCommands(commands: readonly AnyCommand[]): string {
     .join('\n')
 }
 
-/** The options of a command, by name, wrapped at `columns`. */
+/** Lists the options of a command in alphabetical order, wrapped at `columns`. */
 export function formatFlags(flags: readonly Flag[], columns: number): string {
   const rows = flags
     .toSorted((one, other) => compareText(one.name, other.name))
     .map((flag) => ({ head: flagHead(flag), text: flagText(flag) }))
-  // Two spaces part the columns, and one more is docker's.
+  // Docker separates the two columns by three spaces.
   const indent = Math.max(...rows.map((row) => row.head.length)) + 3
   return rows
     .map((row) => row.head.padEnd(indent) + wrapText(row.text, { indent, columns }))
@@ -95,16 +95,19 @@ function flagHead(flag: Flag): string {
   return kind === '' ? names : `${names} ${kind}`
 }
 
-/** What a flag is for, and what holds without it. */
+/** Returns the help text of a flag, followed by its default value. */
 export function flagText(flag: Flag): string {
   if (flag.default === undefined) return flag.help
   const shown = flag.kind === 'string' ? JSON.stringify(flag.default) : flag.default
   return `${flag.help} (default ${shown})`
 }
 
-/** The last line may be this much longer, so that no short word stands alone. */
+/**
+ * The last line may be this many characters longer than the others, so that a short word is not
+ * left on its own line.
+ */
 const slop = 5
-/** Less room than this is not worth wrapping in. */
+/** The narrowest column in which text is wrapped. */
 const roomMin = 24
 
 function wrapText(text: string, page: { indent: number; columns: number }): string {

@@ -1,8 +1,9 @@
-// Waiting for the cluster: Ctrl-C ends the wait, not the work.
+// Helpers for commands that wait for the cluster. Ctrl-C stops the waiting, but the operation
+// continues in the cluster.
 
 import type { CliIo } from './cli-io.ts'
 
-/** Runs `work` with a signal that Ctrl-C aborts, so that it can end in order. */
+/** Runs `work` with a signal that Ctrl-C aborts, so that `work` can stop cleanly. */
 export async function interruptible<T>(
   io: CliIo,
   work: (signal: AbortSignal) => Promise<T>,
@@ -16,5 +17,5 @@ export async function interruptible<T>(
   }
 }
 
-/** How often commands ask again while they wait for the cluster. */
+/** The interval at which commands poll the API while they wait for the cluster. */
 export const pollEveryMs = 200

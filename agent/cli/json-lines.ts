@@ -1,15 +1,18 @@
-// A stream of JSON values, one a line: events, the progress of an image.
+// Reads a stream that has one JSON value per line, such as events or the progress of an image pull.
 
 import { CodedError } from '../../core/base/error.ts'
 import { readLines } from '../../net/base/streams.ts'
 
-/** A value and the text that it was read from. */
+/** A parsed value together with its source text. */
 export interface JsonLine<T> {
   readonly text: string
   readonly value: T
 }
 
-/** The values of a body as they come. Throws damaged-data for a line that is no JSON. */
+/**
+ * Yields the values of a response body as they arrive. Throws damaged-data if a line is not valid
+ * JSON.
+ */
 export async function* readJsonLines<T>(
   body: AsyncIterable<Uint8Array>,
 ): AsyncGenerator<JsonLine<T>> {
@@ -18,7 +21,7 @@ export async function* readJsonLines<T>(
 
 function parseLine<T>(text: string): JsonLine<T> {
   try {
-    // As in api.ts, a daemon is trusted to speak its own API.
+    // As in api.ts, the JSON is not validated because the daemon is trusted to follow its own API.
     return { text, value: JSON.parse(text) as T }
   } catch (cause) {
     throw new CodedError('damaged-data', `not a line of JSON: ${text.slice(0, 80)}`, { cause })

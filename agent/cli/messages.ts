@@ -1,10 +1,9 @@
-// What all commands write and ask in the same way: lines, warnings, confirmations.
+// Output and prompts that all commands share: lines, warnings and confirmations.
 
 import type { CliIo, CliOutput } from './cli-io.ts'
 import { paint } from './output/colour.ts'
 import { formatDecimalBytes } from './output/units.ts'
 
-/** Writes one line. */
 export function writeLine(output: CliOutput, text = ''): void {
   output.write(`${text}\n`)
 }
@@ -14,13 +13,16 @@ export function writeWarning(io: CliIo, text: string): void {
   writeLine(io.stderr, `${paint(io, io.stderr, { text: 'WARNING:', colour: 'yellow' })} ${text}`)
 }
 
-/** Warns, asks, and reads a line for the answer; the end of the input is a no. */
+/** Prints a warning and asks the user to confirm. The end of input counts as "no". */
 export async function confirm({ stdin, stdout }: CliIo, warning: string): Promise<boolean> {
   stdout.write(`${warning}\nAre you sure you want to continue? [y/N] `)
   return (await stdin.readLine()).trim().toLowerCase() === 'y'
 }
 
-/** Asks for what is not to be seen. The echo is off before the question appears: a key may be pasted at once. */
+/**
+ * Prompts for a secret. Echo is turned off before the prompt appears, because the user may paste
+ * the secret immediately.
+ */
 export async function askSecretly({ stdin, stdout }: CliIo, question: string): Promise<string> {
   const typed = stdin.readSecretLine()
   stdout.write(question)
@@ -29,7 +31,10 @@ export async function askSecretly({ stdin, stdout }: CliIo, question: string): P
   return secret
 }
 
-/** What a prune has taken away; `what` is the plural, "Volumes". */
+/**
+ * Prints the objects that a prune command removed. `what` is the plural of their type, such as
+ * "Volumes".
+ */
 export function writePruned(
   { stdout }: CliIo,
   pruned: {
@@ -43,7 +48,7 @@ export function writePruned(
   writeLine(stdout, `Total reclaimed space: ${formatDecimalBytes(bytes, 4)}`)
 }
 
-/** The body of an answer that has warnings. */
+/** A response body that may contain warnings. */
 export interface WarningsJson {
   readonly Warnings?: readonly string[]
 }

@@ -1,4 +1,5 @@
-// The commands of the API that are in no group. Loaded only when the first word names none of these (commands.ts).
+// The API commands that do not belong to a group. This file is loaded only if the first word of the
+// command line is not a group from commands.ts.
 
 import { type CliCommand, exactly } from './command.ts'
 import { loginCommands } from './logins/login-commands.ts'

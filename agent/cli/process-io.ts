@@ -1,5 +1,6 @@
-// The real CliIo: this process's streams, environment and signals. Files and terminals are opened when a
-// command asks for them. The clock comes from the caller: only agent/base/clock.ts may read it.
+// Implements CliIo with the streams, environment and signals of this process. Files and terminals
+// are opened on demand. The caller supplies the clock, because only agent/base/clock.ts may read
+// the system time.
 
 import { rmSync, writeSync } from 'node:fs'
 import { CodedError, shortReasonOf } from '../../core/base/error.ts'
@@ -7,10 +8,10 @@ import { readPrefix } from '../../net/base/streams.ts'
 import type { CliInput, CliIo, CliOutput } from './cli-io.ts'
 import { invalid } from './flags/invalid.ts'
 
-/** The time, a wait that an AbortSignal ends early, and archives of files. */
+/** The parts of CliIo that the caller supplies: the clock and the archive implementations. */
 export type CliTools = Pick<CliIo, 'now' | 'sleep' | 'localFiles' | 'imageArchives'>
 
-/** The CliIo of this process. */
+/** Returns the CliIo of this process. */
 export function processIo(tools: CliTools): CliIo {
   return {
     ...tools,
@@ -40,13 +41,19 @@ export function processIo(tools: CliTools): CliIo {
 
 const endingSignals = ['SIGINT', 'SIGTERM', 'SIGHUP', 'SIGQUIT', 'SIGUSR2'] as const
 
-/** What a shell reports of a program whose reader went away: 128 + SIGPIPE. */
+/** The exit code that a shell reports for a program killed by a closed pipe: 128 + SIGPIPE. */
 const exitCodeOfPipe = 141
 
-/** Half of what a pipe holds: so much is written without waiting for its reader. */
+/**
+ * Output up to this size is written directly to the descriptor. It is half of a pipe's capacity, so
+ * the write does not block.
+ */
 const directBytesMax = 32 * 1024
 
-/** Looking at a stream opens it, which takes milliseconds: a short output does without. */
+/**
+ * Returns an output that opens its Node stream lazily. Opening the stream takes milliseconds, so
+ * short output bypasses it.
+ */
 function outputOf(fd: number, open: () => NodeJS.WriteStream): CliOutput {
   let opened: NodeJS.WriteStream | undefined
   let directBytes = 0
@@ -81,7 +88,10 @@ function outputOf(fd: number, open: () => NodeJS.WriteStream): CliOutput {
   }
 }
 
-/** How many bytes were taken. The stream meets the same error again, and knows what to do: wait, or end. */
+/**
+ * Returns the number of bytes written, or 0 on an error. The caller then uses the stream, which
+ * handles the same error by waiting or exiting.
+ */
 function tryWrite(fd: number, text: string | Uint8Array): number {
   try {
     return writeSync(fd, Buffer.from(text))
@@ -90,13 +100,16 @@ function tryWrite(fd: number, text: string | Uint8Array): number {
   }
 }
 
-/** Ends the process: nothing more can be written. Only a reader that has gone is no failure. */
+/**
+ * Exits the process after a write error. A closed pipe causes a silent exit, and any other error is
+ * reported.
+ */
 function endOutput(error: Error & { readonly code?: string }): never {
   if (error.code === 'EPIPE') process.exit(exitCodeOfPipe)
   try {
     writeSync(2, `cannot write the output: ${error.message}\n`)
   } catch {
-    // It was standard error itself.
+    // Standard error is the stream that failed, so the error cannot be reported.
   }
   process.exit(1)
 }
@@ -139,7 +152,8 @@ async function writeFile(
       throw new CodedError('invalid-argument', `create ${path}: ${fileError(cause)}`, { cause })
     }
   }
-  // Not kept open meanwhile: who is interrupted leaves no empty file.
+  // The test file is removed before `make` runs, so that an interrupted command does not leave an
+  // empty file.
   await create(new Uint8Array())
   await files.rm(path)
   await create(await make())
@@ -158,19 +172,19 @@ async function* streamFile(path: string): AsyncGenerator<Uint8Array> {
   }
 }
 
-/** Exit codes by the signals that end a program which somebody has given up: 128 and their number. */
+/** The exit code for each signal that cancels a command, which is 128 plus the signal's number. */
 const givenUp = { SIGHUP: 129, SIGINT: 130, SIGTERM: 143 } as const
 
 async function saveFile(path: string, bytes: AsyncIterable<Uint8Array>): Promise<void> {
   const files = await import('node:fs/promises')
   const found = await files.stat(path).catch(() => undefined)
-  // A pipe or a device is written to, not replaced.
+  // A pipe or a device is written to directly instead of being replaced.
   const isPlain = found === undefined || found.isFile()
   const partial = isPlain ? `${path}.${process.pid}.part` : path
   const forget = (): void => {
     if (isPlain) rmSync(partial, { force: true })
   }
-  // Whoever gives up finds no half of it.
+  // The partial file is removed if the user cancels the command.
   const leave = (signal: keyof typeof givenUp): never => {
     forget()
     process.exit(givenUp[signal])
@@ -201,7 +215,7 @@ function fileError(cause: unknown): string {
 
 function processInput(): CliInput {
   return {
-    // A getter, for looking at stdin opens it, and most commands have no use for it.
+    // This is a getter because accessing process.stdin opens it, and most commands do not need it.
     get isTty() {
       return process.stdin.isTTY === true
     },
@@ -224,7 +238,10 @@ function processInput(): CliInput {
   }
 }
 
-/** Without a terminal nobody types: an answer comes at once, or never. */
+/**
+ * How long a prompt waits when standard input is not a terminal. Piped input arrives either
+ * immediately or never.
+ */
 const answerMsMax = 10_000
 
 async function readInputLine(options: { readonly isEchoed: boolean }): Promise<string> {
@@ -244,7 +261,7 @@ async function readInputLine(options: { readonly isEchoed: boolean }): Promise<s
   }
 }
 
-/** Characters that a raw terminal gives for Ctrl-C, Ctrl-D, delete and backspace. */
+/** The characters that a terminal in raw mode sends for Ctrl-C, Ctrl-D, Delete and Backspace. */
 const [ctrlC, ctrlD, del, backspace] = ['\x03', '\x04', '\x7f', '\b']
 
 async function firstLine(options: { readonly isHidden: boolean }): Promise<string> {

@@ -1,12 +1,16 @@
-// Optimistic concurrency: a command that changes an object sends it back as it was read, changed. If somebody
-// else has changed it meanwhile, the daemon refuses, and the command reads it again. A node's state is part
-// of its version, so a promotion that follows a demotion would often fail without this.
+// Retries updates that fail the API's version check. A command reads an object, changes it and
+// sends it back. If the object has changed in the meantime, the daemon rejects the update, and the
+// command starts again. A node's version also changes with its state, so a promotion right after a
+// demotion would often fail without a retry.
 
 import { messageOf } from './command.ts'
 
 const triesMax = 5
 
-/** `run` reads the object and sends the change. It must do nothing else before the change is accepted. */
+/**
+ * Calls `run`, which reads the object and sends the update. `run` may be repeated, so it must have
+ * no side effects before the update is accepted.
+ */
 export async function retryOnConflict<T>(run: () => Promise<T>): Promise<T> {
   for (let tries = 1; ; tries++) {
     try {

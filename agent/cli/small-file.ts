@@ -1,13 +1,16 @@
-// Files that a command reads whole: variables, labels, keys, profiles. A wrong path may lead to a disk image, or to a
-// device without an end.
+// Reads small files into memory, such as files of variables, labels, keys or profiles. The size is
+// limited because a mistyped path may refer to a disk image or an endless device.
 
 import type { CliIo } from './cli-io.ts'
 import { invalid } from './flags/invalid.ts'
 
-/** More than this is no file that people write. */
+/** A handwritten file is never larger than this limit. */
 const fileBytesMax = 4 * 1024 * 1024
 
-/** Throws invalid-argument for one that is too large, and as `CliIo.readFile`. */
+/**
+ * Reads a whole file. Throws invalid-argument if the file is too large, in addition to the errors
+ * of `CliIo.readFile`.
+ */
 export async function readSmallFile(io: CliIo, path: string): Promise<Uint8Array> {
   const bytes = await io.readFile(path, fileBytesMax + 1)
   if (bytes.length <= fileBytesMax) return bytes

@@ -1,11 +1,14 @@
-// The far side of `--host ssh://...`: ssh runs `agent dial-stdio` there, and whatever comes on standard
-// input goes to the agent's socket, and back.
+// The remote end of `--host ssh://...`. ssh runs `agent dial-stdio` on the remote machine, and this
+// command connects its standard input and output to the agent's socket.
 
 import { pipeline } from 'node:stream/promises'
 import { dial } from '../base/sockets.ts'
 import { connectFailure, parseHost } from '../cli/daemon-host.ts'
 
-/** Joins this process's input and output with the agent's API until either side ends. Throws unavailable. */
+/**
+ * Relays standard input and output to the agent's API until the agent closes the connection or an
+ * error occurs. Throws unavailable if the agent is unreachable.
+ */
 export async function dialStdio(host: string): Promise<undefined> {
   const target = parseHost(host)
   if (target.type === 'program') throw new Error(`${host}: only a socket can be dialled from here`)
@@ -20,5 +23,7 @@ export async function dialStdio(host: string): Promise<undefined> {
   return undefined
 }
 
-/** An ended request is still to be answered. */
+/**
+ * The end of standard input must not stop the relay, because the response may still be on its way.
+ */
 const never = new Promise<never>(() => undefined)

@@ -1,6 +1,6 @@
-// Ensure daemon: how `agent init` gets a daemon to talk to. One that answers is used; else one is
-// started, by the machine's init, so that the node is back after a reboot, and in the background where
-// that is none that we know.
+// Makes sure that a daemon is running for `agent init`, `join` and `restore`. A running daemon is
+// used as it is. Otherwise the daemon is installed as a service, so that it starts again after a
+// reboot. Without a supported init system, it is started in the background.
 
 import { readFileSync } from 'node:fs'
 import { dirname } from 'node:path'
@@ -22,20 +22,26 @@ export type DaemonFlagValues = Readonly<Partial<Record<DaemonFlag, string>>>
 
 export interface EnsureDaemonOptions {
   readonly flags: DaemonFlagValues
-  /** `--no-service`: in the background even where the machine's init could start it. */
+  /**
+   * This is false with `--no-service`, which starts the daemon in the background even if an init
+   * system is available.
+   */
   readonly isServiceWanted: boolean
-  /** Throws for what the daemon would refuse to do once it runs: then none is started. */
+  /** Throws if the daemon would reject the command. In that case, no daemon is started. */
   readonly check: (config: DaemonConfig) => Promise<void>
   readonly clock: Clock
   readonly say: (line: string) => void
 }
 
-/** Within it the init may start the service again and again. */
+/** During this time, an exited daemon is not a failure, because the init system may restart it. */
 const startMsMax = 20_000
-/** As long as its first process lives: on a small board that is busy, a start takes a minute. */
+/**
+ * The time limit while the daemon's first process is alive. Starting can take a minute on a busy
+ * single-board computer.
+ */
 const slowStartMsMax = 300_000
 
-/** The words that start this agent's daemon with these flags. */
+/** Returns the command line that starts the daemon with the given flags. */
 export function daemonCommand(flags: DaemonFlagValues): readonly string[] {
   const self = isExecutable()
     ? [process.execPath]
@@ -44,14 +50,14 @@ export function daemonCommand(flags: DaemonFlagValues): readonly string[] {
 }
 
 /**
- * Makes sure that a daemon answers on the socket; true if it had to start one. Throws unavailable with the
- * end of its log if it does not come up.
+ * Starts a daemon unless one is listening on the socket, and reports whether it started one. If the
+ * daemon does not start, throws unavailable with the last lines of its log.
  */
 export async function ensureDaemon(options: EnsureDaemonOptions): Promise<boolean> {
   const { flags, clock, say } = options
   const socketPath = (flags.socket ?? defaultSocket).replace(/^unix:\/\//, '')
   if (await isListening(socketPath)) return false
-  // A daemon keeps its flags, a service for good: nothing mistyped may get into them.
+  // The flags are validated first, because a service would keep a mistyped flag permanently.
   await options.check(parseDaemonConfig(formatDaemonFlags(flags)))
   const command = daemonCommand(flags)
   const service = serviceFor(options)
@@ -80,29 +86,36 @@ export async function ensureDaemon(options: EnsureDaemonOptions): Promise<boolea
     if (pid === 0 && typeof service !== 'string') pid = service.pid()
     const isDead = !isAlive(pid) && (typeof service === 'string' || ms > startMsMax)
     if (isDead || ms > slowStartMsMax) throw notStarted(socketPath, logPath, service)
-    await clock.sleep(25 + ms / 20) // On a slow machine each look takes time from the start.
+    // Polling slows down over time, because it delays the start on a slow machine.
+    await clock.sleep(25 + ms / 20)
   }
   return true
 }
 
-/** Throws unavailable if a new node could not listen there. One that is a node already has its own address. */
+/**
+ * Throws unavailable if a new node could not listen on the address. An existing node is not
+ * checked, because it uses its stored address.
+ */
 export async function checkPort(listenOn: string, { stateDirectory }: DaemonConfig): Promise<void> {
-  // With them comes the whole protocol between nodes, which a command needs for nothing else.
+  // These modules are imported lazily because they load the whole cluster protocol, which commands
+  // do not otherwise need.
   const { hasIdentity } = await import('../keys/identity.ts')
   const { checkListening } = await import('../../net/cluster/listener.ts')
   if (!hasIdentity(stateDirectory)) await checkListening(parseHostPort(listenOn))
 }
 
-/** Takes back what ensureDaemon has done, for a machine that has not become a node after all. */
+/** Undoes `ensureDaemon` after the machine has failed to become a node. */
 export async function dismissDaemon(options: EnsureDaemonOptions): Promise<void> {
   const { flags, clock, say } = options
-  // One that it has not installed is another agent's.
+  // A service that this command did not install belongs to another agent and must stay.
   if (typeof serviceFor(options) !== 'string') removeBootService()
   await stopDaemon(flags['state-dir'] ?? defaultStateDirectory, clock)
   say('Stopped the agent again.')
 }
 
-/** Or why there is none. */
+/**
+ * Returns the service that will run the daemon, or a string that explains why no service is used.
+ */
 function serviceFor(options: EnsureDaemonOptions): BootService | string {
   if (!options.isServiceWanted) return '--no-service'
   if (process.getuid?.() !== 0) return 'only root installs a service'
@@ -120,7 +133,7 @@ function notStarted(
 }
 
 function isAlive(pid: number): boolean {
-  if (pid === 0) return false // It would mean our own group.
+  if (pid === 0) return false // For kill, PID 0 would mean this process's own group.
   try {
     process.kill(pid, 0)
     return true
@@ -129,7 +142,7 @@ function isAlive(pid: number): boolean {
   }
 }
 
-/** The last lines of a file, at most 2 KiB. */
+/** Returns the last 2 KiB of a file. */
 function tailOf(path: string): string {
   try {
     return readFileSync(path, 'utf8').slice(-2_048).trimEnd()

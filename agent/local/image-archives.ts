@@ -1,5 +1,6 @@
-// Archives of images on this machine, for `agent image push`: read as the agent's own store reads them, and written as
-// `docker save` does, for any engine to load.
+// Reads and writes local image archives for `agent image push`. Archives are read with the code of
+// the built-in image store, and written in the format of `docker save`, which every engine can
+// load.
 
 import { statSync } from 'node:fs'
 import { tmpdir } from 'node:os'
@@ -17,7 +18,10 @@ import { spoolUnnamed } from '../containers/images/spool.ts'
 import type { FileRange } from '../containers/images/unpack.ts'
 import { compressionOf, headOf, readRange } from '../containers/images/unpacked.ts'
 
-/** Quick above all: a network is often as fast as this. */
+/**
+ * The fastest compression levels are used, because stronger compression would often be slower than
+ * the network.
+ */
 const quickest = {
   gzip: () => createGzip({ level: 1 }),
   zstd: () => createZstdCompress({ params: { [constants.ZSTD_c_compressionLevel]: 1 } }),
@@ -73,7 +77,10 @@ function layerOf(diffId: string, range: FileRange | undefined) {
   return { diffId, archiveBytes: range.size, content: () => readRange(range) }
 }
 
-/** A plain file is read where it lies; anything else is put on the disk first. */
+/**
+ * Returns the source as a seekable file. An uncompressed regular file is read in place, and any
+ * other source is first copied to a temporary file.
+ */
 async function fileOf(
   source: string | AsyncIterable<Uint8Array>,
   isNeeded: (name: string) => boolean,

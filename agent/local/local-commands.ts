@@ -1,5 +1,5 @@
-// The commands that are more than calls of the API: those that start, describe or remove the agent
-// on this very machine. agent/cli has the rest.
+// The commands that act on the local machine directly, for example to start, check or remove its
+// agent. The commands that only call the API are in agent/cli.
 
 import { CodedError, hasCode } from '../../core/base/error.ts'
 import { systemClock } from '../base/clock.ts'
@@ -25,7 +25,7 @@ import type { DaemonFlagValues, EnsureDaemonOptions } from './ensure-daemon.ts'
 
 const daemonFlagNames = Object.keys(daemonFlags) as DaemonFlag[]
 
-/** Those that take several values may also be given several times, as dockerd's. */
+/** Reports whether a flag takes a list. Such a flag may be repeated, as with dockerd. */
 const isListFlag = (name: DaemonFlag): boolean => daemonFlags[name].value.endsWith(',...')
 
 const daemonFlagRows: readonly Flag[] = daemonFlagNames.map((name) => ({
@@ -34,12 +34,12 @@ const daemonFlagRows: readonly Flag[] = daemonFlagNames.map((name) => ({
   kind: isListFlag(name) ? 'list' : 'string',
 }))
 
-/** Flags that `init` has for the daemon besides those it shares with the API's. */
+/** The daemon flags that `init` accepts in addition to the flags of `swarm init`. */
 const hostFlagRows = daemonFlagRows.filter(
   (flag) => !initFlags.some((each) => each.name === flag.name),
 )
 
-/** Which agent of this machine is meant. */
+/** The flags that select one of the agents on this machine. */
 const stateFlagRows = daemonFlagRows.filter(({ name }) => name === 'state-dir' || name === 'socket')
 
 const serviceFlag: Flag = {
@@ -100,7 +100,8 @@ const joinCommandRow: CliCommand = {
     return {
       run: joinByToken,
       check: async (call) => void parseJoinToken(joinRequest(call).JoinToken),
-      // A manager may find time for it later, and takes the next try for the same node's.
+      // After a timeout, a manager may still process the request, and will recognize a retry as
+      // coming from the same node.
       isOpen: (error) => hasCode(error, 'timeout', 'unavailable'),
     }
   }),
@@ -213,7 +214,10 @@ const doctorRow: CliCommand = {
   },
 }
 
-/** A client of any agent; it is here because it calls the doctor where that of this machine does not answer. */
+/**
+ * `status` works with any agent. It is defined here because it runs the doctor's checks if the
+ * local agent does not respond.
+ */
 const statusRow: CliCommand = {
   type: 'command',
   name: 'status',
@@ -236,7 +240,10 @@ const statusRow: CliCommand = {
   },
 }
 
-/** What the doctor finds, if the agent that does not answer is one of this machine. */
+/**
+ * Returns the doctor's findings about an unresponsive agent, or '' if the agent is not on this
+ * machine.
+ */
 async function examineWithoutAgent(call: CommandContext): Promise<string> {
   if (!call.api.host.startsWith('unix://')) return ''
   const { parseDaemonConfig, formatDaemonFlags } = await import('../base/config.ts')
@@ -275,8 +282,8 @@ const uiRow: CliCommand = {
     { name: 'port', kind: 'uint', help: 'Port of the page; 0: any that is free', default: '7377' },
   ],
   run: async (call) => {
-    // It runs for hours, and only passes lines on: under a busy log a growing heap and the optimising compilers
-    // would nearly double its memory.
+    // This process runs for hours and mostly forwards log lines. With a busy log, heap growth and
+    // the optimizing compilers would nearly double its memory use.
     const { setFlagsFromString } = await import('node:v8')
     setFlagsFromString('--semi-space-growth-factor=1 --no-turbofan --no-maglev')
     const { pageFiles } = await import('./page-files.ts')
@@ -299,7 +306,7 @@ const licensesRow: CliCommand = {
   },
 }
 
-/** Run by ssh on the far side of `--host ssh://...`. */
+/** ssh runs this command on the remote machine for `--host ssh://...`. */
 const dialStdioRow: CliCommand = {
   type: 'command',
   name: 'dial-stdio',
@@ -311,7 +318,7 @@ const dialStdioRow: CliCommand = {
   run: async ({ api }) => (await import('./dial-stdio.ts')).dialStdio(api.host),
 }
 
-/** The rows for `runCli`. */
+/** The table of local commands that is passed to `runCli`. */
 export const localCommands: LocalCommands = [
   daemonCommandRow,
   initCommandRow,
@@ -336,15 +343,23 @@ function daemonValues(flags: FlagValues): DaemonFlagValues {
 
 interface StartingCommand {
   readonly run: CliCommand['run']
-  /** Throws for what can be seen to be wrong without an agent: none is started then. */
+  /** Throws for errors that can be detected without an agent. In that case, no agent is started. */
   readonly check: (call: CommandContext) => Promise<void>
-  /** It fails where the port between nodes is taken; a worker does without. */
+  /**
+   * Whether the command fails if the cluster port is in use. A worker can run without that port.
+   */
   readonly needsPort?: boolean
-  /** True if it may still come to what was asked, so that the agent has to remember it. */
+  /**
+   * Reports whether the request may still succeed after this error. If so, the agent keeps running
+   * so that it remembers the request.
+   */
   readonly isOpen?: (error: unknown) => boolean
 }
 
-/** A command that starts the agent on this machine if it does not run, and then uses its API. */
+/**
+ * Wraps a command so that it first starts the local agent, if necessary, and then uses the agent's
+ * API.
+ */
 function startingAgent(
   load: () => Promise<StartingCommand>,
 ): Pick<CliCommand, 'isAgentStarter' | 'run'> {
@@ -391,19 +406,22 @@ function startingAgent(
   return { isAgentStarter: true, run }
 }
 
-/** Listens for a moment, and throws as the daemon would. */
+/** Briefly listens on the metrics address, and throws the error that the daemon would report. */
 async function checkMetricsAddress({ metricsAddress }: DaemonConfig): Promise<void> {
   if (metricsAddress === undefined) return
   const { openMetricsServer } = await import('../api/skep/metrics-server.ts')
   await (await openMetricsServer(metricsAddress, () => undefined)).close()
 }
 
-/** The others are the daemon's flags, too. */
+/**
+ * Returns the --data-path-addr value. The other address flags are already part of the daemon's
+ * configuration.
+ */
 function namedAddresses(flags: FlagValues): { readonly dataPathAddress?: string } {
   return flags.isSet('data-path-addr') ? { dataPathAddress: flags.text('data-path-addr') } : {}
 }
 
-/** Runs with the API at the socket of these flags, which may not be the one of --host. */
+/** Calls `run` with a client for the socket in `flags`, which may differ from --host. */
 async function withApi<T>(
   call: CommandContext,
   flags: DaemonFlagValues,
@@ -417,7 +435,10 @@ async function withApi<T>(
   }
 }
 
-/** The daemon's flags; without --socket the one that --host names. */
+/**
+ * Returns the daemon flags of the command line. If --socket is absent, the socket is taken from
+ * --host.
+ */
 function socketValues(call: CommandContext): DaemonFlagValues {
   const values = daemonValues(call.flags)
   if (values.socket !== undefined) return values
@@ -432,7 +453,10 @@ function socketValues(call: CommandContext): DaemonFlagValues {
   return { ...values, ...(host === hostDefault ? {} : { socket: path }) }
 }
 
-/** The same for what ends an agent, which has to be one and the same by its folder and by its socket. */
+/**
+ * Works like `socketValues` for commands that stop an agent. It also makes sure that the state
+ * directory and the socket belong to the same agent.
+ */
 async function oneAgent(call: CommandContext): Promise<DaemonFlagValues> {
   const values = socketValues(call)
   const { socketOfAgent } = await import('../daemon/stop-daemon.ts')

@@ -1,5 +1,5 @@
-// Files of this machine as tar archives, for `agent container cp`: the way in and out is the one that the agent's
-// own runtime has for files of containers.
+// Reads and writes local files as tar archives for `agent container cp`. It uses the same code as
+// the built-in runtime uses for the files of containers.
 
 import { lstatSync, realpathSync, statSync } from 'node:fs'
 import { posix } from 'node:path'
@@ -48,16 +48,17 @@ export const localFiles: LocalFiles = {
         },
       })
     const writer = inDirectory(directory, open)
-    // The first part of each name is that of what was copied.
+    // The first component of each path is the name of the copied source, and is replaced by the
+    // destination's name.
     const renamed = (path: string): string =>
       [...(name === '.' ? [] : [bytesOf(name)]), ...partsOf(path).slice(isRoot ? 0 : 1)].join('/')
     const owner = isOwned ? {} : { uid: process.getuid?.() ?? 0, gid: process.getgid?.() ?? 0 }
     const reader = new TarReader({
       entry: (entry) => {
         const path = renamed(entry.path)
-        // The folder itself stays as it is.
+        // The destination directory itself is not modified.
         if (path === '') return
-        // In a layer such a name takes another file away.
+        // The layer writer would treat a ".wh." name as a whiteout, which deletes another file.
         if (/(^|\/)\.wh\.[^/]*$/.test(path)) {
           const text = `${entry.path} cannot be copied: its name begins with .wh.; take it as an archive (-)`
           throw new CodedError('invalid-argument', text)
@@ -77,7 +78,10 @@ export const localFiles: LocalFiles = {
   },
 }
 
-/** Opens a folder that people have named: links in its path are theirs. */
+/**
+ * Opens a directory that the user has named. Symbolic links in its path are followed, because the
+ * user chose the path.
+ */
 function inDirectory<T>(path: string, open: (path: string) => T): T {
   try {
     return open(`${path}/.`)

@@ -1,7 +1,9 @@
-// SELinux: where it is enforced, systemd starts programs of some labels only, and a file in a home folder has none of
-// them, also after it was moved. A new file has the label of its folder, so a copy in the right one will do.
+// Makes the executable startable by systemd when SELinux is enforcing. systemd may start only
+// programs with certain labels. A file from a home directory lacks such a label, even after it has
+// been moved. A new file inherits the label of its directory, so a copy in the right directory
+// solves the problem.
 //
-// Source: init_t in the reference policy: domain transitions by bin_t and usr_t.
+// See the domain transitions of init_t through bin_t and usr_t in the SELinux reference policy.
 
 import {
   chmodSync,
@@ -18,13 +20,16 @@ import { CodedError } from '../../core/base/error.ts'
 import { readAttribute } from '../../net/linux/file.ts'
 import { isSelinuxEnforced } from '../../net/linux/selinux.ts'
 
-/** Where an administrator's own programs are; new files there are bin_t. */
+/** The destination of the copy. New files in /usr/local/bin get the label bin_t. */
 const ownPlace = '/usr/local/bin/agent'
 const pieceBytes = 1024 * 1024
 
 export interface SelinuxHost {
   readonly isEnforcing: () => boolean
-  /** "system_u:object_r:bin_t:s0"; undefined where a file has none. */
+  /**
+   * Returns the SELinux label of a file, such as "system_u:object_r:bin_t:s0", or undefined if it
+   * has no label.
+   */
   readonly labelOf: (path: string) => string | undefined
   readonly place: string
 }
@@ -36,8 +41,8 @@ const thisHost: SelinuxHost = {
 }
 
 /**
- * The program as systemd may start it: itself, or a copy that is made now. Throws conflict where the copy's place is
- * taken by another program.
+ * Returns a path from which systemd may start the program, and copies the program there if
+ * necessary. Throws conflict if a different program already exists at that path.
  */
 export function startableProgram(program: string, host = thisHost): string {
   const { isEnforcing, labelOf, place } = host
@@ -55,7 +60,7 @@ export function startableProgram(program: string, host = thisHost): string {
   return place
 }
 
-/** Compares piece by piece: it is over 100 MB. */
+/** Compares two files in chunks, because the executable is larger than 100 MB. */
 function isSameText(left: string, right: string): boolean {
   if (statSync(left).size !== statSync(right).size) return false
   const files = [openSync(left, 'r'), openSync(right, 'r')]

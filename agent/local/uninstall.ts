@@ -1,6 +1,6 @@
-// Uninstall: takes everything off this machine that the agent put there: the service, the daemon,
-// the containers of its tasks, what it has set in the kernel, the state. Volumes that people have named stay
-// where they are, and the next agent with this state folder has them again; only a flag removes them.
+// Implements `agent uninstall`, which removes the service, the daemon, the containers of its tasks,
+// its kernel settings and its state. Named volumes are kept unless --remove-volumes is given, and a
+// new agent with the same state directory can use them again.
 
 import { existsSync, readdirSync, rmdirSync, rmSync } from 'node:fs'
 import { dirname, join } from 'node:path'
@@ -25,15 +25,18 @@ import type { DaemonFlagValues } from './ensure-daemon.ts'
 
 export interface UninstallOptions {
   readonly flags: DaemonFlagValues
-  /** Also the volumes that people have named. */
+  /** Whether named volumes are removed too. */
   readonly hasVolumes: boolean
   readonly clock: Clock
-  /** Leaves the cluster through the API; called only while a daemon answers. */
+  /** Leaves the cluster through the API. It is called only if the daemon is listening. */
   readonly leave: () => Promise<void>
   readonly say: (line: string) => void
 }
 
-/** Removes all of it; what is not there is passed over. Throws timeout if the daemon does not end. */
+/**
+ * Removes the agent from this machine, and skips parts that do not exist. Throws timeout if the
+ * daemon does not exit.
+ */
 export async function uninstall(options: UninstallOptions): Promise<void> {
   const { flags, hasVolumes, clock, leave, say } = options
   const socketPath = (flags.socket ?? defaultSocket).replace(/^unix:\/\//, '')
@@ -69,7 +72,7 @@ export async function uninstall(options: UninstallOptions): Promise<void> {
   say(`${what}${but}. This executable is yours to delete.`)
 }
 
-/** Removes a file, or a folder with all in it, but for some. */
+/** Removes a file or a directory tree, except for the paths in `kept`. */
 function removeBut(path: string, kept: ReadonlySet<string>): void {
   if (kept.has(path)) return
   const isAbove = [...kept].some((each) => each.startsWith(`${path}/`))
@@ -78,8 +81,9 @@ function removeBut(path: string, kept: ReadonlySet<string>): void {
 }
 
 /**
- * Throws failed-precondition, before anything goes, where a disk is mounted in it: what is there is not the
- * agent's. One that is mounted on the path itself stays, empty.
+ * Removes a directory tree. If a file system is mounted inside the tree, it throws
+ * failed-precondition before removing anything, because that data does not belong to the agent. If
+ * the path itself is a mount point, it is only emptied.
  */
 function removeAll(path: string): void {
   const mounts = mountPoints('self')
@@ -92,11 +96,15 @@ function removeAll(path: string): void {
   for (const part of parts) rmSync(part, { recursive: true, force: true })
 }
 
-/** A node that has left has restored the host's network already; one that was killed has not. */
+/**
+ * Restores the host's network settings. A node that left the cluster has already done this, but a
+ * killed agent has not.
+ */
 function eraseHostNetwork(stateDirectory: string, say: (line: string) => void): void {
   const runtimeDirectory = join(stateDirectory, 'runtime')
   const isBare = existsSync(runtimeDirectory)
-  // With Docker they hang on networks of the engine.
+  // With Docker, the overlay interfaces are attached to Docker's networks, so they are not removed
+  // here.
   if (isBare) {
     const links = createOverlayLinks()
     links.removeOthers(new Set())
@@ -112,9 +120,10 @@ function eraseHostNetwork(stateDirectory: string, say: (line: string) => void): 
   )
 }
 
-/** What its tasks have in memory. */
+/** Removes the files that the agent keeps in memory for its tasks. */
 async function eraseTaskFiles(stateDirectory: string, socketDirectory: string): Promise<void> {
-  // Without its name nobody knows which are its own: another agent may have some beside them.
+  // Without the node ID, this agent's files cannot be distinguished from those of another agent in
+  // the same directory.
   const identity = await loadIdentity(stateDirectory).catch(() => undefined)
   if (identity === undefined) return
   const directory = join(socketDirectory, 'tasks')
@@ -123,11 +132,14 @@ async function eraseTaskFiles(stateDirectory: string, socketDirectory: string): 
   rmSync(`${directory}.${identity.nodeId}.lease`, { force: true })
 }
 
-/** The folder of the socket was made for it, and others may have come to use it. */
+/**
+ * Removes the socket's directory only if it is empty, because other programs may have started to
+ * use it.
+ */
 function removeIfEmpty(directory: string): void {
   try {
     rmdirSync(directory)
   } catch {
-    // Not there, or not empty: both are well.
+    // The directory is missing or not empty, and neither case is an error.
   }
 }

@@ -1,5 +1,5 @@
-// Manual pages, made of the same tables as --help: agent(1), and one for each command,
-// agent-service-create(1).
+// Generates the man pages from the same tables as --help: agent(1), and one page for each command,
+// such as agent-service-create(1).
 
 import { type CliCommand, type ResolvedCommand, usageLine } from '../../agent/cli/command.ts'
 import { loadApiCommands } from '../../agent/cli/commands.ts'
@@ -11,14 +11,14 @@ import { localCommands } from '../../agent/local/local-commands.ts'
 
 const program = 'agent'
 
-/** Name of the page, "agent-node-ls", -> its text. */
+/** Returns the text of every man page, keyed by a name such as "agent-node-ls". */
 export async function manualPages(version: string): Promise<ReadonlyMap<string, string>> {
   const commands = (await allCommands()).filter(({ command }) => command.isHidden !== true)
   const pages = commands.map((each) => [pageName(each.path), pageOf(each, version)] as const)
   return new Map([[program, rootPage(commands, version)], ...pages])
 }
 
-/** Those of groups too, each with the words that lead to it. */
+/** Returns every command with its full name, including the commands in groups. */
 export async function allCommands(): Promise<readonly { command: CliCommand; path: string }[]> {
   const found = []
   for (const top of [...(await loadApiCommands()), ...localCommands]) {
@@ -77,7 +77,10 @@ function pageName(path: string): string {
   return path.replaceAll(' ', '-')
 }
 
-/** A line of text may not begin like a request, and a dash is a minus for whoever copies it. */
+/**
+ * Escapes text for roff. A line must not start like a roff request, and dashes must become minus
+ * signs so that copied flags work.
+ */
 function escapeText(text: string): string {
   const escaped = text.replaceAll('\\', '\\e').replaceAll('-', '\\-')
   return /^[.']/.test(escaped) ? `\\&${escaped}` : escaped

@@ -1,17 +1,20 @@
-// Reads HTTP/1.1 answers (RFC 9112) from the bytes of a connection as they come, in pieces of any
-// size. No socket and no waiting in here: bytes go in, parts come out.
+// An incremental parser for HTTP/1.1 responses (RFC 9112). It accepts bytes in pieces of any size
+// and returns the parsed parts. It performs no I/O.
 //
 //   head --+-- Content-Length: N -----> N bytes ---------------------+--> end
 //          +-- Transfer-Encoding: chunked --> size, bytes, size, ... +
 //          +-- neither --------> bytes until the connection ends ----+
 //          +-- HEAD, 204, 304 ---------------------------------------+
 //
-// It reads what daemons send to our own commands, and is not for the open internet: no old line
-// folding, no other coding than chunked.
+// The parser is meant for responses from daemons to the CLI, not for the public internet. It
+// supports neither obsolete line folding nor any transfer coding other than chunked.
 
 import { CodedError } from '../../../core/base/error.ts'
 
-/** Status, and headers by their names in small letters; one that comes twice is joined by ", ". */
+/**
+ * The status and headers of a response. Header names are in lower case, and the values of a
+ * repeated header are joined by ", ".
+ */
 export interface HttpHead {
   readonly status: number
   readonly headers: Readonly<Record<string, string | undefined>>
@@ -32,35 +35,41 @@ type State =
   | 'trailer'
   | 'end'
 
-/** Go's daemons send 1 MiB at most, those we know less than 1 kB. */
+/**
+ * The size limit of a response head. Go servers allow 1 MiB, but known daemons send less than 1 kB.
+ */
 const headBytesMax = 64 * 1024
-/** A chunk's size and its extensions, or one line of a trailer. */
+/** The length limit of a chunk size line with its extensions, and of a trailer line. */
 const lineBytesMax = 4 * 1024
 
 const statusPattern = /^HTTP\/1\.([01]) ([1-9]\d\d)(?: |$)/
 const sizePattern = /^([0-9a-f]{1,12})[ \t]*(?:;|$)/i
 const lengthPattern = /^\d{1,15}$/
 
-/** One answer to one request. Each method throws damaged-data for bytes that are no HTTP answer. */
+/**
+ * Parses one response. Every method throws damaged-data if the bytes are not a valid HTTP response.
+ */
 export class HttpReader {
   readonly #isHeadOnly: boolean
   #state: State = 'head'
-  /** Bytes of an unfinished head or line. */
+  /** The buffered bytes of an incomplete head or line. */
   #kept: Buffer = Buffer.alloc(0)
   #missingBytes = 0
   #isPersistent = true
 
-  /** For the answer to a request of this method: one to HEAD has no body. */
+  /** Takes the request's method, because the response to a HEAD request has no body. */
   constructor(method: string) {
     this.#isHeadOnly = method === 'HEAD'
   }
 
-  /** True when the answer is complete and the connection can carry another one. */
+  /**
+   * Reports whether the response is complete and the connection can be used for another request.
+   */
   get isReusable(): boolean {
     return this.#state === 'end' && this.#isPersistent
   }
 
-  /** Takes the next bytes; they may become part of what is returned, uncopied. */
+  /** Parses the next bytes. The returned parts may refer to these bytes without copying them. */
   read(bytes: Uint8Array): readonly HttpPart[] {
     const parts: HttpPart[] = []
     let rest = Buffer.from(bytes.buffer, bytes.byteOffset, bytes.byteLength)
@@ -74,7 +83,10 @@ export class HttpReader {
     return parts
   }
 
-  /** The connection has ended: the end of an answer without a length, too early for any other. */
+  /**
+   * Handles the end of the connection. This completes a response without a length, and is an error
+   * for any other incomplete response.
+   */
   finish(): readonly HttpPart[] {
     if (this.#state === 'end') return []
     if (this.#state !== 'untilClose') {
@@ -84,7 +96,10 @@ export class HttpReader {
     return [{ type: 'end' }]
   }
 
-  /** Reads one thing from the front; returns what follows it, undefined when more must come. */
+  /**
+   * Parses one element at the start of the bytes. Returns the remaining bytes, or undefined if more
+   * input is needed.
+   */
   #step(bytes: Buffer, parts: HttpPart[]): Buffer | undefined {
     switch (this.#state) {
       case 'head':
@@ -115,7 +130,8 @@ export class HttpReader {
       throw new CodedError('damaged-data', `not an HTTP answer: ${first.slice(0, 80)}`)
     }
     const head = { status: Number(status[2]), headers: parseHeaders(lines) }
-    // 1xx says that the answer is yet to come; 101 does not, but we never ask for an upgrade.
+    // A 1xx response is skipped because the final response follows it. The exception, 101, cannot
+    // occur because this client never requests an upgrade.
     if (head.status >= 200) {
       parts.push({ type: 'head', head })
       this.#enterBody(head, { isOld: status[1] === '0' })

@@ -1,18 +1,22 @@
-// A conversation over HTTP's connection: after `Upgrade: tcp` and the answer 101 both sides send raw
-// bytes, as exec and attach have it. Each takes a connection of its own.
+// Upgrades an HTTP connection to a raw byte stream, as `exec` and `attach` require. The client
+// sends `Upgrade: tcp`, and after the 101 response both sides send raw bytes. Each upgraded stream
+// uses its own connection.
 
 import type { Duplex } from 'node:stream'
 import { CodedError, reasonOf } from '../../../core/base/error.ts'
 import { type HttpTarget, openTarget } from './unix-http.ts'
 
-/** Both directions of it; `end` closes ours and leaves the other open. */
+/**
+ * An upgraded connection. Calling `socket.end` closes the sending direction and leaves the
+ * receiving direction open.
+ */
 export interface Conversation {
   readonly socket: Duplex
-  /** What the server has sent already, behind its answer. */
+  /** The stream data that arrived together with the response head. */
   readonly head: Uint8Array
 }
 
-/** The server did not agree: its status and the text of its answer. */
+/** The status and body of a response that rejected the upgrade. */
 export interface UpgradeRefusal {
   readonly status: number
   readonly text: string
@@ -21,7 +25,10 @@ export interface UpgradeRefusal {
 const headBytesMax = 64 * 1024
 const headEnd = '\r\n\r\n'
 
-/** Sends a request, with a JSON body if there is any. Throws unavailable if nobody listens or the connection breaks. */
+/**
+ * Sends an upgrade request with an optional JSON body. Throws unavailable if the server is not
+ * listening or the connection breaks.
+ */
 export async function openConversation(
   target: HttpTarget,
   { path, body }: { readonly path: string; readonly body?: unknown },
@@ -50,7 +57,8 @@ function readAnswer(socket: Duplex): Promise<Conversation | UpgradeRefusal> {
       bytes = Buffer.concat([bytes, chunk])
       const end = bytes.indexOf(headEnd)
       if (end < 0 && bytes.length > headBytesMax) finish(() => reject(new Error('not HTTP')))
-      // A refusal is read to its end; a conversation has none.
+      // Only a 101 response is returned here. A rejection is read until the server closes the
+      // connection.
       if (end < 0 || statusOf(bytes) !== 101) return
       socket.pause()
       finish(() => resolve({ socket, head: bytes.subarray(end + headEnd.length) }))

@@ -1,17 +1,21 @@
-// Our side of a terminal whose other side is in a container: that one's line discipline does all that is to be
-// done to lines, so ours has to pass each byte as it is.
+// Configures the local terminal for a session with a container. The container's terminal already
+// processes lines, so the local terminal must pass every byte unchanged.
 
 import { checked, libc } from '../../../net/native/ffi.ts'
 
 const [TCGETS, TCSETS] = [0x5401n, 0x5402n]
 
-/** struct termios of the kernel: four words of flags (c_iflag, c_oflag, c_cflag, c_lflag), then 20 bytes. */
+/**
+ * The kernel's struct termios has four flag words (c_iflag, c_oflag, c_cflag, c_lflag), followed by
+ * 20 bytes.
+ */
 const [termiosSize, outputFlagsAt] = [36, 4]
 const OPOST = 1
 
 /**
- * Shows output as it comes. Node's raw mode leaves that to the terminal, which then puts a `\r` before each `\n`:
- * a program that moves the cursor down by `\n` finds it in the first column. The end of raw mode undoes this.
+ * Turns off the terminal's output processing. Node's raw mode leaves it on, so the terminal inserts
+ * `\r` before each `\n`, which breaks programs that use `\n` only to move the cursor down. Leaving
+ * raw mode restores the setting.
  */
 export function passOutput(fd: number): void {
   const settings = Buffer.alloc(termiosSize)

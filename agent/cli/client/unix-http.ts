@@ -1,8 +1,8 @@
-// HTTP/1.1 to an engine or agent, over a unix socket or plain TCP: one request, one streamed answer.
-// What an answer means is the caller's affair: a status of 404 is no error here.
+// An HTTP/1.1 client for an engine or an agent, over a Unix socket or plain TCP. Responses are
+// streamed. The caller interprets the status, so a 404 is not an error here.
 //
-// Our own reader, and not node:http's client: that takes 15 ms to load and to run for the first
-// time, half of what a command takes in all. node:net is loaded only for TCP and programs.
+// The CLI does not use node:http because its first use takes 15 ms, which is half the total run
+// time of a command. node:net is loaded only for TCP and for connections through another program.
 
 import type { Duplex } from 'node:stream'
 import { CodedError, reasonOf } from '../../../core/base/error.ts'
@@ -15,14 +15,17 @@ import {
 import { drained } from '../../base/drained.ts'
 import { type HttpHead, type HttpPart, HttpReader } from './http-reader.ts'
 
-/** Where a server listens. */
+/** The address of a server. */
 export type HttpTarget =
   | { readonly type: 'unix'; readonly path: string }
   | { readonly type: 'tcp'; readonly host: string; readonly port: number }
-  /** A program whose input and output lead there. */
+  /** A program, such as ssh, whose standard input and output are connected to the server. */
   | { readonly type: 'program'; readonly words: readonly [string, ...string[]] }
 
-/** One request. A `body` is sent as it is; its length is set from it, but for a stream, which has none. */
+/**
+ * An HTTP request. The `body` is sent unchanged. Content-Length is set automatically, except for a
+ * stream, which is sent in chunks.
+ */
 export interface HttpRequest {
   readonly method: string
   readonly path: string
@@ -31,17 +34,25 @@ export interface HttpRequest {
   readonly signal?: AbortSignal
 }
 
-/** The answer's head, and its body as it arrives. Read the body, or leave it: it holds a socket. */
+/**
+ * A response with a streamed body. The caller must read the body or call `leave`, because the
+ * response holds a socket.
+ */
 export interface HttpResponse extends HttpHead {
   readonly body: AsyncIterable<Uint8Array>
-  /** Gives up what was not read; leaving a loop over the body does it too. */
+  /**
+   * Discards the unread part of the body. Breaking out of a loop over the body has the same effect.
+   */
   readonly leave: () => void
 }
 
-/** Bytes of a body that wait for their reader; the server has to wait beyond that. */
+/**
+ * The limit of buffered, unread body bytes. Above this limit, the client stops reading from the
+ * socket.
+ */
 const waitingBytesMax = 1024 * 1024
 
-/** Answers of one server over connections that are kept for the next request. */
+/** Sends requests to one server, and reuses idle connections. */
 export class HttpClient {
   readonly #target: HttpTarget
   readonly #open = new Set<Connection>()
@@ -52,15 +63,16 @@ export class HttpClient {
   }
 
   /**
-   * Sends a request and waits for the answer's head. Throws `unavailable` when nobody listens or the
-   * connection breaks, `timeout` when the signal ends it, and `invalid-argument` when the body cannot
-   * be read.
+   * Sends a request and waits for the response head. Throws `unavailable` if the server is not
+   * listening or the connection breaks, `timeout` if the signal is aborted, and `invalid-argument`
+   * if the request body cannot be read.
    */
   async send(request: HttpRequest): Promise<HttpResponse> {
     try {
       request.signal?.throwIfAborted()
       let connection = this.#idle.pop()
-      // One that is closed says so only a turn later.
+      // A closed connection may still be in the idle list, because its close event arrives in a
+      // later event loop iteration.
       while (connection?.isClosed === true) connection = this.#idle.pop()
       connection ??= await this.#connect()
       return await connection.exchange(request, hostOf(this.#target))
@@ -69,7 +81,7 @@ export class HttpClient {
     }
   }
 
-  /** Ends all connections; a client can be used again afterwards. */
+  /** Closes all connections. The client can still be used afterwards. */
   close(): void {
     for (const connection of this.#open) connection.close()
   }
@@ -88,7 +100,10 @@ export class HttpClient {
   }
 }
 
-/** A connection to it; half-open ones go on when the other side has ended. */
+/**
+ * Opens a connection to the target. With `allowHalfOpen`, the connection stays writable after the
+ * server has closed its side.
+ */
 export async function openTarget(
   target: HttpTarget,
   { allowHalfOpen = false }: { readonly allowHalfOpen?: boolean } = {},
@@ -127,7 +142,7 @@ async function openerOf(target: HttpTarget): Promise<Opener> {
   }
 }
 
-/** One connection, which carries one request after the other. */
+/** A connection that carries one request at a time. */
 class Connection {
   readonly #socket: ByteConnection
   readonly #on: { readonly onIdle: () => void; readonly onClosed: () => void }
@@ -149,7 +164,7 @@ class Connection {
     return this.#socket.isClosed
   }
 
-  /** Sends the request; resolves with the head of its answer. */
+  /** Sends the request and resolves when the response head has arrived. */
   async exchange(request: HttpRequest, host: string): Promise<HttpResponse> {
     const sent = formatHead(request, host)
     const exchange = new Exchange(request.method, this.#socket)
@@ -184,7 +199,8 @@ class Connection {
 
   #take(read: (exchange: Exchange) => void): void {
     const exchange = this.#exchange
-    // A server sends nothing before it is asked; at most it ends the connection.
+    // No request is in progress, so the server has either closed the connection or sent unexpected
+    // data.
     if (exchange === undefined) this.close()
     else {
       try {
@@ -197,10 +213,12 @@ class Connection {
   }
 }
 
-/** One answer on its way: what was received and not read yet. */
+/**
+ * A response that is being received. It buffers the body bytes that the caller has not read yet.
+ */
 class Exchange {
   readonly head: Promise<HttpHead>
-  /** Called when all is received, or will never be. */
+  /** This callback runs when the response is complete or has failed. */
   onOver: () => void = () => undefined
   readonly #reader: HttpReader
   readonly #socket: ByteConnection
@@ -232,7 +250,7 @@ class Exchange {
     this.#takeParts(this.#reader.finish())
   }
 
-  /** Ends the answer with an error, unless it is complete. */
+  /** Fails the response with an error, unless the response is already complete. */
   fail(error: unknown): void {
     if (this.#isOver) return
     this.#error = error ?? new Error('aborted')
@@ -240,7 +258,10 @@ class Exchange {
     this.#end()
   }
 
-  /** The next bytes of the body, undefined at its end. Throws what broke it, after what had come. */
+  /**
+   * Returns the next bytes of the body, or undefined at its end. If the response failed, the error
+   * is thrown after all buffered bytes have been returned.
+   */
   async next(): Promise<Uint8Array | undefined> {
     while (this.#waiting.length === 0 && !this.#isOver) {
       this.#socket.resume()
@@ -254,7 +275,9 @@ class Exchange {
     return bytes
   }
 
-  /** Nobody reads on: what is still to come would only hold the connection. */
+  /**
+   * Closes the connection if the response is incomplete, because the caller will not read the rest.
+   */
   leave(): void {
     if (!this.#isOver) this.#socket.close()
   }
@@ -282,7 +305,10 @@ function hostOf(target: HttpTarget): string {
   return target.type === 'tcp' ? target.host : 'agent'
 }
 
-/** Throws invalid-argument for a header or path that would be read as more than one line. */
+/**
+ * Formats the request line and headers. Throws invalid-argument if the path or a header contains a
+ * character that would break its line.
+ */
 function formatHead(request: HttpRequest, host: string): string {
   const { method, path, body } = request
   const lines = [`${method} ${path} HTTP/1.1`, `host: ${host}`]
@@ -300,7 +326,7 @@ function formatHead(request: HttpRequest, host: string): string {
   return `${lines.join('\r\n')}\r\n\r\n`
 }
 
-/** The source of a body has failed, not the connection. */
+/** Returns the error for a request body that cannot be read, as opposed to a broken connection. */
 function unreadable(cause: unknown): CodedError {
   const reason = reasonOf(cause)
   return new CodedError('invalid-argument', `what is to be sent cannot be read: ${reason}`, {
@@ -312,7 +338,10 @@ function isStream(body: HttpRequest['body']): body is AsyncIterable<Uint8Array> 
   return typeof body === 'object' && Symbol.asyncIterator in body
 }
 
-/** RFC 9112 section 7.1. A server that has answered without wanting the rest is sent no more. */
+/**
+ * Sends a body in chunks (RFC 9112 section 7.1). It stops early if the connection closes, for
+ * example because the server has already responded.
+ */
 async function sendChunks(socket: ByteConnection, body: AsyncIterable<Uint8Array>): Promise<void> {
   for await (const bytes of body) {
     if (socket.isClosed) return

@@ -1,11 +1,12 @@
-// /skep/hosts as commands see it: its JSON, and what an agent that is too old for it is told by.
+// The client side of /skep/hosts. It defines the JSON types, and recognizes agents that are too old
+// to have this route.
 
 import { CodedError, hasCode } from '../../../core/base/error.ts'
 import { type ApiClient, type FilterValues, formatFilters } from '../api.ts'
 
 export interface HostJson {
   readonly Name: string
-  /** As people wrote it: "bücher.example". */
+  /** The name as the user wrote it, such as "bücher.example", instead of its Punycode form. */
   readonly DisplayName: string
   readonly Routes: readonly RouteJson[]
   readonly Certificate: Progress & {
@@ -22,9 +23,9 @@ export interface RouteJson extends Progress {
 }
 
 interface Progress {
-  /** The sentence that says what is in the way; '' if nothing is. */
+  /** A sentence that describes the problem, or '' if there is no problem. */
   readonly Trouble: string
-  /** Within moments it may be otherwise. */
+  /** Whether work is in progress, so that the status may change within moments. */
   readonly Pending: boolean
 }
 
@@ -42,7 +43,11 @@ export function getHosts(api: ApiClient, filters: FilterValues): Promise<HostLis
   return explainingAge(api.get<HostListJson>('/skep/hosts', { query }))
 }
 
-/** An older agent leaves our routes to its engine, which has no such page (404; its own runtime: 501). Throws not-supported. */
+/**
+ * Awaits a response, and throws not-supported with an explanation if the agent is too old for the
+ * route. An older agent forwards unknown routes to its engine, which responds with 404 (Docker) or
+ * 501 (the built-in runtime).
+ */
 export async function explainingAge<T>(answer: Promise<T>): Promise<T> {
   try {
     return await answer

@@ -1,4 +1,4 @@
-// The rows of `agent host` in the table of commands.
+// The command table of `agent host`.
 
 import { atLeast, type CliCommand, none } from '../command.ts'
 import { filterFlag, inspectFormatFlag, listFormatFlag } from '../flags/common-flags.ts'

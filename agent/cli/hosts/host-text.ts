@@ -1,19 +1,23 @@
-// Host names in words: the same in `host ls`, `service create`, `service ps` and `service inspect --pretty`.
+// Formats host names and their status for `host ls`, `service create`, `service ps` and `service
+// inspect --pretty`.
 
 import { formatRoute } from '../../../core/object/host-labels.ts'
 import type { HostJson, HostListJson, RouteJson } from './host-api.ts'
 
-/** "shop.example", "shop.example/api". */
+/** Formats a host name with its path, such as "shop.example" or "shop.example/api". */
 export function formatPlace({ DisplayName }: HostJson, { Path }: RouteJson): string {
   return formatRoute({ name: DisplayName, path: Path === '/' ? '' : Path })
 }
 
-/** "shop:3000"; the name alone while its port is not known. */
+/** Formats the target of a route, such as "shop:3000". The port is omitted while it is unknown. */
 export function formatTarget({ ServiceName, Ports }: RouteJson): string {
   return Ports.length === 0 ? ServiceName : `${ServiceName}:${Ports.join(',')}`
 }
 
-/** "https://shop.example: certificate until 2027-03-20". */
+/**
+ * Formats a route's URL and certificate status, such as "https://shop.example: certificate until
+ * 2027-03-20".
+ */
 export function formatUrlLine(host: HostJson, route: RouteJson): string {
   const { Source, Status } = host.Certificate
   const place = formatPlace(host, route)
@@ -22,7 +26,7 @@ export function formatUrlLine(host: HostJson, route: RouteJson): string {
   return `https://${place}: ${status.replace(/^certificate none yet/, 'no certificate yet')}`
 }
 
-/** Each sentence about what keeps a certificate or a route away, once. */
+/** Returns the messages about all problems with certificates and routes, without duplicates. */
 export function troublesOf({ Hosts, Warnings }: HostListJson): readonly string[] {
   const ofNames = Hosts.flatMap((host) =>
     [host.Certificate, ...host.Routes]
@@ -36,7 +40,10 @@ export function troublesOf({ Hosts, Warnings }: HostListJson): readonly string[]
   return [...new Set([...ofNames, ...others])]
 }
 
-/** The cluster speaks of a name in punycode. */
+/**
+ * Replaces the Punycode form of a host name, which the cluster uses in messages, with the name as
+ * the user wrote it.
+ */
 export function asWritten({ Name, DisplayName }: HostJson, text: string): string {
   return text.replaceAll(Name, () => DisplayName)
 }

@@ -1,4 +1,4 @@
-// host ls, inspect, retry, ca.
+// Implements `host ls`, `host inspect`, `host retry` and `host ca`.
 
 import { hasCode } from '../../../core/base/error.ts'
 import { type CommandContext, exitError, forEachName } from '../command.ts'
@@ -25,7 +25,10 @@ const hostForm: ListForm = {
   table: 'table {{.Host}}\t{{.Service}}\t{{.Certificate}}',
 }
 
-/** host ls: a row for each path of each name; what is in the way goes to standard error, with its remedy. */
+/**
+ * Implements `host ls`. It prints one row for each path of each host name, and writes problems and
+ * suggested fixes to standard error.
+ */
 export async function listHosts({ api, flags, io }: CommandContext): Promise<undefined> {
   const list = await getHosts(api, filtersOf(flags.all('filter')))
   const hosts = list.Hosts.toSorted((a, b) => compareNatural(a.DisplayName, b.DisplayName))
@@ -55,7 +58,6 @@ function rowsOf(host: HostJson): readonly ListRow[] {
   }))
 }
 
-/** host inspect */
 export async function inspectHosts({ api, args, flags, io }: CommandContext): Promise<undefined> {
   await inspectAll(io.stdout, {
     names: args,
@@ -66,7 +68,7 @@ export async function inspectHosts({ api, args, flags, io }: CommandContext): Pr
   return undefined
 }
 
-/** host retry: asks only; `host ls` shows what comes of it. */
+/** Implements `host retry`. It does not wait for the certificate; `host ls` shows the result. */
 export async function retryHosts({ api, args, io }: CommandContext): Promise<undefined> {
   await forEachName(args, async (name) => {
     const path = `/skep/hosts/${pathPart(name)}/retry`
@@ -76,13 +78,19 @@ export async function retryHosts({ api, args, io }: CommandContext): Promise<und
   return undefined
 }
 
-/** An empty name would ask for the list. */
+/**
+ * Encodes a host name for a URL path. An empty name is rejected because it would request the list
+ * of all hosts.
+ */
 function pathPart(name: string): string {
   if (name === '') throw exitError('invalid host name: value is empty', 1)
   return encodeURIComponent(name)
 }
 
-/** host ca. In a script it follows the first `service create --detach` faster than the root is made. */
+/**
+ * Implements `host ca`. It waits for pending certificates, because a script may run it right after
+ * the first `service create --detach`, before the internal CA exists.
+ */
 export async function showHostRoot(context: CommandContext): Promise<undefined> {
   const { api, io } = context
   const ask = () => explainingAge(api.get<{ readonly Certificate: string }>('/skep/host-ca'))

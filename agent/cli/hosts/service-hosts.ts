@@ -1,5 +1,6 @@
-// What the commands of services and stacks say of host names. It is said beside their work: a failure to learn it
-// fails no command, and a daemon that knows no names has none.
+// Reports on host names in the output of service and stack commands. This information is
+// supplementary, so a failure to fetch it never fails the command. A daemon that does not support
+// host names is treated as having none.
 
 import { hasCode } from '../../../core/base/error.ts'
 import type { FilterValues } from '../api.ts'
@@ -11,11 +12,17 @@ import { formatUrlLine, troublesOf } from './host-text.ts'
 
 type Context = Pick<CommandContext, 'api' | 'io'>
 
-/** Let's Encrypt takes a few seconds; the tasks' start has gone by already. */
+/**
+ * How long a command waits for certificates after the tasks have started. Let's Encrypt needs only
+ * a few seconds.
+ */
 const waitMsMax = 20_000
 const noHosts: HostListJson = { Hosts: [], Warnings: [] }
 
-/** The last lines of a command that has waited for these services: where they answer, once that is known. */
+/**
+ * Waits for pending certificates and routes of the services, and prints their URLs. A command calls
+ * this after the services have converged.
+ */
 export async function showHosts(
   context: Context,
   services: readonly string[],
@@ -33,7 +40,7 @@ export async function showHosts(
   for (const text of troublesOf(list)) writeWarning(io, text)
 }
 
-/** What keeps a certificate or a route of these services away, on standard error. */
+/** Writes problems with the certificates and routes of the services to standard error. */
 export async function warnOfHosts(
   context: Context,
   services: readonly string[],
@@ -44,7 +51,10 @@ export async function warnOfHosts(
   for (const text of troublesOf({ Hosts, Warnings })) writeWarning(context.io, text)
 }
 
-/** Ours in `service inspect --pretty`; '' for a service without names. */
+/**
+ * Returns the Hosts section that Skep adds to `service inspect --pretty`, or '' if the service has
+ * no host names.
+ */
 export async function formatHostSection(context: Context, service: string): Promise<string> {
   const list = await hostsOfServices(context, [service])
   const rows = [
@@ -54,7 +64,10 @@ export async function formatHostSection(context: Context, service: string): Prom
   return rows.length === 0 ? '' : `\nHosts:${rows.map((row) => `\n ${row}`).join('')}`
 }
 
-/** The list once nothing in it is due, or as it is when time is up or Ctrl-C is pressed. */
+/**
+ * Polls the host list until `isDue` is false for every host. Returns the current list early on a
+ * timeout or Ctrl-C.
+ */
 export function waitOnHosts(
   { api, io }: Context,
   wait: { readonly filters: FilterValues; readonly isDue: (host: HostJson) => boolean },

@@ -1,4 +1,4 @@
-// The rows of `agent image` in the table of commands.
+// The command table of `agent image`.
 
 import { atLeast, between, type CliCommand, exactly, none } from '../command.ts'
 import { filterFlag } from '../flags/common-flags.ts'

@@ -1,9 +1,10 @@
-// Names of images as people write and read them: "nginx" is docker.io/library/nginx:latest. A text that is
-// no name stays as it is, for the daemon to refuse.
+// Converts between the short and full forms of image names. For example, "nginx" means
+// docker.io/library/nginx:latest. An invalid name is returned unchanged, so that the daemon can
+// reject it.
 
 import { type ImageReference, imageName, parseImage } from '../../../core/spec/image.ts'
 
-/** The image with the tag `latest` when it names neither tag nor digest. */
+/** Adds the tag `latest` to an image name that has neither a tag nor a digest. */
 export function withDefaultTag(image: string): string {
   const reference = parseImage(image)
   if (reference === undefined) return image
@@ -11,19 +12,19 @@ export function withDefaultTag(image: string): string {
   return formatWhole(isBare ? { ...reference, tag: 'latest' } : reference)
 }
 
-/** The image with this digest, unless it names one itself. */
+/** Adds a digest to an image name, unless the name already has a digest. */
 export function withDigest(image: string, digest: string): string {
   const reference = parseImage(image)
   return reference === undefined ? image : formatWhole({ digest, ...reference })
 }
 
-/** The image as lists show it: without its digest, if it has a tag. */
+/** Returns an image name for display in lists. The digest is omitted if the name has a tag. */
 export function displayImage(image: string): string {
   const reference = parseImage(image)
   return reference?.tag === undefined ? image : `${imageName(reference)}:${reference.tag}`
 }
 
-/** "nginx:1" with its registry, as `image pull` names it at the end. */
+/** Returns an image name with its registry, as printed on the last line of `image pull`. */
 export function withRegistry(image: string): string {
   const reference = parseImage(image)
   return reference === undefined
@@ -31,7 +32,7 @@ export function withRegistry(image: string): string {
     : `${reference.domain}/${reference.path}${formatSuffix(reference)}`
 }
 
-/** With the tag beside the digest, which `formatImage` leaves out. */
+/** Formats a reference with both its tag and its digest. `formatImage` would omit the tag. */
 function formatWhole(reference: ImageReference): string {
   return imageName(reference) + formatSuffix(reference)
 }

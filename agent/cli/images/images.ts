@@ -1,4 +1,5 @@
-// Images of the node that answers: pull, load, import, save, tag, ls, inspect, rm, prune.
+// Implements `image pull`, `load`, `import`, `save`, `tag`, `ls`, `inspect`, `rm` and `prune`.
+// These commands act on the node to which the CLI is connected.
 
 import { CodedError } from '../../../core/base/error.ts'
 import { imageFault, parseImage } from '../../../core/spec/image.ts'
@@ -31,12 +32,12 @@ interface RemovedJson {
   readonly Deleted?: string
 }
 
-/** A line of progress. */
+/** One message in the daemon's progress stream. */
 interface ProgressJson {
   readonly status?: string
   readonly stream?: string
   readonly id?: string
-  /** Deprecated since API 1.48, for `errorDetail`. */
+  /** This field has been deprecated in favor of `errorDetail` since API 1.48. */
   readonly error?: string
   readonly errorDetail?: { readonly message?: string }
   readonly progressDetail?: { readonly current?: number; readonly total?: number }
@@ -44,7 +45,6 @@ interface ProgressJson {
 
 const nothing = '<none>'
 
-/** image pull */
 export async function pullImage({ api, args, flags, io }: CommandContext): Promise<undefined> {
   const name = args[0] ?? ''
   if (parseImage(name) === undefined) throw exitError(imageFault(name), 1)
@@ -56,7 +56,7 @@ export async function pullImage({ api, args, flags, io }: CommandContext): Promi
   return undefined
 }
 
-/** Pulls an image, and shows how it goes on. */
+/** Pulls an image and writes the progress to `output`. */
 export async function pullTo(
   output: CliOutput,
   { api, io }: Pick<CommandContext, 'api' | 'io'>,
@@ -89,7 +89,10 @@ export async function pullTo(
   }
 }
 
-/** Most images are for all: a login that cannot be had is named, and what is asked for may come without. */
+/**
+ * Returns the credentials for an image. If they cannot be read, it warns and returns empty
+ * credentials, because most images are public.
+ */
 async function authIfAny(io: CliIo, image: string): Promise<string> {
   try {
     return await registryAuth(io, image)
@@ -107,7 +110,6 @@ function showProgress(write: ProgressWriter, line: ProgressJson): void {
   else write({ id, action: status, current, total, units: 'B' })
 }
 
-/** image load */
 export async function loadImages({ api, flags, io }: CommandContext): Promise<undefined> {
   const path = flags.text('input')
   if (path === '' && io.stdin.isTty) {
@@ -122,10 +124,9 @@ export async function loadImages({ api, flags, io }: CommandContext): Promise<un
   return undefined
 }
 
-/** image import */
 export async function importImage({ api, args, flags, io }: CommandContext): Promise<undefined> {
   const [path = '', name = ''] = args
-  // Several of one name: the query's own form.
+  // The query is built by hand, because the `Query` type cannot repeat a parameter.
   const changes = flags.all('change').map((change) => `&changes=${encodeURIComponent(change)}`)
   const message = flags.text('message')
   const query = [
@@ -141,7 +142,6 @@ export async function importImage({ api, args, flags, io }: CommandContext): Pro
   return undefined
 }
 
-/** image save */
 export async function saveImages({ api, args, flags, io }: CommandContext): Promise<undefined> {
   const path = flags.text('output')
   if (path === '' && io.stdout.isTty) {
@@ -160,7 +160,6 @@ export async function saveImages({ api, args, flags, io }: CommandContext): Prom
   return undefined
 }
 
-/** image tag */
 export async function tagImage({ api, args }: CommandContext): Promise<undefined> {
   const [source = '', target = ''] = args
   const image = parseImage(target)
@@ -190,7 +189,6 @@ const imageForm: ListForm = {
 const digestsTable =
   'table {{.Repository}}\t{{.Tag}}\t{{.Digest}}\t{{.ID}}\t{{.CreatedSince}}\t{{.Size}}'
 
-/** image ls */
 export async function listImages({ api, args, flags, io }: CommandContext): Promise<undefined> {
   const asked = filtersOf(flags.all('filter'))
   const [name] = args
@@ -212,7 +210,7 @@ export async function listImages({ api, args, flags, io }: CommandContext): Prom
   return undefined
 }
 
-/** One for each name. */
+/** Returns one table row for each name of an image. */
 function rowsOf(
   image: ImageJson,
   options: { readonly isFull: boolean; readonly hasDigests: boolean; readonly nowMs: number },
@@ -238,13 +236,12 @@ function rowsOf(
   }))
 }
 
-/** A name that has a tag, in two. */
+/** Splits a tagged image name into its repository and its tag. */
 export function splitTag(name: string): { readonly repository: string; readonly tag: string } {
   const at = name.lastIndexOf(':')
   return { repository: name.slice(0, at), tag: name.slice(at + 1) }
 }
 
-/** image inspect */
 export async function inspectImages({ api, args, flags, io }: CommandContext): Promise<undefined> {
   await inspectAll(io.stdout, {
     names: args,
@@ -256,7 +253,6 @@ export async function inspectImages({ api, args, flags, io }: CommandContext): P
   return undefined
 }
 
-/** image rm */
 export async function removeImages({ api, args, flags, io }: CommandContext): Promise<undefined> {
   const force = flags.isOn('force') ? '1' : undefined
   await forEachName(args, async (name) => {
@@ -271,7 +267,6 @@ function formatRemoved({ Untagged, Deleted }: RemovedJson): string {
   return Untagged === undefined ? `Deleted: ${Deleted}` : `Untagged: ${Untagged}`
 }
 
-/** image prune */
 export async function pruneImages({ api, flags, io }: CommandContext): Promise<undefined> {
   const isAll = flags.isOn('all')
   if (!flags.isOn('force')) {
@@ -293,7 +288,9 @@ export async function pruneImages({ api, flags, io }: CommandContext): Promise<u
   return undefined
 }
 
-/** Reads progress. An error of the daemon in the middle of it is thrown there. */
+/**
+ * Yields the messages of a progress stream. Throws if the daemon reports an error in the stream.
+ */
 export async function* readProgress(body: AsyncIterable<Uint8Array>): AsyncGenerator<ProgressJson> {
   for await (const { value } of readJsonLines<ProgressJson>(body)) {
     const failure = value.errorDetail?.message ?? value.error

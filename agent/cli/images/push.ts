@@ -1,11 +1,13 @@
-// image push: an image of this machine comes to the cluster, without a registry.
+// Implements `image push`, which copies a local image to the cluster without a registry.
 //
-//   engine here, or archive --> layers that the node lacks --> node of --host --> other nodes, when they need it
+//   local engine or archive --> layers that the node lacks --> node of --host --> other nodes, on demand
 //
-// Only the Docker API is needed there, so that nodes with Docker take images too. An archive may lack the layers that
-// its reader has below the others. Much that is to be sent goes in parts: images without a name that have the layers up
-// to there, which are removed at the end. So a push that broke off goes on where it was. Only Docker's newer image store,
-// that of containerd, wants archives that are whole.
+// The command uses only the Docker API, so it also works with nodes that run Docker. The archive
+// omits the base layers that the node already has.
+//
+// A large image is sent in parts, so that an interrupted push can resume. Each part is an unnamed
+// image with all layers up to that point, and is removed at the end. Docker's containerd image
+// store accepts only complete archives, so it always receives the whole image.
 
 import { CodedError, hasCode, reasonOf } from '../../../core/base/error.ts'
 import { formatImage, imageFault, parseImage } from '../../../core/spec/image.ts'
@@ -20,11 +22,14 @@ import { truncateId } from '../output/table.ts'
 import { withDefaultTag } from './image-names.ts'
 import { type ImageJson, readProgress, splitTag } from './images.ts'
 
-/** What is sent at once, if it is more than one layer. */
+/** Layers are grouped into one part until they reach this size. */
 const partBytes = 32 * 1024 * 1024
-/** Images of the node that are looked into for layers: mostly one of the same name has them. */
+/**
+ * The maximum number of images per group that are searched for matching layers. An image with the
+ * same name usually has the layers.
+ */
 const looksMax = 64
-/** Marks the images that a push makes on its way. */
+/** The label of the temporary images that a push creates. */
 const partLabel = 'skep.push.part'
 const dockerSocket = 'unix:///var/run/docker.sock'
 
@@ -46,23 +51,22 @@ interface InfoJson {
   }
 }
 
-/** Where the image goes. */
+/** The node that receives the image. */
 interface Target {
   readonly context: CommandContext
   readonly archives: ImageArchives
   readonly write: ProgressWriter
-  /** How the line there is compressed; undefined on this machine. */
+  /** The compression for the transfer, or undefined if the node is the local machine. */
   readonly form: 'gzip' | 'zstd' | undefined
   readonly isMember: boolean
-  /** Its architecture, in its own words. */
+  /** The node's architecture, as reported by /info. */
   readonly machine: string | undefined
-  /** Whether it takes an archive without the layers that it has. */
+  /** Whether the node accepts an archive that omits the layers that the node already has. */
   readonly isPartial: boolean
-  /** Says where the image goes, once it is found. */
+  /** Prints the destination of the push. It is called after the image has been found. */
   readonly begin: () => void
 }
 
-/** image push */
 export async function pushImages(context: CommandContext): Promise<undefined> {
   const { api, args, flags, io } = context
   const [name = ''] = args
@@ -97,7 +101,7 @@ export async function pushImages(context: CommandContext): Promise<undefined> {
   return undefined
 }
 
-/** What a name stands for is the word of managers. */
+/** Throws if the node is a worker, because only managers decide which image a name refers to. */
 function checkRole({ Name, Swarm }: InfoJson, host: string): void {
   if (Swarm?.LocalNodeState !== 'active' || Swarm.ControlAvailable === true) return
   const managers = (Swarm.RemoteManagers ?? []).map(({ Addr = '' }) => Addr.replace(/:\d+$/, ''))
@@ -105,7 +109,7 @@ function checkRole({ Name, Swarm }: InfoJson, host: string): void {
   throw exitError(`${text}: push to a manager (${managers.join(', ')})`, 1)
 }
 
-/** Docker reads zstd since version 23. */
+/** Chooses the compression for a transfer. Docker supports zstd since version 23. */
 function formFor({ DefaultRuntime, ServerVersion = '' }: InfoJson): 'gzip' | 'zstd' {
   return DefaultRuntime === 'skep' || Number.parseInt(ServerVersion, 10) >= 23 ? 'zstd' : 'gzip'
 }
@@ -128,7 +132,10 @@ async function pushArchive(
   }
 }
 
-/** The image of that name; the only one of an archive may get another name. */
+/**
+ * Returns the image with the given name. If the archive has only one image, that image is returned
+ * under the given name.
+ */
 function findNamed(images: readonly ArchivedImage[], name: string): ArchivedImage {
   const found = images.find(({ references }) => references.includes(shortName(name)))
   const image = found ?? (images.length === 1 ? images[0] : undefined)
@@ -169,7 +176,10 @@ async function pushFromEngine(target: Target, name: string): Promise<void> {
   }
 }
 
-/** The engine of this machine that has the image: the one that was named, Docker's, or the agent's own. */
+/**
+ * Finds the engine that has the image. It tries the engine given by --from, or else the local
+ * Docker and then the local agent.
+ */
 async function findEngine(
   { flags, io }: CommandContext,
   name: string,
@@ -204,11 +214,14 @@ async function inspect(api: ApiClient, name: string): Promise<InspectedJson | un
   }
 }
 
-/** What the node has of an image. */
+/** The layers of an image that the node already has. */
 interface KnownLayers {
-  /** So many, from the lowest on: a layer is worth nothing without those below. */
+  /**
+   * The number of consecutive layers that the node has, starting at the base. A layer is unusable
+   * without the layers below it.
+   */
   readonly count: number
-  /** Images of a push that broke off, which have some of them. */
+  /** The IDs of the temporary images that an interrupted push left on the node. */
   readonly parts: readonly string[]
 }
 
@@ -236,7 +249,8 @@ async function findLayers(
   let count = 0
   const parts: string[] = []
   for (const group of [begun, others.get(true) ?? [], others.get(false) ?? []]) {
-    // Other images are looked into only where no version of this one helps.
+    // Unrelated images are searched only if no earlier part and no other version of this image has
+    // matching layers.
     if (count > 0 && group === others.get(false)) break
     for (const { Id } of group.slice(0, looksMax)) {
       const there = (await inspect(api, Id))?.RootFS?.Layers ?? []
@@ -250,7 +264,10 @@ async function findLayers(
   return { count, parts }
 }
 
-/** Layers that need not be sent: the lowest ones, but for those that come again above, as empty ones do. */
+/**
+ * Returns the layers that need not be sent. These are the first `count` layers, except those that
+ * occur again higher up, as empty layers do.
+ */
 function needless(
   layers: readonly Pick<ArchivedLayer, 'diffId'>[],
   count: number,
@@ -260,7 +277,7 @@ function needless(
   return new Set(below.filter((diffId) => !above.has(diffId)))
 }
 
-/** Sends what is missing, and shows it as `docker push` does. */
+/** Sends the layers that the node lacks, and prints progress in the format of `docker push`. */
 async function send(target: Target, image: ArchivedImage, known: KnownLayers): Promise<void> {
   const { context, write, isPartial } = target
   const { layers } = image
@@ -284,7 +301,9 @@ async function send(target: Target, image: ArchivedImage, known: KnownLayers): P
   for (const name of image.references) write({ id: name, message: `id: ${id}` })
 }
 
-/** An image of the lowest layers alone, which nobody is to run. */
+/**
+ * Returns a temporary image that has only the given base layers. The image is not meant to be run.
+ */
 function partOf(image: ArchivedImage, layers: readonly ArchivedLayer[]): ArchivedImage {
   const whole = JSON.parse(Buffer.from(image.source).toString('utf8')) as Record<string, unknown>
   const document = {
@@ -297,13 +316,16 @@ function partOf(image: ArchivedImage, layers: readonly ArchivedLayer[]): Archive
   return { source: Buffer.from(JSON.stringify(document)), references: [], layers }
 }
 
-/** Sends an image of which so many layers are there. Resolves with the id that it has there. */
+/**
+ * Sends an image whose first `count` layers are already on the node. Resolves with the image's ID
+ * on the node.
+ */
 async function load(target: Target, image: ArchivedImage, count: number): Promise<string> {
   try {
     return await loadOnce(target, image, count)
   } catch (error) {
     const isBroken = hasCode(error, 'unavailable') && error.detail['isConnect'] !== true
-    // What the node itself says has no cause here.
+    // An error without a cause was reported by the node itself, so the connection did not break.
     if (!isBroken || error.cause === undefined) throw error
     const { host } = target.context.api
     const help = target.isPartial ? 'push again, and it goes on where it was' : 'push again'
@@ -321,7 +343,8 @@ async function loadOnce(
   const layers = image.layers.map((layer) => ({ ...layer, content: () => shown(layer, write) }))
   const archive = archives.write({ ...image, layers }, needless(layers, count))
   const answer = await api.stream('POST', '/images/load', {
-    // In a cluster services decide how long it stays (Docker's engine does not know the word).
+    // With keep=0, a cluster keeps the image only as long as its services need it. Docker ignores
+    // this parameter.
     query: { quiet: '1', ...(isMember ? { keep: '0' } : {}) },
     headers: { 'content-type': 'application/x-tar' },
     stream: form === undefined ? archive : archives.pack(archive, form),
@@ -339,7 +362,7 @@ async function loadOnce(
   return found.Id
 }
 
-/** A layer's bytes, with a bar that moves. */
+/** Yields the bytes of a layer and updates its progress bar. */
 async function* shown(
   { diffId, archiveBytes, content }: ArchivedLayer,
   write: ProgressWriter,
@@ -355,7 +378,10 @@ async function* shown(
   }
 }
 
-/** Its layers stay with the image. One that stays is found by the next push. */
+/**
+ * Removes a temporary image; the final image keeps its layers. Failures are ignored, because the
+ * next push finds any leftover.
+ */
 async function removePart(api: ApiClient, id: string): Promise<void> {
   try {
     await api.delete(`/images/${encodeURIComponent(id)}`, { query: { noprune: '1' } })

@@ -1,5 +1,6 @@
-// The login that docker's client would send for an image: what `docker login` has left in its config file
-// or with a credential helper, and what DOCKER_AUTH_CONFIG says before both.
+// Finds the registry credentials that Docker's CLI would send for an image. DOCKER_AUTH_CONFIG
+// takes precedence. Otherwise the credentials come from a credential helper or from the config file
+// that `docker login` writes.
 //
 //   "credHelpers": {"reg.example": "ecr-login"}, "credsStore": "pass"   docker-credential-pass get
 
@@ -20,16 +21,19 @@ import {
 } from '../../../core/spec/registry-login.ts'
 import type { CliIo } from '../cli-io.ts'
 
-/** Some ask for a passphrase: that much time a person has. */
+/**
+ * The time limit of a credential helper. It is long because some helpers prompt the user for a
+ * passphrase.
+ */
 const helperMsMax = 60_000
-/** A helper's word for a registry that it has no login for. */
+/** The message that a credential helper prints when it has no credentials for a registry. */
 const unknownToHelper = 'credentials not found in native keychain'
-/** In place of a user's name, where the secret is an identity token. */
+/** The user name with which a credential helper indicates that the secret is an identity token. */
 const tokenUser = '<token>'
 
 /**
- * X-Registry-Auth for an image's registry; that of an empty login when there is none. Throws
- * invalid-argument, with the file or the helper that is to blame.
+ * Returns the X-Registry-Auth header for an image's registry, with empty credentials if none are
+ * stored. Throws invalid-argument with the name of the file or credential helper that failed.
  */
 export async function registryAuth(io: CliIo, image: string): Promise<string> {
   const registry = parseImage(image)?.domain ?? 'docker.io'
@@ -37,7 +41,10 @@ export async function registryAuth(io: CliIo, image: string): Promise<string> {
   return formatRegistryAuth(await findKeptLogin(io, registry), address)
 }
 
-/** The login that is kept on this machine for a registry ("reg.example:5000", "docker.io"). */
+/**
+ * Returns the credentials stored on this machine for a registry such as "reg.example:5000" or
+ * "docker.io".
+ */
 export async function findKeptLogin(
   io: CliIo,
   registry: string,
@@ -58,10 +65,10 @@ async function readConfig(io: CliIo, path: string): Promise<string> {
   try {
     return decodeTextFile(await io.readFile(path)).trim() || '{}'
   } catch (error) {
-    // No file means that nobody has logged in, as an empty one does.
+    // A missing file, like an empty file, means that the user has not logged in.
     if (reasonOf(error).endsWith(systemWords('ENOENT') ?? '')) return '{}'
     if (!(error instanceof CodedError) || error.detail['line'] === undefined) throw error
-    // Its own words would quote a letter of what may be a password.
+    // The original message is replaced because it could quote a character of a password.
     const text = `${path}:${error.detail['line']}: neither UTF-8 nor UTF-16: save the file as UTF-8`
     throw new CodedError('invalid-argument', text)
   }
@@ -71,7 +78,7 @@ function fieldsIn(json: string, place: string): LoginFields {
   try {
     return loginFields(readJson(json))
   } catch (cause) {
-    // Its own words would quote what may be a password.
+    // The parser's message is replaced because it could quote a password.
     throw new CodedError('invalid-argument', `${place} is not JSON: log in again`, { cause })
   }
 }
@@ -84,7 +91,10 @@ function rowsOf(value: unknown): Readonly<Record<string, unknown>> {
   return typeof value === 'object' && value !== null ? { ...value } : {}
 }
 
-/** An entry may be empty: then a helper has the rest, or had it. */
+/**
+ * Parses one entry of `auths`. The entry may be empty if a credential helper stores, or used to
+ * store, the credentials.
+ */
 function loginIn(entry: unknown, place: string): RegistryLogin | undefined {
   const login = readLogin(entry)
   if (login !== undefined || !loginFields(entry)['auth']) return login

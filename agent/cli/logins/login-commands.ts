@@ -1,4 +1,4 @@
-// The rows of `agent login` and `agent logout` in the table of commands.
+// The command table of `agent login` and `agent logout`.
 
 import { between, type CliCommand } from '../command.ts'
 

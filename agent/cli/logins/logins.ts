@@ -1,4 +1,5 @@
-// login, logout: one login for a registry, used by all nodes. Docker's own `login` is for one machine.
+// Implements `login` and `logout`. The cluster stores one set of credentials per registry, and all
+// nodes use it. In contrast, `docker login` affects only one machine.
 
 import { decodeTextFile } from '../../../core/base/text-file.ts'
 import { registryOf } from '../../../core/spec/registry-login.ts'
@@ -15,7 +16,9 @@ interface LoginJson {
   readonly UpdatedAt?: string
 }
 
-/** More is no password, nor a token of any cloud. */
+/**
+ * The size limit of a password. It is large enough for the access tokens of all cloud providers.
+ */
 const passwordBytesMax = 64 * 1024
 
 const loginForm: ListForm = {
@@ -24,7 +27,6 @@ const loginForm: ListForm = {
   table: 'table {{.Registry}}\t{{.Username}}\t{{.Updated}}',
 }
 
-/** login */
 export async function logIn(context: CommandContext): Promise<undefined> {
   const { api, args, flags, io } = context
   if (flags.isOn('ls')) return await listLogins(context)
@@ -41,7 +43,6 @@ export async function logIn(context: CommandContext): Promise<undefined> {
   return undefined
 }
 
-/** logout */
 export async function logOut({ api, args, io }: CommandContext): Promise<undefined> {
   const registry = registryOf(args[0] ?? '')
   await api.delete(`/skep/logins/${encodeURIComponent(registry)}`)
@@ -91,7 +92,7 @@ async function ask(io: CliIo, question: string): Promise<string> {
   return (await io.stdin.readLine()).trim()
 }
 
-/** Without the end of its line, which `echo` adds. */
+/** Reads the password from standard input, and removes the trailing newline that `echo` adds. */
 async function readPassword(io: CliIo): Promise<string> {
   const bytes = await io.stdin.readAll(passwordBytesMax + 1)
   if (bytes.length > passwordBytesMax) {
@@ -100,7 +101,7 @@ async function readPassword(io: CliIo): Promise<string> {
   try {
     return decodeTextFile(bytes).replace(/\r?\n$/, '')
   } catch {
-    // Its own words would show a letter of the password.
+    // The original message is replaced because it would reveal a character of the password.
     throw exitError(
       '--password-stdin: the password is neither UTF-8 nor UTF-16: save it as UTF-8',
       1,

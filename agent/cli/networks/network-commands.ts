@@ -1,4 +1,4 @@
-// The rows of `agent network` in the table of commands.
+// The command table of `agent network`.
 
 import { atLeast, type CliCommand, exactly, none } from '../command.ts'
 import { inspectFormatFlag, listFormatHelp } from '../flags/common-flags.ts'

@@ -1,4 +1,4 @@
-// Networks: create, ls, inspect, rm, prune, connect, disconnect.
+// Implements `network create`, `ls`, `inspect`, `rm`, `prune`, `connect` and `disconnect`.
 
 import { containsIp, parseCidr, parseIp } from '../../../core/base/address.ts'
 import { defined } from '../../../core/base/defined.ts'
@@ -17,7 +17,6 @@ import { formatLabels, type ListForm, listFormat, writeList } from '../output/li
 import { compareNatural } from '../output/natural-order.ts'
 import { truncateId } from '../output/table.ts'
 
-/** network create */
 export async function createNetwork({ api, args, flags, io }: CommandContext): Promise<undefined> {
   const switchOf = (name: string): boolean | undefined =>
     flags.isSet(name) ? flags.isOn(name) : undefined
@@ -57,7 +56,10 @@ interface IpamConfig {
   readonly AuxiliaryAddresses: Record<string, string>
 }
 
-/** Subnets with the ranges, gateways and addresses that lie in each. */
+/**
+ * Builds one IPAM configuration per subnet, and assigns each range, gateway and auxiliary address
+ * to the subnet that contains it.
+ */
 function ipamConfigs(flags: FlagValues): readonly IpamConfig[] {
   const all = (name: string): readonly string[] => flags.all(name).flatMap(parseCsv)
   const [subnets, ranges, gateways] = [all('subnet'), all('ip-range'), all('gateway')]
@@ -105,7 +107,7 @@ function ipamConfigs(flags: FlagValues): readonly IpamConfig[] {
   return configs
 }
 
-/** True when a subnet contains an address, or the first address of another subnet. */
+/** Reports whether a subnet contains an address, or the first address of another subnet. */
 function holds(subnet: string, address: string): boolean {
   const net = parseCidr(subnet)
   if (net === undefined) throw invalid(`invalid subnet: invalid CIDR address: ${subnet}`)
@@ -134,7 +136,6 @@ const networkForm: ListForm = {
   },
 }
 
-/** network ls */
 export async function listNetworks({ api, flags, io }: CommandContext): Promise<undefined> {
   const filters = formatFilters(filtersOf(flags.all('filter')))
   const networks = await api.get<readonly NetworkJson[]>('/networks', { query: { filters } })
@@ -165,7 +166,6 @@ export async function listNetworks({ api, flags, io }: CommandContext): Promise<
   return undefined
 }
 
-/** network inspect */
 export async function inspectNetworks({
   api,
   args,
@@ -184,7 +184,6 @@ export async function inspectNetworks({
   return undefined
 }
 
-/** network connect */
 export async function connectNetwork({ api, args, flags }: CommandContext): Promise<undefined> {
   const [network = '', container = ''] = args
   const options: Record<string, string> = {}
@@ -214,12 +213,11 @@ export async function connectNetwork({ api, args, flags }: CommandContext): Prom
   return undefined
 }
 
-/** The field, unless nothing was given for it. */
+/** Returns an object with the one field, or an empty object if the value is empty. */
 function given(name: string, value: string | readonly string[]): Readonly<Record<string, unknown>> {
   return value.length === 0 ? {} : { [name]: value }
 }
 
-/** network disconnect */
 export async function disconnectNetwork({ api, args, flags }: CommandContext): Promise<undefined> {
   const [network = '', container = ''] = args
   await api.post(`/networks/${encodeURIComponent(network)}/disconnect`, {
@@ -231,7 +229,6 @@ export async function disconnectNetwork({ api, args, flags }: CommandContext): P
 const ingressWarning =
   'WARNING! Before removing the routing-mesh network, make sure all the nodes in your swarm run the same docker engine version. Otherwise, removal may not be effective and functionality of newly create ingress networks will be impaired.'
 
-/** network rm */
 export async function removeNetworks(context: CommandContext): Promise<undefined> {
   const { api, args, flags, io } = context
   let hasFailed = false
@@ -255,7 +252,8 @@ async function isIngress({ api }: CommandContext, path: string): Promise<boolean
   try {
     return (await api.get<NetworkJson>(path)).Ingress === true
   } catch (error) {
-    // Its removal reports the same error.
+    // The error is ignored here because the DELETE request will report it. `messageOf` still
+    // rethrows bugs.
     messageOf(error)
     return false
   }
@@ -264,7 +262,6 @@ async function isIngress({ api }: CommandContext, path: string): Promise<boolean
 const pruneWarning =
   'WARNING! This will remove all custom networks not used by at least one container.'
 
-/** network prune */
 export async function pruneNetworks(context: CommandContext): Promise<undefined> {
   const { api, flags, io } = context
   if (!flags.isOn('force') && !(await confirm(io, pruneWarning))) return undefined

@@ -1,5 +1,5 @@
-// node update --availability drain --wait: returns when no task lives on the node any more, and says meanwhile
-// which ones it waits for.
+// Implements `node update --availability drain --wait`. The command returns when all tasks on the
+// node have stopped, and lists the remaining tasks while it waits.
 
 import { type ApiClient, formatFilters } from '../api.ts'
 import type { TaskJson } from '../api-json.ts'
@@ -12,7 +12,10 @@ import { nameResolver, taskName } from '../tasks/task-list.ts'
 const ended = new Set(['complete', 'shutdown', 'failed', 'rejected', 'remove', 'orphaned'])
 const namesMax = 10
 
-/** Throws an exit error when it is interrupted: the drain goes on. */
+/**
+ * Waits until the node has no active tasks. Ctrl-C makes the command exit with code 130, but the
+ * drain continues.
+ */
 export async function waitUntilEmpty(api: ApiClient, io: CliIo, nodeId: string): Promise<void> {
   await interruptible(io, async (signal) => {
     let last = ''

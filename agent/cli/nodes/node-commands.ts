@@ -1,4 +1,4 @@
-// The rows of `agent node` in the table of commands.
+// The command table of `agent node`.
 
 import { atLeast, between, type CliCommand, exactly, none } from '../command.ts'
 import {

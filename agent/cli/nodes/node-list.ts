@@ -1,4 +1,4 @@
-// node ls.
+// Implements `node ls`.
 
 import { compareVersions } from '../../base/api-version.ts'
 import { type ApiClient, formatFilters } from '../api.ts'
@@ -30,7 +30,10 @@ const nodeForm: ListForm = {
   },
 }
 
-/** Where agents of several versions are, one more column says which. */
+/**
+ * The table for a cluster with mixed agent versions, which has an additional column for the
+ * version.
+ */
 const mixedForm: ListForm = {
   ...nodeForm,
   table: `${nodeForm.table}\t{{.AgentVersion}}{{if .IsBehind}} (behind){{end}}`,
@@ -43,14 +46,16 @@ function newestAgent(nodes: readonly NodeJson[]): string | undefined {
     .at(-1)
 }
 
-/** By the numbers alone; a node that has not said which it runs is behind nobody. */
+/**
+ * Compares the numeric parts of two agent versions. An unknown version compares as equal to every
+ * version.
+ */
 function compareAgents(one: string | undefined, other: string | undefined): number {
   if (one === undefined || other === undefined) return 0
   const numbers = (version: string): string => version.replace(/[^\d.].*$/, '')
   return compareVersions(numbers(one), numbers(other))
 }
 
-/** node ls */
 export async function listNodes({ api, flags, io }: CommandContext): Promise<undefined> {
   const isQuiet = flags.isOn('quiet')
   const filters = formatFilters(filtersOf(flags.all('filter')))
@@ -74,7 +79,10 @@ export async function listNodes({ api, flags, io }: CommandContext): Promise<und
   return undefined
 }
 
-/** What the table says of the node that answers; only other formats can ask for more than its id. */
+/**
+ * Returns the swarm information of the connected node. The default table needs only the node's ID,
+ * so /info is requested only for a custom format or if the ID is unknown.
+ */
 async function ownSwarm(api: ApiClient, format: string): Promise<SwarmInfoJson> {
   const nodeId = format === '' ? await api.nodeId() : undefined
   if (nodeId !== undefined) return { NodeID: nodeId }

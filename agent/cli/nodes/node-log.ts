@@ -1,4 +1,5 @@
-// node logs, and logs without an argument: the recent log lines of a node's agent.
+// Implements `node logs`, and `logs` without an argument. Both print the recent log lines of a
+// node's agent.
 
 import { shownLines } from '../../../core/base/text.ts'
 import type { NodeJson } from '../api-json.ts'
@@ -6,7 +7,10 @@ import { type CommandContext, exitError } from '../command.ts'
 import type { Flag } from '../flags/flags.ts'
 import { parseTimestamp } from '../flags/timestamp.ts'
 
-/** `known`: the flags that the log of an agent has; `logs` takes those of tasks, too. */
+/**
+ * Prints the log of a node's agent. `known` lists the flags that apply to this log, because `agent
+ * logs` also accepts flags for task logs.
+ */
 export async function showNodeLog(
   { api, args, flags, io }: CommandContext,
   known: readonly Flag[],
@@ -28,7 +32,8 @@ export async function showNodeLog(
   })
   const decoder = new TextDecoder()
   for await (const chunk of answer.body) {
-    // The node may be compromised, and a terminal obeys control characters.
+    // Control characters are filtered because a compromised node could use them to manipulate the
+    // terminal.
     io.stdout.write(shownLines(decoder.decode(chunk, { stream: true })))
     await io.stdout.drained()
   }

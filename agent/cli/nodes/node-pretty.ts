@@ -1,4 +1,4 @@
-// node inspect --pretty, in docker's layout.
+// Formats the output of `node inspect --pretty` in Docker's layout.
 
 import type { NodeJson, TlsInfoJson } from '../api-json.ts'
 import { capitalize } from '../output/list.ts'
@@ -6,7 +6,6 @@ import { formatLabelRows, formatPrettyTime } from '../output/pretty.ts'
 import { formatBytes } from '../output/units.ts'
 import { formatAgent } from '../system/info.ts'
 
-/** A node for people. */
 export function formatNode(node: NodeJson): string {
   const { Spec: spec = {}, Description: description = {}, Status: status = {} } = node
   const { Resources: resources = {}, Engine: engine = {}, Platform: platform = {} } = description

@@ -1,16 +1,17 @@
-// "self" as the name of a node: the one that answers.
+// Resolves the node name "self", which means the node to which the CLI is connected.
 
 import { CodedError } from '../../../core/base/error.ts'
 import type { ApiClient } from '../api.ts'
 import type { InfoJson } from '../api-json.ts'
 
-/** The id for "self", and any other name as it is. */
+/** Returns the connected node's ID for "self", and returns any other name unchanged. */
 export async function nodeReference(api: ApiClient, name: string): Promise<string> {
   if (name !== 'self') return name
   const info = await api.get<InfoJson>('/info')
   const id = info.Swarm?.NodeID ?? ''
   if (id !== '') return id
-  // A node without an id is in no swarm: asking for the nodes gets the daemon's own words for that.
+  // A node without an ID is not part of a swarm. Listing the nodes makes the daemon report that
+  // with its usual error.
   await api.get('/nodes')
   throw new CodedError('not-found', 'node ID not found in /info')
 }

@@ -1,4 +1,4 @@
-// node ps, inspect, update, promote, demote, rm.
+// Implements `node ps`, `inspect`, `update`, `promote`, `demote` and `rm`.
 
 import { type ApiClient, formatFilters } from '../api.ts'
 import type { NodeJson, NodeSpecJson, TaskJson } from '../api-json.ts'
@@ -13,7 +13,10 @@ import { formatNode } from './node-pretty.ts'
 import { nodeReference } from './node-reference.ts'
 import { warnOfUnavailablePorts } from './unavailable-ports.ts'
 
-/** node ps: tasks of the named nodes, or of this one. */
+/**
+ * Implements `node ps`, which lists the tasks of the named nodes, or of the connected node by
+ * default.
+ */
 export async function listNodeTasks(context: CommandContext): Promise<undefined> {
   const { api, flags } = context
   const errors: string[] = []
@@ -42,7 +45,6 @@ function getNode(api: ApiClient, name: string): Promise<NodeJson> {
   return api.get<NodeJson>(`/nodes/${encodeURIComponent(name)}`)
 }
 
-/** node inspect */
 export async function inspectNodes({ api, args, flags, io }: CommandContext): Promise<undefined> {
   const format = inspectFormat(flags)
   const find = async (name: string) =>
@@ -57,7 +59,6 @@ export async function inspectNodes({ api, args, flags, io }: CommandContext): Pr
   return undefined
 }
 
-/** node update */
 export async function updateNode(context: CommandContext): Promise<undefined> {
   const { api, flags, io } = context
   const name = context.args[0] ?? ''
@@ -93,7 +94,10 @@ function changedSpec({ flags }: CommandContext, spec: NodeSpecJson): NodeSpecJso
   }
 }
 
-/** Updates a node by what `change` makes of its spec; nothing happens when it makes nothing. */
+/**
+ * Updates a node to the spec that `change` returns. If `change` returns undefined, nothing is sent
+ * and the result is false.
+ */
 function changeNode(
   { api, io }: CommandContext,
   name: string,
@@ -113,7 +117,6 @@ function changeNode(
   })
 }
 
-/** node promote */
 export async function promoteNodes(context: CommandContext): Promise<undefined> {
   for (const name of context.args) {
     if (await setRole(context, name, 'manager')) {
@@ -123,7 +126,6 @@ export async function promoteNodes(context: CommandContext): Promise<undefined> 
   return undefined
 }
 
-/** node demote */
 export async function demoteNodes(context: CommandContext): Promise<undefined> {
   for (const name of context.args) {
     if (await setRole(context, name, 'worker')) {
@@ -146,7 +148,6 @@ function setRole(
   })
 }
 
-/** node rm */
 export async function removeNodes({ api, args, flags, io }: CommandContext): Promise<undefined> {
   const query = { force: flags.isOn('force') ? '1' : undefined }
   await forEachName(args, async (name) => {

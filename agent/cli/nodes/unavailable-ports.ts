@@ -1,12 +1,16 @@
-// Unavailable ports: a published port that one node cannot listen on, mostly because another program has it.
-// The other nodes serve it, so the tasks do not show it all; whoever lists them is warned.
+// Warns about published ports on which a node cannot listen, usually because another program uses
+// the port. The other nodes still serve the port and the tasks look healthy, so task listings print
+// a separate warning.
 
 import type { ApiClient } from '../api.ts'
 import type { NodeJson } from '../api-json.ts'
 import type { CliIo } from '../cli-io.ts'
 import { writeLine } from '../messages.ts'
 
-/** One line on stderr for each such port of the nodes, or of these services alone. */
+/**
+ * Writes one warning to stderr for each unavailable port of the nodes. If `services` is given, only
+ * their ports are reported.
+ */
 export function warnOfUnavailablePorts(
   io: CliIo,
   nodes: readonly NodeJson[],
@@ -21,7 +25,7 @@ export function warnOfUnavailablePorts(
   }
 }
 
-/** The same for all nodes. */
+/** Fetches all nodes and warns about the unavailable ports of the given services. */
 export async function warnOfServicePorts(
   { api, io }: { readonly api: ApiClient; readonly io: CliIo },
   services: readonly string[],

@@ -1,4 +1,4 @@
-// The rows of `agent secret` and `agent config` in the table of commands.
+// The command tables of `agent secret` and `agent config`.
 
 import { atLeast, between, type CliCommand, exactly, none } from '../command.ts'
 import { inspectFormatFlag, listFlags, prettyFlag } from '../flags/common-flags.ts'
@@ -47,7 +47,7 @@ export const configCommands: readonly CliCommand[] = [
   ...objectCommands('config'),
 ]
 
-/** The commands that secrets and configs share. */
+/** Returns the commands that secrets and configs have in common. */
 function objectCommands(kind: 'secret' | 'config'): readonly CliCommand[] {
   const upper = kind.toUpperCase()
   return [

@@ -1,4 +1,4 @@
-// Secrets and configs: create, ls, inspect, rm.
+// Implements `create`, `ls`, `inspect` and `rm` for secrets and configs.
 
 import { defined } from '../../../core/base/defined.ts'
 import type { CodedError } from '../../../core/base/error.ts'
@@ -14,16 +14,18 @@ import { compareNatural } from '../output/natural-order.ts'
 import { formatLabelRows, formatPrettyTime, inspectFormat } from '../output/pretty.ts'
 import { formatHumanDuration } from '../output/units.ts'
 
-/** The two kinds of object that are a piece of data under a name. */
+/** The two kinds of object that store named data. */
 export type DataObjectKind = 'secret' | 'config'
 
-/** What is read at most, twice the limit, so that the daemon's own limit is what users meet. */
+/**
+ * The maximum number of bytes to read. It is twice the daemon's limit, so that the daemon reports
+ * oversized data.
+ */
 const readSizeMax: Readonly<Record<DataObjectKind, number>> = {
   secret: 2 * 500 * 1024,
   config: 2 * 1000 * 1024,
 }
 
-/** secret create */
 export async function createSecret(context: CommandContext): Promise<undefined> {
   const { args, flags } = context
   const driver = flags.text('driver')
@@ -39,7 +41,6 @@ export async function createSecret(context: CommandContext): Promise<undefined> 
   return undefined
 }
 
-/** config create */
 export async function createConfig(context: CommandContext): Promise<undefined> {
   let data: string
   try {
@@ -69,7 +70,9 @@ async function postObject(
   writeLine(io.stdout, answer.ID)
 }
 
-/** The content of the file that the second argument names, or of stdin for "-", in base64. */
+/**
+ * Reads the file given as the second argument ("-" means stdin), and returns its content in base64.
+ */
 async function readData({ args, io }: CommandContext, kind: DataObjectKind): Promise<string> {
   const path = args[1] ?? ''
   const source = path === '-' ? 'STDIN' : path
@@ -113,7 +116,6 @@ const forms: Readonly<Record<DataObjectKind, ListForm>> = {
   },
 }
 
-/** secret ls, config ls */
 export async function listObjects(
   { api, flags, io }: CommandContext,
   kind: DataObjectKind,
@@ -143,7 +145,6 @@ export async function listObjects(
   return undefined
 }
 
-/** secret inspect, config inspect */
 export async function inspectObjects(
   { api, args, flags, io }: CommandContext,
   kind: DataObjectKind,
@@ -169,7 +170,7 @@ function getObject(api: ApiClient, kind: DataObjectKind, name: string) {
   return api.getRaw<ObjectJson>(`/${kind}s/${encodeURIComponent(name)}`)
 }
 
-/** A secret or config for people, in docker's layout. */
+/** Formats a secret or a config for `inspect --pretty`, in Docker's layout. */
 export function formatObject(object: ObjectJson, kind: DataObjectKind): string {
   const spec = object.Spec ?? {}
   const labelText = formatLabelRows('Labels', spec.Labels)
@@ -189,7 +190,6 @@ export function formatObject(object: ObjectJson, kind: DataObjectKind): string {
   )
 }
 
-/** secret rm, config rm */
 export async function removeObjects(
   { api, args, io }: CommandContext,
   kind: DataObjectKind,

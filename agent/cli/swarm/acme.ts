@@ -1,5 +1,6 @@
-// --acme and --acme-eab of `init` and `swarm update`. They stand beside the cluster's spec, and have a route of their
-// own: docker's client sends a whole spec without them.
+// Handles the --acme and --acme-eab flags of `init` and `swarm update`. These settings have their
+// own route and are stored outside the cluster's spec, because Docker's CLI would erase them when
+// it sends a complete spec.
 
 import { hasCode } from '../../../core/base/error.ts'
 import { validateAcme } from '../../../core/spec/acme.ts'
@@ -14,7 +15,10 @@ export interface AcmeRequest {
   readonly EABKey?: string
 }
 
-/** What the flags ask for; undefined without them. Throws what the cluster would, before anything is changed. */
+/**
+ * Builds the request from the flags, or returns undefined if neither flag is set. It validates the
+ * values as the cluster would, so that the command fails before it changes anything.
+ */
 export function acmeRequest({ flags }: Pick<CommandContext, 'flags'>): AcmeRequest | undefined {
   if (!flags.isSet('acme', 'acme-eab')) return undefined
   if (!flags.isSet('acme')) throw exitError('--acme-eab needs an authority: give --acme URL too', 1)
@@ -32,7 +36,10 @@ export async function sendAcme({ api, io }: CommandContext, body: AcmeRequest): 
   writeWarnings(io, await explainingAge(api.post<WarningsJson | undefined>('/skep/acme', { body })))
 }
 
-/** Throws not-supported if the agent is too old for these flags. Whether it is in a cluster does not matter. */
+/**
+ * Throws not-supported if the agent is too old for the ACME flags. The agent does not need to be
+ * part of a cluster.
+ */
 export async function checkAcmeKnown({ api }: CommandContext): Promise<void> {
   try {
     await explainingAge(api.get('/skep/acme'))

@@ -1,4 +1,5 @@
-// backup and restore: the whole state of the cluster in one encrypted file, and a manager from it.
+// Implements `backup`, which saves the cluster state to an encrypted file, and `restore`, which
+// creates a manager from that file. A backup contains neither volume data nor images.
 
 import { decodeTextFile } from '../../../core/base/text-file.ts'
 import { readBytes } from '../../../net/base/streams.ts'
@@ -11,7 +12,6 @@ import { askForKey } from './unlock-key.ts'
 
 const keyHeader = 'skep-key'
 
-/** backup */
 export async function backupSwarm({ api, args, flags, io }: CommandContext): Promise<undefined> {
   const [path = ''] = args
   const keyFile = flags.text('key-file')
@@ -35,7 +35,6 @@ export async function backupSwarm({ api, args, flags, io }: CommandContext): Pro
   return undefined
 }
 
-/** restore */
 export async function restoreSwarm({ api, args, flags, io }: CommandContext): Promise<undefined> {
   const [path = ''] = args
   const bytes = await io.readFile(path)
@@ -60,7 +59,10 @@ export async function restoreSwarm({ api, args, flags, io }: CommandContext): Pr
   return undefined
 }
 
-/** Checked before anybody types a key. */
+/**
+ * Throws if the node is already part of a cluster. This check runs before the user is asked for the
+ * key.
+ */
 async function checkEmpty(api: ApiClient): Promise<void> {
   const info = await api.get<InfoJson>('/info')
   if ((info.Swarm?.LocalNodeState ?? 'inactive') === 'inactive') return

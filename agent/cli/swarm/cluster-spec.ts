@@ -1,4 +1,4 @@
-// The settings of the cluster: flags laid over the spec that it has, and the update that sends it back.
+// Applies command-line flags to the cluster's spec, and sends the updated spec to the daemon.
 
 import { defined } from '../../../core/base/defined.ts'
 import { decodeTextFile } from '../../../core/base/text-file.ts'
@@ -21,19 +21,22 @@ import { readInt, readUint } from '../flags/number.ts'
 import { parseExternalCa } from '../flags/swarm.ts'
 import { readSmallFile } from '../small-file.ts'
 
-/** The cluster with its spec, version and join tokens. */
+/** Fetches the cluster with its spec, version and join tokens. */
 export function getCluster(api: ApiClient): Promise<ClusterJson> {
   return api.get<ClusterJson>('/swarm')
 }
 
-/** Sends a changed spec of the cluster, and what else shall be changed with it. */
+/** Sends a new cluster spec, and optionally rotates a join token or the unlock key. */
 export async function updateCluster(
   api: ApiClient,
   cluster: ClusterJson,
   change: {
     readonly spec: ClusterSpecJson
     readonly rotate?: 'WorkerToken' | 'ManagerToken' | 'ManagerUnlockKey'
-    /** The cluster's key is compromised: nodes do not accept the next one by its signature. */
+    /**
+     * If true, the cluster's key is compromised, so nodes must not trust a new key that is signed
+     * with it.
+     */
     readonly isCompromised?: boolean
   },
 ): Promise<void> {
@@ -49,7 +52,7 @@ export async function updateCluster(
   })
 }
 
-/** The spec with the flags of init and update laid over it. */
+/** Returns the spec with the flags of `init` or `swarm update` applied. */
 export async function clusterSpec(
   spec: ClusterSpecJson,
   sources: { readonly flags: FlagValues; readonly io: CliIo; readonly caCert?: string },
@@ -105,7 +108,9 @@ function readLink(text: string): TrafficProfile {
   )
 }
 
-/** The settings of the certificate authority with --cert-expiry and --external-ca laid over them. */
+/**
+ * Returns the settings of the certificate authority with --cert-expiry and --external-ca applied.
+ */
 export async function caConfig(
   spec: ClusterSpecJson,
   sources: { readonly flags: FlagValues; readonly io: CliIo; readonly caCert?: string },
@@ -125,7 +130,7 @@ export async function caConfig(
   }
 }
 
-/** A file of certificates or keys. Throws when it is not PEM. */
+/** Reads a file of certificates or keys. Throws if the file is not in PEM format. */
 export async function readPem(io: CliIo, path: string): Promise<string> {
   const text = decodeTextFile(await readSmallFile(io, path))
   if (/-----BEGIN [^-]+-----[\s\S]*-----END [^-]+-----/.test(text)) return text

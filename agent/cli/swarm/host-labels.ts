@@ -1,4 +1,5 @@
-// `swarm update --host-labels`: shows what the labels of Traefik or Caddy would make public, asks, and sets it.
+// Implements `swarm update --host-labels`. It lists the routes that Traefik or Caddy labels would
+// make public, asks for confirmation, and applies the setting.
 
 import { formatRoute } from '../../../core/object/host-labels.ts'
 import { type CommandContext, exitError } from '../command.ts'
@@ -22,8 +23,8 @@ interface HostLabelsJson {
 const path = '/skep/host-labels'
 
 /**
- * Before anything is changed: lists and, on a terminal, asks. Throws if it cannot be set, or the answer is no.
- * Returns what sets it.
+ * Lists the routes and, on a terminal, asks for confirmation, without changing anything. Returns a
+ * function that applies the setting. Throws if the setting cannot be applied or the user declines.
  */
 export async function prepareHostLabels(context: CommandContext): Promise<() => Promise<void>> {
   const { api, flags, io } = context

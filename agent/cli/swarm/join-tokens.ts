@@ -1,18 +1,22 @@
-// swarm join-token and token: the command line with which a node joins.
+// Implements `swarm join-token` and `token`, which print the command that adds a node to the
+// cluster.
 
 import type { ClusterJson, InfoJson, NodeJson } from '../api-json.ts'
 import { type CommandContext, exitError } from '../command.ts'
 import { writeLine } from '../messages.ts'
 import { getCluster, updateCluster } from './cluster-spec.ts'
 
-/** swarm join-token: the line in docker's form. */
+/**
+ * Implements `swarm join-token`, which prints the command in Docker's form (`agent swarm join
+ * --token`).
+ */
 export function showJoinToken(context: CommandContext): Promise<undefined> {
   return showTokenLines(context, (role, nodeId) =>
     writeJoinLines(context, { role, nodeId, isDockerForm: true }),
   )
 }
 
-/** token: the line in our form. */
+/** Implements `token`, which prints the command in the short form (`agent join`). */
 export function showToken(context: CommandContext): Promise<undefined> {
   return showTokenLines(context, (role, nodeId) => writeJoinLines(context, { role, nodeId }))
 }
@@ -47,7 +51,10 @@ function tokenOf(cluster: ClusterJson, role: Role): string {
   return (role === 'worker' ? tokens.Worker : tokens.Manager) ?? ''
 }
 
-/** How a node of a role joins. A token of ours names the addresses; one of Swarm's does not. */
+/**
+ * Prints the command that adds a node with the given role. A Skep token contains the managers'
+ * addresses, but a Swarm token needs a separate address.
+ */
 export async function writeJoinLines(
   { api, io }: CommandContext,
   join: { readonly role: Role; readonly nodeId: string; readonly isDockerForm?: boolean },

@@ -1,4 +1,4 @@
-// recover: one manager goes on without the others, whose majority is lost.
+// Implements `recover`, which lets one manager continue alone after the cluster has lost quorum.
 
 import type { CommandContext } from '../command.ts'
 import { writeLine } from '../messages.ts'
@@ -12,7 +12,7 @@ interface RecoveryJson {
   readonly Nodes?: number
 }
 
-/** recover: makes this manager the only one, or shows what that would do. */
+/** Makes this manager the only manager. With --dry-run, it only shows what would happen. */
 export async function recoverSwarm({ api, flags, io }: CommandContext): Promise<undefined> {
   const isDryRun = flags.isOn('dry-run')
   const isForced = flags.isSet('yes-the-others-are-gone') && flags.isOn('yes-the-others-are-gone')

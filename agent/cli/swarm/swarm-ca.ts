@@ -1,4 +1,5 @@
-// swarm ca: shows the root of trust, or rotates it and follows the rotation over the nodes.
+// Implements `swarm ca`, which prints the root certificate, or rotates it and shows the progress
+// across the nodes.
 
 import { createHash } from 'node:crypto'
 import type { ClusterJson, ExternalCaJson, NodeJson, TlsInfoJson } from '../api-json.ts'
@@ -8,7 +9,6 @@ import { writeLine } from '../messages.ts'
 import { type ProgressWriter, progressWriter, writeContinuing } from '../output/progress-lines.ts'
 import { caConfig, readPem, updateCluster } from './cluster-spec.ts'
 
-/** swarm ca */
 export async function manageCa(context: CommandContext): Promise<undefined> {
   const { api, flags, io } = context
   const [caCert, caKey] = [await pemFlag(context, 'ca-cert'), await pemFlag(context, 'ca-key')]
@@ -35,7 +35,10 @@ export async function manageCa(context: CommandContext): Promise<undefined> {
   return undefined
 }
 
-/** Workers trust the cluster by the old key only, which nobody should trust any more. */
+/**
+ * Lists the workers that must join again. They know the cluster only by its compromised key, which
+ * can no longer be trusted.
+ */
 async function writeNodesToRejoin({ api, io }: CommandContext): Promise<void> {
   const nodes = await api.get<readonly NodeJson[]>('/nodes')
   const workers = nodes.filter((node) => node.Spec?.Role === 'worker')
@@ -47,7 +50,10 @@ async function writeNodesToRejoin({ api, io }: CommandContext): Promise<void> {
   }
 }
 
-/** The file that a flag names, or ''. Errors are those of any other flag. */
+/**
+ * Reads the PEM file that a flag names, or returns '' if the flag is not set. A failure is reported
+ * as an invalid flag value.
+ */
 async function pemFlag({ flags, io, path }: CommandContext, name: string): Promise<string> {
   if (!flags.isSet(name)) return ''
   const file = flags.text(name)
@@ -141,7 +147,8 @@ function drawRotation(
   const rightRoots = infos.filter((info) => info.TrustRoot === wanted.TrustRoot).length
   write({ id: certs, action: '', current: rightCerts, total, units: 'nodes' })
   const isTurning = rightCerts < total || cluster.RootRotationInProgress === true
-  // A root counts only when every certificate has come from it.
+  // Nodes count as having the new root only after every node's certificate has been issued by that
+  // root.
   write({ id: roots, action: ' ', current: isTurning ? 0 : rightRoots, total, units: 'nodes' })
   return !isTurning && rightRoots === total
 }

@@ -1,5 +1,6 @@
-// The rows of `agent swarm`, and of the commands about the cluster that have no group. `init` and `join`
-// without "swarm" start the agent, too, and stand in agent/local/local-commands.ts.
+// The command table of `agent swarm`, and of the top-level commands that manage the cluster. The
+// top-level `init` and `join` also start the agent, so they are defined in
+// agent/local/local-commands.ts.
 
 import { type CliCommand, exactly, none } from '../command.ts'
 import { quietProgressFlag } from '../flags/common-flags.ts'
@@ -155,7 +156,7 @@ export const swarmCommands: readonly CliCommand[] = [
   },
 ]
 
-/** `agent leave` and the like. */
+/** The top-level commands that manage the cluster, such as `agent leave`. */
 export const clusterCommands: readonly CliCommand[] = [
   leaveCommand,
   unlockCommand,

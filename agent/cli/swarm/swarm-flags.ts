@@ -1,4 +1,4 @@
-// The flags of `init`, `join`, `swarm update` and `ca`: what they share, and what each has of its own.
+// The flags of `init`, `join`, `swarm update` and `ca`.
 
 import { availabilityHelp, durationUnits } from '../flags/common-flags.ts'
 import type { Flag } from '../flags/flags.ts'
@@ -77,7 +77,7 @@ const addressFlags: readonly Flag[] = [
   { name: 'availability', kind: 'string', help: availabilityHelp, default: 'active' },
 ]
 
-/** Flags of `swarm init`, and of `init` in agent/local/local-commands.ts. */
+/** The flags of `swarm init`, which the top-level `init` also uses. */
 export const initFlags: readonly Flag[] = [
   ...addressFlags,
   {
@@ -112,13 +112,16 @@ export const initFlags: readonly Flag[] = [
   },
   ...swarmFlags,
 ]
-/** Of `recover`, and of `init --force-new-cluster`. */
+/** The --dry-run flag of `recover` and `init --force-new-cluster`. */
 export const dryRunFlag: Flag = {
   name: 'dry-run',
   kind: 'bool',
   help: 'Show what would be done, without doing it',
 }
-/** Flags of `swarm join`, and of `join` in agent/local/local-commands.ts, whose token may be an argument. */
+/**
+ * The flags of `swarm join`. The top-level `join` uses them too, but also accepts the token as an
+ * argument.
+ */
 export const joinFlags: readonly Flag[] = [
   ...addressFlags,
   { name: 'token', kind: 'string', help: 'Token for entry into the swarm' },

@@ -1,4 +1,4 @@
-// Membership of a swarm and its settings: init, join, leave, update.
+// Implements `init`, `join`, `leave` and `swarm update`.
 
 import { equal } from '../../../core/base/equal.ts'
 import { CodedError } from '../../../core/base/error.ts'
@@ -28,7 +28,7 @@ function availabilityOf(flags: FlagValues): string {
   )
 }
 
-/** init: makes this node the first manager, and says how others join. */
+/** Makes this node the first manager, and prints the command with which other nodes join. */
 export async function initSwarm(context: CommandContext): Promise<undefined> {
   const { api, flags, io } = context
   if (flags.isSet('dry-run') && flags.isOn('dry-run')) {
@@ -47,7 +47,8 @@ export async function initSwarm(context: CommandContext): Promise<undefined> {
   )
   if (flags.isOn('autolock')) await writeUnlockKey(context)
   writeFirewall(io, await api.get<InfoJson>('/info'))
-  // Last, for the unlock key must be shown whatever happens.
+  // The ACME settings are sent last, so that a failure cannot prevent the unlock key from being
+  // shown.
   if (acme !== undefined) {
     const what = 'the cluster is made, but "agent swarm update --acme" has to be said again'
     await attempt(what, () => sendAcme(context, acme))
@@ -55,7 +56,7 @@ export async function initSwarm(context: CommandContext): Promise<undefined> {
   return undefined
 }
 
-/** What init asks for. Throws for the first flag that cannot be. */
+/** Builds the request body of `init`. Throws for the first invalid flag. */
 export async function initRequest({ flags, io }: Pick<CommandContext, 'flags' | 'io'>) {
   return {
     ListenAddr: parseNodeAddress(flags.text('listen-addr')),
@@ -71,7 +72,7 @@ export async function initRequest({ flags, io }: Pick<CommandContext, 'flags' | 
   }
 }
 
-/** Others may not come through to this node. */
+/** Prints the daemon's warnings about a firewall that may block other nodes. */
 function writeFirewall(io: CommandContext['io'], { Warnings }: InfoJson): void {
   for (const text of Warnings ?? []) if (text.includes('firewall')) writeLine(io.stderr, text)
 }
@@ -87,18 +88,20 @@ async function postInit(api: ApiClient, body: unknown): Promise<string> {
   }
 }
 
-/** swarm join */
 export function joinSwarm(context: CommandContext): Promise<undefined> {
   const { flags, args } = context
   return join(context, requestOf(flags, { token: flags.text('token'), remotes: args }))
 }
 
-/** join TOKEN [HOST:PORT]: our tokens name the addresses themselves. */
+/**
+ * Implements `join TOKEN [HOST:PORT]`. The address is optional because a Skep token contains the
+ * managers' addresses.
+ */
 export function joinByToken(context: CommandContext): Promise<undefined> {
   return join(context, joinRequest(context))
 }
 
-/** What join asks for. Throws without a token, and for flags that cannot be. */
+/** Builds the request body of `join`. Throws if the token is missing or a flag is invalid. */
 export function joinRequest({ args, flags }: Pick<CommandContext, 'args' | 'flags'>) {
   const flag = flags.text('token')
   const [token = '', ...remotes] = flag === '' ? args : [flag, ...args]
@@ -138,7 +141,6 @@ async function join(
   return undefined
 }
 
-/** leave */
 export async function leaveSwarm({ api, flags, io }: CommandContext): Promise<undefined> {
   const query = { force: flags.isOn('force') ? '1' : undefined }
   await api.post('/swarm/leave', { query })
@@ -146,7 +148,6 @@ export async function leaveSwarm({ api, flags, io }: CommandContext): Promise<un
   return undefined
 }
 
-/** swarm update */
 export async function updateSwarm(context: CommandContext): Promise<undefined> {
   const { api, flags, io } = context
   const cluster = await getCluster(api)
@@ -154,7 +155,9 @@ export async function updateSwarm(context: CommandContext): Promise<undefined> {
   const spec = await clusterSpec(cluster.Spec ?? {}, { flags, io, caCert })
   const acme = acmeRequest(context)
   const setHostLabels = flags.isSet('host-labels') ? await prepareHostLabels(context) : undefined
-  // First what is more often refused. It gives the cluster another version. The authority comes before its names.
+  // The settings that are most likely to be rejected are sent first, and each of them changes the
+  // cluster's version. The ACME server is set before the host labels, because new host names
+  // request certificates from it.
   if (acme !== undefined) await sendAcme(context, acme)
   await setHostLabels?.()
   if ((acme ?? setHostLabels) === undefined) await updateCluster(api, cluster, { spec })
@@ -173,7 +176,11 @@ export async function updateSwarm(context: CommandContext): Promise<undefined> {
   return undefined
 }
 
-/** The managers' own keys are rotated already; these are not, because old join tokens would stop working. */
+/**
+ * The advice that is printed after autolock is enabled. The managers' own keys are rotated
+ * automatically. The cluster key and the join tokens are not, because existing join tokens would
+ * stop working.
+ */
 const exposedText = `
 Until now the cluster's key and its join tokens could be read on the disks of
 managers. To make copies of them worthless, run these when all nodes are up, and

@@ -1,4 +1,5 @@
-// swarm unlock-key and unlock: the key without which a locked manager does not start.
+// Implements `swarm unlock-key` and `unlock`. With autolock enabled, a manager needs the unlock key
+// after every restart.
 
 import { CodedError } from '../../../core/base/error.ts'
 import { forbidCoreDumps } from '../../base/core-dump.ts'
@@ -9,7 +10,6 @@ import { type CommandContext, exitError } from '../command.ts'
 import { askSecretly, writeLine } from '../messages.ts'
 import { getCluster, updateCluster } from './cluster-spec.ts'
 
-/** swarm unlock-key */
 export async function showUnlockKey(context: CommandContext): Promise<undefined> {
   const { api, flags, io } = context
   const isQuiet = flags.isOn('quiet')
@@ -37,7 +37,7 @@ async function getUnlockKey(api: ApiClient): Promise<string> {
   }
 }
 
-/** Shows the key and what it is for; nothing where managers do not lock. */
+/** Prints the unlock key with instructions. Prints nothing if autolock is disabled. */
 export async function writeUnlockKey({ api, io }: CommandContext): Promise<void> {
   const key = await getUnlockKey(api)
   if (key !== '') writeUnlockText(io.stdout, key)
@@ -50,7 +50,10 @@ function writeUnlockText(output: CliOutput, key: string): void {
   )
 }
 
-/** unlock: asks for the key on a terminal, reads a line of it elsewhere. */
+/**
+ * Implements `unlock`. It prompts for the key on a terminal, and otherwise reads one line from
+ * standard input.
+ */
 export async function unlockSwarm({ api, io }: CommandContext): Promise<undefined> {
   const info = await api.get<InfoJson>('/info')
   const state = info.Swarm?.LocalNodeState ?? 'inactive'
@@ -61,7 +64,7 @@ export async function unlockSwarm({ api, io }: CommandContext): Promise<undefine
   return undefined
 }
 
-/** A key that is typed without an echo, or comes through a pipe. */
+/** Reads a key from the terminal without an echo, or from a pipe. */
 export async function askForKey(io: CliIo, question: string): Promise<string> {
   forbidCoreDumps()
   if (!io.stdin.isTty) return (await io.stdin.readLine()).trim()

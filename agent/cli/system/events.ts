@@ -1,4 +1,4 @@
-// events: what happens in the cluster and on this node, as it happens.
+// Implements `events`, which streams the events of the cluster and of this node.
 
 import { makeStruct } from '../../../core/template/go-print.ts'
 import { formatFilters } from '../api.ts'
@@ -10,7 +10,7 @@ import { readJsonLines } from '../json-lines.ts'
 import { compareText } from '../output/natural-order.ts'
 import { compileTemplate, runTemplate } from '../output/template.ts'
 
-/** events: ends with the stream, or at --until. */
+/** Prints events until the stream closes or the time given by --until is reached. */
 export async function showEvents({ api, flags, io }: CommandContext): Promise<undefined> {
   const format = flags.text('format')
   const template = format === '' ? undefined : eventTemplate(format)
@@ -36,7 +36,7 @@ export async function showEvents({ api, flags, io }: CommandContext): Promise<un
   return undefined
 }
 
-/** An event as templates see it. */
+/** Converts an event to the Go struct that --format templates expect. */
 function eventStruct(event: EventJson) {
   const actor = { ID: event.Actor?.ID ?? '', Attributes: event.Actor?.Attributes ?? {} }
   return makeStruct('*events.Message', {
@@ -55,7 +55,8 @@ function eventStruct(event: EventJson) {
 function eventTemplate(format: string) {
   try {
     const template = compileTemplate(format === 'json' ? '{{json .}}' : format)
-    // A field that no event has is told now, and not when the first event comes.
+    // Running the template on an empty event reports unknown fields now, instead of when the first
+    // event arrives.
     runTemplate(template, eventStruct({}))
     return template
   } catch (error) {
@@ -63,7 +64,10 @@ function eventTemplate(format: string) {
   }
 }
 
-/** An event in one line: time, type, action, id, attributes. `text` is the event's own JSON. */
+/**
+ * Formats an event's time, type, action, ID and attributes on one line. `text` is the event's
+ * original JSON.
+ */
 export function formatEvent(event: EventJson, text: string): string {
   const attributes = Object.entries(event.Actor?.Attributes ?? {})
     .toSorted(([one], [other]) => compareText(one, other))
@@ -74,8 +78,9 @@ export function formatEvent(event: EventJson, text: string): string {
 }
 
 /**
- * The time of an event in local time with nine decimals, and a blank; empty when it has none. The
- * nanoseconds are taken from the text, for a JSON number here cannot hold their last digits.
+ * Formats an event's time in the local time zone, with nine decimals and a trailing space. Returns
+ * '' if the event has no time. The nanoseconds are read from the JSON text, because a JavaScript
+ * number cannot hold all their digits.
  */
 function formatEventTime(event: EventJson, text: string): string {
   const digits = [...text.matchAll(/"timeNano":(\d+)/g)].at(-1)?.[1]

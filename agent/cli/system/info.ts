@@ -1,4 +1,4 @@
-// info: the daemon, its container engine, its cluster.
+// Implements `info`, which describes the daemon, its container engine and its cluster.
 
 import { hasCode } from '../../../core/base/error.ts'
 import { nsPerMs } from '../../../core/base/time.ts'
@@ -12,7 +12,6 @@ import { compactJson } from '../output/json-text.ts'
 import { compileTemplate, runTemplate } from '../output/template.ts'
 import { formatBytes, formatHumanDuration } from '../output/units.ts'
 
-/** info */
 export async function showInfo({ api, flags, io }: CommandContext): Promise<undefined> {
   const format = flags.text('format')
   const client = { Version: programVersion, Host: api.host }
@@ -55,7 +54,7 @@ function writeWarnings(output: CliOutput, info: InfoJson): void {
   for (const warning of info.Warnings ?? []) writeLine(output, warning)
 }
 
-/** A line when there is something to say. */
+/** Returns one "label: value" line, or no line if the value is empty. */
 function line(label: string, value: string | number | boolean | undefined): readonly string[] {
   return value === undefined || value === '' ? [] : [` ${label}: ${value}`]
 }
@@ -64,7 +63,7 @@ function list(values: readonly string[] | null | undefined): string {
   return (values ?? []).join(' ')
 }
 
-/** The part of `info` about the daemon. */
+/** Formats the Server section of `info`. */
 export function formatInfo(info: InfoJson): string {
   const plugins = info.Plugins ?? {}
   const authorization = list(plugins.Authorization)
@@ -115,7 +114,10 @@ export function formatInfo(info: InfoJson): string {
   return `${lines.join('\n')}\n`
 }
 
-/** "0.2.0, commit 1a2b3c4d5e6f"; '' where Docker answers, or an agent of before. */
+/**
+ * Formats the agent's version, such as "0.2.0, commit 1a2b3c4d5e6f". Returns '' for Docker and for
+ * older agents, which do not report it.
+ */
 export function formatAgent({ Version = '', Commit = '' }: AgentJson = {}): string {
   return Commit === '' ? Version : `${Version}, commit ${Commit}`
 }
@@ -143,7 +145,10 @@ function formatRuntimes(info: InfoJson): readonly string[] {
   ]
 }
 
-/** "name=seccomp,profile=default" as its name and profile. */
+/**
+ * Formats a security option such as "name=seccomp,profile=default" as one line for the name and one
+ * for the profile.
+ */
 function formatSecurityOption(option: string): readonly string[] {
   const pairs = option.split(',').map((pair) => cut(pair, '='))
   const name = pairs.find((pair) => pair.before === 'name')?.after ?? option

@@ -1,4 +1,5 @@
-// inspect: an object of any kind, by its name or id. Tasks have no other command for it.
+// Implements `inspect`, which finds an object of any kind by its name or ID. It is the only command
+// that inspects tasks.
 
 import { hasCode } from '../../../core/base/error.ts'
 import type { ApiClient } from '../api.ts'
@@ -8,15 +9,15 @@ import { type InspectedObject, inspectAll } from '../output/inspect.ts'
 
 interface Kind {
   readonly name: string
-  /** The Go type that a template sees. */
+  /** The name of the Go type that --format templates report. */
   readonly type: string
-  /** What follows the object's name in its address. */
+  /** The text that follows the object's name in the API path. */
   readonly suffix?: string
-  /** Only managers answer for it. */
+  /** Whether only managers can look up objects of this kind. */
   readonly isOfCluster?: boolean
 }
 
-/** In the order in which they are searched. */
+/** The kinds of object, in the order in which they are searched. */
 const kinds: readonly Kind[] = [
   { name: 'container', type: 'container.InspectResponse', suffix: '/json' },
   { name: 'image', type: 'image.InspectResponse', suffix: '/json' },
@@ -29,7 +30,6 @@ const kinds: readonly Kind[] = [
   { name: 'config', type: 'swarm.Config', isOfCluster: true },
 ]
 
-/** inspect */
 export async function inspectAny({ api, args, flags, io }: CommandContext): Promise<undefined> {
   const wanted = flags.text('type')
   const only = kinds.find(({ name }) => name === wanted)
@@ -55,7 +55,7 @@ async function search(api: ApiClient, name: string): Promise<InspectedObject> {
       if (hasCode(error, 'unavailable') && kind.isOfCluster === true && (await isNoManager(api))) {
         throw exitError(`No such object: ${name} (only managers know those of the cluster)`, 1)
       }
-      // What cannot be the name of an image may be that of a service.
+      // The search continues after an invalid image name, because it may be a valid service name.
       const isNoImage = kind.name === 'image' && hasCode(error, 'bad-request')
       if (!hasCode(error, 'not-found') && !isNoImage) throw error
     }
@@ -63,7 +63,10 @@ async function search(api: ApiClient, name: string): Promise<InspectedObject> {
   throw exitError(`No such object: ${name}`, 1)
 }
 
-/** A manager that is locked, or has no leader, answers with the same status. */
+/**
+ * Reports whether the node is not a manager. This needs its own request, because a manager that is
+ * locked or has no leader also responds with 503.
+ */
 async function isNoManager(api: ApiClient): Promise<boolean> {
   const { Swarm: swarm } = await api.get<InfoJson>('/info')
   return swarm?.ControlAvailable !== true && swarm?.LocalNodeState !== 'locked'

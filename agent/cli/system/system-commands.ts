@@ -1,4 +1,4 @@
-// The rows of `agent events`, `agent info`, `agent inspect` and `agent version` in the table of commands.
+// The command table of `agent events`, `agent info`, `agent inspect` and `agent version`.
 
 import { atLeast, type CliCommand, none } from '../command.ts'
 import { filterFlag, inspectFormatFlag, inspectFormatHelp } from '../flags/common-flags.ts'

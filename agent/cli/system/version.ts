@@ -1,4 +1,4 @@
-// version: of this program, and of the daemon that answers.
+// Implements `version`, which prints the versions of the CLI and the daemon.
 
 import { CodedError } from '../../../core/base/error.ts'
 import { formatGo } from '../../../core/template/go-print.ts'
@@ -26,14 +26,15 @@ interface ServerVersionJson {
   readonly Components?: readonly ComponentJson[] | null
 }
 
-/** What --version prints. */
+/** Returns the line that --version prints. */
 export function formatVersionLine(): string {
   return `Skep agent version ${programVersion}`
 }
 
 /**
- * version: the client's part is shown even when no daemon answers. That is no error, for a machine may have
- * none yet; other failures are, after the client's part.
+ * Prints the client's version, and the server's version if available. An unreachable daemon is not
+ * an error, because the machine may not run a daemon yet. Any other failure is reported after the
+ * client's version.
  */
 export async function showVersion({ api, flags, io }: CommandContext): Promise<number> {
   const format = flags.text('format')
@@ -66,7 +67,10 @@ export async function showVersion({ api, flags, io }: CommandContext): Promise<n
   throw exitError(messageOf(error), 1)
 }
 
-/** Docker's templates have the field APIVersion, its JSON has ApiVersion: scripts ask for both. */
+/**
+ * Adds the field APIVersion as an alias of ApiVersion. Docker uses the first spelling in templates
+ * and the second in JSON, and scripts use both.
+ */
 function goNames<T extends Readonly<Record<string, { readonly ApiVersion?: string } | null>>>(
   data: T,
 ) {
@@ -149,7 +153,7 @@ function optional(label: string, value: string): readonly string[] {
   return value === '' ? [] : [`  ${label}:\t${value}`]
 }
 
-/** A time as C's asctime has it: "Thu May  7 21:09:36 2026". */
+/** Formats a time like C's asctime: "Thu May  7 21:09:36 2026". */
 function formatBuilt(ms: number): string {
   const [weekday, day = '', month, year, clock] = new Date(ms)
     .toUTCString()

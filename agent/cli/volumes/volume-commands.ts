@@ -1,4 +1,4 @@
-// The rows of `agent volume` in the table of commands: docker's, for all nodes.
+// The command table of `agent volume`. The commands match Docker's, but apply to all nodes.
 
 import { atLeast, between, type CliCommand, none } from '../command.ts'
 import { filterFlag, inspectFormatFlag, listFormatFlag } from '../flags/common-flags.ts'

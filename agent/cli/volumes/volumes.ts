@@ -1,4 +1,5 @@
-// Volumes of all nodes: create, inspect, ls, prune, rm. Nodes that do not answer are named on standard error.
+// Implements `volume create`, `inspect`, `ls`, `prune` and `rm` across all nodes. Unreachable nodes
+// are reported on standard error.
 
 import { hasCode } from '../../../core/base/error.ts'
 import { isId } from '../../../core/base/id.ts'
@@ -18,7 +19,7 @@ interface MissedJson {
 }
 
 const unknown = 'N/A'
-/** Tasks that are named; the others are counted. */
+/** The number of tasks that the STATUS column lists by name. Further tasks are only counted. */
 const tasksShown = 3
 
 const volumeForm: ListForm = {
@@ -40,32 +41,33 @@ const volumeForm: ListForm = {
 }
 const sizesTable = 'table {{.Driver}}\t{{.Name}}\t{{.Node}}\t{{.Size}}\t{{.Status}}'
 
-/** The id of the node that --node names. */
+/** Resolves --node to a query parameter with the node's ID. */
 async function nodeQuery({ api, flags }: CommandContext): Promise<Query> {
   const name = flags.text('node')
   if (!flags.isSet('node')) return {}
-  // A variable that is not set must not remove the volumes of all nodes.
+  // An empty value is rejected, so that an unset shell variable cannot remove volumes from all
+  // nodes.
   if (name === '') throw exitError('--node is empty: name a node, or leave the flag out', 1)
   const reference = await nodeReference(api, name)
   try {
     const node = await api.get<NodeJson>(`/nodes/${encodeURIComponent(reference)}`)
     return { node: node.ID }
   } catch (error) {
-    // One that was removed may have volumes all the same: managers know it by its id.
+    // Managers may still track volumes of a removed node under its ID.
     if (isId(name) && hasCode(error, 'not-found')) return { node: name }
     throw error
   }
 }
 
 function warnOfMissed({ io }: CommandContext, { Missed = [] }: MissedJson): void {
-  // A machine that has joined anew is there as its former nodes, too.
+  // Duplicates are removed because a machine that has rejoined also appears under its former node
+  // IDs.
   const texts = Missed.map(
     ({ Hostname, Reason }) => `volumes of ${Hostname} are missing: ${Reason}`,
   )
   for (const text of new Set(texts)) writeWarning(io, text)
 }
 
-/** volume ls */
 export async function listVolumes(context: CommandContext): Promise<undefined> {
   const { api, flags, io } = context
   const hasSizes = flags.isOn('size')
@@ -86,7 +88,7 @@ export async function listVolumes(context: CommandContext): Promise<undefined> {
   const isQuiet = flags.isOn('quiet') && flags.text('format') === ''
   const format = listFormat(volumeForm, { format: flags.text('format'), isQuiet: false })
   const usual = format === volumeForm.table && hasSizes ? sizesTable : format
-  // One name once, for commands that take names.
+  // Quiet output lists each name only once, because it is used as the input of other commands.
   const isFirst = ({ Name }: VolumeJson, at: number): boolean => volumes[at - 1]?.Name !== Name
   writeList(io.stdout, {
     form: volumeForm,
@@ -122,7 +124,7 @@ function rowOf(volume: VolumeJson): ListRow {
   }
 }
 
-/** "In use by shop_pg.1", "Missing, shop_pg.1 waits". */
+/** Formats the STATUS column, such as "In use by shop_pg.1" or "Missing, shop_pg.1 waits". */
 function formatStatus({ State, Tasks = [] }: VolumeJson): string {
   const others = Tasks.length - tasksShown
   const names = Tasks.slice(0, tasksShown).join(', ') + (others > 0 ? ` and ${others} others` : '')
@@ -133,7 +135,6 @@ function formatStatus({ State, Tasks = [] }: VolumeJson): string {
   return ''
 }
 
-/** volume create */
 export async function createVolume(context: CommandContext): Promise<undefined> {
   const { api, args, flags, io } = context
   const { Name } = await api.post<VolumeJson>('/skep/volumes/create', {
@@ -149,7 +150,7 @@ export async function createVolume(context: CommandContext): Promise<undefined> 
   return undefined
 }
 
-/** volume inspect: one object for each node that has it. */
+/** Implements `volume inspect`, which prints one object for each node that has the volume. */
 export async function inspectVolumes(context: CommandContext): Promise<undefined> {
   const { api, args, flags, io } = context
   const query = await nodeQuery(context)
@@ -176,7 +177,6 @@ export async function inspectVolumes(context: CommandContext): Promise<undefined
   return undefined
 }
 
-/** volume rm */
 export async function removeVolumes(context: CommandContext): Promise<undefined> {
   const { api, args, flags, io } = context
   const query = { ...(await nodeQuery(context)), force: flags.isOn('force') ? '1' : undefined }
@@ -187,7 +187,6 @@ export async function removeVolumes(context: CommandContext): Promise<undefined>
   return undefined
 }
 
-/** volume prune */
 export async function pruneVolumes(context: CommandContext): Promise<undefined> {
   const { api, flags, io } = context
   const isAll = flags.isOn('all')
