@@ -34,7 +34,7 @@ function requireModule(name: string): unknown {
   if (name.endsWith('/run-daemon.ts')) return load('daemon', unpackedDaemon())
   if (name.endsWith('/run-command.ts')) return load('commands', assetOf('commands.cjs'))
   const found = process.getBuiltinModule(name)
-  if (found === undefined) throw new Error(`the executable holds no module ${name}`)
+  if (found === undefined) throw new Error(`the executable does not contain the module ${name}`)
   return found
 }
 

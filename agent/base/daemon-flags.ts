@@ -16,9 +16,9 @@ interface FlagRow {
 export const daemonFlags = {
   'state-dir': {
     value: 'path',
-    help: `Folder of the agent's state (default "${defaultStateDirectory}")`,
+    help: `Directory in which the agent stores its state (default "${defaultStateDirectory}")`,
   },
-  socket: { value: 'path', help: `Socket of the API (default "${defaultSocket}")` },
+  socket: { value: 'path', help: `Socket on which the agent serves the API (default "${defaultSocket}")` },
   'docker-host': { value: 'url', help: `Socket of the Docker engine (default "${defaultEngine}")` },
   'listen-addr': {
     value: 'ip:port',
@@ -30,11 +30,11 @@ export const daemonFlags = {
   },
   'ingress-mark': {
     value: 'bit',
-    help: 'Bit of packet marks for answers to clients of published ports (default 0x2000)',
+    help: 'Firewall mark bit for responses to clients of published ports (default 0x2000)',
   },
   runtime: {
     value: 'docker|embedded',
-    help: 'What runs containers (default: docker if its socket answers, else embedded)',
+    help: 'Container runtime, docker or embedded (default: docker if its socket responds, otherwise embedded)',
   },
   'insecure-registry': {
     value: 'host[:port]|subnet,...',
@@ -42,7 +42,7 @@ export const daemonFlags = {
   },
   'registry-mirror': {
     value: 'url,...',
-    help: 'Mirrors that are asked before Docker Hub, on nodes without Docker',
+    help: 'Registry mirrors to try before Docker Hub, on nodes without Docker',
   },
   'engine-label': {
     value: 'key=value,...',

@@ -232,7 +232,7 @@ function decode<T>(text: string, path: string): RawAnswer<T> {
   } catch (cause) {
     throw new CodedError(
       'damaged-data',
-      `the answer to ${path} is not JSON: ${text.slice(0, 80)}`,
+      `the response to ${path} is not JSON: ${text.slice(0, 80)}`,
       {
         cause,
       },

@@ -213,7 +213,7 @@ async function runCommand(
     api.close()
     if (api.staleMs !== undefined) {
       const ago = formatHumanDuration(api.staleMs).toLowerCase()
-      writeWarning(invocation.io, `no leader answers: this is the state of ${ago} ago`)
+      writeWarning(invocation.io, `The cluster has no reachable leader, so this output shows the state of ${ago} ago.`)
     }
   }
 }

@@ -15,20 +15,20 @@ export const commandGroups: readonly CommandGroup[] = [
   {
     type: 'group',
     name: 'container',
-    short: 'Manage containers of this node',
+    short: 'Manage containers on this node',
     loadCommands: async () =>
       (await import('./containers/container-commands.ts')).containerCommands,
   },
   {
     type: 'group',
     name: 'host',
-    short: 'Manage host names and their certificates',
+    short: 'Manage host names (domains) and their HTTPS certificates',
     loadCommands: async () => (await import('./hosts/host-commands.ts')).hostCommands,
   },
   {
     type: 'group',
     name: 'image',
-    short: 'Manage images of this node',
+    short: 'Manage images on this node',
     loadCommands: async () => (await import('./images/image-commands.ts')).imageCommands,
   },
   {
@@ -70,7 +70,7 @@ export const commandGroups: readonly CommandGroup[] = [
   {
     type: 'group',
     name: 'volume',
-    short: 'Manage volumes of all nodes',
+    short: 'Manage volumes on all nodes',
     loadCommands: async () => (await import('./volumes/volume-commands.ts')).volumeCommands,
   },
 ]

@@ -78,7 +78,7 @@ export async function showCompletionScript({ args, io }: CommandContext): Promis
   const [shell = ''] = args
   const script = Object.hasOwn(scripts, shell) ? scripts[shell] : undefined
   if (script === undefined) {
-    throw exitError(`no completion for ${shell}: bash, zsh and fish are known`, 1)
+    throw exitError(`completion is not available for ${shell}: use bash, zsh or fish`, 1)
   }
   io.stdout.write(script)
   return undefined

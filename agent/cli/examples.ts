@@ -57,7 +57,7 @@ const examples: Readonly<Record<string, readonly string[]>> = {
     'host inspect shop.example',
     "host inspect --format '{{.Certificate.NotAfter}}' shop.example",
   ],
-  'host ls': ['host ls', 'host ls --filter trouble=true'],
+  'host ls': ['host ls', 'host ls --filter problem=true'],
   'host retry': ['host retry shop.example'],
   'image import': ['image import rootfs.tar.gz base:1'],
   'image inspect': [`image inspect ${image}`],

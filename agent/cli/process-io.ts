@@ -248,7 +248,7 @@ async function readInputLine(options: { readonly isEchoed: boolean }): Promise<s
   const isTty = process.stdin.isTTY === true
   const isHidden = isTty && !options.isEchoed
   const noAnswer = invalid(
-    `no answer came on standard input, which is no terminal, within ${answerMsMax / 1000} s`,
+    `standard input is not a terminal, and no reply arrived within ${answerMsMax / 1000} seconds`,
   )
   const limit = isTty ? undefined : setTimeout(() => process.stdin.destroy(noAnswer), answerMsMax)
   if (isHidden) process.stdin.setRawMode(true)

@@ -11,7 +11,7 @@ import { connectFailure, parseHost } from '../cli/daemon-host.ts'
  */
 export async function dialStdio(host: string): Promise<undefined> {
   const target = parseHost(host)
-  if (target.type === 'program') throw new Error(`${host}: only a socket can be dialled from here`)
+  if (target.type === 'program') throw new Error(`${host}: dial-stdio can only connect to a socket`)
   const socket = dial(target.type === 'unix' ? { path: target.path } : target)
   const sent = pipeline(process.stdin, socket)
   try {

@@ -67,14 +67,14 @@ export async function ensureDaemon(options: EnsureDaemonOptions): Promise<boolea
     pid = startInBackground(command, logPath)
     say(`Started the agent in the background (${service}); its log is ${logPath}.`)
     say(
-      `It does not start again after a reboot: have what boots this machine run "${formatShellWords(command)}".`,
+      `The agent will not start again after a reboot. To start it at boot, make your init system run "${formatShellWords(command)}".`,
     )
   } else {
     const [program = '', ...words] = command
     const startable = isExecutable() ? startableProgram(program) : program
     if (startable !== program) {
       say(
-        `Copied this file to ${startable}: SELinux lets systemd start no program in ${dirname(program)}.`,
+        `Copied this executable to ${startable}, because SELinux does not let systemd start programs in ${dirname(program)}.`,
       )
     }
     service.install({ command: [startable, ...words], logPath, markPath: stopMarkOf(socketPath) })
@@ -118,8 +118,8 @@ export async function dismissDaemon(options: EnsureDaemonOptions): Promise<void>
  */
 function serviceFor(options: EnsureDaemonOptions): BootService | string {
   if (!options.isServiceWanted) return '--no-service'
-  if (process.getuid?.() !== 0) return 'only root installs a service'
-  return bootService() ?? 'no init runs here that it knows'
+  if (process.getuid?.() !== 0) return 'only root can install a service'
+  return bootService() ?? 'no supported init system was found'
 }
 
 function notStarted(
@@ -129,7 +129,7 @@ function notStarted(
 ): CodedError {
   const logLine = typeof service === 'string' ? undefined : service.logLine
   const where = logLine ?? `${logPath}:\n${tailOf(logPath)}`
-  return new CodedError('unavailable', `the agent did not come up at ${socketPath}; see ${where}`)
+  return new CodedError('unavailable', `the agent did not start listening on ${socketPath}; see ${where}`)
 }
 
 function isAlive(pid: number): boolean {

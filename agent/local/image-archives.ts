@@ -38,7 +38,7 @@ export const imageArchives: ImageArchives = {
       const images = found.map(({ source: config, references, layers }) => {
         const { diffIds } = parseImageDocument(Buffer.from(config).toString('utf8'))
         if (diffIds.length !== layers.length) {
-          const text = `the archive has ${layers.length} layers of the image ${references[0] ?? ''}, its configuration names ${diffIds.length}`
+          const text = `the archive has ${layers.length} layers of the image ${references[0] ?? ''}, but the image configuration lists ${diffIds.length}`
           throw new CodedError('invalid-argument', text)
         }
         return {
@@ -99,12 +99,12 @@ async function fileOf(
   } catch (error) {
     const errno = codeOf(error)
     if (errno === 'ENOSPC' || errno === 'EDQUOT') {
-      const text = `no room for the image in ${tmpdir()}: make room there, or name another folder in TMPDIR`
+      const text = `not enough space for the image in ${tmpdir()}: free some space, or set TMPDIR to another directory`
       throw new CodedError('invalid-argument', text)
     }
     const { path } = error as { readonly path?: unknown }
     if (typeof path === 'string' && path.startsWith(`${tmpdir()}/skep-`)) {
-      const text = `the image cannot be put into ${tmpdir()} on its way (${reasonOf(error)}): name another folder in TMPDIR`
+      const text = `cannot write a temporary copy of the image to ${tmpdir()} (${reasonOf(error)}): set TMPDIR to another directory`
       throw new CodedError('invalid-argument', text, { cause: error })
     }
     const words = error instanceof CodedError ? undefined : systemWords(errno)

@@ -45,7 +45,7 @@ const stateFlagRows = daemonFlagRows.filter(({ name }) => name === 'state-dir' |
 const serviceFlag: Flag = {
   name: 'no-service',
   kind: 'bool',
-  help: 'Start the agent in the background, not as a service of this machine',
+  help: 'Start the agent in the background instead of installing a system service',
 }
 
 const daemonCommandRow: CliCommand = {
@@ -66,7 +66,7 @@ const initCommandRow: CliCommand = {
   type: 'command',
   name: 'init',
   usage: '[OPTIONS]',
-  short: 'Start a cluster on this machine, and the agent if it does not run',
+  short: 'Create a cluster on this machine, and start the agent if needed',
   arguments: none,
   flags: [...initFlags, dryRunFlag, ...hostFlagRows, serviceFlag],
   ...startingAgent(async () => {
@@ -87,7 +87,7 @@ const joinCommandRow: CliCommand = {
   type: 'command',
   name: 'join',
   usage: '[OPTIONS] TOKEN [HOST:PORT...]',
-  short: 'Make this machine a node of a cluster, and start the agent if it does not run',
+  short: 'Join this machine to a cluster, and start the agent if needed',
   arguments: { min: 0, max: 8 },
   flags: [
     ...joinFlags,
@@ -111,7 +111,7 @@ const restoreCommandRow: CliCommand = {
   type: 'command',
   name: 'restore',
   usage: '[OPTIONS] FILE',
-  short: 'Make this empty machine the manager of a backup, and start the agent if it does not run',
+  short: 'Restore a cluster from a backup, with this machine as its manager',
   arguments: exactly(1),
   flags: [keyFileFlag, ...daemonFlagRows, serviceFlag],
   ...startingAgent(async () => {
@@ -127,7 +127,7 @@ const serviceUnitRow: CliCommand = {
   type: 'command',
   name: 'service-unit',
   usage: '[OPTIONS]',
-  short: 'Print the unit that starts the agent with systemd',
+  short: 'Print a systemd unit that starts the agent',
   arguments: none,
   flags: daemonFlagRows,
   run: async ({ flags, io }) => {
@@ -145,11 +145,11 @@ const uninstallRow: CliCommand = {
   short: 'Remove the agent, its containers and its state from this machine',
   arguments: none,
   flags: [
-    { name: 'force', short: 'f', kind: 'bool', help: 'Do not ask' },
+    { name: 'force', short: 'f', kind: 'bool', help: 'Do not prompt for confirmation' },
     {
       name: 'remove-volumes',
       kind: 'bool',
-      help: 'Remove volumes with a name, too, on a node without Docker',
+      help: 'Also delete named volumes and their data, on a node without Docker',
     },
     ...stateFlagRows,
   ],
@@ -172,7 +172,7 @@ const stopRow: CliCommand = {
   type: 'command',
   name: 'stop',
   usage: '[OPTIONS]',
-  short: 'Stop the agent of this machine and its containers, until somebody starts it again',
+  short: 'Stop the agent and its containers on this machine',
   arguments: none,
   flags: stateFlagRows,
   run: async (call) => {
@@ -193,13 +193,13 @@ const doctorRow: CliCommand = {
   type: 'command',
   name: 'doctor',
   usage: '[OPTIONS]',
-  short: 'Say what this machine lacks or has in the way, and what helps',
+  short: 'Check this machine for problems and suggest fixes',
   arguments: none,
   flags: [
     {
       name: 'save',
       kind: 'string',
-      help: 'Write a report to this file (.tar.gz), for whoever helps: no secrets are in it',
+      help: 'Write a support report to this file (.tar.gz); the report contains no secrets',
     },
     ...daemonFlagRows.filter(({ name }) =>
       ['state-dir', 'socket', 'listen-addr', 'docker-host'].includes(name),
@@ -222,7 +222,7 @@ const statusRow: CliCommand = {
   type: 'command',
   name: 'status',
   usage: '[OPTIONS]',
-  short: 'Say what is wrong in the cluster, and what helps; exit code 1 if anything is',
+  short: 'Show problems in the cluster and suggest fixes',
   arguments: none,
   flags: [
     listFormatFlag,
@@ -230,7 +230,7 @@ const statusRow: CliCommand = {
     {
       name: 'tell',
       kind: 'string',
-      help: 'Send it to the target of alerts in this secret, to try that; exit code 1 if it is not taken',
+      help: 'Send a test alert to the URL stored in this secret; exit with status 1 if delivery fails',
     },
   ],
   run: async (call) => {
@@ -271,15 +271,15 @@ const uiRow: CliCommand = {
   type: 'command',
   name: 'ui',
   usage: '[OPTIONS]',
-  short: 'Open the page of the cluster in a browser',
+  short: 'Open the web UI in a browser',
   arguments: none,
   flags: [
     {
       name: 'listen-addr',
       kind: 'string',
-      help: 'Serve the page at this private IP address, for a phone: only to look at',
+      help: 'Serve a read-only web UI on this private IP address (not encrypted)',
     },
-    { name: 'port', kind: 'uint', help: 'Port of the page; 0: any that is free', default: '7377' },
+    { name: 'port', kind: 'uint', help: 'Port of the web UI; 0 selects any free port', default: '7377' },
   ],
   run: async (call) => {
     // This process runs for hours and mostly forwards log lines. With a busy log, heap growth and
@@ -296,7 +296,7 @@ const licensesRow: CliCommand = {
   type: 'command',
   name: 'licenses',
   usage: '',
-  short: 'Print the licences of all that is inside this file',
+  short: 'Print the licenses of all software in this executable',
   arguments: none,
   flags: [],
   run: async ({ io }) => {
@@ -397,7 +397,7 @@ function startingAgent(
         return await command.run(started)
       } catch (error) {
         if (isNew && (await isMember(started.api))) {
-          options.say('The agent of this machine runs again, in the cluster that it was in.')
+          options.say('The agent has started again and is still a member of its previous cluster.')
         } else if (isNew && command.isOpen?.(error) !== true) await dismissDaemon(options)
         throw error
       }
@@ -446,7 +446,7 @@ function socketValues(call: CommandContext): DaemonFlagValues {
   if (!host.startsWith('unix://')) {
     throw new CodedError(
       'invalid-argument',
-      `--host ${host}: this command works on unix sockets only`,
+      `--host ${host}: this command works only with a Unix socket`,
     )
   }
   const path = host.slice('unix://'.length)
@@ -470,12 +470,12 @@ async function askToUninstall({ flags, io }: CommandContext): Promise<void> {
   if (!io.stdin.isTty) {
     throw new CodedError(
       'invalid-argument',
-      'uninstall removes everything: use --force to say so without a terminal',
+      'uninstall deletes the containers and the state of this node: use --force to confirm without a terminal',
     )
   }
   const volumes = flags.isOn('remove-volumes')
-    ? 'All volumes go too, with what is in them.'
-    : 'Volumes with a name stay.'
+    ? 'All volumes and their data will be deleted too.'
+    : 'Named volumes are kept.'
   io.stdout.write(
     `WARNING! This removes the agent, the containers that it runs and all state from this machine. ${volumes}\nAre you sure you want to continue? [y/N] `,
   )

@@ -60,7 +60,7 @@ export const localFiles: LocalFiles = {
         if (path === '') return
         // The layer writer would treat a ".wh." name as a whiteout, which deletes another file.
         if (/(^|\/)\.wh\.[^/]*$/.test(path)) {
-          const text = `${entry.path} cannot be copied: its name begins with .wh.; take it as an archive (-)`
+          const text = `${entry.path} cannot be copied because its name begins with .wh.; use - as the destination to get a tar archive`
           throw new CodedError('invalid-argument', text)
         }
         const target = entry.type === 'hard-link' ? renamed(entry.target) : entry.target

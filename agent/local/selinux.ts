@@ -49,7 +49,7 @@ export function startableProgram(program: string, host = thisHost): string {
   const mayStart = (path: string): boolean => /:(bin|usr|\w+_exec)_t(:|$)/.test(labelOf(path) ?? '')
   if (!isEnforcing() || mayStart(program)) return program
   if (existsSync(place) && !isSameText(place, program)) {
-    const text = `SELinux lets systemd start no program in ${dirname(program)}, and ${place} is another one: run "cp ${program} ${place}", then "${place} init" or "${place} join"`
+    const text = `SELinux does not let systemd start programs in ${dirname(program)}, and ${place} is a different program: run "cp ${program} ${place}", then "${place} init" or "${place} join"`
     throw new CodedError('conflict', text)
   }
   if (existsSync(place) && mayStart(place)) return place

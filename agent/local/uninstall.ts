@@ -53,7 +53,7 @@ export async function uninstall(options: UninstallOptions): Promise<void> {
   })
   const runtime = { directory: join(stateDirectory, 'runtime'), files, clock }
   const ended = await eraseRuntime(runtime)
-  if (ended > 0) say(`Ended ${ended} containers.`)
+  if (ended > 0) say(`Stopped ${ended} containers.`)
   eraseHostNetwork(stateDirectory, say)
   await eraseTaskFiles(stateDirectory, dirname(socketPath))
   eraseMemory(`${socketPath}.kept`)
@@ -65,11 +65,11 @@ export async function uninstall(options: UninstallOptions): Promise<void> {
   if (socketPath === defaultSocket) removeIfEmpty(dirname(socketPath))
   if (volumes.length > 0) {
     say(`Kept volumes in ${join(runtime.directory, 'volumes')}: ${volumes.join(', ')}.`)
-    say('The next agent here has them; "agent uninstall --remove-volumes" removes them.')
+    say('A new agent on this machine can use these volumes. To delete them and their data, run "agent uninstall --remove-volumes".')
   }
-  const what = removed.length === 0 ? 'Nothing of it was here' : `Removed ${removed.join(' and ')}`
-  const but = volumes.length === 0 ? '' : ', but for these'
-  say(`${what}${but}. This executable is yours to delete.`)
+  const what = removed.length === 0 ? 'No agent state was found' : `Removed ${removed.join(' and ')}`
+  const but = volumes.length === 0 ? '' : ', except for these volumes'
+  say(`${what}${but}. You can now delete this executable.`)
 }
 
 /** Removes a file or a directory tree, except for the paths in `kept`. */
@@ -89,7 +89,7 @@ function removeAll(path: string): void {
   const mounts = mountPoints('self')
   const inside = mounts.find((each) => each.startsWith(`${path}/`))
   if (inside !== undefined) {
-    const text = `${path} is not removed: a disk is mounted at ${inside}; unmount it, and run this again`
+    const text = `cannot remove ${path}: a file system is mounted at ${inside}; unmount it and run this command again`
     throw new CodedError('failed-precondition', text)
   }
   const parts = mounts.includes(path) ? readdirSync(path).map((name) => join(path, name)) : [path]
@@ -116,7 +116,7 @@ function eraseHostNetwork(stateDirectory: string, say: (line: string) => void): 
   if (kept.length === 0) return
   const versions = kept.map((version) => `IPv${version}`).join(' and ')
   say(
-    `This host keeps forwarding ${versions} until its next boot: the containers of another engine need that.`,
+    `${versions} forwarding stays enabled until the next boot, because the containers of another engine need it.`,
   )
 }
 

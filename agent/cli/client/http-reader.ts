@@ -90,7 +90,7 @@ export class HttpReader {
   finish(): readonly HttpPart[] {
     if (this.#state === 'end') return []
     if (this.#state !== 'untilClose') {
-      throw new CodedError('damaged-data', 'the connection ended before the answer did')
+      throw new CodedError('damaged-data', 'the connection closed before the response was complete')
     }
     this.#state = 'end'
     return [{ type: 'end' }]
@@ -115,7 +115,7 @@ export class HttpReader {
       case 'trailer':
         return this.#readLine(bytes, parts)
       case 'end':
-        throw new CodedError('damaged-data', `${bytes.length} bytes after the end of the answer`)
+        throw new CodedError('damaged-data', `${bytes.length} unexpected bytes after the end of the response`)
       default:
         return this.#state satisfies never
     }
@@ -127,7 +127,7 @@ export class HttpReader {
     const [first = '', ...lines] = bytes.toString('latin1', 0, end).split('\r\n')
     const status = statusPattern.exec(first)
     if (status === null) {
-      throw new CodedError('damaged-data', `not an HTTP answer: ${first.slice(0, 80)}`)
+      throw new CodedError('damaged-data', `not an HTTP response: ${first.slice(0, 80)}`)
     }
     const head = { status: Number(status[2]), headers: parseHeaders(lines) }
     // A 1xx response is skipped because the final response follows it. The exception, 101, cannot
@@ -148,10 +148,10 @@ export class HttpReader {
     if (this.#isHeadOnly || status === 204 || status === 304) this.#state = 'end'
     else if (coding?.toLowerCase() === 'chunked') this.#state = 'chunkSize'
     else if (coding !== undefined) {
-      throw new CodedError('damaged-data', `an answer in the coding ${coding}`)
+      throw new CodedError('damaged-data', `the response has the unsupported transfer encoding ${coding}`)
     } else if (length !== undefined) {
       if (!lengthPattern.test(length)) {
-        throw new CodedError('damaged-data', `an answer of content-length ${length}`)
+        throw new CodedError('damaged-data', `the response has the invalid content-length ${length}`)
       }
       this.#missingBytes = Number(length)
       this.#state = this.#missingBytes === 0 ? 'end' : 'sized'
@@ -181,12 +181,12 @@ export class HttpReader {
     if (this.#state === 'chunkSize') {
       const size = sizePattern.exec(line)?.[1]
       if (size === undefined) {
-        throw new CodedError('damaged-data', `a chunk of size ${line.slice(0, 40)}`)
+        throw new CodedError('damaged-data', `the response has the invalid chunk size ${line.slice(0, 40)}`)
       }
       this.#missingBytes = Number.parseInt(size, 16)
       this.#state = this.#missingBytes === 0 ? 'trailer' : 'chunk'
     } else if (this.#state === 'chunkEnd') {
-      if (line !== '') throw new CodedError('damaged-data', 'a chunk is longer than its size says')
+      if (line !== '') throw new CodedError('damaged-data', 'a chunk is longer than its declared size')
       this.#state = 'chunkSize'
     } else if (line === '') {
       this.#state = 'end'
@@ -198,7 +198,7 @@ export class HttpReader {
   #keep(bytes: Buffer, bytesMax: number): undefined {
     if (bytes.length > bytesMax) {
       const what = this.#state === 'head' ? 'head' : 'line'
-      throw new CodedError('damaged-data', `a ${what} of the answer is over ${bytesMax} bytes`)
+      throw new CodedError('damaged-data', `a ${what} of the response exceeds ${bytesMax} bytes`)
     }
     this.#kept = bytes
   }

@@ -321,7 +321,7 @@ function formatHead(request: HttpRequest, host: string): string {
   // biome-ignore lint/suspicious/noControlCharactersInRegex: these are what must not be in a line.
   const bad = lines.find((line) => /[\x00-\x08\x0a-\x1f\x7f]/.test(line))
   if (bad !== undefined || path.includes(' ')) {
-    throw new CodedError('invalid-argument', `not a request line: ${JSON.stringify(bad ?? path)}`)
+    throw new CodedError('invalid-argument', `invalid request line or header: ${JSON.stringify(bad ?? path)}`)
   }
   return `${lines.join('\r\n')}\r\n\r\n`
 }
@@ -329,7 +329,7 @@ function formatHead(request: HttpRequest, host: string): string {
 /** Returns the error for a request body that cannot be read, as opposed to a broken connection. */
 function unreadable(cause: unknown): CodedError {
   const reason = reasonOf(cause)
-  return new CodedError('invalid-argument', `what is to be sent cannot be read: ${reason}`, {
+  return new CodedError('invalid-argument', `cannot read the data to send: ${reason}`, {
     cause,
   })
 }

@@ -55,7 +55,7 @@ export async function explainingAge<T>(answer: Promise<T>): Promise<T> {
     const isNoPage = hasCode(error, 'not-found') && error.message.includes('page not found')
     if (!isNoPage && !hasCode(error, 'not-supported')) throw error
     const text =
-      'the agent that answers knows no host names: upgrade it ("agent version" shows both sides)'
+      'this agent is too old to support host names: upgrade it ("agent version" shows the client and server versions)'
     throw new CodedError('not-supported', text)
   }
 }

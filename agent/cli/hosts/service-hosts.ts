@@ -97,7 +97,7 @@ async function tolerating(
     return await ask({ service: services })
   } catch (error) {
     if (!hasCode(error, 'not-supported')) {
-      writeWarning(io, `host names are not shown: ${messageOf(error)}`)
+      writeWarning(io, `Host names cannot be shown: ${messageOf(error)}`)
     }
     return noHosts
   }

@@ -103,7 +103,7 @@ export const imageCommands: readonly CliCommand[] = [
     short: 'Download an image from a registry',
     arguments: exactly(1),
     flags: [
-      { name: 'platform', kind: 'string', help: 'Platform of the image, as linux/arm64' },
+      { name: 'platform', kind: 'string', help: 'Platform of the image, such as linux/arm64' },
       quietFlag,
     ],
     run: async (context) => (await import('./images.ts')).pullImage(context),
@@ -112,19 +112,19 @@ export const imageCommands: readonly CliCommand[] = [
     type: 'command',
     name: 'push',
     usage: '[OPTIONS] [NAME[:TAG]]',
-    short: 'Bring an image of this machine to the node of --host, without a registry',
+    short: 'Copy an image from this machine to the manager given by --host, without a registry',
     arguments: between(0, 1),
     flags: [
       {
         name: 'input',
         short: 'i',
         kind: 'string',
-        help: 'Take it from a tar archive, or from STDIN (-)',
+        help: 'Read the image from a tar archive, or from STDIN (-)',
       },
       {
         name: 'from',
         kind: 'string',
-        help: "Socket of the engine that has it (default this machine's Docker, else its agent)",
+        help: "Socket of the engine that has the image (default: this machine's Docker, then its agent)",
       },
       quietFlag,
     ],

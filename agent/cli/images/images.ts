@@ -97,7 +97,7 @@ async function authIfAny(io: CliIo, image: string): Promise<string> {
   try {
     return await registryAuth(io, image)
   } catch (error) {
-    writeWarning(io, `${messageOf(error)}; pulling without a login`)
+    writeWarning(io, `${messageOf(error)}; pulling without credentials`)
     return formatRegistryAuth(undefined)
   }
 }

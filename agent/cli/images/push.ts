@@ -73,9 +73,9 @@ export async function pushImages(context: CommandContext): Promise<undefined> {
   const input = flags.text('input')
   if (name !== '' && parseImage(name) === undefined) throw exitError(imageFault(name), 1)
   if (name.includes('@')) {
-    throw exitError(`${name} is a digest, which only a registry gives: push it by a tag`, 1)
+    throw exitError(`${name} is a digest reference, which only a registry can resolve: push the image by its tag`, 1)
   }
-  if (name === '' && input === '') throw exitError('name an image, or an archive with --input', 1)
+  if (name === '' && input === '') throw exitError('specify an image name, or an archive with --input', 1)
   if (input !== '' && flags.isSet('from')) {
     throw exitError('conflicting options: cannot specify both --input and --from', 1)
   }
@@ -96,7 +96,7 @@ export async function pushImages(context: CommandContext): Promise<undefined> {
   else await pushArchive(target, { input, name })
   const registry = parseImage(name)?.domain ?? 'docker.io'
   if (!['docker.io', 'localhost'].includes(registry) && !flags.isOn('quiet')) {
-    writeLine(io.stderr, `The registry ${registry} has been sent nothing: docker push does that.`)
+    writeLine(io.stderr, `The image was not uploaded to the registry ${registry}. Use "docker push" to do that.`)
   }
   return undefined
 }
@@ -105,7 +105,7 @@ export async function pushImages(context: CommandContext): Promise<undefined> {
 function checkRole({ Name, Swarm }: InfoJson, host: string): void {
   if (Swarm?.LocalNodeState !== 'active' || Swarm.ControlAvailable === true) return
   const managers = (Swarm.RemoteManagers ?? []).map(({ Addr = '' }) => Addr.replace(/:\d+$/, ''))
-  const text = `node ${Name ?? ''} [${host}] is a worker, and only managers say what an image's name stands for`
+  const text = `node ${Name ?? ''} [${host}] is a worker, and only managers can assign a name to an image`
   throw exitError(`${text}: push to a manager (${managers.join(', ')})`, 1)
 }
 
@@ -123,7 +123,7 @@ async function pushArchive(
     const wanted = name === '' ? images : [findNamed(images, withDefaultTag(name))]
     const nameless = wanted.find(({ references }) => references.length === 0)
     if (nameless !== undefined) {
-      throw exitError('an image of the archive has no name: give one behind the command', 1)
+      throw exitError('an image in the archive has no name: give a name as the argument of this command', 1)
     }
     target.begin()
     for (const image of wanted) await send(target, image, await findLayers(target, image))
@@ -141,7 +141,7 @@ function findNamed(images: readonly ArchivedImage[], name: string): ArchivedImag
   const image = found ?? (images.length === 1 ? images[0] : undefined)
   if (image !== undefined) return { ...image, references: [shortName(name)] }
   const names = images.flatMap(({ references }) => references)
-  throw exitError(`the archive has no image ${name}, but ${names.join(', ')}`, 1)
+  throw exitError(`the archive has no image ${name}; it contains ${names.join(', ')}`, 1)
 }
 
 function shortName(name: string): string {
@@ -156,7 +156,7 @@ async function pushFromEngine(target: Target, name: string): Promise<void> {
   try {
     const there = await inspect(context.api, name)
     if (there?.Id === image.Id) {
-      write({ id: '', message: `${name}: is there already: ${image.Id}` })
+      write({ id: '', message: `${name}: already exists on the node: ${image.Id}` })
       return
     }
     const layers = (image.RootFS?.Layers ?? []).map((diffId) => ({ diffId }))
@@ -166,7 +166,7 @@ async function pushFromEngine(target: Target, name: string): Promise<void> {
     const { images, close } = await archives.open(body, options)
     try {
       const [found] = images
-      if (found === undefined) throw new CodedError('not-found', `${engine.host} has sent no image`)
+      if (found === undefined) throw new CodedError('not-found', `${engine.host} sent an archive without an image`)
       await send(target, { ...found, references: [shortName(name)] }, known)
     } finally {
       close()
@@ -200,9 +200,9 @@ async function findEngine(
     }
     engine.close()
   }
-  if (asked.length > 0) throw exitError(`No such image: ${name} (asked ${asked.join(', ')})`, 1)
-  const text = `no engine answers on this machine (${hosts.join(', ')})`
-  throw exitError(`${text}: name one with --from, or an archive with --input`, 1)
+  if (asked.length > 0) throw exitError(`No such image: ${name} (searched ${asked.join(', ')})`, 1)
+  const text = `no container engine is reachable on this machine (${hosts.join(', ')})`
+  throw exitError(`${text}: specify an engine with --from, or an archive with --input`, 1)
 }
 
 async function inspect(api: ApiClient, name: string): Promise<InspectedJson | undefined> {
@@ -328,8 +328,8 @@ async function load(target: Target, image: ArchivedImage, count: number): Promis
     // An error without a cause was reported by the node itself, so the connection did not break.
     if (!isBroken || error.cause === undefined) throw error
     const { host } = target.context.api
-    const help = target.isPartial ? 'push again, and it goes on where it was' : 'push again'
-    const text = `the connection to ${host} broke off (${reasonOf(error.cause)}): ${help}`
+    const help = target.isPartial ? 'run the command again to resume the push' : 'run the command again'
+    const text = `the connection to ${host} was lost (${reasonOf(error.cause)}): ${help}`
     throw new CodedError('unavailable', text, { cause: error })
   }
 }
@@ -356,7 +356,7 @@ async function loadOnce(
   const [, loaded = ''] = /^Loaded image(?: ID)?: (\S+)/m.exec(said) ?? []
   const found = loaded === '' ? undefined : await inspect(api, loaded)
   if (found === undefined) {
-    throw new CodedError('engine', `the node has not taken the image: ${said.trim() || 'no word'}`)
+    throw new CodedError('engine', `the node did not load the image: ${said.trim() || 'no reason was given'}`)
   }
   for (const { diffId } of layers.slice(count)) write({ id: truncateId(diffId), action: 'Pushed' })
   return found.Id

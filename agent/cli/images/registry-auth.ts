@@ -111,7 +111,7 @@ async function askHelper(
   const wrong = (why: string): CodedError =>
     new CodedError(
       'invalid-argument',
-      `no login for ${asked.registry}: ${program}, which ${asked.path} names, ${why}`,
+      `no credentials for ${asked.registry}: ${program}, which is configured in ${asked.path}, ${why}`,
     )
   const options = { input: address, timeoutMs: helperMsMax }
   const { output, failure } = await io.runProgram([program, 'get'], options)
@@ -121,9 +121,9 @@ async function askHelper(
     throw wrong(said === '' ? failure : `${failure}: ${shownText(said, 200)}`)
   }
   const fields = fieldsOf(said)
-  if (fields === undefined) throw wrong('answers with no JSON')
+  if (fields === undefined) throw wrong('did not print JSON')
   const [user, secret] = [fields['username'], fields['secret']]
-  if (typeof user !== 'string' || typeof secret !== 'string') throw wrong('answers without a login')
+  if (typeof user !== 'string' || typeof secret !== 'string') throw wrong('did not print a user name and a secret')
   const none = { user: '', password: '', identityToken: '', registryToken: '' }
   if (user === tokenUser) return { ...none, identityToken: secret }
   return user === '' && secret === '' ? undefined : { ...none, user, password: secret }

@@ -46,7 +46,7 @@ export async function logIn(context: CommandContext): Promise<undefined> {
 export async function logOut({ api, args, io }: CommandContext): Promise<undefined> {
   const registry = registryOf(args[0] ?? '')
   await api.delete(`/skep/logins/${encodeURIComponent(registry)}`)
-  writeLine(io.stdout, `Removed the login of all nodes for ${registry}`)
+  writeLine(io.stdout, `Removed the credentials for ${registry} from all nodes`)
   return undefined
 }
 
@@ -73,17 +73,17 @@ async function askForLogin(
   if (given !== '') {
     if (isPiped)
       throw exitError('conflicting options: cannot specify both --password and --password-stdin', 1)
-    if (user === '') throw exitError('--password needs a user: --username USER', 1)
-    writeWarning(io, 'other users of this machine can see --password: use --password-stdin')
+    if (user === '') throw exitError('--password requires --username', 1)
+    writeWarning(io, 'Other users of this machine can see the value of --password. Use --password-stdin instead.')
     return { username: user, password: given }
   }
-  if (isPiped && user === '') throw exitError('--password-stdin needs a user: --username USER', 1)
+  if (isPiped && user === '') throw exitError('--password-stdin requires --username', 1)
   if (!isPiped && !io.stdin.isTty) {
-    throw exitError('there is no terminal to ask for the password: give it by --password-stdin', 1)
+    throw exitError('cannot prompt for the password without a terminal: use --password-stdin', 1)
   }
   const username = user === '' ? await ask(io, `Username for ${registry}: `) : user
   const password = isPiped ? await readPassword(io) : await askSecretly(io, 'Password: ')
-  if (username === '' || password === '') throw exitError('a login needs a user and a password', 1)
+  if (username === '' || password === '') throw exitError('the user name and the password must not be empty', 1)
   return { username, password }
 }
 
@@ -96,7 +96,7 @@ async function ask(io: CliIo, question: string): Promise<string> {
 async function readPassword(io: CliIo): Promise<string> {
   const bytes = await io.stdin.readAll(passwordBytesMax + 1)
   if (bytes.length > passwordBytesMax) {
-    throw exitError(`--password-stdin: a password has at most ${passwordBytesMax} bytes`, 1)
+    throw exitError(`--password-stdin: the password exceeds the limit of ${passwordBytesMax} bytes`, 1)
   }
   try {
     return decodeTextFile(bytes).replace(/\r?\n$/, '')

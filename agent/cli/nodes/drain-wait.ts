@@ -29,7 +29,7 @@ export async function waitUntilEmpty(api: ApiClient, io: CliIo, nodeId: string):
       last = text
       await io.sleep(pollEveryMs, signal).catch(() => undefined)
       if (signal.aborted) {
-        throw exitError(`${text}\nThe drain goes on without this command.`, 130)
+        throw exitError(`${text}\nThe node continues to drain in the background.`, 130)
       }
     }
   })

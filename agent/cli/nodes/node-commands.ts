@@ -90,7 +90,7 @@ export const nodeCommands: readonly CliCommand[] = [
       {
         name: 'wait',
         kind: 'bool',
-        help: 'With --availability drain: return when no task runs there any more',
+        help: 'With --availability drain, wait until all tasks on the node have stopped',
       },
       { name: 'label-add', kind: 'list', help: 'Add or update a node label ("key=value")' },
       { name: 'label-rm', kind: 'list', help: 'Remove a node label if exists' },

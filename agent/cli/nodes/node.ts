@@ -143,7 +143,7 @@ function setRole(
   const { io } = context
   return changeNode(context, name, (node) => {
     if (node.Spec?.Role !== role) return { ...node.Spec, Role: role }
-    writeLine(io.stdout, `Node ${node.ID} is already a ${role}.`)
+    writeLine(io.stdout, `Node ${name} is already a ${role}.`)
     return undefined
   })
 }

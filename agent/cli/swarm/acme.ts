@@ -21,7 +21,7 @@ export interface AcmeRequest {
  */
 export function acmeRequest({ flags }: Pick<CommandContext, 'flags'>): AcmeRequest | undefined {
   if (!flags.isSet('acme', 'acme-eab')) return undefined
-  if (!flags.isSet('acme')) throw exitError('--acme-eab needs an authority: give --acme URL too', 1)
+  if (!flags.isSet('acme')) throw exitError('--acme-eab requires an ACME server: add --acme URL', 1)
   const directory = flags.text('acme')
   const { before: keyId, after: key } = cut(flags.text('acme-eab'), ':')
   const isBound = flags.isSet('acme-eab')

@@ -25,13 +25,13 @@ export async function backupSwarm({ api, args, flags, io }: CommandContext): Pro
     size = bytes.length
     return bytes
   })
-  io.stdout.write(`Saved the cluster to ${path}, ${size} bytes.\n`)
+  io.stdout.write(`Saved the cluster state to ${path} (${size} bytes).\nThe backup contains neither volume data nor images. Back up your volumes separately.\n`)
   if (made !== undefined) {
     io.stdout.write(
-      `\nIt can be decrypted with this key only, which is stored nowhere else:\n\n    ${made}\n\n` +
-        `Keep it apart from the file. A file with a key of your own can be named by --key-file.\n`,
+      `\nYou need this key to restore the backup. The key is not stored anywhere else:\n\n    ${made}\n\n` +
+        `Store the key separately from the backup. To use your own key instead, pass --key-file.\n`,
     )
-  } else if (key === '') io.stdout.write("It can be decrypted with the cluster's unlock key.\n")
+  } else if (key === '') io.stdout.write("You need the cluster's unlock key to restore the backup.\n")
   return undefined
 }
 
@@ -51,9 +51,9 @@ export async function restoreSwarm({ api, args, flags, io }: CommandContext): Pr
     query: { advertise: advertise === '' ? undefined : advertise },
   })
   const lines = [
-    `This machine is manager ${nodeId} now, alone, with all that was saved.`,
-    'Workers that can be reached from here follow by themselves. Those that were managers beside it have to leave and join again.',
-    'The machine that was backed up must not run again: if it still does, stop it.',
+    `Restored the cluster state. This machine (node ${nodeId}) is now the only manager.`,
+    'Workers that are reachable from this machine reconnect automatically. The other former managers must leave the cluster and join it again.',
+    'The machine on which the backup was made must not run again. If it is still running, stop it.',
   ]
   io.stdout.write(`${lines.join('\n')}\n`)
   return undefined
@@ -77,6 +77,6 @@ async function readKeyFile(io: CliIo, path: string): Promise<string> {
   const key = decodeTextFile(await io.readFile(path, 1_024)).trim()
   if (/^SWMKEY-1-\S+$/.test(key)) return key
   throw invalid(
-    `--key-file ${path}: it has to hold a key as "agent swarm unlock-key -q" prints it, SWMKEY-1-...`,
+    `--key-file ${path}: the file must contain a key of the form SWMKEY-1-..., as printed by "agent swarm unlock-key -q"`,
   )
 }

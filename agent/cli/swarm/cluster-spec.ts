@@ -103,7 +103,7 @@ function readLink(text: string): TrafficProfile {
   const link = trafficProfiles.find((each) => each === text)
   if (link !== undefined) return link
   throw exitError(
-    `invalid link ${JSON.stringify(text)}, only ${trafficProfiles.join(' and ')} are known`,
+    `invalid link ${JSON.stringify(text)}, only ${trafficProfiles.join(' and ')} are supported`,
     1,
   )
 }

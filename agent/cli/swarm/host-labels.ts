@@ -34,12 +34,12 @@ export async function prepareHostLabels(context: CommandContext): Promise<() => 
     writeWarnings(io, await api.post<WarningsJson | undefined>(path, { body: { Proxy: proxy } }))
   if (proxy === 'none') return set
   if (found.Routes.length > 0) io.stdout.write(formatRoutes(found))
-  else writeLine(io.stdout, `No service has labels of ${proxy} that would be served.`)
+  else writeLine(io.stdout, `No service has ${proxy} labels that Skep would serve.`)
   for (const { ServiceName, Message } of found.Warnings) {
     writeWarning(io, `service ${ServiceName}: ${Message}`)
   }
   if (found.Obstacle !== '') throw exitError(found.Obstacle, 1)
-  const warning = `WARNING! What the labels of ${proxy} name, now or later, answers everybody on ports 80 and 443 of all nodes. Passwords and lists of addresses in the proxy's own configuration hold no more.`
+  const warning = `WARNING! All current and future routes in ${proxy} labels become public on ports 80 and 443 of all nodes. Passwords and IP allowlists in the proxy's own configuration no longer apply.`
   if (!io.stdin.isTty) writeLine(io.stderr, warning)
   else if (!(await confirm(io, warning))) throw exitError('Nothing was changed.', 1)
   return set

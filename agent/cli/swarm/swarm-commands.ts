@@ -84,7 +84,7 @@ const caCommand: CliCommand = {
     {
       name: 'compromised',
       kind: 'bool',
-      help: 'The current CA key is compromised: workers must join again, and are listed',
+      help: 'Treat the current CA key as compromised, and list the workers, which must join again',
     },
     {
       name: 'detach',
@@ -136,7 +136,7 @@ export const swarmCommands: readonly CliCommand[] = [
       {
         name: 'name',
         kind: 'string',
-        help: 'What the cluster is called in alerts, by status and on its page ("": as its first manager)',
+        help: 'Name of the cluster in alerts, "agent status" and the web UI ("" uses the name of the first manager)',
       },
       {
         name: 'offline-secrets',
@@ -147,7 +147,7 @@ export const swarmCommands: readonly CliCommand[] = [
       {
         name: 'host-labels',
         kind: 'string',
-        help: 'Serve the host names in the labels of a proxy, in its place ("traefik", "caddy", "none")',
+        help: 'Serve the host names in the labels of a reverse proxy, instead of that proxy ("traefik", "caddy", "none")',
       },
       ...swarmFlags,
     ],
@@ -165,14 +165,14 @@ export const clusterCommands: readonly CliCommand[] = [
     type: 'command',
     name: 'recover',
     usage: '[OPTIONS]',
-    short: 'Recover the cluster on this manager after the majority of managers was lost',
+    short: 'Recover from a loss of quorum by making this node the only manager',
     arguments: none,
     flags: [
       dryRunFlag,
       {
         name: 'yes-the-others-are-gone',
         kind: 'bool',
-        help: 'Recover even if other managers still answer or have nodes that follow them',
+        help: 'Recover even if other managers are still reachable or have nodes connected to them',
       },
       {
         name: 'advertise-addr',
@@ -186,7 +186,7 @@ export const clusterCommands: readonly CliCommand[] = [
     type: 'command',
     name: 'backup',
     usage: '[OPTIONS] FILE',
-    short: 'Save the cluster to an encrypted file, for "agent restore"',
+    short: 'Save the cluster state to an encrypted file (no volume data or images)',
     arguments: exactly(1),
     flags: [keyFileFlag],
     run: async (context) => (await import('./backup.ts')).backupSwarm(context),
@@ -194,7 +194,7 @@ export const clusterCommands: readonly CliCommand[] = [
   {
     ...joinTokenCommand,
     name: 'token',
-    short: 'Show how to add a worker or a manager',
+    short: 'Print the command that adds a worker or a manager',
     run: async (context) => (await import('./join-tokens.ts')).showToken(context),
   },
 ]

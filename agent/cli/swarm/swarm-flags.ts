@@ -7,13 +7,13 @@ export const caFlags: readonly Flag[] = [
   {
     name: 'cert-expiry',
     kind: 'duration',
-    help: `Validity period for node certificates ${durationUnits}`,
+    help: `Accepted for compatibility with Docker; node certificates do not expire ${durationUnits}`,
     default: '2160h0m0s',
   },
   {
     name: 'external-ca',
     kind: 'externalCa',
-    help: 'Specifications of one or more certificate signing endpoints',
+    help: 'Not supported; Skep always uses its built-in CA and rejects this flag',
   },
 ]
 export const swarmFlags: readonly Flag[] = [
@@ -45,17 +45,17 @@ export const swarmFlags: readonly Flag[] = [
   {
     name: 'link',
     kind: 'string',
-    help: 'Kind of network between the nodes ("lan", "metered": fewer heartbeats, failures noticed later)',
+    help: 'Type of network between the nodes ("lan", "metered"); metered sends fewer heartbeats and detects failures later',
   },
   {
     name: 'acme',
     kind: 'string',
-    help: 'URL of the ACME directory that certificates of host names come from, or "off" (at first: Let\'s Encrypt)',
+    help: 'Directory URL of the ACME server that issues HTTPS certificates, or "off" (a new cluster uses Let\'s Encrypt)',
   },
   {
     name: 'acme-eab',
     kind: 'string',
-    help: 'External account binding, if that authority wants one (format: "<kid>:<key>")',
+    help: 'External account binding, if the ACME server requires one (format: "<kid>:<key>")',
   },
   ...caFlags,
 ]
@@ -130,5 +130,5 @@ export const joinFlags: readonly Flag[] = [
 export const keyFileFlag: Flag = {
   name: 'key-file',
   kind: 'string',
-  help: 'File with the key of the backup (default: the unlock key, or a new one that is shown)',
+  help: 'File that contains the encryption key of the backup',
 }

@@ -33,7 +33,7 @@ export async function initSwarm(context: CommandContext): Promise<undefined> {
   const { api, flags, io } = context
   if (flags.isSet('dry-run') && flags.isOn('dry-run')) {
     if (flags.isOn('force-new-cluster')) return recoverSwarm(context)
-    throw exitError('--dry-run goes with --force-new-cluster', 1)
+    throw exitError('--dry-run requires --force-new-cluster', 1)
   }
   const request = await initRequest(context)
   const acme = acmeRequest(context)
@@ -50,7 +50,7 @@ export async function initSwarm(context: CommandContext): Promise<undefined> {
   // The ACME settings are sent last, so that a failure cannot prevent the unlock key from being
   // shown.
   if (acme !== undefined) {
-    const what = 'the cluster is made, but "agent swarm update --acme" has to be said again'
+    const what = 'the cluster was created, but the ACME server was not set; run "agent swarm update --acme URL"'
     await attempt(what, () => sendAcme(context, acme))
   }
   return undefined
@@ -107,7 +107,7 @@ export function joinRequest({ args, flags }: Pick<CommandContext, 'args' | 'flag
   const [token = '', ...remotes] = flag === '' ? args : [flag, ...args]
   if (token === '') {
     throw exitError(
-      'a token is needed: run `agent token worker` on a manager and use the line that it prints',
+      'a join token is required: run "agent token worker" on a manager, and run the command that it prints',
       1,
     )
   }

@@ -53,7 +53,7 @@ async function search(api: ApiClient, name: string): Promise<InspectedObject> {
       return await get(api, kind, name)
     } catch (error) {
       if (hasCode(error, 'unavailable') && kind.isOfCluster === true && (await isNoManager(api))) {
-        throw exitError(`No such object: ${name} (only managers know those of the cluster)`, 1)
+        throw exitError(`No such object: ${name} (only managers can look up cluster objects)`, 1)
       }
       // The search continues after an invalid image name, because it may be a valid service name.
       const isNoImage = kind.name === 'image' && hasCode(error, 'bad-request')

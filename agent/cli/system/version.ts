@@ -61,7 +61,7 @@ export async function showVersion({ api, flags, io }: CommandContext): Promise<n
   else io.stdout.write(`${alignColumns(formatVersions(client, server), versionShape)}\n`)
   if (error === undefined) return 0
   if (error instanceof CodedError && error.detail['isConnect'] === true) {
-    if (format === '') writeLine(io.stdout, `\nServer: none answers at ${api.host}`)
+    if (format === '') writeLine(io.stdout, `\nServer: no agent is reachable at ${api.host}`)
     return 0
   }
   throw exitError(messageOf(error), 1)

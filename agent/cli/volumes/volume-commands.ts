@@ -4,7 +4,7 @@ import { atLeast, between, type CliCommand, none } from '../command.ts'
 import { filterFlag, inspectFormatFlag, listFormatFlag } from '../flags/common-flags.ts'
 import type { Flag } from '../flags/flags.ts'
 
-const nodeFlag: Flag = { name: 'node', kind: 'string', help: 'Only on this node (default all)' }
+const nodeFlag: Flag = { name: 'node', kind: 'string', help: 'Limit the command to this node (default: all nodes)' }
 
 export const volumeCommands: readonly CliCommand[] = [
   {
@@ -29,7 +29,7 @@ export const volumeCommands: readonly CliCommand[] = [
         help: 'Set driver specific options',
         default: 'map[]',
       },
-      { name: 'node', kind: 'string', help: 'On this node (default the one that answers)' },
+      { name: 'node', kind: 'string', help: 'Node on which to create the volume (default: the current node)' },
     ],
     run: async (context) => (await import('./volumes.ts')).createVolume(context),
   },
@@ -51,7 +51,7 @@ export const volumeCommands: readonly CliCommand[] = [
     arguments: none,
     flags: [
       { name: 'quiet', short: 'q', kind: 'bool', help: 'Only display volume names' },
-      { name: 'size', short: 's', kind: 'bool', help: 'Display sizes, counted file by file' },
+      { name: 'size', short: 's', kind: 'bool', help: 'Display volume sizes (slow for volumes with many files)' },
       listFormatFlag,
       { ...filterFlag, help: 'Provide filter values (e.g. "dangling=true")' },
       nodeFlag,
@@ -89,7 +89,7 @@ export const volumeCommands: readonly CliCommand[] = [
         name: 'force',
         short: 'f',
         kind: 'bool',
-        help: 'Force the removal of one or more volumes, also of those whose node or disk is away',
+        help: 'Force the removal of one or more volumes, even if their node or disk is unavailable',
       },
       nodeFlag,
     ],

@@ -47,7 +47,7 @@ async function nodeQuery({ api, flags }: CommandContext): Promise<Query> {
   if (!flags.isSet('node')) return {}
   // An empty value is rejected, so that an unset shell variable cannot remove volumes from all
   // nodes.
-  if (name === '') throw exitError('--node is empty: name a node, or leave the flag out', 1)
+  if (name === '') throw exitError('--node is empty: specify a node, or omit the flag', 1)
   const reference = await nodeReference(api, name)
   try {
     const node = await api.get<NodeJson>(`/nodes/${encodeURIComponent(reference)}`)
@@ -63,7 +63,7 @@ function warnOfMissed({ io }: CommandContext, { Missed = [] }: MissedJson): void
   // Duplicates are removed because a machine that has rejoined also appears under its former node
   // IDs.
   const texts = Missed.map(
-    ({ Hostname, Reason }) => `volumes of ${Hostname} are missing: ${Reason}`,
+    ({ Hostname, Reason }) => `Volumes on ${Hostname} are not included: ${Reason}`,
   )
   for (const text of new Set(texts)) writeWarning(io, text)
 }
@@ -131,7 +131,7 @@ function formatStatus({ State, Tasks = [] }: VolumeJson): string {
   const waiting = names === '' ? '' : `, ${names} ${Tasks.length === 1 ? 'waits' : 'wait'}`
   if (State === 'used') return names === '' ? 'In use' : `In use by ${names}`
   if (State === 'missing') return `Missing${waiting}`
-  if (State === 'unreachable') return `Node does not answer${waiting}`
+  if (State === 'unreachable') return `Node unreachable${waiting}`
   return ''
 }
 
@@ -192,7 +192,7 @@ export async function pruneVolumes(context: CommandContext): Promise<undefined> 
   const isAll = flags.isOn('all')
   const what = isAll ? 'all local volumes' : 'anonymous local volumes'
   const where = flags.text('node') === '' ? 'all nodes' : `node ${flags.text('node')}`
-  const warning = `WARNING! This will remove ${what} of ${where} not used by at least one container.`
+  const warning = `WARNING! This will remove ${what} on ${where} not used by at least one container.`
   if (!flags.isOn('force') && !(await confirm(io, warning))) return undefined
   const filters = { ...filtersOf(flags.all('filter')), ...(isAll ? { all: ['true'] } : {}) }
   const report = await api.post<
