@@ -1,4 +1,4 @@
-// The API as commands use it.
+// Tests the API client that the commands use.
 
 import t from 'tap'
 import { startApiServer } from './support/api-server.ts'

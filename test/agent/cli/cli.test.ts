@@ -1,4 +1,4 @@
-// The command line as a whole: which command is found, what help says, how a run ends.
+// Tests command lookup, help texts, error messages and exit codes.
 
 import t from 'tap'
 import type { LocalCommands } from '../../../agent/cli/cli.ts'

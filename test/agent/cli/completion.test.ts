@@ -1,4 +1,4 @@
-// Completion: what the shell gets at each Tab, and that real shells make use of it.
+// Tests the completion candidates, and the completion scripts in real shells.
 
 import { spawn, spawnSync } from 'node:child_process'
 import { once } from 'node:events'
@@ -80,7 +80,10 @@ t.test('without an agent there are no names, and no complaint', async (t) => {
   t.strictSame(result, { out: '', err: '', exitCode: 0 })
 })
 
-/** Where each shell looks for the script, as its first lines say, and how it starts reading there. */
+/**
+ * The command that starts each shell, and the startup files that load the completion script as its
+ * header recommends.
+ */
 const shells = {
   bash: {
     command: 'bash --rcfile .bashrc -i',
@@ -100,7 +103,10 @@ const shells = {
     },
   },
 }
-/** What is typed, what the shell asks then, and the words that the agent is started with. */
+/**
+ * Each row has the typed keys, the words that the shell asks to complete, and the resulting command
+ * line.
+ */
 const typed: readonly (readonly [string, string, string])[] = [
   ['service r\t', 'service r', 'service r'],
   ['service rol\tweb', 'service rol', 'service rollback web'],
@@ -120,7 +126,10 @@ const typed: readonly (readonly [string, string, string])[] = [
 
 const quote = (text: string): string => `'${text.replaceAll("'", "'\\''")}'`
 
-/** An agent that knows the answers already: starting ours at each Tab would take long. */
+/**
+ * Returns a shell script that replays the agent's output, because starting the real agent at each
+ * Tab would be slow.
+ */
 async function quickAgent(shell: string): Promise<string> {
   const lines = typed.flatMap(([, asked]) => [asked, asked.replace('=', ' = ')])
   const calls = [`completion ${shell}`, ...new Set(lines.map((line) => `__complete -- ${line}`))]

@@ -1,4 +1,5 @@
-// Every command has examples in its help, and each of them is a command line that the agent takes.
+// Checks that every command has examples in its help, and that each example is a valid command
+// line.
 
 import t from 'tap'
 import { examplesOf } from '../../../agent/cli/examples.ts'

@@ -1,4 +1,4 @@
-// Lists and inspections of services, tasks, nodes and objects, as docker prints them.
+// Checks that `ls`, `ps` and `inspect` print services, tasks and nodes as Docker does.
 
 import t from 'tap'
 import { startApiServer } from './support/api-server.ts'

@@ -1,10 +1,14 @@
-// What a command writes arrives whole and in order: at first by plain writes, then by Node's stream.
+// Checks that output arrives complete and in order when the CLI switches from direct writes to
+// Node's stream.
 
 import { spawnSync } from 'node:child_process'
 import { join } from 'node:path'
 import t from 'tap'
 
-/** Runs a line of the shell, in which `write` writes so many numbered lines, each by itself. */
+/**
+ * Runs a shell command line in which the function `write` prints `count` numbered lines, one write
+ * per line.
+ */
 function shell(line: string, count: number): ReturnType<typeof spawnSync> {
   const script = `
     import { processIo } from '${join(import.meta.dirname, '../../../agent/cli/process-io.ts')}'

@@ -1,10 +1,13 @@
-// A change that the daemon refuses because the object has another version by now is tried again with that one.
+// Checks that an update is retried with the new version if the daemon rejects it as out of
+// sequence.
 
 import t from 'tap'
 import { type Routes, startApiServer } from './support/api-server.ts'
 import { run } from './support/memory-io.ts'
 
-/** Takes a change of version `isTaken` only; each reading finds the next version. */
+/**
+ * Returns routes that accept an update only at version `isTaken`. Each read increments the version.
+ */
 function routesOf(path: string, isTaken: number): Routes {
   let index = 0
   const Spec = { Name: 'a', Role: 'worker', Mode: { Replicated: { Replicas: 1 } } }

@@ -1,4 +1,4 @@
-// Files that commands read whole, and that never end.
+// Tests the size limit of files that commands read into memory.
 
 import t from 'tap'
 import { runCli } from '../../../agent/cli/cli.ts'

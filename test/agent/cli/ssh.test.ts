@@ -1,4 +1,4 @@
-// --host ssh://...: commands for an agent on another machine, by a real ssh and sshd.
+// Tests `--host ssh://...` with a real ssh and sshd.
 
 import { spawnSync } from 'node:child_process'
 import t from 'tap'
@@ -9,7 +9,7 @@ import { hasSsh, prepareSsh } from '../../support/ssh.ts'
 import { startApiServer } from './support/api-server.ts'
 import { run } from './support/memory-io.ts'
 
-// The far agent starts from its sources, which takes seconds on a busy machine.
+// The remote agent runs from source, which takes seconds to start on a busy machine.
 t.setTimeout(120_000)
 
 const skip = !hasSsh && 'no ssh or sshd here'

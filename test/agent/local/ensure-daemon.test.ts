@@ -1,4 +1,4 @@
-// How `agent init` waits for the daemon that it has started.
+// Tests how `agent init` waits for the daemon that it has started.
 
 import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'

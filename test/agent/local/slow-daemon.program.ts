@@ -1,5 +1,6 @@
-// Brings up a daemon on a machine that is slow: time runs 20 times as fast, and the daemon, this program again,
-// listens after 25 s of it. Prints "up", or why it gave up.
+// Simulates starting a daemon on a slow machine. The clock runs 20 times faster than real time, and
+// the daemon, which is this same program, listens after 25 simulated seconds. The program prints
+// "up", or the reason for the failure.
 
 import { createServer } from 'node:net'
 import { systemClock } from '../../../agent/base/clock.ts'

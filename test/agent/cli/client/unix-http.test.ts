@@ -1,4 +1,5 @@
-// The commands' own HTTP client: answers in pieces of any size, and real sockets that end early.
+// Tests the CLI's HTTP client with responses in pieces of any size, and with real sockets that
+// close early.
 
 import { once } from 'node:events'
 import { createReadStream, mkdtempSync, rmSync, writeFileSync } from 'node:fs'
@@ -23,7 +24,7 @@ interface Read {
   readonly isReusable: boolean
 }
 
-/** Reads the text in pieces of `pieceBytes`, then the end of the connection if it is wanted. */
+/** Parses the text in pieces of `pieceBytes`. With `isClosed`, the connection then closes. */
 function readIn(
   text: string,
   how: { method?: string; pieceBytes: number; isClosed?: boolean },

@@ -1,4 +1,5 @@
-// `swarm update --host-labels`, and what commands say of others' labels: against the real API on a cluster in memory.
+// Tests `swarm update --host-labels` and the warnings about proxy labels, using the real API with
+// an in-memory cluster.
 
 import t, { type Test } from 'tap'
 import { labelsOf } from '../../../core/proxy-labels/reading.ts'

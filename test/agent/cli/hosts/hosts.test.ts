@@ -1,5 +1,5 @@
-// `agent host`, and what the commands of services, stacks and the swarm say of names: against the real API on a
-// cluster in memory.
+// Tests `agent host`, and the host name output of service, stack and swarm commands. The tests use
+// the real API with an in-memory cluster.
 
 import t, { type Test } from 'tap'
 import { present } from '../../../../core/base/assert.ts'
@@ -104,7 +104,7 @@ t.test('a node on which another program has port 80 is named once', async (t) =>
 t.test('service create ends with the address, once the certificate is there', async (t) => {
   const { cluster, agent } = await start(t)
   let sleptMs = 0
-  // Later than the five seconds for which tasks are watched.
+  // The certificate arrives after the five seconds for which new tasks are monitored.
   const onSleep = async (ms: number): Promise<void> => {
     sleptMs += ms
     if (sleptMs === 8_000) await cluster.issue('shop.example')

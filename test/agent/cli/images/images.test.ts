@@ -1,4 +1,4 @@
-// Images: how their names are read and shown, and what the commands send for them.
+// Tests how image names are parsed and displayed, and which requests the image commands send.
 
 import { execFileSync } from 'node:child_process'
 import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
@@ -161,7 +161,10 @@ t.test('push names what it lacks before it asks anybody', async (t) => {
   }
 })
 
-/** A node with Docker that hears `image push`, and the file for an archive. */
+/**
+ * Starts a fake Docker node that receives `image push`. Returns its address and a temporary path
+ * for an archive.
+ */
 async function startNode(
   t: Test,
   load: (request: IncomingMessage, response: ServerResponse) => void,

@@ -1,4 +1,5 @@
-// The login that is sent for an image: from config files, the environment and real helper programs.
+// Tests how registry credentials are found in config files, the environment and real credential
+// helpers.
 
 import { chmodSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
@@ -22,7 +23,7 @@ function ioWith(config: object | string, env: Readonly<Record<string, string>> =
   )
 }
 
-/** A folder of helpers, in front of all other programs. */
+/** A directory of credential helpers, which is placed first in PATH. */
 const directory = mkdtempSync(join(tmpdir(), 'skep-helpers-'))
 const pathBefore = process.env['PATH']
 process.env['PATH'] = `${directory}:${pathBefore}`

@@ -1,4 +1,4 @@
-// login: the ways in which scripts give a password.
+// Tests the ways in which a script can pass a password to `login`.
 
 import t from 'tap'
 import { startApiServer } from '../support/api-server.ts'

@@ -1,4 +1,4 @@
-// Networks: how flags become subnets and endpoints.
+// Tests how the network commands convert flags to subnets and endpoints.
 
 import t from 'tap'
 import { startApiServer } from '../support/api-server.ts'
@@ -70,5 +70,3 @@ t.test('a container comes to a network and leaves it', async (t) => {
     /invalid key\/value pair format in driver options/,
   )
 })
-
-/** A frame of the multiplexed log stream. */

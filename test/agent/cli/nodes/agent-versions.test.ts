@@ -1,4 +1,4 @@
-// Which agent a node runs: in the list where they differ, in the node itself, and of this machine.
+// Tests how `node ls`, `node inspect`, `info` and `version` show the agent's version.
 
 import t from 'tap'
 import { startApiServer } from '../support/api-server.ts'

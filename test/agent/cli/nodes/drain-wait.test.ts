@@ -1,4 +1,4 @@
-// A drain that is waited for: what it says meanwhile, and when it returns.
+// Tests the output and the exit code of `node update --availability drain --wait`.
 
 import t from 'tap'
 import { startApiServer } from '../support/api-server.ts'

@@ -1,4 +1,4 @@
-// Secrets and configs: what the commands send and print.
+// Tests the requests and the output of the secret and config commands.
 
 import t from 'tap'
 import { startApiServer } from '../support/api-server.ts'

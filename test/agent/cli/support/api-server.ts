@@ -1,5 +1,5 @@
-// A small server of the Docker API on a unix socket: it answers from a table of routes and keeps what it
-// was asked. Real sockets and real HTTP; only what stands behind them is a table.
+// A fake Docker API server on a real Unix socket. It responds from a table of routes and records
+// every request.
 
 import { mkdtemp, rm } from 'node:fs/promises'
 import { createServer, type IncomingMessage } from 'node:http'
@@ -7,7 +7,9 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import type { Duplex } from 'node:stream'
 
-/** A request as it came, its path without the version; '' is a request without one. */
+/**
+ * A recorded request. `path` excludes the API version, and `version` is '' if the request had none.
+ */
 export interface SeenRequest {
   readonly method: string
   readonly version: string
@@ -17,14 +19,16 @@ export interface SeenRequest {
   readonly body: unknown
 }
 
-/** What a route answers: a status and a body; bytes are sent as they are. */
+/**
+ * The response of a route. A Uint8Array body is sent unchanged, and any other body is sent as JSON.
+ */
 export interface Answer {
   readonly status?: number
   readonly body?: unknown
   readonly headers?: Readonly<Record<string, string>>
 }
 
-/** The first route whose text is the start of "METHOD /path" answers. */
+/** A request is handled by the first route whose key is a prefix of "METHOD /path". */
 export type Routes = Readonly<Record<string, (request: SeenRequest) => Answer>>
 
 export interface ApiServer {
@@ -33,7 +37,10 @@ export interface ApiServer {
   readonly close: () => Promise<void>
 }
 
-/** Starts a server that speaks API `version`. `onUpgrade` gets the raw stream of exec. */
+/**
+ * Starts a server that reports the given API version. `onUpgrade` receives the raw stream of an
+ * upgraded request, such as exec.
+ */
 export async function startApiServer(
   routes: Routes,
   version = '1.50',

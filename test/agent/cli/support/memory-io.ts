@@ -1,4 +1,5 @@
-// A CliIo in memory: outputs are texts, files are a record, and time passes only by sleeping.
+// An in-memory CliIo for tests. Output is collected in strings, files come from a record, and the
+// clock advances only when a command sleeps.
 
 import { existsSync } from 'node:fs'
 import { readFile } from 'node:fs/promises'
@@ -7,30 +8,30 @@ import { type LocalCommands, runCli } from '../../../../agent/cli/cli.ts'
 import type { CliIo } from '../../../../agent/cli/cli-io.ts'
 import { CodedError } from '../../../../core/base/error.ts'
 
-/** What a test may set. */
+/** The simulated environment of a command. */
 export interface MemoryOptions {
   readonly env?: Readonly<Record<string, string>>
   readonly files?: Readonly<Record<string, string | Uint8Array>>
-  /** Files that are not among `files` are read from the disk. */
+  /** If true, files that are not listed in `files` are read from the disk. */
   readonly isReadingFiles?: boolean
   readonly input?: string
   readonly isTty?: boolean
   readonly columns?: number
   readonly nowMs?: number
-  /** Ctrl-C is pressed during this sleep, counted from 1. */
+  /** The number of the sleep during which Ctrl-C is pressed, starting at 1. */
   readonly interruptAtSleep?: number
-  /** What happens in the world during each sleep. */
+  /** A callback that runs during each sleep, so that a test can change the cluster. */
   readonly onSleep?: (ms: number) => Promise<void>
 }
 
-/** What a run wrote, and how it ended. */
+/** The exit code and the output of a command. */
 export interface RunResult {
   readonly exitCode: number
   readonly out: string
   readonly err: string
 }
 
-/** Runs a command line. */
+/** Runs a command line in memory. */
 export async function run(
   argv: readonly string[],
   options: MemoryOptions = {},

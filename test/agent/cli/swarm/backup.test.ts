@@ -1,4 +1,5 @@
-// backup, restore and recover: the keys that are asked for and shown, and what is refused first.
+// Tests the output, the key handling and the precondition checks of `backup`, `restore` and
+// `recover`.
 
 import t from 'tap'
 import type { CliCommand } from '../../../../agent/cli/command.ts'
@@ -9,7 +10,7 @@ import { run } from '../support/memory-io.ts'
 
 const key = `SWMKEY-1-${'k'.repeat(43)}`
 
-/** `agent restore` without the start of the agent. */
+/** A variant of `agent restore` that does not start an agent. */
 const restore: CliCommand = {
   type: 'command',
   name: 'restore',

@@ -1,4 +1,4 @@
-// The cluster's commands: what they send and what they print.
+// Tests the requests and the output of the commands that manage the cluster.
 
 import t from 'tap'
 import { atLeast, type CliCommand } from '../../../../agent/cli/command.ts'
@@ -18,7 +18,7 @@ const spec = {
   EncryptionConfig: { AutoLockManagers: false },
 }
 
-/** A manager; `tokens` as it hands them out. */
+/** Returns the routes of a fake manager with the given join tokens. */
 function manager(tokens: object, state = 'active'): Routes {
   return {
     'POST /swarm/init': () => ({ body: 'node1' }),
@@ -107,7 +107,7 @@ t.test('a token without addresses is printed with the address', async (t) => {
   t.strictSame(update?.body, spec)
 })
 
-/** `agent join` without the start of the agent, which stands in front of it in agent/local/local-commands.ts. */
+/** A variant of `agent join` that does not start an agent. */
 const joinCommand: CliCommand = {
   type: 'command',
   name: 'join',

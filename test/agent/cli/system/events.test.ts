@@ -1,4 +1,4 @@
-// Events as lines.
+// Tests the output formats of `events`.
 
 import t from 'tap'
 import { startApiServer } from '../support/api-server.ts'

@@ -1,4 +1,4 @@
-// info and version: what is shown of this program, and of a daemon that answers, fails or is not there.
+// Tests `info` and `version` with a daemon that responds, fails or is missing.
 
 import t from 'tap'
 import { startApiServer } from '../support/api-server.ts'

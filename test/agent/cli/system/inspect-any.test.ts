@@ -1,4 +1,5 @@
-// inspect finds objects of every kind, and templates see them as docker's do.
+// Checks that `inspect` finds objects of every kind, and that templates see the same fields as in
+// Docker.
 
 import t from 'tap'
 import { startApiServer } from '../support/api-server.ts'

@@ -1,4 +1,4 @@
-// volume: which nodes a command is for.
+// Tests which nodes a volume command applies to.
 
 import t from 'tap'
 import { startApiServer } from '../support/api-server.ts'
