@@ -18,7 +18,10 @@ export const daemonFlags = {
     value: 'path',
     help: `Directory in which the agent stores its state (default "${defaultStateDirectory}")`,
   },
-  socket: { value: 'path', help: `Socket on which the agent serves the API (default "${defaultSocket}")` },
+  socket: {
+    value: 'path',
+    help: `Socket on which the agent serves the API (default "${defaultSocket}")`,
+  },
   'docker-host': { value: 'url', help: `Socket of the Docker engine (default "${defaultEngine}")` },
   'listen-addr': {
     value: 'ip:port',

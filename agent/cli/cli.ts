@@ -8,7 +8,6 @@
 // on the local machine, such as `init` and `daemon`, from agent/local/local-commands.ts.
 
 import { CodedError } from '../../core/base/error.ts'
-import { similarNames } from '../../core/base/similar.ts'
 import { ApiClient } from './api.ts'
 import type { CliIo } from './cli-io.ts'
 import {
@@ -30,7 +29,6 @@ export type LocalCommands = readonly AnyCommand[]
 
 /** The program name shown in help texts and errors. */
 const programName = 'agent'
-const programShort = 'A container orchestrator in one executable'
 /** The width of help texts when the output is not a terminal. */
 const columnsDefault = 80
 
@@ -38,7 +36,7 @@ const columnsDefault = 80
  * Global flags may precede the command. They may also follow it, unless the command has a flag with
  * the same name.
  */
-const globalFlags: readonly Flag[] = [
+export const globalFlags: readonly Flag[] = [
   {
     name: 'host',
     short: 'H',
@@ -47,7 +45,7 @@ const globalFlags: readonly Flag[] = [
     default: hostDefault,
   },
 ]
-const versionFlag: Flag = {
+export const versionFlag: Flag = {
   name: 'version',
   short: 'v',
   kind: 'bool',
@@ -112,7 +110,7 @@ async function dispatch(invocation: Invocation): Promise<number> {
   if (word === 'help') return showHelpTopic(invocation, rest)
   const found = findCommand(commandGroups, word) ?? findCommand(await loadCommands(), word)
   if (found === undefined) {
-    throw unknownCommand({ path: programName, commands: await loadCommands() }, word)
+    throw await unknownCommand({ path: programName, commands: await loadCommands() }, word)
   }
   const resolved = { command: found, path: `${programName} ${found.name}` }
   if (found.type === 'command') {
@@ -139,7 +137,7 @@ async function dispatch(invocation: Invocation): Promise<number> {
   const verbs = await found.loadCommands()
   const command = findCommand(verbs, verb)
   if (command === undefined || command.type === 'group') {
-    throw unknownCommand({ path: resolved.path, commands: verbs }, verb)
+    throw await unknownCommand({ path: resolved.path, commands: verbs }, verb)
   }
   return runCommand(invocation, {
     resolved: { command, path: `${resolved.path} ${command.name}` },
@@ -209,11 +207,19 @@ async function runCommand(
       flags: values,
     }
     return (await command.run(context)) ?? 0
+  } catch (error) {
+    if (!(error instanceof CodedError)) throw error
+    const { explainError } = await import('./error-hints.ts')
+    const message = await explainError({ api, path: resolved.path }, error.message)
+    throw new CodedError(error.code, message, { cause: error, detail: error.detail })
   } finally {
     api.close()
     if (api.staleMs !== undefined) {
       const ago = formatHumanDuration(api.staleMs).toLowerCase()
-      writeWarning(invocation.io, `The cluster has no reachable leader, so this output shows the state of ${ago} ago.`)
+      writeWarning(
+        invocation.io,
+        `The cluster has no reachable leader, so this output shows the state of ${ago} ago.`,
+      )
     }
   }
 }
@@ -258,23 +264,11 @@ function checkCount(resolved: CommandInvocation['resolved'], args: readonly stri
   )
 }
 
-function unknownCommand(
+async function unknownCommand(
   group: { readonly path: string; readonly commands: readonly AnyCommand[] },
   word: string,
-): CodedError {
-  const guesses = similarNames(
-    word,
-    group.commands.map((command) => command.name),
-  )
-  const guess =
-    guesses.length === 0
-      ? ''
-      : `\n\nDid you mean this?\n${guesses.map((name) => `    ${group.path} ${name}`).join('\n')}`
-  const usage = group.path === programName ? '' : `\n\nUsage:  ${group.path}`
-  return exitError(
-    `${programName}: unknown command: ${group.path} ${word}${guess}${usage}\n\nRun '${group.path} --help' for more information`,
-    1,
-  )
+): Promise<CodedError> {
+  return (await import('./unknown-command.ts')).unknownCommand(group, word)
 }
 
 function columnsOf(io: CliIo): number {
@@ -282,9 +276,8 @@ function columnsOf(io: CliIo): number {
 }
 
 async function showHelp(io: CliIo, resolved: ResolvedCommand): Promise<number> {
-  const { examplesOf } = await import('./examples.ts')
   const { formatHelp } = await import('./help.ts')
-  io.stdout.write(await formatHelp(resolved, columnsOf(io), examplesOf(resolved.path)))
+  io.stdout.write(await formatHelp(resolved, columnsOf(io)))
   return 0
 }
 
@@ -292,7 +285,6 @@ async function showRootHelp({ io, loadCommands }: Invocation): Promise<number> {
   const { formatRootHelp } = await import('./help.ts')
   const root = {
     name: programName,
-    short: programShort,
     commands: await loadCommands(),
     flags: [...globalFlags, versionFlag],
   }
@@ -313,7 +305,7 @@ async function showHelpTopic(invocation: Invocation, words: readonly string[]): 
   if (inner === undefined || words.length > 2) {
     throw exitError(`unknown help topic: ${words.join(' ')}`, 1)
   }
-  return showHelp(invocation.io, { command: inner, path: `${path} ${second}` })
+  return showHelp(invocation.io, { command: inner, path: `${path} ${inner.name}` })
 }
 
 async function runVersionFlag({ io }: Invocation): Promise<number> {

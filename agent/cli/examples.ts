@@ -7,7 +7,7 @@ const image = 'nginx:1.27'
 
 /** Maps the name of each command to its examples. */
 const examples: Readonly<Record<string, readonly string[]>> = {
-  backup: ['backup cluster.backup'],
+  backup: ['backup cluster.backup', 'backup --key-file backup.key cluster.backup'],
   ca: ['ca', 'ca --rotate', 'ca --rotate --compromised'],
   completion: ['completion bash', 'completion fish'],
   'config create': ['config create motd ./motd.txt', 'config create --label app=web site -'],
@@ -101,6 +101,7 @@ const examples: Readonly<Record<string, readonly string[]>> = {
   'node rm': ['node rm n4', 'node rm --force n4'],
   'node update': [
     'node update --availability drain n2',
+    'node update --availability active n2',
     'node update --label-add zone=east --label-rm old n2',
   ],
   ps: ['ps', 'ps --filter desired-state=running --no-trunc'],
@@ -113,6 +114,7 @@ const examples: Readonly<Record<string, readonly string[]>> = {
   'service create': [
     `service create --name web --replicas 3 --publish 80:80 ${image}`,
     `service create --name shop --label skep.host=shop.example ${image}`,
+    'service create --name db --mount type=volume,src=db,dst=/data redis:7',
     `service create --name probe --mode global --publish 9100:80 ${image}`,
     `service create --name api --secret db_password --env TZ=UTC ${image}`,
   ],
@@ -127,12 +129,14 @@ const examples: Readonly<Record<string, readonly string[]>> = {
   'service update': [
     `service update --image ${image} --update-parallelism 2 web`,
     'service update --env-add DEBUG=1 --limit-memory 256M web',
+    `service update --image ${image} --update-failure-action rollback web`,
     'service update --force web',
   ],
   'service-unit': ['service-unit'],
   'stack config': ['stack config -c compose.yml', 'stack config -c compose.yml -c production.yml'],
   'stack deploy': [
     'stack deploy -c compose.yml shop',
+    'stack deploy -c compose.yml --detach=false shop',
     'stack deploy -c compose.yml --profile debug shop',
     'stack deploy -c compose.yml -c production.yml --prune shop',
   ],
@@ -141,7 +145,12 @@ const examples: Readonly<Record<string, readonly string[]>> = {
   'stack ps': ['stack ps shop', 'stack ps --filter desired-state=running shop'],
   'stack rm': ['stack rm shop'],
   'stack services': ['stack services shop'],
-  status: ['status', 'status --quiet', "status --format '{{.Kind}} {{.Subject}}'"],
+  status: [
+    'status',
+    'status --quiet',
+    'status --test-alert alert_url',
+    "status --format '{{.Kind}} {{.Subject}}'",
+  ],
   stop: ['stop'],
   'swarm ca': ['swarm ca', 'swarm ca --rotate'],
   'swarm init': ['swarm init', 'swarm init --advertise-addr eth0'],

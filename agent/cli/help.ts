@@ -1,26 +1,68 @@
 // Formats the output of --help in Docker's style: a usage line, lists of commands, and options in
 // two columns that are wrapped to the width of the terminal.
 
-import type { AnyCommand, CommandGroup, ResolvedCommand } from './command.ts'
+import type { AnyCommand, ResolvedCommand } from './command.ts'
 import { usageLine } from './command.ts'
+import { descriptionOf } from './descriptions.ts'
+import { examplesOf } from './examples.ts'
 import { type Flag, shownKind } from './flags/flags.ts'
 import { compareText } from './output/natural-order.ts'
 
+export const programDescription =
+  "Skep is a container orchestrator for small clusters. It accepts Docker Swarm's commands and Compose files."
+
+const manualNote =
+  "The manual is in docs/ in Skep's source tree. If you installed the Debian package, also see 'man agent'."
+
+/** The top-level commands for each task, in the order in which the help lists them. */
+const tasks: Readonly<Record<string, readonly string[]>> = {
+  'Set up a cluster': ['init', 'join', 'token', 'node', 'swarm', 'leave'],
+  'Deploy applications': [
+    'stack',
+    'service',
+    'secret',
+    'config',
+    'network',
+    'volume',
+    'host',
+    'image',
+    'login',
+    'logout',
+  ],
+  'Monitor and troubleshoot': [
+    'status',
+    'ui',
+    'top',
+    'ps',
+    'logs',
+    'exec',
+    'events',
+    'inspect',
+    'info',
+    'doctor',
+  ],
+  'Back up, recover and secure': ['backup', 'restore', 'recover', 'unlock', 'ca'],
+  'Manage this machine': ['container', 'daemon', 'service-unit', 'stop', 'uninstall'],
+}
+
+/** Paragraphs are wrapped at this width even on a wider terminal, because long lines are hard to read. */
+const proseWidthMax = 100
+
 /** Returns the help of a command or a group, including the final newline. */
-export async function formatHelp(
-  resolved: ResolvedCommand,
-  columns: number,
-  examples: readonly string[] = [],
-): Promise<string> {
+export async function formatHelp(resolved: ResolvedCommand, columns: number): Promise<string> {
   const { command } = resolved
+  const description = descriptionOf(resolved.path)
+  const examples = examplesOf(resolved.path)
   const parts = [
     command.type === 'group'
       ? `Usage:  ${resolved.path} COMMAND`
       : `Usage:  ${usageLine(resolved)}`,
     command.short,
   ]
+  if (description !== '') parts.push(wrapParagraph(description, columns))
   if (command.type === 'group') {
-    parts.push(`Commands:\n${formatCommands(await command.loadCommands())}`)
+    const commands = byName((await command.loadCommands()).filter(isShown))
+    parts.push(`Commands:\n${formatCommands(commands)}`)
     parts.push(`Run '${resolved.path} COMMAND --help' for more information on a command.`)
   } else {
     const aliases = command.aliasPaths ?? aliasesOf(resolved.path, command.aliases)
@@ -39,23 +81,50 @@ export async function formatHelp(
 export function formatRootHelp(
   root: {
     readonly name: string
-    readonly short: string
     readonly commands: readonly AnyCommand[]
     readonly flags: readonly Flag[]
   },
   columns: number,
 ): string {
-  const shown = root.commands.filter((one) => one.type === 'group' || one.isHidden !== true)
-  const groups = shown.filter((one): one is CommandGroup => one.type === 'group')
+  const width = nameWidth(root.commands.filter(isShown))
   const parts = [
     `Usage:  ${root.name} [OPTIONS] COMMAND`,
-    root.short,
-    `Management Commands:\n${formatCommands(groups)}`,
-    `Commands:\n${formatCommands(shown.filter((one) => one.type === 'command'))}`,
+    wrapParagraph(programDescription, columns),
+    ...commandsByTask(root.commands).map(
+      ({ title, commands }) => `${title}:\n${formatCommands(commands, width)}`,
+    ),
     `Global Options:\n${formatFlags(root.flags, columns - 1)}`,
     `Run '${root.name} COMMAND --help' for more information on a command.`,
+    wrapParagraph(manualNote, columns),
   ]
   return `${parts.join('\n\n')}\n`
+}
+
+/** Groups the visible top-level commands by task. Commands without a task form the last group. */
+export function commandsByTask(
+  all: readonly AnyCommand[],
+): readonly { readonly title: string; readonly commands: readonly AnyCommand[] }[] {
+  const shown = all.filter(isShown)
+  const groups = Object.entries(tasks).map(([title, names]) => ({
+    title,
+    commands: names.flatMap((name) => shown.filter((command) => command.name === name)),
+  }))
+  const others = shown.filter((one) => !groups.some(({ commands }) => commands.includes(one)))
+  return [...groups, { title: 'Other commands', commands: byName(others) }].filter(
+    ({ commands }) => commands.length > 0,
+  )
+}
+
+function isShown(command: AnyCommand): boolean {
+  return command.type === 'group' || command.isHidden !== true
+}
+
+function byName(commands: readonly AnyCommand[]): readonly AnyCommand[] {
+  return commands.toSorted((one, other) => compareText(one.name, other.name))
+}
+
+function wrapParagraph(text: string, columns: number): string {
+  return wrapText(text, { indent: 0, columns: Math.max(roomMin, Math.min(columns, proseWidthMax)) })
 }
 
 function aliasesOf(path: string, aliases: readonly string[] = []): readonly string[] {
@@ -66,14 +135,13 @@ function aliasesOf(path: string, aliases: readonly string[] = []): readonly stri
 /** The minimum width of the column of command names, which matches Docker's. */
 const nameWidthMin = 11
 
-/** Lists commands in alphabetical order, each on one line with its description. */
-function formatCommands(commands: readonly AnyCommand[]): string {
-  const shown = commands.filter((command) => command.type === 'group' || command.isHidden !== true)
-  const width = Math.max(nameWidthMin, ...shown.map(({ name }) => name.length))
-  return shown
-    .toSorted((one, other) => compareText(one.name, other.name))
-    .map((command) => `  ${command.name.padEnd(width)} ${command.short}`)
-    .join('\n')
+function nameWidth(commands: readonly AnyCommand[]): number {
+  return Math.max(nameWidthMin, ...commands.map(({ name }) => name.length))
+}
+
+/** Lists commands, each on one line with its description. */
+function formatCommands(commands: readonly AnyCommand[], width = nameWidth(commands)): string {
+  return commands.map((command) => `  ${command.name.padEnd(width)} ${command.short}`).join('\n')
 }
 
 /** Lists the options of a command in alphabetical order, wrapped at `columns`. */

@@ -129,7 +129,10 @@ function notStarted(
 ): CodedError {
   const logLine = typeof service === 'string' ? undefined : service.logLine
   const where = logLine ?? `${logPath}:\n${tailOf(logPath)}`
-  return new CodedError('unavailable', `the agent did not start listening on ${socketPath}; see ${where}`)
+  return new CodedError(
+    'unavailable',
+    `the agent did not start listening on ${socketPath}; see ${where}`,
+  )
 }
 
 function isAlive(pid: number): boolean {

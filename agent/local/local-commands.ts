@@ -228,13 +228,19 @@ const statusRow: CliCommand = {
     listFormatFlag,
     { name: 'quiet', short: 'q', kind: 'bool', help: 'Only set the exit code' },
     {
-      name: 'tell',
+      name: 'test-alert',
+      alias: 'tell',
       kind: 'string',
       help: 'Send a test alert to the URL stored in this secret; exit with status 1 if delivery fails',
     },
   ],
   run: async (call) => {
-    if (call.flags.isSet('tell')) return (await import('../cli/status/tell.ts')).tellTarget(call)
+    if (call.flags.isSet('test-alert')) {
+      // `tellTarget` may read the flag by its former name.
+      const text = (name: string): string => call.flags.text(name === 'tell' ? 'test-alert' : name)
+      const { tellTarget } = await import('../cli/status/tell.ts')
+      return tellTarget({ ...call, flags: { ...call.flags, text } })
+    }
     const { showStatus } = await import('../cli/status/status.ts')
     return showStatus(call, () => examineWithoutAgent(call))
   },
@@ -279,7 +285,12 @@ const uiRow: CliCommand = {
       kind: 'string',
       help: 'Serve a read-only web UI on this private IP address (not encrypted)',
     },
-    { name: 'port', kind: 'uint', help: 'Port of the web UI; 0 selects any free port', default: '7377' },
+    {
+      name: 'port',
+      kind: 'uint',
+      help: 'Port of the web UI; 0 selects any free port',
+      default: '7377',
+    },
   ],
   run: async (call) => {
     // This process runs for hours and mostly forwards log lines. With a busy log, heap growth and

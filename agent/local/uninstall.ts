@@ -65,9 +65,12 @@ export async function uninstall(options: UninstallOptions): Promise<void> {
   if (socketPath === defaultSocket) removeIfEmpty(dirname(socketPath))
   if (volumes.length > 0) {
     say(`Kept volumes in ${join(runtime.directory, 'volumes')}: ${volumes.join(', ')}.`)
-    say('A new agent on this machine can use these volumes. To delete them and their data, run "agent uninstall --remove-volumes".')
+    say(
+      'A new agent on this machine can use these volumes. To delete them and their data, run "agent uninstall --remove-volumes".',
+    )
   }
-  const what = removed.length === 0 ? 'No agent state was found' : `Removed ${removed.join(' and ')}`
+  const what =
+    removed.length === 0 ? 'No agent state was found' : `Removed ${removed.join(' and ')}`
   const but = volumes.length === 0 ? '' : ', except for these volumes'
   say(`${what}${but}. You can now delete this executable.`)
 }

@@ -3,10 +3,11 @@
 
 import { type CliCommand, type ResolvedCommand, usageLine } from '../../agent/cli/command.ts'
 import { loadApiCommands } from '../../agent/cli/commands.ts'
+import { descriptionOf } from '../../agent/cli/descriptions.ts'
 import { examplesOf } from '../../agent/cli/examples.ts'
 import type { Flag } from '../../agent/cli/flags/flags.ts'
 import { shownKind } from '../../agent/cli/flags/flags.ts'
-import { flagText } from '../../agent/cli/help.ts'
+import { flagText, programDescription } from '../../agent/cli/help.ts'
 import { localCommands } from '../../agent/local/local-commands.ts'
 
 const program = 'agent'
@@ -43,6 +44,7 @@ function rootPage(commands: readonly ResolvedCommand[], version: string): string
     ...title(program, version),
     ...['.SH NAME', `${program} \\- container orchestrator for small clusters`],
     ...['.SH SYNOPSIS', `.B ${program}`, '[OPTIONS] COMMAND'],
+    ...['.SH DESCRIPTION', escapeText(programDescription)],
     ...['.SH COMMANDS', ...rows.flat(), ''],
   ].join('\n')
 }
@@ -52,11 +54,13 @@ function pageOf(resolved: ResolvedCommand, version: string): string {
   const name = pageName(path)
   const flags = command.type === 'group' ? [] : command.flags
   const options = flags.toSorted((one, other) => (one.name < other.name ? -1 : 1)).flatMap(option)
+  const description = descriptionOf(path)
   const examples = examplesOf(path).map(escapeText)
   return [
     ...title(name, version),
     ...['.SH NAME', `${name.replaceAll('-', '\\-')} \\- ${escapeText(command.short)}`],
     ...['.SH SYNOPSIS', escapeText(usageLine(resolved))],
+    ...(description === '' ? [] : ['.SH DESCRIPTION', escapeText(description)]),
     ...(options.length === 0 ? [] : ['.SH OPTIONS', ...options]),
     ...(examples.length === 0 ? [] : ['.SH EXAMPLES', '.nf', ...examples, '.fi']),
     ...['.SH SEE ALSO', `.BR ${program} (1)`, ''],

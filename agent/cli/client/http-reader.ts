@@ -115,7 +115,10 @@ export class HttpReader {
       case 'trailer':
         return this.#readLine(bytes, parts)
       case 'end':
-        throw new CodedError('damaged-data', `${bytes.length} unexpected bytes after the end of the response`)
+        throw new CodedError(
+          'damaged-data',
+          `${bytes.length} unexpected bytes after the end of the response`,
+        )
       default:
         return this.#state satisfies never
     }
@@ -148,10 +151,16 @@ export class HttpReader {
     if (this.#isHeadOnly || status === 204 || status === 304) this.#state = 'end'
     else if (coding?.toLowerCase() === 'chunked') this.#state = 'chunkSize'
     else if (coding !== undefined) {
-      throw new CodedError('damaged-data', `the response has the unsupported transfer encoding ${coding}`)
+      throw new CodedError(
+        'damaged-data',
+        `the response has the unsupported transfer encoding ${coding}`,
+      )
     } else if (length !== undefined) {
       if (!lengthPattern.test(length)) {
-        throw new CodedError('damaged-data', `the response has the invalid content-length ${length}`)
+        throw new CodedError(
+          'damaged-data',
+          `the response has the invalid content-length ${length}`,
+        )
       }
       this.#missingBytes = Number(length)
       this.#state = this.#missingBytes === 0 ? 'end' : 'sized'
@@ -181,12 +190,16 @@ export class HttpReader {
     if (this.#state === 'chunkSize') {
       const size = sizePattern.exec(line)?.[1]
       if (size === undefined) {
-        throw new CodedError('damaged-data', `the response has the invalid chunk size ${line.slice(0, 40)}`)
+        throw new CodedError(
+          'damaged-data',
+          `the response has the invalid chunk size ${line.slice(0, 40)}`,
+        )
       }
       this.#missingBytes = Number.parseInt(size, 16)
       this.#state = this.#missingBytes === 0 ? 'trailer' : 'chunk'
     } else if (this.#state === 'chunkEnd') {
-      if (line !== '') throw new CodedError('damaged-data', 'a chunk is longer than its declared size')
+      if (line !== '')
+        throw new CodedError('damaged-data', 'a chunk is longer than its declared size')
       this.#state = 'chunkSize'
     } else if (line === '') {
       this.#state = 'end'

@@ -321,7 +321,10 @@ function formatHead(request: HttpRequest, host: string): string {
   // biome-ignore lint/suspicious/noControlCharactersInRegex: these are what must not be in a line.
   const bad = lines.find((line) => /[\x00-\x08\x0a-\x1f\x7f]/.test(line))
   if (bad !== undefined || path.includes(' ')) {
-    throw new CodedError('invalid-argument', `invalid request line or header: ${JSON.stringify(bad ?? path)}`)
+    throw new CodedError(
+      'invalid-argument',
+      `invalid request line or header: ${JSON.stringify(bad ?? path)}`,
+    )
   }
   return `${lines.join('\r\n')}\r\n\r\n`
 }

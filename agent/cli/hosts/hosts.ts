@@ -20,6 +20,8 @@ const hostForm: ListForm = {
     Service: 'SERVICE',
     Certificate: 'CERTIFICATE',
     Expires: 'EXPIRES',
+    Problem: 'PROBLEM',
+    // This is the former name of Problem, which existing templates may use.
     Trouble: 'TROUBLE',
   },
   table: 'table {{.Host}}\t{{.Service}}\t{{.Certificate}}',
@@ -30,7 +32,9 @@ const hostForm: ListForm = {
  * suggested fixes to standard error.
  */
 export async function listHosts({ api, flags, io }: CommandContext): Promise<undefined> {
-  const list = await getHosts(api, filtersOf(flags.all('filter')))
+  // Released agents know the filter `problem` only by its former name, `trouble`.
+  const filters = flags.all('filter').map((text) => text.replace(/^\s*problem\s*=/i, 'trouble='))
+  const list = await getHosts(api, filtersOf(filters))
   const hosts = list.Hosts.toSorted((a, b) => compareNatural(a.DisplayName, b.DisplayName))
   const isQuiet = flags.isOn('quiet')
   if (isQuiet && flags.text('format') === '') {
@@ -45,17 +49,22 @@ export async function listHosts({ api, flags, io }: CommandContext): Promise<und
 
 function rowsOf(host: HostJson): readonly ListRow[] {
   const { Status, NotAfter = '', Trouble } = host.Certificate
-  return host.Routes.map((route) => ({
-    fields: {
-      Host: formatPlace(host, route),
-      Name: host.Name,
-      Path: route.Path,
-      Service: formatTarget(route),
-      Certificate: asWritten(host, Status),
-      Expires: NotAfter,
-      Trouble: asWritten(host, [Trouble, route.Trouble].filter((text) => text !== '').join('; ')),
-    },
-  }))
+  return host.Routes.map((route) => {
+    const problems = [Trouble, route.Trouble].filter((text) => text !== '')
+    const problem = asWritten(host, problems.join('; '))
+    return {
+      fields: {
+        Host: formatPlace(host, route),
+        Name: host.Name,
+        Path: route.Path,
+        Service: formatTarget(route),
+        Certificate: asWritten(host, Status),
+        Expires: NotAfter,
+        Problem: problem,
+        Trouble: problem,
+      },
+    }
+  })
 }
 
 export async function inspectHosts({ api, args, flags, io }: CommandContext): Promise<undefined> {

@@ -73,9 +73,13 @@ export async function pushImages(context: CommandContext): Promise<undefined> {
   const input = flags.text('input')
   if (name !== '' && parseImage(name) === undefined) throw exitError(imageFault(name), 1)
   if (name.includes('@')) {
-    throw exitError(`${name} is a digest reference, which only a registry can resolve: push the image by its tag`, 1)
+    throw exitError(
+      `${name} is a digest reference, which only a registry can resolve: push the image by its tag`,
+      1,
+    )
   }
-  if (name === '' && input === '') throw exitError('specify an image name, or an archive with --input', 1)
+  if (name === '' && input === '')
+    throw exitError('specify an image name, or an archive with --input', 1)
   if (input !== '' && flags.isSet('from')) {
     throw exitError('conflicting options: cannot specify both --input and --from', 1)
   }
@@ -96,7 +100,10 @@ export async function pushImages(context: CommandContext): Promise<undefined> {
   else await pushArchive(target, { input, name })
   const registry = parseImage(name)?.domain ?? 'docker.io'
   if (!['docker.io', 'localhost'].includes(registry) && !flags.isOn('quiet')) {
-    writeLine(io.stderr, `The image was not uploaded to the registry ${registry}. Use "docker push" to do that.`)
+    writeLine(
+      io.stderr,
+      `The image was not uploaded to the registry ${registry}. Use "docker push" to do that.`,
+    )
   }
   return undefined
 }
@@ -123,7 +130,10 @@ async function pushArchive(
     const wanted = name === '' ? images : [findNamed(images, withDefaultTag(name))]
     const nameless = wanted.find(({ references }) => references.length === 0)
     if (nameless !== undefined) {
-      throw exitError('an image in the archive has no name: give a name as the argument of this command', 1)
+      throw exitError(
+        'an image in the archive has no name: give a name as the argument of this command',
+        1,
+      )
     }
     target.begin()
     for (const image of wanted) await send(target, image, await findLayers(target, image))
@@ -166,7 +176,8 @@ async function pushFromEngine(target: Target, name: string): Promise<void> {
     const { images, close } = await archives.open(body, options)
     try {
       const [found] = images
-      if (found === undefined) throw new CodedError('not-found', `${engine.host} sent an archive without an image`)
+      if (found === undefined)
+        throw new CodedError('not-found', `${engine.host} sent an archive without an image`)
       await send(target, { ...found, references: [shortName(name)] }, known)
     } finally {
       close()
@@ -328,7 +339,9 @@ async function load(target: Target, image: ArchivedImage, count: number): Promis
     // An error without a cause was reported by the node itself, so the connection did not break.
     if (!isBroken || error.cause === undefined) throw error
     const { host } = target.context.api
-    const help = target.isPartial ? 'run the command again to resume the push' : 'run the command again'
+    const help = target.isPartial
+      ? 'run the command again to resume the push'
+      : 'run the command again'
     const text = `the connection to ${host} was lost (${reasonOf(error.cause)}): ${help}`
     throw new CodedError('unavailable', text, { cause: error })
   }
@@ -356,7 +369,10 @@ async function loadOnce(
   const [, loaded = ''] = /^Loaded image(?: ID)?: (\S+)/m.exec(said) ?? []
   const found = loaded === '' ? undefined : await inspect(api, loaded)
   if (found === undefined) {
-    throw new CodedError('engine', `the node did not load the image: ${said.trim() || 'no reason was given'}`)
+    throw new CodedError(
+      'engine',
+      `the node did not load the image: ${said.trim() || 'no reason was given'}`,
+    )
   }
   for (const { diffId } of layers.slice(count)) write({ id: truncateId(diffId), action: 'Pushed' })
   return found.Id

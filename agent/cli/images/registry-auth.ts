@@ -123,7 +123,8 @@ async function askHelper(
   const fields = fieldsOf(said)
   if (fields === undefined) throw wrong('did not print JSON')
   const [user, secret] = [fields['username'], fields['secret']]
-  if (typeof user !== 'string' || typeof secret !== 'string') throw wrong('did not print a user name and a secret')
+  if (typeof user !== 'string' || typeof secret !== 'string')
+    throw wrong('did not print a user name and a secret')
   const none = { user: '', password: '', identityToken: '', registryToken: '' }
   if (user === tokenUser) return { ...none, identityToken: secret }
   return user === '' && secret === '' ? undefined : { ...none, user, password: secret }

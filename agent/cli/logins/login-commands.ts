@@ -7,7 +7,7 @@ export const loginCommands: readonly CliCommand[] = [
     type: 'command',
     name: 'login',
     usage: '[OPTIONS] [REGISTRY]',
-    short: 'Store registry credentials for all nodes (default registry: Docker Hub)',
+    short: 'Store registry credentials for all nodes (default: Docker Hub)',
     arguments: between(0, 1),
     flags: [
       { name: 'username', short: 'u', kind: 'string', help: 'Username' },
@@ -21,7 +21,7 @@ export const loginCommands: readonly CliCommand[] = [
     type: 'command',
     name: 'logout',
     usage: '[REGISTRY]',
-    short: 'Remove registry credentials from all nodes (default registry: Docker Hub)',
+    short: 'Remove stored registry credentials (default: Docker Hub)',
     arguments: between(0, 1),
     flags: [],
     run: async (context) => (await import('./logins.ts')).logOut(context),

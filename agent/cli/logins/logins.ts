@@ -74,7 +74,10 @@ async function askForLogin(
     if (isPiped)
       throw exitError('conflicting options: cannot specify both --password and --password-stdin', 1)
     if (user === '') throw exitError('--password requires --username', 1)
-    writeWarning(io, 'Other users of this machine can see the value of --password. Use --password-stdin instead.')
+    writeWarning(
+      io,
+      'Other users of this machine can see the value of --password. Use --password-stdin instead.',
+    )
     return { username: user, password: given }
   }
   if (isPiped && user === '') throw exitError('--password-stdin requires --username', 1)
@@ -83,7 +86,8 @@ async function askForLogin(
   }
   const username = user === '' ? await ask(io, `Username for ${registry}: `) : user
   const password = isPiped ? await readPassword(io) : await askSecretly(io, 'Password: ')
-  if (username === '' || password === '') throw exitError('the user name and the password must not be empty', 1)
+  if (username === '' || password === '')
+    throw exitError('the user name and the password must not be empty', 1)
   return { username, password }
 }
 
@@ -96,7 +100,10 @@ async function ask(io: CliIo, question: string): Promise<string> {
 async function readPassword(io: CliIo): Promise<string> {
   const bytes = await io.stdin.readAll(passwordBytesMax + 1)
   if (bytes.length > passwordBytesMax) {
-    throw exitError(`--password-stdin: the password exceeds the limit of ${passwordBytesMax} bytes`, 1)
+    throw exitError(
+      `--password-stdin: the password exceeds the limit of ${passwordBytesMax} bytes`,
+      1,
+    )
   }
   try {
     return decodeTextFile(bytes).replace(/\r?\n$/, '')

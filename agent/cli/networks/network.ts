@@ -6,6 +6,7 @@ import { hasCode } from '../../../core/base/error.ts'
 import { formatFilters } from '../api.ts'
 import type { NetworkJson } from '../api-json.ts'
 import { type CommandContext, exitError, messageOf } from '../command.ts'
+import { explainError } from '../error-hints.ts'
 import { parseCsv } from '../flags/csv.ts'
 import type { FlagValues } from '../flags/flags.ts'
 import { invalid } from '../flags/invalid.ts'
@@ -240,7 +241,7 @@ export async function removeNetworks(context: CommandContext): Promise<undefined
       writeLine(io.stdout, name)
     } catch (error) {
       if (flags.isOn('force') && hasCode(error, 'not-found')) continue
-      writeLine(io.stderr, messageOf(error))
+      writeLine(io.stderr, await explainError(context, messageOf(error)))
       hasFailed = true
     }
   }

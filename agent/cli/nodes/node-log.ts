@@ -17,7 +17,10 @@ export async function showNodeLog(
 ): Promise<undefined> {
   const refused = flags.given().find((flag) => !known.includes(flag))
   if (refused !== undefined) {
-    throw exitError(`--${refused.name} applies only to the logs of a service or task: specify a service or task`, 125)
+    throw exitError(
+      `--${refused.name} applies only to the logs of a service or task: specify a service or task`,
+      125,
+    )
   }
   const [name = 'self'] = args
   const id =

@@ -25,13 +25,16 @@ export async function backupSwarm({ api, args, flags, io }: CommandContext): Pro
     size = bytes.length
     return bytes
   })
-  io.stdout.write(`Saved the cluster state to ${path} (${size} bytes).\nThe backup contains neither volume data nor images. Back up your volumes separately.\n`)
+  io.stdout.write(
+    `Saved the cluster state to ${path} (${size} bytes).\nThe backup contains neither volume data nor images. Back up your volumes separately.\n`,
+  )
   if (made !== undefined) {
     io.stdout.write(
       `\nYou need this key to restore the backup. The key is not stored anywhere else:\n\n    ${made}\n\n` +
         `Store the key separately from the backup. To use your own key instead, pass --key-file.\n`,
     )
-  } else if (key === '') io.stdout.write("You need the cluster's unlock key to restore the backup.\n")
+  } else if (key === '')
+    io.stdout.write("You need the cluster's unlock key to restore the backup.\n")
   return undefined
 }
 

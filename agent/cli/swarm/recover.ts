@@ -2,6 +2,7 @@
 
 import type { CommandContext } from '../command.ts'
 import { writeLine } from '../messages.ts'
+import { objectName } from '../object-names.ts'
 
 interface RecoveryJson {
   readonly Epoch?: number
@@ -20,16 +21,20 @@ export async function recoverSwarm({ api, flags, io }: CommandContext): Promise<
     body: { DryRun: isDryRun, Force: isForced, AdvertiseAddr: flags.text('advertise-addr') },
   })
   const { Epoch = 0, Index = 0, Uncommitted = 0, Forgotten = [], Services = 0, Nodes = 0 } = plan
-  const [goes, are] = isDryRun ? ['would go', 'would be'] : ['goes', 'are']
+  const will = isDryRun ? 'would' : 'will'
+  const others: string[] = []
+  for (const id of Forgotten) others.push(await objectName(api, 'node', id))
   const lines = [
-    `This manager ${goes} on alone, in epoch ${Epoch}, with ${Services} services and ${Nodes} nodes.`,
-    `Its log ends at entry ${Index}; ${Uncommitted} entries at its end are not known to be committed and ${are} kept. What only the lost managers had is lost.`,
-    Forgotten.length === 0
+    `This node ${isDryRun ? 'would become' : 'is now'} the only manager, in epoch ${Epoch}, with ${Services} services and ${Nodes} nodes.`,
+    `Its Raft log ends at entry ${Index}. The last ${Uncommitted} entries are not known to be committed, and ${will} be kept.`,
+    `Changes that only the other managers had received ${isDryRun ? 'would be' : 'are'} lost.`,
+    others.length === 0
       ? 'There is no other manager.'
-      : `These ${are} managers no more, and have to leave and join again: ${Forgotten.join(', ')}.`,
-    'Workers follow by themselves.',
+      : `These nodes ${will} no longer be managers, and must leave the cluster and join it again: ${others.join(', ')}.`,
+    `Workers ${will} reconnect automatically.`,
   ]
   for (const line of lines) writeLine(io.stdout, line)
-  if (isDryRun) writeLine(io.stdout, 'Nothing was changed: run it again without --dry-run.')
+  if (isDryRun)
+    writeLine(io.stdout, 'Nothing was changed. To recover, run the command without --dry-run.')
   return undefined
 }

@@ -42,7 +42,10 @@ export async function manageCa(context: CommandContext): Promise<undefined> {
 async function writeNodesToRejoin({ api, io }: CommandContext): Promise<void> {
   const nodes = await api.get<readonly NodeJson[]>('/nodes')
   const workers = nodes.filter((node) => node.Spec?.Role === 'worker')
-  writeLine(io.stdout, 'The cluster key and both join tokens have been replaced. The managers have the new key.')
+  writeLine(
+    io.stdout,
+    'The cluster key and both join tokens have been replaced. The managers have the new key.',
+  )
   if (workers.length === 0) return
   writeLine(io.stdout, 'These nodes must leave and join again (agent leave --force, agent join):')
   for (const node of workers) {

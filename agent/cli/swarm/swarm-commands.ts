@@ -165,7 +165,7 @@ export const clusterCommands: readonly CliCommand[] = [
     type: 'command',
     name: 'recover',
     usage: '[OPTIONS]',
-    short: 'Recover from a loss of quorum by making this node the only manager',
+    short: 'Recover from a loss of quorum, with this node as the only manager',
     arguments: none,
     flags: [
       dryRunFlag,
@@ -186,7 +186,7 @@ export const clusterCommands: readonly CliCommand[] = [
     type: 'command',
     name: 'backup',
     usage: '[OPTIONS] FILE',
-    short: 'Save the cluster state to an encrypted file (no volume data or images)',
+    short: 'Save the cluster state (not volume data) to an encrypted file',
     arguments: exactly(1),
     flags: [keyFileFlag],
     run: async (context) => (await import('./backup.ts')).backupSwarm(context),

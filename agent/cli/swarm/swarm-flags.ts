@@ -7,7 +7,7 @@ export const caFlags: readonly Flag[] = [
   {
     name: 'cert-expiry',
     kind: 'duration',
-    help: `Accepted for compatibility with Docker; node certificates do not expire ${durationUnits}`,
+    help: `Interval at which a connected node rotates its key; certificates never expire ${durationUnits}`,
     default: '2160h0m0s',
   },
   {

@@ -50,7 +50,8 @@ export async function initSwarm(context: CommandContext): Promise<undefined> {
   // The ACME settings are sent last, so that a failure cannot prevent the unlock key from being
   // shown.
   if (acme !== undefined) {
-    const what = 'the cluster was created, but the ACME server was not set; run "agent swarm update --acme URL"'
+    const what =
+      'the cluster was created, but the ACME server was not set; run "agent swarm update --acme URL"'
     await attempt(what, () => sendAcme(context, acme))
   }
   return undefined

@@ -13,7 +13,11 @@ export const systemCommands: readonly CliCommand[] = [
     flags: [
       { name: 'since', kind: 'string', help: 'Show all events created since timestamp' },
       { name: 'until', kind: 'string', help: 'Stream events until this timestamp' },
-      { name: 'tasks', kind: 'bool', help: 'Also show task events, such as starting, waiting, moving and stopping' },
+      {
+        name: 'tasks',
+        kind: 'bool',
+        help: 'Also show task events, such as starting, waiting, moving and stopping',
+      },
       filterFlag,
       { name: 'format', kind: 'string', help: inspectFormatHelp },
     ],

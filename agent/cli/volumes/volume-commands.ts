@@ -4,7 +4,11 @@ import { atLeast, between, type CliCommand, none } from '../command.ts'
 import { filterFlag, inspectFormatFlag, listFormatFlag } from '../flags/common-flags.ts'
 import type { Flag } from '../flags/flags.ts'
 
-const nodeFlag: Flag = { name: 'node', kind: 'string', help: 'Limit the command to this node (default: all nodes)' }
+const nodeFlag: Flag = {
+  name: 'node',
+  kind: 'string',
+  help: 'Limit the command to this node (default: all nodes)',
+}
 
 export const volumeCommands: readonly CliCommand[] = [
   {
@@ -29,7 +33,11 @@ export const volumeCommands: readonly CliCommand[] = [
         help: 'Set driver specific options',
         default: 'map[]',
       },
-      { name: 'node', kind: 'string', help: 'Node on which to create the volume (default: the current node)' },
+      {
+        name: 'node',
+        kind: 'string',
+        help: 'Node on which to create the volume (default: the current node)',
+      },
     ],
     run: async (context) => (await import('./volumes.ts')).createVolume(context),
   },
@@ -51,7 +59,12 @@ export const volumeCommands: readonly CliCommand[] = [
     arguments: none,
     flags: [
       { name: 'quiet', short: 'q', kind: 'bool', help: 'Only display volume names' },
-      { name: 'size', short: 's', kind: 'bool', help: 'Display volume sizes (slow for volumes with many files)' },
+      {
+        name: 'size',
+        short: 's',
+        kind: 'bool',
+        help: 'Display volume sizes (slow for volumes with many files)',
+      },
       listFormatFlag,
       { ...filterFlag, help: 'Provide filter values (e.g. "dangling=true")' },
       nodeFlag,

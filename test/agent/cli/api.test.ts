@@ -4,7 +4,7 @@ import t from 'tap'
 import { startApiServer } from './support/api-server.ts'
 import { run } from './support/memory-io.ts'
 
-t.test('an empty name is refused, and asks for no list', async (t) => {
+t.test('an empty object name is rejected instead of listing all objects', async (t) => {
   const server = await startApiServer({
     'GET /': () => ({ body: [{ ID: 'all-of-them', Name: 'x', Id: 'x' }] }),
     'DELETE /': () => ({ status: 204 }),

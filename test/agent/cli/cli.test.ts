@@ -7,7 +7,7 @@ import { swarmTexts } from '../../../agent/node/swarm-texts.ts'
 import { startApiServer } from './support/api-server.ts'
 import { run } from './support/memory-io.ts'
 
-t.test('a usage error has the text and the exit code of docker', async (t) => {
+t.test("usage errors have Docker's texts and exit codes", async (t) => {
   const create = 'agent service create [OPTIONS] IMAGE [COMMAND] [ARG...]'
   const cases: readonly (readonly [string, number, string])[] = [
     [
@@ -78,13 +78,17 @@ t.test('a usage error has the text and the exit code of docker', async (t) => {
   }
 })
 
-t.test('help has the form of docker and wraps at the terminal', async (t) => {
+t.test("help has Docker's layout and wraps at the width of the terminal", async (t) => {
   const wide = await run(['node', 'rm', '--help'], { columns: 120 })
   t.equal(
     wide.out,
     `Usage:  agent node rm [OPTIONS] NODE [NODE...]
 
 Remove one or more nodes from the swarm
+
+Removes a node that is down. Run "agent leave" on the node first, and demote a manager before
+that. --force also removes a worker that is still running. Volume data on the node is not
+moved to another node.
 
 Aliases:
   agent node rm, agent node remove
@@ -114,13 +118,13 @@ Examples:
   t.equal((await run(['--help', 'service', 'create'])).out, out)
 })
 
-t.test('an unknown flag is answered with those that are near', async (t) => {
+t.test('the error for an unknown flag suggests similar flags', async (t) => {
   const { err, exitCode } = await run(['service', 'create', '--replica', '3', 'web'])
   t.match(err, 'unknown flag: --replica\n\nDid you mean this?\n    --replicas\n')
   t.equal(exitCode, 125)
 })
 
-t.test('a group alone shows its help on stderr, and asked for on stdout', async (t) => {
+t.test('a group prints its help to stderr without a verb, and to stdout with --help', async (t) => {
   const alone = await run(['service'])
   const asked = await run(['service', '--help'])
   t.strictSame([alone.exitCode, alone.out], [0, ''])
@@ -129,7 +133,7 @@ t.test('a group alone shows its help on stderr, and asked for on stdout', async 
   t.match(asked.out, "  rollback    Revert changes to a service's configuration\n")
 })
 
-t.test("the host's commands stand beside the API's, or in their place", async (t) => {
+t.test('local commands can be run and appear in the top-level help', async (t) => {
   const local: LocalCommands = [
     {
       type: 'command',
@@ -161,10 +165,10 @@ t.test("the host's commands stand beside the API's, or in their place", async (t
   const help = (await run([], {}, local)).out
   t.match(help, '  daemon      Run the agent\n')
   t.match(help, '  init        Start and initialize\n')
-  t.equal(help.split('  init  ').length, 2, 'one init only')
+  t.equal(help.split('  init  ').length, 2, 'init is listed only once')
 })
 
-t.test('a flag that is newer than the daemon is refused by name', async (t) => {
+t.test('a flag that the daemon is too old for is rejected by name', async (t) => {
   const server = await startApiServer({}, '1.41')
   t.teardown(server.close)
   const args = ['service', 'create', '--oom-score-adj', '5', 'i']
@@ -177,7 +181,7 @@ t.test('a flag that is newer than the daemon is refused by name', async (t) => {
   t.equal(server.requests.length, 0)
 })
 
-t.test("a daemon's error is printed in its words", async (t) => {
+t.test("the daemon's error message is printed unchanged", async (t) => {
   const server = await startApiServer({
     'GET /services/odd': () => ({ status: 500, body: { message: 'rpc error: broken\n' } }),
     'GET /services/plain': () => ({ status: 400, body: Buffer.from('not json') }),
@@ -194,7 +198,7 @@ t.test("a daemon's error is printed in its words", async (t) => {
   )
 })
 
-t.test('what a daemon advises names our own commands', async (t) => {
+t.test("Docker commands in the daemon's errors are replaced by agent commands", async (t) => {
   let message = ''
   const server = await startApiServer({
     'GET /services': () => ({ status: 503, body: { message } }),
@@ -211,7 +215,7 @@ t.test('what a daemon advises names our own commands', async (t) => {
   )
 })
 
-t.test('an answer without a leader behind it is marked on stderr', async (t) => {
+t.test('a response from a manager without a leader causes a warning on stderr', async (t) => {
   const server = await startApiServer({
     'GET /services': () => ({ body: [], headers: { 'skep-stale': '12500' } }),
   })
@@ -219,40 +223,50 @@ t.test('an answer without a leader behind it is marked on stderr', async (t) => 
   t.strictSame(await run(['-H', server.host, 'service', 'ls', '-q']), {
     exitCode: 0,
     out: '',
-    err: 'WARNING: no leader answers: this is the state of 12 seconds ago\n',
+    err: 'WARNING: The cluster has no reachable leader, so this output shows the state of 12 seconds ago.\n',
   })
 })
 
-t.test('only a terminal gets colours, and none that wants them not', async (t) => {
+t.test('colors are used only on a terminal, and not with NO_COLOR', async (t) => {
   const server = await startApiServer({
     'GET /services': () => ({ body: [], headers: { 'skep-stale': '12500' } }),
   })
   t.teardown(server.close)
   const ask = async (options: Parameters<typeof run>[1]): Promise<string> =>
     (await run(['-H', server.host, 'service', 'ls', '-q'], options)).err
-  t.ok((await ask({ isTty: true })).startsWith('\x1b[33mWARNING:\x1b[0m no leader'))
-  t.match(await ask({ isTty: true, env: { NO_COLOR: '1' } }), /^WARNING: no leader/)
-  t.match(await ask({}), /^WARNING: no leader/)
+  t.ok(
+    (await ask({ isTty: true })).startsWith(
+      '\x1b[33mWARNING:\x1b[0m The cluster has no reachable leader',
+    ),
+  )
+  t.match(
+    await ask({ isTty: true, env: { NO_COLOR: '1' } }),
+    /^WARNING: The cluster has no reachable leader/,
+  )
+  t.match(await ask({}), /^WARNING: The cluster has no reachable leader/)
 })
 
-t.test('the first answer tells the version, and a newer daemon is asked in ours', async (t) => {
-  const nodes = () => ({ headers: { 'skep-version': '1', 'skep-node': 'n1-id' }, body: [node] })
-  const info = () => ({ body: { Swarm: { NodeID: 'n1-id' } } })
-  const node = { ID: 'n1-id', Description: { Hostname: 'n1' } }
-  const cases = [
-    { offered: '1.44', asked: [''] },
-    { offered: '9.1', asked: ['', '1.50'] },
-  ]
-  for (const { offered, asked } of cases) {
-    const server = await startApiServer({ 'GET /nodes': nodes, 'GET /info': info }, offered)
-    const { out } = await run(['-H', server.host, 'node', 'ls'])
-    t.match(out, 'n1-id *', `${offered}: the node that answers has its mark`)
-    const got = server.requests.filter((request) => request.path === '/nodes')
-    t.same(
-      got.map((request) => request.version),
-      asked,
-      offered,
-    )
-    await server.close()
-  }
-})
+t.test(
+  "the first response sets the API version, and a newer daemon is called again with the client's version",
+  async (t) => {
+    const nodes = () => ({ headers: { 'skep-version': '1', 'skep-node': 'n1-id' }, body: [node] })
+    const info = () => ({ body: { Swarm: { NodeID: 'n1-id' } } })
+    const node = { ID: 'n1-id', Description: { Hostname: 'n1' } }
+    const cases = [
+      { offered: '1.44', asked: [''] },
+      { offered: '9.1', asked: ['', '1.50'] },
+    ]
+    for (const { offered, asked } of cases) {
+      const server = await startApiServer({ 'GET /nodes': nodes, 'GET /info': info }, offered)
+      const { out } = await run(['-H', server.host, 'node', 'ls'])
+      t.match(out, 'n1-id *', `${offered}: the connected node is marked`)
+      const got = server.requests.filter((request) => request.path === '/nodes')
+      t.same(
+        got.map((request) => request.version),
+        asked,
+        offered,
+      )
+      await server.close()
+    }
+  },
+)

@@ -75,7 +75,7 @@ for (const [line, want] of cases) {
   })
 }
 
-t.test('without an agent there are no names, and no complaint', async (t) => {
+t.test('without an agent, completion prints no names and no error', async (t) => {
   const result = await run(['__complete', '--', '-H', 'unix:///nowhere', 'service', 'rm', ''])
   t.strictSame(result, { out: '', err: '', exitCode: 0 })
 })

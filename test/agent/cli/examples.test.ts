@@ -32,7 +32,7 @@ for (const [path, command] of all) {
   })
 }
 
-t.test('a manual page says of a flag what --help says', async (t) => {
+t.test('a man page describes a flag with the same text as --help', async (t) => {
   const page = (await manualPages('1')).get('agent-volume-create')
   t.match(page, 'Specify volume driver name (default "local")')
 })

@@ -137,7 +137,7 @@ t.teardown(server.close)
 const at = (line: string, ...more: readonly string[]) =>
   run(['-H', server.host, ...line.split(' '), ...more])
 
-t.test('service ls shows ports in runs and jobs with their completions', async (t) => {
+t.test('service ls shows consecutive ports as ranges, and the completions of jobs', async (t) => {
   t.equal(
     (await at('service ls')).out,
     [
@@ -180,7 +180,7 @@ t.test('service ps puts old tasks under the newest of their slot', async (t) => 
   t.strictSame(missing, { exitCode: 1, out: '', err: 'no such service: nope\n' })
 })
 
-t.test('node ls marks the node that answers and the leader', async (t) => {
+t.test('node ls marks the connected node and the leader', async (t) => {
   t.equal(
     (await at('node ls')).out,
     [
@@ -192,7 +192,7 @@ t.test('node ls marks the node that answers and the leader', async (t) => {
   )
 })
 
-t.test('service inspect --pretty has the layout of docker', async (t) => {
+t.test("service inspect --pretty has Docker's layout", async (t) => {
   t.equal(
     (await at('service inspect --pretty web-fe')).out,
     `
@@ -276,7 +276,7 @@ Ports:
   )
 })
 
-t.test('node inspect --pretty has the layout of docker', async (t) => {
+t.test("node inspect --pretty has Docker's layout", async (t) => {
   t.equal(
     (await at('node inspect --pretty self')).out,
     `ID:			${nodeId}
@@ -305,7 +305,7 @@ Engine Version:		20.10
   )
 })
 
-t.test('inspect shows what it found, then says what it did not', async (t) => {
+t.test('inspect prints the objects that exist and reports the missing ones', async (t) => {
   const both = await at('node inspect nope', nodeId)
   t.equal(both.exitCode, 1)
   t.equal(both.err, 'Error response from daemon: node nope not found\n')

@@ -22,14 +22,14 @@ function shell(line: string, count: number): ReturnType<typeof spawnSync> {
   return spawnSync('bash', words, { encoding: 'utf8' })
 }
 
-t.test('a short and a long output are whole', async (t) => {
+t.test('short and long outputs arrive complete', async (t) => {
   for (const count of [3, 30_000]) {
     const lines = Array.from({ length: count }, (_, at) => `ä${at}\n`).join('')
     t.ok(shell('write "$1" | cat', count).stdout === lines, `${count} lines`)
   }
 })
 
-t.test('a reader that has gone ends it in silence, a full disk with words', async (t) => {
+t.test('a closed pipe causes a silent exit, and a full disk causes an error message', async (t) => {
   t.match(shell('write "$1" | true', 30_000), { status: 141, stderr: /^$/ })
   t.match(shell('write "$1" >/dev/full', 1), { status: 1, stderr: 'cannot write the output' })
 })

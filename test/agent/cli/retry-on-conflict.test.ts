@@ -38,11 +38,15 @@ for (const [line, [path, out]] of Object.entries(commands)) {
     const busy = await startApiServer(routesOf(path, -1))
     t.teardown(busy.close)
     const refused = await run(['-H', busy.host, ...line.split(' ')])
-    t.match(refused, { exitCode: 1, err: /update out of sequence/ }, 'not for ever')
+    t.match(
+      refused,
+      { exitCode: 1, err: /update out of sequence/ },
+      'the number of retries is limited',
+    )
   })
 }
 
-t.test('a rollback is not tried again: it would undo the one that came between', async (t) => {
+t.test('a rollback is not retried, because it could undo a concurrent change', async (t) => {
   const server = await startApiServer(routesOf('/services/', 2))
   t.teardown(server.close)
   const refused = await run(['-H', server.host, 'service', 'update', '--detach', '--rollback', 'a'])

@@ -6,7 +6,7 @@ import { startApiServer } from './support/api-server.ts'
 import { memoryIo } from './support/memory-io.ts'
 import { stackRoutes } from './support/stack-server.ts'
 
-t.test('a file without an end is refused by name', async (t) => {
+t.test('an endless file is rejected with its name', async (t) => {
   const server = await startApiServer(stackRoutes())
   t.teardown(server.close)
   const deploy = 'stack deploy -c a.yml shop'

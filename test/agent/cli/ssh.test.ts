@@ -15,7 +15,7 @@ t.setTimeout(120_000)
 const skip = !hasSsh && 'no ssh or sshd here'
 const far = hasSsh ? prepareSsh(t).url : ''
 
-t.test('a command runs against the agent on the other side', { skip }, async (t) => {
+t.test('a command reaches the remote agent through ssh', { skip }, async (t) => {
   const server = await startApiServer({
     'GET /secrets': () => ({ body: [{ ID: 'a', Spec: { Name: 'far-secret' } }] }),
     'POST /secrets/create': () => ({ status: 201, body: { ID: 'b' } }),
@@ -29,13 +29,13 @@ t.test('a command runs against the agent on the other side', { skip }, async (t)
   })
   t.match(created, { out: 'b\n', err: '', exitCode: 0 })
   await t.test(
-    "docker's CLI does, too",
+    "Docker's CLI also reaches the remote agent",
     { skip: !isRecentClient() && 'no recent one here' },
     async (t) => t.equal(await mustDocker({ host }, ...list), 'far-secret'),
   )
 })
 
-t.test('a machine or an agent that does not answer is an error', { skip }, async (t) => {
+t.test('an unreachable machine or agent causes an error', { skip }, async (t) => {
   const { err, exitCode } = await run(['-H', 'ssh://nowhere', 'secret', 'ls'])
   t.match(err, /ssh ended with code 255/)
   t.equal(exitCode, 1)
@@ -44,7 +44,7 @@ t.test('a machine or an agent that does not answer is an error', { skip }, async
   t.equal(ended.status, 1)
 })
 
-t.test('what ssh is asked for has no room for options in disguise', async (t) => {
+t.test('an ssh:// address cannot inject ssh options', async (t) => {
   t.strictSame(parseHost('ssh://me@[::1]:2222'), {
     type: 'program',
     words: [

@@ -6,7 +6,7 @@ import { join } from 'node:path'
 import t from 'tap'
 import { run } from '../../../scripts/process.ts'
 
-t.test('a daemon that takes long to start is waited for while it lives', async (t) => {
+t.test('init keeps waiting for a slow daemon as long as its process is alive', async (t) => {
   const directory = mkdtempSync(join(tmpdir(), 'skep-slow-'))
   t.teardown(() => rmSync(directory, { recursive: true }))
   const program = join(import.meta.dirname, 'slow-daemon.program.ts')

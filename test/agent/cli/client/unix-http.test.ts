@@ -68,13 +68,13 @@ const answers: readonly {
     want: { status: 200, body: 'abc0123456789', isEnded: true, isReusable: true },
   },
   {
-    name: 'until the connection ends',
+    name: 'a body that lasts until the connection closes',
     text: `${ok}Content-Type: text/plain\r\n\r\nhello`,
     isClosed: true,
     want: { status: 200, body: 'hello', isEnded: true, isReusable: false },
   },
   {
-    name: 'to HEAD: a length, and no body',
+    name: 'a response to HEAD with a length but no body',
     text: `${ok}Content-Length: 5\r\n\r\n`,
     method: 'HEAD',
     want: { status: 200, body: '', isEnded: true, isReusable: true },
@@ -85,34 +85,38 @@ const answers: readonly {
     want: { status: 204, body: '', isEnded: true, isReusable: true },
   },
   {
-    name: '100 before the answer',
+    name: 'status 100 before the final response',
     text: `HTTP/1.1 100 Continue\r\n\r\n${ok}Content-Length: 2\r\nConnection: close\r\n\r\nOK`,
     want: { status: 200, body: 'OK', isEnded: true, isReusable: false },
   },
 ]
 
-t.test('an answer is the same in whatever pieces it comes', async (t) => {
+t.test('a response is parsed the same way however it is split', async (t) => {
   for (const { name, text, want, ...how } of answers) {
     for (const pieceBytes of [1, 2, 3, 7, 1_000]) {
-      t.same(readIn(text, { ...how, pieceBytes }), want, `${name}, by ${pieceBytes}`)
+      t.same(
+        readIn(text, { ...how, pieceBytes }),
+        want,
+        `${name}, in pieces of ${pieceBytes} bytes`,
+      )
     }
   }
 })
 
-t.test('what is no answer is refused, and so is one that ends early', async (t) => {
+t.test('malformed and truncated responses are rejected', async (t) => {
   const bad: readonly (readonly [string, string])[] = [
-    ['SSH-2.0-OpenSSH_9.2\r\n\r\n', 'not an HTTP answer'],
+    ['SSH-2.0-OpenSSH_9.2\r\n\r\n', 'not an HTTP response'],
     [`${ok}no colon here\r\n\r\n`, 'a header without a name'],
     [`${ok}Content-Length: 1e3\r\n\r\n`, 'content-length 1e3'],
     [`${ok}Content-Length: 1\r\nContent-Length: 2\r\n\r\nxx`, 'content-length 1, 2'],
     [`${ok}Transfer-Encoding: gzip\r\n\r\n`, 'coding gzip'],
-    [`${ok}Transfer-Encoding: chunked\r\n\r\nzz\r\n`, 'a chunk of size zz'],
-    [`${ok}Transfer-Encoding: chunked\r\n\r\n1\r\nab\r\n`, 'longer than its size'],
+    [`${ok}Transfer-Encoding: chunked\r\n\r\nzz\r\n`, 'invalid chunk size zz'],
+    [`${ok}Transfer-Encoding: chunked\r\n\r\n1\r\nab\r\n`, 'longer than its declared size'],
     [`${ok}Content-Length: 1\r\n\r\nab`, 'after the end'],
-    [`${ok}X: ${'y'.repeat(70_000)}`, 'over 65536 bytes'],
-    [`${ok}Content-Length: 5\r\n\r\nhel`, 'ended before the answer'],
-    [`${ok}Transfer-Encoding: chunked\r\n\r\n3\r\nabc\r\n`, 'ended before the answer'],
-    ['', 'ended before the answer'],
+    [`${ok}X: ${'y'.repeat(70_000)}`, 'exceeds 65536 bytes'],
+    [`${ok}Content-Length: 5\r\n\r\nhel`, 'closed before the response'],
+    [`${ok}Transfer-Encoding: chunked\r\n\r\n3\r\nabc\r\n`, 'closed before the response'],
+    ['', 'closed before the response'],
   ]
   for (const [text, message] of bad) {
     const read = (): unknown => readIn(text, { pieceBytes: 100, isClosed: true })
@@ -127,7 +131,7 @@ async function listen<T extends Server>(name: string, server: T): Promise<string
   return path
 }
 
-t.test('one connection carries one request after the other, and bodies both ways', async (t) => {
+t.test('consecutive requests with bodies reuse one connection', async (t) => {
   let connections = 0
   const server = createHttpServer(async (request, response) => {
     let body = ''
@@ -153,7 +157,7 @@ t.test('one connection carries one request after the other, and bodies both ways
   t.equal(connections, 2, 'a second connection while the first is in use')
 })
 
-t.test('a reader that is slow holds the server back, and loses nothing', async (t) => {
+t.test('a slow reader receives the whole body of a large response', async (t) => {
   const sizeBytes = 8 * 1024 * 1024
   const server = createHttpServer((_, response) => response.end(Buffer.alloc(sizeBytes, 1)))
   const client = new HttpClient({ type: 'unix', path: await listen('large.sock', server) })
@@ -167,7 +171,7 @@ t.test('a reader that is slow holds the server back, and loses nothing', async (
   t.equal(received, sizeBytes)
 })
 
-t.test('a server that does not read holds an upload back, and gets all of it later', async (t) => {
+t.test('an upload pauses while the server does not read, and completes afterwards', async (t) => {
   const [pieces, pieceBytes] = [64, 1024 * 1024]
   const asked = Promise.withResolvers<() => Promise<void>>()
   const server = createHttpServer((request, response) =>
@@ -185,12 +189,12 @@ t.test('a server that does not read holds an upload back, and gets all of it lat
   }
   const sent = client.send({ method: 'POST', path: '/', body: body() })
   const read = await asked.promise
-  t.ok(made < 3, `${made} pieces were asked for before the server read`)
+  t.ok(made < 3, `${made} pieces were consumed before the server started reading`)
   await read()
   t.equal(await readText((await sent).body), String(pieces * pieceBytes))
 })
 
-t.test('by TCP, too, a stream goes up and an answer comes', async (t) => {
+t.test('a streamed request and its response also work over TCP', async (t) => {
   const server = createHttpServer((request, response) => request.pipe(response))
   await new Promise<void>((resolve) => server.listen(0, '127.0.0.1', resolve))
   const { port } = server.address() as AddressInfo
@@ -206,7 +210,7 @@ t.test('by TCP, too, a stream goes up and an answer comes', async (t) => {
   await t.rejects(client.send({ method: 'GET', path: '/' }), { cause: { code: 'ECONNREFUSED' } })
 })
 
-t.test('a request that gets no whole answer fails, and says why', async (t) => {
+t.test('a request without a complete response fails with the reason', async (t) => {
   const says: Record<string, (socket: Socket) => void> = {
     '/hangup': (socket) => socket.end(),
     '/half': (socket) => socket.end(`${ok}Content-Length: 5\r\n\r\nhel`),
@@ -225,8 +229,11 @@ t.test('a request that gets no whole answer fails, and says why', async (t) => {
     return readText(answer.body)
   }
   await t.rejects(get('/hangup'), { code: 'unavailable', message: 'GET /hangup: the connection' })
-  await t.rejects(get('/half'), { code: 'unavailable', message: 'ended before the answer did' })
-  await t.rejects(get('/noise'), { code: 'unavailable', message: 'not an HTTP answer' })
+  await t.rejects(get('/half'), {
+    code: 'unavailable',
+    message: 'closed before the response was complete',
+  })
+  await t.rejects(get('/noise'), { code: 'unavailable', message: 'not an HTTP response' })
   for (const path of ['/never', '/stall']) {
     const abort = new AbortController()
     const waiting = get(path, abort.signal)
@@ -238,13 +245,13 @@ t.test('a request that gets no whole answer fails, and says why', async (t) => {
   await t.rejects(get('/a\r\nX: y'), { code: 'invalid-argument' })
 })
 
-t.test('where nobody listens the system says so', async (t) => {
+t.test('connecting to a missing socket reports the system error', async (t) => {
   const nobody = new HttpClient({ type: 'unix', path: join(place, 'none.sock') })
   const refusal = { code: 'unavailable', cause: { code: 'ENOENT' } }
   await t.rejects(nobody.send({ method: 'GET', path: '/' }), refusal)
 })
 
-t.test('what keeps a connection from being made is the error that node:net has', async (t) => {
+t.test('connection errors match those of node:net', async (t) => {
   const file = join(place, 'file')
   writeFileSync(file, '')
   for (const path of [join(place, 'none'), file, join(file, 'below'), `/${'long'.repeat(40)}`]) {
@@ -255,7 +262,7 @@ t.test('what keeps a connection from being made is the error that node:net has',
   }
 })
 
-t.test('a file that cannot be read is not taken for a missing agent', async (t) => {
+t.test('an unreadable upload file is not reported as an unreachable agent', async (t) => {
   const server = createHttpServer((request, response) => {
     request.resume()
     if (request.method !== 'POST') response.end()
@@ -272,7 +279,7 @@ t.test('a file that cannot be read is not taken for a missing agent', async (t) 
   })
   await t.rejects(load(createReadStream(place)), {
     code: 'invalid-argument',
-    message: /cannot be read: is a directory/,
+    message: /cannot read the data to send: is a directory/,
   })
   const nobody = new ApiClient(`unix://${join(place, 'none.sock')}`)
   await t.rejects(nobody.stream('GET', '/info'), { message: /^Cannot connect to the Skep agent/ })

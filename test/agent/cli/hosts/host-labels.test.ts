@@ -33,38 +33,44 @@ async function start(t: Test) {
   return { api, agent, setting: async () => (await api.json('GET', '/skep/host-labels')).Proxy }
 }
 
-t.test('it lists what becomes public, and service ps says what does not', async (t) => {
-  const { agent, setting } = await start(t)
-  t.equal((await agent('service ps wiki')).err, '')
-  const { exitCode, out, err } = await agent(turnOn)
-  t.same([exitCode, out], [0, `${table}Swarm updated.\n`])
-  t.match(err, sentence)
-  t.match(err, /answers everybody[\s\S]*accepts its terms/)
-  t.equal((await agent('host ls -q')).out, 'shop.example\n')
-  t.equal((await agent('service ps wiki')).err, sentence)
-  t.notMatch((await agent('service ps shop')).err, 'wiki')
-  await agent('swarm update --task-history-limit 3')
-  t.equal(await setting(), 'traefik', 'other updates leave it')
-  t.same(await agent('swarm update --host-labels none'), {
-    exitCode: 0,
-    out: 'Swarm updated.\n',
-    err: '',
-  })
-  t.equal((await agent('host ls -q')).out, '')
-})
+t.test(
+  '--host-labels lists the routes that become public, and service ps warns about the others',
+  async (t) => {
+    const { agent, setting } = await start(t)
+    t.equal((await agent('service ps wiki')).err, '')
+    const { exitCode, out, err } = await agent(turnOn)
+    t.same([exitCode, out], [0, `${table}Swarm updated.\n`])
+    t.match(err, sentence)
+    t.match(err, /become public[\s\S]*accepts its terms/)
+    t.equal((await agent('host ls -q')).out, 'shop.example\n')
+    t.equal((await agent('service ps wiki')).err, sentence)
+    t.notMatch((await agent('service ps shop')).err, 'wiki')
+    await agent('swarm update --task-history-limit 3')
+    t.equal(await setting(), 'traefik', 'other updates keep the setting')
+    t.same(await agent('swarm update --host-labels none'), {
+      exitCode: 0,
+      out: 'Swarm updated.\n',
+      err: '',
+    })
+    t.equal((await agent('host ls -q')).out, '')
+  },
+)
 
-t.test('on a terminal it asks, and a no changes nothing', async (t) => {
-  const { api, agent, setting } = await start(t)
-  const both = `${turnOn} --task-history-limit 2`
-  const limit = async () =>
-    (await api.json('GET', '/swarm')).Spec.Orchestration.TaskHistoryRetentionLimit
-  t.match(await agent(both, { isTty: true, input: '\n' }), { exitCode: 1, out: /Are you sure/ })
-  t.same([await setting(), await limit()], ['none', 5])
-  t.equal((await agent(both, { isTty: true, input: 'y\n' })).exitCode, 0)
-  t.same([await setting(), await limit()], ['traefik', 2])
-})
+t.test(
+  '--host-labels asks for confirmation on a terminal, and declining changes nothing',
+  async (t) => {
+    const { api, agent, setting } = await start(t)
+    const both = `${turnOn} --task-history-limit 2`
+    const limit = async () =>
+      (await api.json('GET', '/swarm')).Spec.Orchestration.TaskHistoryRetentionLimit
+    t.match(await agent(both, { isTty: true, input: '\n' }), { exitCode: 1, out: /Are you sure/ })
+    t.same([await setting(), await limit()], ['none', 5])
+    t.equal((await agent(both, { isTty: true, input: 'y\n' })).exitCode, 0)
+    t.same([await setting(), await limit()], ['traefik', 2])
+  },
+)
 
-t.test('beside a running proxy it lists, and refuses', async (t) => {
+t.test('--host-labels lists the routes but fails while a proxy publishes port 443', async (t) => {
   const { api, agent, setting } = await start(t)
   await agent('service create -d --no-resolve-image --name proxy -p 443:443 traefik')
   const refused = await agent(turnOn)
@@ -76,7 +82,7 @@ t.test('beside a running proxy it lists, and refuses', async (t) => {
   t.equal(await setting(), 'none')
 })
 
-t.test('another value is refused', async (t) => {
+t.test('an unknown value of --host-labels is rejected', async (t) => {
   const { api, agent } = await start(t)
   t.match(await agent('swarm update --host-labels nginx'), {
     exitCode: 1,

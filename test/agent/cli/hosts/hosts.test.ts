@@ -25,7 +25,7 @@ async function start(t: Test): Promise<{ readonly cluster: HostCluster; readonly
   return { cluster, agent }
 }
 
-t.test('host ls has a row for each path, and the remedy on stderr', async (t) => {
+t.test('host ls prints a row for each path, and suggested fixes on stderr', async (t) => {
   const { cluster, agent } = await start(t)
   await cluster.create('shop', 'shop.example')
   await cluster.create('api', 'shop.example:8080/api')
@@ -48,36 +48,50 @@ shop.example/api   api:8080    until ${issuedEnd}
   const names = 'fd00::1\nnew.example\nshop.example\n'
   t.same(await agent('host ls -q'), { exitCode: 0, out: names, err: '' })
   t.equal((await agent('host ls -q --filter trouble=true')).out, 'new.example\n')
-  const row = JSON.parse((await agent('host ls --format json -f service=api')).out)
-  t.match(row, { Host: 'shop.example/api', Path: '/api', Expires: issuedEnd, Trouble: /^$/ })
-})
-
-t.test('what keeps a certificate or a route away is one sentence everywhere', async (t) => {
-  const { cluster, agent } = await start(t)
-  await cluster.create('blog', 'new.example')
-  await cluster.create('other', 'other.lan:80')
-  await cluster.failDns('new.example')
-  await cluster.listen('blog', [3000, 9229])
-  const [{ Certificate, Routes }] = (await cluster.api.json('GET', '/skep/hosts')).Hosts
-  t.match(Routes[0].Trouble, 'blog listens on 3000 and 9229: say which')
-  const lines = [Certificate.Trouble, Routes[0].Trouble].map((text) => `WARNING: ${text}\n`)
-  for (const line of [
-    'host ls',
-    'service ps blog',
-    'service update blog',
-    'service update -d blog',
-  ]) {
-    t.has(await agent(line), { exitCode: 0, err: lines.join('') }, line)
+  t.equal((await agent('host ls -q --filter problem=true')).out, 'new.example\n')
+  for (const field of ['Problem', 'Trouble']) {
+    const table = await agent(`host ls -f problem=true --format table{{.${field}}}`)
+    t.match(table.out, new RegExp(`^${field.toUpperCase()}\nnew\\.example has no address`), field)
   }
-  t.match(
-    (await agent('service inspect --pretty blog')).out,
-    `\nHosts:\n https://new.example: no certificate yet: new.example has no address in DNS\n ${lines.join(' ')}`,
-  )
-  t.equal((await agent('service ps -q blog')).err, '')
-  t.equal((await agent('service ps other')).err, '', 'not of another service')
+  const row = JSON.parse((await agent('host ls --format json -f service=api')).out)
+  t.match(row, {
+    Host: 'shop.example/api',
+    Path: '/api',
+    Expires: issuedEnd,
+    Problem: /^$/,
+    Trouble: /^$/,
+  })
 })
 
-t.test('a node on which another program has port 80 is named once', async (t) => {
+t.test(
+  'every command describes a certificate or route problem with the same sentence',
+  async (t) => {
+    const { cluster, agent } = await start(t)
+    await cluster.create('blog', 'new.example')
+    await cluster.create('other', 'other.lan:80')
+    await cluster.failDns('new.example')
+    await cluster.listen('blog', [3000, 9229])
+    const [{ Certificate, Routes }] = (await cluster.api.json('GET', '/skep/hosts')).Hosts
+    t.match(Routes[0].Trouble, 'blog listens on 3000 and 9229: say which')
+    const lines = [Certificate.Trouble, Routes[0].Trouble].map((text) => `WARNING: ${text}\n`)
+    for (const line of [
+      'host ls',
+      'service ps blog',
+      'service update blog',
+      'service update -d blog',
+    ]) {
+      t.has(await agent(line), { exitCode: 0, err: lines.join('') }, line)
+    }
+    t.match(
+      (await agent('service inspect --pretty blog')).out,
+      `\nHosts:\n https://new.example: no certificate yet: new.example has no address in DNS\n ${lines.join(' ')}`,
+    )
+    t.equal((await agent('service ps -q blog')).err, '')
+    t.equal((await agent('service ps other')).err, '', 'problems of other services are not shown')
+  },
+)
+
+t.test('a node on which another program uses port 80 is reported once', async (t) => {
   const { cluster, agent } = await start(t)
   await cluster.create('shop', 'shop.lan:80')
   await cluster.create('blog', 'blog.lan:80')
@@ -101,7 +115,7 @@ t.test('a node on which another program has port 80 is named once', async (t) =>
   t.equal((await agent('service ps shop')).err, `WARNING: node n1, service shop: ${reason}\n`)
 })
 
-t.test('service create ends with the address, once the certificate is there', async (t) => {
+t.test('service create waits for the certificate and then prints the URL', async (t) => {
   const { cluster, agent } = await start(t)
   let sleptMs = 0
   // The certificate arrives after the five seconds for which new tasks are monitored.
@@ -118,7 +132,7 @@ t.test('service create ends with the address, once the certificate is there', as
 })
 
 t.test(
-  'the wait for a certificate ends by itself, and is left out where it is not wanted',
+  'the wait for a certificate times out, and is skipped with --detach or after Ctrl-C',
   async (t) => {
     const { agent } = await start(t)
     const slow = await agent(`${create} a -l skep.host=a.example:80 shop:1`)
@@ -134,12 +148,16 @@ t.test(
     t.match((await agent(`${create} c -q -l skep.host=c.example:80 shop:1`)).out, /^\w+\n$/)
     const ended = { onSleep, interruptAtSleep: 2 }
     t.notMatch((await agent(`${create} d -l skep.host=d.example:80 shop:1`, ended)).out, 'https:')
-    t.equal(sleeps, 2, 'Ctrl-C ends both waits')
-    t.match((await agent(`${create} e -l team=e shop:1`)).out, /converged\n$/, 'without a name')
+    t.equal(sleeps, 2, 'Ctrl-C stops the waits for both the tasks and the certificate')
+    t.match(
+      (await agent(`${create} e -l team=e shop:1`)).out,
+      /converged\n$/,
+      'a service without a host name prints no URL',
+    )
   },
 )
 
-t.test('stack deploy and stack ps say the same of their services', async (t) => {
+t.test('stack deploy and stack ps report the host names of their services', async (t) => {
   const { cluster, agent } = await start(t)
   const text = `services:
   web: { image: 'shop:1', deploy: { labels: { skep.host: 'shop.example:80,new.example:80' } } }
@@ -159,41 +177,47 @@ t.test('stack deploy and stack ps say the same of their services', async (t) => 
   })
 })
 
-t.test('a name in another script is shown as it was written, and found either way', async (t) => {
-  const { cluster, agent } = await start(t)
-  await cluster.create('books', 'bücher.example:80')
-  await cluster.failDns('xn--bcher-kva.example')
-  const { out, err } = await agent('host ls')
-  t.match(out, /^bücher\.example +books:80 +none yet: bücher\.example has no address/m)
-  t.match(err, /^WARNING: bücher\.example has no address/)
-  const both = 'bücher.example xn--bcher-kva.example'
-  t.equal(
-    (await agent(`host inspect -f {{.Certificate.Failure.Detail}} ${both}`)).out,
-    'NXDOMAIN\n'.repeat(2),
-  )
-  const completed = await run(['__complete', '--', 'host', 'retry', 'b'], {
-    env: { AGENT_HOST: `unix://${cluster.api.socket}` },
-  })
-  t.equal(completed.out, 'bücher.example\n')
-})
+t.test(
+  'an internationalized name is shown as written, and is also found by its Punycode form',
+  async (t) => {
+    const { cluster, agent } = await start(t)
+    await cluster.create('books', 'bücher.example:80')
+    await cluster.failDns('xn--bcher-kva.example')
+    const { out, err } = await agent('host ls')
+    t.match(out, /^bücher\.example +books:80 +none yet: bücher\.example has no address/m)
+    t.match(err, /^WARNING: bücher\.example has no address/)
+    const both = 'bücher.example xn--bcher-kva.example'
+    t.equal(
+      (await agent(`host inspect -f {{.Certificate.Failure.Detail}} ${both}`)).out,
+      'NXDOMAIN\n'.repeat(2),
+    )
+    const completed = await run(['__complete', '--', 'host', 'retry', 'b'], {
+      env: { AGENT_HOST: `unix://${cluster.api.socket}` },
+    })
+    t.equal(completed.out, 'bücher.example\n')
+  },
+)
 
-t.test('host retry asks three times an hour, and names what it cannot ask for', async (t) => {
-  const { cluster, agent } = await start(t)
-  await cluster.create('blog', 'new.example:80,panel.lan:80')
-  for (let round = 0; round < 3; round++) {
+t.test(
+  'host retry works three times an hour, and reports names that cannot be retried',
+  async (t) => {
+    const { cluster, agent } = await start(t)
+    await cluster.create('blog', 'new.example:80,panel.lan:80')
+    for (let round = 0; round < 3; round++) {
+      await cluster.failDns('new.example')
+      t.same(await agent('host retry new.example'), { exitCode: 0, out: 'new.example\n', err: '' })
+    }
+    t.match((await agent('host retry new.example')).err, /^WARNING: .*being ordered already/)
     await cluster.failDns('new.example')
-    t.same(await agent('host retry new.example'), { exitCode: 0, out: 'new.example\n', err: '' })
-  }
-  t.match((await agent('host retry new.example')).err, /^WARNING: .*being ordered already/)
-  await cluster.failDns('new.example')
-  t.match(await agent('host retry new.example panel.lan none.example'), {
-    exitCode: 1,
-    err: /3 times within an hour.*\n.*no authority is asked for panel\.lan.*\n.*no service has the host none\.example\n$/,
-  })
-  t.match(await agent('host inspect '), { exitCode: 1, err: /value is empty/ })
-})
+    t.match(await agent('host retry new.example panel.lan none.example'), {
+      exitCode: 1,
+      err: /3 times within an hour.*\n.*no authority is asked for panel\.lan.*\n.*no service has the host none\.example\n$/,
+    })
+    t.match(await agent('host inspect '), { exitCode: 1, err: /value is empty/ })
+  },
+)
 
-t.test('host ca prints the root, and waits for one that is being made', async (t) => {
+t.test('host ca prints the root certificate, and waits while it is being created', async (t) => {
   const { cluster, agent } = await start(t)
   t.match(await agent('host ca'), {
     exitCode: 1,
@@ -205,37 +229,45 @@ t.test('host ca prints the root, and waits for one that is being made', async (t
   t.equal(out, chainOf('root'))
 })
 
-t.test('--acme is set alone or with other settings, and a wrong one changes nothing', async (t) => {
-  const { cluster, agent } = await start(t)
-  const settings = async () => ({
-    ...(await cluster.api.json('GET', '/skep/acme')),
-    ...(await cluster.api.json('GET', '/swarm')).Spec.Orchestration,
-  })
-  const both = 'swarm update --task-history-limit 2 --acme https://b.example/d --acme-eab kid:a2V5'
-  t.same(await agent(both), { exitCode: 0, out: 'Swarm updated.\n', err: '' })
-  const want = { Directory: 'https://b.example/d', EABKeyID: 'kid', TaskHistoryRetentionLimit: 2 }
-  t.has(await settings(), want)
-  const rows = [
-    ['--acme b.example', /is no URL of the form/],
-    ['--acme=', /is no URL of the form/],
-    ['--acme-eab kid:a2V5', /give --acme URL too/],
-    ['--acme off --acme-eab kid:a2V5', /give --acme URL too/],
-    ['--acme https://c.example/ --acme-eab a2V5', /KID:KEY/],
-    ['--acme off --link thin', /invalid link/],
-  ] as const
-  for (const [flags, err] of rows) {
-    t.match(
-      await agent(`swarm update --task-history-limit 9 ${flags}`),
-      { exitCode: 1, err },
-      flags,
+t.test(
+  '--acme can be set with or without other settings, and an invalid value changes nothing',
+  async (t) => {
+    const { cluster, agent } = await start(t)
+    const settings = async () => ({
+      ...(await cluster.api.json('GET', '/skep/acme')),
+      ...(await cluster.api.json('GET', '/swarm')).Spec.Orchestration,
+    })
+    const both =
+      'swarm update --task-history-limit 2 --acme https://b.example/d --acme-eab kid:a2V5'
+    t.same(await agent(both), { exitCode: 0, out: 'Swarm updated.\n', err: '' })
+    const want = { Directory: 'https://b.example/d', EABKeyID: 'kid', TaskHistoryRetentionLimit: 2 }
+    t.has(await settings(), want)
+    const rows = [
+      ['--acme b.example', /is no URL of the form/],
+      ['--acme=', /is no URL of the form/],
+      ['--acme-eab kid:a2V5', /add --acme URL/],
+      ['--acme off --acme-eab kid:a2V5', /give --acme URL too/],
+      ['--acme https://c.example/ --acme-eab a2V5', /KID:KEY/],
+      ['--acme off --link thin', /invalid link/],
+    ] as const
+    for (const [flags, err] of rows) {
+      t.match(
+        await agent(`swarm update --task-history-limit 9 ${flags}`),
+        { exitCode: 1, err },
+        flags,
+      )
+    }
+    t.has(await settings(), want)
+    await agent('swarm update --task-history-limit 3')
+    t.has(
+      await settings(),
+      { ...want, TaskHistoryRetentionLimit: 3 },
+      'other updates keep the ACME settings',
     )
-  }
-  t.has(await settings(), want)
-  await agent('swarm update --task-history-limit 3')
-  t.has(await settings(), { ...want, TaskHistoryRetentionLimit: 3 }, 'other updates leave it')
-})
+  },
+)
 
-t.test('init takes --acme, and makes no cluster for a wrong one', async (t) => {
+t.test('init accepts --acme, and creates no cluster if the value is invalid', async (t) => {
   const api = await startApi()
   t.teardown(api.close)
   const agent = agentAt(`unix://${api.socket}`)
@@ -250,7 +282,7 @@ t.test('init takes --acme, and makes no cluster for a wrong one', async (t) => {
 })
 
 t.test(
-  'an agent that knows no names is said to be too old, where they are asked for',
+  'host name commands report that an agent without host name support is too old',
   async (t) => {
     const service = { ID: 's1', Spec: { Name: 'web', Labels: { team: 'a' } } }
     const server = await startApiServer({
@@ -261,7 +293,11 @@ t.test(
     const agent = agentAt(server.host)
     const lines = ['host ls', 'host ca', 'host inspect a.lan', 'host retry a.lan']
     for (const line of [...lines, 'swarm update --acme off', 'swarm init --acme off']) {
-      t.match(await agent(line), { exitCode: 1, err: /knows no host names: upgrade it/ }, line)
+      t.match(
+        await agent(line),
+        { exitCode: 1, err: /too old to support host names: upgrade it/ },
+        line,
+      )
     }
     t.notOk(server.requests.some(({ path }) => path === '/swarm/init'))
     t.has(await agent('service inspect --pretty web'), { exitCode: 0, err: '' })

@@ -23,7 +23,7 @@ import { run } from '../support/memory-io.ts'
 
 const digest = `sha256:${'a'.repeat(64)}`
 
-t.test('a name is completed and shown as docker does', async (t) => {
+t.test('image names are completed and displayed as in Docker', async (t) => {
   const cases = [
     { given: 'nginx', full: 'nginx:latest', shown: 'nginx', registry: 'docker.io/library/nginx' },
     {
@@ -52,7 +52,7 @@ t.test('a name is completed and shown as docker does', async (t) => {
     t.equal(withRegistry(given), registry)
   }
   t.equal(withDigest('web:1', digest), `web:1@${digest}`)
-  t.equal(withDigest(`web@${digest}`, 'sha256:b'), `web@${digest}`, 'one of its own stays')
+  t.equal(withDigest(`web@${digest}`, 'sha256:b'), `web@${digest}`, 'an existing digest is kept')
 })
 
 async function ask(t: Test, routes: Routes, ...args: readonly string[]) {
@@ -62,7 +62,7 @@ async function ask(t: Test, routes: Routes, ...args: readonly string[]) {
   return { ...ended, requests: server.requests }
 }
 
-t.test('pull names the tag that it takes, and shows how it goes', async (t) => {
+t.test('pull prints the default tag and its progress', async (t) => {
   const lines = [
     { status: 'Pulling from library/nginx', id: 'latest' },
     { status: 'Download complete', id: 'abc', progressDetail: {} },
@@ -83,7 +83,7 @@ t.test('pull names the tag that it takes, and shows how it goes', async (t) => {
   })
 })
 
-t.test("a pull says what helps where Docker's words do not", async (t) => {
+t.test("a failed pull suggests a fix that Docker's message lacks", async (t) => {
   for (const [message, want] of [
     ['unauthorized: authentication required', /^docker.io wants a login for a:1.*agent login/],
     ['toomanyrequests: slow down', /^docker.io has had too many pulls/],
@@ -94,20 +94,20 @@ t.test("a pull says what helps where Docker's words do not", async (t) => {
   }
 })
 
-t.test('an error in the middle of a pull ends it', async (t) => {
+t.test('an error in the progress stream fails the pull', async (t) => {
   const body = Buffer.from('{"status":"Downloading","id":"a"}\n{"error":"no space left"}')
   const { exitCode, err } = await ask(t, { 'POST /images/create': () => ({ body }) }, 'pull', 'a:1')
   t.equal(exitCode, 1)
   t.equal(err, 'no space left\n')
 })
 
-t.test('so does one that an engine tells by errorDetail alone', async (t) => {
+t.test('an error that has only errorDetail also fails the pull', async (t) => {
   const body = Buffer.from('{"errorDetail":{"message":"no space left"}}')
   const ended = await ask(t, { 'POST /images/create': () => ({ body }) }, 'pull', 'a:1')
   t.match(ended, { exitCode: 1, err: 'no space left\n' })
 })
 
-t.test('rm removes what it can and tells what it could not', async (t) => {
+t.test('rm continues after a failure and reports it', async (t) => {
   const { exitCode, out, err } = await ask(
     t,
     {
@@ -121,7 +121,7 @@ t.test('rm removes what it can and tells what it could not', async (t) => {
   t.equal(err, 'Error response from daemon: conflict: in use\n')
 })
 
-t.test('prune asks first, and a no changes nothing', async (t) => {
+t.test('prune asks for confirmation, and declining changes nothing', async (t) => {
   const report = { ImagesDeleted: [{ Deleted: digest }], SpaceReclaimed: 12_345_678 }
   const routes = { 'POST /images/prune': () => ({ body: report }) }
   const refused = await ask(t, routes, 'prune')
@@ -134,7 +134,7 @@ t.test('prune asks first, and a no changes nothing', async (t) => {
   t.equal(forced.out, `Deleted Images:\ndeleted: ${digest}\n\nTotal reclaimed space: 12.35MB\n`)
 })
 
-t.test('tag names the target in two parts, and refuses a digest', async (t) => {
+t.test('tag sends the repository and the tag separately, and rejects a digest', async (t) => {
   const routes = { 'POST /images/web%3A1/tag': () => ({ status: 201 }) }
   const { exitCode, requests } = await ask(t, routes, 'tag', 'web:1', 'reg.example:5000/web')
   t.equal(exitCode, 0)
@@ -143,17 +143,17 @@ t.test('tag names the target in two parts, and refuses a digest', async (t) => {
   t.match(pinned, { exitCode: 1, err: /digest reference/, requests: [] })
 })
 
-t.test('pull asks for the platform that was named', async (t) => {
+t.test('pull requests the platform given by --platform', async (t) => {
   const routes = { 'POST /images/create': () => ({ body: Buffer.from('{}') }) }
   const { requests } = await ask(t, routes, 'pull', '--platform', 'linux/arm64', 'web:1')
   t.equal(requests[0]?.query.get('platform'), 'linux/arm64')
 })
 
-t.test('push names what it lacks before it asks anybody', async (t) => {
+t.test('push rejects invalid arguments before it sends a request', async (t) => {
   const cases = [
-    [['push'], /name an image, or an archive/],
+    [['push'], /specify an image name, or an archive/],
     [['push', 'UPPER'], /must be lowercase/],
-    [['push', `web@${digest}`], /push it by a tag/],
+    [['push', `web@${digest}`], /push the image by its tag/],
     [['push', '-i', 'a.tar', '--from', 'unix:///x'], /both --input and --from/],
   ] as const
   for (const [words, err] of cases) {
@@ -191,7 +191,7 @@ async function startNode(
   return { host: `tcp://127.0.0.1:${(node.address() as AddressInfo).port}`, path }
 }
 
-t.test('of an archive for several machines the node gets the image for its own', async (t) => {
+t.test("push selects the node's architecture from a multi-platform archive", async (t) => {
   let loaded = ''
   const { host, path } = await startNode(t, async (request, response) => {
     loaded = gunzipSync(await buffer(request)).toString('latin1')
@@ -216,27 +216,33 @@ t.test('of an archive for several machines the node gets the image for its own',
   t.notMatch(loaded, /"for":"amd64"/)
 })
 
-t.test('a push that loses its connection, or has no folder, says what helps', async (t) => {
-  const { host, path } = await startNode(t, (request) => {
-    request.once('data', () => request.socket.destroy())
-  })
-  writeFileSync(path, savedImage({ layers: [tarOf([{ path: 'a' }])], names: ['web:1'] }))
-  const { exitCode, err } = await run(['-H', host, 'image', 'push', '-i', path])
-  t.equal(exitCode, 1)
-  t.match(err, new RegExp(`^the connection to ${host} broke off .*: push again, and it goes on`))
+t.test(
+  'push suggests a fix after a lost connection or a missing temporary directory',
+  async (t) => {
+    const { host, path } = await startNode(t, (request) => {
+      request.once('data', () => request.socket.destroy())
+    })
+    writeFileSync(path, savedImage({ layers: [tarOf([{ path: 'a' }])], names: ['web:1'] }))
+    const { exitCode, err } = await run(['-H', host, 'image', 'push', '-i', path])
+    t.equal(exitCode, 1)
+    t.match(
+      err,
+      new RegExp(`^the connection to ${host} was lost .*: run the command again to resume`),
+    )
 
-  const { TMPDIR: before = '/tmp' } = process.env
-  process.env['TMPDIR'] = '/nowhere'
-  writeFileSync(path, gzipSync(readFileSync(path)))
-  const lost = await run(['-H', host, 'image', 'push', '-i', path])
-  process.env['TMPDIR'] = before
-  t.match(
-    lost.err,
-    /^the image cannot be put into \/nowhere on its way .*no such file or directory.* in TMPDIR\n$/,
-  )
-})
+    const { TMPDIR: before = '/tmp' } = process.env
+    process.env['TMPDIR'] = '/nowhere'
+    writeFileSync(path, gzipSync(readFileSync(path)))
+    const lost = await run(['-H', host, 'image', 'push', '-i', path])
+    process.env['TMPDIR'] = before
+    t.match(
+      lost.err,
+      /^cannot write a temporary copy of the image to \/nowhere .*no such file or directory.* set TMPDIR to another directory\n$/,
+    )
+  },
+)
 
-t.test('a push that the node keeps and cannot unpack has failed', async (t) => {
+t.test('push fails if the node stores the image but cannot unpack it', async (t) => {
   const { host, path } = await startNode(t, async (request, response) => {
     await buffer(request)
     const lines = ['Loaded image: web:1', 'Error unpacking image web:1: no space left on device']
@@ -249,7 +255,7 @@ t.test('a push that the node keeps and cannot unpack has failed', async (t) => {
   })
 })
 
-t.test('an archive is pushed from a pipe, as of -i <(podman save ...)', async (t) => {
+t.test('push reads an archive from a pipe, as in -i <(podman save ...)', async (t) => {
   const { host, path } = await startNode(t, async (request, response) => {
     await buffer(request)
     response.end('{"stream":"Loaded image: web:1\\n"}')

@@ -43,7 +43,7 @@ for (const [name, script] of Object.entries(helpers)) {
   chmodSync(join(directory, `docker-credential-${name}`), 0o755)
 }
 
-t.test('a login is found where docker finds it', async (t) => {
+t.test('credentials are found in the same places as Docker finds them', async (t) => {
   const ann = { ...none, user: 'ann', password: 'x' }
   const auths = {
     'https://old.example/v2/': { auth: basic('ann:x') },
@@ -69,11 +69,19 @@ t.test('a login is found where docker finds it', async (t) => {
     DOCKER_AUTH_CONFIG: JSON.stringify({ auths: { 'plain.example': { auth: basic('bob:y') } } }),
   }
   const bob = { ...none, user: 'bob', password: 'y' }
-  t.strictSame(await findKeptLogin(ioWith({ auths }, env), 'plain.example'), bob, 'it goes first')
-  t.strictSame(await findKeptLogin(ioWith({ auths }, env), 'old.example'), ann, 'others stay')
+  t.strictSame(
+    await findKeptLogin(ioWith({ auths }, env), 'plain.example'),
+    bob,
+    'DOCKER_AUTH_CONFIG takes precedence',
+  )
+  t.strictSame(
+    await findKeptLogin(ioWith({ auths }, env), 'old.example'),
+    ann,
+    'other registries still use the config file',
+  )
 })
 
-t.test('a helper is asked as docker asks it', async (t) => {
+t.test('a credential helper is called in the same way as Docker calls it', async (t) => {
   const credHelpers = { 'token.example': 'token', 'file.example': '' }
   const auths = { 'file.example': { auth: basic('ann:x') } }
   const io = ioWith({ auths, credHelpers, credsStore: 'good' })
@@ -85,14 +93,17 @@ t.test('a helper is asked as docker asks it', async (t) => {
   t.equal(await findKeptLogin(ioWith({ credsStore: 'empty' }), 'reg.example'), undefined)
 })
 
-t.test('a helper or a file that gives no login is named', async (t) => {
+t.test('the error names the credential helper or file that failed', async (t) => {
   const cases = [
     [
       { credsStore: 'locked' },
       /docker-credential-locked.*ends with code 2: the keychain is locked/,
     ],
-    [{ credsStore: 'odd' }, /docker-credential-odd.*answers with no JSON/],
-    [{ credsStore: 'missing' }, /docker-credential-missing, which \/home.*json names, is not inst/],
+    [{ credsStore: 'odd' }, /docker-credential-odd.*did not print JSON/],
+    [
+      { credsStore: 'missing' },
+      /docker-credential-missing, which is configured in \/home.*json, is not inst/,
+    ],
     [{ auths: { 'a.example': { auth: 'x' } } }, /config\.json, a\.example: "auth" is not base64/],
     ['{"auths":', /config\.json is not JSON/],
   ] as const
@@ -104,12 +115,12 @@ t.test('a helper or a file that gives no login is named', async (t) => {
   t.equal(slow.failure, 'has not answered within 0.1 s')
 })
 
-t.test('an image for all is pulled whatever the helper does', async (t) => {
+t.test('a public image is pulled even if the credential helper fails', async (t) => {
   const server = await startApiServer({ 'POST /images/create': () => ({ body: {} }) })
   t.teardown(server.close)
   for (const [helper, warning] of [
     ['empty', /^$/],
-    ['locked', /^WARNING: .*docker-credential-locked.*; pulling without a login\n$/],
+    ['locked', /^WARNING: .*docker-credential-locked.*; pulling without credentials\n$/],
   ] as const) {
     const files = { [path]: JSON.stringify({ credsStore: helper }) }
     const env = { HOME: '/home/me' }
@@ -122,7 +133,7 @@ t.test('an image for all is pulled whatever the helper does', async (t) => {
   }
 })
 
-t.test('a config file in UTF-16 is read, one in Latin-1 is refused by name', async (t) => {
+t.test('a UTF-16 config file is read, and a Latin-1 file is rejected with its name', async (t) => {
   const text = JSON.stringify({ auths: { 'r.example': { username: 'ann', password: 'é' } } })
   const find = (bytes: Uint8Array) => {
     const options = { env: { HOME: '/home/me' }, files: { [path]: bytes } }

@@ -14,19 +14,22 @@ t.test('a password is read from a file that Windows has saved', async (t) => {
   t.has(server.requests.at(-1)?.body, { username: 'bee', password: 'honey' })
 })
 
-t.test('-p is taken as docker takes it, with a warning', async (t) => {
-  t.match(await logIn('-u', 'bee', '-p', 'wax'), { exitCode: 0, err: /use --password-stdin/ })
+t.test('-p is accepted as in Docker, with a warning', async (t) => {
+  t.match(await logIn('-u', 'bee', '-p', 'wax'), { exitCode: 0, err: /Use --password-stdin/ })
   t.has(server.requests.at(-1)?.body, { username: 'bee', password: 'wax' })
-  t.match(await logIn('-p', 'wax'), { exitCode: 1, err: /needs a user/ })
+  t.match(await logIn('-p', 'wax'), { exitCode: 1, err: /requires --username/ })
   t.match(await logIn('-u', 'bee', '-p', 'wax', '--password-stdin'), { exitCode: 1, err: /both/ })
 })
 
-t.test('a password in UTF-16 is read, and one that is too long is not cut', async (t) => {
-  const words = ['-H', server.host, 'login', '-u', 'bee', '--password-stdin']
-  await run(words, { input: Buffer.from('comb\r\n', 'utf16le').toString() })
-  t.has(server.requests.at(-1)?.body, { password: 'comb' })
-  t.match(await run(words, { input: 'x'.repeat(65_537) }), {
-    exitCode: 1,
-    err: /at most 65536 bytes/,
-  })
-})
+t.test(
+  'a UTF-16 password is read, and an oversized password is rejected instead of truncated',
+  async (t) => {
+    const words = ['-H', server.host, 'login', '-u', 'bee', '--password-stdin']
+    await run(words, { input: Buffer.from('comb\r\n', 'utf16le').toString() })
+    t.has(server.requests.at(-1)?.body, { password: 'comb' })
+    t.match(await run(words, { input: 'x'.repeat(65_537) }), {
+      exitCode: 1,
+      err: /limit of 65536 bytes/,
+    })
+  },
+)

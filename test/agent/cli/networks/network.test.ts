@@ -4,7 +4,7 @@ import t from 'tap'
 import { startApiServer } from '../support/api-server.ts'
 import { run } from '../support/memory-io.ts'
 
-t.test('a network has its addresses sorted into its subnets', async (t) => {
+t.test('network create assigns each address to the subnet that contains it', async (t) => {
   const server = await startApiServer({
     'POST /networks/create': () => ({ status: 201, body: { Id: 'n-id' } }),
   })
@@ -37,7 +37,7 @@ t.test('a network has its addresses sorted into its subnets', async (t) => {
   for (const [line, err] of cases) t.equal((await create(line)).err, `${err}\n`, line)
 })
 
-t.test('a container comes to a network and leaves it', async (t) => {
+t.test('network connect and disconnect send the container and its endpoint settings', async (t) => {
   const server = await startApiServer({
     'POST /networks/': () => ({ status: 200 }),
   })

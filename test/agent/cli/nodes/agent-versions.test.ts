@@ -24,19 +24,22 @@ async function list(nodes: readonly unknown[], ...more: readonly string[]): Prom
   return out
 }
 
-t.test('nodes that are behind are marked, and only then is there a column', async (t) => {
-  const newest = { Version: '0.10.0', Commit: '1a2b3c4d5e6f' }
-  const mixed = await list([node('a', newest), node('b', { Version: '0.9.1' }), node('c')])
-  const lines = mixed.split('\n').map((line) => line.trimEnd())
-  t.match(lines[0], /ENGINE VERSION +AGENT VERSION$/)
-  t.match(lines[1], /28\.0\.1 +0\.10\.0$/)
-  t.match(lines[2], /28\.0\.1 +0\.9\.1 \(behind\)$/)
-  t.match(lines[3], /28\.0\.1$/, 'an old leader does not tell')
-  t.notMatch(await list([node('a', newest), node('b', newest)]), 'AGENT')
-  t.equal(await list([node('a', newest)], '--format', '{{.AgentVersion}}'), '0.10.0\n')
-})
+t.test(
+  'node ls shows the version column only if a node is behind, and marks that node',
+  async (t) => {
+    const newest = { Version: '0.10.0', Commit: '1a2b3c4d5e6f' }
+    const mixed = await list([node('a', newest), node('b', { Version: '0.9.1' }), node('c')])
+    const lines = mixed.split('\n').map((line) => line.trimEnd())
+    t.match(lines[0], /ENGINE VERSION +AGENT VERSION$/)
+    t.match(lines[1], /28\.0\.1 +0\.10\.0$/)
+    t.match(lines[2], /28\.0\.1 +0\.9\.1 \(behind\)$/)
+    t.match(lines[3], /28\.0\.1$/, 'the column is empty for an unknown version')
+    t.notMatch(await list([node('a', newest), node('b', newest)]), 'AGENT')
+    t.equal(await list([node('a', newest)], '--format', '{{.AgentVersion}}'), '0.10.0\n')
+  },
+)
 
-t.test('a node and this machine say version and commit', async (t) => {
+t.test('node inspect, info and version show the version and the commit', async (t) => {
   const Agent = { Version: '0.2.0', Commit: '1a2b3c4d5e6f' }
   const server = await startApiServer({
     'GET /nodes/': () => ({ body: node('a', Agent) }),

@@ -27,25 +27,28 @@ async function open(answers: readonly (readonly unknown[])[]) {
 
 const drain = ['node', 'update', '--availability', 'drain', '--wait', 'n1'] as const
 
-t.test('it returns when the node is empty, and names what it waits for once', async (t) => {
-  const both = [task(1, 'running'), task(2, 'running'), task(3, 'failed')]
-  const server = await open([both, both, [task(2, 'running')], [task(2, 'shutdown')]])
-  t.teardown(server.close)
-  t.same(await run(['-H', server.host, ...drain]), {
-    exitCode: 0,
-    out: 'n1\n',
-    err: 'waiting for web.1, web.2\nwaiting for web.2\n',
-  })
-})
+t.test(
+  '--wait returns when the node is empty, and prints each list of remaining tasks once',
+  async (t) => {
+    const both = [task(1, 'running'), task(2, 'running'), task(3, 'failed')]
+    const server = await open([both, both, [task(2, 'running')], [task(2, 'shutdown')]])
+    t.teardown(server.close)
+    t.same(await run(['-H', server.host, ...drain]), {
+      exitCode: 0,
+      out: 'n1\n',
+      err: 'waiting for web.1, web.2\nwaiting for web.2\n',
+    })
+  },
+)
 
-t.test('interrupted, it says that the drain goes on', async (t) => {
+t.test('after Ctrl-C, --wait reports that the drain continues', async (t) => {
   const server = await open([[task(1, 'running')]])
   t.teardown(server.close)
   const ended = await run(['-H', server.host, ...drain], { interruptAtSleep: 2 })
-  t.match(ended, { exitCode: 130, out: '', err: /waiting for web\.1\nThe drain goes on/ })
+  t.match(ended, { exitCode: 130, out: '', err: /waiting for web\.1\nThe node continues to drain/ })
 })
 
-t.test('there is nothing to wait for without a drain', async (t) => {
+t.test('--wait is rejected without --availability drain', async (t) => {
   const server = await open([[]])
   t.teardown(server.close)
   const ended = await run(['-H', server.host, 'node', 'update', '--wait', 'n1'])

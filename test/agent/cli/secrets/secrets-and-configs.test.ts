@@ -11,7 +11,7 @@ const object = (name: string) => ({
   Spec: { Name: name, Labels: { a: '1' }, Data: Buffer.from('hello\n').toString('base64') },
 })
 
-t.test('secrets and configs are made of a file or of stdin', async (t) => {
+t.test('secrets and configs are created from a file or from stdin', async (t) => {
   const server = await startApiServer({
     'POST /secrets/create': () => ({ status: 201, body: { ID: 's-id' } }),
     'POST /configs/create': () => ({ status: 201, body: { ID: 'c-id' } }),

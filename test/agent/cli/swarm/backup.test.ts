@@ -21,24 +21,28 @@ const restore: CliCommand = {
   run: restoreSwarm,
 }
 
-t.test('a backup shows the key that was made for it, and only then', async (t) => {
-  const made = await startApiServer({
-    'POST /skep/backup': () => ({ body: Buffer.from('sealed'), headers: { 'skep-key': key } }),
-  })
-  t.teardown(made.close)
-  const first = await run(['-H', made.host, 'backup', 'cluster.backup'])
-  t.match(first.out, /^Saved the cluster to cluster\.backup, 6 bytes\.\n/)
-  t.match(first.out, `    ${key}\n`)
-  const locked = await startApiServer({ 'POST /skep/backup': () => ({ body: Buffer.from('x') }) })
-  t.teardown(locked.close)
-  const second = await run(['-H', locked.host, 'backup', 'cluster.backup'])
-  t.match(second.out, "It can be decrypted with the cluster's unlock key.\n")
-  const files = { 'a.key': 'not a key' }
-  const wrong = await run(['-H', locked.host, 'backup', '--key-file', 'a.key', 'b'], { files })
-  t.match(wrong, { exitCode: 1, err: /^--key-file a\.key: it has to hold a key/ })
-})
+t.test(
+  'backup prints a key only if a new key was generated, and says what the backup lacks',
+  async (t) => {
+    const made = await startApiServer({
+      'POST /skep/backup': () => ({ body: Buffer.from('sealed'), headers: { 'skep-key': key } }),
+    })
+    t.teardown(made.close)
+    const first = await run(['-H', made.host, 'backup', 'cluster.backup'])
+    t.match(first.out, /^Saved the cluster state to cluster\.backup \(6 bytes\)\.\n/)
+    t.match(first.out, 'The backup contains neither volume data nor images.')
+    t.match(first.out, `    ${key}\n`)
+    const locked = await startApiServer({ 'POST /skep/backup': () => ({ body: Buffer.from('x') }) })
+    t.teardown(locked.close)
+    const second = await run(['-H', locked.host, 'backup', 'cluster.backup'])
+    t.match(second.out, "You need the cluster's unlock key to restore the backup.\n")
+    const files = { 'a.key': 'not a key' }
+    const wrong = await run(['-H', locked.host, 'backup', '--key-file', 'a.key', 'b'], { files })
+    t.match(wrong, { exitCode: 1, err: /^--key-file a\.key: the file must contain a key/ })
+  },
+)
 
-t.test('only a machine without a cluster is restored', async (t) => {
+t.test('restore works only on a machine that is not part of a cluster', async (t) => {
   let state = 'active'
   const server = await startApiServer({
     'GET /info': () => ({ body: { Swarm: { LocalNodeState: state } } }),
@@ -49,22 +53,37 @@ t.test('only a machine without a cluster is restored', async (t) => {
   const ask = () =>
     run(['-H', server.host, 'restore', 'cluster.backup'], { files, input: `${key}\n` }, [restore])
   t.match(await ask(), { exitCode: 1, err: /run "agent leave --force" first/ })
-  t.equal(server.requests.length, 1, 'nothing was sent')
+  t.equal(server.requests.length, 1, 'the backup was not sent')
   state = 'inactive'
-  t.match(await ask(), { exitCode: 0, out: /This machine is manager n9id now/ })
+  t.match(await ask(), { exitCode: 0, out: /This machine \(node n9id\) is now the only manager/ })
 })
 
-t.test('recover says what it would do, or has done', async (t) => {
-  const plan = { Epoch: 2, Index: 90, Uncommitted: 1, Forgotten: ['m2'], Services: 4, Nodes: 5 }
-  const server = await startApiServer({ 'POST /skep/recover': () => ({ body: plan }) })
+t.test('recover reports its plan with --dry-run, and its result otherwise', async (t) => {
+  const plan = {
+    Epoch: 2,
+    Index: 90,
+    Uncommitted: 1,
+    Forgotten: ['m2', 'm3'],
+    Services: 4,
+    Nodes: 5,
+  }
+  const server = await startApiServer({
+    'POST /skep/recover': () => ({ body: plan }),
+    'GET /nodes/m2': () => ({ body: { Description: { Hostname: 'n2' } } }),
+  })
   t.teardown(server.close)
   const dry = await run(['-H', server.host, 'recover', '--dry-run'])
-  t.match(dry.out, 'This manager would go on alone, in epoch 2, with 4 services and 5 nodes.\n')
-  t.match(dry.out, 'Nothing was changed: run it again without --dry-run.\n')
+  t.match(
+    dry.out,
+    'This node would become the only manager, in epoch 2, with 4 services and 5 nodes.\n',
+  )
+  t.match(dry.out, 'Nothing was changed. To recover, run the command without --dry-run.\n')
   const done = await run(['-H', server.host, 'recover', '--yes-the-others-are-gone'])
-  t.match(done.out, 'This manager goes on alone')
+  t.match(done.out, 'This node is now the only manager')
+  for (const { out } of [dry, done])
+    t.match(out, 'join it again: n2, m3.\n', 'known nodes are named')
   t.strictSame(
-    server.requests.map(({ body }) => body),
+    server.requests.filter(({ method }) => method === 'POST').map(({ body }) => body),
     [
       { DryRun: true, Force: false, AdvertiseAddr: '' },
       { DryRun: false, Force: true, AdvertiseAddr: '' },

@@ -44,7 +44,7 @@ const ours = {
   Manager: 'SWMTKN-1-digest-other-1.2.3.4:2377',
 }
 
-t.test('init says how a worker joins', async (t) => {
+t.test('init prints the command with which a worker joins', async (t) => {
   const server = await startApiServer(manager(ours))
   t.teardown(server.close)
   const args = [
@@ -118,7 +118,7 @@ const joinCommand: CliCommand = {
   run: joinByToken,
 }
 
-t.test('join takes a token of ours alone, and a token of Swarm with an address', async (t) => {
+t.test('join accepts a Skep token alone, and a Swarm token with an address', async (t) => {
   const server = await startApiServer(manager(ours))
   t.teardown(server.close)
   const joined = async (...args: readonly string[]): Promise<unknown> => {
@@ -134,10 +134,10 @@ t.test('join takes a token of ours alone, and a token of Swarm with an address',
     Availability: 'drain',
   })
   const bare = await run(['-H', server.host, 'join'], {}, [joinCommand])
-  t.match(bare.err, 'a token is needed')
+  t.match(bare.err, 'a join token is required')
 })
 
-t.test('swarm update changes what is given and leaves the rest', async (t) => {
+t.test('swarm update changes only the given settings', async (t) => {
   const server = await startApiServer(manager(ours))
   t.teardown(server.close)
   const args = [
@@ -161,7 +161,7 @@ t.test('swarm update changes what is given and leaves the rest', async (t) => {
   t.match((await run(['swarm', 'update'])).out, 'Usage:  agent swarm update [OPTIONS]\n')
 })
 
-t.test('unlock asks only a node that is locked', async (t) => {
+t.test('unlock sends the key only to a locked node', async (t) => {
   const open = await startApiServer(manager(ours))
   t.teardown(open.close)
   t.equal((await run(['-H', open.host, 'unlock'])).err, 'Error: swarm is not locked\n')
@@ -172,7 +172,7 @@ t.test('unlock asks only a node that is locked', async (t) => {
   t.strictSame(locked.requests.at(-1)?.body, { UnlockKey: 'SWMKEY-1-k' })
 })
 
-t.test('the certificate authority is shown, and rotated only when asked', async (t) => {
+t.test('swarm ca prints the root certificate, and rotates it only with --rotate', async (t) => {
   const server = await startApiServer(manager(ours))
   t.teardown(server.close)
   t.equal((await run(['-H', server.host, 'swarm', 'ca'])).out, 'PEM\n')
@@ -184,7 +184,7 @@ t.test('the certificate authority is shown, and rotated only when asked', async 
   t.match(server.requests.at(-1)?.body, { CAConfig: { ForceRotate: 1 } })
 })
 
-t.test('leave and node changes send what docker sends', async (t) => {
+t.test('leave and node updates send the same requests as Docker', async (t) => {
   const server = await startApiServer(manager(ours))
   t.teardown(server.close)
   t.equal((await run(['-H', server.host, 'leave', '-f'])).out, 'Node left the swarm.\n')

@@ -4,7 +4,7 @@ import t from 'tap'
 import { startApiServer } from '../support/api-server.ts'
 import { run } from '../support/memory-io.ts'
 
-t.test('an event is one line with all nine decimals', async (t) => {
+t.test('an event is printed on one line, with nanosecond precision', async (t) => {
   const line =
     '{"Type":"network","Action":"create","Actor":{"ID":"o","Attributes":{"name":"n","b":"x"}},"scope":"swarm","time":1795357504,"timeNano":1795357504915709338}'
   const server = await startApiServer({ 'GET /events': () => ({ body: Buffer.from(`${line}\n`) }) })

@@ -24,7 +24,7 @@ const info = {
   },
 }
 
-t.test('info has the layout of docker, and its warnings on stderr', async (t) => {
+t.test("info has Docker's layout and writes warnings to stderr", async (t) => {
   const server = await startApiServer({ 'GET /info': () => ({ body: info }) })
   t.teardown(server.close)
   const { exitCode, out, err } = await run(['-H', server.host, 'info'])
@@ -42,7 +42,7 @@ t.test('info has the layout of docker, and its warnings on stderr', async (t) =>
   t.equal((await run(['-H', server.host, 'info', '--format', format])).out, `n1id ${server.host}\n`)
 })
 
-t.test('info of a daemon that fails ends with an error', async (t) => {
+t.test('info exits with an error if the daemon fails', async (t) => {
   const server = await startApiServer({
     'GET /info': () => ({ status: 500, body: { message: 'broken' } }),
   })
@@ -53,13 +53,13 @@ t.test('info of a daemon that fails ends with an error', async (t) => {
   })
 })
 
-t.test('version shows this program even where no daemon runs', async (t) => {
+t.test("version prints the client's version even if no daemon runs", async (t) => {
   const absent = await run(['-H', 'unix:///nowhere/agent.sock', 'version'])
   t.equal(absent.exitCode, 0)
   t.match(absent.out, /^Client:\n Version: +\S+\n/)
   const { openssl, nghttp2 } = process.versions
   t.match(absent.out, new RegExp(`\\n OpenSSL: +${openssl}\\n Nghttp2: +${nghttp2}\\n`))
-  t.match(absent.out, 'Server: none answers at unix:///nowhere/agent.sock\n')
+  t.match(absent.out, 'Server: no agent is reachable at unix:///nowhere/agent.sock\n')
   const server = await startApiServer(
     { 'GET /version': () => ({ body: { Version: '27.1', ApiVersion: '1.46', Os: 'linux' } }) },
     '1.46',

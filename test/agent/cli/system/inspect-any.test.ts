@@ -15,37 +15,43 @@ const server = await startApiServer({
 t.teardown(server.close)
 const agent = (...words: readonly string[]) => run(['-H', server.host, ...words])
 
-t.test('the first kind that has the name is shown, and what nobody has is named', async (t) => {
-  t.match(await agent('inspect', '-f', '{{.ID}}', 'web', 'none', 'T1'), {
-    exitCode: 1,
-    out: 'container\ntask\n',
-    err: 'No such object: none\n',
-  })
-})
+t.test(
+  'inspect prints the first kind of object that matches, and reports missing names',
+  async (t) => {
+    t.match(await agent('inspect', '-f', '{{.ID}}', 'web', 'none', 'T1'), {
+      exitCode: 1,
+      out: 'container\ntask\n',
+      err: 'No such object: none\n',
+    })
+  },
+)
 
-t.test('--type asks for one kind', async (t) => {
+t.test('--type limits the search to one kind of object', async (t) => {
   t.equal((await agent('inspect', '--type', 'service', '-f', '{{.ID}}', 'web')).out, 'service\n')
   t.match((await agent('inspect', '--type', 'bee', 'web')).err, /use container, image/)
 })
 
-t.test("the version of the API has Go's name in a template", async (t) => {
+t.test('a version template can use the Go field name APIVersion', async (t) => {
   t.equal((await agent('version', '--format', '{{.Server.APIVersion}}')).out, '1.46\n')
 })
 
-t.test('a worker says where else an object may be, a manager why it cannot tell', async (t) => {
-  const elsewhere = /^No such object: x \(only managers/
-  const cases = [
-    { Swarm: { LocalNodeState: 'active', ControlAvailable: false }, want: elsewhere },
-    { Swarm: { LocalNodeState: 'inactive', ControlAvailable: false }, want: elsewhere },
-    { Swarm: { LocalNodeState: 'locked', ControlAvailable: false }, want: /daemon: not now/ },
-    { Swarm: { LocalNodeState: 'active', ControlAvailable: true }, want: /daemon: not now/ },
-  ]
-  for (const { Swarm, want } of cases) {
-    const node = await startApiServer({
-      'GET /services': () => ({ status: 503, body: { message: 'not now' } }),
-      'GET /info': () => ({ body: { Swarm } }),
-    })
-    t.teardown(node.close)
-    t.match((await run(['-H', node.host, 'inspect', 'x'])).err, want, JSON.stringify(Swarm))
-  }
-})
+t.test(
+  'a worker explains that only managers know cluster objects, and a manager reports its own error',
+  async (t) => {
+    const elsewhere = /^No such object: x \(only managers/
+    const cases = [
+      { Swarm: { LocalNodeState: 'active', ControlAvailable: false }, want: elsewhere },
+      { Swarm: { LocalNodeState: 'inactive', ControlAvailable: false }, want: elsewhere },
+      { Swarm: { LocalNodeState: 'locked', ControlAvailable: false }, want: /daemon: not now/ },
+      { Swarm: { LocalNodeState: 'active', ControlAvailable: true }, want: /daemon: not now/ },
+    ]
+    for (const { Swarm, want } of cases) {
+      const node = await startApiServer({
+        'GET /services': () => ({ status: 503, body: { message: 'not now' } }),
+        'GET /info': () => ({ body: { Swarm } }),
+      })
+      t.teardown(node.close)
+      t.match((await run(['-H', node.host, 'inspect', 'x'])).err, want, JSON.stringify(Swarm))
+    }
+  },
+)

@@ -1,0 +1,105 @@
+// The paragraphs that --help, the man pages and docs/commands.md print below a command's one-line
+// description. Each paragraph says what the command does, what it needs, and whether it loses data.
+
+const init =
+  'Creates a new cluster with this machine as its first manager, and prints the command with which other nodes join. Other nodes must be able to reach TCP and UDP port 2377 on this machine.'
+const join =
+  'Adds this machine to an existing cluster. Run "agent token worker" or "agent token manager" on a manager to get the token. This machine must be able to reach TCP port 2377 on a manager.'
+const startsAgent =
+  'If the agent is not running, it is installed as a system service and started, which requires root.'
+const leave =
+  "Stops the tasks on this node and deletes the node's cluster state. Named volumes are kept. Demote a manager before it leaves. Forcing the last manager to leave DELETES ALL SERVICES, SECRETS AND CONFIGS."
+const token =
+  'Run this command on a manager. Keep the token secret, because anyone who has it can add a node. --rotate invalidates the old token, and does not affect nodes that have already joined.'
+const unlock =
+  'With autolock enabled, a manager needs the unlock key after every restart. The key is read from the terminal or from standard input.'
+const ca =
+  'Prints the root certificate with which nodes identify the cluster. --rotate replaces the cluster key. For the root certificate of HTTPS host names, use "agent host ca" instead.'
+
+/** Maps the name of a command to its paragraph. A command whose one line is enough has no entry. */
+export const descriptions: Readonly<Record<string, string>> = {
+  backup:
+    'Saves the cluster state, including services, secrets and configs. Run this command on a manager. The backup contains neither volume data nor images, so back up your volumes separately. It is encrypted with the key in --key-file, or else with the unlock key if autolock is enabled, or else with a new key that is printed once. Use "agent restore" to restore it.',
+  ca,
+  'config create':
+    'Stores a file in the cluster, so that services can mount it with --config. The content cannot be changed later. Use a secret for sensitive data.',
+  'container prune':
+    'Deletes all stopped containers on this node, including the files that they wrote outside of volumes.',
+  'container rm':
+    'Deletes the containers, including the files that they wrote outside of volumes. --volumes also deletes their anonymous volumes.',
+  'container run':
+    'Runs a standalone container on this node. The cluster does not move or update such a container. To run an application in the cluster, use "agent service create".',
+  daemon:
+    'Runs the agent until it is stopped. You rarely need this command, because "agent init" and "agent join" install a system service that runs it, and they accept the same options.',
+  doctor:
+    'Checks whether this machine can run the agent and its containers. It changes nothing, and also works when the agent is not running. To check the whole cluster, use "agent status".',
+  exec: 'Runs a command in the container of a task, on whichever node the task runs. Run this command on a manager. Name the task by its ID, or by its service and slot, such as web.1.',
+  'host ls':
+    'Lists the domains that services declare with the label skep.host, and the state of their certificates. Problems and suggested fixes are printed as warnings.',
+  'image push':
+    'Sends only the layers that the manager lacks. Other nodes fetch the image from the cluster when a task needs it. Unlike "docker push", this command uploads nothing to a registry.',
+  init: `${init} ${startsAgent}`,
+  join: `${join} ${startsAgent}`,
+  leave,
+  login:
+    'Stores the credentials in the cluster, so that every node can pull private images from the registry. Run this command on a manager.',
+  logs: "With an argument, prints the logs of a service or task from all nodes. Without an argument, prints the log of this node's agent.",
+  'network create':
+    'Use --driver overlay for a network that connects services across nodes. The default driver, bridge, creates a network on this node only.',
+  'network rm': 'A network can be removed only if no service, task or container uses it.',
+  'node demote':
+    'Turns managers into workers. The last manager of a cluster cannot be demoted. Demote a manager before you remove it.',
+  'node promote':
+    'Turns workers into managers. The cluster accepts changes only while more than half of its managers are reachable (quorum), so three managers tolerate one failure and five tolerate two.',
+  'node rm':
+    'Removes a node that is down. Run "agent leave" on the node first, and demote a manager before that. --force also removes a worker that is still running. Volume data on the node is not moved to another node.',
+  'node update':
+    'Changes the labels, role or availability of a node. "drain" moves its tasks to other nodes, "pause" keeps them but assigns no new tasks, and "active" returns the node to service. A task whose named volume is on a drained node stops, and waits until the node is active again.',
+  recover:
+    'Use this command only if half or more of the managers are permanently lost. Run it on one remaining manager, with --dry-run first. Changes that only the lost managers had received ARE LOST. Workers reconnect automatically, but the other managers must leave the cluster and join it again.',
+  restore: `Restores a file written by "agent backup". You need the key of the backup, and a machine that is not part of a cluster. Changes made after the backup are lost, and volume data and images are not restored. The machine on which the backup was made must not run again. ${startsAgent}`,
+  'secret create':
+    'Stores sensitive data in the cluster. A service that is given the secret with --secret reads it from /run/secrets/NAME. The content cannot be displayed or changed later.',
+  'secret rm':
+    'Deletes the secrets permanently. A secret can be removed only if no service uses it.',
+  'service create':
+    "Starts containers from an image and keeps them running across the cluster. Run this command on a manager. It waits until the tasks are running, unless you pass --detach. A task's files are lost when the task is replaced, so keep data in a named volume (--mount).",
+  'service ps':
+    'Lists the current and recent tasks of the services, with their nodes, states and errors. Use --no-trunc to see complete error messages.',
+  'service rm':
+    'Stops and removes all tasks of the services, without asking for confirmation. Their logs, anonymous volumes and container files are deleted. Named volumes are kept.',
+  'service rollback':
+    'Returns a service to the configuration that it had before its last update. Data in volumes is not rolled back.',
+  'service scale':
+    'Sets the number of replicas. Scale a service to 0 to stop it while keeping its configuration and its named volumes.',
+  'service update':
+    'Changes a service, and replaces its tasks in a rolling update if necessary. Named volumes are kept, but other files in the replaced containers are lost. If a new task fails, the update is paused by default; use --update-failure-action rollback to roll back automatically. Unless you pass --detach, the command waits, and exits with status 1 if the update is paused or rolled back.',
+  'stack deploy':
+    'Creates or updates the services, networks, secrets and configs of a Compose file. Run this command on a manager. Images are not built. By default the command returns immediately. With --detach=false it waits, and exits with status 1 if an update is paused or rolled back. --prune removes services that are no longer in the file, and keeps their named volumes.',
+  'stack rm':
+    'Removes the services, networks, secrets and configs of the stacks, without asking for confirmation. Named volumes and their data are kept.',
+  status:
+    'Lists the current problems of the cluster with their causes and suggested fixes. Exits with status 1 if there is a problem, so you can use it in scripts and health checks.',
+  stop: 'The node stays a member of the cluster, and other nodes take over its tasks where they can. The agent starts again at the next boot, or with "systemctl start skep". To stop a single service, use "agent service scale SERVICE=0".',
+  'swarm ca': ca,
+  'swarm init': `${init} Unlike "agent init", this command requires a running agent.`,
+  'swarm join': `${join} Unlike "agent join", this command requires a running agent.`,
+  'swarm join-token': token,
+  'swarm leave': leave,
+  'swarm unlock': unlock,
+  token,
+  ui: 'Serves the web UI until you press Ctrl-C. Run this command on a manager, or on your own computer with --host ssh://USER@MANAGER.',
+  uninstall:
+    "Leaves the cluster, and deletes the system service, the agent's containers and its state directory. On the last manager, this DELETES ALL SERVICES, SECRETS AND CONFIGS. Named volumes are kept unless you pass --remove-volumes.",
+  unlock,
+  'volume prune':
+    'DELETES THE DATA in unused anonymous volumes on all nodes. With --all, it also deletes unused named volumes, such as those of a removed stack.',
+  'volume rm':
+    'DELETES THE DATA in the volumes, on all nodes unless you pass --node. With --force, the cluster also gives up a volume on an unreachable node, and a task that was waiting for that volume starts with a new, empty one.',
+}
+
+/** Returns the paragraph for a command such as "agent service rm", or '' if it has none. */
+export function descriptionOf(path: string): string {
+  const name = path.slice(path.indexOf(' ') + 1)
+  return Object.hasOwn(descriptions, name) ? (descriptions[name] ?? '') : ''
+}

@@ -1,0 +1,87 @@
+// Makes the errors of some commands more helpful. The API must keep Docker's texts, which identify
+// objects by ID and rarely suggest a fix. The CLI replaces the IDs with names and adds a hint below
+// the error. This file is loaded only after a command has failed.
+
+import type { CommandContext } from './command.ts'
+import { withNames } from './object-names.ts'
+
+interface Hint {
+  /** The commands that the hint applies to, without the leading "agent". */
+  readonly commands: readonly string[]
+  /** A pattern for one line of the error, after IDs have been replaced with names. */
+  readonly pattern: RegExp
+  /** Returns the hint. It receives the groups of the pattern. */
+  readonly text: (...groups: readonly string[]) => string
+}
+
+const joinCommands = ['join', 'swarm join']
+const leaveCommands = ['leave', 'swarm leave']
+const availabilities = ['active', 'pause', 'drain']
+
+const hints: readonly Hint[] = [
+  {
+    commands: ['node update', 'init', 'swarm init', ...joinCommands],
+    pattern: /invalid availability:? "(.*?)"/i,
+    text: (value = '') => {
+      const meant = availabilities.find((each) => value.toLowerCase().startsWith(each.slice(0, 4)))
+      return meant === undefined
+        ? 'Use --availability active, pause or drain.'
+        : `Did you mean "--availability ${meant}"?`
+    },
+  },
+  {
+    commands: joinCommands,
+    pattern: /^(?=.*(?:within [\d.]+ s|timed? ?out|no route to host))(?:.*[\w\]]:(\d+)\b)?/i,
+    text: (port = '2377') =>
+      `Check that the manager is running, and that no firewall blocks TCP port ${port} between this machine and the manager.`,
+  },
+  {
+    commands: leaveCommands,
+    pattern: /"agent recover"/,
+    text: () =>
+      'To leave safely, first run "agent node demote NODE" for this node, and then run "agent leave" again.',
+  },
+  {
+    commands: ['node rm'],
+    pattern: /node (\S+) is not down and can't be removed/,
+    text: (node) =>
+      `Run "agent leave" on ${node} and wait until the node is down, or add --force to remove it now.`,
+  },
+  {
+    commands: ['node rm'],
+    pattern: /node (\S+) is a cluster manager/,
+    text: (node) => `Run "agent node demote ${node}" first.`,
+  },
+  {
+    commands: ['network rm'],
+    pattern: /network (\S+) is in use by service (\S+)/,
+    text: (network, service) =>
+      `Remove the service first, or detach it with "agent service update --network-rm ${network} ${service}".`,
+  },
+]
+
+/** The commands whose errors may contain IDs. */
+const commandsWithIds = /^(?:node \w+|network \w+|recover)$/
+
+/** Docker's advice to a manager that tries to leave. Skep has a dedicated command for the purpose. */
+const dockerRecovery = 'reinitialize it with `--force-new-cluster`'
+
+/** Returns the error message of a command with names instead of IDs, and a hint below each known error. */
+export async function explainError(
+  { api, path }: Pick<CommandContext, 'api' | 'path'>,
+  message: string,
+): Promise<string> {
+  const command = path.slice(path.indexOf(' ') + 1)
+  const named = commandsWithIds.test(command) ? await withNames(api, message) : message
+  const own = hints.filter(({ commands }) => commands.includes(command))
+  return named
+    .replace(dockerRecovery, 'run "agent recover" on a remaining manager')
+    .split('\n')
+    .flatMap((line) => [line, ...own.flatMap((hint) => hintFor(hint, line))])
+    .join('\n')
+}
+
+function hintFor({ pattern, text }: Hint, line: string): readonly string[] {
+  const match = pattern.exec(line)
+  return match === null ? [] : [text(...match.slice(1))]
+}

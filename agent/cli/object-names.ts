@@ -1,0 +1,43 @@
+// Looks up the names of nodes, networks, services and tasks, for messages in which the API has only IDs.
+// A name is only a convenience, so the ID is kept if the lookup fails.
+
+import { CodedError } from '../../core/base/error.ts'
+import type { ApiClient } from './api.ts'
+import type { NetworkJson, NodeJson, ServiceJson, TaskJson } from './api-json.ts'
+
+/** The time limit of a lookup, which keeps an unhealthy cluster from delaying a message for long. */
+const lookupMsMax = 5_000
+
+/** Matches an ID, together with the kind of object if the preceding word names it. */
+const idPattern = /(?:\b(network|service|task) )?\b([0-9a-z]{25})\b/g
+
+/** Replaces the IDs in a message with names. An ID without a kind is looked up as a node. */
+export async function withNames(api: ApiClient, message: string): Promise<string> {
+  let text = message
+  for (const [, kind = 'node', id = ''] of message.matchAll(idPattern)) {
+    const name = await objectName(api, kind, id)
+    text = text.replaceAll(id, () => name)
+  }
+  return text
+}
+
+/** Returns the name of a node, network, service or task, or its ID if the name is unavailable. */
+export async function objectName(api: ApiClient, kind: string, id: string): Promise<string> {
+  const get = <T>(): Promise<T> =>
+    api.get<T>(`/${kind}s/${encodeURIComponent(id)}`, { signal: AbortSignal.timeout(lookupMsMax) })
+  try {
+    if (kind === 'network') return (await get<NetworkJson>()).Name || id
+    if (kind === 'service') return (await get<ServiceJson>()).Spec?.Name || id
+    if (kind === 'node') {
+      const { Spec, Description } = await get<NodeJson>()
+      return Spec?.Name || Description?.Hostname || id
+    }
+    const { ServiceID = '', Slot, NodeID = '' } = await get<TaskJson>()
+    const service = await objectName(api, 'service', ServiceID)
+    if (service === ServiceID) return id
+    return `${service}.${Slot || (await objectName(api, 'node', NodeID))}`
+  } catch (error) {
+    if (!(error instanceof CodedError)) throw error
+    return id
+  }
+}

@@ -1,0 +1,94 @@
+// Builds the error for an unknown command. A command that users know from Docker, Compose or kubectl
+// gets a hint from the table below, and a misspelled command gets a list of similar names.
+
+import type { CodedError } from '../../core/base/error.ts'
+import { similarNames } from '../../core/base/similar.ts'
+import { type AnyCommand, exitError } from './command.ts'
+
+/** Each row has the mistaken commands, without the leading "agent", and the hint for them. */
+export const mistakes: readonly (readonly [commands: readonly string[], hint: string])[] = [
+  [
+    ['run', 'create', 'service run'],
+    'To run an image in the cluster, use "agent service create IMAGE".\nTo run one container on this node, use "agent container run IMAGE".',
+  ],
+  [
+    ['deploy', 'up', 'apply', 'compose', 'service deploy', 'stack create', 'stack update'],
+    'To deploy or update a Compose file, use "agent stack deploy -c FILE STACK".',
+  ],
+  [['down'], 'To remove a stack, use "agent stack rm STACK".'],
+  [
+    ['build', 'image build'],
+    'Skep does not build images. Build the image with Docker or Podman, and push it to a\nregistry or copy it to the cluster with "agent image push IMAGE".',
+  ],
+  [['images'], 'To list the images on this node, use "agent image ls".'],
+  [['pull'], 'To download an image to this node, use "agent image pull IMAGE".'],
+  [['push'], 'To copy an image to the cluster, use "agent image push IMAGE".'],
+  [['ls', 'services'], 'To list the services, use "agent service ls".'],
+  [['nodes'], 'To list the nodes, use "agent node ls".'],
+  [
+    ['rm'],
+    'To remove a service, use "agent service rm SERVICE".\nTo remove a standalone container, use "agent container rm CONTAINER".',
+  ],
+  [['scale'], 'To change the number of replicas, use "agent service scale SERVICE=REPLICAS".'],
+  [['rollback'], 'To undo the last update of a service, use "agent service rollback SERVICE".'],
+  [['stats'], 'To see the resource usage of nodes and services, use "agent top".'],
+  [
+    ['drain', 'node drain'],
+    'To move all tasks off a node, use "agent node update --availability drain NODE".',
+  ],
+  [
+    ['node activate', 'node undrain', 'node uncordon', 'node resume'],
+    'To let a node run tasks again, use "agent node update --availability active NODE".',
+  ],
+  [
+    ['node pause', 'node cordon'],
+    'To keep new tasks off a node, use "agent node update --availability pause NODE".',
+  ],
+  [['node label'], 'To label a node, use "agent node update --label-add KEY=VALUE NODE".'],
+  [
+    ['node add', 'node create', 'node join'],
+    'To add a node, run "agent token worker" on a manager, and run the command that it\nprints on the new machine.',
+  ],
+  [
+    ['restart', 'service restart', 'stack restart'],
+    'To restart the tasks of a service, use "agent service update --force SERVICE".',
+  ],
+  [
+    ['service stop', 'stack stop'],
+    'To stop a service without removing it, use "agent service scale SERVICE=0".',
+  ],
+  [
+    ['service start', 'stack start'],
+    'To start a service that was scaled to 0, use "agent service scale SERVICE=1".',
+  ],
+  [['service exec'], 'To run a command in a task, use "agent exec SERVICE.SLOT COMMAND".'],
+  [['stack logs'], 'To see the logs of a service in a stack, use "agent logs STACK_SERVICE".'],
+  [
+    ['secret update'],
+    'A secret cannot be changed. Create a new secret, and switch to it with\n"agent service update --secret-rm OLD --secret-add NEW SERVICE".',
+  ],
+  [
+    ['config update'],
+    'A config cannot be changed. Create a new config, and switch to it with\n"agent service update --config-rm OLD --config-add NEW SERVICE".',
+  ],
+]
+
+/** Returns the error for a word that is not a command of the group, such as "agent" or "agent node". */
+export function unknownCommand(
+  group: { readonly path: string; readonly commands: readonly AnyCommand[] },
+  word: string,
+): CodedError {
+  const [program, ...groupWords] = group.path.split(' ')
+  const typed = [...groupWords, word].join(' ')
+  const hint = mistakes.find(([commands]) => commands.includes(typed))?.[1]
+  const guesses = similarNames(
+    word,
+    group.commands.map((command) => command.name),
+  ).map((name) => `    ${group.path} ${name}`)
+  const parts = [`${program}: unknown command: ${group.path} ${word}`]
+  if (hint !== undefined) parts.push(hint)
+  else if (guesses.length > 0) parts.push(`Did you mean this?\n${guesses.join('\n')}`)
+  if (groupWords.length > 0) parts.push(`Usage:  ${group.path}`)
+  parts.push(`Run '${group.path} --help' for more information`)
+  return exitError(parts.join('\n\n'), 1)
+}

@@ -1,0 +1,117 @@
+// Tests the hints for common mistakes, and the names and hints that the CLI adds to the API's errors.
+
+import t, { type Test } from 'tap'
+import { descriptions } from '../../../agent/cli/descriptions.ts'
+import { mistakes } from '../../../agent/cli/unknown-command.ts'
+import { localCommands } from '../../../agent/local/local-commands.ts'
+import { allCommands } from '../../../scripts/build/man-pages.ts'
+import { startApiServer } from './support/api-server.ts'
+import { run } from './support/memory-io.ts'
+
+const [node, network, service, task, unknown] = [...'abcde'].map((letter) => letter.repeat(25))
+const prefix = 'Error response from daemon: '
+
+/** Runs a command against a daemon that rejects every change with the given message. */
+async function failing(t: Test, line: string, message: string) {
+  const reject = () => ({ status: 503, body: { message } })
+  const server = await startApiServer({
+    'POST /': reject,
+    'DELETE /': reject,
+    [`GET /nodes/${unknown}`]: () => ({ status: 404 }),
+    'GET /nodes/': () => ({ body: { ID: node, Description: { Hostname: 'n3' } } }),
+    'GET /networks/': () => ({ body: { Name: 'front' } }),
+    'GET /services/': () => ({ body: { Spec: { Name: 'web' } } }),
+    'GET /tasks/': () => ({ body: { ServiceID: service, Slot: 2 } }),
+  })
+  t.teardown(server.close)
+  const { exitCode, err } = await run(['-H', server.host, ...line.split(' ')])
+  t.equal(exitCode, 1, line)
+  return err
+}
+
+t.test('each mistaken command gets its hint and exits with 1', async (t) => {
+  for (const [commands, hint] of mistakes) {
+    for (const line of commands) {
+      const { exitCode, err } = await run([...line.split(' '), '-d', 'x'], {}, localCommands)
+      t.ok(err.startsWith(`agent: unknown command: agent ${line}\n\n${hint}\n\n`), line)
+      t.equal(exitCode, 1)
+    }
+  }
+})
+
+t.test('hints and help paragraphs recommend only commands and flags that exist', async (t) => {
+  const all = await allCommands()
+  const texts = [...mistakes.map(([, hint]) => hint), ...Object.values(descriptions)]
+  for (const [, line = ''] of texts.join('\n').matchAll(/"(agent [^"]+)"/g)) {
+    const found = all.find(({ path }) => `${line} `.startsWith(`${path} `))
+    const known = found?.command.flags.map(({ name }) => `--${name}`)
+    const flags = line.split(' ').filter((word) => word.startsWith('--'))
+    t.ok(known !== undefined && flags.every((flag) => known.includes(flag)), line)
+  }
+})
+
+t.test('an invalid availability gets a suggestion', async (t) => {
+  for (const [value, hint] of [
+    ['drained', 'Did you mean "--availability drain"?'],
+    ['paused', 'Did you mean "--availability pause"?'],
+    ['activate', 'Did you mean "--availability active"?'],
+    ['off', 'Use --availability active, pause or drain.'],
+  ]) {
+    const message = `invalid Availability: "${value}"`
+    const err = await failing(t, `node update --availability ${value} n3`, message)
+    t.equal(err, `${prefix}${message}\n${hint}\n`)
+    t.match(await failing(t, `swarm init --availability ${value}`, ''), `supported\n${hint}\n`)
+  }
+})
+
+t.test('a join that times out mentions the firewall and the port', async (t) => {
+  const join = (message: string) => failing(t, 'swarm join --token T 192.0.2.1', message)
+  t.match(await join('no answer from 192.0.2.1:4000 within 4.5 s'), /firewall blocks TCP port 4000/)
+  t.match(await join('join: not connected within 20 s'), /firewall blocks TCP port 2377/)
+  t.notMatch(await join('A valid join token is necessary to join this swarm'), 'firewall')
+})
+
+t.test('leave on a manager recommends agent recover', async (t) => {
+  const message =
+    'The only way to restore a swarm that has lost consensus is to reinitialize it with `--force-new-cluster`. Use `--force` to suppress this message.'
+  for (const line of ['leave', 'swarm leave']) {
+    const err = await failing(t, line, message)
+    t.match(err, /is to run "agent recover" on a remaining manager\..*\n.*"agent node demote NODE"/)
+    t.notMatch(err, 'force-new-cluster')
+  }
+})
+
+t.test('errors identify nodes, networks, services and tasks by name', async (t) => {
+  const inUse = `network ${network} is in use by`
+  for (const [line = '', message = '', want] of [
+    [
+      'node rm n3',
+      `node ${node} is not down and can't be removed`,
+      `node n3 is not down and can't be removed\nRun "agent leave" on n3 and wait until the node is down, or add --force to remove it now.\n`,
+    ],
+    [
+      'node rm n3',
+      `node ${node} is a cluster manager`,
+      'node n3 is a cluster manager\nRun "agent node demote n3" first.\n',
+    ],
+    [
+      'network rm front',
+      `${inUse} service ${service}`,
+      'network front is in use by service web\nRemove the service first, or detach it with "agent service update --network-rm front web".\nexit status 1\n',
+    ],
+    [
+      'network rm front',
+      `${inUse} task ${task}`,
+      'network front is in use by task web.2\nexit status 1\n',
+    ],
+    [
+      'network rm front',
+      `${inUse} container 1f of node ${node}`,
+      'network front is in use by container 1f of node n3\nexit status 1\n',
+    ],
+    ['recover', `the managers have a leader (${node})`, 'the managers have a leader (n3)\n'],
+    ['node rm x', `node ${unknown} not found`, `node ${unknown} not found\n`],
+  ]) {
+    t.equal(await failing(t, line, message), `${prefix}${want}`)
+  }
+})
