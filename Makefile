@@ -11,7 +11,7 @@ FILES ?=
 KINDS ?= all
 VERSION ?=
 
-.PHONY: help setup check unit test test-rest test-full sim soak e2e machines mutants bench build package demo node clean
+.PHONY: help setup check unit test test-rest test-full sim soak e2e machines mutants bench build package docs demo node clean
 .DEFAULT_GOAL := help
 
 help: ## this list
@@ -60,6 +60,9 @@ build: setup ## dist/agent, one executable, and agent.tar.zst with its libraries
 
 package: build ## dist/skep_*.deb, for apt (ARCH=arm64: for that one)
 	@$(NODE) scripts/build/deb.ts --arch $(ARCH)
+
+docs: setup ## regenerate docs/commands.md from the command tables
+	@$(NODE) scripts/build/command-reference.ts
 
 demo: setup ## the main story on this machine, from nothing to a rolling update (root; CLUSTER=1: on five)
 	@CLUSTER=$(CLUSTER) $(NODE) scripts/demo.ts
