@@ -1,4 +1,5 @@
-// The flags of `agent daemon` and their defaults: what commands must know of them. config.ts reads and checks them.
+// The flags of `agent daemon` and their defaults. This file has only what the CLI needs to know
+// about the flags; config.ts parses and validates them.
 
 import { logLevels } from './log.ts'
 
@@ -11,13 +12,16 @@ interface FlagRow {
   readonly help: string
 }
 
-/** Flag -> how its value is called, what it does. The index of `agent daemon --help`. */
+/** The value syntax and the help text of each flag, as shown by `agent daemon --help`. */
 export const daemonFlags = {
   'state-dir': {
     value: 'path',
-    help: `Folder of the agent's state (default "${defaultStateDirectory}")`,
+    help: `Directory in which the agent stores its state (default "${defaultStateDirectory}")`,
   },
-  socket: { value: 'path', help: `Socket of the API (default "${defaultSocket}")` },
+  socket: {
+    value: 'path',
+    help: `Socket on which the agent serves the API (default "${defaultSocket}")`,
+  },
   'docker-host': { value: 'url', help: `Socket of the Docker engine (default "${defaultEngine}")` },
   'listen-addr': {
     value: 'ip:port',
@@ -29,11 +33,11 @@ export const daemonFlags = {
   },
   'ingress-mark': {
     value: 'bit',
-    help: 'Bit of packet marks for answers to clients of published ports (default 0x2000)',
+    help: 'Firewall mark bit for responses to clients of published ports (default 0x2000)',
   },
   runtime: {
     value: 'docker|embedded',
-    help: 'What runs containers (default: docker if its socket answers, else embedded)',
+    help: 'Container runtime, docker or embedded (default: docker if its socket responds, otherwise embedded)',
   },
   'insecure-registry': {
     value: 'host[:port]|subnet,...',
@@ -41,7 +45,7 @@ export const daemonFlags = {
   },
   'registry-mirror': {
     value: 'url,...',
-    help: 'Mirrors that are asked before Docker Hub, on nodes without Docker',
+    help: 'Registry mirrors to try before Docker Hub, on nodes without Docker',
   },
   'engine-label': {
     value: 'key=value,...',

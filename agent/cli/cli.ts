@@ -1,13 +1,13 @@
-// The command line: finds the command, reads its flags, runs it, turns errors into texts and exit codes.
+// Runs a command line. This file finds the command, parses its flags, runs it, and converts errors
+// into messages and exit codes.
 //
-//   agent [global flags] group verb [flags] args     exit 125: a flag is wrong
-//                                                    exit 1: anything else went wrong
+//   agent [global flags] group verb [flags] args     exit 125: a flag is invalid
+//                                                    exit 1: any other failure
 //
-// The API's commands stand in commands.ts; the program adds those that act on this machine (init, daemon,
-// service-unit...) by the same kind of row: see agent/local/local-commands.ts.
+// The commands that call the API are listed in commands.ts. The program adds the commands that act
+// on the local machine, such as `init` and `daemon`, from agent/local/local-commands.ts.
 
 import { CodedError } from '../../core/base/error.ts'
-import { similarNames } from '../../core/base/similar.ts'
 import { ApiClient } from './api.ts'
 import type { CliIo } from './cli-io.ts'
 import {
@@ -24,17 +24,19 @@ import { type Flag, flagValues, parseFlags } from './flags/flags.ts'
 import { writeLine, writeWarning } from './messages.ts'
 import { formatHumanDuration } from './output/units.ts'
 
-/** Commands of the host, beside those of the API. */
+/** The commands that act on the local machine instead of only calling the API. */
 export type LocalCommands = readonly AnyCommand[]
 
-/** The program's name, as help and errors show it. */
+/** The program name shown in help texts and errors. */
 const programName = 'agent'
-const programShort = 'A container orchestrator in one executable'
-/** Columns of help when there is no terminal to ask. */
+/** The width of help texts when the output is not a terminal. */
 const columnsDefault = 80
 
-/** Flags that stand before the command, and behind it where the command has none of that name. */
-const globalFlags: readonly Flag[] = [
+/**
+ * Global flags may precede the command. They may also follow it, unless the command has a flag with
+ * the same name.
+ */
+export const globalFlags: readonly Flag[] = [
   {
     name: 'host',
     short: 'H',
@@ -43,7 +45,7 @@ const globalFlags: readonly Flag[] = [
     default: hostDefault,
   },
 ]
-const versionFlag: Flag = {
+export const versionFlag: Flag = {
   name: 'version',
   short: 'v',
   kind: 'bool',
@@ -51,8 +53,8 @@ const versionFlag: Flag = {
 }
 
 /**
- * Runs a command line, without the program's own name in it, and resolves with the exit code. Errors are
- * written to stderr; only a bug throws.
+ * Runs a command line and resolves with the exit code. `argv` does not include the program name.
+ * Errors are written to stderr, so this function throws only because of a bug.
  */
 export function runCli(
   argv: readonly string[],
@@ -63,7 +65,7 @@ export function runCli(
   return invoke({ argv, io, loadCommands, connect: (host) => new ApiClient(host) })
 }
 
-/** The same for a command of the API, in a process that has its own way to the agent. */
+/** Works like `runCli` for API commands only, and uses `connect` to reach the agent. */
 export function runCliAt(
   connect: () => ApiClient,
   line: Pick<Invocation, 'argv' | 'io'>,
@@ -108,7 +110,7 @@ async function dispatch(invocation: Invocation): Promise<number> {
   if (word === 'help') return showHelpTopic(invocation, rest)
   const found = findCommand(commandGroups, word) ?? findCommand(await loadCommands(), word)
   if (found === undefined) {
-    throw unknownCommand({ path: programName, commands: await loadCommands() }, word)
+    throw await unknownCommand({ path: programName, commands: await loadCommands() }, word)
   }
   const resolved = { command: found, path: `${programName} ${found.name}` }
   if (found.type === 'command') {
@@ -135,7 +137,7 @@ async function dispatch(invocation: Invocation): Promise<number> {
   const verbs = await found.loadCommands()
   const command = findCommand(verbs, verb)
   if (command === undefined || command.type === 'group') {
-    throw unknownCommand({ path: resolved.path, commands: verbs }, verb)
+    throw await unknownCommand({ path: resolved.path, commands: verbs }, verb)
   }
   return runCommand(invocation, {
     resolved: { command, path: `${resolved.path} ${command.name}` },
@@ -144,7 +146,9 @@ async function dispatch(invocation: Invocation): Promise<number> {
   })
 }
 
-/** Asked by the shell at each Tab: see completion.ts. */
+/**
+ * Handles `agent __complete`, which the shell runs when the user presses Tab. See completion.ts.
+ */
 async function completeLine(
   { io, loadCommands }: Invocation,
   words: readonly string[],
@@ -165,7 +169,7 @@ function findCommand(commands: readonly AnyCommand[], word: string): AnyCommand 
 interface CommandInvocation {
   readonly resolved: { readonly command: CliCommand; readonly path: string }
   readonly words: readonly string[]
-  /** Global flags that stood before the command. */
+  /** The global flags that preceded the command. */
   readonly given: Values
 }
 
@@ -203,16 +207,24 @@ async function runCommand(
       flags: values,
     }
     return (await command.run(context)) ?? 0
+  } catch (error) {
+    if (!(error instanceof CodedError)) throw error
+    const { explainError } = await import('./error-hints.ts')
+    const message = await explainError({ api, path: resolved.path }, error.message)
+    throw new CodedError(error.code, message, { cause: error, detail: error.detail })
   } finally {
     api.close()
     if (api.staleMs !== undefined) {
       const ago = formatHumanDuration(api.staleMs).toLowerCase()
-      writeWarning(invocation.io, `no leader answers: this is the state of ${ago} ago`)
+      writeWarning(
+        invocation.io,
+        `The cluster has no reachable leader, so this output shows the state of ${ago} ago.`,
+      )
     }
   }
 }
 
-/** Parses flags; an error comes with the command's usage. */
+/** Parses flags, and appends the command's usage to any error. */
 function parseOrExplain(
   words: readonly string[],
   how: {
@@ -252,23 +264,11 @@ function checkCount(resolved: CommandInvocation['resolved'], args: readonly stri
   )
 }
 
-function unknownCommand(
+async function unknownCommand(
   group: { readonly path: string; readonly commands: readonly AnyCommand[] },
   word: string,
-): CodedError {
-  const guesses = similarNames(
-    word,
-    group.commands.map((command) => command.name),
-  )
-  const guess =
-    guesses.length === 0
-      ? ''
-      : `\n\nDid you mean this?\n${guesses.map((name) => `    ${group.path} ${name}`).join('\n')}`
-  const usage = group.path === programName ? '' : `\n\nUsage:  ${group.path}`
-  return exitError(
-    `${programName}: unknown command: ${group.path} ${word}${guess}${usage}\n\nRun '${group.path} --help' for more information`,
-    1,
-  )
+): Promise<CodedError> {
+  return (await import('./unknown-command.ts')).unknownCommand(group, word)
 }
 
 function columnsOf(io: CliIo): number {
@@ -276,9 +276,8 @@ function columnsOf(io: CliIo): number {
 }
 
 async function showHelp(io: CliIo, resolved: ResolvedCommand): Promise<number> {
-  const { examplesOf } = await import('./examples.ts')
   const { formatHelp } = await import('./help.ts')
-  io.stdout.write(await formatHelp(resolved, columnsOf(io), examplesOf(resolved.path)))
+  io.stdout.write(await formatHelp(resolved, columnsOf(io)))
   return 0
 }
 
@@ -286,7 +285,6 @@ async function showRootHelp({ io, loadCommands }: Invocation): Promise<number> {
   const { formatRootHelp } = await import('./help.ts')
   const root = {
     name: programName,
-    short: programShort,
     commands: await loadCommands(),
     flags: [...globalFlags, versionFlag],
   }
@@ -307,7 +305,7 @@ async function showHelpTopic(invocation: Invocation, words: readonly string[]): 
   if (inner === undefined || words.length > 2) {
     throw exitError(`unknown help topic: ${words.join(' ')}`, 1)
   }
-  return showHelp(invocation.io, { command: inner, path: `${path} ${second}` })
+  return showHelp(invocation.io, { command: inner, path: `${path} ${inner.name}` })
 }
 
 async function runVersionFlag({ io }: Invocation): Promise<number> {

@@ -1,5 +1,6 @@
-// Archives of images on this machine, for `agent image push`: read as the agent's own store reads them, and written as
-// `docker save` does, for any engine to load.
+// Reads and writes local image archives for `agent image push`. Archives are read with the code of
+// the built-in image store, and written in the format of `docker save`, which every engine can
+// load.
 
 import { statSync } from 'node:fs'
 import { tmpdir } from 'node:os'
@@ -17,7 +18,10 @@ import { spoolUnnamed } from '../containers/images/spool.ts'
 import type { FileRange } from '../containers/images/unpack.ts'
 import { compressionOf, headOf, readRange } from '../containers/images/unpacked.ts'
 
-/** Quick above all: a network is often as fast as this. */
+/**
+ * The fastest compression levels are used, because stronger compression would often be slower than
+ * the network.
+ */
 const quickest = {
   gzip: () => createGzip({ level: 1 }),
   zstd: () => createZstdCompress({ params: { [constants.ZSTD_c_compressionLevel]: 1 } }),
@@ -34,7 +38,7 @@ export const imageArchives: ImageArchives = {
       const images = found.map(({ source: config, references, layers }) => {
         const { diffIds } = parseImageDocument(Buffer.from(config).toString('utf8'))
         if (diffIds.length !== layers.length) {
-          const text = `the archive has ${layers.length} layers of the image ${references[0] ?? ''}, its configuration names ${diffIds.length}`
+          const text = `the archive has ${layers.length} layers of the image ${references[0] ?? ''}, but the image configuration lists ${diffIds.length}`
           throw new CodedError('invalid-argument', text)
         }
         return {
@@ -73,7 +77,10 @@ function layerOf(diffId: string, range: FileRange | undefined) {
   return { diffId, archiveBytes: range.size, content: () => readRange(range) }
 }
 
-/** A plain file is read where it lies; anything else is put on the disk first. */
+/**
+ * Returns the source as a seekable file. An uncompressed regular file is read in place, and any
+ * other source is first copied to a temporary file.
+ */
 async function fileOf(
   source: string | AsyncIterable<Uint8Array>,
   isNeeded: (name: string) => boolean,
@@ -92,12 +99,12 @@ async function fileOf(
   } catch (error) {
     const errno = codeOf(error)
     if (errno === 'ENOSPC' || errno === 'EDQUOT') {
-      const text = `no room for the image in ${tmpdir()}: make room there, or name another folder in TMPDIR`
+      const text = `not enough space for the image in ${tmpdir()}: free some space, or set TMPDIR to another directory`
       throw new CodedError('invalid-argument', text)
     }
     const { path } = error as { readonly path?: unknown }
     if (typeof path === 'string' && path.startsWith(`${tmpdir()}/skep-`)) {
-      const text = `the image cannot be put into ${tmpdir()} on its way (${reasonOf(error)}): name another folder in TMPDIR`
+      const text = `cannot write a temporary copy of the image to ${tmpdir()} (${reasonOf(error)}): set TMPDIR to another directory`
       throw new CodedError('invalid-argument', text, { cause: error })
     }
     const words = error instanceof CodedError ? undefined : systemWords(errno)

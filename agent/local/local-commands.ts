@@ -1,5 +1,5 @@
-// The commands that are more than calls of the API: those that start, describe or remove the agent
-// on this very machine. agent/cli has the rest.
+// The commands that act on the local machine directly, for example to start, check or remove its
+// agent. The commands that only call the API are in agent/cli.
 
 import { CodedError, hasCode } from '../../core/base/error.ts'
 import { systemClock } from '../base/clock.ts'
@@ -25,7 +25,7 @@ import type { DaemonFlagValues, EnsureDaemonOptions } from './ensure-daemon.ts'
 
 const daemonFlagNames = Object.keys(daemonFlags) as DaemonFlag[]
 
-/** Those that take several values may also be given several times, as dockerd's. */
+/** Reports whether a flag takes a list. Such a flag may be repeated, as with dockerd. */
 const isListFlag = (name: DaemonFlag): boolean => daemonFlags[name].value.endsWith(',...')
 
 const daemonFlagRows: readonly Flag[] = daemonFlagNames.map((name) => ({
@@ -34,18 +34,18 @@ const daemonFlagRows: readonly Flag[] = daemonFlagNames.map((name) => ({
   kind: isListFlag(name) ? 'list' : 'string',
 }))
 
-/** Flags that `init` has for the daemon besides those it shares with the API's. */
+/** The daemon flags that `init` accepts in addition to the flags of `swarm init`. */
 const hostFlagRows = daemonFlagRows.filter(
   (flag) => !initFlags.some((each) => each.name === flag.name),
 )
 
-/** Which agent of this machine is meant. */
+/** The flags that select one of the agents on this machine. */
 const stateFlagRows = daemonFlagRows.filter(({ name }) => name === 'state-dir' || name === 'socket')
 
 const serviceFlag: Flag = {
   name: 'no-service',
   kind: 'bool',
-  help: 'Start the agent in the background, not as a service of this machine',
+  help: 'Start the agent in the background instead of installing a system service',
 }
 
 const daemonCommandRow: CliCommand = {
@@ -66,7 +66,7 @@ const initCommandRow: CliCommand = {
   type: 'command',
   name: 'init',
   usage: '[OPTIONS]',
-  short: 'Start a cluster on this machine, and the agent if it does not run',
+  short: 'Create a cluster on this machine, and start the agent if needed',
   arguments: none,
   flags: [...initFlags, dryRunFlag, ...hostFlagRows, serviceFlag],
   ...startingAgent(async () => {
@@ -87,7 +87,7 @@ const joinCommandRow: CliCommand = {
   type: 'command',
   name: 'join',
   usage: '[OPTIONS] TOKEN [HOST:PORT...]',
-  short: 'Make this machine a node of a cluster, and start the agent if it does not run',
+  short: 'Join this machine to a cluster, and start the agent if needed',
   arguments: { min: 0, max: 8 },
   flags: [
     ...joinFlags,
@@ -100,7 +100,8 @@ const joinCommandRow: CliCommand = {
     return {
       run: joinByToken,
       check: async (call) => void parseJoinToken(joinRequest(call).JoinToken),
-      // A manager may find time for it later, and takes the next try for the same node's.
+      // After a timeout, a manager may still process the request, and will recognize a retry as
+      // coming from the same node.
       isOpen: (error) => hasCode(error, 'timeout', 'unavailable'),
     }
   }),
@@ -110,7 +111,7 @@ const restoreCommandRow: CliCommand = {
   type: 'command',
   name: 'restore',
   usage: '[OPTIONS] FILE',
-  short: 'Make this empty machine the manager of a backup, and start the agent if it does not run',
+  short: 'Restore a cluster from a backup, with this machine as its manager',
   arguments: exactly(1),
   flags: [keyFileFlag, ...daemonFlagRows, serviceFlag],
   ...startingAgent(async () => {
@@ -126,7 +127,7 @@ const serviceUnitRow: CliCommand = {
   type: 'command',
   name: 'service-unit',
   usage: '[OPTIONS]',
-  short: 'Print the unit that starts the agent with systemd',
+  short: 'Print a systemd unit that starts the agent',
   arguments: none,
   flags: daemonFlagRows,
   run: async ({ flags, io }) => {
@@ -144,11 +145,11 @@ const uninstallRow: CliCommand = {
   short: 'Remove the agent, its containers and its state from this machine',
   arguments: none,
   flags: [
-    { name: 'force', short: 'f', kind: 'bool', help: 'Do not ask' },
+    { name: 'force', short: 'f', kind: 'bool', help: 'Do not prompt for confirmation' },
     {
       name: 'remove-volumes',
       kind: 'bool',
-      help: 'Remove volumes with a name, too, on a node without Docker',
+      help: 'Also delete named volumes and their data, on a node without Docker',
     },
     ...stateFlagRows,
   ],
@@ -171,7 +172,7 @@ const stopRow: CliCommand = {
   type: 'command',
   name: 'stop',
   usage: '[OPTIONS]',
-  short: 'Stop the agent of this machine and its containers, until somebody starts it again',
+  short: 'Stop the agent and its containers on this machine',
   arguments: none,
   flags: stateFlagRows,
   run: async (call) => {
@@ -192,13 +193,13 @@ const doctorRow: CliCommand = {
   type: 'command',
   name: 'doctor',
   usage: '[OPTIONS]',
-  short: 'Say what this machine lacks or has in the way, and what helps',
+  short: 'Check this machine for problems and suggest fixes',
   arguments: none,
   flags: [
     {
       name: 'save',
       kind: 'string',
-      help: 'Write a report to this file (.tar.gz), for whoever helps: no secrets are in it',
+      help: 'Write a support report to this file (.tar.gz); the report contains no secrets',
     },
     ...daemonFlagRows.filter(({ name }) =>
       ['state-dir', 'socket', 'listen-addr', 'docker-host'].includes(name),
@@ -213,30 +214,42 @@ const doctorRow: CliCommand = {
   },
 }
 
-/** A client of any agent; it is here because it calls the doctor where that of this machine does not answer. */
+/**
+ * `status` works with any agent. It is defined here because it runs the doctor's checks if the
+ * local agent does not respond.
+ */
 const statusRow: CliCommand = {
   type: 'command',
   name: 'status',
   usage: '[OPTIONS]',
-  short: 'Say what is wrong in the cluster, and what helps; exit code 1 if anything is',
+  short: 'Show problems in the cluster and suggest fixes',
   arguments: none,
   flags: [
     listFormatFlag,
     { name: 'quiet', short: 'q', kind: 'bool', help: 'Only set the exit code' },
     {
-      name: 'tell',
+      name: 'test-alert',
+      alias: 'tell',
       kind: 'string',
-      help: 'Send it to the target of alerts in this secret, to try that; exit code 1 if it is not taken',
+      help: 'Send a test alert to the URL stored in this secret; exit with status 1 if delivery fails',
     },
   ],
   run: async (call) => {
-    if (call.flags.isSet('tell')) return (await import('../cli/status/tell.ts')).tellTarget(call)
+    if (call.flags.isSet('test-alert')) {
+      // `tellTarget` may read the flag by its former name.
+      const text = (name: string): string => call.flags.text(name === 'tell' ? 'test-alert' : name)
+      const { tellTarget } = await import('../cli/status/tell.ts')
+      return tellTarget({ ...call, flags: { ...call.flags, text } })
+    }
     const { showStatus } = await import('../cli/status/status.ts')
     return showStatus(call, () => examineWithoutAgent(call))
   },
 }
 
-/** What the doctor finds, if the agent that does not answer is one of this machine. */
+/**
+ * Returns the doctor's findings about an unresponsive agent, or '' if the agent is not on this
+ * machine.
+ */
 async function examineWithoutAgent(call: CommandContext): Promise<string> {
   if (!call.api.host.startsWith('unix://')) return ''
   const { parseDaemonConfig, formatDaemonFlags } = await import('../base/config.ts')
@@ -264,19 +277,24 @@ const uiRow: CliCommand = {
   type: 'command',
   name: 'ui',
   usage: '[OPTIONS]',
-  short: 'Open the page of the cluster in a browser',
+  short: 'Open the web UI in a browser',
   arguments: none,
   flags: [
     {
       name: 'listen-addr',
       kind: 'string',
-      help: 'Serve the page at this private IP address, for a phone: only to look at',
+      help: 'Serve a read-only web UI on this private IP address (not encrypted)',
     },
-    { name: 'port', kind: 'uint', help: 'Port of the page; 0: any that is free', default: '7377' },
+    {
+      name: 'port',
+      kind: 'uint',
+      help: 'Port of the web UI; 0 selects any free port',
+      default: '7377',
+    },
   ],
   run: async (call) => {
-    // It runs for hours, and only passes lines on: under a busy log a growing heap and the optimising compilers
-    // would nearly double its memory.
+    // This process runs for hours and mostly forwards log lines. With a busy log, heap growth and
+    // the optimizing compilers would nearly double its memory use.
     const { setFlagsFromString } = await import('node:v8')
     setFlagsFromString('--semi-space-growth-factor=1 --no-turbofan --no-maglev')
     const { pageFiles } = await import('./page-files.ts')
@@ -289,7 +307,7 @@ const licensesRow: CliCommand = {
   type: 'command',
   name: 'licenses',
   usage: '',
-  short: 'Print the licences of all that is inside this file',
+  short: 'Print the licenses of all software in this executable',
   arguments: none,
   flags: [],
   run: async ({ io }) => {
@@ -299,7 +317,7 @@ const licensesRow: CliCommand = {
   },
 }
 
-/** Run by ssh on the far side of `--host ssh://...`. */
+/** ssh runs this command on the remote machine for `--host ssh://...`. */
 const dialStdioRow: CliCommand = {
   type: 'command',
   name: 'dial-stdio',
@@ -311,7 +329,7 @@ const dialStdioRow: CliCommand = {
   run: async ({ api }) => (await import('./dial-stdio.ts')).dialStdio(api.host),
 }
 
-/** The rows for `runCli`. */
+/** The table of local commands that is passed to `runCli`. */
 export const localCommands: LocalCommands = [
   daemonCommandRow,
   initCommandRow,
@@ -336,15 +354,23 @@ function daemonValues(flags: FlagValues): DaemonFlagValues {
 
 interface StartingCommand {
   readonly run: CliCommand['run']
-  /** Throws for what can be seen to be wrong without an agent: none is started then. */
+  /** Throws for errors that can be detected without an agent. In that case, no agent is started. */
   readonly check: (call: CommandContext) => Promise<void>
-  /** It fails where the port between nodes is taken; a worker does without. */
+  /**
+   * Whether the command fails if the cluster port is in use. A worker can run without that port.
+   */
   readonly needsPort?: boolean
-  /** True if it may still come to what was asked, so that the agent has to remember it. */
+  /**
+   * Reports whether the request may still succeed after this error. If so, the agent keeps running
+   * so that it remembers the request.
+   */
   readonly isOpen?: (error: unknown) => boolean
 }
 
-/** A command that starts the agent on this machine if it does not run, and then uses its API. */
+/**
+ * Wraps a command so that it first starts the local agent, if necessary, and then uses the agent's
+ * API.
+ */
 function startingAgent(
   load: () => Promise<StartingCommand>,
 ): Pick<CliCommand, 'isAgentStarter' | 'run'> {
@@ -382,7 +408,7 @@ function startingAgent(
         return await command.run(started)
       } catch (error) {
         if (isNew && (await isMember(started.api))) {
-          options.say('The agent of this machine runs again, in the cluster that it was in.')
+          options.say('The agent has started again and is still a member of its previous cluster.')
         } else if (isNew && command.isOpen?.(error) !== true) await dismissDaemon(options)
         throw error
       }
@@ -391,19 +417,22 @@ function startingAgent(
   return { isAgentStarter: true, run }
 }
 
-/** Listens for a moment, and throws as the daemon would. */
+/** Briefly listens on the metrics address, and throws the error that the daemon would report. */
 async function checkMetricsAddress({ metricsAddress }: DaemonConfig): Promise<void> {
   if (metricsAddress === undefined) return
   const { openMetricsServer } = await import('../api/skep/metrics-server.ts')
   await (await openMetricsServer(metricsAddress, () => undefined)).close()
 }
 
-/** The others are the daemon's flags, too. */
+/**
+ * Returns the --data-path-addr value. The other address flags are already part of the daemon's
+ * configuration.
+ */
 function namedAddresses(flags: FlagValues): { readonly dataPathAddress?: string } {
   return flags.isSet('data-path-addr') ? { dataPathAddress: flags.text('data-path-addr') } : {}
 }
 
-/** Runs with the API at the socket of these flags, which may not be the one of --host. */
+/** Calls `run` with a client for the socket in `flags`, which may differ from --host. */
 async function withApi<T>(
   call: CommandContext,
   flags: DaemonFlagValues,
@@ -417,7 +446,10 @@ async function withApi<T>(
   }
 }
 
-/** The daemon's flags; without --socket the one that --host names. */
+/**
+ * Returns the daemon flags of the command line. If --socket is absent, the socket is taken from
+ * --host.
+ */
 function socketValues(call: CommandContext): DaemonFlagValues {
   const values = daemonValues(call.flags)
   if (values.socket !== undefined) return values
@@ -425,14 +457,17 @@ function socketValues(call: CommandContext): DaemonFlagValues {
   if (!host.startsWith('unix://')) {
     throw new CodedError(
       'invalid-argument',
-      `--host ${host}: this command works on unix sockets only`,
+      `--host ${host}: this command works only with a Unix socket`,
     )
   }
   const path = host.slice('unix://'.length)
   return { ...values, ...(host === hostDefault ? {} : { socket: path }) }
 }
 
-/** The same for what ends an agent, which has to be one and the same by its folder and by its socket. */
+/**
+ * Works like `socketValues` for commands that stop an agent. It also makes sure that the state
+ * directory and the socket belong to the same agent.
+ */
 async function oneAgent(call: CommandContext): Promise<DaemonFlagValues> {
   const values = socketValues(call)
   const { socketOfAgent } = await import('../daemon/stop-daemon.ts')
@@ -446,12 +481,12 @@ async function askToUninstall({ flags, io }: CommandContext): Promise<void> {
   if (!io.stdin.isTty) {
     throw new CodedError(
       'invalid-argument',
-      'uninstall removes everything: use --force to say so without a terminal',
+      'uninstall deletes the containers and the state of this node: use --force to confirm without a terminal',
     )
   }
   const volumes = flags.isOn('remove-volumes')
-    ? 'All volumes go too, with what is in them.'
-    : 'Volumes with a name stay.'
+    ? 'All volumes and their data will be deleted too.'
+    : 'Named volumes are kept.'
   io.stdout.write(
     `WARNING! This removes the agent, the containers that it runs and all state from this machine. ${volumes}\nAre you sure you want to continue? [y/N] `,
   )

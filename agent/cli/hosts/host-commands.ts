@@ -1,4 +1,4 @@
-// The rows of `agent host` in the table of commands.
+// The command table of `agent host`.
 
 import { atLeast, type CliCommand, none } from '../command.ts'
 import { filterFlag, inspectFormatFlag, listFormatFlag } from '../flags/common-flags.ts'
@@ -8,7 +8,7 @@ export const hostCommands: readonly CliCommand[] = [
     type: 'command',
     name: 'ca',
     usage: '',
-    short: "Display the cluster's own root certificate, for devices that are to trust it",
+    short: "Print the root certificate of the cluster's internal CA, to install on client devices",
     arguments: none,
     flags: [],
     run: async (context) => (await import('./hosts.ts')).showHostRoot(context),
@@ -32,7 +32,7 @@ export const hostCommands: readonly CliCommand[] = [
     flags: [
       { name: 'quiet', short: 'q', kind: 'bool', help: 'Only display host names' },
       listFormatFlag,
-      { ...filterFlag, help: 'Provide filter values ("name=", "service=", "trouble=true")' },
+      { ...filterFlag, help: 'Provide filter values ("name=", "service=", "problem=true")' },
     ],
     run: async (context) => (await import('./hosts.ts')).listHosts(context),
   },
@@ -40,7 +40,7 @@ export const hostCommands: readonly CliCommand[] = [
     type: 'command',
     name: 'retry',
     usage: 'HOSTNAME [HOSTNAME...]',
-    short: 'Ask the authority for a certificate now (at most three times an hour)',
+    short: 'Request a certificate from the ACME server now (at most three times an hour)',
     arguments: atLeast(1),
     flags: [],
     run: async (context) => (await import('./hosts.ts')).retryHosts(context),

@@ -1,4 +1,4 @@
-// The rows of `agent login` and `agent logout` in the table of commands.
+// The command table of `agent login` and `agent logout`.
 
 import { between, type CliCommand } from '../command.ts'
 
@@ -7,13 +7,13 @@ export const loginCommands: readonly CliCommand[] = [
     type: 'command',
     name: 'login',
     usage: '[OPTIONS] [REGISTRY]',
-    short: 'Log all nodes in to a registry, or to Docker Hub',
+    short: 'Store registry credentials for all nodes (default: Docker Hub)',
     arguments: between(0, 1),
     flags: [
       { name: 'username', short: 'u', kind: 'string', help: 'Username' },
       { name: 'password', short: 'p', kind: 'string', help: 'Password or access token' },
       { name: 'password-stdin', kind: 'bool', help: 'Take the password from stdin' },
-      { name: 'ls', kind: 'bool', help: 'List the logins that the cluster has, without passwords' },
+      { name: 'ls', kind: 'bool', help: 'List the stored registry credentials, without passwords' },
     ],
     run: async (context) => (await import('./logins.ts')).logIn(context),
   },
@@ -21,7 +21,7 @@ export const loginCommands: readonly CliCommand[] = [
     type: 'command',
     name: 'logout',
     usage: '[REGISTRY]',
-    short: 'Log all nodes out from a registry, or from Docker Hub',
+    short: 'Remove stored registry credentials (default: Docker Hub)',
     arguments: between(0, 1),
     flags: [],
     run: async (context) => (await import('./logins.ts')).logOut(context),

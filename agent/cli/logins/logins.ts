@@ -1,4 +1,5 @@
-// login, logout: one login for a registry, used by all nodes. Docker's own `login` is for one machine.
+// Implements `login` and `logout`. The cluster stores one set of credentials per registry, and all
+// nodes use it. In contrast, `docker login` affects only one machine.
 
 import { decodeTextFile } from '../../../core/base/text-file.ts'
 import { registryOf } from '../../../core/spec/registry-login.ts'
@@ -15,7 +16,9 @@ interface LoginJson {
   readonly UpdatedAt?: string
 }
 
-/** More is no password, nor a token of any cloud. */
+/**
+ * The size limit of a password. It is large enough for the access tokens of all cloud providers.
+ */
 const passwordBytesMax = 64 * 1024
 
 const loginForm: ListForm = {
@@ -24,7 +27,6 @@ const loginForm: ListForm = {
   table: 'table {{.Registry}}\t{{.Username}}\t{{.Updated}}',
 }
 
-/** login */
 export async function logIn(context: CommandContext): Promise<undefined> {
   const { api, args, flags, io } = context
   if (flags.isOn('ls')) return await listLogins(context)
@@ -41,11 +43,10 @@ export async function logIn(context: CommandContext): Promise<undefined> {
   return undefined
 }
 
-/** logout */
 export async function logOut({ api, args, io }: CommandContext): Promise<undefined> {
   const registry = registryOf(args[0] ?? '')
   await api.delete(`/skep/logins/${encodeURIComponent(registry)}`)
-  writeLine(io.stdout, `Removed the login of all nodes for ${registry}`)
+  writeLine(io.stdout, `Removed the credentials for ${registry} from all nodes`)
   return undefined
 }
 
@@ -72,17 +73,21 @@ async function askForLogin(
   if (given !== '') {
     if (isPiped)
       throw exitError('conflicting options: cannot specify both --password and --password-stdin', 1)
-    if (user === '') throw exitError('--password needs a user: --username USER', 1)
-    writeWarning(io, 'other users of this machine can see --password: use --password-stdin')
+    if (user === '') throw exitError('--password requires --username', 1)
+    writeWarning(
+      io,
+      'Other users of this machine can see the value of --password. Use --password-stdin instead.',
+    )
     return { username: user, password: given }
   }
-  if (isPiped && user === '') throw exitError('--password-stdin needs a user: --username USER', 1)
+  if (isPiped && user === '') throw exitError('--password-stdin requires --username', 1)
   if (!isPiped && !io.stdin.isTty) {
-    throw exitError('there is no terminal to ask for the password: give it by --password-stdin', 1)
+    throw exitError('cannot prompt for the password without a terminal: use --password-stdin', 1)
   }
   const username = user === '' ? await ask(io, `Username for ${registry}: `) : user
   const password = isPiped ? await readPassword(io) : await askSecretly(io, 'Password: ')
-  if (username === '' || password === '') throw exitError('a login needs a user and a password', 1)
+  if (username === '' || password === '')
+    throw exitError('the user name and the password must not be empty', 1)
   return { username, password }
 }
 
@@ -91,16 +96,19 @@ async function ask(io: CliIo, question: string): Promise<string> {
   return (await io.stdin.readLine()).trim()
 }
 
-/** Without the end of its line, which `echo` adds. */
+/** Reads the password from standard input, and removes the trailing newline that `echo` adds. */
 async function readPassword(io: CliIo): Promise<string> {
   const bytes = await io.stdin.readAll(passwordBytesMax + 1)
   if (bytes.length > passwordBytesMax) {
-    throw exitError(`--password-stdin: a password has at most ${passwordBytesMax} bytes`, 1)
+    throw exitError(
+      `--password-stdin: the password exceeds the limit of ${passwordBytesMax} bytes`,
+      1,
+    )
   }
   try {
     return decodeTextFile(bytes).replace(/\r?\n$/, '')
   } catch {
-    // Its own words would show a letter of the password.
+    // The original message is replaced because it would reveal a character of the password.
     throw exitError(
       '--password-stdin: the password is neither UTF-8 nor UTF-16: save it as UTF-8',
       1,

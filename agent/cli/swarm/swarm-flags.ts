@@ -1,4 +1,4 @@
-// The flags of `init`, `join`, `swarm update` and `ca`: what they share, and what each has of its own.
+// The flags of `init`, `join`, `swarm update` and `ca`.
 
 import { availabilityHelp, durationUnits } from '../flags/common-flags.ts'
 import type { Flag } from '../flags/flags.ts'
@@ -7,13 +7,13 @@ export const caFlags: readonly Flag[] = [
   {
     name: 'cert-expiry',
     kind: 'duration',
-    help: `Validity period for node certificates ${durationUnits}`,
+    help: `Interval at which a connected node rotates its key; certificates never expire ${durationUnits}`,
     default: '2160h0m0s',
   },
   {
     name: 'external-ca',
     kind: 'externalCa',
-    help: 'Specifications of one or more certificate signing endpoints',
+    help: 'Not supported; Skep always uses its built-in CA and rejects this flag',
   },
 ]
 export const swarmFlags: readonly Flag[] = [
@@ -45,17 +45,17 @@ export const swarmFlags: readonly Flag[] = [
   {
     name: 'link',
     kind: 'string',
-    help: 'Kind of network between the nodes ("lan", "metered": fewer heartbeats, failures noticed later)',
+    help: 'Type of network between the nodes ("lan", "metered"); metered sends fewer heartbeats and detects failures later',
   },
   {
     name: 'acme',
     kind: 'string',
-    help: 'URL of the ACME directory that certificates of host names come from, or "off" (at first: Let\'s Encrypt)',
+    help: 'Directory URL of the ACME server that issues HTTPS certificates, or "off" (a new cluster uses Let\'s Encrypt)',
   },
   {
     name: 'acme-eab',
     kind: 'string',
-    help: 'External account binding, if that authority wants one (format: "<kid>:<key>")',
+    help: 'External account binding, if the ACME server requires one (format: "<kid>:<key>")',
   },
   ...caFlags,
 ]
@@ -77,7 +77,7 @@ const addressFlags: readonly Flag[] = [
   { name: 'availability', kind: 'string', help: availabilityHelp, default: 'active' },
 ]
 
-/** Flags of `swarm init`, and of `init` in agent/local/local-commands.ts. */
+/** The flags of `swarm init`, which the top-level `init` also uses. */
 export const initFlags: readonly Flag[] = [
   ...addressFlags,
   {
@@ -112,13 +112,16 @@ export const initFlags: readonly Flag[] = [
   },
   ...swarmFlags,
 ]
-/** Of `recover`, and of `init --force-new-cluster`. */
+/** The --dry-run flag of `recover` and `init --force-new-cluster`. */
 export const dryRunFlag: Flag = {
   name: 'dry-run',
   kind: 'bool',
   help: 'Show what would be done, without doing it',
 }
-/** Flags of `swarm join`, and of `join` in agent/local/local-commands.ts, whose token may be an argument. */
+/**
+ * The flags of `swarm join`. The top-level `join` uses them too, but also accepts the token as an
+ * argument.
+ */
 export const joinFlags: readonly Flag[] = [
   ...addressFlags,
   { name: 'token', kind: 'string', help: 'Token for entry into the swarm' },
@@ -127,5 +130,5 @@ export const joinFlags: readonly Flag[] = [
 export const keyFileFlag: Flag = {
   name: 'key-file',
   kind: 'string',
-  help: 'File with the key of the backup (default: the unlock key, or a new one that is shown)',
+  help: 'File that contains the encryption key of the backup',
 }

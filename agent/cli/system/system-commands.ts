@@ -1,4 +1,4 @@
-// The rows of `agent events`, `agent info`, `agent inspect` and `agent version` in the table of commands.
+// The command table of `agent events`, `agent info`, `agent inspect` and `agent version`.
 
 import { atLeast, type CliCommand, none } from '../command.ts'
 import { filterFlag, inspectFormatFlag, inspectFormatHelp } from '../flags/common-flags.ts'
@@ -13,7 +13,11 @@ export const systemCommands: readonly CliCommand[] = [
     flags: [
       { name: 'since', kind: 'string', help: 'Show all events created since timestamp' },
       { name: 'until', kind: 'string', help: 'Stream events until this timestamp' },
-      { name: 'tasks', kind: 'bool', help: 'Show also how tasks start, wait, move and end' },
+      {
+        name: 'tasks',
+        kind: 'bool',
+        help: 'Also show task events, such as starting, waiting, moving and stopping',
+      },
       filterFlag,
       { name: 'format', kind: 'string', help: inspectFormatHelp },
     ],

@@ -1,4 +1,5 @@
-// Every command has examples in its help, and each of them is a command line that the agent takes.
+// Checks that every command has examples in its help, and that each example is a valid command
+// line.
 
 import t from 'tap'
 import { examplesOf } from '../../../agent/cli/examples.ts'
@@ -31,7 +32,7 @@ for (const [path, command] of all) {
   })
 }
 
-t.test('a manual page says of a flag what --help says', async (t) => {
+t.test('a man page describes a flag with the same text as --help', async (t) => {
   const page = (await manualPages('1')).get('agent-volume-create')
   t.match(page, 'Specify volume driver name (default "local")')
 })

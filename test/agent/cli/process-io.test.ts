@@ -1,10 +1,14 @@
-// What a command writes arrives whole and in order: at first by plain writes, then by Node's stream.
+// Checks that output arrives complete and in order when the CLI switches from direct writes to
+// Node's stream.
 
 import { spawnSync } from 'node:child_process'
 import { join } from 'node:path'
 import t from 'tap'
 
-/** Runs a line of the shell, in which `write` writes so many numbered lines, each by itself. */
+/**
+ * Runs a shell command line in which the function `write` prints `count` numbered lines, one write
+ * per line.
+ */
 function shell(line: string, count: number): ReturnType<typeof spawnSync> {
   const script = `
     import { processIo } from '${join(import.meta.dirname, '../../../agent/cli/process-io.ts')}'
@@ -18,14 +22,14 @@ function shell(line: string, count: number): ReturnType<typeof spawnSync> {
   return spawnSync('bash', words, { encoding: 'utf8' })
 }
 
-t.test('a short and a long output are whole', async (t) => {
+t.test('short and long outputs arrive complete', async (t) => {
   for (const count of [3, 30_000]) {
     const lines = Array.from({ length: count }, (_, at) => `ä${at}\n`).join('')
     t.ok(shell('write "$1" | cat', count).stdout === lines, `${count} lines`)
   }
 })
 
-t.test('a reader that has gone ends it in silence, a full disk with words', async (t) => {
+t.test('a closed pipe causes a silent exit, and a full disk causes an error message', async (t) => {
   t.match(shell('write "$1" | true', 30_000), { status: 141, stderr: /^$/ })
   t.match(shell('write "$1" >/dev/full', 1), { status: 1, stderr: 'cannot write the output' })
 })

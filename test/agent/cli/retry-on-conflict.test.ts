@@ -1,10 +1,13 @@
-// A change that the daemon refuses because the object has another version by now is tried again with that one.
+// Checks that an update is retried with the new version if the daemon rejects it as out of
+// sequence.
 
 import t from 'tap'
 import { type Routes, startApiServer } from './support/api-server.ts'
 import { run } from './support/memory-io.ts'
 
-/** Takes a change of version `isTaken` only; each reading finds the next version. */
+/**
+ * Returns routes that accept an update only at version `isTaken`. Each read increments the version.
+ */
 function routesOf(path: string, isTaken: number): Routes {
   let index = 0
   const Spec = { Name: 'a', Role: 'worker', Mode: { Replicated: { Replicas: 1 } } }
@@ -35,11 +38,15 @@ for (const [line, [path, out]] of Object.entries(commands)) {
     const busy = await startApiServer(routesOf(path, -1))
     t.teardown(busy.close)
     const refused = await run(['-H', busy.host, ...line.split(' ')])
-    t.match(refused, { exitCode: 1, err: /update out of sequence/ }, 'not for ever')
+    t.match(
+      refused,
+      { exitCode: 1, err: /update out of sequence/ },
+      'the number of retries is limited',
+    )
   })
 }
 
-t.test('a rollback is not tried again: it would undo the one that came between', async (t) => {
+t.test('a rollback is not retried, because it could undo a concurrent change', async (t) => {
   const server = await startApiServer(routesOf('/services/', 2))
   t.teardown(server.close)
   const refused = await run(['-H', server.host, 'service', 'update', '--detach', '--rollback', 'a'])
