@@ -1,5 +1,6 @@
-// Alerts: gives the manager machine its part for them, and carries out what that wants told. Both are loaded with
-// the first target in the log: a cluster without one has none of it in memory.
+// Adds alert handling to the manager machine and sends the notifications that the machine requests.
+// The code for both is loaded when the first alert target appears in the log, so a cluster without
+// alert targets spends no memory on it.
 
 import type { Log } from '../../core/base/log-record.ts'
 import type { ManagerMachine } from '../../core/machine/manager.ts'
@@ -41,7 +42,7 @@ export function keepAlerts({ machine, host, clock, log, onFatal }: AlertsOptions
   const stopWatching = host.watch((applied) => {
     if (applied.some(({ after }) => needsAlerts(after))) load().catch(onFatal)
   })
-  // What a snapshot has brought is announced by nobody.
+  // Objects restored from a snapshot do not trigger the watcher, so check the current state too.
   if ([host.view.cluster(), ...host.view.all('secret')].some(needsAlerts)) load().catch(onFatal)
   return {
     tell: ({ deliveryId, target, message }) => {
@@ -58,7 +59,10 @@ export function keepAlerts({ machine, host, clock, log, onFatal }: AlertsOptions
   }
 }
 
-/** Also what is left of targets that were removed under an older leader: it is to be cleared. */
+/**
+ * Reports whether the object is an alert target, or holds leftover delivery state that must be
+ * cleared because an older leader removed the targets.
+ */
 function needsAlerts(object: ClusterObject | undefined): boolean {
   if (object?.kind === 'cluster') return object.told !== undefined
   return object?.kind === 'secret' && isAlertTarget(object.spec)

@@ -1,7 +1,7 @@
-// Append batcher: appends to one member that follow upon each other leave as one. With many writers that
-// is one message and one answer for all that came in one turn of the event loop. While a message is on
-// its way to a member, what comes next waits for the answer, for a message costs both sides far more than
-// an entry in it: on a slow link 2 ms and no more.
+// Merges consecutive Raft appends to the same member into one message. With many writers, all
+// appends from one event loop iteration then share one message and one response. While a message is
+// in flight, further appends wait for its response, because a message costs both sides far more
+// than an extra entry does. On a slow link they wait at most 2 ms.
 
 import { CodedError } from '../../core/base/error.ts'
 import type { Log } from '../../core/base/log-record.ts'
@@ -18,7 +18,7 @@ export interface AppendBatcherOptions {
   readonly log: Log
 }
 
-/** Appends that wait to leave as one. */
+/** Pending appends that will be sent as one message. */
 interface Batch {
   readonly head: Append
   readonly entries: Entry[]
@@ -26,17 +26,17 @@ interface Batch {
   sizeBytes: number
 }
 
-/** Appends to one member. */
+/** The send state for one member. */
 interface Queue {
   batch: Batch | undefined
-  /** The last entry of the message that has left and was not answered. */
+  /** The index of the last entry in the message that is still awaiting a response. */
   unanswered: number | undefined
-  /** While the batch waits for an answer. */
+  /** Cancels the timer that runs while the batch waits for a response. */
   cancelWait: (() => void) | undefined
 }
 
 const answerWaitMs = 2
-/** A batch of as many bytes waits for no answer. */
+/** A batch of this size is sent without waiting for the previous response. */
 const batchBytesMax = 64 * 1024
 
 export class AppendBatcher {
@@ -64,7 +64,10 @@ export class AppendBatcher {
     this.#sendSoon()
   }
 
-  /** True if a waiting batch brings the news as well: it leaves soon enough. */
+  /**
+   * Adds the commit index to a pending batch, which saves a separate message. Returns false if no
+   * batch of this term is pending.
+   */
   addCommit(to: MemberId, { term, commit }: Commit): boolean {
     const batch = this.#queues.get(to)?.batch
     if (batch?.head.term !== term) return false
@@ -72,7 +75,10 @@ export class AppendBatcher {
     return true
   }
 
-  /** Any message of the member has come: what waited for an answer leaves if this is it. */
+  /**
+   * Handles a message from a member. If the message is the awaited response, the pending batch is
+   * sent.
+   */
   received(from: MemberId, message: Message): void {
     const queue = this.#queues.get(from)
     if (queue === undefined) return
@@ -102,7 +108,10 @@ export class AppendBatcher {
     this.#options.clock.soon(() => this.#sendDue())
   }
 
-  /** At the end of the turn: sends what need not wait for an answer. */
+  /**
+   * Sends the batches that do not have to wait for a response. Runs at the end of the event loop
+   * iteration.
+   */
   #sendDue(): void {
     this.#isSendDue = false
     for (const [to, queue] of this.#queues) {
@@ -112,7 +121,7 @@ export class AppendBatcher {
       if (!mayWait) this.#send(to, queue)
       else {
         queue.cancelWait ??= this.#options.clock.after(answerWaitMs, () => {
-          // Lost, or far away: neither is waited for.
+          // The response was lost or the link is slow, so stop waiting.
           queue.unanswered = undefined
           this.#send(to, queue)
         })
@@ -137,7 +146,7 @@ export class AppendBatcher {
   }
 }
 
-/** True if the append continues right where the batch ends, and all fits in one message. */
+/** Reports whether the append starts exactly where the batch ends and both fit in one message. */
 function continues(batch: Batch, append: Append, sizeBytes: number): boolean {
   const { head, entries } = batch
   const { messageBytesMax, messageEntriesMax } = raftLimits

@@ -1,12 +1,12 @@
-// Certificate service: a node that changes its keys gets certificates for the next ones, and has them
-// recorded. It asks a manager over a connection that its present key has opened; that key is what
-// says that the node is the node.
+// Handles key rotation for nodes. A node first gets certificates for its new keys and then has the
+// keys recorded in the log. It sends both requests to a manager over a connection that is
+// authenticated with its current key, which proves the node's identity.
 //
 //   node                                manager
-//     | -- node.certify: next keys ---> |   certificates for them; nothing is recorded
-//     |   writes all of it down         |
-//     | -- node.rekey: next keys -----> |   the log: the node goes by the next keys
-//     | <- the table with them -------- |   through log or session, as any table
+//     | -- node.certify: new keys ----> |   issues certificates; records nothing
+//     |   saves keys and certificates   |
+//     | -- node.rekey: new keys ------> |   records the new keys in the log
+//     | <- updated member table ------- |   sent through the log or the session
 
 import { CodedError } from '../../core/base/error.ts'
 import type { NodeId } from '../../core/base/id.ts'
@@ -27,7 +27,10 @@ type CertificateServiceParts = Pick<Manager, 'machine' | 'leaderClient'>
 
 const certifyMsMax = 5_000
 const recordMsMax = 15_000
-/** Each goes to all nodes: it changes the member table. */
+/**
+ * Key changes are rate-limited because each one changes the member table, which is sent to all
+ * nodes.
+ */
 const changesOfNode = { what: 'changes its keys', most: 20, perMinute: 2 }
 
 const readKeys = struct<NodePublicKeys>('keys', {
@@ -41,7 +44,10 @@ const readCertificates = struct<KeyCertificates>('certificates', {
   manager: optional(bytes({ max: certificateBytesMax })),
 })
 
-/** A manager turns to itself, any other node to the manager that holds its session. */
+/**
+ * Creates the client side of key rotation. A manager handles its own requests. A worker sends them
+ * to the manager that holds its session.
+ */
 export function createCertificateService(options: {
   readonly ownId: NodeId
   readonly manager: () => CertificateServiceParts | undefined
@@ -73,7 +79,7 @@ export function createCertificateService(options: {
   }
 }
 
-/** What members may ask of a manager. */
+/** Returns the handlers for the key rotation requests that members send to a manager. */
 export function certificateHandlers(
   manager: () => CertificateServiceParts,
   { clock }: { readonly clock: Clock },
@@ -96,7 +102,8 @@ export function certificateHandlers(
           const { keys, from: claimed } = readRekey(body)
           checkReach(peer, keys)
           const { key } = peer.certificate
-          // The key that has opened this connection, whatever is said of it.
+          // Use the key that authenticated this connection, regardless of which key the request
+          // names.
           const from =
             peer.role === 'manager' ? { ...readKeys(claimed), manager: key } : { worker: key }
           await manager().leaderClient.submit({ type: 'node.rekey', id: peer.nodeId, from, keys })
@@ -107,7 +114,10 @@ export function certificateHandlers(
   }
 }
 
-/** The worker's key of a locked manager is on its disk: it must not lead to a manager's. */
+/**
+ * Rejects an attempt to obtain a manager key with a worker key. A locked manager keeps its worker
+ * key unencrypted on disk, so that key must not grant manager access.
+ */
 function checkReach({ role, nodeId }: MemberPeer, { manager }: NodePublicKeys): void {
   if (manager === undefined || role === 'manager') return
   const text = `node ${nodeId} comes with its key as a worker, which cannot change that of a manager`

@@ -1,12 +1,13 @@
-// Disk space: follows a disk that fills up and gets room again, also before anybody listens.
+// Tracks whether the manager's disk is full, and retries writes until space is available. The state
+// is tracked even before a listener is registered.
 
 import type { Clock } from '../base/clock.ts'
 import type { RaftStorage } from '../storage/raft-storage.ts'
 
 export interface DiskSpaceWatcher {
-  /** The storage has found the disk full, or has written again. */
+  /** Called by the storage when it finds the disk full, and when a write succeeds again. */
   readonly changed: (isFull: boolean) => void
-  /** Tells the listener of each change, and at once of a disk that is full already. */
+  /** Calls the listener on each change, and immediately if the disk is already full. */
   readonly follow: (
     storage: Pick<RaftStorage, 'retrySpace'>,
     listener: (isFull: boolean) => void,
@@ -15,7 +16,7 @@ export interface DiskSpaceWatcher {
   readonly stop: () => void
 }
 
-/** How often a full disk is tried again. */
+/** The interval between write attempts while the disk is full. */
 const retryMs = 1_000
 
 export function watchDiskSpace(clock: Pick<Clock, 'after'>): DiskSpaceWatcher {

@@ -1,4 +1,5 @@
-// Handlers: what other nodes may ask of this one, by kind. Those of a manager come and go with the role.
+// The table of handlers for the messages, requests and streams that other nodes send to this node.
+// Manager handlers are added and removed as the node's role changes.
 
 import { assert } from '../../core/base/assert.ts'
 import type { MessageHandler, RequestHandler, StreamHandler } from '../../net/cluster/connection.ts'
@@ -9,13 +10,14 @@ export interface HandlerTable {
   readonly streams: Record<string, StreamHandler>
 }
 
-/** Handlers of one part. */
+/** The handlers of one component. */
 export type Handlers = { readonly [Type in keyof HandlerTable]?: Readonly<HandlerTable[Type]> }
 
 export function addHandlers(table: HandlerTable, parts: readonly Handlers[]): void {
   for (const part of parts) {
     const { messages, requests, streams, ...others } = part
-    // A bare table of requests has the type of a part without any.
+    // The type checker accepts a bare table of requests as an empty `Handlers`, so catch that
+    // mistake here.
     assert(
       Object.keys(others).length === 0,
       `handlers stand under their type: ${Object.keys(others)}`,

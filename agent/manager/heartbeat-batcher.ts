@@ -1,7 +1,10 @@
-// Heartbeat batcher: a gateway sends the heartbeats of many nodes to the leader together. One request in
-// 50 ms costs the leader the same whether a gateway has ten workers or a thousand. One that comes after a
-// pause goes at once: a gateway with few workers need not be woken for others that will not come. But
-// where the leader has a slot (core/dispatch/heartbeat-slot.ts) they do come together, and it waits for them.
+// Batches the heartbeats that a gateway manager relays to the leader. With one request every 50 ms,
+// the leader's cost is the same whether a gateway has ten workers or a thousand.
+//
+// The first heartbeat after a pause is sent immediately, because a gateway with few workers would
+// otherwise set a timer for heartbeats that never come. If the leader has assigned a heartbeat slot
+// (core/dispatch/heartbeat-slot.ts), heartbeats do arrive together, so the batcher waits briefly
+// for them.
 
 import { CodedError } from '../../core/base/error.ts'
 import type { NodeId } from '../../core/base/id.ts'
@@ -25,12 +28,21 @@ interface Waiting {
   readonly reject: (error: unknown) => void
 }
 
-/** One request in so long: little of a grace of seconds. */
+/**
+ * The minimum time between requests. It is small compared with the heartbeat grace period of
+ * several seconds.
+ */
 const intervalMs = 50
-/** Heartbeats are to be here so long before they must leave for the slot: timers are not more exact. */
+/**
+ * Heartbeats should arrive this long before they must be relayed for the slot, because timers are
+ * no more precise than this.
+ */
 const gatherMs = 4
 
-/** Relays a heartbeat to the leader; resolves with its answer. Throws conflict, unavailable. */
+/**
+ * Returns a function that relays a heartbeat to the leader and resolves with the response. That
+ * function throws `conflict` or `unavailable`.
+ */
 export function createHeartbeatBatcher(
   options: HeartbeatBatcherOptions,
 ): (to: NodeId, beat: RelayedHeartbeats['beats'][number]) => Promise<HeartbeatReply> {

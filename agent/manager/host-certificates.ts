@@ -1,5 +1,6 @@
-// Host certificates: tells agent/hosts when this manager's work for HTTPS may have changed. That is loaded with the
-// first certificate in the log: a cluster without host names has none of it in memory.
+// Notifies agent/hosts when this manager's HTTPS certificate work may have changed. That code is
+// loaded when the first certificate appears in the log, so a cluster without host names spends no
+// memory on it.
 
 import type { CertificateJobs, CertificateJobsOptions } from '../hosts/certificate-jobs.ts'
 import type { ManagerHost } from './manager-host.ts'
@@ -36,7 +37,7 @@ export function keepHostCertificates(options: HostCertificatesOptions): HostCert
     })
     if (isNews) changed()
   })
-  // What a snapshot has brought is announced by nobody.
+  // Objects restored from a snapshot do not trigger the watcher, so check the current state too.
   changed()
   return {
     close: () => {

@@ -1,11 +1,12 @@
-// Image permits: a node gets an image from others if it has a task that needs it. An image of a private
-// registry may hold what is nobody else's business, and any member can ask for any name. Which tasks a
-// node has the managers know.
+// Decides whether a node may copy an image from other nodes. It may do so only if one of its tasks
+// needs the image, because images from private registries can be confidential and any member can
+// request any name. Only managers know which tasks a node has, so workers ask a manager.
 //
-//   worker --image?--> worker --may it?--> manager
-//   worker --image?--> manager, which knows; also where it only carries the stream
+//   worker --image request--> worker --permit request--> manager
+//   worker --image request--> manager (decides itself, even if it only relays the stream)
 //
-// A manager of an older version does not know the question: then the image is given, as it would.
+// An older manager does not support the permit request. The image is then served, as it was in that
+// version.
 
 import { hasCode } from '../../core/base/error.ts'
 import type { NodeId } from '../../core/base/id.ts'
@@ -19,7 +20,10 @@ import type { LeaderClient } from './leader-client.ts'
 
 const kind = 'image.permit'
 const nameTextMax = 512
-/** Whoever asks for an image gives up after 4 s, and asks another node. */
+/**
+ * This timeout is shorter than the 4 s after which the requesting node gives up and tries another
+ * node.
+ */
 const askMsMax = 2_000
 
 const readRequest = struct(kind, { nodeId: id<NodeId>, image: text(nameTextMax) })
@@ -27,7 +31,7 @@ const readIsGiven = field('permit', 'isGiven', flag)
 
 export function createImagePermits(
   options: Omit<ManagerAsk, 'timeoutMs'> & {
-    /** Of this node while it is a manager. */
+    /** Returns this node's leader client, or undefined if this node is not a manager. */
     readonly leaderClient: () => Pick<LeaderClient, 'read' | 'stale'> | undefined
   },
 ): ImagePermits {
@@ -66,7 +70,7 @@ export function createImagePermits(
   }
 }
 
-/** True if a task that the node is to run, or runs, is made of the image. */
+/** Reports whether a task that the node runs, or is supposed to run, uses the image. */
 function needsImage(view: View, nodeId: NodeId, asked: ImageReference): boolean {
   return view
     .tasksOfNode(nodeId)
@@ -77,7 +81,7 @@ function isMadeOf({ spec, imageId }: Task, asked: ImageReference): boolean {
   const image = parseImage(spec.container.image)
   if (image?.domain !== asked.domain || image.path !== asked.path) return false
   const { tag = 'latest', digest } = asked
-  // By the id that the name stood for where the service was made, too.
+  // A digest also matches the ID that the image name resolved to when the service was created.
   if (digest !== undefined) return digest === image.digest || digest === imageId
   return tag === (image.tag ?? 'latest')
 }

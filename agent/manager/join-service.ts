@@ -1,5 +1,5 @@
-// Join service: lets new nodes into the cluster. A joining node has one of the two tokens; which one it
-// is says whether it becomes a worker or a manager. It gets certificates for its keys, and the member
+// Admits new nodes to the cluster. A joining node presents either the worker token or the manager
+// token, which determines its role. In return it receives certificates for its keys and the member
 // table.
 
 import { parseNodeAddress } from '../../core/base/address.ts'
@@ -25,17 +25,23 @@ import { signTableOf } from './member-table.ts'
 import { clusterOf } from './session-welcome.ts'
 import { createTokenCheck, type TokenCheck } from './token-check.ts'
 
-/** What a joining node says of itself. It draws its id, so that it may ask again and be the same. */
+/**
+ * The request of a joining node. The node chooses its own random ID, so a repeated request refers
+ * to the same node.
+ */
 export interface JoinRequestMessage {
   readonly nodeId: NodeId
-  /** Of the manager that it becomes if its token says so. */
+  /** The public key that the node will use as a manager if it has the manager token. */
   readonly managerKey: Uint8Array
-  /** Empty if it cannot listen, and so can be no manager. */
+  /**
+   * The address for other managers. It is empty if the node cannot listen and therefore cannot be a
+   * manager.
+   */
   readonly managerAddress: string
-  /** Without port; empty: as the connection shows it. */
+  /** The node's address without a port. If it is empty, the connection's remote address is used. */
   readonly address: string
   readonly availability: 'active' | 'pause' | 'drain'
-  /** The highest that its agent knows; absent: 1. */
+  /** The highest state level that the node's agent supports. The default is 1. */
   readonly stateLevel?: number
 }
 
@@ -45,7 +51,7 @@ export interface JoinGrant {
   readonly managerCertificate: Uint8Array
   readonly table: Uint8Array
   readonly epoch: Epoch
-  /** Remarks for the administrator. */
+  /** Warnings to show to the operator. */
   readonly warnings: readonly string[]
 }
 
@@ -58,7 +64,7 @@ const readJoinRequest = struct<JoinRequestMessage>('join', {
   stateLevel: optional(stateLevel),
 })
 
-/** Reads a manager's response to a join request. Throws bad-request. */
+/** Parses a manager's response to a join request. Throws `bad-request`. */
 export const readGrant = struct<JoinGrant>('grant', {
   role: oneOf('worker', 'manager'),
   certificate: bytes({ max: 1024 }),
@@ -69,14 +75,17 @@ export const readGrant = struct<JoinGrant>('grant', {
 })
 
 export interface JoinService {
-  /** The role that a token's secret gives. Throws no-leader, else in Swarm's words. */
+  /**
+   * Returns the role that a token's secret grants. Throws `no-leader`, or an error with Swarm's
+   * text.
+   */
   readonly admitGuest: (secret: string) => Promise<CertificateRole>
-  /** What joining nodes may ask of a manager. */
+  /** The handlers for the requests that joining nodes send to a manager. */
   readonly handlers: PeerHandlers['guests']
 }
 
 export interface JoinServiceParts {
-  /** Throws on a node that is none now. */
+  /** Returns this node's manager. Throws if the node is not currently a manager. */
   readonly manager: () => Manager
   readonly leaderClient: () => LeaderClient | undefined
   readonly clock: Clock
@@ -84,7 +93,7 @@ export interface JoinServiceParts {
   readonly log: Log
 }
 
-/** The joining node waits 4.5 s in all. */
+/** These two timeouts must fit within the 4.5 s that the joining node waits in total. */
 const probeMsMax = 1_500
 const answerMsMax = 2_500
 
@@ -135,7 +144,10 @@ async function admit(
   }
 }
 
-/** A manager that the others cannot dial is none. Throws failed-precondition, unavailable in Swarm's words. */
+/**
+ * Checks that the new manager accepts connections at its address. Throws `failed-precondition`, or
+ * `unavailable` with Swarm's text.
+ */
 async function checkReachable(managerAddress: string, { peers }: JoinServiceParts): Promise<void> {
   const address = parseNodeAddress(managerAddress)
   if (address === undefined) {
@@ -151,7 +163,10 @@ async function checkReachable(managerAddress: string, { peers }: JoinServicePart
   }
 }
 
-/** Waits for the leader's answer, and gives up before the joining node does, so that it is told why. */
+/**
+ * Waits for the leader's response. It times out before the joining node does, so that the node
+ * learns the reason for the failure.
+ */
 function inTime<T>(clock: Clock, answer: Promise<T>): Promise<T> {
   return new Promise((resolve, reject) => {
     const cancel = clock.after(answerMsMax, () => reject(noLeader()))

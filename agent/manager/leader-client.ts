@@ -1,13 +1,14 @@
-// Leader client: how any manager serves clients. What it cannot decide itself it asks the leader for,
-// once: a command is carried out there, a read asks how far the log is, and is served here as soon
-// as this manager's store has come so far (ReadIndex, thesis section 6.4).
+// Lets any manager serve clients by making one request to the leader. A command is executed on the
+// leader. For a read, the manager asks the leader for the commit index, and serves the read locally
+// once its own store has reached that index (ReadIndex, section 6.4 of the Raft thesis).
 //
-//   client --> manager --command--> leader      answered when committed
-//          --> manager --index?---> leader      then read here
+//   client --> manager --command-----> leader      responds after the commit
+//          --> manager --read index--> leader      then the manager reads locally
 //
-// While nobody leads, both wait for a while: an election takes less than a second. A command that
-// may have been taken is never sent twice. A read does not wait where there has been no leader for
-// long already: what this manager knows is then to be had as what it is, with its age.
+// While there is no leader, commands and reads wait briefly, because an election takes less than a
+// second. A command that the leader may have received is never sent twice. A read fails without
+// waiting if there has been no leader for a long time. The caller can then use `stale` to get the
+// local state and its age.
 
 import { CodedError } from '../../core/base/error.ts'
 import type { NodeId } from '../../core/base/id.ts'
@@ -25,21 +26,21 @@ export interface LeaderClientOptions {
   readonly host: Pick<ManagerHost, 'submit' | 'readIndex' | 'applied' | 'appliedIndex' | 'view'>
   readonly peers: Pick<Peers, 'request' | 'peer'>
   readonly leader: () => Leader
-  /** On the leader: the members of raft that have answered lately. */
+  /** On the leader, returns the Raft members that have responded recently. */
   readonly reachable: () => readonly string[]
-  /** The cluster's time at a time of this host. */
+  /** Converts a time on this host's clock to cluster time. */
   readonly clusterMs: (hostMs: number) => number
   readonly clock: Clock
 }
 
 export interface LeaderTime {
-  /** By the cluster's clock, which objects bear. */
+  /** The time on the cluster clock, which is used for timestamps in objects. */
   readonly nowMs: number
-  /** By the clock of the leader's host. */
+  /** The wall clock time on the leader's host. */
   readonly wallMs: number
 }
 
-/** How long to wait for a leader, and for its answer. */
+/** Timeouts for finding a leader and for receiving its response. */
 const leaderMsMax = 5_000
 const answerMsMax = 10_000
 const indexMsMax = 3_000
@@ -75,11 +76,14 @@ const lostCodes: readonly string[] = ['unavailable', 'timeout']
 
 export class LeaderClient {
   readonly #options: LeaderClientOptions
-  /** Since when no leader is known. */
+  /** The time since which no leader has been known. */
   #lostAtMs: number | undefined
-  /** Members of raft that have answered their leader, as of the last read. */
+  /** The Raft members that the leader could reach at the last read. */
   #reachable: readonly string[] | undefined
-  /** How far another leader's clocks are ahead of the steady one here, as of the last read. */
+  /**
+   * The offsets of a remote leader's clocks from the local monotonic clock, measured at the last
+   * read.
+   */
   #ahead: LeaderTime | undefined
 
   constructor(options: LeaderClientOptions) {
@@ -87,7 +91,10 @@ export class LeaderClient {
     this.#lostAtMs = options.clock.steadyMs()
   }
 
-  /** Resolves when committed. Throws what the command breaks, no-leader, timeout, unavailable. */
+  /**
+   * Submits a command and resolves when it is committed. Throws the command's own error,
+   * `no-leader`, `timeout` or `unavailable`.
+   */
   submit(command: Command): Promise<CommandAnswer> {
     const { host, clock } = this.#options
     const beganMs = clock.steadyMs()
@@ -97,7 +104,7 @@ export class LeaderClient {
         const request = { body: { command }, timeoutMs: answerMsMax }
         const reply = await this.#request(leaderId, 'command', request)
         const { index, ...answer } = readAnswer(reply)
-        // Whoever gets the answer finds it done here too.
+        // Wait for the local store, so that the caller can read its own write from this manager.
         await host.applied(index)
         return answer
       },
@@ -106,8 +113,8 @@ export class LeaderClient {
   }
 
   /**
-   * A view that holds all that was committed when this was called. `isPatient`: waits for a leader as
-   * long as a command does, however long there has been none.
+   * Returns a view that includes everything committed before this call. With `isPatient`, it waits
+   * for a leader as long as a command would, even if the leader was lost long ago.
    */
   read({ isPatient }: { readonly isPatient: boolean } = { isPatient: false }): Promise<View> {
     const { host, clock } = this.#options
@@ -129,7 +136,10 @@ export class LeaderClient {
     )
   }
 
-  /** What this manager knows by itself, and for how long it has known of no leader. */
+  /**
+   * Returns the local view without contacting the leader, and the time for which there has been no
+   * leader.
+   */
   stale(): { readonly view: View; readonly ageMs: number } {
     const { host, clock } = this.#options
     const lostAtMs = this.#lostAtMs
@@ -137,7 +147,10 @@ export class LeaderClient {
     return { view: host.view, ageMs }
   }
 
-  /** What the leader's clocks show now; this host's own while it has not said, as an older one does not. */
+  /**
+   * Returns the current time on the leader's clocks. Uses this host's clocks if the leader has not
+   * reported its time, which older agents never do.
+   */
   leaderTime(): LeaderTime {
     const { leader, clock, clusterMs } = this.#options
     if (this.#ahead === undefined || leader().type === 'self') {
@@ -148,20 +161,23 @@ export class LeaderClient {
     return { nowMs: steadyMs + this.#ahead.nowMs, wallMs: steadyMs + this.#ahead.wallMs }
   }
 
-  /** Another leader, or none. */
+  /** Must be called when a new leader is elected or the leader is lost. */
   leaderChanged(): void {
     const { leader, clock } = this.#options
     if (leader().type !== 'none') this.#lostAtMs = undefined
     else this.#lostAtMs ??= clock.steadyMs()
   }
 
-  /** Whether the manager of this id in raft answered its leader lately, as of the last read. */
+  /**
+   * Reports whether the leader could reach this Raft member at the last read. Returns undefined if
+   * that is unknown.
+   */
   isReachable(memberId: string): boolean | undefined {
     if (this.#options.leader().type === 'none') return undefined
     return this.#reachable?.includes(memberId)
   }
 
-  /** What other managers may ask the leader. */
+  /** The handlers for the requests that other managers send to the leader. */
   readonly handlers: { readonly requests: Readonly<Record<string, RequestHandler>> } = {
     requests: {
       command: {
@@ -170,7 +186,8 @@ export class LeaderClient {
           this.#checkLeads()
           const { host } = this.#options
           const command = readCommand(body)
-          // A manager has read it from its client and holds the same keys as we do.
+          // The command is trusted because the sending manager has validated it and holds the same
+          // keys as this one.
           const answer = await host.submit(command)
           return { ...answer, index: host.appliedIndex }
         },
@@ -192,7 +209,10 @@ export class LeaderClient {
     this.#ahead = isTold ? { nowMs: nowMs - steadyMs, wallMs: wallMs - steadyMs } : undefined
   }
 
-  /** Does it here or there, again as long as it was certainly not done. */
+  /**
+   * Runs `here` if this manager is the leader, and `there` otherwise. Retries only while the
+   * operation has certainly not been performed.
+   */
   async #atLeader<T>(
     here: () => Promise<T>,
     there: (leaderId: NodeId) => Promise<T>,
@@ -214,7 +234,9 @@ export class LeaderClient {
     }
   }
 
-  /** A request to the leader; `isUntried` marks a refusal before anything was asked. */
+  /**
+   * Sends a request to the leader. An error with `isUntried` means that the request was never sent.
+   */
   async #request(
     leaderId: NodeId,
     kind: string,
@@ -225,14 +247,15 @@ export class LeaderClient {
     try {
       return await peers.request(leaderId, kind, body, { timeoutMs })
     } catch (error) {
-      // Where no connection stood, none was made: nothing was asked. Nor where one was about to end.
+      // The request was not sent if no connection could be opened, or if the connection was already
+      // closing.
       const isLost = error instanceof CodedError && error.code === 'unavailable'
       if (!isLost || (isConnected && error.detail['isUnsent'] !== true)) throw error
       throw new CodedError('no-leader', error.message, { detail: { isUntried: true } })
     }
   }
 
-  /** Asking again how far the log is does no harm. */
+  /** Asks the leader for its commit index. This request is always safe to retry. */
   async #requestIndex(leaderId: NodeId): Promise<IndexReply> {
     try {
       const options = { body: {}, timeoutMs: indexMsMax }
@@ -243,7 +266,7 @@ export class LeaderClient {
     }
   }
 
-  /** Throws no-leader unless this manager leads. */
+  /** Throws `no-leader` unless this manager is the leader. */
   #checkLeads(): void {
     if (this.#options.leader().type === 'self') return
     const text = 'this manager does not lead'

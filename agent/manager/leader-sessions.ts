@@ -1,5 +1,5 @@
-// Leader sessions: the sessions of all nodes as the leader knows them, each with the manager that holds
-// it, its gateway. They are forgotten when leadership changes; the nodes open them again.
+// The leader's record of every node's session and of the gateway manager that holds it. The records
+// are discarded when leadership changes, and the nodes then open new sessions.
 
 import { defined } from '../../core/base/defined.ts'
 import { CodedError } from '../../core/base/error.ts'
@@ -20,33 +20,39 @@ import type { Clock } from '../base/clock.ts'
 
 export interface LeaderSessionsOptions {
   readonly ownId: NodeId
-  /** True if the log knows the node. */
+  /** Reports whether the node exists in the cluster state. */
   readonly isKnown: (nodeId: NodeId) => boolean
-  /** Hands an event to the manager machine. */
+  /** Passes an event to the manager machine. */
   readonly dispatch: (event: ManagerEvent) => void
-  /** True on a leader that certainly has no successor yet. */
+  /** Reports whether this manager is the leader and no other leader can have been elected yet. */
   readonly isQuorate: () => boolean
-  /** How often nodes are to send a heartbeat. */
+  /** Returns the interval at which nodes must send heartbeats. */
   readonly heartbeatMs: () => number
-  /** A time at which Raft's heartbeat wakes this leader (Clock.steadyMs); undefined: it sends none. */
+  /**
+   * Returns a time (Clock.steadyMs) at which the leader wakes to send a Raft heartbeat, or
+   * undefined if it sends none.
+   */
   readonly slotAtMs: () => number | undefined
   readonly clock: Pick<Clock, 'nowMs' | 'steadyMs'>
 }
 
-/** What the leader answers when a session is opened. */
+/** The leader's response when a session is opened. */
 export type Admission = Pick<SessionWelcome, 'heartbeatMs' | 'isQuorate'>
 
 interface LeaderSession {
   readonly gateway: NodeId
   readonly id: string
-  /** The start of its agent that has the session, and those that had it before. */
+  /**
+   * Identifies the run of the node's agent that holds the session. `earlier` lists the runs that
+   * held it before.
+   */
   readonly incarnation: string
   readonly earlier: readonly string[]
-  /** Of the last assignment. */
+  /** The sequence number of the last assignment message. */
   seq: number
 }
 
-/** Earlier starts of a node's agent that are remembered. */
+/** How many earlier runs of a node's agent are remembered. */
 const earlierMax = 8
 
 export class LeaderSessions {
@@ -57,7 +63,10 @@ export class LeaderSessions {
     this.#options = options
   }
 
-  /** It is the node's one session from now on. Throws not-found for no member, permission-denied. */
+  /**
+   * Accepts a session, replacing the node's previous session. Throws `not-found` if the node is not
+   * a member, or `permission-denied`.
+   */
   accept(
     nodeId: NodeId,
     open: SessionOpen,
@@ -89,7 +98,7 @@ export class LeaderSessions {
     return { heartbeatMs: this.#options.heartbeatMs(), isQuorate: this.#options.isQuorate() }
   }
 
-  /** Throws conflict for a session that is over. */
+  /** Handles a heartbeat. Throws `conflict` if the session is closed. */
   heartbeat(nodeId: NodeId, id: string): HeartbeatReply {
     const seq = this.#heartbeat(nodeId, id)
     if (seq === undefined) {
@@ -98,20 +107,25 @@ export class LeaderSessions {
     return { seq, isQuorate: this.#options.isQuorate(), lateMs: this.#lateMs() }
   }
 
-  /** Those that a gateway has relayed together; -1 for a session that is over. */
+  /**
+   * Handles a batch of heartbeats from a gateway. The sequence number is -1 for a closed session.
+   */
   heartbeats(beats: RelayedHeartbeats['beats']): RelayedHeartbeatReplies {
     const seqs = beats.map(({ nodeId, session }) => this.#heartbeat(nodeId, session) ?? -1)
     return { seqs, isQuorate: this.#options.isQuorate(), lateMs: this.#lateMs() }
   }
 
-  /** A report of a session that is over is dropped: the next one opens with all of them. */
+  /**
+   * Handles a status report. A report for a closed session is dropped, because the node resends all
+   * reports when it opens a new session.
+   */
   report(nodeId: NodeId, { session, ...report }: SessionReport): void {
     if (this.#sessions.get(nodeId)?.id !== session) return
     const { dispatch, clock } = this.#options
     dispatch({ type: 'reported', nowMs: clock.nowMs(), nodeId, ...report })
   }
 
-  /** The node leaves the cluster, or is away for as long as its machine is off. */
+  /** Closes the session of a node that is leaving the cluster or whose machine is shutting down. */
   leave(nodeId: NodeId, isShutDown: boolean): void {
     const { dispatch, clock } = this.#options
     this.#sessions.delete(nodeId)
@@ -119,7 +133,10 @@ export class LeaderSessions {
     dispatch({ type: 'sessionClosed', nowMs, nodeId, isLeaving: true, isShutDown })
   }
 
-  /** The message that carries these assignments, and its gateway; undefined without a session. */
+  /**
+   * Returns the message for these assignments and the gateway to send it to, or undefined if the
+   * node has no session.
+   */
   nextAssignment(
     nodeId: NodeId,
     assignments: Assignments,
@@ -131,7 +148,7 @@ export class LeaderSessions {
     return { gateway, message: { session: id, seq, assignments } }
   }
 
-  /** The answer to the node's next heartbeat is that it has no such session. */
+  /** Closes the session. The node finds out from the response to its next heartbeat. */
   end(nodeId: NodeId): void {
     this.#sessions.delete(nodeId)
   }
@@ -158,8 +175,8 @@ export class LeaderSessions {
 }
 
 /**
- * The starts of this node's agent before this one. Throws permission-denied for one of them: a later
- * one has taken its place, so two agents run with one state folder.
+ * Returns the earlier runs of this node's agent. Throws `permission-denied` if `incarnation` is one
+ * of them: a replaced run can only reconnect if two agents use copies of the same state directory.
  */
 function earlierStarts(
   session: LeaderSession | undefined,

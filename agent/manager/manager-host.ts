@@ -1,6 +1,6 @@
-// Manager host: carries out what the manager machine decides. It starts a step's storage, sends at once
-// what does not depend on it, and tells the machine when a write is on the disk; it answers requests, and
-// wakes the machine when its time has come.
+// Runs the manager machine and performs its effects. The host starts the disk writes of each step,
+// immediately sends the messages that do not depend on them, and notifies the machine when a write
+// is durable. It also responds to requests and runs the machine's timer.
 
 import { CodedError, reasonOf } from '../../core/base/error.ts'
 import type { NodeId } from '../../core/base/id.ts'
@@ -24,15 +24,15 @@ import type { View } from '../../core/store/view.ts'
 import type { Clock } from '../base/clock.ts'
 import { createRequestBatcher } from './request-batcher.ts'
 
-/** What the host needs of the disk. */
+/** The storage operations that the host needs. */
 export interface ManagerStorage {
-  /** Resolves when the operation is durable; operations complete in order. */
+  /** Resolves when the operation is durable. Operations complete in order. */
   readonly save: (operation: StorageOperation) => Promise<void>
   readonly takeSnapshot: (
     head: SnapshotHead,
     objects: readonly ClusterObject[],
   ) => Promise<Snapshot>
-  /** The objects of a durable snapshot. */
+  /** Reads the objects of a saved snapshot. */
   readonly readSnapshot: (snapshotId: string) => AsyncIterable<unknown>
 }
 
@@ -44,15 +44,18 @@ export interface ManagerHostOptions {
   readonly send: (outgoing: Outgoing) => void
   readonly assign: (nodeId: NodeId, assignments: Assignments) => void
   readonly endSession: (nodeId: NodeId) => void
-  /** Needed once the machine has its part for alerts. */
+  /** Sends an alert notification. Required once alert handling has been added to the machine. */
   readonly tell?: (effect: TellEffect) => void
-  /** Another leader, none, or this one is ready to lead. */
+  /** Called when the leader changes or is lost, and when this manager becomes ready to lead. */
   readonly onLeader: () => void
-  /** This member has no place in the cluster any more. */
+  /** Called when this Raft member can no longer take part in the cluster. */
   readonly onStopped: (fate: StopReason) => void
-  /** The process must end. */
+  /** Called on an error that requires the process to exit. */
   readonly onFatal: (error: unknown) => void
-  /** Length of raft's tick; absent: as the cluster's link has it, the same for all managers. */
+  /**
+   * The length of a Raft tick. By default it comes from the cluster's traffic profile and is the
+   * same on all managers.
+   */
   readonly tickMs?: number
 }
 
@@ -65,11 +68,14 @@ interface Request {
 
 /** How long a request may wait for a quorum. */
 const requestMsMax = 10_000
-/** Appends are saved as one up to this size; the log itself puts more than one into a record. */
+/**
+ * Appends are merged into one storage operation up to this size. The write-ahead log can also put
+ * several operations into one record.
+ */
 const joinedBytesMax = 64 * 1024
 /**
- * The loop counts whole milliseconds, from when its turn began: without one more the timer is early every
- * other time, and wakes us for nothing.
+ * The event loop counts whole milliseconds from the start of its iteration. Without this extra
+ * millisecond, half of the timers would fire early and cause a useless wake-up.
  */
 const timerSlackMs = 1
 
@@ -78,28 +84,34 @@ export class ManagerHost {
   readonly #requests = new Map<number, Request>()
   readonly #watchers = new Set<(applied: readonly Applied[]) => void>()
   readonly #pendingEvents: ManagerEvent[] = []
-  /** What the events that are being handed over want saved. */
+  /**
+   * Storage operations that the events being processed have produced but that have not been started
+   * yet.
+   */
   readonly #unsaved: StorageOperation[] = []
   readonly #indexWaiters = new Set<{ readonly index: number; readonly settle: () => void }>()
   #lastRequestId = 0
   #lastSave: Promise<void> = Promise.resolve()
-  /** The last operation that is durable and of which the machine does not know yet. */
+  /** The latest durable operation that has not yet been reported to the machine. */
   #persisted: number | undefined
-  /** The snapshot that the machine waits for. */
+  /** The ID of the snapshot that the machine is waiting for. */
   #readingId: string | undefined
   #isStepping = false
   #isClosed = false
   #wasReady = false
   #leaderId: string | undefined
   #tickedAtMs: number
-  /** Until the store changes. */
+  /** The cached tick length. It is cleared whenever the store changes. */
   #knownTickMs: number | undefined
-  /** To the earliest time that anybody in the machine has named, by the steady clock. */
+  /** The timer for the machine's earliest deadline. `dueMs` is on the monotonic clock. */
   #timer: { readonly dueMs: number; readonly cancel: () => void } | undefined
-  /** To the deadline of the oldest request, or to that of one that was answered meanwhile. */
+  /**
+   * Cancels the timer for the oldest request's deadline. That request may have completed in the
+   * meantime.
+   */
   #cancelDeadline: (() => void) | undefined
 
-  /** Requests that come together share their messages, syncs and answers. */
+  /** Batches concurrent requests so that they share messages, disk syncs and responses. */
   readonly #batch: (request: (nowMs: number) => ManagerEvent) => void
 
   constructor(options: ManagerHostOptions) {
@@ -122,8 +134,8 @@ export class ManagerHost {
   }
 
   /**
-   * On a leader: the first time, by the steady clock, of those at which raft wakes it, if it does so each `ticks`.
-   * The same at each call while it keeps its pace.
+   * Returns the phase of the leader's Raft wake-ups on the monotonic clock, assuming a period of
+   * `ticks`. The result stays the same as long as the leader keeps that period.
    */
   phaseMs(ticks: number): number {
     const tickMs = this.#tickMs
@@ -135,7 +147,7 @@ export class ManagerHost {
     this.dispatch({ type: 'started', nowMs: this.#options.clock.nowMs() })
   }
 
-  /** Hands events to the machine, one after the other, and carries out what it says. */
+  /** Passes events to the machine in order and performs the resulting effects. */
   dispatch(...events: readonly ManagerEvent[]): void {
     if (this.#isClosed) return
     this.#pendingEvents.push(...events)
@@ -143,7 +155,8 @@ export class ManagerHost {
     this.#isStepping = true
     try {
       for (let next = this.#pendingEvents.shift(); next; next = this.#pendingEvents.shift()) {
-        // A tick brings its own count; with any other event goes what passed since.
+        // A tick event carries its own count. Every other event is given the ticks that have
+        // elapsed since the previous event.
         const ticks = next.type === 'ticked' ? 0 : this.#countTicks()
         for (const effect of this.#options.machine.step(next, ticks)) this.#carryOut(effect)
         if (this.#pendingEvents.length === 0) this.#saveAll()
@@ -157,7 +170,10 @@ export class ManagerHost {
     this.#setTimer()
   }
 
-  /** Resolves when committed. Throws CodedError; after `timeout` the outcome is not known. */
+  /**
+   * Submits a command and resolves when it is committed. Throws a CodedError. After a `timeout`
+   * error, the outcome is unknown.
+   */
   submit(command: Command): Promise<CommandAnswer> {
     return this.#request(`${command.type}`, (requestId, nowMs) => ({
       type: 'submitted',
@@ -167,19 +183,22 @@ export class ManagerHost {
     }))
   }
 
-  /** How far the log is as of this call; the view here holds all of it. Only a leader can tell. */
+  /**
+   * Returns a log index that covers everything committed before this call and that the local view
+   * has reached. Works only on the leader.
+   */
   async readIndex(): Promise<number> {
     await this.#request('read', (requestId, nowMs) => ({ type: 'readRequested', nowMs, requestId }))
     return this.#options.machine.appliedIndex
   }
 
-  /** The committed view, up to date as of this call. */
+  /** Returns a view that includes everything committed before this call. */
   async read(): Promise<View> {
     await this.readIndex()
     return this.view
   }
 
-  /** Resolves when the view holds everything up to this index. Throws timeout. */
+  /** Resolves when the view includes all entries up to this index. Throws `timeout`. */
   async applied(index: number): Promise<void> {
     const { machine, clock } = this.#options
     if (machine.appliedIndex >= index) return
@@ -205,7 +224,10 @@ export class ManagerHost {
     return this.#options.machine.appliedIndex
   }
 
-  /** Calls back with each batch that was applied; returns how to stop. */
+  /**
+   * Calls the listener with each batch of applied changes. Returns a function that removes the
+   * listener.
+   */
   watch(listener: (applied: readonly Applied[]) => void): () => void {
     this.#watchers.add(listener)
     return () => this.#watchers.delete(listener)
@@ -236,7 +258,10 @@ export class ManagerHost {
     })
   }
 
-  /** All may wait equally long, so the oldest comes first: one timer does for all. */
+  /**
+   * Rejects the requests whose deadline has passed. All requests have the same timeout, so one
+   * timer for the oldest request is enough.
+   */
   #giveUpLate(): void {
     this.#cancelDeadline = undefined
     const { clock } = this.#options
@@ -313,7 +338,10 @@ export class ManagerHost {
     return request
   }
 
-  /** Due after the last event, and before all that counts on the disk having what came before it. */
+  /**
+   * Starts all pending storage operations. Must be called after the last event, and before any
+   * effect that depends on earlier writes.
+   */
   #saveAll(): void {
     if (this.#unsaved.length === 0) return
     for (const joined of joinOperations(this.#unsaved.splice(0), joinedBytesMax)) this.#save(joined)
@@ -331,7 +359,10 @@ export class ManagerHost {
     )
   }
 
-  /** One event stands for all that one sync has made durable: the last of them. */
+  /**
+   * Reports a durable write to the machine. If one sync completes several operations, only the last
+   * operation is reported.
+   */
   #sendPersisted(operation: number): void {
     const isFirst = this.#persisted === undefined
     this.#persisted = operation
@@ -373,13 +404,13 @@ export class ManagerHost {
         this.dispatch({ type: 'snapshotRead', nowMs: clock.nowMs(), snapshotId: id, objects })
       },
       (error: unknown) => {
-        // One that a newer one has displaced may be gone already.
+        // A snapshot that a newer snapshot has replaced may already have been deleted.
         if (!this.#isClosed && this.#readingId === id) this.#options.onFatal(error)
       },
     )
   }
 
-  /** Tells of what the events have changed: how far the store is, and who leads. */
+  /** Resolves the callers that wait for an applied index, and reports a change of leader. */
   #announce(): void {
     const { isReady, raft, appliedIndex } = this.#options.machine
     for (const waiter of this.#indexWaiters) {
@@ -392,9 +423,9 @@ export class ManagerHost {
   }
 
   /**
-   * One timer. It stands while what it is for comes later than it: a follower that hears its leader
-   * again and again need not be woken by each election that it no longer thinks of. (Node wakes for
-   * timers that were cancelled, too.)
+   * Sets the single timer for the machine's next deadline. An existing timer is kept if the
+   * deadline has only moved later. Otherwise a follower would be woken for every election timeout
+   * that a heartbeat postponed, because Node also wakes for cancelled timers.
    */
   #setTimer(): void {
     const dueMs = this.#dueMs()
@@ -412,7 +443,7 @@ export class ManagerHost {
     this.#timer = { dueMs, cancel }
   }
 
-  /** The earliest time that anybody in the machine has named, by the steady clock. */
+  /** Returns the machine's earliest deadline on the monotonic clock. */
   #dueMs(): number {
     const { machine, clock } = this.#options
     const { wakeAtMs, wakeTicks } = machine
@@ -430,7 +461,7 @@ export class ManagerHost {
     this.dispatch({ type: 'ticked', nowMs: this.#options.clock.nowMs(), ticks })
   }
 
-  /** Whole ticks that passed since it was last asked. */
+  /** Returns the number of whole ticks since the previous call. */
   #countTicks(): number {
     const ticks = Math.floor((this.#options.clock.steadyMs() - this.#tickedAtMs) / this.#tickMs)
     this.#tickedAtMs += ticks * this.#tickMs

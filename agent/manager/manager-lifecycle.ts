@@ -1,8 +1,8 @@
-// Manager lifecycle: when the manager of this node gets its keys, opens, locks, unlocks and closes. While
-// it is open, other nodes may ask what only managers answer.
+// Controls when this node's manager gets its keys, opens, locks, unlocks and closes. While the
+// manager is open, the node serves the requests that only managers handle.
 //
-//   worker --promoted--> keys made --certificate--> open --demoted, removed--> closed, keys removed
-//                                     locked --unlock--^
+//   worker --promoted--> keys created --certificate--> open --demoted, removed--> closed, keys removed
+//                                         locked --unlock--^
 
 import { rmSync } from 'node:fs'
 import { join } from 'node:path'
@@ -29,8 +29,8 @@ import {
 } from './manager.ts'
 
 /**
- * The manager's keys of the folder; undefined where they cannot be read: then this node does not vote, and
- * is a worker for all else.
+ * Loads the manager keys from the state directory. If they are unreadable, it reports the damage
+ * and returns undefined. The node then does not vote and acts only as a worker.
  */
 export async function findManagerKeys(
   place: KeyPlace,
@@ -46,7 +46,10 @@ export async function findManagerKeys(
   }
 }
 
-/** For a manager whose log or keys cannot be read: it may have promised what it does not know any more. */
+/**
+ * The advice for a manager whose log or keys are unreadable. Such a manager must not vote, because
+ * it may have forgotten earlier votes and acknowledgements.
+ */
 export const managerRemedy =
   'this manager does not vote, its containers go on; put the file back from a backup of the state folder, or demote this node on another manager and promote it again; the only manager of a cluster comes back with agent uninstall and agent restore'
 
@@ -56,39 +59,49 @@ export interface ManagerLifecycleOptions
     'peers' | 'trust' | 'worker' | 'clock' | 'log' | 'onStopped' | 'onFatal'
   > {
   readonly stateDirectory: string
-  /** Absent on a worker. */
+  /** The manager keys. They are undefined on a worker. */
   readonly keys: ManagerKeys | undefined
   readonly identity: () => NodeIdentity
-  /** Of this node; the manager's come and go. */
+  /** The node's handler table. Manager handlers are added on open and removed on close. */
   readonly handlers: HandlerTable
-  /** What a manager answers besides. */
+  /** Returns additional handlers that are active only while the manager is open. */
   readonly managerHandlers: () => readonly Handlers[]
   readonly onApplied: (applied: readonly Applied[]) => void
-  /** What its worker may keep on the disk has changed with the lock. */
+  /**
+   * Called after autolock is enabled or disabled, which changes what the worker may store on disk.
+   */
   readonly onSealed: () => Promise<void>
-  /** Others do not take this node for a manager: nothing of it is waited for. */
+  /**
+   * Reports whether other nodes have stopped accepting this node as a manager. If so, the node does
+   * not wait for Raft to remove it.
+   */
   readonly isDoubted: () => boolean
   readonly isClosing: () => boolean
 }
 
-/** How a manager begins that has no log yet, or is to go on alone. */
+/**
+ * Options for opening a manager that has no log yet, or that is recovering the cluster on its own.
+ */
 export interface ManagerStart {
   readonly initialState?: Restored | undefined
   readonly recovery?: Recovery
 }
 
-/** How long raft may take to let this member go. */
+/** How long to wait for Raft to remove this member. */
 const releaseMsMax = 10_000
 const resignTries = 3
 const pollMs = 50
-/** Until keys that could not be sealed, or forgotten, are looked at again. */
+/** The delay before another attempt to encrypt the keys or to discard an old data key. */
 const sealAgainMs = 10_000
 
 export class ManagerLifecycle {
   readonly #options: ManagerLifecycleOptions
   #keys: ManagerKeys | undefined
   #manager: Manager | undefined
-  /** The log was read up to where the cluster is: what it says of keys is not the past. */
+  /**
+   * Whether this manager has caught up with the cluster, so that the key settings in its store are
+   * current.
+   */
   #isCaughtUp = false
   #lastSealing: Promise<void> = Promise.resolve()
   #cancelSealing: (() => void) | undefined
@@ -98,12 +111,12 @@ export class ManagerLifecycle {
     this.#keys = options.keys
   }
 
-  /** Undefined while this node is no manager, or a locked one. */
+  /** The open manager. It is undefined while this node is a worker or a locked manager. */
   get manager(): Manager | undefined {
     return this.#manager
   }
 
-  /** The manager's keys; a node that was promoted has them before it is one. */
+  /** The manager keys. A promoted node has them before its manager opens. */
   get keys(): ManagerKeys | undefined {
     return this.#keys
   }
@@ -116,7 +129,7 @@ export class ManagerLifecycle {
     return this.#keys?.isLocked === true
   }
 
-  /** True if this manager is to start locked: its keys say so, or already the log. */
+  /** Whether autolock is enabled, according to either the key file or the cluster state. */
   get isLocking(): boolean {
     return (
       this.#keys?.isSealed === true ||
@@ -124,25 +137,32 @@ export class ManagerLifecycle {
     )
   }
 
-  /** Promoted: makes keys; the certificate for them comes with the next welcome. */
+  /**
+   * Creates manager keys after a promotion. Their certificate arrives with the next session
+   * welcome.
+   */
   async makeKeys(): Promise<void> {
     if (this.#keys !== undefined) return
     const place = { disk: realDisk, directory: this.#options.stateDirectory }
-    // An agent that ended on its way here may have named its key already, and managers take no second one.
+    // Reuse existing keys. An interrupted earlier attempt may have registered its key, and managers
+    // do not accept a second key.
     const earlier = await ManagerKeys.load(place).catch((error: unknown) => {
       if (!isUnreadable(error)) throw error
     })
     this.#keys = earlier?.isLocked === false ? earlier : await ManagerKeys.make(place)
   }
 
-  /** Promoted, and certified: see `beginLog`. */
+  /**
+   * Writes the initial Raft log once the promoted node has its certificate. See `beginLog` in
+   * manager.ts.
+   */
   async beginLog(initialState: Restored): Promise<void> {
     const { stateDirectory: directory, clock } = this.#options
     const { dataKeys } = present(this.#keys, 'the keys of the manager')
     await beginLog(initialState, { directory, dataKeys, clock })
   }
 
-  /** Opens the log and answers as a manager. Throws what `openManager` does. */
+  /** Opens the log and starts serving as a manager. Throws the errors of `openManager`. */
   async open(start: ManagerStart = {}): Promise<Manager> {
     const { stateDirectory: directory, identity, ...parts } = this.#options
     const { nodeId, manager: member } = identity()
@@ -169,7 +189,7 @@ export class ManagerLifecycle {
     return manager
   }
 
-  /** Answers as a manager no more; the log and the keys stay. */
+  /** Stops serving as a manager. The log and the keys stay on disk. */
   async close(): Promise<void> {
     const manager = this.#manager
     if (manager === undefined) return
@@ -181,10 +201,10 @@ export class ManagerLifecycle {
     await manager.close()
   }
 
-  /** Removes what a manager has on the disk: its keys, its log, what it knew of its own starts. */
+  /** Removes the manager's files: its keys, its log and the record of its starts. */
   async clear(): Promise<void> {
     const { stateDirectory } = this.#options
-    // Also keys that could not be read.
+    // This also removes key files that could not be read.
     await removeManagerKeys({ disk: realDisk, directory: stateDirectory })
     this.#keys = undefined
     rmSync(join(stateDirectory, 'raft'), { recursive: true, force: true })
@@ -193,8 +213,8 @@ export class ManagerLifecycle {
   }
 
   /**
-   * Seals the manager's keys, and all that they open, as the cluster wants it; resolves when that is on the
-   * disk. Throws disk-full; it is tried again by itself then.
+   * Applies the cluster's autolock setting to the manager keys and the data that they encrypt.
+   * Resolves when the result is on disk. Throws `disk-full`, and then retries automatically.
    */
   followLock(): Promise<void> {
     const done = this.#lastSealing.then(() => this.#followLock())
@@ -213,10 +233,10 @@ export class ManagerLifecycle {
         await onSealed()
       }
       await keys.sealData(manager.storage)
-      // A snapshot that is just coming in keeps the key that it began with.
+      // A snapshot that is being received keeps using the old data key, so try again later.
       if (keys.dataKeys.length > 1) this.#followLater()
     } catch (error) {
-      // Closed meanwhile: whoever opens it next goes on.
+      // The manager was closed in the meantime. The work resumes when it is next opened.
       if (this.#manager !== manager) return
       if (!hasCode(error, 'disk-full')) return onFatal(error)
       log('error', 'manager.keys-not-sealed', { error: error.message })
@@ -230,12 +250,18 @@ export class ManagerLifecycle {
     this.#cancelSealing = this.#options.clock.after(sealAgainMs, () => this.#followQuietly())
   }
 
-  /** For who does not wait for it: what it may throw was logged. */
+  /**
+   * Runs `followLock` in the background. Errors are ignored here because they have already been
+   * logged.
+   */
   #followQuietly(): void {
     this.followLock().catch(() => undefined)
   }
 
-  /** A manager that leaves is demoted first, so that it does not count for the quorum any more. */
+  /**
+   * Demotes this manager before it leaves the cluster, so that it no longer counts toward the
+   * quorum.
+   */
   async resign(): Promise<void> {
     const manager = this.#manager
     if (manager === undefined) return
@@ -245,14 +271,14 @@ export class ManagerLifecycle {
     await this.awaitRelease()
   }
 
-  /** Waits, for a while, until raft has let this member go. */
+  /** Waits, with a timeout, until Raft has removed this member. */
   async awaitRelease(): Promise<void> {
     const raft = this.#manager?.machine.raft
     if (raft === undefined) return
     const { clock, isDoubted } = this.#options
     const deadlineMs = clock.steadyMs() + releaseMsMax
     const isMember = (): boolean => raft.membership.members.some(({ id }) => id === raft.id)
-    // The only member has nobody who could take its place: raft keeps it.
+    // Raft never removes its only member, because no other member could take over.
     const isAlone = (): boolean => raft.membership.members.every(({ id }) => id === raft.id)
     const isBound = (): boolean =>
       raft.role !== 'stopped' &&
@@ -262,7 +288,10 @@ export class ManagerLifecycle {
     while (isBound() && clock.steadyMs() < deadlineMs) await clock.sleep(pollMs)
   }
 
-  /** What this manager knows of that one; undefined if either is none. */
+  /**
+   * Returns the manager status of a node, or undefined if either that node or this node is not a
+   * manager.
+   */
   statusOf(id: NodeId): ManagerStatus | undefined {
     if (this.#manager === undefined) return undefined
     const { machine, leaderClient } = this.#manager
@@ -278,7 +307,10 @@ export class ManagerLifecycle {
     }
   }
 
-  /** True if it is done, or needs not be; false if the node was changed meanwhile. */
+  /**
+   * Demotes this node. Returns true if that succeeded or was unnecessary, and false if the node
+   * object changed concurrently.
+   */
   async #demoteSelf(manager: Manager): Promise<boolean> {
     const view = await manager.leaderClient.read()
     const node = view.get('node', this.#options.identity().nodeId)
@@ -290,7 +322,7 @@ export class ManagerLifecycle {
       await manager.leaderClient.submit({ type: 'node.update', id, version, spec: worker })
       return true
     } catch (error) {
-      // That it leaves may still be on its way into the log.
+      // The update that marks this node as leaving may have changed the node's version.
       if (hasCode(error, 'out-of-sequence')) return false
       throw error
     }

@@ -1,6 +1,6 @@
-// Manager: what makes a node a manager. Its log on the disk, the manager machine, the host that serves
-// it, and how other managers and nodes reach it. A node opens one when it creates a cluster, when it
-// starts and its keys are open, when it is unlocked, and when it is promoted.
+// Assembles a manager from its parts: the Raft log on disk, the manager machine, the host that runs
+// the machine, and the handlers for other nodes. A node opens a manager when it creates a cluster,
+// starts with readable manager keys, is unlocked, or is promoted.
 
 import { rmSync } from 'node:fs'
 import { defined } from '../../core/base/defined.ts'
@@ -40,18 +40,18 @@ import { sessionWelcome } from './session-welcome.ts'
 import { createTableUpdates, type TableUpdates } from './table-updates.ts'
 
 export interface ManagerOptions {
-  /** The state folder. */
+  /** The state directory. */
   readonly directory: string
   readonly nodeId: NodeId
   readonly memberId: string
   readonly dataKeys: DataKeys
-  /** What a member without a log begins with. */
+  /** The initial Raft state for a member that has no log yet. */
   readonly initialState: Restored | undefined
-  /** This member goes on alone, in a new epoch. */
+  /** If set, this member recovers the cluster as its only manager, in a new epoch. */
   readonly recovery: Recovery | undefined
   readonly peers: Peers
   readonly trust: Trust
-  /** The worker of this process. */
+  /** The worker that runs in this process. */
   readonly worker: LocalWorker
   readonly clock: Clock
   readonly log: Log
@@ -62,20 +62,23 @@ export interface ManagerOptions {
 
 export interface Recovery {
   readonly epochId: string
-  /** host:port of this manager. */
+  /** The address of this manager as host:port. */
   readonly address: string
   readonly isForced: boolean
 }
 
-/** In ticks, whose length is the link's: a heartbeat every 200 ms, an election after 500 to 1000 ms. */
+/**
+ * The tick length depends on the traffic profile. By default, these values give a heartbeat every
+ * 200 ms and an election after 500 to 1000 ms.
+ */
 const heartbeatTicks = 2
 const electionTicks = 5
 const handOverMsMax = 1_000
 const pollMs = 20
 
 /**
- * Opens the log and starts the machine. Throws damaged-data if the log is damaged, or is older than
- * the one that this node had: such a member may have promised what it does not remember.
+ * Opens the log and creates the manager. Throws `damaged-data` if the log is damaged or has been
+ * replaced by an older copy, because the member may then have forgotten votes and acknowledgements.
  */
 export async function openManager(options: ManagerOptions): Promise<Manager> {
   const { directory, memberId, clock, log } = options
@@ -131,7 +134,7 @@ export class Manager {
   readonly #certificates: HostCertificates
   readonly #alerts: Alerts
 
-  /** Joins the parts. See `openManager`. */
+  /** Connects the manager's components. Use `openManager` to create a manager. */
   constructor(
     options: ManagerOptions,
     parts: Pick<Manager, 'machine' | 'storage'> & { readonly space: DiskSpaceWatcher },
@@ -189,7 +192,8 @@ export class Manager {
       dispatch: (event) => this.host.dispatch(event),
       ...sessionWelcome({ nodeId, trust, machine, peers, clock, tables: this.#tableUpdates }),
     })
-    // A node counts its lease, and the age of its keys, by what its welcome said.
+    // Nodes compute their lease and key lifetime from the session welcome, so they must open new
+    // sessions when those settings change.
     this.host.watch((applied) => {
       if (changesWelcome(applied)) this.router.leaderChanged()
     })
@@ -217,7 +221,7 @@ export class Manager {
     space.follow(storage, (isFull) => this.#followSpace(isFull, options))
   }
 
-  /** What other nodes may ask of a manager. */
+  /** The handlers for the messages and requests that other nodes send to a manager. */
   get handlers(): Handlers {
     const [router, client, transport] = [this.router, this.leaderClient, this.#transport]
     return {
@@ -230,7 +234,10 @@ export class Manager {
     }
   }
 
-  /** Lets another manager lead, if this one does and there is one; waits for it a second at most. */
+  /**
+   * Transfers leadership if this manager is the leader and another voter exists. Waits at most one
+   * second.
+   */
   async handOver(): Promise<void> {
     const { raft } = this.machine
     const others = raft.membership.members.filter(({ id, isVoter }) => isVoter && id !== raft.id)
@@ -241,7 +248,7 @@ export class Manager {
     while (raft.role === 'leader' && clock.steadyMs() < deadlineMs) await clock.sleep(pollMs)
   }
 
-  /** No connection to the node is left. */
+  /** Must be called when the last connection to a node has closed. */
   peerDown(nodeId: NodeId): void {
     this.router.detach(nodeId)
     for (const { id } of this.machine.raft.membership.members) {
@@ -271,7 +278,7 @@ export class Manager {
   }
 }
 
-/** True if nodes have to hear another welcome. */
+/** Reports whether the changes affect the settings that nodes receive in the session welcome. */
 function changesWelcome(applied: readonly Applied[]): boolean {
   const periods = (object: ClusterObject | undefined): readonly number[] =>
     object?.kind === 'cluster'
@@ -319,7 +326,9 @@ async function restore(storage: RaftStorage, options: ManagerOptions): Promise<R
   return initialState
 }
 
-/** The log of a manager that does not run, to be written and closed. */
+/**
+ * Opens the log of a manager that is not running, so that the caller can write to it and close it.
+ */
 export function openIdleLog(
   directory: string,
   keys: DataKeys,
@@ -339,8 +348,9 @@ export function openIdleLog(
 }
 
 /**
- * Writes the first log of a manager to be, in place of that of an earlier try. It comes before the identity calls the
- * node a manager: one without a log may have lost it, and never votes. Throws disk-full.
+ * Writes the initial log of a new manager, replacing the log of any earlier attempt. Call this
+ * before the identity file marks the node as a manager, because a manager without a log is assumed
+ * to have lost it and never votes. Throws `disk-full`.
  */
 export async function beginLog(
   initialState: Restored,

@@ -1,7 +1,8 @@
-// Member table: a manager makes it from its log, and every node that has a newer one writes it down and
-// passes it on to those whose session is with it.
+// Publishes the signed member table. A manager builds the table from its log. Every node that
+// receives a newer table saves it, and a manager also forwards it to the nodes whose sessions it
+// holds.
 //
-//   log -> publish -> trust -> distribute: the disk, and attached sessions
+//   log -> publish -> trust -> distribute (to disk and to attached sessions)
 
 import { present } from '../../core/base/assert.ts'
 import { equal } from '../../core/base/equal.ts'
@@ -25,30 +26,39 @@ import { clusterOf } from './session-welcome.ts'
 export interface MemberTablePublisherOptions {
   readonly stateDirectory: string
   readonly trust: Trust
-  /** Of this node while it is a manager. */
+  /** Returns this node's manager, or undefined if this node is not a manager. */
   readonly manager: () => Pick<Manager, 'machine' | 'router'> | undefined
   readonly clock: Pick<Clock, 'after' | 'steadyMs'>
   readonly log: Log
 }
 
 export interface MemberTablePublisher {
-  /** What this manager's log says now. */
+  /** Builds and publishes the table from this manager's current state. */
   readonly publish: () => void
-  /** The same, if what was applied changes it. */
+  /** Publishes the table if the applied changes affect it. */
   readonly publishChanges: (applied: readonly Applied[]) => void
-  /** Trust has another table. */
+  /** Saves and forwards the table. Must be called when `trust` has a new table. */
   readonly distribute: () => void
   readonly close: () => void
 }
 
-/** Changes that follow each other go to the members as one. */
+/** Changes within this period are sent to the members as one message. */
 const sendDelayMs = 100
-/** For the largest tables: the leader waits longer than that for one who joined elsewhere. */
+/**
+ * The longest publishing delay, which the largest tables reach. The leader waits longer than this
+ * for a node that joined through another manager.
+ */
 const publishDelayMsMax = 500
 const rowsPerMs = 4
-/** While workers join, between two tables, times the root of the rows: 25 ms for 10, 250 ms for 1,000. */
+/**
+ * While workers are joining, the pause between two tables is this value times the square root of
+ * the row count: 25 ms for 10 rows, 250 ms for 1,000.
+ */
 const publishPauseMsPerRoot = 8
-/** The same between two changes that are sent: each costs every member a signature's check and a write. */
+/**
+ * While workers are joining, the pause between two sent changes is this value times the row count.
+ * Each change costs every member a signature check and a disk write.
+ */
 const sendPauseMsPerRow = 4
 const sendPauseMsMax = 2_000
 
@@ -56,13 +66,13 @@ export function createMemberTablePublisher(
   options: MemberTablePublisherOptions,
 ): MemberTablePublisher {
   const { stateDirectory, trust, manager, clock, log } = options
-  /** The table that those with a session here have, or an older one than they have. */
+  /** The last table sent. Nodes with a session on this manager have this table or a newer one. */
   let sent: MemberTable | undefined
   let sentAtMs = -Infinity
   let nextSend: { readonly atMs: number; readonly cancel: () => void } | undefined
   let cancelPublish: (() => void) | undefined
   let publishedAtMs = -Infinity
-  /** While trust takes a table that has only more workers. */
+  /** True while publishing a table whose only change is additional workers. */
   let isPublishingJoins = false
 
   const rowCount = (): number => trust.table()?.rows.length ?? 0
@@ -70,12 +80,16 @@ export function createMemberTablePublisher(
   const publish = ({ isAnyRemoved } = { isAnyRemoved: false }): void => {
     cancelPublish?.()
     cancelPublish = undefined
-    // Some have had the table with that node by their welcome: a change must name it.
+    // Send pending changes first. Some nodes learned of the removed node from their session
+    // welcome, so the next change must list its removal.
     if (isAnyRemoved) send()
     const machine = manager()?.machine
     if (machine !== undefined) publishTable(machine, trust, { isAnyRemoved })
   }
-  /** One who joins alone is a member at once; a table is not made and stored again for each of many. */
+  /**
+   * Publishes a single join immediately, but batches many joins so that the table is not rebuilt
+   * and saved for each one.
+   */
   const publishJoins = (): void => {
     if (cancelPublish !== undefined) return
     const pauseMs = Math.min(publishDelayMsMax, publishPauseMsPerRoot * Math.sqrt(rowCount()))
@@ -89,7 +103,7 @@ export function createMemberTablePublisher(
     if (leftMs <= 0) now()
     else cancelPublish = clock.after(leftMs, now)
   }
-  /** To those whose session is with us: what has changed since the last time. */
+  /** Sends the changes since the last call to the nodes whose sessions this manager holds. */
   const send = (): void => {
     nextSend?.cancel()
     nextSend = undefined
@@ -100,7 +114,10 @@ export function createMemberTablePublisher(
     sentAtMs = clock.steadyMs()
     manager()?.router.sendToAll('session.table', tableChange(before, { table, signed }))
   }
-  /** Only what gives rights waits for the end of a pause, nothing that takes any away. */
+  /**
+   * Schedules `send`. Only changes that grant rights wait for the longer pause, never changes that
+   * revoke rights.
+   */
   const sendSoon = (): void => {
     const nowMs = clock.steadyMs()
     const pauseMs = isPublishingJoins ? Math.min(sendPauseMsMax, sendPauseMsPerRow * rowCount()) : 0
@@ -122,7 +139,7 @@ export function createMemberTablePublisher(
       saveMembers(stateDirectory, signed).catch((error: unknown) => {
         log('error', 'members.not-stored', { error: reasonOf(error) })
       })
-      // Who is removed has to get it before the connection ends.
+      // A removed node must receive the new table before its connection is closed.
       const isAnyRemoved = sent?.rows.some(({ id }) => trust.member(id) === undefined)
       if (isAnyRemoved === true) send()
       else sendSoon()
@@ -134,7 +151,10 @@ export function createMemberTablePublisher(
   }
 }
 
-/** The last one that was signed for a machine: those who join by one commit get the same. */
+/**
+ * Caches the last signed table of each machine, so that nodes that join in the same commit share
+ * one table.
+ */
 const lastSigned = new WeakMap<ManagerMachine, TableOfLog>()
 
 export interface TableOfLog {
@@ -142,7 +162,10 @@ export interface TableOfLog {
   readonly signed: Uint8Array
 }
 
-/** The signed table as of all that this manager has applied. Throws unavailable without a cluster. */
+/**
+ * Returns the signed table for everything that this manager has applied. Throws `unavailable` if
+ * the cluster state is not loaded.
+ */
 export function signTableOf(machine: ManagerMachine): TableOfLog {
   const last = lastSigned.get(machine)
   if (last?.table.index === machine.appliedIndex) return last
@@ -153,7 +176,7 @@ export function signTableOf(machine: ManagerMachine): TableOfLog {
   return made
 }
 
-/** Gives the table of the log to our own trust, whose listeners pass it on. */
+/** Passes the current table to this node's `trust`, whose listeners distribute it. */
 function publishTable(
   machine: ManagerMachine,
   trust: Trust,
@@ -166,7 +189,8 @@ function publishTable(
   const [newest] = trust.clusterKeys()
   const isSigned = newest !== undefined && equal(newest, cluster.key.publicKey)
   if (known !== undefined) {
-    // One that has come and gone since our last table is in none of ours, but its certificate is newer than that.
+    // A node that joined and was removed since the last table leaves the rows unchanged. A new
+    // table is still needed, because that node's certificate is newer than the last table.
     const isSame = !isAnyRemoved && known.epoch === table.epoch && equal(known.rows, table.rows)
     if ((isSame && isSigned) || !isNewerTable(table, known)) return
   }

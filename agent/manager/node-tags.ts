@@ -1,5 +1,7 @@
-// Node tags: overlays know a node by a digest of its id that is short enough to be sought for. A joining node draws
-// its id, so it must not have the tag of another's. They are found out at the first join, and kept from then on.
+// Prevents collisions between node tags. Overlay networks identify a node by its tag, a hash of its
+// ID that is short enough for a brute-force search. A joining node chooses its own ID, so its tag
+// is checked against the tags of all members. The tags are computed at the first join and then
+// cached.
 
 import { CodedError } from '../../core/base/error.ts'
 import type { NodeId } from '../../core/base/id.ts'
@@ -8,13 +10,13 @@ import type { View } from '../../core/store/view.ts'
 import { nodeTag } from '../../net/overlay/data-plane.ts'
 
 export interface NodeTags {
-  /** Throws already-exists if another member has the tag of this id. */
+  /** Throws `already-exists` if another member has the same tag as this ID. */
   readonly check: (id: NodeId) => void
-  /** The view has changed. */
+  /** Updates the cached tags after the cluster state has changed. */
   readonly follow: (applied: readonly Applied[]) => void
 }
 
-/** `tagOf` is another only in tests. */
+/** Only tests override `tagOf`. */
 export function createNodeTags(view: Pick<View, 'all'>, tagOf = nodeTag): NodeTags {
   let holders: Map<number, NodeId> | undefined
   return {
@@ -28,7 +30,8 @@ export function createNodeTags(view: Pick<View, 'all'>, tagOf = nodeTag): NodeTa
     follow: (applied) => {
       for (const { before, after } of applied) {
         if (before === undefined && after?.kind === 'node') holders?.set(tagOf(after.id), after.id)
-        // Two that joined at the same moment may have one tag: the other one still has it.
+        // Two nodes that joined concurrently may share a tag, so rebuild the cache instead of
+        // deleting the tag.
         if (before?.kind === 'node' && after === undefined) holders = undefined
       }
     },

@@ -1,17 +1,19 @@
-// Raft transport: carries raft's messages between managers, over their connections.
+// Carries Raft messages between managers.
 //
-//   control  raft        [from, to, message]   one-way; votes and heartbeats leave first
-//   bulk     raft.piece  [from, to, message]   a piece of a snapshot, a request: answered when taken
+//   control  raft        [from, to, message]   one-way; votes and heartbeats have priority
+//   bulk     raft.piece  [from, to, message]   a snapshot chunk, acknowledged on receipt
 //
-// A message may be lost, late or superseded, and raft bears all three. So nothing here is retried.
-// Appends leave in batches (append-batcher.ts), pieces of snapshots one by one (snapshot-sender.ts).
+// Raft tolerates lost, late and superseded messages, so the transport never retries. Appends are
+// sent in batches (append-batcher.ts), and snapshot chunks one at a time (snapshot-sender.ts).
 //
-// A member's id is its node's, or `node.generation` for a node that came back after it was removed. The
-// connection proves the node; a message to an earlier self of this one is dropped.
+// A member's ID is its node's ID, or `node.generation` if the node was removed from Raft and added
+// again. The connection authenticates the node. A message addressed to an earlier generation of
+// this node is dropped.
 //
-// An agent that does not know all that the log holds would lose it, and hand its loss on as a leader. In
-// its hello it names the levels that it knows (core/store/level.ts): without the one in use it is sent
-// nothing and is not heard, and so is no manager before it is upgraded.
+// An agent that does not understand everything in the log would drop the unknown data, and would
+// spread that loss if it became the leader. Each agent therefore lists its supported state levels
+// in its hello message (core/store/level.ts). If it lacks the level in use, the transport neither
+// sends to it nor accepts its messages until it is upgraded.
 
 import { parseNodeAddress } from '../../core/base/address.ts'
 import { CodedError, hasCode } from '../../core/base/error.ts'
@@ -29,12 +31,12 @@ import { AppendBatcher } from './append-batcher.ts'
 import { SnapshotSender, type SnapshotSenderOptions } from './snapshot-sender.ts'
 
 export interface RaftTransportOptions {
-  /** This member, once it is one: messages to anybody else are dropped. */
+  /** Returns this member's ID once it has one. Messages addressed to any other ID are dropped. */
   readonly memberId: () => MemberId | undefined
-  /** Who belongs to the cluster, in force: it says where members are found. */
+  /** Returns the current Raft membership, which includes the members' addresses. */
   readonly membership: () => Membership | undefined
   readonly peers: () => Pick<Peers, 'send' | 'request' | 'setAddresses' | 'peer'>
-  /** The state level of what the log holds. */
+  /** Returns the state level of the data in the log. */
   readonly level: () => number
   readonly readPiece: SnapshotSenderOptions['readPiece']
   readonly receive: (from: MemberId, message: Message) => void
@@ -49,10 +51,15 @@ interface Received {
 
 const messageKind = 'raft'
 const pieceKind = 'raft.piece'
-/** A piece of 512 KiB at 9 kB/s, slower than which no cluster lives. */
+/**
+ * This timeout allows a 512 KiB chunk to arrive at 9 kB/s. A cluster cannot work on a slower link.
+ */
 const pieceTimeoutMs = 60_000
 
-/** Joins raft to the peers. Nothing is dialed before there is something to send. */
+/**
+ * Connects Raft to the peer connections. A connection is opened only when there is a message to
+ * send.
+ */
 export class RaftTransport {
   readonly #options: RaftTransportOptions
   readonly #appends: AppendBatcher
@@ -60,7 +67,7 @@ export class RaftTransport {
   readonly #closing = new AbortController()
   #garbage = 0
   #misdirected = 0
-  /** The last one whose addresses the peers were given. */
+  /** The last membership whose addresses were passed to `peers`. */
   #membership: Membership | undefined
 
   constructor(options: RaftTransportOptions) {
@@ -79,7 +86,7 @@ export class RaftTransport {
     })
   }
 
-  /** What other managers send. */
+  /** The handlers for Raft messages from other managers. */
   readonly handlers: {
     readonly messages: Readonly<Record<string, MessageHandler>>
     readonly requests: Readonly<Record<string, RequestHandler>>
@@ -105,7 +112,7 @@ export class RaftTransport {
     },
   }
 
-  /** Never blocks and never throws for what the network or the disk does. */
+  /** Sends a message. It never blocks, and never throws because of a network or disk failure. */
   send({ to, message }: Outgoing): void {
     if (this.#closing.signal.aborted || this.#options.memberId() === undefined) return
     this.#introduceMembers()
@@ -117,7 +124,10 @@ export class RaftTransport {
     this.#send(to, message)
   }
 
-  /** Messages that were none (`garbage`), or for another member (`misdirected`); pieces of snapshots. */
+  /**
+   * Returns counters for malformed messages (`garbage`), messages for another member
+   * (`misdirected`) and snapshot chunks.
+   */
   counts(): Readonly<Record<string, number>> {
     const [garbage, misdirected] = [this.#garbage, this.#misdirected]
     return { garbage, misdirected, ...this.#snapshots.counts() }
@@ -138,27 +148,33 @@ export class RaftTransport {
     peers().send(nodeId, messageKind, [memberId(), to, sent], raftSendOptions(message))
   }
 
-  /** Whether the node's agent knows all that the log holds; undefined while it has not said hello. */
+  /**
+   * Reports whether the node's agent supports the log's state level. Returns undefined until the
+   * node has sent its hello message.
+   */
   #isUpToDate(nodeId: NodeId): boolean | undefined {
     const level = this.#options.level()
     if (level === 1) return true
     return this.#options.peers().peer(nodeId)?.agreement.features.has(levelFeature(level))
   }
 
-  /** Tells the peers where the members are, each time that the membership has changed. */
+  /** Passes the members' addresses to `peers` whenever the membership has changed. */
   #introduceMembers(): void {
     const { membership, memberId, peers } = this.#options
     const current = membership()
     if (current === undefined || current === this.#membership) return
     this.#membership = current
     for (const { id, address } of current.members) {
-      // One that cannot be read is only a hint that is missing: the member may dial us.
+      // An unparsable address is skipped, because the member can still connect to this manager.
       const found = id === memberId() ? undefined : parseNodeAddress(address)
       if (found !== undefined) peers().setAddresses(nodeOfMember(id), [found])
     }
   }
 
-  /** The message and its sender, if it is one and for us. Throws bad-request or not-found. */
+  /**
+   * Validates a message and its recipient, and returns the message with its sender. Throws
+   * `bad-request`, `permission-denied` or `not-found`.
+   */
   #open(peer: MemberPeer, body: unknown): Received {
     const { memberId, level } = this.#options
     try {
@@ -181,7 +197,10 @@ export class RaftTransport {
   }
 }
 
-/** True for what a member keeps; the rest only asks, or says how things stand. */
+/**
+ * Reports whether the message carries data that the recipient stores, rather than only a request or
+ * a status.
+ */
 function hasContent(message: Message): boolean {
   return (
     message.type === 'snapshotChunk' || (message.type === 'append' && message.entries.length > 0)

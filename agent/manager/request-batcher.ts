@@ -1,19 +1,22 @@
-// Request batcher: requests that come in while more are coming are handed on together. Each write of the
-// cluster's log costs messages, syncs and answers, of which many commands can share one; one that comes
-// alone goes at once.
+// Collects requests for as long as more keep arriving, and then passes them on together. Each write
+// to the Raft log costs messages, disk syncs and responses, which many commands can share. A
+// request that arrives alone is passed on immediately.
 //
-//   turn of the loop    1      2      3      4
-//   came                1      5      9      -      the fourth brings none: all 15 go
+//   event loop iteration   1      2      3      4
+//   new requests           1      5      9      -      none arrived, so all 15 are passed on
 //
-// It looks again in the next turn of the event loop and sets no timer, so that no time passes in which
-// nothing is done.
+// The batcher checks again in the next event loop iteration instead of setting a timer, so it never
+// waits while the process is idle.
 
 import type { Clock } from '../base/clock.ts'
 
-/** The first one waits no longer than this for others. */
+/** The longest time that the first request of a batch waits for more requests. */
 const waitMsMax = 2
 
-/** Returns what takes one; `handOn` is called with all that came together, in their order. */
+/**
+ * Returns a function that adds one request. `handOn` is called with each batch, in order of
+ * arrival.
+ */
 export function createRequestBatcher<T>(
   clock: Pick<Clock, 'soon' | 'nextTurn' | 'steadyMs'>,
   handOn: (all: readonly T[]) => void,

@@ -1,11 +1,13 @@
-// Session router: a manager's end of the sessions. Each node has one session, with any manager; that
-// manager is its gateway. The leader's machine has to know of all of them:
+// The manager's side of worker sessions. Each node has one session with one manager, which is
+// called its gateway. Gateways relay sessions to the leader, whose machine must know about all of
+// them:
 //
-//   node --session--> gateway --relay--> leader      (gateway and leader may be the same manager,
-//                                                     and the node its own gateway)
+//   node --session--> gateway --relay--> leader      (the gateway may be the leader, and a
+//                                                     manager may be its own gateway)
 //
-// Here are the sessions that this manager is the gateway of; those that the leader knows are in
-// leader-sessions.ts. When leadership changes, the gateway tells its nodes, and they open again.
+// This file tracks the sessions for which this manager is the gateway. The leader's records are in
+// leader-sessions.ts. When leadership changes, the gateway notifies its nodes and they open new
+// sessions.
 
 import { CodedError } from '../../core/base/error.ts'
 import type { NodeId } from '../../core/base/id.ts'
@@ -34,16 +36,16 @@ import { createTurnstile } from '../base/turn-limiter.ts'
 import { createHeartbeatBatcher } from './heartbeat-batcher.ts'
 import { type Admission, LeaderSessions, type LeaderSessionsOptions } from './leader-sessions.ts'
 
-/** Who leads, as this manager knows it. */
+/** The current leader, as far as this manager knows. */
 export type Leader =
   | { readonly type: 'none' }
   | { readonly type: 'self' }
   | { readonly type: 'other'; readonly nodeId: NodeId }
 
-/** The worker of this very process. */
+/** The worker that runs in this process. */
 export interface LocalWorker {
   readonly assign: (message: SessionAssign) => void
-  /** The leader has changed. */
+  /** Called when the leader has changed. */
   readonly moved: () => void
 }
 
@@ -51,29 +53,41 @@ export interface SessionRouterOptions extends LeaderSessionsOptions {
   readonly peers: Pick<Peers, 'send' | 'sendToAll' | 'request'>
   readonly leader: () => Leader
   readonly clock: Clock
-  /** Throws if this manager and the node are not of one line of descent. */
+  /** Throws if the node's epoch is not compatible with this manager's epoch. */
   readonly checkEpoch: (nodeId: NodeId, open: SessionOpen) => void
-  /** What a node gets from its gateway, beside what the leader answers. */
+  /**
+   * Returns the parts of the session welcome that come from the gateway rather than from the
+   * leader.
+   */
   readonly welcome: (nodeId: NodeId, open: SessionOpen) => Omit<SessionWelcome, keyof Admission>
-  /** True if the table has a manager's key for the node. */
+  /** Reports whether the member table lists a manager key for the node. */
   readonly isManager: (nodeId: NodeId) => boolean
-  /** Resolves when the table of this manager knows the node, as what it says it is. Throws unavailable. */
+  /**
+   * Resolves when this manager's member table lists the node with the role that it claims. Throws
+   * `unavailable`.
+   */
   readonly awaitMember: (nodeId: NodeId, open: SessionOpen) => Promise<void>
   readonly local: LocalWorker
   readonly log: Log
 }
 
-/** Sessions that are opened in one turn of the event loop: some 20 ms of it. */
+/** The number of sessions opened in one event loop iteration, which takes about 20 ms. */
 const opensAtOnce = 20
-/** Each brings a node all published ports of the cluster. */
+/**
+ * Opening sessions is rate-limited because each new session sends the node all published ports of
+ * the cluster.
+ */
 const opensOfNode = { what: 'opens sessions', most: 30, perMinute: 60 }
-/** Each may be an entry in the log. Hundreds of containers that start together are reported one by one. */
+/**
+ * Each report can add a log entry. The limit is high because hundreds of containers that start
+ * together are reported individually.
+ */
 const reportsOfNode = { most: 3_000, perMinute: 3_000 }
-/** Those that name volumes may write a thousand objects each. */
+/** Reports that list volumes have a lower limit, because each one can write a thousand objects. */
 const volumeReportsOfNode = { most: 300, perMinute: 240 }
 const relayTimeoutMs = 3_000
 const members: readonly PeerRole[] = ['manager', 'worker']
-/** Also those who have just joined, and are not in our table yet. */
+/** Includes nodes that have just joined and are not yet in this manager's member table. */
 const anybody: readonly PeerRole[] = ['manager', 'worker', 'newcomer']
 const managers: readonly PeerRole[] = ['manager']
 
@@ -88,7 +102,7 @@ const readRelayedLeave = struct('relay', { nodeId: id<NodeId>, isShutDown })
 
 export class SessionRouter {
   readonly #options: SessionRouterOptions
-  /** Sessions whose gateway is this manager. */
+  /** The sessions for which this manager is the gateway. */
   readonly #attached = new Map<NodeId, string>()
   readonly #leaderSessions: LeaderSessions
   readonly #relayHeartbeat: ReturnType<typeof createHeartbeatBatcher>
@@ -113,7 +127,10 @@ export class SessionRouter {
     }
   }
 
-  /** Opens a session of the node, whose key is of that role. Throws no-leader, unavailable. */
+  /**
+   * Opens a session for a node. `key` is the role of the key that the node authenticated with.
+   * Throws `no-leader` or `unavailable`.
+   */
   async open(
     nodeId: NodeId,
     open: SessionOpen,
@@ -122,10 +139,12 @@ export class SessionRouter {
     const { ownId, awaitMember, isManager, checkEpoch, welcome } = this.#options
     await awaitMember(nodeId, open)
     await this.#waitToOpen()
-    // The key that it comes with counts, not what it says.
+    // A manager counts as locked if it authenticated with its worker key, regardless of what its
+    // request says.
     const isLocked = key === 'worker' && isManager(nodeId)
     checkEpoch(nodeId, open)
-    // Before the leader hears of it: what it sends comes through here at once.
+    // Register the session before the leader learns of it, because the leader immediately sends
+    // assignments through this gateway.
     this.#attached.set(nodeId, open.session)
     const admission = await this.#atLeader(
       () => this.#leaderSessions.accept(nodeId, open, { gateway: ownId, isLocked }),
@@ -137,7 +156,10 @@ export class SessionRouter {
     return { ...admission, ...welcome(nodeId, open) }
   }
 
-  /** Throws conflict for a session that is over, no-leader, unavailable. */
+  /**
+   * Handles a node's heartbeat. Throws `conflict` if the session is closed, `no-leader` or
+   * `unavailable`.
+   */
   heartbeat(nodeId: NodeId, session: string): HeartbeatReply | Promise<HeartbeatReply> {
     return this.#atLeader(
       () => this.#leaderSessions.heartbeat(nodeId, session),
@@ -153,7 +175,7 @@ export class SessionRouter {
     }
   }
 
-  /** The node leaves the cluster, or is away for as long as its machine is off. */
+  /** Closes the session of a node that is leaving the cluster or whose machine is shutting down. */
   async leave(nodeId: NodeId, isShutDown: boolean): Promise<void> {
     const body = { nodeId, isShutDown }
     return this.#atLeader(
@@ -162,7 +184,7 @@ export class SessionRouter {
     )
   }
 
-  /** On the leader: sends what its machine has decided for a node. */
+  /** Sends assignments to a node through its gateway. Only the leader calls this. */
   assign(nodeId: NodeId, assignments: Assignments): void {
     const next = this.#leaderSessions.nextAssignment(nodeId, assignments)
     if (next === undefined) return
@@ -172,12 +194,15 @@ export class SessionRouter {
     else peers.send(gateway, 'relay.assign', { nodeId, ...message })
   }
 
-  /** On the leader: the node's next heartbeat is answered that it has to open a new one. */
+  /**
+   * Closes a session on the leader. The response to the node's next heartbeat makes it open a new
+   * session.
+   */
   endSession(nodeId: NodeId): void {
     this.#leaderSessions.end(nodeId)
   }
 
-  /** Another leader, or none: sessions are to be opened again. */
+  /** Asks all attached nodes to open new sessions, because the leader has changed or was lost. */
   leaderChanged(): void {
     const { ownId, peers, local } = this.#options
     this.#leaderSessions.clear()
@@ -194,7 +219,10 @@ export class SessionRouter {
     peers.sendToAll(others, kind, body)
   }
 
-  /** No connection to the node is left; its session may come back elsewhere. */
+  /**
+   * Forgets a node whose last connection has closed. The node may open a session with another
+   * manager.
+   */
   detach(nodeId: NodeId): void {
     this.#attached.delete(nodeId)
   }
@@ -203,7 +231,7 @@ export class SessionRouter {
     return this.#options.peers.request(to, kind, body, { timeoutMs: relayTimeoutMs })
   }
 
-  /** Sends it to the leader, or does it here if that is us. */
+  /** Runs `here` if this manager is the leader, and `there` if another manager is. */
   #atLeader<T>(here: () => T, there: (leaderId: NodeId) => Promise<T>): T | Promise<T> {
     const leader = this.#options.leader()
     if (leader.type === 'self') return here()
@@ -224,7 +252,7 @@ export class SessionRouter {
     throw new CodedError('no-leader', 'this manager does not lead')
   }
 
-  /** What nodes ask their gateway. */
+  /** Returns the handlers for the requests that nodes send to their gateway. */
   #nodeRequests(): Readonly<Record<string, RequestHandler>> {
     const checkOpens = createLimit(this.#options.clock, opensOfNode)
     return {
@@ -249,7 +277,7 @@ export class SessionRouter {
     }
   }
 
-  /** What gateways ask the leader. */
+  /** Returns the handlers for the requests that gateways send to the leader. */
   #relayRequests(): Readonly<Record<string, RequestHandler>> {
     return {
       'relay.open': {
@@ -291,7 +319,8 @@ export class SessionRouter {
           const report = readSessionReport(body)
           const isAllowed = report.volumes === undefined ? mayReport : mayReportVolumes
           if (isAllowed(peer.nodeId)) this.report(peer.nodeId, report)
-          // What is passed over here it sends again when it opens its next session.
+          // The report is dropped, so make the node open a new session, in which it resends all
+          // reports.
           else peers.send(peer.nodeId, 'session.moved', { session: report.session })
         },
       },

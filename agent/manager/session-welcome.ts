@@ -1,5 +1,6 @@
-// Session welcome: what a manager checks, and what it answers, when a node opens a session with it: the
-// member table as far as the node lacks it, the epoch, and certificates that are due.
+// Validates a node's request to open a session and builds the response, called the welcome. The
+// welcome contains the parts of the member table that the node lacks, the epoch, and any new
+// certificates that the node needs.
 
 import { CodedError } from '../../core/base/error.ts'
 import type { NodeId } from '../../core/base/id.ts'
@@ -17,7 +18,7 @@ import type { SessionRouterOptions } from './session-router.ts'
 import type { TableUpdates } from './table-updates.ts'
 
 export interface SessionWelcomeOptions {
-  /** This manager's. */
+  /** The node ID of this manager. */
   readonly nodeId: NodeId
   readonly trust: Trust
   readonly machine: ManagerMachine
@@ -26,11 +27,11 @@ export interface SessionWelcomeOptions {
   readonly clock: Clock
 }
 
-/** For a node that has joined through another manager to be known here too. */
+/** How long to wait for this manager to learn of a node that joined through another manager. */
 const memberMsMax = 3_000
 const pollMs = 20
 
-/** What the session router asks of the cluster's state. */
+/** Returns the session router's callbacks that depend on the cluster state. */
 export function sessionWelcome(
   options: SessionWelcomeOptions,
 ): Pick<SessionRouterOptions, 'heartbeatMs' | 'checkEpoch' | 'welcome' | 'awaitMember'> {
@@ -60,14 +61,17 @@ export function sessionWelcome(
   }
 }
 
-/** Throws unavailable while this manager has not read its log. */
+/** Returns the cluster object. Throws `unavailable` until this manager has read its log. */
 export function clusterOf(machine: Pick<ManagerMachine, 'view'>): Cluster {
   const cluster = machine.view.cluster()
   if (cluster !== undefined) return cluster
   throw new CodedError('unavailable', 'this manager has not read the cluster state yet')
 }
 
-/** For a node that is to be a manager and whose agent knows all that managers keep. */
+/**
+ * Issues a manager certificate if the node has the manager role and its agent supports the state
+ * level in use.
+ */
 function managerCertificate(
   id: NodeId,
   open: SessionOpen,
@@ -81,15 +85,18 @@ function managerCertificate(
 }
 
 /**
- * Joining nodes send the secret of their token to whoever has such a certificate, so it is for those that the
- * table calls managers. One that has a key is given the next one otherwise: see certificate-service.ts.
+ * Reports whether this key may get a manager certificate. Joining nodes send their token secret to
+ * any holder of such a certificate, so the member table must list the node as a manager. A node
+ * that already has a different manager key must rotate it through certificate-service.ts.
  */
 function isManagers(id: NodeId, key: Uint8Array, trust: Trust): boolean {
   const { role, keys } = trust.member(id) ?? {}
   return role === 'manager' && (keys?.manager === undefined || isEqual(keys.manager, key))
 }
 
-/** A new certificate for a node whose present one is signed with an old key of the cluster. */
+/**
+ * Issues a new certificate if the node's current certificate was signed with an old cluster key.
+ */
 function renewedCertificate(
   id: NodeId,
   trustedKey: Uint8Array | undefined,
@@ -103,14 +110,17 @@ function renewedCertificate(
   return { certificate: certify(cluster, machine, { id, role: 'worker', key, nowMs }) }
 }
 
-/** False while our table may only be too old to call it a manager. */
+/**
+ * Reports whether the member table has the node's current role. Returns false if the table may be
+ * too old to list the node as a manager.
+ */
 function isRoleKnown(id: NodeId, { manager, tableIndex }: SessionOpen, trust: Trust): boolean {
   const role = trust.member(id)?.role
   const isNewest = (trust.table()?.index ?? 0) >= tableIndex
   return role === 'manager' || (role !== undefined && (manager === undefined || isNewest))
 }
 
-/** Resolves when trust has another table, or after that time. */
+/** Resolves when the member table changes, or after `ms` milliseconds. */
 function nextTable(ms: number, { trust, clock }: SessionWelcomeOptions): Promise<void> {
   return new Promise((resolve) => {
     const done = (): void => {
@@ -122,22 +132,26 @@ function nextTable(ms: number, { trust, clock }: SessionWelcomeOptions): Promise
   })
 }
 
-/** A change goes as the message that all changes are; returns what goes with the welcome. */
+/**
+ * Sends an incremental table update as an ordinary `session.table` message. Returns the full table
+ * for the welcome, or an empty array if none is needed.
+ */
 function sendTable(
   id: NodeId,
   open: SessionOpen,
   { nodeId, tables, peers }: SessionWelcomeOptions,
 ): Uint8Array {
   const { table, change } = tables.updateFor(id, open)
-  // This manager's own worker has the same trust.
+  // This manager's own worker shares its member table and needs no update.
   if (change !== undefined && id !== nodeId) peers.send(id, 'session.table', change)
   return table
 }
 
 /**
- * A node may follow from its own epoch into one that was recovered from it, once; a manager that was
- * left behind may not, for it may have promised what was never kept. Throws conflict, or with
- * `isExpelled` for such a manager.
+ * Checks that the node's epoch is compatible with this manager's. A worker may move to an epoch
+ * that was recovered directly from its own. A manager that was left out of the recovery may not,
+ * because it may have acknowledged entries that the recovery discarded. Throws `conflict`, or
+ * `permission-denied` with `isExpelled` for such a manager.
  */
 function checkEpoch(
   id: NodeId,

@@ -1,6 +1,6 @@
-// Snapshot sender: carries pieces of snapshots to members, one at a time each. A piece is read from the
-// disk only when the one before it has arrived: a follower that catches up over a slow link, or a disk
-// that takes its time, never holds up a heartbeat. Raft sends again what was lost.
+// Sends snapshot chunks to Raft members, one chunk at a time for each member. A chunk is read from
+// disk only after the previous chunk has arrived, so neither a slow link nor a slow disk delays
+// heartbeats. Raft resends lost chunks.
 
 import { CodedError, hasCode, reasonOf } from '../../core/base/error.ts'
 import type { Log } from '../../core/base/log-record.ts'
@@ -9,17 +9,17 @@ import type { MemberId, Message } from '../../core/raft/types.ts'
 export type SnapshotPiece = Extract<Message, { readonly type: 'snapshotChunk' }>
 
 export interface SnapshotSenderOptions {
-  /** Reads the bytes of a piece, as `RaftStorage.readPiece` does. */
+  /** Reads the bytes of a chunk. See `RaftStorage.readPiece`. */
   readonly readPiece: (
     snapshotId: string,
     range: { readonly offset: number; readonly count: number },
   ) => Promise<Uint8Array>
-  /** Resolves when the member has taken it. */
+  /** Resolves when the member has received the chunk. */
   readonly send: (to: MemberId, piece: SnapshotPiece) => Promise<unknown>
   readonly log: Log
 }
 
-/** What travels to one member: one piece, and behind it at most the newest. */
+/** The chunk in flight to one member, and the most recently requested chunk, which is sent next. */
 interface Queue {
   current: SnapshotPiece
   next: SnapshotPiece | undefined
@@ -36,7 +36,7 @@ export class SnapshotSender {
     this.#options = options
   }
 
-  /** Pieces that arrived, that were lost, and that wait or travel now. */
+  /** Returns the numbers of chunks that were delivered, were lost, and are in flight. */
   counts(): { readonly piecesSent: number; piecesLost: number; readonly piecesUnderWay: number } {
     return { piecesSent: this.#sent, piecesLost: this.#lost, piecesUnderWay: this.#queues.size }
   }
@@ -78,7 +78,8 @@ export class SnapshotSender {
     } catch (error) {
       if (!(error instanceof CodedError)) throw error
       this.#lost++
-      // Raft sends it again by its own time-out; a disk that cannot be read needs somebody.
+      // Raft resends the chunk after a timeout. Only an unreadable disk needs the operator's
+      // attention.
       const level = hasCode(error, 'damaged-data') ? 'error' : 'debug'
       log(level, 'raft.piece-lost', { to, snapshot: snapshotId, offset, reason: error.message })
     }

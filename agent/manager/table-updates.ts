@@ -1,8 +1,9 @@
-// Table updates: what a node lacks of the member table when it opens a session. While only workers join it gets their
-// rows and the signature of the whole; after anything else, and whenever that has not helped, the whole table.
+// Computes the member table update that a node needs when it opens a session. If only workers have
+// joined since the node's version, it gets their rows and the signature of the whole table. After
+// any other change, or if the node could not apply those rows, it gets the whole table.
 //
-//   tables of this manager   a --removal--> b --joins--> c --joins--> d
-//   a node that has          a: the whole   b or c: the rows since    d or newer: nothing
+//   this manager's tables   a --removal--> b --joins--> c --joins--> d
+//   the node has            a: whole table   b or c: new rows   d or newer: nothing
 
 import { present } from '../../core/base/assert.ts'
 import type { NodeId } from '../../core/base/id.ts'
@@ -13,7 +14,7 @@ import type { SessionOpen } from '../../net/wire/session-messages.ts'
 import type { Trust } from '../keys/trust.ts'
 
 export interface TableUpdate {
-  /** The signed table; empty if the node needs none. */
+  /** The signed table. It is empty if the node does not need the whole table. */
   readonly table: Uint8Array
   readonly change?: TableChange
 }
@@ -23,14 +24,17 @@ export interface TableUpdates {
   readonly close: () => void
 }
 
-/** A run of tables that differ by nothing but more workers. */
+/** A sequence of tables that differ only by added workers. */
 interface Run {
   readonly firstIndex: number
   readonly clusterKey: Uint8Array
   last: MemberTable
-  /** Each with the index of the first table that has it, in that order. */
+  /** The added rows in order, each with the index of the first table that contains it. */
   readonly joined: { readonly index: number; readonly row: MemberRow }[]
-  /** The index that each node was last sent a change from: if it comes with that again, it could not use it. */
+  /**
+   * The base index of the last update sent to each node. A node that returns with the same index
+   * could not apply that update.
+   */
   readonly offered: Map<NodeId, number>
 }
 
@@ -65,7 +69,10 @@ export function createTableUpdates(
   }
 }
 
-/** False if the table differs from the run's last by more than new workers. */
+/**
+ * Appends the table to the run. Returns false if it differs from the run's last table by more than
+ * added workers.
+ */
 function extend(run: Run, table: MemberTable): boolean {
   const rows = joinedWorkers(run.last, table)
   if (rows === undefined) return false

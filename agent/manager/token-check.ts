@@ -1,9 +1,10 @@
-// Token check: the role that the secret of a join token gives. Tokens may have been rotated a moment ago, so no node
-// joins, and none is refused, before this manager has asked the leader how far the log is.
+// Determines the role that a join token grants. The tokens may just have been rotated, so this
+// manager synchronizes with the leader before it admits or rejects a node.
 //
-//   handshake   asks, so that a manager without a leader sends the node on to the next; not for a secret that is good
-//               here, if the leader has just answered
-//   request     always asks, once for all that came in 20 ms; these go on together, and share one commit
+//   handshake   contacts the leader, so that the node tries another manager if there is no leader;
+//               skipped if the token is valid locally and the leader has just responded
+//   request     always contacts the leader, once for all requests within 20 ms; these requests
+//               then continue together and share one commit
 
 import { CodedError } from '../../core/base/error.ts'
 import type { View } from '../../core/store/view.ts'
@@ -12,15 +13,15 @@ import { isSameSecret } from '../../net/secure/join-token.ts'
 import type { Clock } from '../base/clock.ts'
 import type { LeaderClient } from './leader-client.ts'
 
-/** Both throw no-leader, else in Swarm's words. */
+/** Both checks throw `no-leader`, or an error with Swarm's text. */
 export interface TokenCheck {
   readonly atHandshake: (secret: string) => Promise<CertificateRole>
   readonly atRequest: (secret: string) => Promise<CertificateRole>
 }
 
-/** One that comes after a pause goes at once. */
+/** Requests within this period share one read. The first request after a pause does not wait. */
 const gatherMs = 20
-/** For so long after its answer the leader is taken to be there. */
+/** How long after a response the leader is assumed to be reachable. */
 const answeredMsMax = 200
 
 export function createTokenCheck(
@@ -41,7 +42,10 @@ export function createTokenCheck(
     askedAtMs = clock.steadyMs()
     return read()
   }
-  /** Never one that has begun already: the token may have been rotated since. */
+  /**
+   * Never reuses a read that has already started, because the token may have been rotated since
+   * then.
+   */
   const sharedRead = (): Promise<View | undefined> => {
     const leftMs = askedAtMs + gatherMs - clock.steadyMs()
     if (nextRead === undefined && leftMs <= 0) return readForAll()

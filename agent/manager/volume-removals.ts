@@ -1,6 +1,7 @@
-// Volume removals: who removes a volume on a node's own socket (docker volume rm) gives up what it held. The managers
-// hear of it, so that its tasks need not go to that node any more. Whoever is not heard loses nothing: the node itself
-// remembers it, and makes the volume anew for the next task that comes.
+// Reports to the managers that a user has removed a volume through a node's own socket (`docker
+// volume rm`). The user has given up the data, so tasks that use the volume no longer have to run
+// on that node. A lost report is harmless, because the node also remembers the removal and creates
+// a new volume for the next task.
 //
 //   node --volume.remove--> manager --command--> leader
 
@@ -18,21 +19,24 @@ export interface VolumeRemovalsOptions {
   readonly ownId: NodeId
   readonly peers: Pick<Peers, 'request' | 'peer'>
   readonly managers: () => readonly NodeId[]
-  /** This node's own client of the leader, while it is a manager. */
+  /** Returns this node's leader client, or undefined if this node is not a manager. */
   readonly leaderClient: () => Pick<LeaderClient, 'submit'> | undefined
   readonly clock: Pick<Clock, 'steadyMs'>
 }
 
 export interface VolumeRemovals {
-  /** Throws not-found for a volume that no task has had here, conflict while one has it; unavailable, no-leader. */
+  /**
+   * Reports the removal. Throws `not-found` if no task has used the volume on this node, `conflict`
+   * while a task uses it, `unavailable` or `no-leader`.
+   */
   readonly remove: (name: string) => Promise<void>
-  /** What a manager answers nodes. */
+  /** The requests that a manager handles for other nodes. */
   readonly managerHandlers: Pick<PeerHandlers, 'requests'>
 }
 
 const timeoutMs = 5_000
 const nameMax = 256
-/** Of one node: each is an entry in the log. */
+/** Removals are rate-limited for each node, because each one adds a log entry. */
 const removalsOfNode = { what: 'removes volumes', most: 1_000, perMinute: 600 }
 
 const readVolumeName = field('volume.remove', 'name', text(nameMax))

@@ -1,4 +1,4 @@
-// What a node serves, by kind: nothing of it may be lost on its way into the table.
+// Tests that handlers are added to and removed from a node's handler table without being lost.
 
 import t from 'tap'
 import { systemClock } from '../../../agent/base/clock.ts'

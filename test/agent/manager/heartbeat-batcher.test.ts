@@ -1,10 +1,13 @@
-// Which heartbeats travel to the leader together, on a clock that the test moves.
+// Tests which heartbeats are relayed to the leader together, using a manual clock.
 
 import t from 'tap'
 import { createHeartbeatBatcher } from '../../../agent/manager/heartbeat-batcher.ts'
 import type { NodeId } from '../../../core/base/id.ts'
 
-/** The letters that left, as `time: nodes`; `arrivals` says who beats when. */
+/**
+ * Returns the relayed batches as `time: nodes`. `arrivals` lists the time and node of each
+ * heartbeat.
+ */
 function play(arrivals: readonly (readonly [number, string])[]): readonly string[] {
   let nowMs = 0
   const timers: { readonly atMs: number; readonly call: () => void }[] = []

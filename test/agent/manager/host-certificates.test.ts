@@ -1,4 +1,4 @@
-// What a manager loads for host names, and when.
+// Tests that a manager loads the code for host certificates only when it is needed.
 
 import { registerHooks } from 'node:module'
 import t from 'tap'

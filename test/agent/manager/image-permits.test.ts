@@ -1,5 +1,5 @@
-// Who gets an image of another node: who has a task that needs it, by the word of whichever manager can
-// tell.
+// Tests that a node may copy an image from another node only if a manager confirms that one of its
+// tasks needs the image.
 
 import t from 'tap'
 import { createImagePermits } from '../../../agent/manager/image-permits.ts'
@@ -42,7 +42,7 @@ function viewOf(image: string, state: TaskState = 'preparing', isWanted = true):
   return draft
 }
 
-/** A manager that knows this. */
+/** Creates the permits of a manager with this view of the cluster. */
 function deskOf(view: View, newest = view): ImagePermits {
   return createImagePermits({
     ownId: manager,

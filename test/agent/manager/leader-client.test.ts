@@ -1,5 +1,4 @@
-// How a manager that does not lead serves its clients: when a command is sent again, and when it never
-// is.
+// Tests how a follower serves its clients, and in particular when it retries a command.
 
 import t from 'tap'
 import { LeaderClient } from '../../../agent/manager/leader-client.ts'
@@ -17,15 +16,17 @@ const other: Leader = { type: 'other', nodeId: nodeIdOf(2) }
 
 interface Stage {
   readonly client: LeaderClient
-  /** Requests that have come to the leader. */
+  /** The requests that the leader has received. */
   readonly requests: string[]
-  /** Indexes that this manager's store had to reach. */
+  /** The indexes that this manager's store had to reach. */
   readonly awaited: number[]
   leader: Leader
-  /** What the leader answers; thrown if it is an error. */
+  /** The leader's response. It is thrown if it is an error. */
   answer: unknown
   isConnected: boolean
-  /** Lets time pass until the promise is settled; resolves with what it took and what came of it. */
+  /**
+   * Advances the clock until the promise settles. Resolves with the elapsed time and the result.
+   */
   readonly outcome: (
     promise: Promise<unknown>,
   ) => Promise<{ readonly ms: number; readonly value?: unknown; readonly error?: unknown }>

@@ -1,5 +1,5 @@
-// The manager host's timers and writes, on a clock that the test turns: one manager, whose disk answers when
-// it is told to.
+// Tests the manager host's timers and writes with a single manager, a manual clock and a disk that
+// can be stalled.
 
 import t from 'tap'
 import type { Clock } from '../../../agent/base/clock.ts'
@@ -17,15 +17,15 @@ import { initCommand } from '../../support/manager-member.ts'
 
 interface Stage {
   readonly host: ManagerHost
-  /** Lets time pass, timer by timer. */
+  /** Advances the clock, firing the timers in order. */
   readonly pass: (ms: number) => void
-  /** Timers that were made so far. */
+  /** Returns the number of timers created so far. */
   readonly timersMade: () => number
-  /** When they have fired. */
+  /** The times at which timers have fired. */
   readonly wokenAtMs: number[]
-  /** What the disk was given. */
+  /** The operations that were passed to the storage. */
   readonly saved: StorageOperation[]
-  /** From here on the disk answers nobody. */
+  /** While this is set, storage operations never complete. */
   isStuck: boolean
 }
 
@@ -105,7 +105,7 @@ async function openStage(): Promise<Stage> {
   return Object.assign(stage, { host })
 }
 
-/** Lets promises that wait for nothing else run. */
+/** Lets all pending promise callbacks run. */
 function settled(): Promise<void> {
   return new Promise((resolve) => setImmediate(resolve))
 }
@@ -177,7 +177,7 @@ t.test('the phase is that of its wake-ups, also when the link has changed the ti
   const check = (periodMs: number): void => {
     stage.pass(30_123)
     const [before = 0, last = 0] = stage.wokenAtMs.slice(-2)
-    // A leader that is alone wakes every fifth tick.
+    // A leader without followers wakes every fifth tick.
     t.same([last - before, last % periodMs], [periodMs, host.phaseMs(5)])
   }
   check(500)

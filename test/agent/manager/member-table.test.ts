@@ -1,4 +1,4 @@
-// How the member table gets from a manager's log to the nodes: what is sent, how often, and how soon.
+// Tests how a manager distributes the member table: which updates it sends, how often and how soon.
 
 import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
@@ -23,7 +23,7 @@ import { manualClock } from '../../support/memory-net.ts'
 const { key, clusterId } = makeClusterKeys()
 const cluster = { kind: 'cluster', id: clusterId, key } as Cluster
 const members = 500
-/** After a change of any other kind than joins, with so many members. */
+/** The delay before a change other than a join is sent, in a cluster of this size. */
 const sendMs = 100 + members / 2
 
 function node(number: number, role: NodeRole = 'worker'): Change {
@@ -36,7 +36,10 @@ function removal(number: number): Change {
   return { type: 'remove', kind: 'node', id: nodeIdOf(number) }
 }
 
-/** A manager of many members, all of whom have its table. Its store stands for the machine. */
+/**
+ * Opens a manager with many members that all have its current table. A bare store replaces the
+ * machine.
+ */
 function openManager(t: Test) {
   const [store, clock, trust] = [new Store(), manualClock(), createTrust([key.publicKey], [])]
   const machine = {
@@ -75,7 +78,7 @@ function openManager(t: Test) {
     machine,
     sent,
     commit,
-    /** The trust of a node that is given the table of this moment, as by a join. */
+    /** Returns the trust of a node that receives the current table, as it would when joining. */
     grant: (): Trust => {
       const own = createTrust([key.publicKey], [])
       own.take(signTableOf(machine).signed)

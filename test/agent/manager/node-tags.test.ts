@@ -1,4 +1,4 @@
-// The short names that nodes have on overlay networks, as a join checks them.
+// Tests the check that keeps a joining node from having the same overlay tag as a member.
 
 import t from 'tap'
 import { createNodeTags } from '../../../agent/manager/node-tags.ts'
@@ -6,7 +6,7 @@ import type { Node } from '../../../core/object/node.ts'
 import { Store } from '../../../core/store/store.ts'
 import { nodeIdOf } from '../../support/cluster-keys.ts'
 
-/** Nodes 1 to 3, whose tag is their last digit. */
+/** Creates nodes 1 to 3. Each node's tag is the last digit of its ID. */
 function open() {
   const store = new Store()
   const seen = { digests: 0 }

@@ -1,5 +1,4 @@
-// Raft's messages between managers, without a network: what leaves together, what waits, and what is
-// dropped.
+// Tests the Raft transport without a network: which messages are batched, delayed or dropped.
 
 import t from 'tap'
 import { RaftTransport } from '../../../agent/manager/raft-transport.ts'
@@ -19,7 +18,7 @@ interface Received {
   readonly message: Message
 }
 
-/** A transport whose peers only record what they are given. */
+/** Creates a transport whose peers only record the messages that they are given. */
 function openAlone(cluster: { level?: number; peer?: MemberPeer } = {}): {
   transport: RaftTransport
   received: Received[]
@@ -179,7 +178,7 @@ function append(prevIndex: number, prevTerm: number, count: number): Message {
 t.test('appends of one turn that follow upon each other leave as one', async (t) => {
   const { transport, messages, timers } = openAlone()
   const to = nodeIdOf(2)
-  // The empty one asks whether the logs meet; the last one repeats something.
+  // The empty append probes whether the logs match. The last append repeats an entry.
   for (const message of [append(4, 2, 1), append(5, 3, 0), append(5, 3, 3), append(7, 3, 1)]) {
     transport.send({ to, message })
   }

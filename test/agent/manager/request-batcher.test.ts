@@ -1,9 +1,12 @@
-// Who is handed on with whom, on a loop whose turns the test makes.
+// Tests which requests are batched together, using a simulated event loop.
 
 import t from 'tap'
 import { createRequestBatcher } from '../../../agent/manager/request-batcher.ts'
 
-/** What was handed on, by the turn in which it was; `turns` says what comes in each. */
+/**
+ * Returns the batches as `iteration: requests`. `turns` lists the requests that arrive in each
+ * iteration.
+ */
 function play(turns: readonly (readonly string[])[], turnMs = 0.1): readonly string[] {
   let nowMs = 0
   let now: (() => void)[] = []

@@ -1,4 +1,4 @@
-// Whom a manager lets in by a token, and how often it asks the leader for that.
+// Tests which join tokens a manager accepts, and how often it contacts the leader to check them.
 
 import t from 'tap'
 import { createTokenCheck } from '../../../agent/manager/token-check.ts'
@@ -7,7 +7,7 @@ import { noLeader } from '../../../core/base/no-leader.ts'
 import { SeveralManagers } from '../../core/machine/support/several-managers.ts'
 import { manualClock } from '../../support/memory-net.ts'
 
-/** The check of n3, which hears of the leader only when it reads. */
+/** Creates the token check of manager n3, which catches up with the leader only when it reads. */
 function open() {
   const made = new SeveralManagers(['n1', 'n2', 'n3'])
   const behind = made.manager('n3')
