@@ -1,11 +1,12 @@
-// Backup file: values, one after the other, sealed under one key, in pieces, so that no size is too
-// large for a cipher that wants the whole.
+// The backup file format: a sequence of values encrypted with one key. The data is split into
+// pieces because the cipher needs each message in memory as a whole.
 //
 //   SKEPSAVE | piece | piece | ...
-//   piece:     length, 4 | nacl.secretbox of: number, 4 | is it the last, 1 | bytes
-//   all bytes: the values, each a frame of MessagePack
+//   piece:     length, 4 | nacl.secretbox of: number, 4 | last-piece flag, 1 | bytes
+//   all bytes: the values, each in a MessagePack frame
 //
-// Each piece knows its place, so none can be left out, repeated or cut off unseen.
+// Each piece contains its own number, so missing or repeated pieces and a truncated file are
+// detected.
 
 import { CodedError } from '../../core/base/error.ts'
 import { open, seal } from '../../net/secure/crypto.ts'
@@ -15,10 +16,10 @@ import { createFrameParser, FrameWriter } from '../../net/wire/length-frames.ts'
 const magic = Buffer.from('SKEPSAVE', 'latin1')
 const pieceBytes = 1024 * 1024
 const pieceHeadBytes = 5
-/** One object of the store. Secrets and configs are bounded far below. */
+/** The size limit for one store object. The limits on secrets and configs are much lower. */
 const valueBytesMax = 16 * 1024 * 1024
 
-/** The bytes of a backup. */
+/** Encodes and encrypts the values as a backup file. */
 export function encodeBackup(key: Uint8Array, values: Iterable<unknown>): Uint8Array {
   const frames = new FrameWriter()
   for (const value of values) frames.add(encodeView(value))
@@ -38,7 +39,10 @@ export function encodeBackup(key: Uint8Array, values: Iterable<unknown>): Uint8A
   return Buffer.concat(parts)
 }
 
-/** The values of a backup. Throws bad-request for another key, damaged-data for another file. */
+/**
+ * Decrypts and decodes a backup file. Throws `bad-request` if the key is wrong, and `damaged-data`
+ * if the file is invalid.
+ */
 export function decodeBackup(key: Uint8Array, bytes: Uint8Array): readonly unknown[] {
   const file = Buffer.from(bytes.buffer, bytes.byteOffset, bytes.byteLength)
   if (!file.subarray(0, magic.length).equals(magic)) throw damaged('this is no backup')

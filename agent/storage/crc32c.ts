@@ -1,9 +1,13 @@
-// CRC-32C (Castagnoli, RFC 3720 appendix B.4): the sum that storage puts on every sector and file.
-// node:zlib has only the other CRC-32, so here is the table, eight bytes at a step.
+// Computes CRC-32C (Castagnoli, RFC 3720 appendix B.4), the checksum of every stored sector and
+// file. node:zlib provides only the IEEE CRC-32, so this file has a table-driven implementation
+// that processes eight bytes per step.
 
 const polynomial = 0x82f63b78
 
-/** `tables[k][byte]`: what a byte does to the sum when k bytes follow it in the step. */
+/**
+ * `tables[k][byte]` is the contribution of a byte that is followed by k more bytes in the same
+ * step.
+ */
 const tables: readonly Int32Array[] = makeTables()
 
 function makeTables(): readonly Int32Array[] {
@@ -37,8 +41,8 @@ const [t0, t1, t2, t3, t4, t5, t6, t7] = tables as [
 ]
 
 /**
- * The sum of bytes `from` up to `to`, as an unsigned number. `before` is the sum of what came
- * before them, so that a long text can be summed in pieces.
+ * Returns the unsigned checksum of the bytes from `from` up to `to`. To checksum data in pieces,
+ * pass the checksum of the preceding pieces as `before`.
  */
 export function crc32c(
   bytes: Uint8Array,

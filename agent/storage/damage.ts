@@ -1,9 +1,10 @@
-// Damage: files that cannot be read (empty, cut off, of a newer agent, a disk that fails). None is ever
-// deleted or written over. It gets a name that says what it is, and the agent goes on without it:
+// Handles files that cannot be read because they are empty, truncated, written by a newer agent or
+// on a failing disk. Such a file is never deleted or overwritten. It is renamed, and the agent
+// continues without it:
 //
-//   networks.json --> networks.json.damaged     an error in the log; a warning in `agent info`
+//   networks.json --> networks.json.damaged     logs an error and adds a warning to `agent info`
 //
-// The warning stays, also after a restart, until somebody has taken the file away or put it back.
+// The warning persists across restarts until the operator removes or restores the renamed file.
 
 import { CodedError, hasCode, reasonOf } from '../../core/base/error.ts'
 import type { Log } from '../../core/base/log-record.ts'
@@ -11,29 +12,32 @@ import { codeOf } from '../../core/base/system-faults.ts'
 import type { Disk } from './disk.ts'
 import { LatestFile, parentOf, readWholeNow } from './files.ts'
 
-/** True for an error of reading: of what a file holds, or of the disk below it. */
+/**
+ * Reports whether an error means that a file is unreadable, because of either its contents or the
+ * disk.
+ */
 export function isUnreadable(error: unknown): boolean {
   if (hasCode(error, 'damaged-data', 'not-supported', 'too-large')) return true
   const call = error instanceof Error && 'syscall' in error ? error.syscall : undefined
   return ['open', 'read', 'fstat', 'scandir'].includes(String(call))
 }
 
-/** What is wrong, without the remedy of an error that has one. */
+/** Returns an error's description without the suggested remedy that its message may include. */
 export function faultOf(error: unknown): string {
   const reason = error instanceof CodedError ? error.detail['reason'] : undefined
   return typeof reason === 'string' ? reason : reasonOf(error)
 }
 
-/** What could not be read. */
+/** A file that could not be read. */
 export interface Damage {
   readonly path: string
   readonly reason: string
-  /** What somebody can do, or has to: a sentence without its full stop. */
+  /** The advice for the operator, as a sentence without a final period. */
   readonly remedy: string
 }
 
 interface SetAsideFile {
-  /** Where it is now. Once it is not there any more, it is not reported either. */
+  /** The file's new path. The warning disappears once no file exists there. */
   readonly path: string
   readonly text: string
 }
@@ -41,19 +45,22 @@ interface SetAsideFile {
 export interface DamagesOptions {
   readonly disk: Disk
   readonly log: Log
-  /** The file that lists what was set aside; absent: that is forgotten with this process. */
+  /** The file that lists the renamed files. Without it, the list is kept only in memory. */
   readonly recordPath?: string
 }
 
 const mark = '.damaged'
-/** Of one file: somebody should have looked by then. */
+/** The most damaged copies that are kept of one file. */
 const copiesMax = 1_000
 
 export class Damages {
   readonly #options: DamagesOptions
   readonly #record: LatestFile | undefined
   #setAside: readonly SetAsideFile[] = []
-  /** Of what was left where it is: the next start finds it again. */
+  /**
+   * Warnings about files that were left in place. They are not saved, because the next start finds
+   * those files again.
+   */
   readonly #standing = new Set<string>()
 
   constructor(options: DamagesOptions) {
@@ -70,15 +77,18 @@ export class Damages {
     }
   }
 
-  /** What cannot be read and stays where it is, for nobody writes there. */
+  /**
+   * Reports an unreadable file without renaming it. Use this for files that will not be
+   * overwritten.
+   */
   report({ path, reason, remedy }: Damage): void {
     this.#options.log('error', 'storage.unreadable', { path, reason, remedy })
     this.#standing.add(`${path} cannot be read (${reason}): ${remedy}`)
   }
 
   /**
-   * Gives it another name, beside it or in the folder `into`. Rejects with what the disk says when it cannot:
-   * then nothing may be written in its place.
+   * Renames a damaged file, within its directory or into the directory `into`. Rejects with the
+   * disk's error on failure, and the caller must then not overwrite the file.
    */
   async setAside({ path, reason, remedy }: Damage, into?: string): Promise<void> {
     const { disk, log } = this.#options
@@ -93,7 +103,7 @@ export class Damages {
       const text = `${path} could not be read (${reason}) and is ${now} now: ${remedy}`
       this.#setAside = [...this.#present(), { path: now, text }]
     } catch (error) {
-      // Somebody else has taken it away.
+      // The file has already been removed.
       if (codeOf(error) === 'ENOENT') return
       this.report({ path, reason: `${reason}; nor set aside: ${reasonOf(error)}`, remedy })
       throw error
@@ -103,7 +113,7 @@ export class Damages {
     })
   }
 
-  /** For people: what there is of it now. */
+  /** Returns the current warnings for the operator. */
   texts(): readonly string[] {
     return [...this.#present().map(({ text }) => text), ...this.#standing]
   }

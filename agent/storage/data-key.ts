@@ -1,30 +1,35 @@
-// Data keys: what seals records and snapshots. Each has a short name made of itself, which stands
-// in clear beside what it sealed, so that after a rotation the right key is found at once, and it is known
-// which ones are not needed any more.
+// Data keys encrypt log records and snapshots. Each key has a short ID derived from the key, which
+// is stored unencrypted next to the encrypted data. After a key rotation, the IDs show which key to
+// use and which keys are no longer needed.
 
 import { CodedError } from '../../core/base/error.ts'
 import { keyBytes, makeRandomBytes, sha256 } from '../../net/secure/crypto.ts'
 
-/** `id` is 16 hex digits of the key's digest; it gives nothing away. */
+/** A data key. `id` is 16 hex digits of the key's hash and reveals nothing about the key. */
 export interface DataKey {
   readonly id: string
   readonly key: Uint8Array
 }
 
-/** Newest first: the first one seals, all of them open. Never empty. */
+/**
+ * A non-empty list of data keys, newest first. The first key encrypts, and all keys can decrypt.
+ */
 export type DataKeys = readonly [DataKey, ...DataKey[]]
 
-/** A new random data key. */
+/** Generates a random data key. */
 export function makeDataKey(): DataKey {
   return asDataKey(makeRandomBytes(keyBytes))
 }
 
-/** The data key of 32 known bytes. */
+/** Returns the data key for 32 bytes of key material. */
 export function asDataKey(key: Uint8Array): DataKey {
   return { id: Buffer.from(sha256(key)).toString('hex', 0, 8), key }
 }
 
-/** The key that sealed `path`. Throws damaged-data if it is not among ours. */
+/**
+ * Returns the key with which the file at `path` was encrypted. Throws `damaged-data` if that key is
+ * not in the list.
+ */
 export function findDataKey(keys: DataKeys, sealedBy: { id: string; path: string }): DataKey {
   const found = keys.find((key) => key.id === sealedBy.id)
   if (found !== undefined) return found

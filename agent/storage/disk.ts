@@ -1,12 +1,13 @@
-// The disk as storage sees it: a handful of calls, so that tests can put one in their place that
-// loses power, fills up, stalls or lies.
+// The file system interface that the storage code uses. Tests replace it with disks that lose
+// power, fill up, stall or falsely report success.
 //
-// Two kinds of writing: `writeNow` goes into the page cache at once (a copy in memory; measured steadier
-// than a trip through the thread pool), `write` takes the trip and is for many bytes. Neither is on the disk before `sync` says so, and a new,
-// renamed or removed name is not before `syncDirectory`.
+// `writeNow` copies data to the page cache synchronously, which was measured to have steadier
+// latency than the thread pool. `write` uses the thread pool and is meant for large writes. Written
+// data is durable only after `sync`, and a created, renamed or removed name only after
+// `syncDirectory`.
 //
-// `sync` is fdatasync in libuv's pool: a disk that stalls never holds up the event loop. What is read
-// while the agent starts is read at once (`readNow`, `listNow`): nobody waits for anything else yet.
+// `sync` runs fdatasync in libuv's thread pool, so a stalled disk never blocks the event loop.
+// `readNow` and `listNow` are synchronous and are meant for startup, when no other work is waiting.
 
 import {
   closeSync,
@@ -23,43 +24,51 @@ import { assert } from '../../core/base/assert.ts'
 import { CodedError } from '../../core/base/error.ts'
 import { codeOf } from '../../core/base/system-faults.ts'
 
-/** An open file. Positions and sizes in bytes. */
+/** An open file. Positions and sizes are in bytes. */
 export interface DiskFile {
   readonly path: string
   readonly sizeBytes: () => Promise<number>
-  /** At most `count` bytes from `position`; fewer at the end of the file. */
+  /** Reads `count` bytes from `position`, or fewer at the end of the file. */
   readonly read: (position: number, count: number) => Promise<Uint8Array>
-  /** Everything, or throws; then any part may have been written. Blocks, so keep it small. */
+  /**
+   * Writes all bytes synchronously, so keep the data small. If it throws, any part may have been
+   * written.
+   */
   readonly writeNow: (position: number, bytes: Uint8Array) => void
-  /** The same in the thread pool. */
+  /** Like `writeNow`, but runs in the thread pool. */
   readonly write: (position: number, bytes: Uint8Array) => Promise<void>
-  /** Cuts the file, or extends it with a hole. */
+  /** Truncates the file, or extends it with a hole. */
   readonly resize: (sizeBytes: number) => Promise<void>
-  /** Everything written so far is on the disk when this resolves. Never retry a failed one. */
+  /** Resolves when everything written so far is durable. Never retry a failed sync. */
   readonly sync: () => Promise<void>
   readonly close: () => Promise<void>
 }
 
 /**
- * Files are made with mode 0600, folders with 0700 unless another is given. Errors are those of
- * node:fs, with `code`.
+ * A file system. Files are created with mode 0600, and directories with 0700 by default. Errors are
+ * node:fs errors with a `code`.
  */
 export interface Disk {
-  /** `create` makes the file if it is not there, and keeps what is. */
+  /**
+   * Opens a file. The mode `create` creates a missing file and keeps the contents of an existing
+   * one.
+   */
   readonly open: (path: string, mode: 'read' | 'write' | 'create') => Promise<DiskFile>
-  /** Names in the folder, sorted; none if there is no such folder. */
+  /** Returns the sorted names in a directory, or an empty list if the directory does not exist. */
   readonly list: (directory: string) => Promise<readonly string[]>
-  /** The same, at once. */
+  /** Like `list`, but synchronous. */
   readonly listNow: (directory: string) => readonly string[]
-  /** All of a file, at once. Throws too-large beyond `bytesMax`. */
+  /** Reads a whole file synchronously. Throws `too-large` if the file is larger than `bytesMax`. */
   readonly readNow: (path: string, bytesMax: number) => Uint8Array
-  /** With its parents; keeps what is there, but gives it that mode. */
+  /**
+   * Creates a directory and its parents. An existing directory is kept, and its mode is updated.
+   */
   readonly makeDirectory: (path: string, mode?: number) => Promise<void>
-  /** Takes the place of `to`. */
+  /** Renames a file, replacing `to` if it exists. */
   readonly rename: (from: string, to: string) => Promise<void>
-  /** A file, or a folder with all in it; nothing happens if it is not there. */
+  /** Removes a file, or a directory recursively. Does nothing if the path does not exist. */
   readonly remove: (path: string) => Promise<void>
-  /** The folder's names are on the disk when this resolves. */
+  /** Resolves when the directory's entries are durable. */
   readonly syncDirectory: (path: string) => Promise<void>
 }
 
@@ -69,7 +78,7 @@ const flags = {
   create: constants.O_RDWR | constants.O_CREAT,
 } as const
 
-/** The real one. */
+/** The real file system. */
 export const realDisk: Disk = {
   open: async (path, mode) => realFile(path, await open(path, flags[mode], 0o600)),
   list: async (directory) => listNow(directory),
@@ -101,7 +110,8 @@ function listNow(directory: string): readonly string[] {
 }
 
 function readNow(path: string, bytesMax: number): Uint8Array {
-  // Not waiting: a pipe in the place of the file would keep the agent from starting.
+  // Open without blocking, because a FIFO at this path would otherwise keep the agent from
+  // starting.
   const fd = openSync(path, constants.O_RDONLY | constants.O_NONBLOCK)
   try {
     const { size } = fstatSync(fd)
@@ -119,7 +129,7 @@ function readNow(path: string, bytesMax: number): Uint8Array {
   }
 }
 
-/** Of a small file that is none. */
+/** Returns the error for a file that exceeds its size limit. */
 export function tooLarge(
   path: string,
   { sizeBytes, bytesMax }: { readonly sizeBytes: number; readonly bytesMax: number },
@@ -168,12 +178,18 @@ function realFile(path: string, handle: FileHandle): DiskFile {
   }
 }
 
-/** True if there is no such file; every other error says nothing of whether there is. */
+/**
+ * Reports whether an error means that the file does not exist. After any other error, the file may
+ * exist.
+ */
 export function isAbsent(error: unknown): boolean {
   return ['ENOENT', 'ENOTDIR'].includes(codeOf(error))
 }
 
-/** True for errors that go away when somebody makes room or remounts: the disk itself is well. */
+/**
+ * Reports whether an error can be fixed by freeing space or remounting, which means that the disk
+ * itself is healthy.
+ */
 export function isNoSpace(error: unknown): boolean {
   return ['ENOSPC', 'EDQUOT', 'EROFS'].includes(codeOf(error))
 }

@@ -1,5 +1,6 @@
-// Small files of text that must outlive the power: read while the agent starts, and replaced whenever
-// what they say has changed. One that cannot be read is set aside first (damage.ts).
+// Manages small text files that must survive a power failure. They are read at startup and replaced
+// atomically when their contents change. An unreadable file is renamed before a new one is written
+// (damage.ts).
 
 import { CodedError, reasonOf, shortReasonOf } from '../../core/base/error.ts'
 import type { Log } from '../../core/base/log-record.ts'
@@ -7,14 +8,14 @@ import type { Damages } from './damage.ts'
 import { type Disk, isAbsent } from './disk.ts'
 import { LatestFile, readWholeNow, replaceFiles } from './files.ts'
 
-/** What a file is found to be. An error of reading is never "not there". */
+/** The result of reading a file. A read error is never reported as `absent`. */
 export type Found<T> =
   | { readonly type: 'absent' }
   | { readonly type: 'value'; readonly value: T }
-  /** `isUnread`: it may be whole, for it was the system that could not read it this time. */
+  /** `isUnread` means that a system call failed, so the file's contents may be intact. */
   | { readonly type: 'damaged'; readonly reason: string; readonly isUnread: boolean }
 
-/** From a file's text to its value; throws what is wrong with it. */
+/** Converts a file's text to its value. Throws if the text is invalid. */
 export type Parse<T> = (text: string) => T
 
 export interface DurableFilesOptions {
@@ -28,7 +29,7 @@ export class DurableFiles {
   readonly damages: Damages
   readonly #log: Log
   readonly #files = new Map<string, LatestFile>()
-  /** Those that could not be read: nothing is written there before they are out of the way. */
+  /** Pending renames of unreadable files. Writes to those paths wait for the rename. */
   readonly #leaving = new Map<string, Promise<void>>()
 
   constructor({ disk, damages, log }: DurableFilesOptions) {
@@ -37,7 +38,10 @@ export class DurableFiles {
     this.#log = log
   }
 
-  /** Names in a folder; undefined if it cannot be read: it is named then, and may have any. */
+  /**
+   * Returns the names in a directory. If the directory is unreadable, it reports the damage and
+   * returns undefined.
+   */
   list(directory: string): readonly string[] | undefined {
     try {
       return this.disk.listNow(directory)
@@ -49,7 +53,7 @@ export class DurableFiles {
     }
   }
 
-  /** Looks only: what cannot be read stays where it is, and is the caller's to deal with. */
+  /** Reads a file without renaming it if it is damaged. The caller must handle the damage. */
   look<T>(path: string, parse: Parse<T>): Found<T> {
     let bytes: Uint8Array | undefined
     try {
@@ -66,7 +70,10 @@ export class DurableFiles {
     }
   }
 
-  /** What cannot be read is set aside; `remedy` says what somebody may do then. */
+  /**
+   * Reads a file, and renames it if it is damaged. `remedy` is the advice shown to the operator in
+   * that case.
+   */
   read<T>(path: string, { parse, remedy }: { parse: Parse<T>; remedy: string }): Found<T> {
     const found = this.look(path, parse)
     if (found.type === 'damaged' && !this.#leaving.has(path)) {
@@ -80,25 +87,31 @@ export class DurableFiles {
     return found
   }
 
-  /** New files of one folder, none of them without those before it. Throws disk-full. */
+  /**
+   * Creates several files in one directory, in order, so that each exists only if the preceding
+   * ones do. Throws `disk-full`.
+   */
   async create(files: readonly (readonly [path: string, text: string])[]): Promise<void> {
     const encoded = files.map(([path, text]) => [path, Buffer.from(text)] as const)
     await replaceFiles(this.disk, encoded)
   }
 
-  /** On the disk when it resolves. Throws disk-full; unavailable where an unreadable file is. */
+  /**
+   * Replaces a file and resolves when it is durable. Throws `disk-full`, or `unavailable` if a
+   * damaged file at that path could not be renamed.
+   */
   async write(path: string, text: string): Promise<void> {
     await this.#put(path, Buffer.from(text))
   }
 
-  /** The same where nobody waits: a failure stands in the log. */
+  /** Like `write`, but runs in the background and logs a failure. */
   writeSoon(path: string, text: string): void {
     this.write(path, text).catch((error: unknown) => {
       this.#log('warn', 'storage.not-written', { path, reason: reasonOf(error) })
     })
   }
 
-  /** Gone from the disk when it resolves. Fine when it is not there. */
+  /** Removes a file and resolves when the removal is durable. A missing file is not an error. */
   async remove(path: string): Promise<void> {
     await this.#put(path, undefined)
   }

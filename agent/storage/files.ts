@@ -1,15 +1,16 @@
-// Small files that must be whole: either the old one or the new one, whenever the power goes.
+// Replaces small files atomically, so that a power failure leaves either the old or the new
+// contents.
 //
-// Written to a file beside it, synced (fsync), renamed over the old one, and the folder synced: only then has
-// the file changed for good.
+// The data is written to a temporary file, which is synced and renamed over the old file. The
+// change is durable once the directory has been synced too.
 //
-//   file    +----------+------------+-----------+------------------------------------+
-//           | SKEPFILE | CRC32C, 4  | kind, 4   | MessagePack of the value, or sealed |
-//           +----------+------------+-----------+------------------------------------+
-//           the CRC covers all behind it; kind 0: plain, 1: sealed (nacl.secretbox)
+//   file    +----------+------------+-----------+---------------------------------------+
+//           | SKEPFILE | CRC32C, 4  | kind, 4   | MessagePack value, plain or encrypted |
+//           +----------+------------+-----------+---------------------------------------+
+//           the CRC covers everything after it; kind 0: plain, 1: encrypted (nacl.secretbox)
 //
-// Nobody else writes files that must outlive the power (scripts/test/tidy.ts). What another program or the
-// next start makes anew may be written by `writeVolatile` of agent/base.
+// Other code must not write durable files directly, which scripts/test/tidy.ts checks. Files that
+// another program or the next start recreates can be written with `writeVolatile` from agent/base.
 
 import { CodedError, reasonOf } from '../../core/base/error.ts'
 import { open, seal } from '../../net/secure/crypto.ts'
@@ -20,28 +21,31 @@ import { type Disk, isAbsent, isNoSpace, tooLarge } from './disk.ts'
 const magic = 'SKEPFILE'
 const headBytes = magic.length + 8
 const kinds = { plain: 0, sealed: 1 } as const
-/** What a file is called while it is written. Left-overs are overwritten by the next one. */
+/** The suffix of the temporary file. A leftover temporary file is overwritten by the next write. */
 const asideSuffix = '.new'
-/** Larger things belong into a snapshot. */
+/** The size limit for these files. Larger data belongs in a snapshot. */
 const fileBytesMax = 64 * 1024 * 1024
 
-/** A file as read: its value, or that it needs a key which was not given or is another. */
+/**
+ * The result of loading a state file. `sealed` means that the file is encrypted and the key is
+ * missing or wrong.
+ */
 export type StateFile =
   | { readonly type: 'absent' }
   | { readonly type: 'sealed' }
   | { readonly type: 'value'; readonly value: unknown; readonly isSealed: boolean }
 
 /**
- * Puts bytes in the place of a file, whole or not at all; on the disk when it resolves.
- * Throws disk-full, and then the old file stands; other errors of node:fs as they are.
+ * Replaces a file atomically and resolves when it is durable. Throws `disk-full`, in which case the
+ * old file is unchanged. Other node:fs errors are passed through.
  */
 export async function replaceFile(disk: Disk, path: string, bytes: Uint8Array): Promise<void> {
   await replaceFiles(disk, [[path, bytes]])
 }
 
 /**
- * The same for several files of one folder, with the disk waited for once. They take their places in
- * this order: whoever finds the last one finds all.
+ * Replaces several files in one directory, waiting for the disk only once. The files are renamed in
+ * order, so if the last one exists, all of them do.
  */
 export async function replaceFiles(
   disk: Disk,
@@ -70,17 +74,20 @@ async function writeAside(disk: Disk, path: string, bytes: Uint8Array): Promise<
   }
 }
 
-/** The folder of a path. */
+/** Returns the directory part of a path. */
 export function parentOf(path: string): string {
   return path.slice(0, path.lastIndexOf('/')) || '/'
 }
 
-/** A file that follows a value: one write at a time, and of those that wait the newest is enough. */
+/**
+ * A file that tracks a changing value. Writes run one at a time, and only the newest pending value
+ * is written.
+ */
 export class LatestFile {
   readonly #disk: Disk
   readonly #path: string
   #newest: Uint8Array | undefined
-  /** The write that has not begun: it takes what is the newest then. */
+  /** The queued write. It uses whichever value is newest when it starts. */
   #next: Promise<void> | undefined
   #last: Promise<unknown> = Promise.resolve()
   #isWriting = false
@@ -95,8 +102,8 @@ export class LatestFile {
   }
 
   /**
-   * Replaces the file, or removes it (undefined). That, or something newer, is on the disk when it
-   * resolves. Throws as `replaceFile`.
+   * Replaces the file, or removes it if `bytes` is undefined. Resolves when this change or a newer
+   * one is durable. Throws the errors of `replaceFile`.
    */
   put(bytes: Uint8Array | undefined): Promise<void> {
     this.#newest = bytes
@@ -123,7 +130,9 @@ export class LatestFile {
   }
 }
 
-/** The bytes of a file, undefined if there is none. Throws too-large beyond 64 MiB. */
+/**
+ * Reads a whole file, or returns undefined if it does not exist. Throws `too-large` above 64 MiB.
+ */
 export async function readWhole(disk: Disk, path: string): Promise<Uint8Array | undefined> {
   try {
     const file = await disk.open(path, 'read')
@@ -140,7 +149,7 @@ export async function readWhole(disk: Disk, path: string): Promise<Uint8Array | 
   }
 }
 
-/** The same, at once, for what is read while the agent starts. */
+/** Like `readWhole`, but synchronous, for use at startup. */
 export function readWholeNow(disk: Disk, path: string): Uint8Array | undefined {
   try {
     return disk.readNow(path, fileBytesMax)
@@ -152,16 +161,16 @@ export function readWholeNow(disk: Disk, path: string): Uint8Array | undefined {
 
 export interface StateContent {
   readonly value: unknown
-  /** Seals it. */
+  /** If set, the value is encrypted with this key. */
   readonly key?: Uint8Array | undefined
 }
 
-/** Stores plain data as a whole, sealed if a key is given. Errors as `replaceFile`. */
+/** Saves a value atomically, encrypted if a key is given. Throws the errors of `replaceFile`. */
 export async function saveState(disk: Disk, path: string, content: StateContent): Promise<void> {
   await replaceFile(disk, path, encodeState(content))
 }
 
-/** The bytes of such a file. */
+/** Encodes a value in the state file format. */
 export function encodeState({ value, key }: StateContent): Uint8Array {
   const plain = encode(value)
   const body = key === undefined ? plain : seal(key, plain)
@@ -174,7 +183,9 @@ export function encodeState({ value, key }: StateContent): Uint8Array {
   return bytes
 }
 
-/** Reads what `saveState` stored. Throws damaged-data, naming the file, if it is not that. */
+/**
+ * Loads a file that `saveState` wrote. Throws `damaged-data` with the path if the file is invalid.
+ */
 export async function loadState(
   disk: Disk,
   path: string,

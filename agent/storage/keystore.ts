@@ -1,26 +1,27 @@
-// Key store: the keys on this disk, in two files, one for each role of a node.
+// Stores a node's keys in two files, one for each role.
 //
-//   node.key      the worker's: its X25519 key, and the key that seals what it stores. Never sealed
-//                 itself, so that a locked node still runs its tasks, networks and published ports, also
-//                 after a reboot.
-//   manager.key   the manager's: its own X25519 key, the data keys of raft's log, the
-//                 cluster's signing key. Plain with mode 0600, or, with autolock on, sealed
-//                 (nacl.secretbox) under the unlock key, which stands nowhere on this disk.
+//   node.key      The worker's X25519 key, and the key that encrypts the worker's data. This file
+//                 is never encrypted, so that a locked node still runs its tasks, networks and
+//                 published ports, even after a reboot.
+//   manager.key   The manager's X25519 key, the data keys of the Raft log and the cluster's
+//                 signing key. It has mode 0600. With autolock, it is encrypted (nacl.secretbox)
+//                 with the unlock key, which is not stored unencrypted on this disk.
 //
-// The unlock key is a text for people: SWMKEY-1-<32 bytes, base64 without padding>, as Swarm's.
-// The words of the errors are Swarm's too.
+// The unlock key has Swarm's format, SWMKEY-1-<32 bytes, base64 without padding>, and the related
+// errors use Swarm's texts.
 //
-// A data key is changed in three steps, so that a crash between them harms nothing:
-//   1. the file is written with the new key in front          (both can be read)
-//   2. the log goes on under the new key                      (RaftStorage.changeKey)
-//   3. once neither log nor snapshots need the old key, the file is written without it
+// A data key is rotated in three steps, so that a crash between them does no harm:
 //
-// A node's own keys change likewise, see agent/keys/key-rotation.ts: until the cluster has taken the next
-// one, the file holds both.
+//   1. Write the key file with the new key in front of the old one.
+//   2. Re-encrypt the log with the new key (RaftStorage.changeKey).
+//   3. Once neither the log nor a snapshot needs the old key, write the key file without it.
 //
-// What was written plain once may be found on the disk for good: flash keeps old pages, snapshots of the
-// volume old files. So sealing a key file is not enough: data keys and the manager's key are then changed,
-// and `hiddenKey` tells whether the manager's has been.
+// A node's own keys are rotated in a similar way (agent/keys/key-rotation.ts). The file holds both
+// keys until the cluster has accepted the new one.
+//
+// A key that was once written unencrypted may remain recoverable from old flash pages or volume
+// snapshots. Enabling autolock therefore also rotates the data keys and the manager key.
+// `hiddenKey` records whether the manager key has been rotated since then.
 
 import { CodedError } from '../../core/base/error.ts'
 import {
@@ -39,79 +40,85 @@ const unlockKeyPrefix = 'SWMKEY-1-'
 const nodeKeyName = 'node.key'
 const managerKeyName = 'manager.key'
 
-/** A key that is to follow the one in use, with the certificate of the cluster for it. */
+/** The key that will replace the current key, with the cluster's certificate for it. */
 export interface NextKey {
   readonly keys: KeyPair
-  /** Encoded and signed. */
+  /** The encoded and signed certificate. */
   readonly certificate: Uint8Array
 }
 
-/** What makes a worker. */
+/** The keys of a worker. */
 export interface StoredNodeKeys {
-  /** X25519: the worker's Noise static key. */
+  /** The worker's static X25519 key for the Noise handshake. */
   readonly keys: KeyPair
-  /** When they were made, by this node's clock; undefined: not known. */
+  /** The time at which the keys were created, by this node's clock. It is undefined if unknown. */
   readonly madeAtMs: number | undefined
-  /** 32 bytes that seal what the worker keeps on its disk. They never change. */
+  /** The 32-byte key that encrypts the worker's data on disk. It never changes. */
   readonly storageKey: Uint8Array
   readonly next?: NextKey
 }
 
-/** What makes a manager. */
+/** The keys of a manager. */
 export interface StoredManagerKeys {
-  /** X25519: the manager's Noise static key. */
+  /** The manager's static X25519 key for the Noise handshake. */
   readonly managerKey: KeyPair
   readonly next?: NextKey
-  /** Public part of the newest manager's key that was never on a disk but sealed. */
+  /** The public part of the newest manager key that has only ever been stored encrypted. */
   readonly hiddenKey?: Uint8Array
-  /** Ed25519: signs member tables. Undefined until it has come with the first log or from a leader. */
+  /**
+   * The Ed25519 key that signs member tables. It is undefined until it arrives with the initial log
+   * or from a leader.
+   */
   readonly clusterKey: KeyPair | undefined
-  /** Newest first. */
+  /** The data keys, newest first. */
   readonly dataKeys: DataKeys
 }
 
-/** The manager's key file as found. */
+/** The result of loading the manager key file. */
 export type LoadedManagerKeys =
   | { readonly type: 'absent' }
   | { readonly type: 'locked' }
   | { readonly type: 'open'; readonly keys: StoredManagerKeys; readonly isSealed: boolean }
 
-/** Where keys stand. */
+/** The location of the key files. */
 export interface KeyPlace {
   readonly disk: Disk
-  /** The state folder. */
+  /** The state directory. */
   readonly directory: string
 }
 
-/** A new unlock key: 32 random bytes. */
+/** Generates an unlock key of 32 random bytes. */
 export function makeUnlockKey(): Uint8Array {
   return makeRandomBytes(keyBytes)
 }
 
-/** The text that a user keeps in a password manager. */
+/** Formats an unlock key as the text that the user stores. */
 export function formatUnlockKey(key: Uint8Array): string {
   return `${unlockKeyPrefix}${Buffer.from(key).toString('base64').replace(/=+$/, '')}`
 }
 
 /**
- * The bytes of an unlock key. Throws bad-request 'invalid key string', Swarm's words, for what has
- * not its form; a well-formed one of a wrong length is found out when it does not open anything.
+ * Parses an unlock key. Throws `bad-request` with Swarm's text if it is malformed. A well-formed
+ * key of the wrong length is detected later, when decryption fails.
  */
 export function parseUnlockKey(text: string): Uint8Array {
   const body = text.startsWith(unlockKeyPrefix) ? text.slice(unlockKeyPrefix.length) : ''
-  // Four characters are three bytes; one left over cannot be.
+  // Four base64 characters encode three bytes, so a single leftover character is invalid.
   if (!/^[A-Za-z0-9+/]+$/.test(body) || body.length % 4 === 1) {
     throw new CodedError('bad-request', 'invalid key string')
   }
   return new Uint8Array(Buffer.from(body, 'base64'))
 }
 
-/** New keys for a worker; or with those that it had when it asked to join. */
+/**
+ * Creates the keys of a worker. Pass `keys` to reuse the key pair with which the node asked to
+ * join.
+ */
 export function makeNodeKeys(madeAtMs: number, keys: KeyPair = makeExchangeKeys()): StoredNodeKeys {
   return { keys, madeAtMs, storageKey: makeRandomBytes(keyBytes) }
 }
 
-/** The worker's keys; undefined if there are none. Throws damaged-data. */
+/** Loads the worker's keys, or returns undefined if there are none. Throws `damaged-data`. */
 export async function loadNodeKeys(place: KeyPlace): Promise<StoredNodeKeys | undefined> {
   const path = `${place.directory}/${nodeKeyName}`
   const found = await loadState(place.disk, path)
@@ -122,28 +129,28 @@ export async function loadNodeKeys(place: KeyPlace): Promise<StoredNodeKeys | un
   return {
     keys,
     madeAtMs: typeof madeAtMs === 'number' ? madeAtMs : undefined,
-    // Files of before keys rotated have none: what they sealed was sealed under the key itself.
+    // Files from before key rotation have no storage key, because their data was encrypted with the
+    // private key itself.
     storageKey: isKey(storageKey) ? storageKey : keys.privateKey,
     ...nextOf(next, path),
   }
 }
 
-/** Writes the worker's keys: the file is the old or the new one, whatever comes. Throws disk-full. */
+/** Saves the worker's keys atomically. Throws `disk-full`. */
 export async function saveNodeKeys(place: KeyPlace, nodeKeys: StoredNodeKeys): Promise<void> {
   const { keys, madeAtMs, storageKey, next } = nodeKeys
   const value = { privateKey: keys.privateKey, madeAtMs, storageKey, next: plainNext(next) }
   await saveState(place.disk, `${place.directory}/${nodeKeyName}`, { value })
 }
 
-/** New keys for a manager to be. */
+/** Generates the keys for a new manager. */
 export function makeManagerKeys(clusterKey?: KeyPair): StoredManagerKeys {
   return { managerKey: makeExchangeKeys(), clusterKey, dataKeys: [makeDataKey()] }
 }
 
 /**
- * The manager's keys. Throws bad-request with Swarm's words if the file is sealed and the given key is
- * another; damaged-data if it is not what was written. A file that is not sealed opens with any key, or
- * none.
+ * Loads the manager's keys. Throws `bad-request` with Swarm's text if the unlock key is wrong, and
+ * `damaged-data` if the file is invalid. The unlock key is ignored if the file is not encrypted.
  */
 export async function loadManagerKeys(
   place: KeyPlace,
@@ -159,7 +166,7 @@ export async function loadManagerKeys(
   throw new CodedError('bad-request', 'swarm could not be unlocked: invalid key provided')
 }
 
-/** Writes the manager's keys, sealed if there is an unlock key; as `saveNodeKeys`. */
+/** Saves the manager's keys atomically, encrypted if an unlock key is given. Throws `disk-full`. */
 export async function saveManagerKeys(
   place: KeyPlace,
   {
@@ -179,18 +186,21 @@ export async function saveManagerKeys(
   await saveState(place.disk, path, { value, key: unlockKey })
 }
 
-/** This node is no manager any more. */
+/** Removes the manager key file when this node stops being a manager. */
 export async function removeManagerKeys(place: KeyPlace): Promise<void> {
   await place.disk.remove(`${place.directory}/${managerKeyName}`)
   await place.disk.syncDirectory(place.directory)
 }
 
-/** With a new data key in front: step 1 of a change. */
+/** Returns the keys with a new data key in front. This is step 1 of a rotation. */
 export function addDataKey(keys: StoredManagerKeys): StoredManagerKeys {
   return { ...keys, dataKeys: [makeDataKey(), ...keys.dataKeys] }
 }
 
-/** Without the old data keys that nothing on the disk needs: step 3 of a change. */
+/**
+ * Returns the keys without the old data keys that no stored data needs. This is step 3 of a
+ * rotation.
+ */
 export function dropDataKeys(
   keys: StoredManagerKeys,
   neededIds: readonly string[],

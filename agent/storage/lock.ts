@@ -1,13 +1,13 @@
-// One agent per state folder, by a lock that the kernel holds: it ends with the process that took
-// it, however that ends, so there is no stale lock to be fooled by, after a crash or a power cut.
-// It belongs to the file itself, so other containers and namespaces with the same folder (and
-// perhaps the same process id) are kept out too.
+// Ensures that only one agent uses a state directory. The kernel holds the lock and releases it
+// when the process exits for any reason, so a crash or power failure leaves no stale lock. The lock
+// belongs to the file, so it also excludes agents in other containers or namespaces that share the
+// directory and may have the same process ID.
 //
-// Node has no call for such a lock, but the SQLite inside it takes one (fcntl) on an empty file
-// opened for exclusive use. Nothing is ever written into it.
+// Node has no file locking API, but its built-in SQLite takes an fcntl lock when it opens a
+// database exclusively. The database file stays empty.
 //
-// One trap: such a lock is lost when this process opens and closes the file in any other way, so
-// whoever copies a state folder leaves out `lock`.
+// An fcntl lock is lost if this process opens and closes the same file in any other way, so code
+// that copies a state directory must skip the file `lock`.
 
 import { readFileSync, writeFileSync } from 'node:fs'
 import { hostname } from 'node:os'
@@ -20,7 +20,10 @@ export interface DirectoryLock {
   readonly release: () => void
 }
 
-/** Locks a folder that exists, or throws conflict, naming the holder. Never waits. */
+/**
+ * Locks an existing directory without waiting. Throws `conflict`, naming the holder, if it is
+ * already locked.
+ */
 export async function lockDirectory(directory: string): Promise<DirectoryLock> {
   const path = lockPathOf(directory)
   const holderPath = `${directory}/lock-holder`
@@ -35,20 +38,21 @@ export async function lockDirectory(directory: string): Promise<DirectoryLock> {
       throw new CodedError('conflict', text, { detail: { directory } })
     }
     if (codeOf(error) !== sqlite.notDatabase) throw error
-    // Nothing belongs in there, and it is not moved: another agent would lock another file.
+    // The lock file should be empty. Truncate it instead of renaming it, or two agents could lock
+    // different files.
     writeFileSync(path, '')
     database = lockFile(path)
   }
   try {
-    // Only for the message above; it is not read for anything else, and may be of a dead process.
+    // This file is used only for the error message above, and may name a process that has exited.
     writeVolatile(holderPath, `process ${process.pid} on ${hostname()}\n`)
   } catch {
-    // A full disk keeps no agent from starting.
+    // A full disk must not keep the agent from starting.
   }
   return { release: () => database.close() }
 }
 
-/** The file whose lock says that an agent runs with this folder. */
+/** Returns the path of the file that a running agent keeps locked. */
 export function lockPathOf(directory: string): string {
   return `${directory}/lock`
 }
@@ -64,7 +68,7 @@ function lockFile(path: string): DatabaseSync {
   }
 }
 
-/** Its error codes. */
+/** SQLite's error codes. */
 const sqlite = { busy: 5, notDatabase: 26 } as const
 
 function codeOf(error: unknown): unknown {

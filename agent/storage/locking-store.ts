@@ -1,11 +1,14 @@
-// Locking store: what a worker goes on with when it starts, on a node whose manager may lock. While it does,
-// only what may lie open (core/dispatch/clear-task.ts) is on the disk, since the worker's key lies beside it;
-// the whole is kept in memory for as long as the machine runs. So an agent that is restarted locked goes on
-// with all tasks, and one whose machine was without power with what needs no more. The keys of host names are kept
-// in neither place: other nodes answer until the unlock.
+// Stores a worker's assignments on a node whose manager may have autolock enabled.
 //
-//   unlocked   disk: all of it
-//   locking    disk: clear tasks, networks, ports, names      tmpfs: the tasks, their secrets and configs
+// With autolock, the disk holds only non-confidential data (core/dispatch/clear-task.ts), because
+// the worker's key is stored next to it. The complete data is kept on a tmpfs until the machine
+// shuts down. An agent that restarts in the locked state can therefore run all tasks. After a
+// reboot, it can run only the tasks that need no confidential data. The TLS keys of host names are
+// kept in neither place, so other nodes serve those names until this node is unlocked.
+//
+//   autolock off   disk:  everything
+//   autolock on    disk:  redacted tasks, networks, ports, host names
+//                  tmpfs: complete tasks with their secrets and configs
 
 import { reasonOf } from '../../core/base/error.ts'
 import { memoized } from '../../core/base/maps.ts'
@@ -28,15 +31,18 @@ import {
 } from './worker-store.ts'
 
 export interface LockingStoreOptions extends WorkerStoreOptions {
-  /** Where the tmpfs is mounted. */
+  /** The mount point of the tmpfs. */
   readonly memoryDirectory: string
   readonly isLocking: () => boolean
 }
 
 export interface LockingStore extends WorkerStore {
-  /** The manager locks from now on, or no longer; resolves when the disk holds what it may. */
+  /**
+   * Applies a change of the autolock setting. Resolves when the disk holds only the data that the
+   * setting allows.
+   */
   readonly followLock: () => Promise<void>
-  /** Removes what lies in memory; the disk is the caller's. */
+  /** Removes the data on the tmpfs. The caller is responsible for the data on disk. */
   readonly erase: () => void
 }
 
@@ -46,7 +52,7 @@ export function createLockingStore(options: LockingStoreOptions): LockingStore {
   const openWhole = (): WorkerStore => createWorkerStore({ ...options, directory: memoryDirectory })
   let whole = openWhole()
   let last: StoredWorkerMemory | undefined
-  // The disk is written when it is given another object.
+  // This is memoized because the store rewrites a file whenever it receives a different object.
   const clearOnce = memoized((sites: SiteState) => applySites(noSites, clearSites(sitesOf(sites))))
 
   const store = (memory: StoredWorkerMemory): void => {
@@ -62,7 +68,7 @@ export function createLockingStore(options: LockingStoreOptions): LockingStore {
       mountMemory(memoryDirectory)
       whole.store({ ...rest, overlay: emptyOverlay, mesh: noMeshChange })
     } catch (error) {
-      // Tasks then wait for the unlock after each restart of the agent.
+      // Without the tmpfs, tasks wait for the unlock after every restart of the agent.
       log('warn', 'assignments.not-in-memory', { error: reasonOf(error) })
     }
   }
@@ -89,7 +95,7 @@ export function createLockingStore(options: LockingStoreOptions): LockingStore {
       await flush()
       if (isLocking()) return
       eraseMemory(memoryDirectory)
-      // The old one takes for stored what is gone now.
+      // The old store instance assumes that the erased files still exist, so create a new one.
       whole = openWhole()
     },
     flush,

@@ -1,5 +1,5 @@
-// The signed table of members on the disk: by it a node that starts knows whom to dial and whom to
-// trust, also when no manager is there, or its own keys are locked.
+// Stores the signed member table on disk. A starting node uses the table to know which nodes to
+// dial and to trust, even if no manager is reachable or its own manager keys are locked.
 
 import { bytes, field } from '../../net/wire/check.ts'
 import { type Damages, faultOf } from './damage.ts'
@@ -7,7 +7,7 @@ import { realDisk } from './disk.ts'
 import { encodeState, LatestFile, loadState } from './files.ts'
 
 const bytesMax = 8 * 1024 * 1024
-/** By their folder. */
+/** The member table files, keyed by state directory. */
 const files = new Map<string, LatestFile>()
 
 const readSigned = field('members', 'signed', bytes({ max: bytesMax }))
@@ -22,7 +22,7 @@ function fileOf(directory: string): LatestFile {
   return file
 }
 
-/** The signed table; undefined if there is none, or none that can be read. */
+/** Loads the signed table. Returns undefined if the file is missing or unreadable. */
 export async function loadMembers(
   directory: string,
   damages: Damages,
@@ -36,13 +36,13 @@ export async function loadMembers(
   } catch (error) {
     const remedy =
       'a manager has it in its log, and calls workers that it reaches; one that does not come back has to leave and join again'
-    // It is replaced as soon as anybody sends a newer one, wherever this one is.
+    // A failed rename is ignored, because the file is replaced as soon as a newer table arrives.
     await damages.setAside({ path, reason: faultOf(error), remedy }).catch(() => undefined)
     return undefined
   }
 }
 
-/** Writes it down, whole or not at all. Throws disk-full. */
+/** Saves the signed table atomically. Throws `disk-full`. */
 export async function saveMembers(directory: string, signed: Uint8Array): Promise<void> {
   await fileOf(directory).put(encodeState({ value: { signed } }))
 }

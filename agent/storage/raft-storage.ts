@@ -1,16 +1,18 @@
-// The disk of one raft member: log and snapshots side by side, as raft's `StorageOperation`s ask.
+// The persistent storage of one Raft member. It applies Raft's `StorageOperation`s to the log and
+// the snapshots.
 //
 //   chunk    --> snapshots: staged
 //   install  --> snapshots: completed, synced --> log: installed --> snapshots: adopted
 //   hardState, entries, compactTo --> log
 //
-// The log has the last word: a staged snapshot counts from the moment that the log names it. So a
-// crash anywhere leaves either the old log, or the new snapshot in its place.
+// The log is authoritative: a staged snapshot takes effect when the log records it. A crash at any
+// point therefore leaves either the old log or the new snapshot.
 //
-// A snapshot's bytes are values, one after the other, each a frame of MessagePack: the first one
-// names the format, the rest are the store's objects. The format is their state level
-// (core/store/level.ts): who does not know it refuses the snapshot, and does not open half of it. For
-// the same reason the state folder is marked with the level before anything of that level is in it.
+// A snapshot is a sequence of MessagePack frames. The first frame names the format, and the rest
+// are the store's objects. The format number is the objects' state level (core/store/level.ts), so
+// an agent that does not support the level rejects the whole snapshot instead of reading part of
+// it. For the same reason, the state directory is marked with a level before any data of that level
+// is written.
 
 import { CodedError, hasCode } from '../../core/base/error.ts'
 import type { Restored, Snapshot, SnapshotHead, StorageOperation } from '../../core/raft/types.ts'
@@ -28,15 +30,15 @@ import { type LevelKeeper, levelOfEntries, levelOfObjects } from './state-level.
 import { openWal, type Wal, type WalOptions, type WalStats } from './wal.ts'
 import { damaged, type LogState } from './wal-record.ts'
 
-/** Values go to the disk in chunks of about this size. */
+/** Values are written to disk in chunks of about this size. */
 const chunkBytesWanted = 64 * 1024
-/** One object of the store. Secrets and configs are bounded far below. */
+/** The size limit for one store object. The limits on secrets and configs are much lower. */
 const valueBytesMax = 16 * 1024 * 1024
-/** So many first bytes of a snapshot name its format. */
+/** A snapshot's format is found within this many bytes of its start. */
 const startBytes = 32
 
 export interface RaftStorageOptions extends WalOptions, Pick<SnapshotStoreOptions, 'olderKept'> {
-  /** Ids of snapshots that are being sent to followers: they are not pruned. */
+  /** Returns the IDs of the snapshots that are being sent to followers and must not be pruned. */
   readonly snapshotsInUse: () => readonly string[]
   readonly levels: LevelKeeper
 }
@@ -45,42 +47,53 @@ export interface RaftStorageStats extends WalStats {
   readonly snapshots: number
 }
 
-/** Everything that one member remembers. */
+/** The persistent state of one Raft member. */
 export interface RaftStorage {
-  /** What `createRaft` starts from; undefined if this member is new: then `begin` comes first. */
+  /**
+   * The state to pass to `createRaft`. It is undefined for a new member, which must call `begin`
+   * first.
+   */
   readonly restored: Restored | undefined
-  /** The highest state level of what is stored here, or about to be. */
+  /** The highest state level of the data that is stored or about to be stored. */
   readonly level: number
-  /** Writes down what a founding, joining or recovered member starts from. */
+  /** Saves the initial state of a member that creates, joins or recovers a cluster. */
   readonly begin: (restored: Restored) => Promise<void>
   /**
-   * Resolves when the operation is durable; operations complete in order, and wait while the disk
-   * is full. Rejects only when the process must end.
+   * Resolves when the operation is durable. Operations complete in order, and wait while the disk
+   * is full. A rejection means that the process must exit.
    */
   readonly save: (operation: StorageOperation) => Promise<void>
-  /** Stores the values; durable, and all entries up to `head.index` too, when it resolves. */
+  /**
+   * Saves a snapshot of the values. Resolves when the snapshot and all entries up to `head.index`
+   * are durable.
+   */
   readonly takeSnapshot: (head: SnapshotHead, values: readonly unknown[]) => Promise<Snapshot>
-  /** The values of a snapshot, in the order in which they were stored. Throws damaged-data. */
+  /** Yields the values of a snapshot in their stored order. Throws `damaged-data`. */
   readonly readSnapshot: (snapshotId: string) => AsyncGenerator<unknown>
-  /** The `data` of a `snapshotChunk` message that raft wants to send. */
+  /** Reads the `data` for a `snapshotChunk` message that Raft wants to send. */
   readonly readPiece: (
     snapshotId: string,
     range: { readonly offset: number; readonly count: number },
   ) => Promise<Uint8Array>
   /**
-   * Seals all that is on the disk with the first of these keys. The others are needed until `stats` no longer
-   * names them: a snapshot that is just coming in keeps its own. Throws disk-full, and may be tried again.
+   * Re-encrypts all stored data with the first key. The other keys are needed for as long as
+   * `stats` lists them, because a snapshot that is being received keeps its key. Throws
+   * `disk-full`, after which it can be retried.
    */
   readonly changeKey: (keys: DataKeys) => Promise<void>
-  /** True if there is room (again). The host calls it from time to time after `onSpace(true)`. */
+  /**
+   * Retries blocked writes and reports whether the disk has space. The host calls it periodically
+   * after `onSpace(true)`.
+   */
   readonly retrySpace: () => Promise<boolean>
   readonly stats: () => RaftStorageStats
   readonly close: () => Promise<void>
 }
 
 /**
- * Opens `folder`/wal and `folder`/snapshots. Throws damaged-data (file, offset, remedy; nothing
- * changed), not-supported for a newer format, disk-full.
+ * Opens the subdirectories `wal` and `snapshots`. Throws `not-supported` for a newer format,
+ * `disk-full`, or `damaged-data` with the file, offset and remedy. Damaged files are left
+ * unchanged.
  */
 export async function openRaftStorage(options: RaftStorageOptions): Promise<RaftStorage> {
   const { directory } = options
@@ -97,20 +110,26 @@ class MemberStorage implements RaftStorage {
   readonly #snapshots: SnapshotStore
   #log: Wal | undefined
   #restored: Restored | undefined
-  /** The last operation handed to the log, and the last one that also needs the snapshots. */
+  /**
+   * `#last` is the latest operation. `#slow` is the latest unfinished operation that needs more
+   * than a log write.
+   */
   #last: Promise<void> = Promise.resolve()
   #slow: Promise<void> | undefined
   #level = 1
-  /** What the state folder is marked with. */
+  /** The level with which the state directory is currently marked. */
   #markedLevel = 0
-  /** Where the log begins while that is at a snapshot that was installed: it wants that one back. */
+  /**
+   * The index of the installed snapshot at which the log starts, if any. That snapshot is needed to
+   * reopen the log.
+   */
   #installedIndex: number | undefined
-  /** The first bytes of the snapshot that is coming in. */
+  /** The first bytes of the snapshot that is being received. */
   #stagedStart = Buffer.alloc(0)
   #isLogFull = false
   #wake: (() => void) | undefined
   #isFull = false
-  /** Snapshots are written and named one after the other. */
+  /** Serializes the writing and renaming of snapshots. */
   #lastSnapshot: Promise<unknown> = Promise.resolve()
 
   constructor(options: RaftStorageOptions, snapshots: SnapshotStore) {
@@ -148,7 +167,7 @@ class MemberStorage implements RaftStorage {
 
   async begin(restored: Restored): Promise<void> {
     const { snapshot, hardState, entries } = restored
-    // The same bytes under another head (a new epoch): written again, as a whole.
+    // Rewrite the whole snapshot, because its header has changed (for example to a new epoch).
     if (snapshot !== undefined) {
       const { id, sizeBytes: _, ...head } = snapshot
       await this.#snapshots.make(head, this.#snapshots.read(id))
@@ -178,12 +197,12 @@ class MemberStorage implements RaftStorage {
   }
 
   async takeSnapshot(head: SnapshotHead, values: readonly unknown[]): Promise<Snapshot> {
-    // An entry may be applied before our own disk has it; a snapshot of it must not come first.
-    // It may not even be with the log yet, but wait behind an install.
+    // An entry can be applied before it is on this member's disk, and may even still be queued
+    // behind a snapshot install. Wait for it, because the snapshot must not become durable first.
     await this.#last
     await this.#wal.save({})
     const level = levelOfObjects(values)
-    // The entries have brought it, but for a backup that is restored.
+    // Log entries have normally raised the level already. A restored backup is the exception.
     if (level > this.#markedLevel) {
       this.#level = level
       await this.#mark()
@@ -272,7 +291,8 @@ class MemberStorage implements RaftStorage {
         this.#stagedStart = Buffer.concat(start)
       }
     }
-    // After a start raft may install a snapshot that is stored already: then only the log goes.
+    // After a restart, Raft may install a snapshot that is already stored. Only the log is
+    // discarded in that case.
     const isStaged = install !== undefined && !this.#has(install.id)
     if (isStaged) {
       await this.#whenRoom(() => this.#snapshots.complete(install))
@@ -287,7 +307,10 @@ class MemberStorage implements RaftStorage {
     }
   }
 
-  /** There is a newer snapshot: the log begins behind the installed one, which may go. */
+  /**
+   * Compacts the log past the installed snapshot once a newer snapshot exists, so that the
+   * installed one can be pruned.
+   */
   async #leaveInstalled(): Promise<void> {
     const index = this.#installedIndex
     if (index === undefined) return
@@ -295,7 +318,10 @@ class MemberStorage implements RaftStorage {
     await this.#wal.compact(index + 1)
   }
 
-  /** The state folder names the level before anything of it is stored. Throws not-supported, disk-full. */
+  /**
+   * Marks the state directory with the current level before data of that level is stored. Throws
+   * `not-supported` or `disk-full`.
+   */
   async #mark(): Promise<void> {
     const { known, mark } = this.#options.levels
     const level = this.#level
@@ -313,7 +339,7 @@ class MemberStorage implements RaftStorage {
     return Math.max(level, this.#formatOf(start, id))
   }
 
-  /** The format that the first bytes of a snapshot name. Throws not-supported. */
+  /** Returns the format number from the first bytes of a snapshot. Throws `not-supported`. */
   #formatOf(bytes: Uint8Array, snapshotId: string): number {
     const [frame] = createFrameParser(valueBytesMax).push(bytes)
     return this.#checkFormat(frame === undefined ? undefined : decode(frame), snapshotId)
@@ -326,7 +352,7 @@ class MemberStorage implements RaftStorage {
     throw unknownLevel(`snapshot ${snapshotId}`, format, known)
   }
 
-  /** Tries again, each time that the host asks whether there is room, until there is. */
+  /** Runs `write`, and while the disk is full, retries it on each call of `retrySpace`. */
   async #whenRoom(write: () => Promise<void>): Promise<void> {
     for (;;) {
       try {
@@ -352,8 +378,9 @@ class MemberStorage implements RaftStorage {
   }
 
   /**
-   * The newest good snapshot that reaches as far as the log was cut, and the log's entries. It may
-   * be ahead of a log that lost its tail (`acceptLossAtTail`): raft then installs it at its start.
+   * Returns the log entries and the newest intact snapshot that covers the compacted part of the
+   * log. The snapshot may be ahead of a log that lost its tail (`acceptLossAtTail`), and Raft then
+   * installs it at startup.
    */
   async #restore(log: LogState): Promise<Restored | undefined> {
     const { hardState, installed, compactedTo, entries } = log
@@ -363,8 +390,9 @@ class MemberStorage implements RaftStorage {
       this.#installedIndex = installed.index
       const isNewer = snapshots.list().some(({ snapshot }) => snapshot.index > installed.index)
       if (!this.#has(installed.id)) {
-        // The first release removed it when two newer ones were there, and could not start again. If
-        // there is none, the crash came between the log's word and the new name.
+        // The first release pruned the installed snapshot once two newer ones existed, and then
+        // failed to start. If there is no newer snapshot, a crash occurred after the log recorded
+        // the snapshot but before the file was renamed.
         if (isNewer) await this.#leaveInstalled()
         else await snapshots.adopt(installed.id)
       }
@@ -383,7 +411,10 @@ class MemberStorage implements RaftStorage {
   }
 }
 
-/** Frames of the values, in chunks. Yields to the event loop between them, by being asynchronous. */
+/**
+ * Encodes the values as frames and yields them in chunks. It is asynchronous so that other work can
+ * run between chunks.
+ */
 async function* formatValues(
   values: readonly unknown[],
   format: number,

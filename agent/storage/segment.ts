@@ -1,22 +1,22 @@
-// A segment of the write-ahead log: one file of 4 MiB, cut into sectors of 512 bytes.
+// The format of a write-ahead log segment, which is a 4 MiB file divided into 512-byte sectors.
 //
-// A disk that loses power leaves each sector either old or new, never half (what cannot do that
-// shows up as damage). So each sector has a checksum, and the generation shows which are old: that is how a
-// torn tail and damage are distinguished, see wal.ts.
+// After a power failure, each sector is assumed to hold either its old or its new contents. A
+// partly written sector is reported as damage. Each sector has a checksum and a generation number
+// that identifies old contents, which lets wal.ts distinguish a torn tail from damage.
 //
 //   sector  +-----------+----------------+------------+--------------+
 //           | CRC32C, 4 | generation, 4  | record, 4  | body, 500    |   all little-endian
 //           +-----------+----------------+------------+--------------+
-//           the CRC covers the sector's number in the file and all that follows it here
+//           the CRC covers the sector's number in the file and the rest of the sector
 //
-//   file    sector 0: head (record 0): length u16, then MessagePack of SegmentHead
-//           sectors 1..: records 1, 2, 3 ... each from a sector's start, in as many as it takes:
-//           +-----------+-----------------------------------------+------------------+
-//           | length, 4 | sealed bytes, over the bodies of sectors | zeros to the end |
-//           +-----------+-----------------------------------------+------------------+
+//   file    sector 0: header (record 0): length, then MessagePack of SegmentHead
+//           sectors 1..: records 1, 2, 3 ..., each starting at a sector boundary:
+//           +-----------+------------------------------------------+--------------+
+//           | length, 4 | encrypted bytes, across sector bodies    | zero padding |
+//           +-----------+------------------------------------------+--------------+
 //
-// A file is used again when its records are no longer needed: a higher generation is written over
-// it, without blanking it first, and without a new name. Generations in use have no gaps.
+// A file is reused when its records are no longer needed. It is overwritten with a higher
+// generation, without being zeroed or renamed. The generations in use are consecutive.
 
 import { assert } from '../../core/base/assert.ts'
 import { CodedError } from '../../core/base/error.ts'
@@ -26,38 +26,44 @@ import { crc32c } from './crc32c.ts'
 export const sectorBytes = 512
 const sectorHeadBytes = 12
 const sectorBodyBytes = sectorBytes - sectorHeadBytes
-/** Small, for flash: four of these are the whole log of a quiet cluster. */
+/**
+ * Segments are small to suit flash storage. The whole log of a quiet cluster fits in four of them.
+ */
 export const segmentBytes = 4 * 1024 * 1024
 export const segmentSectors = segmentBytes / sectorBytes
 const lengthBytes = 4
-/** The most that one record can hold: a segment without its head. */
+/** The largest record, which fills a whole segment except for the header. */
 export const recordBytesMax = (segmentSectors - 1) * sectorBodyBytes - lengthBytes
 const headFormat = 1
 const generationMax = 2 ** 32 - 1
 
-/** What sector 0 says of the file. */
+/** The segment header, stored in sector 0. */
 export interface SegmentHead {
   readonly format: number
-  /** Records that the generation before holds: it was complete when this one began. */
+  /**
+   * The number of records in the previous segment, which was complete when this one was started.
+   */
   readonly recordsBefore: number
-  /** Which data key seals the records: one for the whole segment. */
+  /** The ID of the data key that encrypts all records in the segment. */
   readonly keyId: string
 }
 
 /**
- *   blank    zeros, as preallocated or as cut
- *   written  by the generation that the file has now
- *   stale    by an earlier one
- *   damaged  anything else: no write of ours leaves this
+ * The state of a sector:
+ *
+ *   blank    all zeros, from preallocation or from erasing a torn record
+ *   written  written by the file's current generation
+ *   stale    written by an earlier generation
+ *   damaged  anything else, which no correct write can produce
  */
 export type SectorState = 'blank' | 'written' | 'stale' | 'damaged'
 
-/** Sectors that a record of `sizeBytes` sealed bytes takes. */
+/** Returns the number of sectors that a record with `sizeBytes` encrypted bytes occupies. */
 export function sectorsOf(sizeBytes: number): number {
   return Math.ceil((lengthBytes + sizeBytes) / sectorBodyBytes)
 }
 
-/** The sectors of a record, to be written at `firstSector`. Record 0 is the head. */
+/** Formats a record as sectors to be written at `firstSector`. Record 0 is the header. */
 export function formatRecord(options: {
   readonly generation: number
   readonly record: number
@@ -104,20 +110,23 @@ function sumOf(view: DataView, start: number, sector: number): number {
   return crc32c(bytes, { from: 4, before: crc32c(sectorNumber) })
 }
 
-/** The sectors of one file in memory, while it is read. */
+/** The contents of a segment file in memory, for reading. */
 export interface SegmentImage {
-  /** Of the head's sector; 0: the file was never used. */
+  /** The generation in the header sector. It is 0 if the file was never used. */
   readonly generation: number
   readonly state: (sector: number) => SectorState
-  /** The record number in a written sector. */
+  /** Returns the record number in a written sector. */
   readonly recordAt: (sector: number) => number
-  /** The announced length of the record that starts at a written sector. */
+  /** Returns the declared length of the record that starts at a written sector. */
   readonly lengthAt: (sector: number) => number
-  /** The body bytes of the record that starts here. */
+  /** Returns the encrypted bytes of the record that starts at a sector. */
   readonly sealedAt: (sector: number, sizeBytes: number) => Uint8Array
 }
 
-/** Reads the bytes of a file, which are a whole segment. Never throws: states say what it is. */
+/**
+ * Wraps the bytes of a whole segment. Damage does not throw, but is reported through the sector
+ * states.
+ */
 export function readImage(bytes: Uint8Array): SegmentImage {
   assert(bytes.length === segmentBytes, 'a segment image is a whole segment')
   const view = new DataView(bytes.buffer, bytes.byteOffset, bytes.byteLength)
@@ -161,14 +170,17 @@ export function readImage(bytes: Uint8Array): SegmentImage {
   }
 }
 
-/** The sector with the head of a generation. */
+/** Formats the header sector for a generation. */
 export function formatHead(generation: number, head: Omit<SegmentHead, 'format'>): Uint8Array {
   assert(generation >= 1 && generation <= generationMax, 'a generation is 1 to 2^32 - 1')
   const full: SegmentHead = { format: headFormat, ...head }
   return formatRecord({ generation, record: 0, firstSector: 0, sealed: encode(full) })
 }
 
-/** The head of a written image. Throws damaged-data, or not-supported for a newer format. */
+/**
+ * Parses the header of a used segment. Throws `damaged-data`, or `not-supported` for a newer
+ * format.
+ */
 export function parseHead(image: SegmentImage, path: string): SegmentHead {
   const length = image.lengthAt(0)
   const fail = (why: string): CodedError =>

@@ -1,12 +1,14 @@
-// Snapshot file: the bytes of a snapshot in sealed chunks, and behind them raft's head of it (index, term,
-// membership).
+// The snapshot file format: the snapshot's bytes in encrypted chunks, followed by Raft's snapshot
+// header (index, term and membership).
 //
-//   file    'SKEPSNAP', format u32, key id (16 characters), then frames: chunks, head, end mark
-//   frame   kind u8 (1 chunk, 2 head, 3 end), length u32, CRC32C u32 of the frame's number, kind,
-//           length and bytes; then the bytes: sealed; in the end mark the head's offset, u64, plain
+//   file    'SKEPSNAP', format u32, key ID (16 characters), then frames: chunks, header, end mark
+//   frame   kind u8 (1 chunk, 2 header, 3 end), length u32, CRC32C u32, body
+//   CRC     covers the frame's number, kind, length and body
+//   body    encrypted, except in the end mark, which holds the header's offset as a plain u64
 //
-// Chunks are all of one size but the last, so that any part can be found without reading the rest. The end
-// mark is written last: a file that has it and fails a check is damaged, not cut short.
+// All chunks except the last have the same size, so any range can be read without reading the rest.
+// The end mark is written last, so a file that has one and fails a check is damaged rather than
+// incomplete.
 
 import { CodedError } from '../../core/base/error.ts'
 import type { Snapshot } from '../../core/raft/types.ts'
@@ -23,26 +25,29 @@ const keyIdBytes = 16
 const headBytes = magic.length + 4 + keyIdBytes
 const frameHeadBytes = 9
 const frameKinds = { chunk: 1, head: 2, end: 3 } as const
-/** Sealing one takes half a millisecond: more would hold up the event loop. */
+/**
+ * Encrypting a chunk of this size takes half a millisecond. Larger chunks would block the event
+ * loop for too long.
+ */
 const chunkBytes = 64 * 1024
 const chunkStride = frameHeadBytes + sealOverheadBytes + chunkBytes
 const endBytes = frameHeadBytes + 8
 
-/** A snapshot on the disk. */
+/** A snapshot that is stored on disk. */
 export interface StoredSnapshot {
   readonly snapshot: Snapshot
   readonly path: string
-  /** The data key that opens it. */
+  /** The ID of the data key that decrypts the file. */
   readonly keyId: string
 }
 
-/** A run of a snapshot's bytes. */
+/** A range of a snapshot's bytes. */
 export interface ByteRange {
   readonly offset: number
   readonly count: number
 }
 
-/** What a snapshot's id and size say of its bytes. */
+/** The hash (`id`) and size of a snapshot's bytes. */
 export interface SnapshotDigest {
   readonly id: string
   readonly sizeBytes: number
@@ -54,7 +59,7 @@ export class SnapshotWriter {
   readonly #file: DiskFile
   readonly #key: Uint8Array
   readonly #digester = createSha256()
-  /** Appended, and less than a chunk. */
+  /** Appended bytes that do not fill a chunk yet. */
   #pending: Uint8Array = new Uint8Array(0)
   #frames = 0
   #position = headBytes
@@ -67,7 +72,7 @@ export class SnapshotWriter {
     this.#key = key
   }
 
-  /** Begins a file, over one that is there. Throws the disk's error. */
+  /** Creates the file, overwriting any existing one. Throws the disk's error. */
   static async create(
     disk: Disk,
     { path, keys }: { readonly path: string; readonly keys: DataKeys },
@@ -84,7 +89,7 @@ export class SnapshotWriter {
     return new SnapshotWriter(disk, file, key)
   }
 
-  /** If it throws, nothing was appended, and it may be tried again. */
+  /** Appends bytes. If it throws, nothing was appended and the call can be retried. */
   async append(bytes: Uint8Array): Promise<void> {
     const pending = this.#pending
     let rest = pending.length === 0 ? bytes : new Uint8Array(Buffer.concat([pending, bytes]))
@@ -98,12 +103,15 @@ export class SnapshotWriter {
     this.#pending = rest.slice()
   }
 
-  /** Id and size of all that was appended. To be called once, last. */
+  /** Returns the hash and size of all appended bytes. Call it once, after the last append. */
   digest(): SnapshotDigest {
     return { id: hex(this.#digester.digest()), sizeBytes: this.#sizeBytes }
   }
 
-  /** Writes head and end mark, syncs, closes. A failed write may be tried again, a sync not. */
+  /**
+   * Writes the header and the end mark, then syncs and closes the file. It can be retried after a
+   * failed write, but not after a failed sync.
+   */
   async finish(snapshot: Snapshot): Promise<void> {
     await this.#undoOnError(async () => {
       if (this.#pending.length > 0) {
@@ -132,7 +140,9 @@ export class SnapshotWriter {
     this.#frames++
   }
 
-  /** What was written before the error is written over next time. */
+  /**
+   * Runs `write` and rewinds the position if it fails, so that a retry overwrites the partial data.
+   */
   async #undoOnError(write: () => Promise<void>): Promise<void> {
     const [position, frames] = [this.#position, this.#frames]
     try {
@@ -151,7 +161,10 @@ export class SnapshotWriter {
   }
 }
 
-/** All bytes in chunks, checked as they come. Throws damaged-data, also at the end for another digest. */
+/**
+ * Yields the snapshot's bytes in verified chunks. Throws `damaged-data`, possibly after the last
+ * chunk if the overall hash is wrong.
+ */
 export async function* readSnapshot(
   disk: Disk,
   { path, keyId, snapshot }: StoredSnapshot,
@@ -174,7 +187,7 @@ export async function* readSnapshot(
   }
 }
 
-/** A part of the bytes, shorter at the end. Throws damaged-data. */
+/** Reads a range of the snapshot's bytes, or fewer bytes at the end. Throws `damaged-data`. */
 export async function readSnapshotRange(
   disk: Disk,
   { path, keyId, snapshot }: StoredSnapshot,
@@ -238,7 +251,7 @@ interface WantedFrame {
   readonly offset: number
 }
 
-/** The body of a frame whose bytes are given. Throws damaged-data. */
+/** Verifies a frame and returns its body. Throws `damaged-data`. */
 function parseFrame(bytes: Uint8Array, want: WantedFrame): Uint8Array {
   const fail = (why: string): CodedError => damaged({ path: want.path, offset: want.offset }, why)
   if (bytes.length < frameHeadBytes) throw fail('the file ends here')
@@ -252,7 +265,10 @@ function parseFrame(bytes: Uint8Array, want: WantedFrame): Uint8Array {
   return bytes.subarray(frameHeadBytes)
 }
 
-/** Reads both ends of a finished file: which snapshot it is. Throws damaged-data, not-supported. */
+/**
+ * Identifies a finished snapshot file by reading its start and its end. Throws `damaged-data` or
+ * `not-supported`.
+ */
 export async function readSnapshotEnds(
   disk: Disk,
   { path, keys }: { readonly path: string; readonly keys: DataKeys },
@@ -302,7 +318,7 @@ async function readChunk(
 ): Promise<Uint8Array> {
   const offset = headBytes + number * chunkStride
   const place = { path: file.path, offset }
-  // The last chunk is shorter, and what follows it is read along.
+  // The last chunk is shorter, so this read may include the frames after it.
   const bytes = await file.read(offset, chunkStride)
   const view = new DataView(bytes.buffer, bytes.byteOffset, bytes.byteLength)
   const length = bytes.length < frameHeadBytes ? 0 : view.getUint32(1, true)

@@ -1,12 +1,13 @@
-// Snapshots: the whole store in one file, so that the log before it can go. What the bytes mean is the
-// store's affair; here they are opaque, come in chunks, and may be tens of megabytes.
+// Manages snapshot files. A snapshot holds the whole store, so the log entries before it can be
+// discarded. This file treats the contents as opaque bytes, which arrive in chunks and may total
+// tens of megabytes.
 //
-//   make      chunks --> making.new --sync--> rename --sync of the folder--> listed
-//   receive   pieces from a leader --> staged.new --sync--> (the log says so) --> rename --> listed
-//   read      chunks, each opened by its seal, and the digest of all compared at the end
+//   create    chunks --> making.new --sync--> rename --directory sync--> listed
+//   receive   chunks from the leader --> staged.new --sync--> recorded in the log --> rename --> listed
+//   read      each chunk is decrypted and verified, and the overall hash is checked at the end
 //
-// A snapshot's id is the SHA-256 of its bytes, so equal id means equal bytes. A damaged one is passed over, and
-// an older good one is used if the log reaches back that far. The file's format: snapshot-file.ts.
+// A snapshot's ID is the SHA-256 hash of its bytes. A damaged snapshot is skipped, and an older one
+// is used if the log reaches back far enough. The file format is described in snapshot-file.ts.
 
 import { CodedError, hasCode, shortReasonOf } from '../../core/base/error.ts'
 import type { Log } from '../../core/base/log-record.ts'
@@ -25,7 +26,7 @@ import {
 } from './snapshot-file.ts'
 import { damaged } from './wal-record.ts'
 
-/** Good snapshots kept: the newest, and one to fall back on. */
+/** At least two snapshots are kept: the newest, and one as a fallback. */
 const keptMin = 2
 const keptMax = 100
 const suffix = '.snapshot'
@@ -37,11 +38,14 @@ export interface SnapshotStoreOptions {
   readonly directory: string
   readonly keys: DataKeys
   readonly log: Log
-  /** How many older than the newest are kept, if more than one (swarm update --max-snapshots). */
+  /**
+   * Returns how many older snapshots to keep besides the newest (`swarm update --max-snapshots`).
+   * At least one is always kept.
+   */
   readonly olderKept?: () => number
 }
 
-/** A piece of a snapshot on its way in. */
+/** A chunk of a snapshot that is being received. */
 export interface StagedPiece {
   readonly snapshotId: string
   readonly offset: number
@@ -50,43 +54,62 @@ export interface StagedPiece {
 
 type Chunks = AsyncIterable<Uint8Array> | Iterable<Uint8Array>
 
-/** The snapshots of one member. One at a time is made, and one at a time received. */
+/**
+ * The snapshots of one member. At most one snapshot is being created and one is being received at
+ * any time.
+ */
 export interface SnapshotStore {
-  /** Those with a sound head and end, oldest first. Their bytes are checked by `check` or `read`. */
+  /**
+   * Returns the snapshots with a valid header and end mark, oldest first. Only `check` and `read`
+   * verify their contents.
+   */
   readonly list: () => readonly StoredSnapshot[]
   /**
-   * Stores the bytes that come, under raft's head; on the disk when it resolves. Throws disk-full,
-   * and then nothing is left of it.
+   * Saves the chunks as a snapshot with this header, and resolves when it is durable. Throws
+   * `disk-full`, leaving no partial file.
    */
   readonly make: (head: SnapshotHead, chunks: Chunks) => Promise<Snapshot>
   /**
-   * Offset 0 starts afresh; others must follow what is staged. Throws disk-full, and the same piece
-   * may be tried again.
+   * Stages a received chunk. Offset 0 starts a new snapshot, and any other chunk must continue the
+   * staged data. Throws `disk-full`, after which the same chunk can be retried.
    */
   readonly stage: (piece: StagedPiece) => Promise<void>
   /**
-   * Completes the staged one and syncs it; not yet listed. Throws damaged-data for other bytes,
-   * and then nothing is staged; disk-full, and it may be tried again.
+   * Finishes and syncs the staged snapshot without listing it yet. Throws `damaged-data` and
+   * discards the staged data if it does not match. Throws `disk-full`, after which it can be
+   * retried.
    */
   readonly complete: (snapshot: Snapshot) => Promise<void>
-  /** The staged and complete one takes its place in the list: the log says that it is installed. */
+  /**
+   * Adds the completed staged snapshot to the list. Call it after the log has recorded the snapshot
+   * as installed.
+   */
   readonly adopt: (snapshotId: string) => Promise<void>
-  /** The bytes in chunks, checked as they come; throws damaged-data. */
+  /** Yields a snapshot's bytes in verified chunks. Throws `damaged-data`. */
   readonly read: (snapshotId: string) => AsyncGenerator<Uint8Array>
-  /** A part of the bytes, shorter at the end, for a leader that sends them. */
+  /**
+   * Reads a range of a snapshot's bytes for sending to a follower. The result is shorter at the end
+   * of the snapshot.
+   */
   readonly readAt: (snapshotId: string, range: ByteRange) => Promise<Uint8Array>
-  /** True if every byte is as it was written. */
+  /** Reports whether all bytes of the snapshot are intact. */
   readonly check: (snapshotId: string) => Promise<boolean>
-  /** Removes all but the newest two and those in use. */
+  /** Removes old snapshots, keeping at least the newest two and those in use. */
   readonly prune: (inUse: readonly string[]) => Promise<void>
-  /** Seals those that there are, and the next ones, with the first of these keys. Throws disk-full. */
+  /**
+   * Re-encrypts the existing snapshots with the first key, and uses that key for new ones. Throws
+   * `disk-full`.
+   */
   readonly changeKey: (keys: DataKeys) => Promise<void>
-  /** Data keys without which one of them, or what is staged, could not be read. */
+  /** Returns the IDs of the data keys that the stored and staged snapshots need. */
   readonly keyIds: () => readonly string[]
   readonly close: () => Promise<void>
 }
 
-/** Opens the folder, making it if needed. A complete staged snapshot is kept for `adopt`. */
+/**
+ * Opens the snapshot directory, creating it if needed. A completed staged snapshot is kept for
+ * `adopt`.
+ */
 export async function openSnapshots(options: SnapshotStoreOptions): Promise<SnapshotStore> {
   const { disk, directory, log } = options
   await disk.makeDirectory(directory)
@@ -175,7 +198,7 @@ class Store implements SnapshotStore {
     }
     try {
       await staging.writer.finish(snapshot)
-      // The log will name it next: its own name must not be younger than that.
+      // The log refers to this file next, so its directory entry must be durable first.
       await this.#options.disk.syncDirectory(this.#options.directory)
       this.#staging = undefined
     } catch (error) {
@@ -266,7 +289,8 @@ class Store implements SnapshotStore {
   async #name(made: StoredSnapshot): Promise<void> {
     const { disk, directory } = this.#options
     const { index, id } = made.snapshot
-    // The same under another key is another file: who reads the old one is not disturbed.
+    // The name includes the key ID, so re-encrypting a snapshot does not disturb readers of the old
+    // file.
     const name = [String(index).padStart(16, '0'), id.slice(0, 16), made.keyId.slice(0, 8)].join(
       '-',
     )
@@ -289,7 +313,7 @@ interface Staging {
   readonly keyId: string
   readonly writer: SnapshotWriter
   readonly size: number
-  /** Once it was asked for. */
+  /** The cached digest, because the writer can compute it only once. */
   readonly digest?: SnapshotDigest
 }
 

@@ -1,24 +1,28 @@
-// Starts: how often this member was started, and how far its log was then: kept apart from the log, so that
-// the two can be compared. If the log is behind what the start file says, somebody put back an old
-// copy of it, and the member may have forgotten a vote. (A copy of the whole folder fools both; the
-// peers find that out, by the incarnation that each start raises.)
+// Detects a Raft log that has been replaced by an older copy. The file `starts` records how often
+// this member was started and how far its log had progressed. If the log is behind that record, the
+// member may have forgotten a vote.
+//
+// Restoring the whole state directory defeats this check. The other managers detect that case
+// through the incarnation number, which increases at each start.
 
 import { CodedError } from '../../core/base/error.ts'
 import type { HardState } from '../../core/raft/types.ts'
 import type { Disk } from './disk.ts'
 import { loadState, saveState } from './files.ts'
 
-/** This start, compared with the one before. */
+/** The result of comparing this start with the previous one. */
 export interface Start {
-  /** 1 at the first start. */
+  /** The number of starts, including this one. */
   readonly count: number
-  /** Why the log cannot be the one that was last here. Such a member must not vote. */
+  /**
+   * The evidence that the log is older than at the last start, if any. Such a member must not vote.
+   */
   readonly rewound: string | undefined
 }
 
 interface StartRecord {
   readonly count: number
-  /** Read by older agents only. */
+  /** Only older agents read this field. */
   readonly bootId: string
   readonly incarnation: number
   readonly term: number
@@ -26,8 +30,9 @@ interface StartRecord {
 }
 
 /**
- * Records a start durably, with how far the log is, and compares. `hardState` is undefined for a log
- * that does not exist yet. After a rewound log the record stays as it was, until `forgetStarts`.
+ * Compares the log's position with the previous start, and durably records this start. `hardState`
+ * is undefined if no log exists yet. If the log is behind, the old record is kept until
+ * `forgetStarts` is called.
  */
 export async function recordStart(
   disk: Disk,
@@ -49,7 +54,7 @@ export async function recordStart(
   return { count, rewound }
 }
 
-/** The member begins anew (it left, joined again, or was recovered on purpose). */
+/** Removes the record of starts when the member leaves, rejoins or is deliberately recovered. */
 export async function forgetStarts(disk: Disk, directory: string): Promise<void> {
   await disk.remove(`${directory}/starts`)
   await disk.syncDirectory(directory)

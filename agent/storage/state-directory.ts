@@ -1,15 +1,17 @@
-// The state folder: everything that a node keeps on its disk, /var/lib/skep by default.
+// The state directory holds everything that a node keeps on disk. Its default path is
+// /var/lib/skep.
 //
-//   version      what an agent must know to open it (its state level): more is refused, never guessed at
-//   lock         held by the one agent that may write here; lock-holder says which, for people
-//   starts       how often this member was started, see starts.ts
-//   node.key     the worker's keys, manager.key the manager's, see keystore.ts
-//   raft/        a manager's log and snapshots
-//   worker/      a worker's assignments, its sealed secrets, and which volumes its tasks have had
-//   unfinished   there while init, join or restore make a node, see agent/keys/identity.ts
-//   damaged.json what could not be read and was set aside, see damage.ts
+//   version       the state level that an agent must support; a higher level is rejected
+//   lock          locked by the running agent; lock-holder names that agent for error messages
+//   starts        how often this member was started (starts.ts)
+//   node.key      the worker's keys (keystore.ts)
+//   manager.key   the manager's keys (keystore.ts)
+//   raft/         a manager's log and snapshots
+//   worker/       a worker's assignments, its encrypted secrets, and the volumes its tasks have used
+//   unfinished    exists while init, join or restore is in progress (agent/keys/identity.ts)
+//   damaged.json  the list of unreadable files that were renamed (damage.ts)
 //
-// All of it is for root's eyes: folders 0700, files 0600.
+// Only root has access. Directories have mode 0700 and files have mode 0600.
 
 import { CodedError, hasCode, reasonOf } from '../../core/base/error.ts'
 import type { Log } from '../../core/base/log-record.ts'
@@ -20,19 +22,19 @@ import { parentOf, readWhole, replaceFile } from './files.ts'
 import { type DirectoryLock, lockDirectory } from './lock.ts'
 import type { LevelKeeper } from './state-level.ts'
 
-/** An open state folder. Nobody else has it until `close`. */
+/** An open state directory. It stays locked until `close` is called. */
 export interface StateDirectory {
   readonly path: string
   readonly raft: string
   readonly worker: string
-  /** What could not be read in it. */
+  /** The unreadable files that were found in the directory. */
   readonly damages: Damages
   readonly close: () => void
 }
 
 /**
- * Opens or makes a state folder and locks it. Throws conflict if another agent has it,
- * not-supported for a newer version, disk-full.
+ * Opens or creates a state directory and locks it. Throws `conflict` if another agent is using it,
+ * `not-supported` for a newer version, or `disk-full`.
  */
 export async function openStateDirectory(
   disk: Disk,
@@ -45,7 +47,7 @@ export async function openStateDirectory(
   try {
     const damages = new Damages({ disk, log, recordPath: `${path}/damaged.json` })
     const hasVersion = await checkVersion(disk, path, damages)
-    // What a crash left half-written: it may hold keys, and nobody will ever read it.
+    // Remove temporary files left by a crash. They are never read and may contain keys.
     for (const directory of [path, `${path}/worker`]) {
       for (const name of await disk.list(directory)) {
         if (name.endsWith('.new')) await disk.remove(`${directory}/${name}`)
@@ -62,8 +64,9 @@ export async function openStateDirectory(
 }
 
 /**
- * Writes the state level that an agent must know to open the folder; to be called before anything is
- * written that needs it, and when nothing does any more. Throws disk-full, and then it stays as it was.
+ * Writes the state level that an agent must support to open the directory. Call it before writing
+ * data of a higher level, and after removing all such data. Throws `disk-full`, leaving the level
+ * unchanged.
  */
 export async function markStateDirectory(
   disk: Disk,
@@ -75,12 +78,12 @@ export async function markStateDirectory(
   await replaceFile(disk, `${path}/version`, Buffer.from(text))
 }
 
-/** For what is stored in the folder. */
+/** Returns the `LevelKeeper` for a state directory. */
 export function levelsOf(disk: Disk, path: string): LevelKeeper {
   return { known: stateLevel, mark: (level) => markStateDirectory(disk, { path, level }) }
 }
 
-/** False if the version is to be written: the folder is new, or says nothing that can be read. */
+/** Checks the version file. Returns false if it is missing or unreadable and must be written. */
 async function checkVersion(disk: Disk, directory: string, damages: Damages): Promise<boolean> {
   const path = `${directory}/version`
   const remedy = 'nothing is to be done: its files say themselves what an agent must know'
@@ -107,7 +110,7 @@ async function checkVersion(disk: Disk, directory: string, damages: Damages): Pr
   }
 }
 
-/** Throws for what is no version. */
+/** Parses the version file. Throws if it does not contain a version number. */
 function parseVersion(bytes: Uint8Array): number {
   const text = Buffer.from(bytes.subarray(0, 16)).toString('latin1').trim()
   if (/^[1-9]\d{0,8}$/.test(text)) return Number(text)

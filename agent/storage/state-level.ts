@@ -1,19 +1,22 @@
-// State level of what raft stores (core/store/level.ts), as the entries and objects themselves tell it:
-// the cluster object holds it, and is in the first entry that needs it.
+// Determines the state level (core/store/level.ts) of Raft entries and snapshots. The level is a
+// field of the cluster object, which is updated in the first entry that needs the new level.
 
 import type { Cluster } from '../../core/object/cluster.ts'
 import type { Entry } from '../../core/raft/types.ts'
 import type { Change } from '../../core/store/change.ts'
 
-/** What this agent knows, and how the state folder is marked with what is in it. */
+/**
+ * The level that this agent supports, and the function that records the level in use in the state
+ * directory.
+ */
 export interface LevelKeeper {
-  /** Nothing above this level is stored, nor read. */
+  /** The highest supported level. Data above this level is neither stored nor read. */
   readonly known: number
-  /** Durable when it resolves. Throws disk-full. */
+  /** Records the level and resolves when it is durable. Throws `disk-full`. */
   readonly mark: (level: number) => Promise<void>
 }
 
-/** The highest level that one of these entries brings into use; 1 if none does. */
+/** Returns the highest level that any of these entries activates, or 1 if none does. */
 export function levelOfEntries(entries: readonly Entry[] = []): number {
   let level = 1
   for (const entry of entries) {
@@ -26,7 +29,7 @@ export function levelOfEntries(entries: readonly Entry[] = []): number {
   return level
 }
 
-/** The level that was in use when these were all objects of the store. */
+/** Returns the level in use, given all objects of the store. */
 export function levelOfObjects(objects: readonly unknown[]): number {
   return objects.reduce<number>((level, object) => Math.max(level, levelOfObject(object)), 1)
 }

@@ -1,5 +1,6 @@
-// Opening a log: finds its segments, checks every sector of them, distinguishes a torn tail from damage,
-// and adds the records up. It only reads: repairs are the writer's, when all else is well.
+// Loads the write-ahead log. It finds the segments, verifies their sectors, distinguishes a torn
+// tail from damage, and replays the records. It never writes. The writer in wal.ts makes repairs
+// once loading has succeeded.
 
 import { present } from '../../core/base/assert.ts'
 import { open } from '../../net/secure/crypto.ts'
@@ -24,41 +25,47 @@ import {
   type WalRecord,
 } from './wal-record.ts'
 
-/** A segment in use, as the writer keeps track of it. */
+/** The writer's record of a segment that is in use. */
 export interface LiveSegment {
   readonly path: string
   readonly generation: number
   readonly records: number
-  /** The highest entry index that it ever held: it can go when that one is not needed. */
+  /**
+   * The highest entry index that the segment has ever held. The segment can be freed once that
+   * entry is compacted.
+   */
   readonly lastIndex: number
-  /** The data key that seals its records. */
+  /** The ID of the data key that encrypts the segment's records. */
   readonly keyId: string
 }
 
-/** A run of sectors, e.g. a torn record that is to be blanked. */
+/** A range of sectors, such as a torn record that must be zeroed. */
 export interface SectorRange {
   readonly from: number
   readonly to: number
 }
 
-/** A log as found. */
+/** The result of loading a log. */
 export interface LoadedLog {
   readonly state: LogState
-  /** Oldest first. The last one is written on. */
+  /** The segments in use, oldest first. New records are appended to the last one. */
   readonly segments: readonly LiveSegment[]
-  /** Files that can be used again. */
+  /** Segment files that can be reused. */
   readonly spares: readonly string[]
-  /** Files of a preallocation that was cut short. */
+  /** Files left by an interrupted preallocation. */
   readonly leftovers: readonly string[]
-  /** Where the next record goes, in the last segment. */
+  /** The sector of the last segment at which the next record starts. */
   readonly nextSector: number
-  /** Sectors of the last segment that hold a torn record. */
+  /** The sectors of the last segment that hold a torn record. */
   readonly torn: SectorRange | undefined
-  /** The last record (or the head, if there is none): to be written again before it is trusted. */
+  /**
+   * The last record, or the header if there are no records. It must be rewritten and synced before
+   * it is trusted.
+   */
   readonly tail: SectorRange
 }
 
-/** `acceptLossAtTail`: damage in the last record, with nothing behind it, is cut as if torn. */
+/** With `acceptLossAtTail`, a damaged last record is discarded as if it were torn. */
 export interface LoadOptions {
   readonly disk: Disk
   readonly directory: string
@@ -75,19 +82,19 @@ interface FoundFile {
 interface Found extends FoundFile {
   readonly head: SegmentHead
 }
-/** A segment whose sectors and records are all sound. */
+/** A segment whose sectors and records have been verified. */
 interface OpenedSegment extends Found {
   readonly records: readonly WalRecord[]
   readonly places: readonly WalPlace[]
   readonly nextSector: number
   readonly torn: SectorRange | undefined
-  /** Of the last record, or of the head. */
+  /** The sectors of the last record, or of the header if there are no records. */
   readonly tail: SectorRange
 }
 
 /**
- * Reads the log of a folder; undefined if there is none yet. Throws damaged-data with file and
- * offset, not-supported for a newer format. Changes nothing.
+ * Loads the log in a directory without modifying it. Returns undefined if there is no log yet.
+ * Throws `damaged-data` with the file and offset, or `not-supported` for a newer format.
  */
 export async function loadLog(options: LoadOptions): Promise<LoadedLog | undefined> {
   const { files, leftovers } = await readFiles(options)
@@ -121,7 +128,8 @@ async function readFiles({
     try {
       const bytes = await file.read(0, segmentBytes)
       if (bytes.length === segmentBytes) files.push({ path, image: readImage(bytes) })
-      // Files have their full length on the disk before their first use.
+      // A file has its full length before its first use, so a short file of zeros is an interrupted
+      // preallocation.
       else if (bytes.every((byte) => byte === 0)) leftovers.push(path)
       else {
         const place = { path, offset: bytes.length }
@@ -134,7 +142,10 @@ async function readFiles({
   return { files, leftovers }
 }
 
-/** A file without a sound head must be one that was preallocated and never used. */
+/**
+ * Throws unless a file without a valid header is entirely blank, which means that it was
+ * preallocated and never used.
+ */
 function refuseWritten({ path, image }: FoundFile): void {
   for (let sector = 0; sector < segmentSectors; sector++) {
     if (image.state(sector) === 'blank') continue
@@ -143,7 +154,10 @@ function refuseWritten({ path, image }: FoundFile): void {
   }
 }
 
-/** Opens segments, newest first, back to the oldest that is needed. Returns them oldest first. */
+/**
+ * Opens the segments from the newest back to the oldest that is needed, and returns them oldest
+ * first.
+ */
 function openChain(found: readonly Found[], options: LoadOptions): readonly OpenedSegment[] {
   const live: OpenedSegment[] = []
   let firstGeneration = 0
@@ -202,8 +216,8 @@ function openSegment(
 }
 
 /**
- * Agents of before went on in a segment with their newest key, when a crash had come between that key and
- * the next segment: so each key is tried. Undefined if none opens it.
+ * Decrypts a record, or returns undefined if no key works. All keys are tried because older agents,
+ * after a crash during key rotation, appended to the existing segment with the new key.
  */
 function openRecord(
   sealed: Uint8Array,
@@ -221,7 +235,10 @@ type Span =
   | { readonly sizeBytes: number; readonly sectors: number }
   | { readonly missingSector: number }
 
-/** The record that begins at a sector, or the first of its sectors that is not there. */
+/**
+ * Returns the extent of the record that starts at a sector, or the first of its sectors that is
+ * missing.
+ */
 function findRecord(
   image: SegmentImage,
   { number, sector }: { readonly number: number; readonly sector: number },
@@ -237,7 +254,10 @@ function findRecord(
   return { sizeBytes, sectors }
 }
 
-/** The torn tail that begins at `sector`, undefined if the log just ends there; or throws. */
+/**
+ * Classifies an incomplete record at `sector`. Returns the torn range, returns undefined if the log
+ * ends cleanly there, or throws `damaged-data`.
+ */
 function judge(
   { path, image }: Found,
   options: {
@@ -280,7 +300,8 @@ function addUp(live: readonly OpenedSegment[]): Omit<LoadedLog, 'spares' | 'left
       lastIndex = Math.max(lastIndex, reader.lastIndex())
       if (record.piece?.number === 0) pieceStart = segments.length
       if (record.piece?.isLast === true) {
-        // Its first pieces may stand in segments before: those are needed as long as this one.
+        // The operation's first pieces may be in earlier segments, which must be kept for as long
+        // as this segment.
         for (let at = pieceStart; at < segments.length; at++) {
           const before = present(segments[at], 'the segment of a piece')
           segments[at] = { ...before, lastIndex: Math.max(before.lastIndex, lastIndex) }

@@ -1,11 +1,11 @@
-// What one record of the log holds, and what a log means when its records are applied in order.
+// Defines the contents of a log record, and replays records to rebuild the log's state.
 //
-//   record = checkpoint (first record of a segment only)
-//          + operations, each encoded by itself, or one piece of an operation too large for a record
-//          + the oldest segment that is still needed
+//   record = checkpoint (only in the first record of a segment)
+//          + separately encoded operations, or one piece of an operation that is too large
+//          + the generation of the oldest segment that is still needed
 //
-// Later records overrule earlier ones. They are applied on opening, and in step with writing, so that each new
-// segment can begin with the sum of all before it.
+// Later records override earlier ones. Records are applied when the log is opened and also as they
+// are written, so that each new segment can start with a checkpoint of everything before it.
 
 import { CodedError, reasonOf } from '../../core/base/error.ts'
 import type { Entry, HardState, Snapshot, StorageOperation } from '../../core/raft/types.ts'
@@ -14,25 +14,34 @@ import { recordEndingIn } from '../../net/wire/encoded.ts'
 import { encodeEntries } from '../../net/wire/entry-bytes.ts'
 import type { DecodeLimits } from '../../net/wire/validation.ts'
 
-/** The part of a raft operation that the log keeps; chunks are the snapshot store's. */
+/**
+ * The part of a Raft storage operation that is written to the log. Snapshot chunks go to the
+ * snapshot store instead.
+ */
 export type LogOperation = Pick<
   StorageOperation,
   'hardState' | 'entries' | 'install' | 'compactTo'
 > & {
-  /** Raises the hard state's commit index, and is no reason to write. */
+  /**
+   * Raises the commit index in the hard state. An operation with only this field does not cause a
+   * write.
+   */
   readonly commit?: number
 }
 
-/** Everything but entries, as of the beginning of a segment. */
+/** The log's state, except for its entries, at the start of a segment. */
 export interface Checkpoint {
   readonly hardState: HardState | undefined
-  /** The last snapshot that took the place of the log. */
+  /** The last installed snapshot, which replaced the log. */
   readonly installed: Snapshot | undefined
-  /** Entries up to here are not needed. */
+  /** The index up to which entries are no longer needed. */
   readonly compactedTo: number
 }
 
-/** A piece of an encoded operation. It counts when the last one is there. */
+/**
+ * One piece of a large encoded operation. The operation takes effect only once its last piece is
+ * stored.
+ */
 export interface WalPiece {
   readonly number: number
   readonly isLast: boolean
@@ -43,18 +52,19 @@ export interface WalRecord {
   readonly checkpoint?: Checkpoint
   readonly operations?: readonly Uint8Array[]
   readonly piece?: WalPiece
-  /** Segments of lower generations are free. */
+  /** Segments with a lower generation can be reused. */
   readonly firstGeneration?: number
 }
 
-// Our own sealed bytes: bounds only against a bug, so wide ones.
+// The decoded bytes are authenticated and were written by this agent, so these generous limits
+// guard only against bugs.
 const ownLimits: DecodeLimits = {
   bytesMax: 256 * 1024 * 1024,
   depthMax: 64,
   itemsMax: 64_000_000,
 }
 
-/** The bytes of an operation. */
+/** Encodes an operation. */
 export function encodeOperation(operation: LogOperation): Uint8Array {
   const { hardState, entries, install, compactTo, commit } = operation
   const rest = { hardState, install, compactTo, commit }
@@ -62,12 +72,12 @@ export function encodeOperation(operation: LogOperation): Uint8Array {
   return recordEndingIn({ ...rest, entries: null }, encodeEntries(entries))
 }
 
-/** The bytes of a record, to be sealed before anything else is encoded. */
+/** Encodes a record into a shared buffer. Encrypt the result before encoding anything else. */
 export function encodeRecord(record: WalRecord): Uint8Array {
   return encodeView(record)
 }
 
-/** The record of opened bytes. Throws damaged-data if they are none, naming the place. */
+/** Decodes a decrypted record. Throws `damaged-data` with the location if it is invalid. */
 export function decodeRecord(bytes: Uint8Array, place: WalPlace): WalRecord {
   const record = fieldsOf(decodeAt(bytes, place), place)
   const { checkpoint, operations, piece, firstGeneration } = record
@@ -81,7 +91,7 @@ export function decodeRecord(bytes: Uint8Array, place: WalPlace): WalRecord {
   }
 }
 
-/** The operation of its bytes. Throws damaged-data, naming the place. */
+/** Decodes an operation. Throws `damaged-data` with the location if it is invalid. */
 function decodeOperation(bytes: Uint8Array, place: WalPlace): LogOperation {
   const fields = fieldsOf(decodeAt(bytes, place), place)
   const { hardState, entries, install, compactTo, commit } = fields
@@ -94,7 +104,7 @@ function decodeOperation(bytes: Uint8Array, place: WalPlace): LogOperation {
   }
 }
 
-/** The hard state after an operation. */
+/** Returns the hard state that results from applying an operation. */
 export function hardStateAfter(
   before: HardState | undefined,
   { hardState = before, commit = 0 }: LogOperation,
@@ -103,13 +113,13 @@ export function hardStateAfter(
   return { ...hardState, commit }
 }
 
-/** Where bytes come from, for messages. */
+/** A location in a file, for error messages. */
 export interface WalPlace {
   readonly path: string
   readonly offset: number
 }
 
-/** An error for bytes that are not what was written. */
+/** Returns the error for stored data that is corrupt. */
 export function damaged(place: WalPlace, why: string): CodedError {
   return new CodedError(
     'damaged-data',
@@ -172,8 +182,9 @@ function checkCheckpoint(value: unknown, place: WalPlace): Checkpoint {
   }
 }
 
-// The seal vouches that raft made these, so a look at the outline is enough. An absent value comes
-// back as an absent key; the two that raft always writes are put back in their places.
+// Authenticated encryption proves that Raft produced these values, so a shallow check is enough.
+// Decoding omits keys whose value was undefined, so the two such keys that Raft always sets are
+// restored.
 
 function checkHardState(value: unknown, place: WalPlace): HardState {
   const fields = fieldsOf(value, place)
@@ -190,7 +201,7 @@ function checkEntry(value: unknown, place: WalPlace): Entry {
   throw damaged(place, 'an entry has no type')
 }
 
-/** The snapshot's head of decoded bytes. Throws damaged-data. */
+/** Validates a decoded snapshot header. Throws `damaged-data`. */
 export function checkSnapshot(value: unknown, place: WalPlace): Snapshot {
   const fields = fieldsOf(value, place)
   for (const name of ['index', 'term', 'sizeBytes']) checkNumber(fields[name], place)
@@ -204,7 +215,9 @@ function wholeEpoch(epoch: HardState['epoch']): HardState['epoch'] {
   return { ...epoch, parent: epoch.parent }
 }
 
-/** What a log adds up to. `entries` have no gaps; the first follows `compactedTo`, or is older. */
+/**
+ * The state of a replayed log. `entries` are consecutive and start no later than `compactedTo + 1`.
+ */
 export interface LogState extends Checkpoint {
   readonly entries: readonly Entry[]
 }
@@ -216,16 +229,22 @@ export const emptyLog: LogState = {
   entries: [],
 }
 
-/** A log being read: mutable, because a log has many entries and one reader. */
+/**
+ * Replays records in order. It mutates its state because a log has many entries and only one
+ * reader.
+ */
 export interface WalReader {
   readonly apply: (record: WalRecord, place: WalPlace) => void
-  /** Throws damaged-data at `place` if entries are missing between the snapshot and the first. */
+  /**
+   * Returns the final state. Throws `damaged-data` at `place` if there is a gap between the
+   * snapshot and the first entry.
+   */
   readonly finish: (place: WalPlace) => LogState
-  /** The index of the last entry now held. */
+  /** Returns the index of the last entry replayed so far. */
   readonly lastIndex: () => number
 }
 
-/** A reader with nothing read. */
+/** Creates a reader for an empty log. */
 export function createLogReader(): WalReader {
   let { hardState, installed, compactedTo }: Checkpoint = emptyLog
   let entries: Entry[] = []
@@ -239,7 +258,7 @@ export function createLogReader(): WalReader {
       const last = start + entries.length - 1
       throw damaged(place, `entry ${first.index} follows entry ${last}`)
     }
-    // Before the first entry held: the segments before are gone, and this replaces all we have.
+    // If the new entries start before the first retained entry, they replace all retained entries.
     entries.length = Math.max(0, kept)
     for (const entry of added) entries.push(entry)
   }
@@ -259,14 +278,15 @@ export function createLogReader(): WalReader {
   }
   const apply = (record: WalRecord, place: WalPlace): void => {
     const { checkpoint, piece } = record
-    // A checkpoint repeats what the segments before say, if they are there.
+    // A checkpoint repeats the state from earlier segments, which may have been freed.
     if (checkpoint !== undefined) {
       hardState = checkpoint.hardState
       installed = checkpoint.installed
       compactedTo = checkpoint.compactedTo
     }
     if (piece !== undefined) {
-      // An operation whose last piece never came was never acknowledged: the next one starts afresh.
+      // An operation without its last piece was never acknowledged, so it is discarded when the
+      // next one starts.
       if (piece.number === 0) pieces = []
       else if (piece.number !== pieces.length && pieces.length > 0) {
         throw damaged(place, `piece ${piece.number} of an operation follows ${pieces.length - 1}`)

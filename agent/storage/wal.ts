@@ -1,24 +1,25 @@
-// The write-ahead log: what raft has promised to remember, on disk before the promise is given.
+// The write-ahead log, which makes Raft's state durable before Raft acknowledges it.
 //
-// What is to be saved at one moment becomes one numbered record, with one fdatasync, and only then is the
-// next one written (group commit). So whenever record 8 can be read at all, record 7 was on the disk before:
-// by that rule a torn tail differs from damage.
+// Operations that are saved together become one numbered record with one fdatasync (group commit).
+// The next record is written only after that sync. If any part of record 8 is readable, record 7
+// was therefore durable, and this rule distinguishes a torn tail from damage.
 //
 //   save(op) ---> queue ---> [ one record: write, fdatasync ] ---> resolved, in order
-//                   ^------------- what comes meanwhile waits and shares the next one
+//                   ^------------- operations that arrive meanwhile share the next record
 //
-// On opening, a sector that a record needs and that is not there (blank, or of an earlier use of
-// the file) means:
-//   * a torn tail, if no higher record stands anywhere behind it: the record was never synced, so nobody
-//     relies on it. It is blanked out, and the log goes on from there;
-//   * damage, if a higher record stands behind it, or it is not the last segment, or the sector
-//     fails its checksum: refused, with file and offset. Nothing is ever cut silently.
+// When the log is opened, a record may lack a sector because the sector is blank or left over from
+// an earlier use of the file. If no later record follows, this is a torn tail. The record was never
+// synced or acknowledged, so it is zeroed and the log continues there. If a later record or segment
+// follows, or the sector fails its checksum, the log is damaged and opening fails with the file and
+// offset. Data is never discarded silently.
 //
-// A conflicting suffix is not cut from the file: entries that begin at an index drop all that was
-// there from it on, also when read back. Each segment begins with a checkpoint of everything but
-// entries, so old segments can go when their entries are no longer needed.
+// Conflicting entries are not removed from the file. Instead, entries that start at an index
+// replace all earlier entries from that index on when the log is replayed. Each segment starts with
+// a checkpoint of all state except entries, so an old segment can be freed once its entries are no
+// longer needed.
 //
-// Left to others: snapshots' bytes (snapshots.ts), keys (keystore.ts), what an entry means (raft).
+// Snapshot contents are handled in snapshots.ts and keys in keystore.ts. Entries are opaque to this
+// file.
 
 import { assert, present } from '../../core/base/assert.ts'
 import { CodedError, hasCode, reasonOf, shortReasonOf } from '../../core/base/error.ts'
@@ -50,34 +51,42 @@ import {
   type WalRecord,
 } from './wal-record.ts'
 
-/** Operations join one record up to this size: sealing more would hold up the event loop. */
+/**
+ * Operations share a record up to this size. Encrypting a larger record would block the event loop
+ * for too long.
+ */
 const recordBytesWanted = 256 * 1024
-/** A larger operation goes in pieces of this size, a record each. */
+/** A larger operation is split into pieces of this size, with one record for each piece. */
 const pieceBytes = 1024 * 1024
-/** Freed segments kept for use again; more than these are removed. */
+/** The most freed segments that are kept for reuse. Any others are removed. */
 const sparesMax = 3
-/** Preallocation writes this much at a time, in the thread pool. */
+/** Preallocation writes this many zero bytes at a time, in the thread pool. */
 const zeroBytes = 512 * 1024
-/** Operations that may wait; raft's own windows are far below. */
+/** The most operations that can be queued. Raft's own limits are much lower. */
 const queueMax = 65_536
 
-/** What `openWal` needs. `onFatal` is called once, when what is on the disk is not known any more. */
+/**
+ * The options for `openWal`. `onFatal` is called once, when the state of the disk becomes unknown.
+ */
 export interface WalOptions {
   readonly disk: Disk
   readonly directory: string
   readonly keys: DataKeys
   readonly log: Log
-  /** Calls back at the end of a turn of the event loop; absent: at once. */
+  /**
+   * Runs a callback at the end of the current event loop iteration. Without it, writing starts
+   * immediately.
+   */
   readonly soon?: (callback: () => void) => void
-  /** The process must end: every promise given from here on would be a guess. */
+  /** Called when the process must exit because the log can no longer guarantee durability. */
   readonly onFatal: (error: CodedError) => void
-  /** Called when room for the next segment runs out, and when there is some again. */
+  /** Called when there is no space for the next segment, and again when space is available. */
   readonly onSpace: (isFull: boolean) => void
-  /** For `agent recover` only: takes damage in the very last record for a torn one. */
+  /** Treats a damaged last record as torn and discards it, which loses the data in that record. */
   readonly acceptLossAtTail?: boolean
 }
 
-/** For metrics, and for the owner of the keys. */
+/** Statistics for metrics and for key rotation. */
 export interface WalStats {
   readonly segments: number
   readonly spares: number
@@ -86,35 +95,45 @@ export interface WalStats {
   readonly operations: number
   readonly syncs: number
   readonly isFull: boolean
-  /** Data keys without which the log could not be read now. */
+  /** The IDs of the data keys that are currently needed to read the log. */
   readonly keyIds: readonly string[]
 }
 
 /** The open log of one member. */
 export interface Wal {
-  /** As found on opening: what `createRaft` starts from. Undefined if the log was empty. */
+  /** The state of the log when it was opened. Its `hardState` is undefined if the log was empty. */
   readonly restored: LogState
   /**
-   * Resolves when the operation is on the disk; several may be in flight, and complete in order.
-   * On a full disk it waits, and all behind it, until `retrySpace` finds room: raft could not go
-   * on without it. Rejects, after an error of the disk, with damaged-data for this and every
-   * other call; with disk-full if closed while it waits.
+   * Resolves when the operation is durable. Concurrent operations complete in order. While the disk
+   * is full, all operations wait until `retrySpace` finds space, because Raft cannot continue
+   * without them. After a disk error, all calls reject with `damaged-data`. A call that is still
+   * waiting when the log closes rejects with `disk-full`.
    */
   readonly save: (operation: LogOperation) => Promise<void>
-  /** Entries up to `index` may go: a snapshot that covers them is durable. Frees whole segments. */
+  /**
+   * Discards the entries up to `index` and frees unused segments. A durable snapshot must cover
+   * those entries.
+   */
   readonly compact: (index: number) => Promise<void>
-  /** Seals all that the log holds, and what follows, with the first of these keys; needs all of them. */
+  /**
+   * Re-encrypts the log with the first key, and uses that key from now on. The other keys are
+   * needed to read the old records.
+   */
   readonly changeKey: (keys: DataKeys) => Promise<void>
-  /** Looks whether there is room again; true if so. The host calls it from time to time when full. */
+  /**
+   * Retries writing and reports whether the disk has space. The host calls it periodically while
+   * the disk is full.
+   */
   readonly retrySpace: () => Promise<boolean>
   readonly stats: () => WalStats
-  /** Writes what waits, and closes. */
+  /** Writes the queued operations and closes the log. */
   readonly close: () => Promise<void>
 }
 
 /**
- * Opens the log in a folder, or begins one. Throws damaged-data (file, offset, remedy; nothing
- * changed), not-supported for a newer format, disk-full if a new log finds no room.
+ * Opens the log in a directory, or creates it. Throws `not-supported` for a newer format,
+ * `disk-full` if there is no space for a new log, or `damaged-data` with the file, offset and
+ * remedy. Damaged files are left unchanged.
  */
 export async function openWal(options: WalOptions): Promise<Wal> {
   const loaded = await loadLog(options)
@@ -123,7 +142,7 @@ export async function openWal(options: WalOptions): Promise<Wal> {
   return writer
 }
 
-/** The segment that is written on. */
+/** The segment that is being written. */
 interface Current extends LiveSegment {
   readonly file: DiskFile
   readonly nextSector: number
@@ -132,7 +151,7 @@ interface Current extends LiveSegment {
 interface Waiting {
   readonly operation: LogOperation
   readonly bytes: Uint8Array
-  /** Instead of an operation: from here on with these keys. */
+  /** If set, this queue item is a key change instead of an operation. */
   readonly keys?: DataKeys
   readonly resolve: () => void
   readonly reject: (error: CodedError) => void
@@ -144,17 +163,17 @@ class LogWriter implements Wal {
   #keys: DataKeys
   #checkpoint: Checkpoint
   #lastIndex: number
-  /** Older segments that are needed, oldest first. */
+  /** The older segments that are still needed, oldest first. */
   #older: readonly LiveSegment[] = []
   #current: Current | undefined
-  /** Sectors behind the last record that a failed write may have touched. */
+  /** The number of sectors after the last record that a failed write may have modified. */
   #dirtySectors = 0
   #spares: string[] = []
   #preparing: Promise<void> | undefined
   #queue: Waiting[] = []
   #running: Promise<void> | undefined
   #isFull = false
-  /** The next group finds no room: it waits for `retrySpace`. */
+  /** True while the queue is blocked by a full disk and waits for `retrySpace`. */
   #isHeld = false
   #isClosed = false
   #failure: CodedError | undefined
@@ -169,12 +188,12 @@ class LogWriter implements Wal {
     this.#lastIndex = entries[entries.length - 1]?.index ?? compactedTo
   }
 
-  /** A new log: a first segment and a spare one. */
+  /** Creates a new log with a first segment and a spare one. */
   async begin(): Promise<void> {
     const { disk, directory } = this.#options
     await disk.makeDirectory(directory)
     await disk.syncDirectory(parentOf(directory))
-    // Files here, and no head in any: the first start was cut short before anything was written.
+    // Any segment files here have no header, so they are left over from an interrupted first start.
     for (const name of await disk.list(directory)) {
       if (name.endsWith(segmentSuffix)) await disk.remove(`${directory}/${name}`)
     }
@@ -182,7 +201,10 @@ class LogWriter implements Wal {
     await this.#rotate()
   }
 
-  /** Goes on where a log ends. What was read may only be in memory yet: it is written again. */
+  /**
+   * Continues an existing log. The last record is rewritten and synced, because it may have been
+   * read from the page cache without being durable.
+   */
   async resume(loaded: LoadedLog): Promise<void> {
     const { disk, log } = this.#options
     for (const path of loaded.leftovers) await disk.remove(path)
@@ -266,8 +288,8 @@ class LogWriter implements Wal {
   }
 
   #start(): void {
-    // Not at once: what the same turn of the loop still saves shares the first record, and what it
-    // has to send leaves before that is sealed.
+    // Start at the end of the event loop iteration, so that its other operations share the first
+    // record and its messages are sent before the record is encrypted.
     this.#running ??= this.#turn().then(() => this.#run())
   }
 
@@ -295,7 +317,9 @@ class LogWriter implements Wal {
     this.#running = undefined
   }
 
-  /** The operations at the head of the queue that fit in one record. They stay in the queue. */
+  /**
+   * Returns the operations at the front of the queue that fit in one record, without removing them.
+   */
   #nextGroup(): readonly Waiting[] {
     let count = 0
     let size = 0
@@ -309,13 +333,14 @@ class LogWriter implements Wal {
     return this.#queue.slice(0, count)
   }
 
-  /** Resolves when the group is on the disk. */
+  /** Writes a group of operations and resolves when it is durable. */
   async #write(group: readonly Waiting[]): Promise<void> {
     const [first] = group
     if (first === undefined) return
     if (first.keys !== undefined) return await this.#seal(first.keys)
     const operations = group.map((item) => item.operation)
-    // Nothing to write: whoever saved this wants to know when all before it is on the disk.
+    // An empty operation needs no write. Its caller only waits for the earlier operations to become
+    // durable.
     if (operations.every(isEmpty)) return
     this.#checkOrder(operations)
     if (first.bytes.length <= pieceBytes) {
@@ -326,9 +351,9 @@ class LogWriter implements Wal {
   }
 
   /**
-   * The entries of all segments are written once more, as one operation, into files that were never used: so
-   * they count as a whole or not at all, and no sector is left that an older key has sealed. Throws disk-full,
-   * and may be tried again.
+   * Re-encrypts the log by rewriting all entries as one operation into unused files. The rewrite is
+   * therefore atomic, and no sector encrypted with an older key remains. Throws `disk-full`, after
+   * which it can be retried.
    */
   async #seal(keys: DataKeys): Promise<void> {
     const { disk, directory } = this.#options
@@ -346,7 +371,7 @@ class LogWriter implements Wal {
     }
     const old = this.#older.filter((segment) => segment.generation < start)
     this.#older = this.#older.map((one) => (old.includes(one) ? { ...one, lastIndex: 0 } : one))
-    // A record that says that those are not needed.
+    // Write a record that marks the old segments as no longer needed.
     const same = { compactTo: this.#checkpoint.compactedTo }
     await this.#writeRecord({ operations: [encodeOperation(same)] }, [same])
     await this.#removeSpares(old.map(({ path }) => path))
@@ -369,7 +394,9 @@ class LogWriter implements Wal {
     }
   }
 
-  /** `operations` are those that the record holds, or that it holds a piece of. */
+  /**
+   * Writes one record. `operations` are the operations that the record contains in full or in part.
+   */
   async #writeRecord(content: RecordContent, operations: readonly LogOperation[]): Promise<void> {
     const isWhole = content.piece?.isLast !== false
     const after = isWhole ? operations.reduce(checkpointAfter, this.#checkpoint) : this.#checkpoint
@@ -394,7 +421,8 @@ class LogWriter implements Wal {
 
   #sealRecord(content: RecordContent, firstGeneration: number): Uint8Array {
     const { path, records, keyId } = present(this.#current, 'the current segment')
-    // Its head names one key for all its records: the newest comes with the next segment.
+    // A segment's header names one key for all its records, so a newer key takes effect in the next
+    // segment.
     const { key } = findDataKey(this.#keys, { id: keyId, path })
     const record: WalRecord =
       records === 0 ? { ...content, checkpoint: this.#checkpoint, firstGeneration } : content
@@ -407,7 +435,7 @@ class LogWriter implements Wal {
     return sealed
   }
 
-  /** Writes a record behind the last one; on the disk when it resolves. */
+  /** Appends a record and resolves when it is durable. */
   async #append(sealed: Uint8Array): Promise<void> {
     const current = present(this.#current, 'the current segment')
     const { file, nextSector, generation } = current
@@ -416,7 +444,8 @@ class LogWriter implements Wal {
     const sectors = bytes.length / sectorBytes
     try {
       if (this.#dirtySectors > 0) {
-        // Pieces of a record that failed must not be taken for pieces of the one that replaces it.
+        // Zero the sectors of the failed write, so that they cannot be mistaken for parts of the
+        // new record.
         blank(file, { from: nextSector, to: nextSector + this.#dirtySectors })
         await file.sync()
         this.#dirtySectors = 0
@@ -434,7 +463,7 @@ class LogWriter implements Wal {
     this.#current = { ...current, records: record, nextSector: nextSector + sectors }
   }
 
-  /** Goes on in the next segment. Throws disk-full, and then nothing has changed. */
+  /** Switches to the next segment. Throws `disk-full`, in which case nothing has changed. */
   async #rotate(): Promise<void> {
     this.#wantSpare()
     await this.#preparing
@@ -449,7 +478,8 @@ class LogWriter implements Wal {
         0,
         formatHead(generation, { recordsBefore: before?.records ?? 0, keyId: key.id }),
       )
-      // Before any record: a segment with records has a head that says so, whatever happens.
+      // Sync the header before writing any record, so that a segment with records always has a
+      // valid header.
       await file.sync()
     } catch (error) {
       await file.close()
@@ -468,12 +498,12 @@ class LogWriter implements Wal {
     this.#wantSpare()
   }
 
-  /** The oldest generation now in use. */
+  /** Returns the oldest generation in use. */
   #oldest(): number {
     return (this.#older[0] ?? present(this.#current, 'the current segment')).generation
   }
 
-  /** The oldest generation that is needed after an operation. */
+  /** Returns the oldest generation that is still needed after an operation. */
   #firstNeeded({ after, isInstall }: { after: Checkpoint; isInstall: boolean }): number {
     const needed = this.#older.find((segment) => segment.lastIndex > after.compactedTo)
     const current = present(this.#current, 'the current segment').generation
@@ -490,11 +520,12 @@ class LogWriter implements Wal {
   }
 
   async #trimSpares(): Promise<void> {
-    // A name that comes back after a crash does no harm: it is a spare again.
+    // The directory is not synced, because a file that reappears after a crash simply becomes a
+    // spare again.
     for (const path of this.#spares.splice(sparesMax)) await this.#options.disk.remove(path)
   }
 
-  /** Sees to it that the next segment is ready before it is needed. */
+  /** Starts preparing a spare segment if there is none, so that it is ready before it is needed. */
   #wantSpare(): void {
     if (this.#spares.length > 0 || this.#isClosed) return
     this.#preparing ??= this.#prepareSpare().finally(() => {
@@ -502,7 +533,7 @@ class LogWriter implements Wal {
     })
   }
 
-  /** Makes a segment full of zeros, so that writing to it later never changes its size or extents. */
+  /** Creates a segment filled with zeros, so that later writes never change its size or extents. */
   async #prepareSpare(): Promise<void> {
     const { disk, directory, log } = this.#options
     const taken = new Set([...this.#older, ...this.#currentList()].map((one) => one.path))
@@ -523,7 +554,8 @@ class LogWriter implements Wal {
     } catch (error) {
       log('warn', 'wal.no-space', { path, error: reasonOf(error) })
       await disk.remove(path).catch(() => undefined)
-      // A log that cannot begin at all has nobody yet who waits for space.
+      // While a new log is being created, there is no queue that could wait for space, so fail
+      // instead.
       if (this.#current === undefined) {
         throw isNoSpace(error) ? this.#noSpace(reasonOf(error)) : ioError(path, error)
       }

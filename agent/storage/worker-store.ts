@@ -1,15 +1,16 @@
-// Worker store: the assignments of this node on its disk, so that it goes on with them when it starts
-// and no manager is there. Sealed under keys derived from the node's storage key; written a little after
-// they change, since a power cut in that second only means to start from what was before.
+// Stores this node's assignments on disk, so that it can run its tasks after a restart without a
+// manager. The files are encrypted with keys derived from the node's storage key. Writes are
+// delayed by a second, because a power failure in that time only means starting from the previous
+// state.
 //
-//   assignments   the tasks                                  often written
-//   files         the secrets and configs that they need     only when there are others
-//   overlay       the overlay networks that they are on      only when something there has changed
-//   mesh          who answers on published ports             the same, and at most twice a minute
-//   sites         host names with their certificates         only when they are others; no file without any
+//   assignments   the tasks                             written often
+//   files         the secrets and configs they need     written when the set changes
+//   overlay       the overlay networks they are on      written when the networks change
+//   mesh          the tasks behind published ports      written on changes, at most twice a minute
+//   sites         host names and their certificates     written on changes; removed if there are none
 //
-// What the cluster forbids to keep is not among the files: such tasks wait for a manager. What cannot be
-// read is set aside; the managers send it again.
+// Secrets that the cluster forbids storing offline are omitted, so their tasks wait for a manager.
+// An unreadable file is renamed, and the managers send its contents again.
 
 import { defined } from '../../core/base/defined.ts'
 import { equal } from '../../core/base/equal.ts'
@@ -41,26 +42,29 @@ import { loadState, parentOf, saveState } from './files.ts'
 
 export interface WorkerStoreOptions {
   readonly disk: Disk
-  /** The worker's folder of the state folder. */
+  /** The worker's subdirectory of the state directory. */
   readonly directory: string
-  /** One of the node's keys; what was stored is lost with it. */
+  /** The node's storage key. The stored data cannot be read without it. */
   readonly storageKey: Uint8Array
   readonly clock: Clock
   readonly log: Log
-  /** Reports what cannot be read; absent: it stands in the log only. */
+  /** Reports unreadable files. By default they are only logged. */
   readonly damages?: Damages
 }
 
-/** What a node must not forget. */
+/** The worker state that must survive a restart. */
 export interface StoredWorkerMemory {
   readonly tasks: readonly Task[]
-  /** Secrets and configs that may be kept. */
+  /** The secrets and configs that may be stored on disk. */
   readonly files: readonly StoredFile[]
-  /** The same object while nothing of it has changed. */
+  /** The overlay state. Pass the same object while it is unchanged, to avoid a write. */
   readonly overlay: OverlayState
-  /** The same object while nothing of it has changed. */
+  /** The routing mesh state. Pass the same object while it is unchanged, to avoid a write. */
   readonly mesh: MeshChange
-  /** The same; absent: no host name. */
+  /**
+   * The host names, if there are any. Pass the same object while they are unchanged, to avoid a
+   * write.
+   */
   readonly sites?: SiteState
 }
 
@@ -72,23 +76,29 @@ interface StoredFile {
 }
 
 export interface WorkerStore {
-  /** What was stored last; nothing of what cannot be read. */
+  /** Loads the stored state. An unreadable part is returned as empty. */
   readonly load: () => Promise<StoredWorkerMemory>
-  /** Stores these after a while; the newest of several calls counts. */
+  /** Saves the state after a short delay. Only the latest call takes effect. */
   readonly store: (memory: StoredWorkerMemory) => void
-  /** Stores what waits now; what finds no room is tried again by itself. */
+  /** Saves pending changes now. A write that fails is retried automatically. */
   readonly flush: () => Promise<void>
-  /** The same, and nothing afterwards. */
+  /** Saves pending changes and stops retrying. */
   readonly close: () => Promise<void>
 }
 
 const delayMs = 1_000
-/** Until what could not be stored is tried again: the disk may hold more than it may now. */
+/**
+ * The delay before a failed write is retried. A retry is needed because the disk may still hold
+ * data that is no longer allowed there.
+ */
 const retryMs = 10_000
-/** It changes with every task of the cluster, and is only a start's first guess. */
+/**
+ * The mesh is saved rarely, because it changes with every task in the cluster and is only an
+ * initial guess at startup.
+ */
 const meshDelayMs = 30_000
 
-/** A store in `folder`. */
+/** Creates a store in `directory`. */
 export function createWorkerStore(options: WorkerStoreOptions): WorkerStore {
   return new DiskWorkerStore(options)
 }
@@ -97,7 +107,7 @@ class DiskWorkerStore implements WorkerStore {
   readonly #clock: Clock
   readonly #log: Log
   readonly #parts: ReturnType<typeof partsOf>
-  /** Writes follow each other. */
+  /** Serializes the writes. */
   #last: Promise<void> = Promise.resolve()
   #waiting: StoredWorkerMemory | undefined
   #cancel: (() => void) | undefined
@@ -158,11 +168,12 @@ class DiskWorkerStore implements WorkerStore {
   }
 
   async #save({ tasks, files, overlay, sites }: StoredWorkerMemory): Promise<void> {
-    // First: a task whose files are not there only waits.
+    // Save the files before the tasks, because a task whose files are missing has to wait.
     await this.#parts.files.save(files)
     await this.#parts.overlay.save(overlay)
     await this.#parts.tasks.save(tasks)
-    // Last, for it may be the largest: where it finds no room the tasks have theirs.
+    // Save the sites last. They may be the largest part, and must not take the disk space that the
+    // tasks need.
     await (sites === undefined ? this.#parts.sites.remove() : this.#parts.sites.save(sites))
   }
 
@@ -178,7 +189,7 @@ class DiskWorkerStore implements WorkerStore {
   }
 }
 
-/** The files, and how what they hold is written and read. */
+/** Returns the store's files, each with its encoder and decoder. */
 function partsOf(options: WorkerStoreOptions) {
   const { disk, directory, storageKey, log, damages = new Damages({ disk, log }) } = options
   const part = <T>(name: string, format: PartFormat<T>): StoredPart<T> =>
@@ -197,7 +208,7 @@ function partsOf(options: WorkerStoreOptions) {
     files: part<readonly StoredFile[]>('files', {
       encode: (files) => ({ files }),
       decode: (value) => listIn<StoredFile>(value, 'files'),
-      // The bytes of a file never change.
+      // Comparing IDs is enough, because the contents of a secret or config never change.
       isSame: (one, other) => idsOf(one) === idsOf(other),
     }),
     overlay: part<OverlayState>('overlay', {
@@ -210,7 +221,7 @@ function partsOf(options: WorkerStoreOptions) {
       encode: (mesh) => ({ mesh }),
       decode: (value) => {
         const { mesh } = value as { mesh: MeshChange }
-        // It throws for what is none.
+        // This call validates the stored value by throwing if it is malformed.
         applyMesh(emptyMesh, mesh, true)
         return mesh
       },
@@ -226,7 +237,7 @@ function partsOf(options: WorkerStoreOptions) {
 
 interface PartFormat<T> {
   readonly encode: (value: T) => unknown
-  /** Throws for what is no such value. */
+  /** Throws if the stored value is invalid. */
   readonly decode: (stored: unknown) => T
   readonly isSame: (one: T, other: T) => boolean
 }
@@ -238,15 +249,15 @@ interface PartPlace {
   readonly damages: Damages
 }
 
-/** One file of the store; it is written when its value has changed. */
+/** One file of the store. It is written only when its value has changed. */
 class StoredPart<T> {
   readonly #format: PartFormat<T>
   readonly #place: PartPlace
-  /** What is on the disk; undefined: not known. */
+  /** The value on disk, or undefined if it is unknown. */
   #stored: T | undefined
-  /** It could neither be read nor set aside. */
+  /** True if the file could be neither read nor renamed. */
   #isStuck = false
-  /** It is known that there is no file. */
+  /** True if the file is known not to exist. */
   #isAbsent = false
 
   constructor(format: PartFormat<T>, place: PartPlace) {
@@ -254,7 +265,7 @@ class StoredPart<T> {
     this.#place = place
   }
 
-  /** Undefined if it is not there, or cannot be read. */
+  /** Loads the value. Returns undefined if the file is missing or unreadable. */
   async load(): Promise<T | undefined> {
     const { disk, path, key, damages } = this.#place
     try {

@@ -1,4 +1,5 @@
-// The backup file: what went in comes out, and nothing that was changed does.
+// Tests that a backup file returns the values that were saved, and that any modification is
+// detected.
 
 import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'

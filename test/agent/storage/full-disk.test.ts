@@ -1,4 +1,4 @@
-// A disk that takes no new file keeps no agent from starting: files that others can do without are left out.
+// Tests that the agent can start on a full disk by skipping files that are not essential.
 
 import { mkdirSync, mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
@@ -11,10 +11,13 @@ import { lockDirectory } from '../../../agent/storage/lock.ts'
 import { addImage } from '../containers/runtime/stored.ts'
 
 const directory = mkdtempSync(join(tmpdir(), 'skep-full-'))
-// Again where it is not empty: the index may still be writing its copy.
+// Retry the removal, because the image index may still be writing its copy.
 t.teardown(() => rmSync(directory, { recursive: true, maxRetries: 5 }))
 
-/** Files are written beside their place first: with a folder there it fails, as on a full disk. */
+/**
+ * Makes writes to a path fail as on a full disk, by creating a directory where the temporary file
+ * would go.
+ */
 const refuse = (path: string): void => void mkdirSync(`${path}.new`)
 
 t.test('without a file that names the holder of the lock, the lock holds', async (t) => {

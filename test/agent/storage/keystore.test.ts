@@ -1,4 +1,4 @@
-// Keys, the state folder, its lock and its start file, on real files.
+// Tests the key files, the state directory, its lock and its record of starts, on real files.
 
 import { spawn } from 'node:child_process'
 import {

@@ -1,15 +1,15 @@
-// A part that keeps things on a disk, driven through power cuts at every sync of random operations, and
-// through deaths of the process: what was acknowledged is there afterwards, what was not is there as a
-// whole or not at all, and the part starts.
+// Runs random operations on a storage component while simulating power failures and process crashes
+// at its syncs. After each failure, the component must start, all acknowledged operations must be
+// present, and an unacknowledged operation must be either complete or absent.
 
 import type { Log } from '../../../core/base/log-record.ts'
 import { below, numberedRandom, type Random } from '../../../core/base/random.ts'
 import { createPowerDisk, type PowerDisk } from './power-disk.ts'
 
 export interface Driven {
-  /** All that it knows, as text to compare. */
+  /** Returns the component's whole state as text for comparison. */
   readonly state: () => string
-  /** An operation; resolves when it is acknowledged. */
+  /** Performs a random operation and resolves when it is acknowledged. */
   readonly operate: (random: Random, number: number) => Promise<void>
 }
 
@@ -19,14 +19,17 @@ export interface DriveOptions {
   readonly operations: number
 }
 
-/** An operation, and what was found after cuts while it was under way. */
+/** The states before and after one operation, and the states found after failures during it. */
 interface Round {
   readonly before: string
   after: string
   readonly found: string[]
 }
 
-/** One life, with its cuts. Returns how many there were, and what went wrong first ('' if nothing). */
+/**
+ * Runs one sequence of operations. Returns the number of simulated failures and the first
+ * violation, or '' if there was none.
+ */
 export async function drive(
   options: DriveOptions,
 ): Promise<{ readonly cuts: number; readonly wrong: string }> {
@@ -40,11 +43,11 @@ export async function drive(
     (await options.open(copy, log)).state()
   const part = await options.open(disk, log)
   const rounds: Round[] = []
-  /** Also of what is written when nobody waits for it any more. */
+  /** The pending checks, including those for writes that happen in the background. */
   const looks: Promise<void>[] = []
   const look = async (copy: PowerDisk, round: Round): Promise<void> => {
     round.found.push(await stateOf(copy))
-    // It may go again while the part clears up.
+    // The power may fail again while the component is recovering.
     round.found.push(await stateOf(copy.cut(random)))
   }
   disk.onSync = async () => {
@@ -60,7 +63,7 @@ export async function drive(
     rounds.push(round)
     await part.operate(random, number)
     round.after = part.state()
-    // Acknowledged: nothing else may be found from now on.
+    // The operation is acknowledged, so from now on only the new state may be found.
     const last = await stateOf(disk.cut(random))
     if (last !== round.after)
       logged.push(`operation ${number} is lost: ${last}, not ${round.after}`)

@@ -1,9 +1,9 @@
-// A disk that can lose power. It keeps, of every file, what is surely on the platter and what was
-// written since the last sync; a cut keeps any part of the latter, sector by sector, and the first
-// few of the changes of names that no folder sync has covered. That is all that a real disk promises.
+// A simulated disk that can lose power. For each file it tracks the durable contents and the writes
+// since the last sync. A power failure keeps any subset of the unsynced sectors, and a prefix of
+// the unsynced directory changes. A real disk guarantees no more than that.
 //
-// A folder that a program makes is a name too: it is gone after a cut, with all in it, unless the folder
-// above it was synced. Those that a test begins in stand for sure, and need not be made.
+// A directory that the code under test creates is lost with all its contents unless its parent was
+// synced. The directories in which a test starts always exist and do not have to be created.
 
 import type { Disk, DiskFile } from '../../../agent/storage/disk.ts'
 import { below, type Random } from '../../../core/base/random.ts'
@@ -25,14 +25,14 @@ interface File {
 }
 interface Directory {
   readonly type: 'directory'
-  /** By a program, and not there from the start. */
+  /** True if the code under test created the directory. */
   readonly isMade: boolean
   readonly names: Map<string, Node>
   readonly durable: Map<string, Node>
 }
 type Node = File | Directory
 
-/** One change of names, in one or two folders: all of it is on the platter, or nothing. */
+/** An atomic change to the entries of one or two directories. */
 type NameChange = readonly {
   readonly directory: Directory
   readonly name: string
@@ -40,17 +40,23 @@ type NameChange = readonly {
 }[]
 
 export interface PowerDisk extends Disk {
-  /** What is found after the power comes back, as a disk of its own. */
+  /** Returns a new disk with the contents that would be found after a power failure. */
   readonly cut: (random: Random) => PowerDisk
-  /** What the next process finds after this one died: all that was written, synced or not. */
+  /**
+   * Returns a new disk with the contents that would be found after a process crash, which include
+   * unsynced writes.
+   */
   readonly kill: () => PowerDisk
-  /** Called before each sync of a file or folder: there a cut has the most to choose from. */
+  /**
+   * Called before each sync of a file or directory, when a power failure has the most possible
+   * outcomes.
+   */
   onSync: (() => Promise<void>) | undefined
-  /** The files as they are now. */
+  /** Returns the current contents of all files. */
   readonly files: () => ReadonlyMap<string, Uint8Array>
 }
 
-/** An empty disk, or one with files that are surely there. */
+/** Creates a disk whose initial files, if any, are durable. */
 export function createPowerDisk(start: ReadonlyMap<string, Uint8Array> = new Map()): PowerDisk {
   const root = makeDirectory(false)
   for (const [path, bytes] of start) {
@@ -71,7 +77,10 @@ function diskOf(root: Directory, pending: readonly NameChange[]): PowerDisk {
     apply(entries, ({ names }) => names)
     changes = [...changes, entries]
   }
-  /** Those that nobody has made are there when they are needed. */
+  /**
+   * Returns a directory. Directories outside those that the code under test created appear on
+   * demand.
+   */
   const directoryAt = (path: string): Directory => {
     let directory = root
     for (const part of partsOf(path)) {
@@ -131,7 +140,8 @@ function diskOf(root: Directory, pending: readonly NameChange[]): PowerDisk {
         const node = next ?? makeDirectory(true)
         if (next === undefined) {
           change({ directory, name, node })
-          // Nobody above it is this program's: it is where the test begins.
+          // The parent existed from the start, so this is the test's own directory and is durable
+          // immediately.
           if (!directory.isMade) directory.durable.set(name, node)
         }
         directory = node
@@ -199,7 +209,10 @@ function diskOf(root: Directory, pending: readonly NameChange[]): PowerDisk {
   return disk
 }
 
-/** What a sync of the folder has to write: its changes, and those that came before in the same folders. */
+/**
+ * Returns the changes that syncing a directory makes durable: its own, and earlier changes in the
+ * directories that those involve.
+ */
 function settledBy(changes: readonly NameChange[], directory: Directory): ReadonlySet<NameChange> {
   const settled = new Set<NameChange>()
   const directories = new Set([directory])
@@ -292,7 +305,10 @@ function withWrite(bytes: Uint8Array, { position, bytes: added }: Write): Uint8A
   return target
 }
 
-/** luck 0: nothing unsynced is there; 1: all of it; 2: a first part; 3: any sectors. */
+/**
+ * Returns a file's contents after a power failure. `luck` selects the unsynced sectors that
+ * survive: 0 for none, 1 for all, 2 for a prefix and 3 for a random subset.
+ */
 function survivingBytes(
   content: File,
   { random, luck }: { readonly random: Random; readonly luck: number },
@@ -310,7 +326,8 @@ function survivingBytes(
 }
 
 function cutInSectors({ position, bytes }: Write): Write[] {
-  // Preallocation is told by its size: a thousand zero sectors teach nothing more than a few.
+  // A large write is assumed to be preallocation and is split coarsely, because a thousand zero
+  // sectors test no more than a few.
   const step = bytes.length > 64 * 1024 ? 64 * sectorBytes : sectorBytes
   const parts: Write[] = []
   let at = 0

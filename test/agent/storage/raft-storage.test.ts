@@ -1,4 +1,5 @@
-// Log and snapshots together, as raft uses them, on real files and through power cuts.
+// Tests the log and snapshots together as Raft uses them, on real files and with simulated power
+// failures.
 
 import {
   copyFileSync,
@@ -120,7 +121,10 @@ t.test('a damaged newest snapshot is passed over if the log reaches back behind 
   })
 })
 
-/** The snapshot in pieces, its installation, and two entries behind it. */
+/**
+ * Returns the operations that deliver a snapshot in chunks, install it, and append two entries
+ * after it.
+ */
 async function operationsOf(from: RaftStorage, snapshot: Snapshot): Promise<StorageOperation[]> {
   const operations: StorageOperation[] = []
   let id = 2
@@ -172,7 +176,7 @@ t.test(
         const ends = `${entries[0]?.index}-${entries.at(-1)?.index}`
         const outcome = `term ${hard?.term} snapshot ${has?.index} entries ${ends}`
         outcomes.set(outcome, (outcomes.get(outcome) ?? 0) + 1)
-        // Not t.same: it prints all 3,000 before it compares, and comes here at each sync.
+        // t.same would format all 3,000 values before comparing them, and this runs at every sync.
         if (has !== undefined) t.ok(isDeepStrictEqual(await valuesIn(found, has.id), values))
         await found.close()
       }
@@ -200,7 +204,8 @@ t.test('a snapshot waits for entries that wait behind an install', async (t) => 
   const disk = createPowerDisk()
   const target = await openOn('/state/raft', disk)
   await target.save({ id: 1, commit: 0, hardState: hardState(2, 5), entries: entriesOf(1, 40) })
-  // Raft has the entries behind the install, and its host has applied them: the disk has neither.
+  // Raft has the entries after the install and its host has applied them, but neither is on disk
+  // yet.
   const sent = saveAll(target, await operationsOf(source, snapshot))
   const taken = await target.takeSnapshot(headAt(92), values)
   const found = await openOn('/state/raft', disk.cut(numberedRandom(1)))
@@ -227,7 +232,7 @@ t.test('a member that was sent a snapshot starts again when that is replaced', a
   const [installed = ''] = names()
 
   const again = await openOn(directory)
-  // Raft keeps thousands of entries behind a snapshot, so the log is not cut for these.
+  // Raft keeps thousands of entries before a snapshot, so these snapshots do not compact the log.
   for (const index of [95, 99]) await again.takeSnapshot(headAt(index), [{ at: index }])
   await again.close()
   t.notOk(names().includes(installed))
@@ -235,7 +240,8 @@ t.test('a member that was sent a snapshot starts again when that is replaced', a
   t.same([third.restored?.snapshot?.index, third.restored?.entries[0]?.index], [99, 92])
   await third.close()
 
-  // As the first release left it: the log begins at 90, and that snapshot is gone.
+  // Recreate the state that the first release left: the log starts at 90, but that snapshot is
+  // missing.
   const left = directoryOf(t)
   const first = await openOn(left)
   await saveAll(first, await operationsOf(source, snapshot))
@@ -272,7 +278,7 @@ t.test('a log that lost its tail gives way to a snapshot ahead of it', async (t)
   await storage.takeSnapshot(headAt(8), values.slice(0, 3))
   await storage.save({ id: 2, commit: 10, compactTo: 8 })
   await storage.save({ id: 3, commit: 30, entries: entriesOf(11, 30) })
-  // The snapshot at 8, the only one that the log will reach, is pruned.
+  // These snapshots prune the one at index 8, which is the only one within the truncated log.
   for (const index of [20, 30]) await storage.takeSnapshot(headAt(index), [{ at: index }])
   await storage.close()
   damageTail(directory)
@@ -304,7 +310,7 @@ t.test('a log that lost its tail gives way to a snapshot ahead of it', async (t)
   await last.close()
 })
 
-/** The cluster object as far as storage looks at it. */
+/** Returns a cluster object with only the fields that the storage reads. */
 const clusterAt = (stateLevel: number): object => ({ kind: 'cluster', id: 'c', stateLevel })
 
 t.test('the state folder is marked before what needs a newer agent is on the disk', async (t) => {
@@ -368,7 +374,7 @@ t.test('the state folder is marked before what needs a newer agent is on the dis
   await t.rejects(openOn('/state/raft', disk), refusal)
 })
 
-/** Pieces of all that was ever sealed in these files. */
+/** Returns a sample of the encrypted bytes from every used sector of these files. */
 function sealedIn(files: ReadonlyMap<string, Uint8Array>): ReadonlySet<string> {
   const pieces = new Set<string>()
   for (const bytes of files.values()) {
@@ -416,7 +422,7 @@ for (const [what, count, bytes, step] of [
       if (++cuts % step === 0)
         await check(await openOn('/state/raft', disk.cut(random), { keys: both }))
     }
-    // What raft saves meanwhile waits its turn.
+    // An operation that Raft saves during the key change is queued behind it.
     const changed = storage.changeKey(both)
     await Promise.all([changed, storage.save({ id: 3, commit: 9, hardState: hardState(1) })])
     disk.onSync = undefined

@@ -1,4 +1,5 @@
-// Snapshots on real files: whole or not there, and no bad byte is ever handed out as good.
+// Tests snapshots on real files. A snapshot must be complete or absent, and corrupt data must never
+// be returned.
 
 import { mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'

@@ -1,4 +1,4 @@
-// What a log must come back as, and operations to try it with.
+// A reference model of the write-ahead log, and generators for test operations.
 
 import type { LogOperation, LogState } from '../../../agent/storage/wal-record.ts'
 import { below, type Random } from '../../../core/base/random.ts'
@@ -28,7 +28,7 @@ export function snapshotAt(index: number, term = 1): Snapshot {
   return { ...head, id: `s${index}`, sizeBytes: 1 }
 }
 
-/** A text that is equal for equal logs. */
+/** Returns a string that is the same for equal logs. */
 export function digestOf(state: LogState): string {
   const entries = state.entries.map(({ index, term, data }) => {
     const bytes = data as Uint8Array
@@ -39,7 +39,7 @@ export function digestOf(state: LogState): string {
   return JSON.stringify([hard?.term, hard?.commit, installed?.id, compactedTo, ...entries])
 }
 
-/** What the log is after one more operation: the slow and plain way. */
+/** Applies an operation to a log state in the simplest possible way. */
 export function applied(state: LogState, operation: LogOperation): LogState {
   let { hardState: hard, installed, compactedTo, entries } = state
   if (operation.install !== undefined) {
@@ -59,7 +59,7 @@ export function applied(state: LogState, operation: LogOperation): LogState {
   return { hardState: hard, installed, compactedTo, entries }
 }
 
-/** A next operation such as raft might ask for. */
+/** Returns a random operation that Raft could request next. */
 export function randomOperation(state: LogState, random: Random): LogOperation {
   const last = state.entries[state.entries.length - 1]?.index ?? state.compactedTo
   const term = (state.hardState?.term ?? 1) + below(random, 2)
@@ -70,7 +70,7 @@ export function randomOperation(state: LogState, random: Random): LogOperation {
     return { compactTo: state.compactedTo + 1 + below(random, last - state.compactedTo) }
   }
   if (dice === 5) return { ...hard, install: snapshotAt(last + 1 + below(random, 5), term) }
-  // Mostly behind the last entry, sometimes over a conflicting end.
+  // Most entries are appended, but some overwrite a conflicting tail.
   const back = dice < 9 ? below(random, last - state.compactedTo + 1) : 0
   const from = last - back + 1
   const bytes = [20, 300, 5_000, 120_000][below(random, 4)] ?? 0

@@ -1,5 +1,6 @@
-// Writes a log until it is killed, and prints the index of the last entry that is on the disk.
-// Usage: wal-writer.ts FOLDER KEY-IN-HEX
+// Writes a log until it is killed, and prints the index of each entry batch that becomes durable.
+//
+// Usage: wal-writer.program.ts DIRECTORY KEY-IN-HEX
 
 import { asDataKey } from '../../../agent/storage/data-key.ts'
 import { realDisk } from '../../../agent/storage/disk.ts'

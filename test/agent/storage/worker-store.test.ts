@@ -1,5 +1,5 @@
-// What a worker is to go on with when it starts and no manager is there: through power cuts, and where it
-// cannot be read.
+// Tests the stored assignments that a worker uses when it starts without a manager, including after
+// power failures and file damage.
 
 import t from 'tap'
 import type { Clock } from '../../../agent/base/clock.ts'
@@ -17,7 +17,7 @@ import { createPowerDisk } from './power-disk.ts'
 
 const directory = '/state/worker'
 const storageKey = new Uint8Array(32).fill(7)
-/** Whoever closes the store waits for all that it has to write. */
+/** A clock whose timers never fire. Closing the store writes all pending changes. */
 const clock = { nowMs: () => 5, after: () => () => undefined } as unknown as Clock
 
 function memoryOf(random: Random, number: number): StoredWorkerMemory {
@@ -41,7 +41,8 @@ t.test('what was stored is there after any loss of power', async (t) => {
     const store = storeOn(disk, log)
     let { tasks, files } = await store.load()
     return {
-      // Tasks and their files are two things: one whose files are newer only waits for a manager.
+      // Compare only the tasks. They are saved separately from their files, and a task with
+      // mismatched files just waits for a manager.
       state: () => JSON.stringify(tasks.map(({ spec }) => spec.container.image)),
       operate: async (random, number) => {
         const memory = memoryOf(random, number)
