@@ -1,6 +1,6 @@
-// Container ends: that the first process of a container is gone, heard from the kernel. The engine gives its
-// address to the next container, and tells us late or, across its own restart, not at all. That the engine is away
-// says nothing: containers may outlive it.
+// Detects through the kernel that a container's main process has exited. The engine reuses the
+// container's address for the next container, but reports the exit late, or not at all if the
+// engine restarts. An unreachable engine does not imply an exit, because containers can outlive it.
 
 import { existsSync } from 'node:fs'
 import { CodedError } from '../../core/base/error.ts'
@@ -15,20 +15,29 @@ export interface ContainerEndsOptions {
   readonly onEnd: (taskId: TaskId, pid: number) => void
 }
 
-/** Where the kernel does not tell (before Linux 5.3): less than an engine needs to start the next container. */
+/**
+ * The polling interval on kernels that cannot report process exits (before Linux 5.3). It is
+ * shorter than the time an engine needs to start another container.
+ */
 const lookMs = 100
 
 export class ContainerEnds {
   readonly #options: ContainerEndsOptions
   readonly #watches = new Map<TaskId, () => void>()
-  /** Until a container was found by its pid, the engine's pids may be those of another namespace. */
+  /**
+   * True once a container has been found by its PID. Until then, the engine's PIDs may belong to
+   * another PID namespace.
+   */
   #arePidsOurs = false
 
   constructor(options: ContainerEndsOptions) {
     this.#options = options
   }
 
-  /** The engine says that this runs. If that is no longer true, `onEnd` is called at once. */
+  /**
+   * Watches a container that the engine reports as running. If it has already exited, `onEnd` is
+   * called immediately.
+   */
   watch(taskId: TaskId, { id, pid }: ContainerStatus): void {
     this.#forget(taskId)
     const onEnd = (): void => this.#options.onEnd(taskId, pid)
@@ -74,7 +83,10 @@ export class ContainerEnds {
   }
 }
 
-/** Needs no descriptor, so that an agent which has none left takes nobody for dead. */
+/**
+ * Reports whether the process has exited. The check needs no file descriptor, so running out of
+ * descriptors cannot make a live process look dead.
+ */
 function isGone(pid: number): boolean {
   return !existsSync(`/proc/${pid}`)
 }

@@ -1,7 +1,10 @@
-// Lease keeper: watches over the node's lease (core/object/lease.ts) by a clock that goes on while
-// the machine is asleep. When the lease ends is also noted in a file, so that an agent that starts
-// knows whether the containers it finds may still run. The file is on a tmpfs, written a few times a
-// second at most, and only while something here runs on the lease; another boot's says nothing.
+// Tracks the node's lease (core/object/lease.ts) with a clock that keeps running while the machine
+// is suspended.
+//
+// The expiry time is also written to a file, so that a restarted agent knows whether existing
+// containers may keep running. The file is on a tmpfs. It is written at most a few times a second,
+// and only while a task depends on the lease. A file from an earlier boot counts as an expired
+// lease.
 
 import { reasonOf } from '../../core/base/error.ts'
 import type { Log } from '../../core/base/log-record.ts'
@@ -14,7 +17,7 @@ import { DurableFiles } from '../storage/durable-files.ts'
 
 export interface LeaseKeeperOptions {
   readonly path: string
-  /** True while something runs on the lease. */
+  /** Reports whether any task depends on the lease. */
   readonly isNeeded: () => boolean
   readonly onRenewed: () => void
   readonly onEnded: () => void
@@ -24,19 +27,26 @@ export interface LeaseKeeperOptions {
 }
 
 export interface LeaseKeeper {
-  /** Says whether the lease of the last agent is still good; call it once, first. */
+  /**
+   * Loads the previous agent's lease and calls `onRenewed` if it is still valid. Call this once,
+   * before any other method.
+   */
   readonly start: () => void
-  /** The cluster has answered what was sent at that time (Clock.bootMs). */
+  /**
+   * Renews the lease after the cluster has responded to a message sent at `sentAtMs`
+   * (Clock.bootMs).
+   */
   readonly renew: (sentAtMs: number, heartbeatMs: number) => void
-  /** How long ago it ended, in milliseconds; 0 while it is good. */
+  /** Returns the milliseconds since the lease expired, or 0 while it is valid. */
   readonly overMs: () => number
   readonly erase: () => void
   readonly close: () => void
 }
 
 /**
- * Timers stand still while the machine is asleep: the clock is looked at so often. Each renewal looks
- * too, so that an agent at rest, renewed every second, is not woken for this.
+ * The longest time between checks of the clock, which are needed because timers stop while the
+ * machine is suspended. Each renewal also checks, so an idle agent that is renewed every second is
+ * not woken for this.
  */
 const lookMsMax = 1_500
 
@@ -93,7 +103,7 @@ export function createLeaseKeeper(options: LeaseKeeperOptions): LeaseKeeper {
   }
 }
 
-/** When the lease ends that the file tells of; one of an earlier boot has ended. */
+/** Parses the expiry time from the lease file. A lease from an earlier boot has expired. */
 function parseEnd(text: string, boot: string): number {
   const [, ofBoot, endsAtMs] = /^(\S*) (\d+(?:\.\d+)?)\n$/.exec(text) ?? []
   if (endsAtMs === undefined) throw new Error(`it reads ${JSON.stringify(text.slice(0, 100))}`)

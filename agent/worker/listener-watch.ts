@@ -1,6 +1,7 @@
-// Listener watch: on which TCP ports containers listen, for host names that name no port. The kernel tells nobody
-// when a program begins to, so it is asked: often while the container is young, then ever more seldom, and no more
-// once there has been one port for a while.
+// Finds the TCP ports on which containers listen, for host name routes that do not specify a port.
+// The kernel sends no event when a program starts listening, so this file polls. It polls often for
+// a new container, slows down over time, and stops once the container has a single port and has
+// been running for a while.
 
 import { formatIp, isLoopback } from '../../core/base/address.ts'
 import { equal } from '../../core/base/equal.ts'
@@ -14,7 +15,7 @@ import type { Clock } from '../base/clock.ts'
 
 export interface ListenerWatchOptions {
   readonly clock: Pick<Clock, 'after' | 'steadyMs'>
-  /** What a container is seen to listen on: at first, and when that is something else. */
+  /** Called with a container's listening ports, initially and whenever they change. */
   readonly onSeen: (container: WatchedContainer, listening: Listening) => void
 }
 
@@ -27,7 +28,10 @@ interface Watch {
 
 const pauseMsMin = 50
 const pauseMsMax = 5_000
-/** While a port is awaited, the pause is this share of the time so far: so much later than its start a task serves. */
+/**
+ * Until a port is found, the polling interval is this fraction of the elapsed time. That limits the
+ * relative delay before a task receives requests.
+ */
 const waitShare = 0.1
 
 export class ListenerWatch {
@@ -38,7 +42,7 @@ export class ListenerWatch {
     this.#options = options
   }
 
-  /** These are all that are watched from now on. `onSeen` is never called from inside. */
+  /** Replaces the set of watched containers. It never calls `onSeen` synchronously. */
   set(containers: readonly WatchedContainer[]): void {
     const pids = new Map(containers.map(({ taskId, pid }) => [taskId, pid]))
     for (const [taskId, { container, cancel }] of this.#watches) {
@@ -78,7 +82,7 @@ export class ListenerWatch {
 }
 
 function readListening(pid: number): Listening | undefined {
-  // The engine and the agent answer for names from inside of the container's namespace.
+  // Ignore the DNS sockets that the engine and the agent open inside the container's namespace.
   const sockets = listeningSockets(pid)?.filter(({ ip }) => !usualResolvers.includes(formatIp(ip)))
   if (sockets === undefined) return undefined
   const portsOf = (isHidden: boolean): readonly number[] => {

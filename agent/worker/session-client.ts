@@ -1,7 +1,8 @@
-// Session client: a node's end of its session. It holds one with some manager, its own first if it is
-// one itself, and moves to another at once when that one goes, or does not answer in time.
+// The node's side of its session with the managers. The node holds one session, with its own
+// manager if it has one. It switches to another manager immediately if the current one disconnects
+// or does not respond in time.
 //
-//   choose a manager --> open --> open, heartbeats --lost, moved, a gap--> choose again
+//   choose a manager --> open --> heartbeats --lost, leader changed, missed message--> choose again
 //        ^                |fails
 //        '--- pause <-----'
 
@@ -28,7 +29,10 @@ import {
 } from '../../net/wire/session-messages.ts'
 import type { Clock } from '../base/clock.ts'
 
-/** The manager in this process. On a manager, the worker holds its session without a connection. */
+/**
+ * The manager in this process. On a manager, the worker holds its session without a network
+ * connection.
+ */
 interface LocalRouter {
   open(nodeId: NodeId, open: SessionOpen): Promise<SessionWelcome>
   heartbeat(nodeId: NodeId, session: string): HeartbeatReply | Promise<HeartbeatReply>
@@ -39,25 +43,37 @@ interface LocalRouter {
 export interface SessionClientOptions {
   readonly ownId: NodeId
   readonly peers: Pick<Peers, 'send' | 'request' | 'peer' | 'heard' | 'isReceiving'>
-  /** The managers, in any order. */
+  /** Returns the IDs of the managers, in any order. */
   readonly managers: () => readonly NodeId[]
-  /** This node's own router while it is a manager. */
+  /** Returns this node's session router, or undefined if this node is not a manager. */
   readonly router: () => LocalRouter | undefined
-  /** What to open with; undefined while it is not known yet. */
+  /**
+   * Returns the contents of the request that opens a session, or undefined if they are not known
+   * yet.
+   */
   readonly openRequest: () => Omit<SessionOpen, 'session' | 'sentAtMs'> | undefined
   readonly onWelcome: (welcome: SessionWelcome) => void
   readonly onAssign: (assignments: Assignments) => void
   readonly onTable: (change: TableChange) => void
-  /** `silentMs`: how long ago the last heartbeat left that was answered. */
+  /**
+   * Called when the session opens or is lost. `silentMs` is the time since the last acknowledged
+   * heartbeat was sent.
+   */
   readonly onReached: (isReached: boolean, silentMs: number) => void
-  /** The cluster has answered, as of what left at that time (Clock.bootMs). */
+  /**
+   * Called when a leader with a quorum has responded to a message sent at `sentAtMs`
+   * (Clock.bootMs).
+   */
   readonly onLease: (sentAtMs: number, heartbeatMs: number) => void
   /**
-   * A manager does not take this node for what it says it is. `isFinal`: the leader has said so, or
-   * it was told that this node runs twice.
+   * Called when a manager rejects this node's identity. `isFinal` means that the rejection is
+   * authoritative, because it came from the leader or because two agents are running as this node.
    */
   readonly onRefused: (manager: NodeId, error: CodedError, isFinal: boolean) => void
-  /** A session could not be opened, or is lost; the next try follows within two seconds. */
+  /**
+   * Called when a session could not be opened or was lost. The next attempt follows within two
+   * seconds.
+   */
   readonly onFailed?: () => void
   readonly clock: Clock
   readonly log: Log
@@ -67,31 +83,46 @@ interface Session {
   readonly id: string
   readonly gateway: NodeId
   seq: number
-  /** Reports that came while it is being opened: they count only once the leader knows of the session. */
+  /**
+   * Reports that arrived while the session was opening. They are held back because the leader drops
+   * reports for unknown sessions.
+   */
   heldReports: Map<TaskId, TaskReport> | undefined
   heldVolumes?: NodeVolumes
 }
 
-/** A lease counts the time that the machine sleeps, a round trip does not. */
+/**
+ * The send time on two clocks. A lease includes time in which the machine was suspended, but a
+ * round trip does not.
+ */
 interface SentAt {
   readonly bootMs: number
   readonly steadyMs: number
 }
 
 const openTimeoutMs = 4_000
-/** It is doubled so often: a manager that a thousand nodes ask at once answers, but late. */
+/**
+ * How often the open timeout is doubled after failures. A manager responds slowly when a thousand
+ * nodes connect at once.
+ */
 const openDoublingsMax = 2
 const pauseMsMin = 50
 const pauseMsMax = 2_000
-/** Half of the usual grace: time is left to open with another manager. */
+/**
+ * The shortest silence after which a manager is abandoned. It is half the default grace period,
+ * which leaves time to switch to another manager.
+ */
 const silenceMsMin = 1_500
-/** On a slow link: so many round trips, as they were lately. */
+/** On a slow link, the allowed silence is this multiple of the recent round-trip time. */
 const silenceRoundTrips = 4
-/** A manager from which other things come may be so late with its answer. */
+/** The timeout for a heartbeat response while other data is still arriving from the manager. */
 const heartbeatTimeoutMs = 10_000
-/** A heartbeat that leaves so much too late is told: something has held up this agent, or its machine. */
+/**
+ * A heartbeat that is sent this much too late is logged, because it shows that the agent or its
+ * machine stalled.
+ */
 const lateMsMin = 500
-/** Without any assignment for so many heartbeats, those that are missing are lost. */
+/** If announced assignments do not arrive within this many heartbeats, they are considered lost. */
 const gapHeartbeats = 10
 
 const readMovedSession = field('moved', 'session', text(64))
@@ -101,13 +132,13 @@ export class SessionClient {
   #isClosed = false
   #session: Session | undefined
   #isOpen = false
-  /** Ends the present wait. */
+  /** Interrupts the current wait. */
   #endWait = (): void => {}
   #failures = 0
-  /** When the last heartbeat left that was answered (Clock.bootMs). */
+  /** The time at which the last acknowledged heartbeat was sent (Clock.bootMs). */
   #answeredAtMs: number
   #roundTripMs = 0
-  /** The last gateway that failed, which is not tried first. */
+  /** The gateway that failed most recently. Other managers are tried first. */
   #avoided: NodeId | undefined
 
   constructor(options: SessionClientOptions) {
@@ -133,7 +164,8 @@ export class SessionClient {
       'session.table': {
         from: ['manager', 'newcomer'],
         handle: (peer, body) => {
-          // One that does not fit makes us open anew, so only the gateway may send it.
+          // Accept table changes only from the gateway, because a change that does not apply forces
+          // a new session.
           if (this.#session?.gateway === peer.nodeId) this.#options.onTable(readTableChange(body))
         },
       },
@@ -144,17 +176,17 @@ export class SessionClient {
     return this.#isOpen
   }
 
-  /** For how long no manager has answered; undefined while the session is open. */
+  /** The time for which no manager has responded. It is undefined while the session is open. */
   get cutOffMs(): number | undefined {
     return this.#isOpen ? undefined : Math.round(this.#options.clock.bootMs() - this.#answeredAtMs)
   }
 
-  /** The manager that the session is held with. */
+  /** The manager that holds the session. */
   get gateway(): NodeId | undefined {
     return this.#isOpen ? this.#session?.gateway : undefined
   }
 
-  /** Begins to look for a manager. */
+  /** Starts connecting to a manager. */
   start(): void {
     void this.#run()
   }
@@ -177,7 +209,7 @@ export class SessionClient {
     this.renew()
   }
 
-  /** What the session was opened with has changed: opens it again. */
+  /** Opens a new session. Call it when the information in the open request has changed. */
   renew(): void {
     this.#avoided = undefined
     this.#failures = 0
@@ -185,7 +217,10 @@ export class SessionClient {
     this.#endWait()
   }
 
-  /** Drops reports while there is no session: the next one opens with all of them. */
+  /**
+   * Sends status reports. Without a session they are dropped, because a new session starts with all
+   * reports.
+   */
   report(reports: readonly TaskReport[], volumes?: NodeVolumes): void {
     const session = this.#session
     if (session === undefined) return
@@ -197,17 +232,20 @@ export class SessionClient {
     if (volumes !== undefined) session.heldVolumes = volumes
   }
 
-  /** The gateway is gone, perhaps. */
+  /** Handles a lost connection to a node, which closes the session if that node is the gateway. */
   peerDown(nodeId: NodeId): void {
     if (this.#session?.gateway !== nodeId) return
     this.#lose(nodeId, 'its connection has ended')
     this.#endWait()
   }
 
-  /** Says good-bye: for good, or until this machine is on again. Throws what the managers say. */
+  /**
+   * Notifies the managers that this node is leaving permanently or shutting down. Throws the
+   * manager's error.
+   */
   async leave({ isShutDown = false } = {}): Promise<void> {
     const gateway = this.#session?.gateway ?? this.#chooseGateway()
-    // Who has said good-bye does not open again.
+    // Close the client first, so that it does not open a new session after leaving.
     this.#session = undefined
     this.close()
     if (gateway === undefined) throw new CodedError('unavailable', 'no manager is known')
@@ -226,7 +264,7 @@ export class SessionClient {
     while (!this.#isClosed) await this.#runSession()
   }
 
-  /** Chooses a manager, and holds a session with it as long as it is good. */
+  /** Chooses a manager and holds a session with it until the session fails. */
   async #runSession(): Promise<void> {
     const gateway = this.#chooseGateway()
     if (gateway === undefined || this.#options.openRequest() === undefined) {
@@ -244,13 +282,16 @@ export class SessionClient {
     } catch (error) {
       if (this.#isClosed) return
       if (!(error instanceof CodedError)) throw error
-      // It was given up meanwhile: what became of it says nothing of the next one.
+      // This session was already abandoned, so its failure must not affect the next one.
       if (this.#session !== session) return
       await this.#failed(gateway, error)
     }
   }
 
-  /** The node's own manager first, then any that is connected. */
+  /**
+   * Chooses this node's own manager if possible, and otherwise prefers a manager that is already
+   * connected.
+   */
   #chooseGateway(): NodeId | undefined {
     const { ownId, peers, clock } = this.#options
     const managers = this.#options.managers().filter((id) => id !== ownId)
@@ -277,8 +318,8 @@ export class SessionClient {
     const heldReports = new Map<TaskId, TaskReport>()
     this.#session = { id, gateway, seq: 0, heldReports }
     let sent: SentAt | undefined
-    // Made when the connection stands, not when it is dialed: a task that ended meanwhile and was
-    // restarted here would else be taken for one that has ended, and be replaced.
+    // Build the request only once the connection is open. Otherwise a task that exited and was
+    // restarted locally during dialing would be reported as exited and be replaced.
     const welcome = await this.#requestOpen(gateway, () => {
       sent = this.#now()
       heldReports.clear()
@@ -339,12 +380,15 @@ export class SessionClient {
     onReached(false, clock.bootMs() - this.#answeredAtMs)
   }
 
-  /** Sends heartbeats until the session is no good any more; does not wait for one answer before the next. */
+  /**
+   * Sends heartbeats until the session fails or is replaced. It does not wait for one response
+   * before sending the next heartbeat.
+   */
   async #hold(session: Session, heartbeatMs: number): Promise<void> {
     const { peers, clock, log } = this.#options
     let failure: unknown
     let complete = { seq: 0, atMs: clock.steadyMs() }
-    // When one would have had to leave, to come in the leader's slot.
+    // The time at which a heartbeat should have been sent to arrive in the leader's slot.
     let slotAtMs: number | undefined
     const sendHeartbeat = async (): Promise<void> => {
       const sent = this.#now()
@@ -372,7 +416,10 @@ export class SessionClient {
     if (this.#session === session && failure !== undefined) throw failure
   }
 
-  /** A connection that is full makes the answer late, and is no reason to go elsewhere. */
+  /**
+   * Sends one heartbeat. A response that is late only because the connection is busy does not cause
+   * a switch to another manager.
+   */
   async #heartbeat({ gateway, id }: Session, heartbeatMs: number): Promise<HeartbeatReply> {
     const { ownId, peers } = this.#options
     const silenceMs = Math.max(silenceMsMin, heartbeatMs, silenceRoundTrips * this.#roundTripMs)
@@ -389,7 +436,10 @@ export class SessionClient {
     }
   }
 
-  /** Calls back when nothing at all has come from the manager for that long; returns how to stop. */
+  /**
+   * Calls `onSilence` if no data at all arrives from the manager for `ms` milliseconds. Returns a
+   * function that stops watching.
+   */
   #watchSilence(gateway: NodeId, ms: number, onSilence: (error: CodedError) => void): () => void {
     const { peers, clock } = this.#options
     let heard = peers.heard(gateway)
@@ -431,7 +481,7 @@ export class SessionClient {
     else peers.send(gateway, 'session.report', message)
   }
 
-  /** True if the whole time has passed. */
+  /** Waits for `ms` milliseconds. Resolves with false if the wait was interrupted. */
   #wait(ms: number): Promise<boolean> {
     if (this.#isClosed) return Promise.resolve(false)
     return new Promise((resolve) => {
@@ -444,7 +494,10 @@ export class SessionClient {
   }
 }
 
-/** A manager's answer that this node is not, or no longer, what it says; also behind a failed dial. */
+/**
+ * Returns the error with which a manager rejected this node's identity, if any. It also searches
+ * the causes of a failed dial.
+ */
 function refusalIn(error: CodedError): CodedError | undefined {
   for (let each: unknown = error; each instanceof CodedError; each = each.cause) {
     if (each.code === 'not-a-member' || each.detail['isExpelled'] === true) return each

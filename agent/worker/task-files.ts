@@ -1,12 +1,12 @@
-// Task files: secrets and configs as files that containers can read. They are only ever in memory:
+// Provides secrets and configs to containers as files. The files exist only in memory:
 //
-//   FOLDER                      a tmpfs of our own, root's alone
-//     TASK                      one folder for each task that has files
+//   DIRECTORY                   a dedicated tmpfs that only root can access
+//     TASK                      one directory for each task that has files
 //       0  1  2                 one file for each reference, with its owner and mode
 //
-// The engine mounts each file into the container, read-only. The tmpfs outlives the agent, as the
-// containers do: one that starts finds the folders of the tasks that still run, and removes the
-// rest. Where no tmpfs can be mounted the task is refused; nothing is written to a disk instead.
+// The engine mounts each file read-only into the container. Like the containers, the tmpfs outlives
+// the agent. A restarted agent keeps the directories of running tasks and removes the rest. If no
+// tmpfs can be mounted, the task is rejected rather than writing its files to disk.
 
 import { chmod, chown, mkdir, readdir, rename, rm, stat, writeFile } from 'node:fs/promises'
 import { join, posix } from 'node:path'
@@ -23,39 +23,45 @@ import { type ContainerRoot, resolvConfPath, type TaskFiles } from '../container
 import { isAbsent } from '../storage/disk.ts'
 
 export interface TaskFilesOptions {
-  /** Where the tmpfs is mounted. One agent alone uses it. */
+  /** The mount point of the tmpfs. It must not be shared with another agent. */
   readonly directory: string
-  /** A secret or config, if it has come to this node. */
+  /** Returns a secret or config, or undefined if this node has not received it. */
   readonly content: (id: FileId) => FileContent | undefined
-  /** What templates may say of this node. */
+  /** Returns the node information that is available to templates. */
   readonly node: () => TemplateHost
   readonly log: Log
 }
 
 export interface HostedTaskFiles extends TaskFiles {
-  /** Removes everything, the tmpfs too: the node leaves its cluster. */
+  /** Removes all files and the tmpfs when the node leaves its cluster. */
   readonly erase: () => Promise<void>
 }
 
-/** Where secrets and configs appear in the container unless their target is a whole path. */
+/**
+ * The directories in which secrets and configs appear in the container, unless their target is an
+ * absolute path.
+ */
 const secretDirectory = '/run/secrets'
 const configDirectory = '/'
-/** Folders that are not whole yet begin so; no task's id does. */
+/** The name prefix of a directory that is still being written. No task ID starts with it. */
 const unfinished = '.'
 
 interface WantedFile {
   readonly id: FileId
   readonly kind: 'secret' | 'config'
   readonly what: string
-  /** The whole path in the container. */
+  /** The absolute path in the container. */
   readonly target: string
   readonly file: FileTarget
 }
 
-/** The files of tasks under `folder`. Nothing is mounted before the first task that has any. */
+/**
+ * Creates the manager of task files in `directory`. The tmpfs is mounted when the first task needs
+ * it.
+ */
 export function createTaskFiles(options: TaskFilesOptions): HostedTaskFiles {
   const { directory, log } = options
-  /** Tasks whose files this process has placed: their containers may not be there yet. */
+  /** Tasks whose files this process has written. Their containers may not exist yet. */
   const placed = new Set<TaskId>()
 
   function mount(): void {
@@ -101,7 +107,7 @@ export function createTaskFiles(options: TaskFilesOptions): HostedTaskFiles {
   }
 }
 
-/** The files that the task's spec asks for, in its order. */
+/** Returns the files that the task's spec references, in the order of the spec. */
 function wantedFiles(task: Task): readonly WantedFile[] {
   const { secrets = [], configs = [] } = task.spec.container
   return [
@@ -136,7 +142,10 @@ function resolverFile(text: string): FilledFile {
   return { what: resolvConfPath, target: resolvConfPath, file, data: Buffer.from(text) }
 }
 
-/** Templates see the other files of the task by the names of their targets, as they are stored. */
+/**
+ * Returns the files with their contents, expanding templates. A template refers to the task's other
+ * files by target name, and sees their unexpanded contents.
+ */
 function filledFiles(
   task: Task,
   wanted: readonly WantedFile[],
@@ -164,7 +173,7 @@ function filledFiles(
   })
 }
 
-/** Whole or not at all: written aside, then given its name. */
+/** Writes a task's files atomically, by filling a temporary directory and renaming it. */
 async function write(
   { directory, root }: { readonly directory: string; readonly root: ContainerRoot },
   task: TaskId,
@@ -179,7 +188,7 @@ async function write(
       await writeFile(path, data, { mode: 0o600, flag: 'wx' })
       const [uid, gid] = [number(what, 'UID', file.uid), number(what, 'GID', file.gid)]
       await chown(path, root.uid + uid, root.gid + gid)
-      // After the owner: a change of owner takes some bits of the mode away.
+      // Set the mode after the owner, because chown clears the setuid and setgid bits.
       await chmod(path, file.mode)
     }
     await rename(aside, join(directory, task))
@@ -194,7 +203,10 @@ function number(what: string, field: 'UID' | 'GID', text: string): number {
   throw new CodedError('invalid-argument', `${what}: ${field} "${text}" is not a number`)
 }
 
-/** Throws where the system cannot say: a second tmpfs over the first would hide what is there. */
+/**
+ * Reports whether a path exists. Other errors are thrown, because treating them as absence could
+ * hide existing files.
+ */
 async function exists(path: string): Promise<boolean> {
   try {
     await stat(path)

@@ -1,6 +1,6 @@
-// Worker host: carries out what the worker machine decides. It runs executor operations, tells the
-// machine how they ended and what containers do, keeps the ports served, and hands reports to the
-// session.
+// Runs the worker machine and performs its effects. The host runs executor operations, passes their
+// results and container events to the machine, updates the published ports, and sends status
+// reports through the session.
 
 import { hasCode, reasonOf } from '../../core/base/error.ts'
 import type { TaskId } from '../../core/base/id.ts'
@@ -29,16 +29,19 @@ import { networksOf, type OverlayKeeper } from '../network/overlay-keeper.ts'
 import { ContainerEnds } from './container-ends.ts'
 import { ListenerWatch } from './listener-watch.ts'
 
-/** What the worker needs of the ingress proxy. */
+/** The parts of the ingress proxy that the worker uses. */
 export interface IngressPort {
   readonly setTable: (rows: readonly ClusterIngressRow[], nodes: readonly MeshNode[]) => void
   readonly setHosts: (table: HostTable) => void
   readonly drain: (taskId: TaskId, deadlineMs: number) => Promise<void>
 }
 
-/** Who measures containers. */
+/** The component that measures the resource usage of containers. */
 export interface UsagePort {
-  /** That of this task has just been started; without one: the engine has said which there are. */
+  /**
+   * Called when a task's container has started. Without an ID, it means that the whole list of
+   * containers should be reread.
+   */
   readonly started: (id?: TaskId) => void
   readonly stopping: (id: TaskId) => void
 }
@@ -51,26 +54,29 @@ export interface WorkerHostOptions {
   readonly overlay: Pick<OverlayKeeper, 'setState' | 'ready' | 'started' | 'ended' | 'engineFound'>
   readonly clock: Clock
   readonly log: Log
-  /** Carries reports to the manager; may drop them when there is no session. */
+  /** Sends reports to the manager. It may drop them while there is no session. */
   readonly report: (reports: readonly TaskReport[], volumes?: NodeVolumes) => void
-  /** Keeps the assignments for a start without a manager. */
+  /** Saves the assignments, so that the node can restart without a manager. */
   readonly store: (memory: WorkerMemory) => void
-  /** What templates may say of this node. */
+  /** Returns the node information that is available to templates. */
   readonly node: () => TemplateHost
-  /** How long ago the lease of this node ended; 0 while it is good. */
+  /** Returns the time since this node's lease expired, or 0 while it is valid. */
   readonly leaseOverMs: () => number
-  /** The engine answers, for the first time or again: it may be another version now. */
+  /** Called whenever the engine becomes reachable. Its version may have changed. */
   readonly onEngine: () => void
   readonly onEngineLost: (reason: string) => void
   readonly onFatal: (error: unknown) => void
 }
 
 /**
- * How long reports that nobody waits for may wait for others. Each costs every manager a sync of its
- * disk; most containers run before this is over, and then one report says it all.
+ * How long non-urgent reports are delayed for batching. Each batch costs every manager a disk sync.
+ * Most containers start within this time, so one report covers all their state changes.
  */
 const reportDelayMs = 1_000
-/** Of the stop grace, what is kept for the container's own stopping after connections have ended. */
+/**
+ * The fraction of the stop grace period that is reserved for stopping the container after its
+ * connections have drained.
+ */
 const stopShare = 0.3
 const retryMsMin = 500
 const retryMsMax = 15_000
@@ -82,14 +88,17 @@ export class WorkerHost {
   readonly #reports = new Map<TaskId, TaskReport>()
   readonly #ends: ContainerEnds
   readonly #listeners: ListenerWatch
-  /** Tasks whose clients are being waited for. */
+  /** Tasks whose client connections are being drained. */
   readonly #draining = new Set<TaskId>()
-  /** All that there are, if managers have not heard that. */
+  /** The complete list of volumes, if it still has to be reported to the managers. */
   #volumes: NodeVolumes | undefined
   #cancelReport: (() => void) | undefined
   #isRelisting = false
   #cancelTimer: (() => void) | undefined
-  /** A container costs some 20 ms in one piece: with many at once heartbeats get their time between them. */
+  /**
+   * Allows one container operation for each event loop iteration. Each blocks for about 20 ms, so
+   * heartbeats must be able to run between them.
+   */
   readonly #turn: () => Promise<void>
   readonly #networkTurn: () => Promise<void>
 
@@ -108,7 +117,7 @@ export class WorkerHost {
     this.#networkTurn = createTurnstile(options.clock, 1)
   }
 
-  /** Watches the executor until closed. */
+  /** Watches the executor's events until `close` is called. */
   start(): void {
     for (const watching of [this.#watch(), this.#watchVolumes()]) {
       watching.catch((error: unknown) => {
@@ -117,59 +126,67 @@ export class WorkerHost {
     }
   }
 
-  /** What the disk remembers; comes before `start`. */
+  /** Restores the state that was saved on disk. Call it before `start`. */
   restore(memory: WorkerMemory): void {
     this.#dispatch({ type: 'restored', nowMs: this.#nowMs(), ...memory })
   }
 
-  /** All tasks, each with what has become of it here. */
+  /** Returns all tasks with their local status. */
   tasks(): readonly Task[] {
     return this.#options.machine.tasks()
   }
 
-  /** A manager is reached, or none has been for so long. */
+  /**
+   * Notifies the machine that a manager is reachable, or that none has responded for `silentMs`.
+   */
   setReached(isReached: boolean, silentMs: number): void {
     if (isReached) this.#dispatch({ type: 'sessionOpened', nowMs: this.#nowMs() })
     else this.#dispatch({ type: 'sessionLost', nowMs: this.#nowMs() - silentMs })
   }
 
-  /** What runs on the node's lease may run, or must stop. */
+  /**
+   * Notifies the machine that the lease was renewed or has expired. Tasks that depend on an expired
+   * lease are stopped.
+   */
   setLease(isGood: boolean): void {
     this.#dispatch({ type: isGood ? 'leaseRenewed' : 'leaseEnded', nowMs: this.#nowMs() })
   }
 
-  /** The manager of this node is locked, or has been opened. */
+  /** Notifies the machine that this node's manager was locked or unlocked. */
   setLocked(isLocked: boolean): void {
     this.#dispatch({ type: 'lockChanged', nowMs: this.#nowMs(), isLocked })
   }
 
   assign(assignments: Assignments): void {
     this.#dispatch({ type: 'assigned', nowMs: this.#nowMs(), assignments })
-    // Containers may have been found before it was known whose they are.
+    // Containers may have been listed before their tasks were known.
     if (assignments.isComplete) this.#options.usage?.started()
   }
 
-  /** What there is to say of all tasks: a session opens with it. */
+  /** Returns the status of all tasks, which is sent when a session opens. */
   reports(): readonly TaskReport[] {
     return this.#options.machine.reports()
   }
 
-  /** Tasks whose containers run. */
+  /** Returns the tasks whose containers are running. */
   running(): readonly RunningTask[] {
     return this.#options.machine.running()
   }
 
-  /** The named volumes that are here; undefined: nobody has looked yet. */
+  /** Returns the named volumes on this node, or undefined if they have not been listed yet. */
   volumes(): NodeVolumes | undefined {
     return this.#options.machine.volumes()
   }
 
-  /** Host names that this node does not answer for by HTTPS, for their keys have not come. */
+  /**
+   * Returns the host names that this node cannot serve over HTTPS because it has not received their
+   * keys.
+   */
   namesWithoutKey(): readonly string[] {
     return this.#options.machine.namesWithoutKey
   }
 
-  /** Gives up what runs; containers are left as they are. */
+  /** Aborts the operations in progress. Containers keep running. */
   close(): void {
     this.#closing.abort()
     this.#ends.close()
@@ -193,7 +210,7 @@ export class WorkerHost {
     this.#setTimer()
   }
 
-  /** One timer, to the time that the machine has named. */
+  /** Sets the single timer for the machine's next deadline. */
   #setTimer(): void {
     this.#cancelTimer?.()
     this.#cancelTimer = undefined
@@ -309,7 +326,10 @@ export class WorkerHost {
     }
   }
 
-  /** The engine did not answer a call though its events have not ended: ask again after a while. */
+  /**
+   * Lists the containers again after a delay. This is needed when an engine call fails while the
+   * event stream stays open.
+   */
   async #relist(): Promise<void> {
     if (this.#isRelisting) return
     this.#isRelisting = true
@@ -318,7 +338,7 @@ export class WorkerHost {
     if (!aborted) await this.#list()
   }
 
-  /** Waits; does not mind being interrupted. */
+  /** Sleeps, and returns early without throwing if the signal is aborted. */
   async #wait(ms: number, signal: AbortSignal): Promise<AbortSignal> {
     await this.#options.clock.sleep(ms, signal).catch(() => undefined)
     return signal
@@ -376,7 +396,8 @@ export class WorkerHost {
       case 'start': {
         await this.#turn()
         const started = await executor.start(this.#expanded(task), signal)
-        // Not behind those that are to start: it runs, and asks for names.
+        // Use a separate queue, because the container is already running and needs DNS before other
+        // containers start.
         await this.#networkTurn()
         this.#follow(task.id, started)
         return { type: 'started', started }
@@ -392,7 +413,7 @@ export class WorkerHost {
     }
   }
 
-  /** The task with the templates of its spec filled in. */
+  /** Returns the task with the templates in its spec expanded. */
   #expanded(task: Task): Task {
     const container = expandContainer(task, this.#options.node())
     return { ...task, spec: { ...task.spec, container } }
@@ -401,14 +422,16 @@ export class WorkerHost {
   #processEnded(taskId: TaskId, pid: number): void {
     const nowMs = this.#nowMs()
     this.#dispatch({ type: 'processEnded', nowMs, taskId, pid })
-    // Datagrams would go on to its address until the grace is over.
+    // Finish draining now, or datagrams would be sent to the old address until the grace period
+    // expires.
     if (this.#draining.has(taskId)) void this.#options.ingress.drain(taskId, nowMs)
   }
 
-  /** A container runs: its end is watched for, and it gets names and VIPs on its networks. */
+  /** Watches a running container for its exit, and provides DNS and VIPs on its networks. */
   #follow(id: TaskId, started: Started | undefined): void {
     if (started === undefined || this.#closing.signal.aborted) return
-    // Our own runtime frees an address only once it has seen the end.
+    // The built-in runtime needs no watch, because it frees an address only after it has seen the
+    // exit.
     if (this.#options.executor.kind === 'docker') this.#ends.watch(id, started.container)
     if (started.endpoints.length === 0) return
     const networks = started.endpoints.map(({ networkId }) => networkId)
@@ -416,10 +439,13 @@ export class WorkerHost {
     this.#options.overlay.started({ id, pid: container.pid, networks, resolvers })
   }
 
-  /** Lets connections finish, then stops the container, both within the stop grace. */
+  /**
+   * Drains the task's connections and then stops its container, both within the stop grace period.
+   */
   async #stop(task: Task, signal: AbortSignal): Promise<void> {
     const { clock, executor, ingress } = this.#options
-    // When the lease is over the time to stop runs already, whether or not we were awake.
+    // The grace period started when the lease expired, even if the machine was suspended at that
+    // time.
     const lateMs = isLeased(task) ? this.#options.leaseOverMs() : 0
     const graceMs = Math.max(0, stopGraceMsOf(task) - lateMs)
     const beganMs = clock.steadyMs()

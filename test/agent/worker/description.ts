@@ -1,4 +1,4 @@
-// What a worker says of itself when it opens a session, where that does not matter.
+// A node description for tests that open a session but do not depend on its contents.
 
 export const description = {
   hostname: 'w',

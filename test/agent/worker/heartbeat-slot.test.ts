@@ -1,5 +1,5 @@
-// When the heartbeats of a cluster come to its leader: routers and clients that call each other, on a clock that the
-// test moves.
+// Tests when a cluster's heartbeats arrive at the leader. Session routers and clients call each
+// other directly and use a manual clock.
 
 import t, { type Test } from 'tap'
 import type { Clock } from '../../../agent/base/clock.ts'
@@ -16,13 +16,16 @@ import { description } from './description.ts'
 const slotAtMs = 120
 
 interface Seen {
-  /** When in the last second the leader was asked. */
+  /** The times within the last second at which the leader received a request. */
   readonly askedAtMs: readonly number[]
-  /** The longest time for which it did not hear of a node. */
+  /** The longest time for which the leader did not hear from a node. */
   readonly silentMsMax: number
 }
 
-/** Node 1 leads, 2 and 3 follow; workers have `gateways`. They begin 137 ms after each other, and go on for 15 s. */
+/**
+ * Runs a cluster for 15 s in which node 1 is the leader and nodes 2 and 3 are followers. `gateways`
+ * lists each worker's manager. The nodes start 137 ms apart.
+ */
 async function play(t: Test, gateways: readonly number[]): Promise<Seen> {
   const manual = manualClock()
   const clock: Clock = {

@@ -1,5 +1,5 @@
-// Sessions over TCP on loopback: two managers, of which one leads, and a worker that knows both. What
-// the leader's machine would get is recorded; the test says who leads.
+// Tests sessions over loopback TCP with two managers and one worker. The test chooses the leader
+// and records the events that its machine would receive.
 
 import { connect, createServer, type Socket } from 'node:net'
 import t, { type Test } from 'tap'
@@ -36,19 +36,19 @@ interface Manager {
 interface Stage {
   readonly managers: readonly [Manager, Manager]
   readonly client: SessionClient
-  /** The worker's. */
+  /** The worker's peer connections. */
   readonly peers: Peers
-  /** How its tasks stand. */
+  /** The status of the worker's tasks. */
   reports: readonly TaskReport[]
   readonly assigned: Assignments[]
   readonly reached: boolean[]
   readonly leases: number[]
-  /** Indexes of the member tables that it got. */
+  /** The indexes of the member tables that the worker received. */
   readonly tables: number[]
   readonly expelled: string[]
-  /** How late heartbeats were, as it was logged. */
+  /** The logged lateness of heartbeats. */
   readonly lateMs: unknown[]
-  /** Messages to the worker are lost from here on. */
+  /** While this is set, assignments to the worker are dropped. */
   isLossy: boolean
   readonly lead: (index: 0 | 1) => void
 }
@@ -142,7 +142,7 @@ async function openStage(t: Test): Promise<Stage> {
   const client = new SessionClient({
     ownId: nodeIdOf(9),
     peers,
-    // The follower alone, so that what the leader says takes the longer way.
+    // The worker uses only the follower, so that the leader's messages must be relayed.
     managers: () => [nodeIdOf(2)],
     router: () => undefined,
     openRequest: () => ({
@@ -240,7 +240,8 @@ t.test('a member table counts only from the manager that holds the session', asy
       signature,
     })
   tell(other, 7)
-  // Messages of one connection come in order: this one is answered behind it.
+  // Messages on one connection arrive in order, so the table has arrived once this request
+  // completes.
   await other.peers.request(nodeIdOf(9), 'nothing', {}, { timeoutMs }).catch(() => undefined)
   tell(gateway, 8)
   await waitFor({ what: 'a table', timeoutMs }, () => stage.tables.length > 0)
@@ -253,7 +254,7 @@ t.test('what is reported while a session is being opened is not lost', async (t)
   stage.lead(0)
   stage.client.start()
   const status = { state: 'running', atMs: 1, message: 'started' } as const
-  // At each moment until the session stands, and after.
+  // Send reports continuously until the session is open, and once more afterwards.
   let count = 0
   await waitFor({ what: 'session', timeoutMs, everyMs: 1 }, () => {
     count += 1
@@ -276,7 +277,8 @@ t.test(
     const stage = await openStage(t)
     const [leader, gateway] = stage.managers
     stage.lead(0)
-    // A long way to the gateway: the first connection is carried on when the test says so.
+    // Simulate a slow link with a proxy that forwards the first connection only when the test
+    // allows it.
     const knocking = Promise.withResolvers<Socket>()
     const door = createServer((socket) => knocking.resolve(socket))
     t.teardown(() => door.close())
@@ -307,7 +309,7 @@ t.test('another leader gets the session at once, and the reports with it', async
   await waitFor({ what: 'session with the next', timeoutMs }, () => opened(two).length === 1)
   two.router.assign(nodeIdOf(9), { ...nothing, isComplete: true })
   await waitFor({ what: 'its word', timeoutMs }, () => stage.assigned.length === 1)
-  // The old leader may still send something: it does not count.
+  // The old leader may still send an assignment, which must be ignored.
   one.router.assign(nodeIdOf(9), nothing)
   t.equal(stage.reached.filter((isReached) => !isReached).length, 0, 'nobody was cut off')
 })
