@@ -1,9 +1,10 @@
-// A node gets an address for a standalone container on a cluster network by asking any manager, which forwards the
-// request to the leader. The response has everything needed to join the network. A repeated request for the same
-// container returns the same address, so a lost response is harmless.
+// A node gets an address for a standalone container on a cluster network by asking any manager,
+// which forwards the request to the leader. The response has everything needed to join the network.
+// A repeated request for the same container returns the same address, so a lost response is
+// harmless.
 //
 //   node --network.attach--> manager --command--> leader
-//        <-- id, addresses, facts of the network --'
+//        <-- ID, addresses, network configuration --'
 
 import { hostMac } from '../../core/base/address.ts'
 import { CodedError } from '../../core/base/error.ts'
@@ -31,20 +32,20 @@ import type { Clock } from '../base/clock.ts'
 import { askManagers } from '../peers/ask-managers.ts'
 
 export interface AttachRequest {
-  /** Id or name of the network. */
+  /** The ID or name of the network. */
   readonly network: string
   /** The engine's container ID, or any stable string if the container does not exist yet. */
   readonly containerId: string
   /** The name by which other containers resolve this one, or '' if it has none yet. */
   readonly name: string
   readonly aliases: readonly string[]
-  /** Addresses that the user asks for, without prefix length. */
+  /** The addresses that the user requested, without a prefix length. */
   readonly wanted: readonly string[]
 }
 
 export interface Attached {
   readonly id: AttachmentId
-  /** CIDR, IPv4 first. */
+  /** The addresses in CIDR notation, with IPv4 first. */
   readonly addresses: readonly string[]
   readonly network: OverlayNetwork
 }
@@ -61,15 +62,16 @@ export interface AttachmentsOptions {
   readonly ownId: NodeId
   readonly peers: Pick<Peers, 'request' | 'peer'>
   readonly managers: () => readonly NodeId[]
-  /** This node's own client of the leader, while it is a manager. */
+  /** Returns this node's leader client, or undefined if this node is not a manager. */
   readonly leaderClient: () => Leader | undefined
   readonly clock: Pick<Clock, 'steadyMs'>
 }
 
 export interface Attachments {
   /**
-   * Throws not-found, permission-denied (not attachable), resource-exhausted, conflict (address in
-   * use), no-leader, unavailable.
+   * Allocates addresses for a container. Throws `not-found`, `permission-denied` (the network is
+   * not attachable), `resource-exhausted`, `conflict` (the address is in use), `no-leader` or
+   * `unavailable`.
    */
   readonly attach: (request: AttachRequest) => Promise<Attached>
   readonly update: (change: AttachmentChange) => Promise<void>

@@ -1,13 +1,15 @@
-// Container DNS: names in one container. A DNS server and the maps of VIPs, placed into its network namespace from
-// outside, and kept as the networks' state says.
+// Provides DNS and virtual IPs (VIPs) to one container. The agent installs a DNS server and
+// nftables VIP maps in the container's network namespace from outside, and keeps them in sync with
+// the state of the networks.
 //
-//   attach:  sockets on 127.0.0.53, redirect to them, maps      one synchronous visit
-//   update:  a batch of changes, then the flows of who is gone  two more
-//   detach:  all of it removed
+//   attach:  open sockets on 127.0.0.53, add the DNS redirect and the maps (one synchronous step)
+//   update:  apply a batch of changes, then delete flows to removed tasks (two steps)
+//   detach:  remove everything
 //
-// Four descriptors stay open: the namespace, two sockets, and the socket to netfilter, whose closing
-// makes the kernel wait until all processors have seen the last change (some 10 ms). Where nf_tables is missing there is
-// neither redirect nor map: the sockets then have port 53, and services are answered by their tasks.
+// Four descriptors stay open: the namespace, two DNS sockets and a netfilter socket. The netfilter
+// socket is kept because closing it makes the kernel wait until all CPUs have seen the last change
+// (about 10 ms). Without nf_tables there is no redirect and there are no maps. The sockets then
+// listen on port 53, and service names resolve to task addresses.
 
 import { existsSync } from 'node:fs'
 import { parseIp } from '../../core/base/address.ts'
@@ -44,35 +46,39 @@ import { strayFlows } from '../../net/vip/vip-flows.ts'
 import { removeVips, vipBatch } from '../../net/vip/vip-rules.ts'
 import { vipStep } from '../../net/vip/vip-step.ts'
 
-/** Where a container is, and what it is on. */
+/** A container's network namespace, networks and DNS settings. */
 export interface ServicePlace {
-  /** Id of the task, or of the attachment: the id of its endpoints. */
+  /** The ID of the task or attachment, which is also the ID of its endpoints. */
   readonly taskId: string
-  /** Path of its network namespace: "/proc/PID/ns/net". */
+  /** The path of the container's network namespace, such as "/proc/PID/ns/net". */
   readonly netns: string
   readonly networks: readonly NetworkId[]
   /**
-   * Resolvers that the container was given (`--dns`) for foreign names; they are asked from its
-   * namespace. Without, or if all of them are ourselves, the host's are asked.
+   * The container's own resolvers for external names (`--dns`). They are queried from its
+   * namespace. The host's resolvers are used if there are none, or if all of them point back to
+   * this agent.
    */
   readonly resolvers?: readonly string[]
-  /** Domains that its short names are looked for in (`--dns-search`). Absent: the host's. */
+  /** The search domains for short names (`--dns-search`). The default is the host's list. */
   readonly search?: readonly string[]
-  /** It is on networks of the engine's own too, whose names only the engine's resolver knows. */
+  /**
+   * Whether the container is also on local engine networks, whose names only the engine's resolver
+   * knows.
+   */
   readonly hasEngineNames?: boolean
 }
 
 export interface ContainerDnsOptions {
   readonly place: ServicePlace
   readonly state: OverlayState
-  /** The VIPs of a network, as the newest state has them. */
+  /** Returns the current VIPs of a network. */
   readonly planOf: (id: NetworkId) => VipPlan
   readonly log: Log
-  /** Makes the function that answers what is asked here. */
+  /** Creates the function that responds to this container's DNS queries. */
   readonly respond: (view: () => ZoneView) => DnsResponder
 }
 
-/** Bound, for serveDns. */
+/** The bound sockets that are passed to `serveDns`. */
 export interface DnsSockets {
   readonly datagramFd: number
   readonly streamFd: number
@@ -84,24 +90,31 @@ export class ContainerDns {
   readonly #log: Log
   readonly #planOf: ContainerDnsOptions['planOf']
   readonly #namespace: number
-  /** For nftables and conntrack. */
+  /** The netlink socket for nftables and conntrack. */
   readonly #netfilter: NetlinkSocket | undefined
   readonly #server: DnsServer
   #networks: readonly NetworkState[]
-  /** What the namespace's maps hold, for each of its networks; undefined: nobody knows, or there are none. */
+  /**
+   * The contents of the VIP maps for each network. It is undefined if the maps are missing or their
+   * contents are unknown.
+   */
   #plans: readonly VipPlan[] | undefined
-  /** Flows to tasks that are gone, not forgotten yet. */
+  /** Conntrack flows to removed tasks that still have to be deleted. */
   #stale: readonly FlowFilter[] = []
-  /** Gateways whose port 53 is ours in the namespace; undefined: there is no redirect. */
+  /**
+   * The gateway addresses whose port 53 is redirected to this server. It is undefined if there is
+   * no redirect.
+   */
   #gateways: readonly string[] | undefined
-  /** What was refused last, and why. */
+  /** The last error message for each kind of operation. */
   readonly #refusals = new Map<string, string>()
   #isStopped = false
   #isClosed = false
 
   /**
-   * Enters the namespace and puts all in place, but for what nftables refuses there. Throws with
-   * the errno (ENOENT: no such namespace; EPERM) and leaves nothing open then.
+   * Enters the namespace and installs the DNS server, the redirect and the maps. An nftables
+   * failure is only logged. Other failures throw with the errno (ENOENT if the namespace does not
+   * exist, or EPERM) and leave nothing open.
    */
   constructor(options: ContainerDnsOptions) {
     const { place, state, log } = options
@@ -126,19 +139,22 @@ export class ContainerDns {
     }
   }
 
-  /** What is known here at this moment. Maps that do not stand are no reason to wait. */
+  /**
+   * Returns the data from which DNS queries are currently answered. Queries do not wait for missing
+   * VIP maps.
+   */
   view(): ZoneView {
     return { networks: this.#networks, hasVips: this.hasVips }
   }
 
-  /** The maps stand, and are as the state wants them. */
+  /** Whether the VIP maps are installed and up to date. */
   get hasVips(): boolean {
     return this.#plans !== undefined
   }
 
   /**
-   * A UDP socket in the namespace, bound to the host's address, that the redirect lets pass; who
-   * asks for it closes it.
+   * Opens a UDP socket in the namespace that is bound to `host` and bypasses the DNS redirect. The
+   * caller must close it.
    */
   openDatagramFd(host: string): number {
     if (this.#isStopped) throw new CodedError('unavailable', 'the container was detached')
@@ -146,21 +162,21 @@ export class ContainerDns {
     return inNamespace(this.#namespace, () => openUdpSocket(address))
   }
 
-  /** There are flows to be forgotten. */
+  /** Whether any flows to removed tasks still have to be deleted. */
   get hasStaleFlows(): boolean {
     return this.#stale.length > 0
   }
 
   /**
-   * Forgets the flows to tasks that are gone. Where there are any it takes the kernel some milliseconds, more than all
-   * else, so that it is a step of its own: do it soon after each update. False where that was refused,
-   * which is logged: do it again later.
+   * Deletes the conntrack flows to removed tasks. This is a separate step because it takes the
+   * kernel several milliseconds, longer than the rest of an update. Call it soon after each update.
+   * On failure it logs the error and returns false, and the caller should retry later.
    */
   forgetFlows(): boolean {
     const filters = this.#stale
     this.#stale = []
     if (this.#isStopped || filters.length === 0) return true
-    // Who has come back meanwhile keeps what it has been given since.
+    // Keep the flows of a task that has become a backend again in the meantime.
     const isGone = ({ originalDestination = '', replySource = '' }: FlowFilter): boolean =>
       this.#plans?.some((plan) => plan.get(originalDestination)?.backends.includes(replySource)) !==
       true
@@ -172,8 +188,8 @@ export class ContainerDns {
   }
 
   /**
-   * Brings redirect and maps to a new state of the networks. What nftables refuses is logged and
-   * tried again at the next call.
+   * Updates the redirect and the VIP maps to match the new state. An nftables failure is logged and
+   * retried on the next call.
    */
   update(state: OverlayState): void {
     const networks = networksOf(this.place, state)
@@ -187,8 +203,9 @@ export class ContainerDns {
   }
 
   /**
-   * Closes the sockets, and removes redirect and maps from a container that goes on. Those of one
-   * that has ended go with its namespace, and nobody waits for that. Safe to call twice.
+   * Closes the sockets and, if the container is still running, removes the redirect and the maps.
+   * The rules of a container that has exited disappear with its namespace. It is safe to call this
+   * twice.
    */
   detach(): void {
     this.#stop(existsSync(this.place.netns) ? [...removeRedirect, ...removeVips] : [])
@@ -196,14 +213,15 @@ export class ContainerDns {
   }
 
   /**
-   * Stops answering, for an agent that ends while the container goes on: the maps stay, for the
-   * flows. Then leave; many do the one first and then the other, and wait for the kernel once.
+   * Stops serving DNS when the agent exits but the container keeps running. The maps stay so that
+   * traffic continues. Call `leave` afterwards. Stopping all containers before leaving any of them
+   * means waiting for the kernel only once.
    */
   stop(): void {
     this.#stop(removeRedirect)
   }
 
-  /** Stops, and closes what is left. Safe to call twice. */
+  /** Stops serving DNS and closes the remaining descriptors. It is safe to call this twice. */
   leave(): void {
     this.#stop(removeRedirect)
     this.#closeInside()
@@ -225,7 +243,8 @@ export class ContainerDns {
     closeNamespace(this.#namespace)
   }
 
-  // in the namespace
+  // Opens the DNS sockets and installs the redirect and the maps. Falls back to port 53 if the
+  // redirect fails.
 
   #enter(): DnsSockets {
     const open = (port: number): DnsSockets =>
@@ -252,7 +271,10 @@ export class ContainerDns {
     return isDone
   }
 
-  /** None where the engine's resolver, which asks them, is asked by us: that would be a loop. */
+  /**
+   * Returns the gateways to redirect. There are none if queries are forwarded to the engine's
+   * resolver, because that resolver queries the gateways and would create a loop.
+   */
   #redirectedGateways(): readonly string[] {
     return this.place.hasEngineNames === true ? [] : gatewaysOf(this.#networks)
   }
@@ -277,7 +299,7 @@ export class ContainerDns {
     this.#plans = isDone ? next : undefined
   }
 
-  /** Anew, whatever was there. */
+  /** Recreates the VIP maps from scratch, replacing any existing maps. */
   #makeMaps(plans: readonly VipPlan[]): void {
     this.#run(vipBatch(undefined, plans))
     inNamespace(this.#namespace, () => {
@@ -294,7 +316,9 @@ export class ContainerDns {
     throw new CodedError('unavailable', 'this kernel has no nf_tables; load or build it in')
   }
 
-  /** False for what was refused, which is logged once for each reason. */
+  /**
+   * Runs an operation and returns false if it fails. The same error is not logged twice in a row.
+   */
   #try(what: string, act: () => void): boolean {
     try {
       act()
@@ -311,7 +335,10 @@ export class ContainerDns {
   }
 }
 
-/** The namespace, and a socket to netfilter in it. Throws with the errno and leaves nothing open. */
+/**
+ * Opens the namespace and a netfilter socket inside it. On failure it throws with the errno and
+ * leaves nothing open.
+ */
 function openInside(path: string): {
   readonly namespace: number
   readonly netfilter: NetlinkSocket | undefined
@@ -325,7 +352,7 @@ function openInside(path: string): {
   }
 }
 
-/** Undefined where the kernel does not even have such a socket. */
+/** Opens a netfilter socket, or returns undefined if the kernel does not support it. */
 function openNetfilter(): NetlinkSocket | undefined {
   try {
     return new NetlinkSocket(NETLINK_NETFILTER)
@@ -336,8 +363,8 @@ function openNetfilter(): NetlinkSocket | undefined {
 }
 
 /**
- * Opens both in the thread's present namespace, bound whether or not the address is there yet. Throws
- * with the errno and leaves nothing open.
+ * Opens the UDP and TCP sockets in the thread's current namespace. The address does not have to
+ * exist yet. On failure it throws with the errno and leaves nothing open.
  */
 export function openDnsSockets(at: SocketAddress): DnsSockets {
   const address = { ...at, isFreeBind: true }
@@ -354,7 +381,7 @@ function networksOf({ networks }: ServicePlace, state: OverlayState): readonly N
   return networks.flatMap((id) => state.networks.get(id) ?? [])
 }
 
-/** The IPv4 gateways of networks. */
+/** Returns the IPv4 gateway addresses of the networks. */
 export function gatewaysOf(networks: readonly NetworkState[]): readonly string[] {
   return [...new Set(networks.flatMap(({ network }) => gatewaysOfOne(network)))]
 }

@@ -1,15 +1,15 @@
-// Container services: names and VIPs on this node, for each container that is on an overlay
-// network. The one state of the networks goes to all of them.
+// Provides DNS and virtual IPs (VIPs) to every container on this node that is attached to an
+// overlay network. All containers share one copy of the network state.
 //
 //   overlay keeper --attach, detach, setState--> ContainerDns, one for each namespace
 //                                            \-> GatewayDns, at each network's gateway
 //
-//   question in a namespace                      --> its container's zone
-//   question at a gateway, from an address there --> the same; until that container is attached,
-//                                                    a VIP is held, up to 0.5 s
+// A query inside a namespace is answered from that container's zone. A query at a gateway is
+// answered from the zone of the container that has the source address. Until that container is
+// attached, a response that contains a VIP is delayed for up to 0.5 s.
 //
-// All that is placed in a namespace is changed in the same step as what is answered there, so no
-// container hears of a VIP for which it has no map.
+// A namespace's maps and its DNS records change in the same step, so a container never resolves a
+// VIP for which it has no map.
 
 import { defined } from '../../core/base/defined.ts'
 import { CodedError, hasCode } from '../../core/base/error.ts'
@@ -29,30 +29,37 @@ import { ContainerDns, gatewaysOf, type ServicePlace } from './container-dns.ts'
 import { GatewayDns } from './gateway-dns.ts'
 import { hostResolvConf } from './host-resolvers.ts'
 
-/** How often what the kernel refused is tried again, when nothing else changes. */
+/** The interval at which failed kernel operations are retried if nothing else changes. */
 const retryMs = 5_000
-/** For so long flows are forgotten in one more namespace, before other work has its turn. */
+/**
+ * After deleting flows for this long, the loop yields to other work before it continues with the
+ * next namespace.
+ */
 const forgettingMsMax = 2
 
 export interface ContainerServices {
   /**
-   * Puts names and VIPs into a container's namespace, also after an earlier agent; a second time
-   * for the same task means a new namespace or other networks. Throws with the errno, and then
-   * nothing is attached; for want of descriptors or memory it is tried again every few seconds.
+   * Installs DNS and VIPs in a container's namespace, replacing anything that an earlier agent left
+   * there. Call it again if the task's namespace or networks change. On failure it throws with the
+   * errno and attaches nothing. If descriptors or memory ran out, it also retries every few
+   * seconds.
    */
   readonly attach: (place: ServicePlace) => Promise<void>
-  /** Takes them away again. Fine for a task that is not attached. */
+  /** Removes DNS and VIPs from a container. Does nothing if the task is not attached. */
   readonly detach: (taskId: string) => void
-  /** What the networks are now; when it returns, all namespaces have it. */
+  /** Applies a new network state. All namespaces are up to date when this function returns. */
   readonly setState: (state: OverlayState) => void
-  /** Ends the service. Maps stay in the namespaces, for the flows of containers that live on. */
+  /**
+   * Stops serving DNS. The VIP maps stay in the namespaces so that running containers keep their
+   * connections.
+   */
   readonly close: () => Promise<void>
 }
 
 export interface ContainerServicesOptions {
   readonly clock: Clock
   readonly log: Log
-  /** Where the host's resolvers stand (default: /etc/resolv.conf). */
+  /** The path of the host's resolver configuration (default: /etc/resolv.conf). */
   readonly resolvConf?: string
 }
 
@@ -68,10 +75,10 @@ export function createContainerServices(options: ContainerServicesOptions): Cont
 
 type Asking = Pick<ServicePlace, 'taskId' | 'resolvers' | 'search' | 'hasEngineNames'>
 
-/** Of a container, these lead to us. */
+/** Resolver addresses that are redirected to this agent inside a container. */
 const redirected: ReadonlySet<string> = new Set(usualResolvers)
 
-/** A container that asks at a gateway, and is not attached yet. */
+/** A container that sends queries to a gateway before it is attached. */
 interface UnattachedContainer {
   readonly respond: DnsResponder
   readonly isAttached: PromiseWithResolvers<void>
@@ -84,7 +91,7 @@ class NodeServices {
   readonly #forwarder: Forwarder
   readonly #hostResolvConf: () => ResolvConf
   readonly #containers = new Map<string, ContainerDns>()
-  /** Those that could not be attached yet. */
+  /** Containers that could not be attached yet and will be retried. */
   readonly #waiting = new Map<string, ServicePlace>()
   readonly #unattached = new Map<string, UnattachedContainer>()
   readonly #vips = new Map<NetworkId, NetworkVips>()
@@ -107,7 +114,7 @@ class NodeServices {
   }
 
   attach(place: ServicePlace): void {
-    // What the namespace holds is made anew in one step; there is no need to take it away before.
+    // The namespace's rules are replaced in one step, so they do not have to be removed first.
     this.#containers.get(place.taskId)?.leave()
     this.#containers.delete(place.taskId)
     this.#waiting.delete(place.taskId)
@@ -190,12 +197,12 @@ class NodeServices {
       this.#open(place)
     } catch (error) {
       if (!(error instanceof CodedError)) throw error
-      // For any other reason it would fail for ever: mostly the container is gone.
+      // Other errors are permanent. They usually mean that the container no longer exists.
       if (hasCode(error, 'unavailable')) this.#waiting.set(place.taskId, place)
     }
   }
 
-  /** One namespace after the other, with other work between those that take long. */
+  /** Deletes stale flows one namespace at a time, and yields to other work if that takes long. */
   #forgetSoon(): void {
     this.#cancelForgetting?.()
     this.#cancelForgetting = undefined
@@ -209,7 +216,7 @@ class NodeServices {
     })
   }
 
-  // questions
+  // Creates the DNS responder for one container.
 
   #makeResponder(asker: Pick<Asker, 'view' | 'whenVipsStand'>, place: Asking): DnsResponder {
     const whole: Asker = {
@@ -229,8 +236,9 @@ class NodeServices {
   }
 
   /**
-   * The engine's resolver for a container that is on the engine's networks too; then those it was
-   * given, else the host's; never ourselves, which would be a loop.
+   * Returns the upstream resolvers for a container. The engine's resolver comes first if the
+   * container is also on engine networks. The container's own resolvers follow, or the host's if it
+   * has none. This agent's addresses are excluded to prevent loops.
    */
   #resolversFor({ taskId, resolvers = [], hasEngineNames = false }: Asking): readonly Resolver[] {
     const gateways = allGateways(this.#state)
@@ -248,8 +256,8 @@ class NodeServices {
   }
 
   /**
-   * What answers the container that an endpoint at a gateway belongs to. Who asks there may be the
-   * engine's resolver, so that one is not asked back.
+   * Returns the responder for queries that an endpoint sends to a gateway. These queries may come
+   * from the engine's resolver, so they are never forwarded to it.
    */
   #responderOf(id: string): DnsResponder {
     const known = this.#unattached.get(id)
@@ -277,7 +285,10 @@ const allGateways = memoized(
   ({ networks }: OverlayState) => new Set(gatewaysOf([...networks.values()])),
 )
 
-/** False for a container that is on internal networks alone: nothing of it goes outside. */
+/**
+ * Reports whether the container may reach external networks. Returns false if all of its networks
+ * are internal.
+ */
 function hasOutside({ networks }: ZoneView): boolean {
   return networks.length === 0 || networks.some(({ network }) => !network.isInternal)
 }

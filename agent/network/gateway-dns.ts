@@ -1,8 +1,8 @@
-// Gateway DNS: on each overlay network this host's own address there answers DNS too, for
-// containers that are not attached yet, or cannot be: Docker's resolver asks it.
+// Serves DNS at this host's gateway address on each overlay network. Docker's resolver sends
+// queries there for containers that are not attached yet or cannot be attached.
 //
-// Only endpoints of the network are answered, known by their source address, which the bridge does
-// not let others use; nobody else gets an answer.
+// The server responds only to endpoints of the network. It identifies them by source address, which
+// the bridge protects against spoofing.
 
 import { formatIp, parseIp } from '../../core/base/address.ts'
 import { CodedError } from '../../core/base/error.ts'
@@ -16,14 +16,14 @@ import { gatewaysOf, openDnsSockets } from './container-dns.ts'
 
 export interface GatewayDnsOptions {
   readonly log: Log
-  /** What answers the container of an endpoint, by the endpoint's id. */
+  /** Returns the responder for the container with this endpoint ID. */
   readonly responderOf: (id: string) => DnsResponder
 }
 
 export class GatewayDns {
   readonly #options: GatewayDnsOptions
   readonly #servers = new Map<string, DnsServer>()
-  /** Gateways that could not be bound, which is in the log. */
+  /** Gateway addresses that could not be bound and whose failure has already been logged. */
   readonly #refused = new Set<string>()
   #networks: OverlayState['networks'] = new Map()
 
@@ -31,7 +31,10 @@ export class GatewayDns {
     this.#options = options
   }
 
-  /** Serves at the gateways of these networks and no others. One that is taken is logged once. */
+  /**
+   * Starts and stops servers so that exactly the gateways of these networks are served. An address
+   * that is already in use is logged once.
+   */
   update({ networks }: OverlayState): void {
     this.#networks = networks
     const wanted = new Map<string, NetworkId>()
@@ -58,7 +61,7 @@ export class GatewayDns {
     const respond = (query: Uint8Array, client: DnsClient): ReturnType<DnsResponder> =>
       this.#respond(id, query, client)
     try {
-      // The bridge may get its address later.
+      // The bridge does not need to have this address yet.
       const sockets = openDnsSockets({ host: gateway, port: dnsPort })
       this.#servers.set(gateway, serveDns({ ...sockets, respond, log: this.#options.log }))
       this.#refused.delete(gateway)
@@ -82,7 +85,7 @@ export class GatewayDns {
 
 const byAddress = new WeakMap<NetworkState, ReadonlyMap<string, string>>()
 
-/** The id of the endpoint with that address. */
+/** Returns the ID of the endpoint that has this address. */
 function endpointAt(network: NetworkState, address: string): string | undefined {
   let ids = byAddress.get(network)
   if (ids === undefined) {

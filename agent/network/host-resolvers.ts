@@ -1,5 +1,5 @@
-// Host resolvers: the resolv.conf of this host as it is at the time: read again when the file has changed, which is
-// looked at no more than once a second.
+// Provides the current contents of the host's resolv.conf. The file is checked for changes at most
+// once a second.
 
 import { readFileSync, statSync } from 'node:fs'
 import { noResolvConf, parseResolvConf, type ResolvConf } from '../../net/dns/resolv-conf.ts'
@@ -7,12 +7,15 @@ import { noResolvConf, parseResolvConf, type ResolvConf } from '../../net/dns/re
 const lookMs = 1_000
 
 export interface HostResolversOptions {
-  /** Default: /etc/resolv.conf. */
+  /** The path of the file (default: /etc/resolv.conf). */
   readonly path?: string
   readonly steadyMs: () => number
 }
 
-/** A function that returns its content; nothing while it cannot be read. */
+/**
+ * Returns a function that returns the parsed file, or an empty configuration while the file is
+ * unreadable.
+ */
 export function hostResolvConf(options: HostResolversOptions): () => ResolvConf {
   const { path = '/etc/resolv.conf', steadyMs } = options
   let lookedAtMs = Number.NEGATIVE_INFINITY

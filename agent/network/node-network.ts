@@ -1,22 +1,29 @@
-// Node network: what a node reports of the networks around it, read from the kernel.
+// Reads this node's addresses and routes from the kernel, so that the node can report them to the
+// managers.
 //
-// Its routes are what the allocator keeps off, so that an overlay never hides a network that the
-// node is on; what the agent has made itself is none of them.
+// The subnet allocator avoids the reported routes, so that an overlay never hides a network that
+// the node is connected to. Routes of the agent's own overlay devices are excluded.
 
 import type { NetworkDescription, NodeRoute } from '../../core/object/node.ts'
 import { Netlink } from '../../net/linux/netlink/netlink.ts'
 import { type Route, RT_TABLE_MAIN } from '../../net/linux/netlink/route.ts'
 import { isOverlayLink } from './overlay-links.ts'
 
-/** More would not make a node easier to find. */
+/** The most addresses that a node reports. More addresses would not make it easier to reach. */
 const addressesMax = 8
-/** Bridges of containers, Docker's and ours: their addresses mean something else on every node. */
+/**
+ * Matches the container bridges of Docker and Skep. Their addresses are only meaningful on the
+ * local node.
+ */
 const engineLinks = /^(docker\d+|br-[0-9a-f]{12}|docker_gwbridge|skep\d+)$/
 
-/** Reads it anew. Throws unavailable where the kernel has no netlink. */
+/**
+ * Reads the node's current addresses and routes. Throws `unavailable` if the kernel does not
+ * support netlink.
+ */
 export function readNodeNetwork(
   facts: Pick<NetworkDescription, 'port' | 'hasAes' | 'missing' | 'dataPathAddress'> & {
-    /** Its advertised address, without port. */
+    /** The node's advertised address, without a port. */
     readonly advertised: string
   },
 ): NetworkDescription {
@@ -41,7 +48,10 @@ export function readNodeNetwork(
   }
 }
 
-/** A network that the node has a route to; not the default route, which leads to all others. */
+/**
+ * Returns the route in the form that is reported, or nothing for routes that are ignored, such as
+ * the default route.
+ */
 function routesIn(route: Route, names: ReadonlyMap<number, string>): readonly NodeRoute[] {
   const { destination, type, index } = route
   const name = names.get(index ?? 0) ?? ''
@@ -50,7 +60,10 @@ function routesIn(route: Route, names: ReadonlyMap<number, string>): readonly No
   return [{ destination, interface: name }]
 }
 
-/** In a fixed order, so that what has not changed reads the same. */
+/**
+ * Removes duplicates and sorts the routes, so that an unchanged routing table gives an identical
+ * report.
+ */
 function distinct(routes: readonly NodeRoute[]): readonly NodeRoute[] {
   const byKey = new Map(routes.map((route) => [`${route.destination} ${route.interface}`, route]))
   return [...byKey].sort(([a], [b]) => (a < b ? -1 : 1)).map(([, route]) => route)

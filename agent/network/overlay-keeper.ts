@@ -1,13 +1,13 @@
-// Overlay keeper: reconciles this node's overlay networks with the state that the managers send.
+// Reconciles this node's overlay networks with the state that the managers send.
 //
-//   OverlayState --> bridge + TAP + neighbours   (overlay-links.ts, at once)
+//   OverlayState --> bridge + TAP + neighbours   (overlay-links.ts, immediately)
 //                --> data plane                  (endpoints and nodes)
-//                --> names and VIPs              (container-services.ts)
-//   prepare of a task --> engine network         (executor: not before a task needs it)
+//                --> DNS and VIPs                (container-services.ts)
+//   preparing a task --> engine network          (executor, only when a task needs it)
 //
-// It keeps nothing on disk. What an earlier agent has made bears the names that this one would give,
-// so it is found and taken over, with the frames that flow in it; what nobody wants any more is
-// removed, after a moment, and as soon as the engine has no container on it.
+// The keeper stores nothing on disk. Device names are deterministic, so a restarted agent finds and
+// adopts the existing devices without interrupting traffic. A network that is no longer needed is
+// removed after a short delay, once the engine has no containers on it.
 
 import type { Socket } from 'node:net'
 import { parseIp, parseMac } from '../../core/base/address.ts'
@@ -32,37 +32,52 @@ import type { ContainerServices } from './container-services.ts'
 import { bridgeName, type NetworkLinks, type OverlayLinks } from './overlay-links.ts'
 
 export interface OverlayKeeper {
-  /** Follows the newest state that came to the node. */
+  /** Applies the latest overlay state that this node has received. */
   readonly setState: (state: OverlayState) => void
   /**
-   * Resolves when the networks stand on this node, the engine's side too, so that a container can be
-   * made on them. Throws failed-precondition with what is wrong, engine, conflict; `unavailable`
-   * only while the engine does not answer.
+   * Resolves when the networks exist in the kernel and in the engine, so that a container can be
+   * created on them. Throws `failed-precondition` with the reason, `engine` or `conflict`. Throws
+   * `unavailable` only while the engine is not responding.
    */
   readonly ready: (networks: readonly NetworkId[], signal: AbortSignal) => Promise<void>
-  /** A container runs: names and VIPs are answered in its namespace. */
+  /** Starts serving DNS and VIPs in the namespace of a container that has started. */
   readonly started: (container: RunningContainer) => void
-  /** It has ended. Fine when it is not known. */
+  /** Stops serving a container that has exited. Does nothing if the container is unknown. */
   readonly ended: (id: string) => void
-  /** A connection for the data plane has come to the one port; it is ended if there is no plane. */
+  /**
+   * Passes an overlay TCP connection from the cluster port to the data plane. Closes the connection
+   * if the data plane is not running.
+   */
   readonly adoptTcp: (socket: Socket, head: Uint8Array) => void
-  /** The engine answers (again): what it has of ours is compared with what is wanted. */
+  /**
+   * Compares the engine's overlay networks with the desired state. Call it whenever the engine
+   * becomes reachable.
+   */
   readonly engineFound: () => void
-  /** Puts back what other programs have taken of the links of networks, and names it. */
+  /**
+   * Restores link settings that other programs have removed, and returns a description of each
+   * repair.
+   */
   readonly repair: () => readonly string[]
-  /** Lets go of everything as it stands, for another agent to take over. */
+  /** Closes the keeper but leaves all devices in place for the next agent. */
   readonly close: () => Promise<void>
-  /** Removes everything: the node leaves its cluster. Containers are gone by then. */
+  /**
+   * Removes all overlay networks when the node leaves its cluster. The containers must already be
+   * gone.
+   */
   readonly erase: () => Promise<void>
 }
 
 /** A container on overlay networks. */
 export interface RunningContainer {
-  /** Id of its task or attachment. */
+  /** The ID of the container's task or attachment. */
   readonly id: string
   readonly pid: number
   readonly networks: readonly NetworkId[]
-  /** Name servers that its runtime asks for it: the gateways are our own. */
+  /**
+   * The container's configured DNS servers. Any gateway addresses among them are served by this
+   * agent.
+   */
   readonly resolvers: readonly string[]
 }
 
@@ -70,30 +85,36 @@ export interface OverlayKeeperOptions {
   readonly ownId: NodeId
   readonly executor: Pick<Executor, 'ensureNetwork' | 'removeNetwork' | 'networks'>
   readonly links: OverlayLinks
-  /** Opens the data plane; called when the first network comes. */
+  /** Opens the data plane. It is called when the node gets its first network. */
   readonly openPlane: (udpPort: number | undefined) => Promise<DataPlane>
   readonly services: ContainerServices
   readonly clock: Clock
   readonly log: Log
 }
 
-/** Without the option of the network: what fits into any underlay of 1500 with room to spare. */
+/**
+ * The MTU of a network that does not set one. It fits into any underlay with an MTU of 1500, with
+ * some margin.
+ */
 export const defaultMtu = 1380
-/** A network may be wanted again at once, when a task is replaced. */
+/**
+ * An unused network is kept for this long, because a replacement task may need it again
+ * immediately.
+ */
 const lingerMs = 1_000
 const retryMsMin = 1_000
 const retryMsMax = 4_000
 
-/** A network that stands here. */
+/** An overlay network that exists on this node. */
 interface LocalNetwork {
   readonly id: NetworkId
   readonly vni: number
   readonly links: NetworkLinks
-  /** What data plane and kernel have. */
+  /** The endpoints that were last passed to the data plane and the kernel. */
   endpoints: ReadonlyMap<string, OverlayEndpoint> | undefined
 }
 
-/** A keeper that follows an empty state. */
+/** Creates a keeper whose initial state has no networks. */
 export function createOverlayKeeper(options: OverlayKeeperOptions): OverlayKeeper {
   const keeper = new Keeper(options)
   return {
@@ -109,7 +130,7 @@ export function createOverlayKeeper(options: OverlayKeeperOptions): OverlayKeepe
   }
 }
 
-/** The overlays that a task is on. */
+/** Returns the overlay networks that a task is attached to. */
 export function networksOf(task: Pick<Task, 'networks'>): readonly NetworkId[] {
   return task.networks.map(({ networkId }) => networkId)
 }
@@ -117,9 +138,9 @@ export function networksOf(task: Pick<Task, 'networks'>): readonly NetworkId[] {
 class Keeper {
   readonly #options: OverlayKeeperOptions
   readonly #local = new Map<NetworkId, LocalNetwork>()
-  /** Why a network that is wanted does not stand. */
+  /** The error for each network that could not be set up. */
   readonly #faults = new Map<NetworkId, string>()
-  /** What is asked of the engine about one network goes one after the other. */
+  /** Serializes the engine requests for each network. */
   readonly #queues = new Map<NetworkId, Promise<unknown>>()
   readonly #closing = new AbortController()
   #state: OverlayState = emptyOverlay
@@ -140,7 +161,8 @@ class Keeper {
     this.#state = state
     this.#options.services.setState(state)
     this.#follow()
-    // Not put off by what comes meanwhile, or it might never come to it.
+    // A scheduled sweep is not postponed, because frequent updates could otherwise delay it
+    // forever.
     if (this.#hasUnwanted() && this.#cancelSweep === undefined) this.#sweepSoon(lingerMs)
   }
 
@@ -148,15 +170,16 @@ class Keeper {
     for (const id of networks) {
       const ensure = (): Promise<void> =>
         this.#inOrder(id, async () => {
-          // Only now: it may have been on its way out until here.
+          // Wait inside the queue, because a removal of this network may have been running until
+          // now.
           await this.#followed(id)
           await this.#ensure(id, signal)
         })
       try {
         await ensure()
       } catch (error) {
-        // One that is being removed may still have the subnet. Not in this network's queue: it may be
-        // the one.
+        // An obsolete network may still hold the subnet, so remove such networks and retry. The
+        // sweep runs outside this network's queue, because it may have to remove this very network.
         if (!this.#hasUnwanted()) throw error
         await this.#sweep()
         await ensure()
@@ -199,7 +222,7 @@ class Keeper {
     if (this.#closing.signal.aborted) return []
     return [...this.#local.values()].flatMap(({ id, links }) => {
       const state = this.#state.networks.get(id)
-      // One that nobody wants any more is about to go.
+      // A network that is no longer in the state is about to be removed and needs no repair.
       const found = state === undefined ? 'whole' : links.repair()
       if (state === undefined || found === 'whole') return []
       if (found === undefined) this.#makeAnew(id, state)
@@ -226,23 +249,23 @@ class Keeper {
     await this.#sweep()
   }
 
-  // Following the state
+  // Applying the desired state
 
-  /** Sees to it that kernel and data plane become as the newest state wants them. */
+  /** Schedules an update of the kernel and the data plane to match the latest state. */
   #follow(): void {
     this.#isDirty = true
     this.#following ??= this.#run()
   }
 
   async #followed(id?: NetworkId): Promise<void> {
-    // Tried anew: what was wrong may have been mended since.
+    // Retry a network that failed earlier, because the cause may have been fixed.
     if (id !== undefined && !this.#local.has(id)) this.#follow()
     await this.#following
   }
 
   async #run(): Promise<void> {
-    // Not before `#following` is set: it is cleared in the moment in which nothing is left to do, so that what
-    // comes after it is not left to a run that has ended.
+    // Yield so that `#following` is assigned before the loop runs. It must be cleared exactly when
+    // no work is left, or a later change would wait for a run that has already finished.
     await undefined
     try {
       while (this.#isDirty && !this.#closing.signal.aborted) {
@@ -296,7 +319,7 @@ class Keeper {
     }
   }
 
-  /** Somebody has removed its bridge or its TAP. */
+  /** Recreates a network whose bridge or TAP device was removed by another program. */
   #makeAnew(id: NetworkId, state: NetworkState): void {
     this.#options.log('warn', 'overlay.links-lost', { network: state.network.name })
     this.#plane?.removeNetwork(state.network.vni)
@@ -304,7 +327,7 @@ class Keeper {
     this.#keep(id, state, true)
   }
 
-  /** Makes the network's bridge and TAP, or takes those over that stand. */
+  /** Creates the network's bridge and TAP device, or adopts the existing ones. */
   #create({ network }: NetworkState, plane: DataPlane): LocalNetwork {
     const { id, vni, subnets, name } = network
     const mtu = network.mtu ?? defaultMtu
@@ -322,7 +345,7 @@ class Keeper {
     return local
   }
 
-  /** Brings changed endpoints to kernel and data plane. */
+  /** Applies endpoint changes to the kernel and the data plane. */
   #update(local: LocalNetwork, { network, endpoints }: NetworkState, plane: DataPlane): void {
     const before = local.endpoints
     const hasStayed = (id: string): boolean => isSamePlace(before?.get(id), endpoints.get(id))
@@ -333,7 +356,8 @@ class Keeper {
     const all = [...endpoints.values()].filter((endpoint) => {
       const isFit = isFitEndpoint(endpoint)
       if (isFit || before?.get(endpoint.id) === endpoint) return isFit
-      // What one node reports must not keep all others from the network.
+      // Skip the invalid endpoint, so that one node's bad report does not break the network for all
+      // other nodes.
       const { id, mac, addresses, nodeId } = endpoint
       this.#options.log('warn', 'overlay.endpoint-unfit', {
         network: network.name,
@@ -355,7 +379,7 @@ class Keeper {
     local.endpoints = endpoints
   }
 
-  // The engine's side
+  // Engine networks
 
   async #ensure(id: NetworkId, signal: AbortSignal): Promise<void> {
     const network = this.#state.networks.get(id)?.network
@@ -388,7 +412,7 @@ class Keeper {
     }
   }
 
-  // Removing what nobody wants
+  // Removing unused networks
 
   #sweepSoon(waitMs: number): void {
     if (this.#closing.signal.aborted) return
@@ -399,7 +423,10 @@ class Keeper {
     })
   }
 
-  /** Compares what is there, by this agent or an earlier one, with what is wanted. */
+  /**
+   * Removes the networks that are not in the desired state, including those that an earlier agent
+   * created.
+   */
   async #sweep(): Promise<void> {
     const { executor, links, log } = this.#options
     const { signal } = this.#closing
@@ -423,7 +450,7 @@ class Keeper {
     if (!this.#isSwept) this.#sweepSoon(this.#sweepWaitMs)
   }
 
-  /** False if containers are still on it. */
+  /** Removes a network. Returns false if containers are still attached to it. */
   async #remove(id: NetworkId): Promise<boolean> {
     if (this.#state.networks.has(id)) return true
     const { executor, log } = this.#options
@@ -437,7 +464,7 @@ class Keeper {
     const local = this.#local.get(id)
     if (local === undefined) return true
     this.#local.delete(id)
-    // A network that was made anew may have its number already, and has taken its place in the data plane.
+    // A newer network may already have reused this VNI and replaced this network in the data plane.
     const isTaken = [...this.#local.values()].some(({ vni }) => vni === local.vni)
     if (!isTaken) this.#plane?.removeNetwork(local.vni)
     local.links.remove()
@@ -447,7 +474,10 @@ class Keeper {
   }
 }
 
-/** True if kernel and data plane can take it: a MAC of one device, and addresses. */
+/**
+ * Reports whether an endpoint has a unicast MAC address and valid IP addresses, as the kernel and
+ * the data plane require.
+ */
 const isFitEndpoint = memoized(({ mac, addresses }: OverlayEndpoint): boolean => {
   const [first] = parseMac(mac) ?? []
   const isOfOne = first !== undefined && (first & 1) === 0

@@ -1,13 +1,13 @@
-// Overlay links: the kernel's side of an overlay network on this node.
+// Manages the kernel devices of an overlay network on this node.
 //
 //   veth of a container --+
 //   veth of a container --+-- sk-NETWORK (bridge) --+-- st-NETWORK (TAP) -- data plane
 //                             gateway addresses
 //
-// The bridge answers ARP and neighbour solicitations for containers of other nodes by itself, out of its
-// permanent neighbour entries, and knows by permanent forwarding entries which frames go into the
-// TAP; unknown ones go nowhere. Both outlive the agent and the engine, and so does the TAP: whoever
-// comes next finds them by their names.
+// For containers on other nodes, the bridge answers ARP requests and neighbour solicitations from
+// permanent neighbour entries. Permanent forwarding entries select the frames that go to the TAP
+// device, and frames for unknown addresses are not sent there. The entries and the TAP device
+// outlive the agent and the engine, and the next agent finds the devices by name.
 
 import type { NetworkId } from '../../core/base/id.ts'
 import type { OverlayEndpoint } from '../../core/dispatch/overlay.ts'
@@ -22,11 +22,11 @@ import { closeFd } from '../../net/native/ffi.ts'
 
 export interface OverlayLinks {
   /**
-   * Makes the links of a network, or takes over those that stand. Throws the kernel's error; what
-   * was made by then is found by the next try.
+   * Creates a network's devices, or adopts the existing ones. Throws the kernel's error. The next
+   * attempt adopts any devices that a failed attempt created.
    */
   readonly create: (plan: LinksPlan) => { readonly links: NetworkLinks; readonly wasThere: boolean }
-  /** Removes the links of all networks but those with these bridges. */
+  /** Removes the devices of all overlay networks except those with these bridges. */
   readonly removeOthers: (bridges: ReadonlySet<string>) => void
   readonly close: () => void
 }
@@ -34,34 +34,40 @@ export interface OverlayLinks {
 export interface LinksPlan {
   readonly id: NetworkId
   readonly mtu: number
-  /** Its IPv6 subnets, CIDR. */
+  /** The network's IPv6 subnets in CIDR notation. */
   readonly subnets6: readonly string[]
-  /** Nothing leaves it for the outside. */
+  /** Whether the network is isolated from external networks. */
   readonly isInternal: boolean
 }
 
-/** The links of one network. */
+/** The kernel devices of one network. */
 export interface NetworkLinks {
-  /** Given away: the data plane closes it. */
+  /** The TAP device. The data plane takes ownership of it and closes it. */
   readonly tap: Tap
-  /** Containers on other nodes: all of them. Entries of others are removed. */
+  /**
+   * Sets the complete list of containers on other nodes. Entries for any other container are
+   * removed.
+   */
   readonly setRemotes: (endpoints: readonly OverlayEndpoint[]) => void
-  /** Puts back what other programs have taken; undefined where a link itself is gone. */
+  /**
+   * Restores settings that other programs have removed. Returns undefined if a device itself is
+   * missing.
+   */
   readonly repair: () => 'whole' | 'repaired' | undefined
-  /** Removes the links. */
+  /** Removes the bridge and the TAP device. */
   readonly remove: () => void
 }
 
-/** How much of a network's id its links are called by: a name has 15 bytes. */
+/** How many characters of the network ID appear in a device name, which is limited to 15 bytes. */
 const idLength = 10
 const bridgeNames = new RegExp(`^sk-[0-9a-z]{${idLength}}$`)
 
-/** Name of a network's bridge. */
+/** Returns the name of a network's bridge. */
 export function bridgeName(id: NetworkId): string {
   return `sk-${id.slice(0, idLength)}`
 }
 
-/** True for a link that is ours: no network of the node's own. */
+/** Reports whether a device name belongs to an overlay bridge that the agent created. */
 export function isOverlayLink(name: string): boolean {
   return bridgeNames.test(name)
 }
@@ -70,7 +76,10 @@ function tapName(bridge: string): string {
   return bridge.replace(/^sk-/, 'st-')
 }
 
-/** The links of this network namespace; netlink is opened at the first use. */
+/**
+ * Creates the device manager for the current network namespace. The netlink socket is opened on
+ * first use.
+ */
 export function createOverlayLinks(): OverlayLinks {
   let opened: Netlink | undefined
   const netlink = (): Netlink => {
@@ -96,7 +105,7 @@ function create(
   const name = bridgeName(id)
   const found = netlink.link(name)
   const bridge = found ?? makeBridge(netlink, plan)
-  // Or a container could announce itself to this host as its router.
+  // Ignore router advertisements, so that a container cannot make itself this host's router.
   setSysctl(`net/ipv6/conf/${name}/accept_ra`, '0')
   const tap = openTap({ name: tapName(name), mtu, isPersistent: true })
   try {
@@ -118,7 +127,7 @@ function create(
         setSysctl(`net/ipv6/conf/${name}/accept_ra`, '0'),
         masked.length > 0 && repairMasquerade6(name, masked),
         repairLinks(netlink, { bridge: here, port, tap }),
-        // Last: with a link that is switched off its entries go.
+        // This comes last, because the kernel deletes a device's entries when the device goes down.
         remotes.repair(),
       ]
       return changes.includes(true) ? 'repaired' : 'whole'
@@ -128,7 +137,10 @@ function create(
   return { links, wasThere: found !== undefined }
 }
 
-/** False where both were up and joined. */
+/**
+ * Brings the bridge and the TAP device up and connects them. Returns false if nothing had to be
+ * changed.
+ */
 function repairLinks(
   netlink: Netlink,
   { bridge, port, tap }: { readonly bridge: Link; readonly port: Link; readonly tap: Tap },
@@ -139,14 +151,16 @@ function repairLinks(
   return true
 }
 
-/** Before the engine adopts it and gives it the gateway's addresses. */
+/** Creates the bridge. The engine later adopts it and assigns the gateway addresses. */
 function makeBridge(netlink: Netlink, { id, subnets6 }: LinksPlan): Link {
   const name = bridgeName(id)
-  // Without one of its own a bridge takes its ports' lowest, and another with every container.
+  // Without a fixed MAC address, a bridge uses the lowest address of its ports, which changes as
+  // containers come and go.
   const bridge = netlink.addBridge({ name, mac: bridgeMac(id), hasMulticastSnooping: false })
-  // Every node has the gateway's addresses and fe80::1, and none of them is a duplicate.
+  // Disable duplicate address detection, because every node uses the same gateway addresses and
+  // fe80::1.
   setSysctl(`net/ipv6/conf/${name}/accept_dad`, '0')
-  // It would look for routers and neighbours that are not there.
+  // With IPv6 enabled, the bridge would send useless router and neighbour solicitations.
   if (subnets6.length === 0) setSysctl(`net/ipv6/conf/${name}/disable_ipv6`, '1')
   netlink.setLink({ index: bridge.index, isUp: true })
   return bridge
@@ -162,7 +176,8 @@ function attachTap(netlink: Netlink, { bridge, tap }: { bridge: Link; tap: Tap }
     index,
     hasLearning: false,
     hasFlood: false,
-    // The data plane sorts them: most of what is broadcast must not cross.
+    // Broadcasts are passed to the data plane, which filters them because most must not reach other
+    // nodes.
     hasBroadcastFlood: true,
     hasMulticastFlood: true,
     hasNeighborSuppress: true,
@@ -171,8 +186,9 @@ function attachTap(netlink: Netlink, { bridge, tap }: { bridge: Link; tap: Tap }
 }
 
 /**
- * Engines before 27 leave IPv6 as it is: what leaves the overlay by this node must then bear the
- * node's own address, or no answer comes. One table for each network; it is made anew each time.
+ * Masquerades IPv6 traffic that leaves the overlay through this node, because responses would not
+ * arrive otherwise. Docker versions before 27 do not do this themselves. Each network has one
+ * nftables table, which every call recreates.
  */
 function masquerade6(bridge: string, subnets: readonly string[]): void {
   const table = { family: 'ip6', table: bridge } as const
@@ -195,7 +211,7 @@ function masquerade6(bridge: string, subnets: readonly string[]): void {
   ])
 }
 
-/** False where all were there. */
+/** Restores missing masquerade rules. Returns false if none were missing. */
 function repairMasquerade6(bridge: string, subnets: readonly string[]): boolean {
   if (countRules([{ family: 'ip6', table: bridge }]) >= subnets.length) return false
   masquerade6(bridge, subnets)
@@ -204,7 +220,7 @@ function repairMasquerade6(bridge: string, subnets: readonly string[]): boolean 
 
 function removeMasquerade6(bridge: string): void {
   const table = { family: 'ip6', table: bridge } as const
-  // Added first, so that there is one to be removed.
+  // Add the table first, so that deleting it cannot fail.
   runNft([
     { type: 'add-table', ...table },
     { type: 'delete-table', ...table },
@@ -212,13 +228,16 @@ function removeMasquerade6(bridge: string): void {
 }
 
 function removeLinks(netlink: Netlink, bridge: string): void {
-  // No table is missed: where the kernel has none, none was made.
+  // If the kernel lacks nftables, no table was created.
   if (linuxFeatures().hasNftables) removeMasquerade6(bridge)
   netlink.removeLink(tapName(bridge))
   netlink.removeLink(bridge)
 }
 
-/** Locally administered, the same at each start; two bytes of it say whose it is. */
+/**
+ * Returns a locally administered MAC address that is derived from the network ID. The first two
+ * bytes identify Skep's bridges.
+ */
 function bridgeMac(id: NetworkId): string {
   const bytes = Buffer.alloc(4)
   for (const [at, character] of [...id].entries()) {
@@ -230,12 +249,12 @@ function bridgeMac(id: NetworkId): string {
   return ['06', '53', ...[...bytes].map((byte) => byte.toString(16).padStart(2, '0'))].join(':')
 }
 
-/** The kernel's entries for the containers on other nodes. */
+/** Manages the kernel's neighbour and forwarding entries for containers on other nodes. */
 class Remotes {
   readonly #netlink: Netlink
   readonly #bridge: number
   readonly #port: number
-  /** Address -> MAC, as the kernel has them. */
+  /** The kernel's neighbour entries, as a map from IP address to MAC address. */
   #neighbors: ReadonlyMap<string, string> = new Map()
   #macs: ReadonlySet<string> = new Set()
   #endpoints: readonly OverlayEndpoint[] = []
@@ -244,7 +263,7 @@ class Remotes {
     this.#netlink = netlink
     this.#bridge = links.bridge
     this.#port = links.port
-    // What an earlier agent has written.
+    // Adopt the entries that an earlier agent wrote.
     this.#read()
   }
 
@@ -258,7 +277,7 @@ class Remotes {
     this.#macs = new Set(written.map(({ mac }) => mac))
   }
 
-  /** Writes again what somebody has removed; false where nothing was missing. */
+  /** Restores entries that another program has removed. Returns false if none were missing. */
   repair(): boolean {
     const countOf = (): number => this.#neighbors.size + this.#macs.size
     const count = countOf()

@@ -1,14 +1,15 @@
-// Standalone containers of this node on overlay networks: docker run --network, docker network connect.
+// Attaches this node's standalone containers to overlay networks, for `docker run --network` and
+// `docker network connect`.
 //
-//   create or connect on our socket --> a manager (attachments.ts), the leader gives an address
-//     the network comes to this node with the next assignment, and is made here
-//     the request goes on to the engine, with the helper network and that address in it
+//   create or connect request on the agent's socket
+//     1. the leader allocates an address (attachments.ts)
+//     2. the network arrives with the next assignment and is created on this node
+//     3. the request goes to the engine, with the helper network and the address filled in
 //
-//   engine's containers  <--compared-->  own attachments in the overlay's table
-//
-// Nothing is written down here: what a container was given stands in its own settings at the engine.
-// So an address is given back when no container has it any more, whoever has removed it and
-// whether or not an agent was there to see it.
+// The agent stores nothing for these containers, because the engine keeps each container's address
+// in its settings. The agent compares the engine's containers with this node's attachments, and
+// releases every address that no container has. This works regardless of who removed the container
+// and of whether the agent was running then.
 
 import { derivedMac, plainAddress } from '../../core/base/address.ts'
 import { CodedError, hasCode, reasonOf } from '../../core/base/error.ts'
@@ -35,16 +36,20 @@ import type { OverlayKeeper } from './overlay-keeper.ts'
 export interface StandaloneContainers {
   readonly setState: (state: OverlayState) => void
   /**
-   * Gives a container that is about to be made its place on a network of the cluster. Undefined for
-   * a network that is not the cluster's. Throws what a manager refuses, and failed-precondition for
-   * a network that cannot be made here; nothing is held then.
+   * Allocates an address on a cluster network for a container that is about to be created. Returns
+   * undefined if the network is not a cluster network. Throws the manager's error, or
+   * `failed-precondition` if the network cannot be created on this node. No address stays allocated
+   * after a failure.
    */
   readonly attach: (
     request: Omit<AttachRequest, 'containerId'>,
   ) => Promise<ConnectedEndpoint | undefined>
-  /** Brings a container of this node's engine to an attachable network. Throws the same, not-found. */
+  /**
+   * Connects an existing local container to an attachable network. Throws the same errors as
+   * `attach`, or `not-found`.
+   */
   readonly connect: (request: ConnectRequest) => Promise<void>
-  /** Takes it away; its address is given back. Throws not-found, engine. */
+  /** Disconnects a container and releases its address. Throws `not-found` or `engine`. */
   readonly disconnect: (request: DisconnectRequest) => Promise<void>
   readonly close: () => Promise<void>
 }
@@ -58,7 +63,7 @@ export interface StandaloneContainersOptions {
   readonly log: Log
 }
 
-/** From the leader's answer until the network has come to this node. */
+/** How long to wait for the network to reach this node after the leader has responded. */
 const knownMsMax = 5_000
 const pollMs = 20
 const lookDelayMs = 50
@@ -72,7 +77,7 @@ export function createStandaloneContainers(
   return new Keeper(options).port()
 }
 
-/** An attachment of this node, as the overlay's table has it. */
+/** An attachment on this node, as listed in the overlay state. */
 interface Own {
   readonly id: AttachmentId
   readonly networkId: NetworkId
@@ -82,11 +87,16 @@ interface Own {
 class Keeper {
   readonly #options: StandaloneContainersOptions
   readonly #closing = new AbortController()
-  /** Given out, and not yet in a container's settings. */
+  /** Attachments that have been allocated but do not yet appear in a container's settings. */
   readonly #pending = new Set<AttachmentId>()
-  /** Attachments whose containers are served with names, and the process they are served in. */
+  /**
+   * Attachments whose containers are being served DNS, each with the container's process ID and
+   * networks.
+   */
   readonly #served = new Map<string, string>()
-  /** Attachments that no container had at the last look, and since when. */
+  /**
+   * Attachments that had no container at the last check, and the time at which that was first seen.
+   */
   readonly #missing = new Map<AttachmentId, number>()
   #state: OverlayState = emptyOverlay
   #own: readonly Own[] = []
@@ -121,9 +131,12 @@ class Keeper {
     this.#look(lookDelayMs)
   }
 
-  // Giving out
+  // Allocating addresses
 
-  /** A network of the engine's own is not looked for in the cluster. */
+  /**
+   * Attaches a container to a cluster network. Returns undefined if the engine has a local network
+   * with that name.
+   */
   async #attachUnlessOwn(
     request: Omit<AttachRequest, 'containerId'>,
   ): Promise<ConnectedEndpoint | undefined> {
@@ -189,7 +202,9 @@ class Keeper {
     this.#look(lookDelayMs)
   }
 
-  /** The assignment with the network follows the leader's answer. */
+  /**
+   * Waits for the assignment that contains the network, which arrives after the leader's response.
+   */
   async #known({ id, name }: OverlayNetwork): Promise<void> {
     const { clock } = this.#options
     const deadlineMs = clock.steadyMs() + knownMsMax
@@ -208,14 +223,14 @@ class Keeper {
       if (container === undefined) await attachments.detach(id)
       else await attachments.update({ id, containerId: container.id })
     } catch (error) {
-      // Found out by comparing, later.
+      // A later comparison with the engine's containers corrects the attachment.
       log('warn', 'attachment.not-told', { attachment: id, error: reasonOf(error) })
     }
     this.#pending.delete(id)
     this.#look(lookDelayMs)
   }
 
-  // Comparing
+  // Comparing attachments with the engine's containers
 
   async #watch(): Promise<void> {
     const { runtime, clock, log } = this.#options
@@ -254,7 +269,7 @@ class Keeper {
     }
   }
 
-  /** Names and VIPs in those that run. */
+  /** Starts and stops DNS and VIP service so that exactly the running containers have it. */
   #serve(found: readonly StandaloneContainer[]): void {
     const { keeper } = this.#options
     const running = new Map<string, string>()
@@ -271,7 +286,7 @@ class Keeper {
     for (const [id, key] of running) this.#served.set(id, key)
   }
 
-  /** The attachment that an endpoint is. */
+  /** Returns the ID of the attachment that matches an endpoint, if there is one. */
   #idOf({ networkId, addresses }: TaskEndpoint): readonly AttachmentId[] {
     return this.#own
       .filter((own) => own.networkId === networkId)
@@ -312,7 +327,10 @@ class Keeper {
     })
   }
 
-  /** One look may fall between two steps of the engine. */
+  /**
+   * Reports whether the attachment has had no container for a while. A single check is not enough,
+   * because it may run between two steps of an engine operation.
+   */
   #isMissingLong(id: AttachmentId): boolean {
     const nowMs = this.#options.clock.steadyMs()
     const sinceMs = this.#missing.get(id) ?? nowMs
@@ -327,7 +345,7 @@ class Keeper {
   }
 }
 
-/** Containers of no service, on this node. */
+/** Returns the attachments of this node's standalone containers. */
 function ownAttachments(state: OverlayState, ownId: NodeId): readonly Own[] {
   return [...state.networks].flatMap(([networkId, { endpoints }]) =>
     [...endpoints.values()]

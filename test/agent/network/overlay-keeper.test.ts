@@ -50,19 +50,19 @@ function stateOf(...endpoints: readonly OverlayEndpoint[]): OverlayState {
 
 interface World {
   readonly keeper: OverlayKeeper
-  /** What was done, in order. */
+  /** The actions that were performed, in order. */
   readonly done: string[]
-  /** How often a timer was set. */
+  /** The number of timers that were set. */
   timers: number
-  /** Fires the timer that is set. */
+  /** Fires the pending timer. */
   readonly fire: () => void
-  /** Why what it does fails. */
+  /** The errors with which the mocked operations fail. */
   failure: Partial<Record<'create' | 'remotes' | 'plane' | 'remove', Error>>
-  /** What another program has left of the links. */
+  /** The result that repairing the links returns. */
   kernel: 'whole' | 'repaired' | undefined
-  /** Called when the engine is asked for a network. */
+  /** Called when the engine is asked to create a network. */
   onEnsure: () => void
-  /** Called when it is asked to remove one. */
+  /** Called when the engine is asked to remove a network. */
   onRemove: () => void
 }
 
@@ -166,7 +166,7 @@ function openWorld(): World {
   return world
 }
 
-/** Until all that is under way is done: nothing in this world takes longer. */
+/** Waits for all pending work, which in these mocks takes only microtasks. */
 async function settled(): Promise<void> {
   for (let turn = 0; turn < 50; turn++) await Promise.resolve()
 }

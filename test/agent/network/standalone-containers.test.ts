@@ -1,5 +1,5 @@
-// Containers of `docker run --network`: they get an address of the cluster, and it is given back when no
-// container has it any more. The engine and the managers are small ones in memory.
+// Tests that a container from `docker run --network` gets a cluster address, which is released when
+// no container has it any more. The engine and the managers are in-memory mocks.
 
 import t, { type Test } from 'tap'
 import type { Clock } from '../../../agent/base/clock.ts'
@@ -29,9 +29,9 @@ const noMac = '02:42:00:00:00:00'
 
 interface Machine {
   readonly containers: StandaloneContainers
-  /** What the engine has. */
+  /** The engine's containers. */
   readonly engine: Map<string, StandaloneContainer>
-  /** What the managers have given out: address by attachment. */
+  /** The endpoints that the managers have allocated, by attachment ID. */
   readonly given: Map<string, OverlayEndpoint>
 }
 
@@ -45,7 +45,7 @@ function makeMachine(t: Test): Machine {
     ...manual,
     sleep: (ms: number) => new Promise<void>((resolve) => manual.after(ms, resolve)),
   } as unknown as Clock
-  /** As the next assignment brings it. */
+  /** Delivers the current endpoints to the node, as the next assignment would. */
   const tellNode = (): void =>
     containers.setState({
       ...emptyOverlay,
