@@ -1,5 +1,5 @@
-// Asking managers: any of them will do, so those with a connection are asked first, and the next one
-// where one cannot answer now.
+// Sends a request that any manager can handle. Managers that are already connected are tried first,
+// and the next manager is tried if one is unavailable.
 
 import { CodedError, hasCode } from '../../core/base/error.ts'
 import type { NodeId } from '../../core/base/id.ts'
@@ -12,10 +12,16 @@ export interface ManagerAsk {
   readonly timeoutMs: number
 }
 
-/** Another manager may do better: one that has just started, or is older, does not serve everything. */
+/**
+ * The errors after which another manager is tried. A manager that has just started, or runs an
+ * older version, does not handle every request.
+ */
 const retriedCodes = ['unavailable', 'timeout', 'no-leader', 'locked', 'unimplemented'] as const
 
-/** The first answer. Throws what a manager refuses, and unavailable or the like where none can answer. */
+/**
+ * Returns the first response. Throws the manager's error if it rejects the request, or an error
+ * such as `unavailable` if no manager can respond.
+ */
 export async function askManagers(
   { ownId, peers, managers, timeoutMs }: ManagerAsk,
   kind: string,

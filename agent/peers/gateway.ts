@@ -1,5 +1,6 @@
-// Gateway: the manager that is connected with a node which only dials out. A manager that has no connection
-// to the node asks all others, and goes by the first that has one.
+// Finds the gateway of a node that accepts no incoming connections, which is a manager that the
+// node is connected to. A manager without its own connection to the node asks all other managers
+// and uses the first that has one.
 
 import type { NodeId } from '../../core/base/id.ts'
 import type { RequestHandler } from '../../net/cluster/connection.ts'
@@ -8,9 +9,12 @@ import { field, id } from '../../net/wire/check.ts'
 
 export interface GatewaySearch {
   readonly peers: Pick<Peers, 'request'>
-  /** Who is asked, and dialed for that: followers have no connection with each other as a rule. */
+  /**
+   * The managers to ask. They are dialed if necessary, because followers are usually not connected
+   * to each other.
+   */
   readonly managers: readonly NodeId[]
-  /** The request that `answerGatewaySearch` answers there. */
+  /** The request kind for which the managers have registered `answerGatewaySearch`. */
   readonly kind: string
   readonly timeoutMs: number
   readonly signal: AbortSignal
@@ -19,7 +23,10 @@ export interface GatewaySearch {
 const readNodeId = field('where', 'nodeId', id<NodeId>)
 const readIsHere = field('reply', 'isHere', (value) => value === true)
 
-/** Undefined where no manager is connected with the node, or none answers in time. */
+/**
+ * Returns a manager that is connected to the node, or undefined if there is none or none responds
+ * in time.
+ */
 export async function findGateway(
   nodeId: NodeId,
   search: GatewaySearch,
@@ -33,7 +40,7 @@ export async function findGateway(
   return await Promise.any(managers.map(ask)).catch(() => undefined)
 }
 
-/** Says whether this manager is connected with a node. */
+/** Returns a handler that reports whether this manager is connected to a node. */
 export function answerGatewaySearch(peers: Pick<Peers, 'peer'>): RequestHandler['handle'] {
   return async (_peer, body) => {
     const nodeId = readNodeId(body)

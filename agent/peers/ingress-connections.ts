@@ -1,14 +1,16 @@
-// Ingress connections: for each node whose tasks our published ports lead to, one connection that carries
-// their clients by system calls alone (net/balance/mesh/tunnel.ts). Nobody waits for one: until it stands, and
-// where there can be none, clients go by the multiplexer's streams (ingress-mesh.ts).
+// Manages the tunnels of the routing mesh. For each node that runs tasks behind this node's
+// published ports, one connection carries all clients using only system calls
+// (net/balance/mesh/tunnel.ts). Clients never wait for a tunnel. Until one is open, or if none can
+// be opened, they use multiplexer streams (ingress-mesh.ts).
 //
-//   none --a client comes--> dialing --> stands --no client for a minute, silence--> none
-//                               |  ^
-//                          fails|  |after a pause
-//                               v  |
-//                        asks the node to dial us
+//   none --a client arrives--> dialing --> open --idle for a minute, or timeout--> none
+//                                 |  ^
+//                            fails|  |after a pause
+//                                 v  |
+//                       ask the other node to dial
 //
-// Both nodes use it, whoever has dialed. Should both dial at once, both connections serve.
+// Both nodes use a tunnel, regardless of which one dialed. If both dial concurrently, both tunnels
+// are used.
 
 import { CodedError, hasCode, reasonOf } from '../../core/base/error.ts'
 import type { NodeId } from '../../core/base/id.ts'
@@ -24,11 +26,13 @@ import type { TrustPolicy } from '../../net/secure/handshake.ts'
 import type { Clock } from '../base/clock.ts'
 
 export interface IngressConnections {
-  /** The tunnel to the node, if one stands; if none does, one is dialed. */
+  /**
+   * Returns the open tunnel to the node. If there is none, it starts dialing and returns undefined.
+   */
   readonly tunnelTo: (nodeId: NodeId) => IngressTunnel | undefined
-  /** Another node has dialed one. */
+  /** Accepts a tunnel connection that another node has dialed. */
   readonly adopt: (connection: PortsConnection) => void
-  /** The member table has changed. */
+  /** Checks the open tunnels against the member table after the table has changed. */
   readonly recheck: () => void
   readonly handlers: { readonly requests: Readonly<Record<string, RequestHandler>> }
   readonly close: () => void
@@ -37,7 +41,7 @@ export interface IngressConnections {
 export interface IngressConnectionsOptions {
   readonly peers: Pick<Peers, 'dialPorts' | 'request' | 'peer'>
   readonly trust: TrustPolicy
-  /** It has the tasks of this node. */
+  /** Returns the component that delivers clients to this node's tasks. */
   readonly ingress: () => Pick<Ingress, 'carryStream' | 'carryFlow'>
   readonly clock: Pick<Clock, 'after' | 'steadyMs'>
   readonly log: Log
@@ -45,22 +49,33 @@ export interface IngressConnectionsOptions {
 
 const callKind = 'mesh.call'
 const callMsMax = 10_000
-/** Between two tries, if nobody answered: it may be starting, or sit where nobody can call. */
+/**
+ * The delay before redialing a node that did not respond. The node may be starting, or may not
+ * accept incoming connections.
+ */
 const pauseMs = 3_000
-/** The same if somebody did, who knows no such connections: an older agent. */
+/** The delay before redialing a node that rejected the tunnel, as older agents do. */
 const refusedPauseMs = 60_000
 const checkMs = 2_000
-/** Checks without a byte until a ping, and until the tunnel is given up: 4 s and 12 s, as peers do. */
+/**
+ * After this many checks without incoming data, the tunnel is pinged (4 s) and then closed (12 s).
+ * Peer connections use the same timeouts.
+ */
 const silentChecksToPing = 2
 const silentChecksMax = 6
-/** Checks without a client until the dialer closes it: a minute. */
+/**
+ * The dialing side closes a tunnel after this many checks without a client, which is one minute.
+ */
 const idleChecksMax = 30
-/** With one node: each side may have dialed one, and one more under another key. Each takes 1 MB. */
+/**
+ * The most tunnels to one node. Each side may have dialed one, and more may exist under other keys.
+ * Each tunnel uses 1 MB of memory.
+ */
 const tunnelsOfNodeMax = 6
-/** So long may clients go on whose tunnel is under a key that its holder has changed. */
+/** How long existing clients may keep using a tunnel after the other node has rotated its key. */
 const supersededMs = 60_000
 
-/** Nothing is dialed until a client comes. */
+/** Creates the tunnel manager. It dials a node only when a client needs it. */
 export function createIngressConnections(options: IngressConnectionsOptions): IngressConnections {
   const { peers } = options
   const pool = new TunnelPool(options)
@@ -90,7 +105,10 @@ export function createIngressConnections(options: IngressConnectionsOptions): In
   }
 }
 
-/** Dials nodes that clients want to go to: one attempt at a time for each, and a pause after a failed one. */
+/**
+ * Dials the nodes that clients need. It makes one attempt at a time for each node, and pauses after
+ * a failure.
+ */
 class TunnelDialer {
   readonly dial: (nodeId: NodeId) => Promise<void>
   readonly #options: IngressConnectionsOptions
@@ -118,7 +136,10 @@ class TunnelDialer {
       .finally(() => this.#dialing.delete(nodeId))
   }
 
-  /** A node that cannot be dialed may be connected with us all the same, and can dial once more. */
+  /**
+   * Dials the node. If that fails but the node has a control connection, asks the node to dial this
+   * node instead.
+   */
   async #dialOrCall(nodeId: NodeId): Promise<void> {
     const { peers } = this.#options
     try {
@@ -130,23 +151,23 @@ class TunnelDialer {
   }
 }
 
-/** A tunnel with what the checks count on it. */
+/** A tunnel and the counters of its periodic checks. */
 interface PooledTunnel {
   readonly tunnel: IngressTunnel
   readonly connection: PortsConnection
   readonly nodeId: NodeId
-  /** What `tunnel.heard` was at the last check. */
+  /** The value of `tunnel.heard` at the last check. */
   heard: number
   silentChecks: number
   idleChecks: number
   supersededAtMs: number | undefined
 }
 
-/** The tunnels that stand. */
+/** The set of open tunnels. */
 class TunnelPool {
   readonly #options: IngressConnectionsOptions
   readonly #all = new Set<PooledTunnel>()
-  /** Where new clients go. */
+  /** The tunnel that new clients use for each node. */
   readonly #current = new Map<NodeId, PooledTunnel>()
   readonly #hasAes = hasAes()
   #cancelCheck: (() => void) | undefined
@@ -167,7 +188,8 @@ class TunnelPool {
   adopt(connection: PortsConnection): void {
     const { stream, proof, isDialer } = connection
     const tools = tryRelayTools()
-    // The table may be another than at the handshake. A newcomer's clients wait until all tables have it.
+    // The member table may have changed since the handshake. A newly joined node gets no tunnel
+    // until both tables list it.
     const role = this.#options.trust.roleOf(proof.certificate)
     const isMember = role === 'manager' || role === 'worker'
     if (this.#isClosed || tools === undefined || !isMember) return stream.destroy()
@@ -186,7 +208,10 @@ class TunnelPool {
     tunnel.start()
   }
 
-  /** Tunnels under keys that are no longer a member's are closed; under a former key they may end. */
+  /**
+   * Closes tunnels whose key no longer belongs to a member. A tunnel whose key was only rotated is
+   * drained instead.
+   */
   recheck(): void {
     const { trust, clock } = this.#options
     for (const pooled of [...this.#all]) {
@@ -197,7 +222,7 @@ class TunnelPool {
         tunnel.close(lost(`node ${nodeId} is no longer a member with that key`))
         continue
       }
-      // Its clients may end; new ones go by a tunnel under the new key.
+      // Existing clients may finish, but new clients use a tunnel with the new key.
       pooled.supersededAtMs ??= clock.steadyMs()
       this.#replace(pooled)
     }
@@ -238,7 +263,10 @@ class TunnelPool {
     })
   }
 
-  /** Closes what a new tunnel makes useless: those of an earlier process of the node, and the oldest of many. */
+  /**
+   * Closes the tunnels from an earlier run of the node's agent, and the oldest tunnel if the node
+   * has too many.
+   */
   #makeRoom({ nodeId, connection }: PooledTunnel): void {
     const ofNode = [...this.#all].filter((each) => each.nodeId === nodeId)
     if (ofNode.length >= tunnelsOfNodeMax) {
@@ -252,7 +280,10 @@ class TunnelPool {
     }
   }
 
-  /** New clients go by another tunnel to the same node, if both have dialed one. */
+  /**
+   * Stops using this tunnel for new clients, and switches to another tunnel to the same node if
+   * there is one.
+   */
   #replace(pooled: PooledTunnel): void {
     const { nodeId } = pooled
     if (this.#current.get(nodeId) !== pooled) return
@@ -269,7 +300,8 @@ class TunnelPool {
     const dueAtMs = clock.steadyMs() + checkMs
     this.#cancelCheck = clock.after(checkMs, () => {
       this.#cancelCheck = undefined
-      // If we ourselves were stopped, what the others have sent still lies in our sockets.
+      // If this process was suspended, data from other nodes may still be unread, so the silence
+      // does not count.
       const wasStopped = clock.steadyMs() - dueAtMs > checkMs
       for (const pooled of [...this.#all]) this.#check(pooled, wasStopped)
       this.#scheduleCheck()

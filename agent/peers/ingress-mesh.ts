@@ -1,12 +1,15 @@
-// Ingress mesh: the routing mesh of published ports, for clients that came in at one node and go to a task on
-// another. The node with the client opens a stream and names the task; the task's node connects to the
-// container, confirms with one byte, and then the stream is the connection. Datagrams travel in a stream as
-// well, each behind its length. Both only where the two nodes have no tunnel (ingress-connections.ts).
+// Forwards clients of published ports to tasks on other nodes over multiplexer streams. This path
+// is used only while the two nodes have no tunnel (ingress-connections.ts).
 //
-//   stream, TCP   <- 0           the task has answered        then bytes both ways
-//   stream, UDP   length u16 BE | datagram ...                both ways
+// The node that accepted the client opens a stream and names the task. The task's node connects to
+// the container and confirms with one byte, after which the stream carries the connection. UDP
+// datagrams are sent over a stream with a length prefix.
 //
-// Until that byte has come nothing of the client's was read, so that another task may be tried.
+//   stream, TCP   <- 0 (the task accepted the connection)     then data in both directions
+//   stream, UDP   length u16 BE | datagram ...                in both directions
+//
+// Nothing is read from the client before the confirmation arrives, so another task can be tried
+// after a failure.
 
 import { CodedError } from '../../core/base/error.ts'
 import { asId, type TaskId } from '../../core/base/id.ts'
@@ -32,10 +35,12 @@ export const meshKinds = { connect: 'mesh.connect', datagrams: 'mesh.datagrams' 
 
 const textMax = 64
 const datagramBytesMax = 65_507
-/** Of datagrams that wait for the stream, and in it; what is more is lost, as datagrams are. */
+/**
+ * The limit on datagram bytes that are queued for a stream or in it. Further datagrams are dropped.
+ */
 const waitingBytesMax = 256 * 1024
 
-/** Connects clients of this node with tasks on others. */
+/** Creates the dialer that connects this node's clients to tasks on other nodes. */
 export function createMeshDialer(options: {
   readonly streams: Pick<NodeStreams, 'open'>
   readonly clock: Pick<Clock, 'after'>
@@ -69,7 +74,7 @@ export function createMeshDialer(options: {
   }
 }
 
-/** What other nodes ask of this one. */
+/** Returns the handlers for the mesh streams that other nodes open to this node. */
 export function meshHandlers(options: {
   readonly ingress: Pick<Ingress, 'carry' | 'carryDatagrams'>
   readonly log: Log
@@ -91,7 +96,8 @@ export function meshHandlers(options: {
         from: ['manager', 'worker'],
         handle: async (_peer, stream) => {
           const to = readTarget(stream.header)
-          // First: it throws where there is no such task, and then nothing else was begun.
+          // This comes first because it throws if the task does not exist, and nothing needs
+          // cleaning up at this point.
           const toTask = ingress.carryDatagrams(to, {
             onMessage: (data) => toClient.send(data),
             onFailed: () => toClient.close(),
@@ -126,7 +132,10 @@ interface PipeOptions {
   readonly onFailed: () => void
 }
 
-/** Datagrams over a stream that is still being opened, perhaps. */
+/**
+ * Sends and receives datagrams over a stream. Datagrams are queued while the stream is being
+ * opened.
+ */
 function datagramPipe(opening: Promise<MuxStream>, options: PipeOptions): DatagramPipe {
   const { stopped, onMessage, onFailed } = options
   let stream: MuxStream | undefined

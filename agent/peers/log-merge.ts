@@ -1,5 +1,5 @@
-// Log merge: the logs of several tasks as one stream. What was written before is put in order of
-// time; what is still being written comes as it comes.
+// Merges the logs of several tasks into one stream. Existing lines are sorted by time. When logs
+// are followed, lines are passed on as they arrive.
 
 import type { NodeId, TaskId } from '../../core/base/id.ts'
 import type { LogSelection } from '../../net/wire/log-messages.ts'
@@ -11,8 +11,8 @@ export interface TaskLog extends LogEntry {
 }
 
 /**
- * The logs of these tasks of one executor, lines that came at once together. A task without a
- * container has none: no error.
+ * Merges the logs of tasks on one executor. Lines that arrive together are yielded as one batch. A
+ * task without a container has an empty log.
  */
 export function mergeLogs(
   executor: Pick<Executor, 'logs'>,
@@ -34,7 +34,10 @@ export function mergeLogs(
   return mergeEntries(tasks.map(logOf), log)
 }
 
-/** Several logs as one. Each is in order of time; with `follow` none is waited for. */
+/**
+ * Merges logs that are each sorted by time. With `follow`, it yields lines as they arrive instead
+ * of sorting them.
+ */
 export async function* mergeEntries(
   logs: readonly AsyncIterable<readonly TaskLog[]>[],
   { follow }: { readonly follow: boolean },
@@ -47,14 +50,15 @@ export async function* mergeEntries(
   }
 }
 
-/** More than this is not held back to find the newest lines. */
+/** The most memory that is used to find the newest lines. */
 const heldBytesMax = 16 * 1024 * 1024
-/** What a line costs beside its text. */
+/** The estimated memory overhead of a line in addition to its text. */
 const lineBytes = 200
 
 /**
- * The newest `count` lines of a log that ends. If they are too many to be held, all that follows is passed on:
- * then there are more lines than asked for, and never fewer.
+ * Yields the newest `count` lines of a finite log. If those lines exceed the memory limit, it
+ * yields them and all following lines, so the result may have more lines than requested but never
+ * fewer.
  */
 export async function* newestOf(
   log: AsyncIterable<readonly TaskLog[]>,
@@ -75,7 +79,8 @@ export async function* newestOf(
       held.push(entry)
       heldBytes += entry.data.length + lineBytes
     }
-    // Not each time: moving all of them for one would cost the square.
+    // Discard old lines in bulk, because shifting the array for every line would take quadratic
+    // time.
     if (held.length >= count * 2 || heldBytes > heldBytesMax) forget()
     if (heldBytes <= heldBytesMax) continue
     isPassing = true
@@ -88,7 +93,7 @@ export async function* newestOf(
 
 type Source = AsyncIterator<readonly TaskLog[]>
 
-/** A log, and what has come of it: entries before `at` are merged already. */
+/** A log and its current batch of entries. The entries before `at` have already been merged. */
 interface Head {
   readonly source: Source
   readonly entries: readonly TaskLog[]
@@ -96,7 +101,10 @@ interface Head {
   readonly time: string
 }
 
-/** Only the log whose entry was taken is asked for another: the cost of a line is that of one log. */
+/**
+ * Merges the logs by time using a heap. Only the log whose entry was taken is advanced, so each
+ * line reads from one log.
+ */
 async function* inOrder(sources: readonly Source[]): AsyncIterable<readonly TaskLog[]> {
   const found = await Promise.all(sources.map(nextHead))
   const heads = found.filter((head) => head !== undefined)
@@ -131,7 +139,10 @@ function headAt(source: Source, entries: readonly TaskLog[], at: number): Head |
   return entry === undefined ? undefined : { source, entries, at, time: sortable(entry.time) }
 }
 
-/** Replaces the first head and restores the heap: each is before the two at 2n+1, 2n+2. */
+/**
+ * Replaces the first head and restores the heap order, in which element n precedes elements 2n+1
+ * and 2n+2.
+ */
 function sink(heads: Head[], head: Head): void {
   let at = 0
   for (;;) {
@@ -148,8 +159,9 @@ function sink(heads: Head[], head: Head): void {
 }
 
 /**
- * Each log is one step ahead at most. One that is silent for days is asked once in all that time:
- * to ask it anew for each line of the others would keep something of every line.
+ * Yields batches from all logs as they arrive, reading at most one batch ahead in each log. A quiet
+ * log has a single pending read, because waiting on it again for every line of the other logs would
+ * leak memory.
  */
 async function* interleave(sources: readonly Source[]): AsyncIterable<readonly TaskLog[]> {
   const ready: {
@@ -183,12 +195,15 @@ async function* interleave(sources: readonly Source[]): AsyncIterable<readonly T
   }
 }
 
-/** Times are RFC 3339 in UTC with up to nine decimals: compared as text once these are filled up. */
+/**
+ * Compares two RFC 3339 UTC times. They are compared as text after their fractions are padded to
+ * nine digits.
+ */
 export function isBefore(a: Pick<LogEntry, 'time'>, b: Pick<LogEntry, 'time'>): boolean {
   return sortable(a.time) < sortable(b.time)
 }
 
-/** As engines write it: 2026-01-02T03:04:05.123456789Z. */
+/** The length of a time as engines write it, such as 2026-01-02T03:04:05.123456789Z. */
 const wholeLength = 30
 
 function sortable(time: string): string {

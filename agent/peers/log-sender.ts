@@ -1,5 +1,5 @@
-// Log sender: a node's answer to a manager that wants logs of its tasks. It opens a stream to that manager
-// and writes the lines in bundles; who reads slowly slows the log down.
+// Sends the logs of this node's tasks to a manager that requested them. The node opens a stream to
+// that manager and writes the lines in batches. A slow reader applies backpressure.
 
 import { CodedError, reasonOf } from '../../core/base/error.ts'
 import type { NodeId } from '../../core/base/id.ts'
@@ -27,12 +27,12 @@ export interface LogSenderOptions {
 }
 
 const ticketTextMax = 64
-/** What a line costs beside its text. */
+/** The estimated overhead of a line in addition to its text. */
 const lineBytes = 64
 
 const readTicket = field('logs', 'ticket', text(ticketTextMax))
 
-/** Answers the request for logs, once the stream is open. */
+/** Returns the handler for log requests. The handler responds once the stream is open. */
 export function createLogSender(options: LogSenderOptions): RequestHandler {
   const { ownId, peers, executor, clock, log } = options
   return {
@@ -52,7 +52,10 @@ export function createLogSender(options: LogSenderOptions): RequestHandler {
   }
 }
 
-/** What comes at once leaves at once, and a lone line waits for a moment. */
+/**
+ * Writes log lines to the stream. A full batch is sent immediately, and a smaller batch waits
+ * briefly for more lines.
+ */
 async function sendLines(
   logs: AsyncIterable<readonly TaskLog[]>,
   { stream, clock }: { readonly stream: MuxStream; readonly clock: Pick<Clock, 'after'> },
@@ -68,7 +71,7 @@ async function sendLines(
     bundle = []
     bundleBytes = 0
     written = stream.write(encodeLogLines(lines))
-    written.catch(() => undefined) // The next line meets it.
+    written.catch(() => undefined) // The error surfaces with the next line.
   }
   for await (const entries of logs) {
     for (const entry of entries) {

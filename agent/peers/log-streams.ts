@@ -1,12 +1,12 @@
-// Log streams: how a manager gets the stream on which a node sends the logs of its tasks. It asks for one
-// with a ticket, and the node dials back and shows it. Without a connection to the node the manager borrows
-// that of another manager:
+// Opens the stream on which a node sends its task logs to a manager. The manager sends a request
+// with a random ticket, and the node opens a stream back and presents that ticket. A manager that
+// is not connected to the node goes through a manager that is:
 //
-//   manager --request--> node                  manager --stream--> its gateway --request--> node
-//           <--stream---                               <---------- copies <--------stream---
+//   manager --request--> node                  manager --stream--> gateway --request--> node
+//           <--stream---                               <---copy---         <--stream---
 //
-// node-streams.ts does the same for every other kind of stream. Agents of the first release know only these
-// messages for logs, both as askers and as answerers, so logs keep them.
+// All other kinds of streams use node-streams.ts. Logs keep this separate protocol because agents
+// of the first release support only these messages, both as requesters and as senders.
 
 import { CodedError } from '../../core/base/error.ts'
 import type { NodeId, TaskId } from '../../core/base/id.ts'
@@ -25,14 +25,14 @@ export interface LogStreamsOptions {
   readonly clock: Pick<Clock, 'after' | 'randomBytes'>
 }
 
-/** What one node is asked for. */
+/** The logs requested from one node. */
 export interface NodeLogRequest {
   readonly tasks: readonly TaskId[]
   readonly log: LogSelection
   readonly signal: AbortSignal
 }
 
-/** For a node to answer, and as long again for its stream to come. */
+/** The timeout for a node's response. Its stream must arrive within twice this time. */
 const answerMsMax = 3_000
 const gatewayMsMax = 1_500
 const ticketTextMax = 64
@@ -42,14 +42,16 @@ const readNodeId = field('header', 'nodeId', id<NodeId>)
 
 export class LogStreams {
   readonly #options: LogStreamsOptions
-  /** Who waits for which node's stream, by ticket. */
+  /** The pending requests by ticket, each with the node whose stream is expected. */
   readonly #awaited = new Map<string, { nodeId: NodeId; take: (stream: MuxStream) => void }>()
 
   constructor(options: LogStreamsOptions) {
     this.#options = options
   }
 
-  /** Resolves with the node's stream. Throws unavailable, timeout, and what the node refuses with. */
+  /**
+   * Resolves with the node's log stream. Throws `unavailable`, `timeout` or the node's own error.
+   */
   async open(nodeId: NodeId, request: NodeLogRequest): Promise<MuxStream> {
     const { peers, managers } = this.#options
     const isManager = managers().includes(nodeId)
@@ -62,7 +64,7 @@ export class LogStreams {
     return stream
   }
 
-  /** From a node that has a connection with us, or an address. */
+  /** Requests the stream from a node that is connected to this manager or can be dialed. */
   async #openDirect(nodeId: NodeId, { tasks, log, signal }: NodeLogRequest): Promise<MuxStream> {
     const { peers, clock } = this.#options
     const ticket = Buffer.from(clock.randomBytes(16)).toString('hex')
@@ -90,7 +92,7 @@ export class LogStreams {
     throw new CodedError('unavailable', `node ${nodeId} is connected with no manager`)
   }
 
-  /** What managers answer. */
+  /** Returns the handlers that a manager needs for log streams. */
   handlers(): {
     readonly requests: Readonly<Record<string, RequestHandler>>
     readonly streams: Readonly<Record<string, StreamHandler>>
@@ -122,7 +124,7 @@ export class LogStreams {
     awaited.take(stream)
   }
 
-  /** Copies a node's logs to the manager that has asked for them here. */
+  /** Relays a node's logs to the manager that requested them through this manager. */
   async #relay(stream: MuxStream): Promise<void> {
     const nodeId = readNodeId(stream.header)
     const { signal } = stream

@@ -1,16 +1,17 @@
-// Images between nodes: who lacks one asks the others for it, a few at a time, and takes it from the
-// first that has it. What travels is an archive of `docker save`, compressed, without the layers that the
-// asker has.
+// Copies images between nodes. A node that lacks an image asks a few other nodes at a time, and
+// downloads it from the first that has it. The image is sent as a compressed `docker save` archive
+// without the layers that the requester already has.
 //
-//   asker -- image, layers I have --> node     no such image: the stream ends at once
-//         <-- 1 | zstd of the archive --
+//   requester -- image, layers already present --> node     (closes the stream if it lacks the image)
+//             <-- 1 | zstd-compressed archive ----
 //
-// A worker gets what a task of its needs (image-permits.ts), a manager all that it asks for.
+// A worker gets only the images that its tasks need (image-permits.ts). A manager gets any image.
 //
-// An image that is asked for by its id is taken from anybody, for its id is its digest. What a name or
-// a registry's digest stands for is a manager's word alone: one bad worker must not run its images on
-// all other nodes. Nor may one hold up theirs: who says that it has the image and sends none is asked last
-// from then on, and gets one image at a time itself.
+// An image requested by ID is accepted from any node, because the ID is a digest that can be
+// verified. Only managers are trusted to resolve a name or a registry digest, so that a compromised
+// worker cannot run its own images on other nodes. To keep a worker from stalling downloads, a node
+// that offers an image but does not send it is asked last from then on, and each worker receives
+// only one image at a time.
 
 import { Readable } from 'node:stream'
 import { constants, createZstdCompress } from 'node:zlib'
@@ -28,9 +29,12 @@ import type { LocalImages, Neighbors } from '../containers/neighbor-images.ts'
 import type { NodeStreams, RelayRow } from './node-streams.ts'
 
 export interface ImagePermits {
-  /** Whether the node may have the image of that name, or digest. False also where nobody can tell. */
+  /**
+   * Reports whether the node may receive the image with this name or digest. Also returns false if
+   * no manager can be asked.
+   */
   readonly mayHave: (nodeId: NodeId, image: string) => Promise<boolean>
-  /** What a manager answers nodes. */
+  /** The requests that a manager handles for other nodes. */
   readonly managerHandlers: Pick<PeerHandlers, 'requests'>
 }
 
@@ -48,24 +52,30 @@ export interface NodeImagesOptions {
 
 export interface NodeImages extends Neighbors {
   readonly handlers: { readonly streams: Readonly<Record<string, StreamHandler>> }
-  /** Throws permission-denied unless the node may have the image that the header names. */
+  /** Throws `permission-denied` unless the node may receive the image that the header names. */
   readonly check: NonNullable<RelayRow['check']>
 }
 
-/** Nodes that are asked at once, and in all. */
+/** How many nodes are asked concurrently, and how many in total. */
 const askedMax = 8
 const askedInAllMax = 64
-/** For a node to say whether it has the image. */
+/** How long a node may take to report whether it has the image. */
 const answerMsMax = 4_000
-/** Images that a node sends at once: the others wait, and may ask one that has got it meanwhile. */
+/**
+ * How many images a node sends concurrently. Other requesters wait, and may try a node that has
+ * received the image in the meantime.
+ */
 const sentMax = 3
-/** So long a worker may let us wait: for its turn to come, and for bytes that come slower than this. */
+/**
+ * The time budget for waiting on a worker. It is used up by time in the worker's queue and by
+ * transfers slower than `bytesPerMsMin`.
+ */
 const waitMsMax = 60_000
 const bytesPerMsMin = 4
 const nameTextMax = 512
 const layersMax = 2_000
 const digestPattern = /^sha256:[a-f0-9]{64}$/
-/** Quick above all: the network between nodes is often as fast as this. */
+/** Use the fastest compression level, because the network between nodes is often just as fast. */
 const compression = { params: { [constants.ZSTD_c_compressionLevel]: 1 } }
 
 const readHeader = struct('header', { image: text(nameTextMax), layers: layersIn })
@@ -87,12 +97,12 @@ export function createNodeImages(options: NodeImagesOptions): NodeImages {
   }
 }
 
-/** A node that has the image, and the stream on which it comes. */
+/** A node that has the image, and the stream on which it sends the image. */
 interface ImageOffer {
   readonly nodeId: NodeId
   readonly role: 'manager' | 'worker'
   readonly stream: MuxStream
-  /** What has come behind the first byte. */
+  /** The data that was read together with the first byte. */
   readonly head: Uint8Array
 }
 
@@ -105,17 +115,17 @@ interface ImageSearch {
 
 type Member = ReturnType<NodeImagesOptions['members']>[number]
 
-/** The side that lacks images. */
+/** Downloads images from other nodes. */
 class ImageFetcher {
   readonly #options: NodeImagesOptions
-  /** Nodes that had an image, and did not send it. */
+  /** Nodes that offered an image but failed to send it. */
   readonly #unwilling = new Set<NodeId>()
 
   constructor(options: NodeImagesOptions) {
     this.#options = options
   }
 
-  /** True once the image is in this node's store. */
+  /** Downloads the image. Returns true once it is in this node's store. */
   async bring(image: ImageReference, signal: AbortSignal): Promise<boolean> {
     const name = formatImage(image)
     const layers = this.#options.images.layers().slice(0, layersMax)
@@ -129,7 +139,7 @@ class ImageFetcher {
         left = left.slice(askedMax)
         continue
       }
-      // The others need not send more.
+      // Cancel the other offers.
       for (const each of asked) {
         each.then((other) => other !== offer && other.stream.reset()).catch(() => undefined)
       }
@@ -139,7 +149,7 @@ class ImageFetcher {
     return false
   }
 
-  /** Whom to ask, managers first, and last those that have failed us. */
+  /** Returns the nodes to ask, with managers first and nodes that failed before last. */
   #candidates(image: ImageReference): readonly Member[] {
     const { ownId, members, clock } = this.#options
     const others = members().filter(({ id }) => id !== ownId)
@@ -150,7 +160,9 @@ class ImageFetcher {
     return all.toSorted((a, b) => isUnwilling(a) - isUnwilling(b))
   }
 
-  /** Rejects if the node has not got the image, or does not answer in time. */
+  /**
+   * Asks one node for the image. Rejects if the node lacks the image or does not respond in time.
+   */
   async #ask({ id: nodeId, role }: Member, { header, signal }: ImageSearch): Promise<ImageOffer> {
     const { streams, clock } = this.#options
     return await withDeadline({ clock, timeoutMs: answerMsMax }, async (deadline) => {
@@ -166,7 +178,7 @@ class ImageFetcher {
     })
   }
 
-  /** False if the node did not send it after all. */
+  /** Downloads an offered image. Returns false if the transfer fails. */
   async #take(offer: ImageOffer, { image, name, signal }: ImageSearch): Promise<boolean> {
     const { images, clock, log } = this.#options
     const { nodeId, stream, role } = offer
@@ -193,11 +205,13 @@ class ImageFetcher {
   }
 }
 
-/** The side that has them. */
+/** Sends images to other nodes. */
 class ImageSender {
   readonly #options: NodeImagesOptions
   readonly #sending = createSemaphore(sentMax)
-  /** One for each worker, however many of its tasks want something. */
+  /**
+   * Limits each worker to one transfer at a time, regardless of how many of its tasks need images.
+   */
   readonly #sendingTo = new Map<NodeId, Semaphore>()
 
   constructor(options: NodeImagesOptions) {
@@ -224,7 +238,7 @@ class ImageSender {
       if (archive !== undefined) {
         await stream.write(Uint8Array.of(1))
         const run = (): Promise<void> => this.#sending.run(() => send(archive, stream), signal)
-        // A manager may ask for many.
+        // Managers may download several images concurrently.
         await (peer.role === 'manager' ? run() : this.#semaphoreOf(peer.nodeId).run(run, signal))
       }
     } catch (error) {
@@ -240,7 +254,10 @@ class ImageSender {
   }
 }
 
-/** An image may be removed while it is sent, or its disk fail: the asker turns to another node. */
+/**
+ * Converts a system error to `unavailable`, so that the requester tries another node. Such errors
+ * occur if the image is removed during the transfer or the disk fails.
+ */
 function unreadable(error: unknown, ownId: NodeId): unknown {
   const isSystems = error instanceof Error && 'code' in error && !(error instanceof CodedError)
   if (!isSystems) return error
@@ -260,7 +277,9 @@ async function send(archive: AsyncIterable<Uint8Array>, stream: MuxStream): Prom
   }
 }
 
-/** What comes behind the first byte. With a clock the stream is reset when it lets us wait too long. */
+/**
+ * Yields the data after the first byte. If a clock is given, a stream that is too slow is reset.
+ */
 async function* contentOf(
   { stream, head }: { readonly stream: MuxStream; readonly head: Uint8Array },
   clock: NodeImagesOptions['clock'] | undefined,
@@ -284,7 +303,7 @@ function layersIn(value: unknown): readonly string[] {
   return value.filter((id) => typeof id === 'string' && digestPattern.test(id))
 }
 
-/** Another one first each time: not all nodes shall ask the same. */
+/** Rotates a list, so that requesters do not all ask the same node first. */
 function rotated<T>(all: readonly T[], turn: number): readonly T[] {
   const at = all.length === 0 ? 0 : Math.floor(turn) % all.length
   return [...all.slice(at), ...all.slice(0, at)]

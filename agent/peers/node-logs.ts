@@ -1,10 +1,11 @@
-// Node logs: the logs of tasks wherever in the cluster they run, as one.
+// Reads the logs of tasks on any nodes of the cluster as one stream.
 //
 //   client <-- manager <-- log-merge.ts <-+- this node's executor
 //                                         +- log-streams.ts <-- log-sender.ts of another node
 //
-// Nobody but a manager is ever answered. Of what a node answers only the lines of its own tasks count, and
-// one that falls silent is given up, for the logs of all others wait for it.
+// Nodes send logs only to managers. A manager accepts from each node only the lines of that node's
+// own tasks. A node that stops sending is abandoned after a timeout, because it would hold up the
+// merged logs of all other nodes.
 
 import { CodedError } from '../../core/base/error.ts'
 import type { NodeId, TaskId } from '../../core/base/id.ts'
@@ -28,19 +29,25 @@ export interface NodeLogsOptions {
   readonly log: Log
 }
 
-/** What a client wants to read. */
+/** A client's request for logs. */
 export interface LogRequest {
   readonly tasks: readonly { readonly id: TaskId; readonly nodeId: NodeId }[]
   readonly log: LogSelection
   readonly signal: AbortSignal
-  /** False for a node that is not worth a question: it is down, and its tasks are elsewhere. */
+  /**
+   * Reports whether to query the node. It returns false if the node is down and its tasks have
+   * moved elsewhere.
+   */
   readonly isAsked: (nodeId: NodeId, tasks: readonly TaskId[]) => boolean
-  /** False when nothing more can come of these tasks: who follows them gives up a lost node. */
+  /**
+   * Reports whether these tasks can still produce output. If not, a client that follows logs stops
+   * waiting for a lost node.
+   */
   readonly isAlive: (tasks: readonly TaskId[]) => boolean
-  /** A node could not be read, or not to the end; called once for each node. */
+  /** Called at most once for each node whose logs could not be read completely. */
   readonly onMissed: (missed: {
     readonly nodeId: NodeId
-    /** One of its tasks, to speak for all. */
+    /** One of the node's tasks, which represents all of them. */
     readonly taskId: TaskId
     readonly reason: string
   }) => void
@@ -48,13 +55,13 @@ export interface LogRequest {
 
 export interface NodeLogs {
   /**
-   * The logs of these tasks as one, with `tail` the newest lines of all. What is wrong with one node does not
-   * end the others'.
+   * Returns the merged logs of the tasks. With `tail`, it returns the newest lines across all
+   * tasks. A failure of one node does not interrupt the logs of other nodes.
    */
   readonly read: (request: LogRequest) => AsyncIterable<readonly TaskLog[]>
-  /** For every node. */
+  /** The handlers that every node registers. */
   readonly nodeHandlers: { readonly requests: Readonly<Record<string, RequestHandler>> }
-  /** For managers. */
+  /** The handlers that only managers register. */
   readonly managerHandlers: {
     readonly messages: Readonly<Record<string, MessageHandler>>
     readonly requests: Readonly<Record<string, RequestHandler>>
@@ -62,9 +69,9 @@ export interface NodeLogs {
   }
 }
 
-/** For the next line of a log that is read to its end. */
+/** How long to wait for the next line of a log that is not being followed. */
 const silentMsMax = 15_000
-/** Until a node that was lost while it was followed is tried again. */
+/** The delay before reconnecting to a node that was lost while its logs were being followed. */
 const retryMs = 1_000
 
 export function createNodeLogs(options: NodeLogsOptions): NodeLogs {
@@ -90,14 +97,15 @@ interface NodeRead {
   readonly nodeId: NodeId
   readonly tasks: readonly TaskId[]
   readonly request: LogRequest
-  /** How far each log has been read. */
+  /** The time of the last line received for each task. */
   readonly lastTime: Map<TaskId, string>
   isMissed: boolean
 }
 
 /**
- * A node knows the last lines of each task, and not which of them are the newest of all. So these are found
- * first, and followed from there.
+ * Reads and merges the logs of all nodes. A node knows only the last lines of each of its own
+ * tasks, so with `tail` the newest lines overall are selected first, and following starts after
+ * them.
  */
 async function* readNodes(
   context: ReadContext,
@@ -118,7 +126,7 @@ async function* readNodes(
   if (log.follow && !signal.aborted) yield* read(log)
 }
 
-/** One node's logs; while they are followed, a node that is lost is looked for until it is back. */
+/** Reads one node's logs. While following, it retries a lost node until the node returns. */
 async function* readNode(
   context: ReadContext,
   node: NodeRead,
@@ -169,7 +177,7 @@ async function* readOnce(
   const asked = new Set(tasks)
   try {
     const all = decodeLogLines(stream)
-    // What is followed may be silent for days.
+    // A followed log has no timeout, because it may be quiet for days.
     for await (const lines of log.follow ? all : inTime(all, { stream, nodeId, clock })) {
       yield lines.flatMap((line) => (asked.has(line.taskId) ? [{ ...line, nodeId }] : []))
     }
@@ -178,7 +186,10 @@ async function* readOnce(
   }
 }
 
-/** What comes of a stream, unless it makes us wait too long: throws timeout, and resets it. */
+/**
+ * Yields the items of a stream. If the next item takes too long, it resets the stream and throws
+ * `timeout`.
+ */
 async function* inTime<T>(
   items: AsyncIterable<T>,
   from: {
@@ -203,7 +214,7 @@ async function* inTime<T>(
   }
 }
 
-/** The client has it already, from before the node was lost. */
+/** Reports whether the client received this line before the node was lost. */
 function isSeen(entry: TaskLog, seen: ReadonlyMap<TaskId, string>): boolean {
   const time = seen.get(entry.taskId)
   return time !== undefined && !isBefore({ time }, entry)
@@ -213,7 +224,7 @@ function isRetried(error: CodedError): boolean {
   return ['unavailable', 'timeout', 'no-leader'].includes(error.code)
 }
 
-/** The same log from the last line on that has come. */
+/** Returns a selection that resumes each log at the last line received. */
 function resumed(log: LogSelection, lastTime: ReadonlyMap<TaskId, string>): LogSelection {
   const times = [...lastTime].map(([id, time]) => [id, Date.parse(time)] as const)
   const first = times.reduce((least, [, ms]) => Math.min(least, ms), Infinity)

@@ -1,13 +1,13 @@
-// Node streams: a stream to any node of the cluster, wherever it sits. A node with an address is
-// dialed; one that only dials out is reached by a manager that it is connected with, and whoever
-// has no connection to that manager goes by another one:
+// Opens a stream to any node of the cluster. A node with a reachable address is dialed directly. A
+// node that makes only outgoing connections is reached through a manager that it is connected to,
+// and that manager may be reached through another manager:
 //
-//   A ---------------------> B                  B listens
-//   A ---> manager --------> B                  B only dials out, and has called this manager
-//   A ---> manager ---> manager ---> B          ... and has called that one
+//   A ---------------------> B                  B accepts connections
+//   A ---> manager --------> B                  B only dials out, and is connected to this manager
+//   A ---> manager ---> manager ---> B          B is connected to the second manager
 //
-// A manager has a control connection to B, but only B can dial: the first stream asks it to dial a
-// connection for streams. What the streams carry is their users' business.
+// If a manager has only a control connection to B, it first asks B to dial a second connection for
+// streams. This file does not interpret the contents of streams.
 
 import { CodedError } from '../../core/base/error.ts'
 import type { NodeId } from '../../core/base/id.ts'
@@ -27,7 +27,7 @@ export interface NodeStreamsOptions {
   readonly clock: Pick<Clock, 'steadyMs'>
 }
 
-/** What a stream is opened with. */
+/** The parameters for opening a stream. */
 export interface StreamRequest {
   readonly kind: string
   readonly header: unknown
@@ -35,9 +35,15 @@ export interface StreamRequest {
 }
 
 export interface NodeStreams {
-  /** Rejects with unavailable where the node cannot be reached; nothing was sent to it then. */
+  /**
+   * Opens a stream. Rejects with `unavailable` if the node is unreachable, in which case nothing
+   * was sent to it.
+   */
   readonly open: (nodeId: NodeId, request: StreamRequest) => Promise<MuxStream>
-  /** Dials a node that is not connected, so that it finds us although it knows another address. */
+  /**
+   * Dials a disconnected node, so that it reconnects even if it has an outdated address for this
+   * manager.
+   */
   readonly call: (nodeId: NodeId, addresses: readonly Address[]) => void
   readonly nodeHandlers: { readonly requests: Readonly<Record<string, RequestHandler>> }
   readonly managerHandlers: {
@@ -46,10 +52,15 @@ export interface NodeStreams {
   }
 }
 
-/** A kind of streams that managers relay: for whom, and what they check before. */
+/**
+ * The rules for one kind of relayed stream: the roles that may open it, and a check to run first.
+ */
 export interface RelayRow {
   readonly from: StreamHandler['from']
-  /** The node at the end sees a manager, so it leaves this to us. Throws what the node is refused with. */
+  /**
+   * Authorizes the original sender. The relay must do this because the destination sees only a
+   * manager. Throws the error to send back.
+   */
   readonly check?: (peer: MemberPeer, header: unknown) => Promise<void>
 }
 
@@ -61,7 +72,7 @@ const kinds = {
 }
 const kindTextMax = 64
 const answerMsMax = 3_000
-/** A node that was not reached directly is not dialed again for so long. */
+/** After a direct connection fails, the node is not dialed again for this long. */
 const indirectMs = 15_000
 
 const readRelayHeader = struct('header', {
@@ -79,7 +90,8 @@ export function createNodeStreams(
   const answerReach: RequestHandler['handle'] = async (peer, _body, { signal }) => {
     const stream = await peers.openStream(peer.nodeId, kinds.dialed, {}, { signal })
     stream.end()
-    // Only with the manager's end is the connection open there too: our answer, on another one, might overtake it.
+    // Wait until the manager closes the stream, which proves that it has registered the connection.
+    // The response travels on another connection and could otherwise arrive first.
     await stream.read()
     return {}
   }
@@ -109,7 +121,7 @@ export function createNodeStreams(
   }
 }
 
-/** Opens streams: directly where that is possible, else by a manager. */
+/** Opens streams directly if possible, and otherwise through a manager. */
 class StreamOpener {
   readonly #options: NodeStreamsOptions
   readonly #indirectUntilMs = new Map<NodeId, number>()
@@ -131,19 +143,23 @@ class StreamOpener {
     }
   }
 
-  /** The second half of a relayed stream: only a node without a connection is looked for elsewhere. */
+  /**
+   * Opens the onward leg of a relayed stream. It relays again only if the node is neither connected
+   * nor dialable.
+   */
   async openOnward(nodeId: NodeId, request: StreamRequest): Promise<MuxStream> {
     const { peers } = this.#options
     const isHere = peers.peer(nodeId) !== undefined || peers.isStreamable(nodeId)
     return isHere ? this.#openDirect(nodeId, request) : this.#openRelayed(nodeId, request)
   }
 
-  /** To a node that is connected with us, or may be dialed. */
+  /** Opens a stream to a node that is connected to this node or can be dialed. */
   async #openDirect(nodeId: NodeId, { kind, header, signal }: StreamRequest): Promise<MuxStream> {
     const { peers, isManager } = this.#options
     if (!peers.isStreamable(nodeId)) {
       if (peers.peer(nodeId) === undefined) throw notReached(nodeId)
-      // Nodes dial back for managers only; a manager has an address.
+      // Nodes dial back only for managers, because only managers are sure to have a reachable
+      // address.
       if (isManager()) {
         await peers.request(nodeId, kinds.reach, {}, { timeoutMs: answerMsMax, signal })
       }
@@ -155,7 +171,8 @@ class StreamOpener {
     const { ownId, peers, managers, isManager } = this.#options
     const others = managers().filter((id) => id !== ownId)
     const search = { kind: kinds.where, timeoutMs: answerMsMax, signal }
-    // A worker asks the manager that it is connected with anyway; a manager knows who else is one.
+    // A worker relays through a manager that it is already connected to. A manager searches for the
+    // node's gateway.
     const gateway = isManager()
       ? await findGateway(nodeId, { peers, managers: others, ...search })
       : others.find((id) => peers.peer(id) !== undefined)
@@ -174,7 +191,8 @@ async function relay(
 ): Promise<void> {
   const { peer, stream, relayable } = asked
   const { nodeId, kind, header } = readRelayHeader(stream.header)
-  // The node at the end sees a manager: who is none must not come by what is for them.
+  // The destination sees only a manager, so a worker must not be able to open manager-only streams
+  // through the relay.
   const row = relayable.get(kind)
   if (row?.from.includes(peer.role) !== true) {
     throw new CodedError('permission-denied', `${kind} is not relayed for a ${peer.role}`)
@@ -184,7 +202,7 @@ async function relay(
   await Promise.all([copy(stream, onward), copy(onward, stream)])
 }
 
-/** Copies one direction; a break of either breaks both. */
+/** Copies one direction of a relayed stream. An error on either side resets both streams. */
 async function copy(from: MuxStream, to: MuxStream): Promise<void> {
   try {
     for (let bytes = await from.read(); bytes !== undefined; bytes = await from.read()) {

@@ -1,6 +1,6 @@
-// Port reports: figures of published ports from all nodes, for who inspects a service. Each node is
-// asked by a stream, directly or by a manager, and answers with one JSON text. Who does not answer
-// in time is named, not waited for.
+// Collects the statistics of a service's published ports from all nodes, for service inspection.
+// Each node is queried over a stream, directly or through a manager, and responds with one JSON
+// document. A node that does not respond in time is reported as missing.
 
 import { reasonOf } from '../../core/base/error.ts'
 import type { NodeId } from '../../core/base/id.ts'
@@ -29,7 +29,7 @@ export interface PortReportsOptions {
 }
 
 export interface PortReports {
-  /** Of the service's ports, in the order of the nodes. */
+  /** Returns the statistics of the service's ports, in the same order as `nodes`. */
   readonly gather: (serviceName: string, nodes: readonly NodeId[]) => Promise<readonly NodePorts[]>
   readonly streams: Readonly<Record<string, StreamHandler>>
 }

@@ -1,10 +1,11 @@
-// Remote API: the API of another node, for managers. The manager opens a stream to the node and
-// speaks HTTP on it; the node joins the stream with its own agent's socket, and whatever runs its
-// containers answers.
+// Gives managers access to another node's API. The manager opens a stream to the node and sends
+// HTTP over it. The node connects the stream to its own agent's socket, where the request is served
+// by its container engine.
 //
 //   docker exec -> manager's agent ===stream===> node's agent -> its socket -> container
 //
-// Whoever has that socket is root on the node, so nobody but a manager gets it, nor has it relayed.
+// Access to that socket is equivalent to root on the node, so only managers may open this stream,
+// directly or through a relay.
 
 import type { Duplex } from 'node:stream'
 import type { NodeId } from '../../core/base/id.ts'
@@ -15,7 +16,7 @@ import { asDuplex } from './stream-duplex.ts'
 
 export const remoteApiKind = 'api'
 
-/** A connection to the agent of that node. Throws unavailable where it cannot be reached. */
+/** Opens a connection to the API of a node. Throws `unavailable` if the node is unreachable. */
 export async function openRemoteApi(
   streams: Pick<NodeStreams, 'open'>,
   nodeId: NodeId,
@@ -25,7 +26,7 @@ export async function openRemoteApi(
   return asDuplex(stream, new Uint8Array(0))
 }
 
-/** What managers ask of this node. */
+/** Returns the handler for the API streams that managers open to this node. */
 export function remoteApiHandlers(socketPath: string): {
   readonly streams: Readonly<Record<string, StreamHandler>>
 } {
@@ -43,8 +44,9 @@ export function remoteApiHandlers(socketPath: string): {
 }
 
 /**
- * Copies each byte and each end. The agent may be done while the client still sends: its answer is then on
- * its way and must arrive, so the stream ends in good order, and the rest of the request is dropped.
+ * Copies data and half-closes in both directions. The agent may finish while the client is still
+ * sending. Its response must still arrive, so the stream is closed gracefully and the rest of the
+ * request is discarded.
  */
 function join(client: Duplex, agent: Duplex): void {
   agent.on('error', () => undefined)

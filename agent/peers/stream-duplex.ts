@@ -1,11 +1,13 @@
-// Stream duplex: a stream to another node as one of Node's own, to be piped, or to stand where a socket stands.
+// Wraps a stream to another node as a Node.js Duplex, so that it can be piped or used in place of a
+// socket.
 
 import { Duplex } from 'node:stream'
 import type { MuxStream } from '../../net/wire/mux-stream.ts'
 
 /**
- * `head` is what was read of the stream already. As with sockets (net/linux/sockets/tcp-socket.ts), an error is its
- * end and no more, also where nobody listens for it.
+ * Returns a Duplex for the stream. `head` is data that has already been read from it. As with
+ * sockets (net/linux/sockets/tcp-socket.ts), an error only closes the Duplex, even if it has no
+ * error listener.
  */
 export function asDuplex(stream: MuxStream, head: Uint8Array): Duplex {
   let rest: Uint8Array | undefined = head.length > 0 ? head : undefined
@@ -36,7 +38,8 @@ export function asDuplex(stream: MuxStream, head: Uint8Array): Duplex {
       done()
     },
     destroy(error, done) {
-      // Node destroys what has ended both ways, while the last bytes may still wait to leave.
+      // Node destroys a Duplex once both directions have ended. The last bytes may still be queued
+      // then, so do not reset the stream.
       if (error !== null || !isEnded || !isPeerEnded) stream.reset()
       done(error)
     },

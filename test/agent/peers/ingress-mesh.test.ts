@@ -1,5 +1,5 @@
-// A stream of the channel as one of Node's: what was written arrives, also when nobody waits for it. And
-// whom another node may name as the client who came to it.
+// Tests the mesh's streams: written data arrives completely, client addresses from other nodes are
+// validated, and clients of a missing task are rejected.
 
 import { text } from 'node:stream/consumers'
 import t, { type Test } from 'tap'
@@ -35,7 +35,7 @@ function makeMux(link: MemoryLink, isDialer: boolean, onStream: (stream: MuxStre
   return mux
 }
 
-/** Two nodes; streams that the first opens come to `onStream` of the second. */
+/** Connects two nodes. Streams that the first node opens are passed to `onStream` on the second. */
 async function twoNodes(t: Test, onStream: (stream: MuxStream) => void): Promise<Mux> {
   const links = memoryLinks()
   makeMux(links[1], false, onStream)
@@ -84,7 +84,7 @@ t.test('a client of a task that is gone is refused, and nothing else happens', a
   const served: MuxStream[] = []
   const mux = await twoNodes(t, (stream) => {
     served.push(stream)
-    // As a connection does with what a handler throws.
+    // Reset the stream if the handler throws, as a real connection does.
     streams[stream.kind]?.handle({} as MemberPeer, stream).catch((error) => stream.reset(error))
   })
   const clock = { after: () => () => undefined }

@@ -1,4 +1,5 @@
-// Merged logs: order of time for what was written, whatever comes for what is being written.
+// Tests log merging: existing lines are sorted by time, and followed lines are passed on as they
+// arrive.
 
 import t from 'tap'
 import type { Executor, LogEntry, LogOptions } from '../../../agent/containers/executor.ts'
@@ -10,7 +11,7 @@ const all: LogOptions = { stdout: true, stderr: true, follow: false }
 
 function executor(logs: Readonly<Record<string, readonly string[]>>): Pick<Executor, 'logs'> {
   return {
-    // Two at once, so that lines are taken from the middle of what has come.
+    // Yield two lines at a time, so that the merge also takes lines from the middle of a batch.
     logs: async function* (id: TaskId): AsyncIterable<readonly LogEntry[]> {
       const entries = (logs[id] ?? []).map((time) => ({
         stream: 'stdout' as const,

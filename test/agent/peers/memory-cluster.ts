@@ -1,5 +1,5 @@
-// Nodes that are connected as a test says. Connections are real multiplexers; the network is memory, and
-// moves by itself.
+// Creates test nodes that can be connected in any topology. The connections use real multiplexers
+// over in-memory links that deliver automatically.
 
 import type { Test } from 'tap'
 import { CodedError } from '../../../core/base/error.ts'
@@ -15,10 +15,10 @@ export interface MemoryNode {
   readonly id: NodeId
   readonly role: 'manager' | 'worker'
   readonly peers: Pick<Peers, 'request' | 'openStream' | 'peer' | 'isStreamable' | 'setAddresses'>
-  /** To be filled by the test: what this node answers others. */
+  /** The node's handlers, which the test fills in. */
   readonly requests: Record<string, RequestHandler>
   readonly streams: Record<string, StreamHandler>
-  /** Node -> the connection with it. */
+  /** The connection to each peer. */
   readonly connections: Map<NodeId, Mux>
 }
 
@@ -92,7 +92,7 @@ function memberOf({ id, role }: MemoryNode): MemberPeer {
   return { nodeId: id, role } as MemberPeer
 }
 
-/** Who may ask for what, as net/cluster has it. */
+/** Returns the handler if the peer's role may use it, as net/cluster does. */
 function allowed<Row extends Pick<StreamHandler, 'from'>>(
   rows: Readonly<Record<string, Row>>,
   kind: string,

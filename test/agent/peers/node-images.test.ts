@@ -1,5 +1,5 @@
-// Images between nodes, over real streams: one that says it has an image and sends none holds up nobody
-// for good, and one that does not read takes one place of three.
+// Tests image transfers between nodes over real streams. Neither a node that offers an image
+// without sending it nor a node that stops reading may block other transfers.
 
 import t from 'tap'
 import type { LocalImages } from '../../../agent/containers/neighbor-images.ts'
@@ -39,7 +39,7 @@ function makeMux(link: MemoryLink, isDialer: boolean, onStream: (stream: MuxStre
 
 type Handle = (peer: MemberPeer, stream: MuxStream) => Promise<void>
 
-/** Opens streams of one node to another, which handles them so. */
+/** Returns a connection from a node to a peer that handles its streams with `handle`. */
 async function connect(from: NodeId, handle: Handle): Promise<Mux> {
   const links = memoryLinks()
   const peer = { nodeId: from, role: 'worker' } as MemberPeer
@@ -107,7 +107,7 @@ t.test('who has the image and does not send it is given up, and asked last', asy
     [
       good,
       async (peer, stream) => {
-        // The other is always quicker.
+        // Let the bad node respond first.
         await waitFor({ what: 'a quick answer', timeoutMs: 5_000 }, () => isHeld)
         asked.push(good)
         await serve(holder)(peer, stream)

@@ -1,5 +1,5 @@
-// The logs of a service, read from a node that answers as it likes: others' lines stay out, and who falls
-// silent in the middle holds up nobody for good. Streams and lines are real; the network is memory.
+// Tests reading a service's logs from several nodes, including nodes that send other nodes' lines
+// or stop sending. The streams are real and the network is in memory.
 
 import t from 'tap'
 import { systemClock } from '../../../agent/base/clock.ts'
@@ -22,7 +22,9 @@ function line(taskId: TaskId, text: string): LogLine {
   return { taskId, stream: 'stdout', time, data: Buffer.from(text) }
 }
 
-/** A worker that dials back with logs, as all do, and then answers as it likes. */
+/**
+ * Creates a worker that opens the log stream as usual and then lets `send` write anything to it.
+ */
 function makeWorker(number: number, send: (stream: MuxStream) => Promise<void>): MemoryNode {
   const node = makeMemoryNode(number, 'worker')
   node.requests[logKinds.read] = {
@@ -90,7 +92,7 @@ t.test(
       const node = makeMemoryNode(at + 1, role)
       const logs = createNodeLogs({
         ownId: node.id,
-        // Followers have no connection with each other until one of them asks something.
+        // Followers are not connected to each other until one of them sends a request.
         peers: at === 0 ? { ...node.peers, peer: () => undefined } : node.peers,
         executor: {
           logs: async function* () {
@@ -143,7 +145,7 @@ t.test('the newest lines of all tasks are followed without a gap, and none twice
         if (follow) asked.push([id, sinceMs % 60_000])
         const lines = (written[id] ?? []).filter((at) => Date.parse(second(at)) >= sinceMs)
         yield lines.slice(-tail).map((at) => ({ ...line(id, `${id} ${at}`), time: second(at) }))
-        // What comes between the two readings.
+        // These lines are written between the two reads.
         if (!follow) Object.assign(written, { quiet: [1, 5], new: [6] })
       },
     },

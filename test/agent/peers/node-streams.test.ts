@@ -1,4 +1,5 @@
-// Streams to nodes that are not connected with us: by which managers they go, and for whom.
+// Tests streams to nodes without a direct connection: which managers relay them, and for which
+// roles.
 
 import t, { type Test } from 'tap'
 import { createNodeStreams, type NodeStreams } from '../../../agent/peers/node-streams.ts'
@@ -12,7 +13,7 @@ interface StreamNode extends MemoryNode {
   readonly nodeStreams: NodeStreams
 }
 
-/** Managers 1 and 2; worker 3 has called manager 2, and worker 4 manager 1. */
+/** Creates managers 1 and 2. Worker 3 is connected to manager 2, and worker 4 to manager 1. */
 async function makeCluster(t: Test): Promise<readonly StreamNode[]> {
   const nodes = (['manager', 'manager', 'worker', 'worker'] as const).map((role, at) => {
     const node = makeMemoryNode(at + 1, role)
@@ -47,7 +48,7 @@ async function makeCluster(t: Test): Promise<readonly StreamNode[]> {
   return nodes
 }
 
-/** What comes back from the node; a refusal is thrown. */
+/** Sends a greeting and returns the node's echo. Throws if the stream is rejected. */
 async function say(from: StreamNode | undefined, to: StreamNode | undefined, kind: string) {
   if (from === undefined || to === undefined) return undefined
   const { signal } = new AbortController()

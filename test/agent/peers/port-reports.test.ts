@@ -1,4 +1,4 @@
-// Figures of a service's published ports from all nodes: who does not answer is named, not waited for.
+// Tests collecting the statistics of a service's published ports from all nodes.
 
 import t from 'tap'
 import { createPortReports, portReportKind } from '../../../agent/peers/port-reports.ts'

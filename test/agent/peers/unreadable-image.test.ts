@@ -1,4 +1,4 @@
-// Images for other nodes: what goes wrong with one is told to who asks, and ends nothing else.
+// Tests that a failure to read an image is reported to the requesting node and has no other effect.
 
 import t from 'tap'
 import { createNodeImages, imageKind } from '../../../agent/peers/node-images.ts'
