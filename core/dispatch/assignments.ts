@@ -1,5 +1,5 @@
-// Assignments: what each node must have, and the difference after a change. A node that has just
-// opened its session gets everything; after that it is sent only what is new to it.
+// Computes the assignments that the leader sends to each node. A node that has just opened its
+// session gets its complete assignments, and after that only the changes.
 
 import { defined } from '../base/defined.ts'
 import { equal } from '../base/equal.ts'
@@ -14,7 +14,10 @@ import { noOverlayChange, type OverlayChange } from './overlay.ts'
 import type { Assignments } from './protocol.ts'
 import type { SiteChange } from './sites.ts'
 
-/** Everything that a node must have, with its parts of the overlay table and of the host feed, and the mesh. */
+/**
+ * Returns a node's complete assignments, including its overlay networks, its host names and the
+ * routing mesh.
+ */
 export function completeAssignments(
   view: View,
   node: NodeId,
@@ -38,8 +41,8 @@ export function completeAssignments(
 }
 
 /**
- * The differences that these changes, which `view` holds already, make, by node, for the nodes that
- * are listening; with what they mean to the overlay table and to the host feed.
+ * Returns the incremental assignments for each node that has a session. `view` must already include
+ * the applied changes. The given overlay and site changes are merged into the result.
  */
 export function assignmentChanges(
   view: View,
@@ -95,7 +98,10 @@ function isAssigned(task: Task): boolean {
   return task.nodeId !== undefined && task.status.state !== 'new' && task.status.state !== 'pending'
 }
 
-/** True unless only the status has changed, which the node itself has said. */
+/**
+ * Reports whether the node must be sent this change. A change of status alone is not sent, because
+ * the node itself reported it.
+ */
 function isNews(was: Task | undefined, is: Task): boolean {
   return (
     was === undefined ||

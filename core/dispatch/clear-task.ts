@@ -1,20 +1,24 @@
-// Clear task: what of a task a manager that locks may have on its disk, where any thief reads it, and what a
-// locked one is sent, since the key that it then comes with lies on that disk too. It is an allow-list: the
-// environment, the command, registry logins and whatever comes to be a field tomorrow are not among it.
+// Redacts tasks for managers that use autolock. Such a manager stores only redacted tasks on disk,
+// where a thief could read them. While it is locked it also receives only redacted tasks, because
+// it authenticates with a key from that disk.
 //
-//   task --clearTask--> what may lie open, and a reference to a secret for each thing that is missing
+// Redaction uses an allow-list, so the environment, the command, registry credentials and any
+// future fields are omitted.
 //
-// No node ever has those secrets. So who is given such a task waits with it as with any other that lacks its
-// files, and says for what; agents that know nothing of this do so too.
+//   task --clearTask--> non-confidential fields, and a placeholder secret for each omitted part
+//
+// No node ever has the placeholder secrets. A redacted task therefore waits like any task whose
+// files are missing, and reports which parts it is waiting for. This also works on agents that
+// predate redaction.
 
 import { allowed, clear, clearKeys, dropped, hidden, type Rules } from '../base/allow-list.ts'
 import { asId, type SecretId } from '../base/id.ts'
 import type { Mount, TaskSpec } from '../object/service.ts'
 import type { Task } from '../object/task.ts'
 
-/** Labels that Docker and the agent itself read, and give their own values. */
+/** Labels that Docker and the agent set and read themselves. */
 const ownLabels = /^(com\.docker|skep)\./
-/** Options of log drivers that say how much is kept. */
+/** Log driver options that control how much log data is kept. */
 const logSizes = /^(max-size|max-file|max-buffer-size|compress|mode)$/
 
 const mount: Rules<Mount> = {
@@ -115,7 +119,7 @@ const rules: Rules<Task> = {
     message: clear,
     container: clear,
     runningSinceMs: clear,
-    // It may quote a command.
+    // The error is dropped because it may quote a command.
     error: dropped,
     ports: clear,
     addresses: clear,
@@ -135,7 +139,7 @@ const rules: Rules<Task> = {
 
 const missingPart = asId<SecretId>('sealed')
 
-/** The task as it may lie open. */
+/** Returns the task with all confidential fields removed. */
 export function clearTask(task: Task): Task {
   if (isCut(task)) return task
   const { value, missing } = allowed(withoutClusterLogin(task), rules)
@@ -147,24 +151,30 @@ export function clearTask(task: Task): Task {
   return { ...value, spec: { ...value.spec, container: { ...container, secrets } } }
 }
 
-/** Any image may be public, or here: no task waits for the login that all have. */
+/**
+ * Removes cluster-wide registry credentials. A task does not wait for them, because its image may
+ * be public or already present.
+ */
 function withoutClusterLogin(task: Task): Task {
   if (task.hasClusterLogin !== true) return task
   const { registryAuth: _login, ...rest } = task
   return rest
 }
 
-/** True for a task that lacks something that it needs to run. */
+/** Reports whether redaction removed something that the task needs to run. */
 export function isCut({ spec: { container } }: Pick<Task, 'spec'>): boolean {
   return container.secrets?.some(({ secretId }) => secretId === missingPart) === true
 }
 
-/** True for the reference to something that is missing: no secret, whatever it is called. */
+/** Reports whether an ID is the placeholder for a redacted part rather than a real secret. */
 export function isMissingPart(id: string): boolean {
   return id === missingPart
 }
 
-/** The task as assigned, with those parts that were left out and are known here. They never change. */
+/**
+ * Restores the redacted parts of an assigned task from a complete local copy, if there is one.
+ * Those parts never change during a task's life.
+ */
 export function withKnownParts(assigned: Task, known: Task | undefined): Task {
   if (!isCut(assigned) || known === undefined || isCut(known)) return assigned
   const { spec: whole, serviceLabels, registryAuth } = known
@@ -172,7 +182,7 @@ export function withKnownParts(assigned: Task, known: Task | undefined): Task {
   return { ...assigned, spec: whole, serviceLabels, ...login }
 }
 
-/** Templates that fill them in stand in what is clear, too. */
+/** Reports whether a template in the unredacted fields may refer to redacted service labels. */
 function namesLabels({ spec: { container }, serviceLabels }: Task): boolean {
   const texts = JSON.stringify([container.hostname, container.mounts])
   const isAsked = /\{\{[^}]*Labels/.test(texts)

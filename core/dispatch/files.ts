@@ -1,11 +1,12 @@
-// Files: which secrets and configs a node must have. A node gets the bytes of those that its tasks
-// refer to, once, and is told to forget them when the last such task has ended.
+// Computes which secrets and configs each node needs. A node receives the contents of the files
+// that its tasks reference once, and is told to discard them when the last such task has stopped.
 //
-//   tasks of the node before -> ids --.
-//                                      difference -> files, removedFiles
-//   tasks of the node now ---> ids --'
+//   node's tasks before -> IDs --.
+//                                 difference -> files, removedFiles
+//   node's tasks now ----> IDs --'
 //
-// Nothing is kept between calls: what a node had is read from its tasks as they were.
+// No state is kept between calls. A node's previous files are derived from the previous state of
+// its tasks.
 
 import { equal } from '../base/equal.ts'
 import type { NodeId, TaskId } from '../base/id.ts'
@@ -19,7 +20,7 @@ import { clearTask, isMissingPart } from './clear-task.ts'
 import type { Assignments, FileContent, FileId } from './protocol.ts'
 import { clearSites } from './sites.ts'
 
-/** The secrets and configs that a spec wants as files, with their names for people. */
+/** Returns the secrets and configs that a spec references, with display names. */
 export function fileReferences(
   spec: ServiceSpec['task'],
 ): readonly { readonly id: FileId; readonly name: string; readonly isSecret: boolean }[] {
@@ -38,7 +39,7 @@ export function fileReferences(
   ]
 }
 
-/** What the tasks need that are on their way to run, or run. */
+/** Returns the IDs of the files that the starting and running tasks need. */
 export function neededFiles(tasks: Iterable<Task>): ReadonlySet<FileId> {
   const needed = new Set<FileId>()
   for (const task of tasks) {
@@ -48,7 +49,7 @@ export function neededFiles(tasks: Iterable<Task>): ReadonlySet<FileId> {
   return needed
 }
 
-/** Where the object, if it is such a task, needs which files. */
+/** If the object is a task that needs files, returns its node and the file IDs. */
 function needOf(
   object: ClusterObject | undefined,
 ): { readonly node: NodeId; readonly ids: readonly FileId[] } | undefined {
@@ -58,13 +59,16 @@ function needOf(
   return ids.length === 0 ? undefined : { node: object.nodeId, ids }
 }
 
-/** True from when the task has a node until its container has ended. */
+/**
+ * Reports whether the task needs its files, which is true from its assignment until its container
+ * exits.
+ */
 function needsFiles({ nodeId, status }: Task): boolean {
   const isPlaced = nodeId !== undefined && status.state !== 'new' && status.state !== 'pending'
   return isPlaced && !isEnded(status.state)
 }
 
-/** The bytes of these, as far as they exist: who removed one in use knows what is missing. */
+/** Returns the contents of these secrets and configs. Any that no longer exist are skipped. */
 export function fileContents(view: View, ids: Iterable<FileId>): readonly FileContent[] {
   return [...ids].flatMap((id) => {
     const object = view.get('secret', id) ?? view.get('config', id)
@@ -81,7 +85,10 @@ export function fileContents(view: View, ids: Iterable<FileId>): readonly FileCo
   })
 }
 
-/** What a locked manager is sent: whoever has its disk has the key that it comes with. */
+/**
+ * Returns the assignments without confidential data, for a locked manager. It authenticates with a
+ * key that anyone who has its disk can read.
+ */
 export function assignmentsWhenLocked(assignments: Assignments): Assignments {
   const { tasks, sites } = assignments
   return {
@@ -92,14 +99,17 @@ export function assignmentsWhenLocked(assignments: Assignments): Assignments {
   }
 }
 
-/** True unless the cluster keeps no secrets offline, or this one is not to be. */
+/**
+ * Reports whether a node may store this file on disk. The cluster's settings or a secret's label
+ * can forbid that for secrets.
+ */
 function isOffline(view: View, object: Secret | Config): boolean {
   if (object.kind === 'config') return true
   const isForbidden = view.cluster()?.spec.labels[offlineSecretsLabel] === 'false'
   return !isForbidden && object.spec.labels[offlineLabel] !== 'false'
 }
 
-/** True if these changes allow, or forbid, copies that nodes have. */
+/** Reports whether these changes affect which secrets nodes may store on disk. */
 export function changesOffline(applied: readonly Applied[]): boolean {
   const rule = (object: ClusterObject | undefined): string | undefined => {
     if (object?.kind === 'cluster') return object.spec.labels[offlineSecretsLabel]
@@ -111,7 +121,10 @@ export function changesOffline(applied: readonly Applied[]): boolean {
   )
 }
 
-/** The difference that these changes, which `view` holds already, make to each node's files. */
+/**
+ * Returns the files that each node gains and loses. `view` must already include the applied
+ * changes.
+ */
 export function fileChanges(
   view: View,
   applied: readonly Applied[],
@@ -120,7 +133,7 @@ export function fileChanges(
   const nodes = new Set<NodeId>()
   for (const { before, after } of applied) {
     const [was, is] = [needOf(before), needOf(after)]
-    // Most changes are a task's next state, and change nothing here.
+    // Most changes only advance a task's state and do not affect its files.
     if (equal(was, is)) continue
     for (const need of [was, is]) if (need !== undefined) nodes.add(need.node)
   }
@@ -142,7 +155,10 @@ function without(ids: ReadonlySet<FileId>, others: ReadonlySet<FileId>): readonl
   return [...ids].filter((id) => !others.has(id))
 }
 
-/** The changed tasks as they were before all of these changes; undefined for those that were not. */
+/**
+ * Returns the changed tasks as they were before these changes. The value is undefined for a new
+ * task.
+ */
 function firstStates(applied: readonly Applied[]): ReadonlyMap<TaskId, Task | undefined> {
   const first = new Map<TaskId, Task | undefined>()
   for (const { before, after } of applied) {

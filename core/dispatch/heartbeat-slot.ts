@@ -1,28 +1,34 @@
-// Heartbeat slot: the moment in each period at which the leader of a small cluster wants the heartbeats of all nodes.
-// What it costs at rest is to wake up, with cold caches; so they are to come when Raft's heartbeat has woken it anyway.
+// Aligns the nodes' heartbeats with the leader's Raft heartbeat. The main cost for an idle leader
+// is waking up with cold CPU caches. The leader of a small cluster therefore asks all nodes to send
+// their heartbeats at one point in each period, called the slot, when it is awake anyway.
 //
-//   leader   |raft     |raft     |raft     |raft     |raft     |raft      each answer says how late its heartbeat came
+//   leader   |raft     |raft     |raft     |raft     |raft     |raft     each response reports the lateness
 //            slot                                              slot
-//   node          beat ------------------------------------> beat         the next ones are sent that much sooner
+//   node          beat ------------------------------------> beat        later heartbeats are sent earlier
 //
-// It is a saving and no more: a node that knows nothing of it keeps its own time. The heartbeats of many nodes keep
-// the caches warm themselves, and all at once they would hold up the leader: there it has no slot.
+// This is only an optimization, and a node that does not support it keeps its own schedule. Large
+// clusters have no slot, because their heartbeats keep the caches warm anyway and would stall the
+// leader if they arrived together.
 
-/** Sessions of a leader that has a slot, at most. */
+/** A leader uses a slot only while it has at most this many sessions. */
 export const slotSessionsMax = 32
 
-/** By so much of the period a node may hurry towards the slot, and by so much wait for it. */
+/**
+ * The largest fractions of the period by which a node shortens or lengthens one interval to
+ * approach the slot.
+ */
 const soonerMax = 1 / 10
 const laterMax = 1 / 100
 
-/** How long after the last slot it is now; `slotAtMs` is any of them, before or after. */
+/** Returns the time since the most recent slot. `slotAtMs` may be any past or future slot. */
 export function sinceSlotMs(nowMs: number, slotAtMs: number, heartbeatMs: number): number {
   return (((nowMs - slotAtMs) % heartbeatMs) + heartbeatMs) % heartbeatMs
 }
 
 /**
- * From a heartbeat that leaves now to the next, in whole milliseconds. One that is a little early waits, any other
- * hurries: a pause that is longer by much would be taken out of the grace.
+ * Returns the whole milliseconds from a heartbeat sent now until the next one. A node that is
+ * slightly early waits a little longer. Any other node shortens its interval, because a much longer
+ * interval would use up its grace period.
  */
 export function heartbeatPauseMs(nowMs: number, slotAtMs: number, heartbeatMs: number): number {
   const lateMs = sinceSlotMs(nowMs, slotAtMs, heartbeatMs)

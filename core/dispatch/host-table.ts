@@ -1,25 +1,40 @@
-// Host table: all that one node must know to answer for names on ports 80 and 443. The worker machine makes it of what
-// the managers have sent and of its own tasks; net/web serves it.
+// The host table contains everything that a node needs to serve host names on ports 80 and 443. The
+// worker machine builds it from the managers' assignments and its own tasks, and net/web serves it.
 
 import type { NodeId, TaskId } from '../base/id.ts'
 import type { HostRoute } from '../object/host-route.ts'
 import type { IngressPolicy } from '../object/ingress-policy.ts'
 
 export interface HostTable {
-  /** The names that this node answers for. Without any it has no web thread, and leaves ports 80 and 443 alone. */
+  /**
+   * The host names that this node serves. If there are none, the node starts no web thread and does
+   * not bind ports 80 and 443.
+   */
   readonly sites: readonly HostSite[]
-  /** Those that the sites lead to, and those with a task on this node: other nodes send their clients here. */
+  /**
+   * The upstreams that the sites route to, and those with a task on this node, to which other nodes
+   * forward clients.
+   */
   readonly upstreams: readonly HostUpstream[]
-  /** Of the key of the cluster's ACME account (RFC 7638, base64url); absent while there is none. */
+  /**
+   * The thumbprint of the cluster's ACME account key (RFC 7638, base64url). It is absent while
+   * there is no account.
+   */
   readonly accountThumbprint?: string
 }
 
 export interface HostSite {
   readonly name: string
   readonly routes: readonly SiteRoute[]
-  /** Absent: no TLS for this name here (it is off, not made yet, or this manager is locked). */
+  /**
+   * Absent if this node has no TLS for the name, because HTTPS is off, the certificate is not
+   * issued yet, or this manager is locked.
+   */
   readonly certificate?: SiteCertificate
-  /** An authority may come and ask: http-01 challenges are answered by the node, not by a task. */
+  /**
+   * Whether an ACME server may validate this name. If so, the node answers http-01 challenges
+   * instead of passing them to a task.
+   */
   readonly isOrdered: boolean
 }
 
@@ -30,24 +45,27 @@ export interface SiteRoute
 }
 
 export interface SiteCertificate {
-  /** PEM, the name's own certificate first. */
+  /** The certificate chain in PEM format, starting with the leaf certificate. */
   readonly chain: string
-  /** PEM. */
+  /** The private key in PEM format. */
   readonly key: string
-  /** It stands in until the one that was asked for has come: port 80 does not lead to HTTPS yet. */
+  /**
+   * Whether this is a temporary certificate that is used until the requested one arrives. Port 80
+   * does not redirect to HTTPS during that time.
+   */
   readonly isStandIn: boolean
 }
 
-/** The tasks of one service that take requests on one port. */
+/** The tasks of one service that accept requests on one port. */
 export interface HostUpstream {
-  /** The same for as long as service and port are. */
+  /** An identifier that stays the same as long as the service and the port do. */
   readonly key: string
   readonly serviceName: string
   readonly policy: IngressPolicy
   readonly backends: readonly IngressBackend[]
 }
 
-/** A task of this node with its address, or one of another node, which knows that. */
+/** A local task with its address, or a remote task with the ID of its node. */
 export type IngressBackend = { readonly taskId: TaskId; readonly port: number } & (
   | { readonly address: string; readonly address6?: string }
   | { readonly nodeId: NodeId }

@@ -1,11 +1,12 @@
-// Host feed: which sites each node must have, and the difference after a change. The leader keeps what the
-// committed objects make of each name, and compares; a node gets a name, and with it the key, only if it
-// meets `skep.host.nodes`.
+// Computes which sites (host names) each node serves, and how that changes. The leader keeps one
+// site for each name, built from the committed objects, and compares it with the previous version.
+// A node receives a site and its private key only if the node satisfies `skep.host.nodes`.
 //
-//   services, certificates --> one site a name --> for the node as it was | as it is --> SiteChange
+//   services, certificates --> one site for each name --> compare for each node --> SiteChange
 //
-// Where services share a name, the nodes of the shortest path are those that have it at all, as that one also
-// decides on HTTPS. A longer path may narrow them for itself.
+// If several services share a name, the route with the shortest path determines which nodes get the
+// site, just as it determines the HTTPS settings. A route with a longer path can restrict itself to
+// fewer nodes.
 
 import { defined } from '../base/defined.ts'
 import { equal } from '../base/equal.ts'
@@ -29,18 +30,18 @@ import {
 import type { View } from '../store/view.ts'
 import { packSites, type RouteToService, type Site, type SiteChange } from './sites.ts'
 
-/** A site with all its routes, and what nodes must meet. */
+/** A site with all its routes and their node constraints. */
 interface PlacedSite {
   readonly site: Site
-  /** To have it at all. */
+  /** The constraints that a node must satisfy to get the site. */
   readonly nodes: readonly Constraint[]
-  /** To have the route of the same index. */
+  /** The constraints that a node must satisfy to get the route with the same index. */
   readonly routeNodes: readonly (readonly Constraint[])[]
 }
 
 type PlacedSites = ReadonlyMap<string, PlacedSite>
 
-/** What any site may be made of. */
+/** The kinds of objects whose changes can affect every site. */
 const commonKinds: ReadonlySet<string> = new Set(['cluster', 'secret'])
 const noChanges: ReadonlyMap<NodeId, SiteChange> = new Map()
 
@@ -50,7 +51,7 @@ export class HostFeed {
   #sites: PlacedSites
   #thumbprint: string | undefined
 
-  /** Of what is committed; `take` is to be told of each change of it. */
+  /** Builds the feed from the committed view. Every later change must be passed to `take`. */
   constructor(view: View) {
     this.#view = view
     this.#hosts = hostsOf(view)
@@ -58,7 +59,7 @@ export class HostFeed {
     this.#thumbprint = accountThumbprint(view)
   }
 
-  /** All that the node must have; undefined: no site. */
+  /** Returns all sites for a node, or undefined if it has none. */
   complete(id: NodeId): SiteChange | undefined {
     const node = this.#view.get('node', id)
     const sites = [...this.#sites.values()].flatMap((placed) => siteOn(node, placed) ?? [])
@@ -66,7 +67,10 @@ export class HostFeed {
     return packSites({ sites, removedSites: [], accountThumbprint: this.#thumbprint })
   }
 
-  /** The differences that these changes, which the view holds already, make to these nodes. */
+  /**
+   * Returns the site changes for each of these nodes. The view must already include the applied
+   * changes.
+   */
   take(applied: readonly Applied[], nodes: ReadonlySet<NodeId>): ReadonlyMap<NodeId, SiteChange> {
     const [before, thumbprintBefore] = [this.#sites, this.#thumbprint]
     this.#refresh(applied)
@@ -109,7 +113,10 @@ export class HostFeed {
   }
 }
 
-/** The site as that node has it, if it does. */
+/**
+ * Returns the site with only the routes that apply to this node, or undefined if the node does not
+ * serve the site.
+ */
 function siteOn(node: Node | undefined, placed: PlacedSite | undefined): Site | undefined {
   if (node === undefined || placed === undefined || !knowsHosts(node)) return undefined
   const { site, nodes, routeNodes } = placed
@@ -122,7 +129,10 @@ function changedNames(before: PlacedSites, after: PlacedSites): readonly string[
   return changedKeys(before, after).filter((name) => !equal(before.get(name), after.get(name)))
 }
 
-/** The changed nodes as they were before all of these changes; undefined for those that were not. */
+/**
+ * Returns the changed nodes as they were before these changes. The value is undefined for a new
+ * node.
+ */
 function firstStates(applied: readonly Applied[]): ReadonlyMap<NodeId, Node | undefined> {
   const first = new Map<NodeId, Node | undefined>()
   for (const { before, after } of applied) {
@@ -133,7 +143,10 @@ function firstStates(applied: readonly Applied[]): ReadonlyMap<NodeId, Node | un
   return first
 }
 
-/** `only`: these names are placed anew among those sites. */
+/**
+ * Builds the sites for all host names. With `only`, it rebuilds just the given names and keeps the
+ * other given sites.
+ */
 function placeSites(
   view: View,
   hosts: Hosts,
@@ -144,7 +157,8 @@ function placeSites(
   const place = (host: Host): PlacedSite => {
     const { name, routes } = host
     const served = certificateFor(view, name)
-    // The key of a wildcard that no disk may have gets there by no name below it.
+    // If a wildcard's key must not be stored on disk, that also applies to the names that use its
+    // certificate.
     const wildcard = hosts.get(wildcardOver(name))
     const isLent =
       wildcard !== undefined &&
@@ -181,7 +195,10 @@ function routeToService({ route, service }: ServiceRoute): RouteToService {
   return { ...rest, serviceId: service.id, serviceName: service.spec.name }
 }
 
-/** Keys are kept on disks as secrets are: unless the cluster forbids that, or the secret that one has come in. */
+/**
+ * Returns a function that reports whether a host's key may be stored on disk. As with secrets, the
+ * cluster's settings or the label of the secret that contains the key can forbid it.
+ */
 function offlineRule(view: View): (host: Host) => boolean {
   if (view.cluster()?.spec.labels[offlineSecretsLabel] === 'false') return () => false
   const forbidden = new Set(

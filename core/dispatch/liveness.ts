@@ -1,25 +1,28 @@
-// Liveness: which nodes are to be called down. A node is heard of through its session's heartbeats;
-// a grace without any is the verdict, a closed connection is not.
+// Decides when nodes are marked down. A node is marked down when no heartbeat arrives for a whole
+// grace period. A closed connection alone is not enough.
 //
-//   heard --grace without a word--> due --alone--> down
-//                                    '--with a third of all--> unknown --15 s, in batches--> down
+//   heard --grace period expires--> overdue --only this node--> down
+//                                      '--a third of all nodes--> unknown --15 s, in batches--> down
 //
-// It lives on the leader only and is not in the log: a new leader gives everybody a fresh grace. A
-// thousand nodes take a while to come to it: while others still come, who has not yet come is not missing.
+// This state exists only in the leader's memory, so a new leader gives every node a fresh grace
+// period. A thousand nodes need some time to reconnect, so a new leader keeps waiting for the
+// remaining nodes while others are still arriving.
 //
-// Against false verdicts: a node whose heartbeats come late now and then, over a connection that loses
-// packets, has a longer grace for as long as that goes on; a machine that is slow by nature always has one.
-// A node that was called down and was not (it comes back as the same process) gets twice the grace, which
-// shrinks again over an hour. When many nodes fall silent together it is the network or the leader, so they
-// are not replaced at once, and then not all at once. And time in which the leader itself stood still, or its
-// clock was set, counts against nobody.
+// Several rules prevent false alarms. A node whose heartbeats are often late, for example on a
+// lossy link, gets a longer grace period for as long as that continues. A slow machine always gets
+// a longer one. If a node was marked down but returns as the same process, its grace period is
+// doubled and then shrinks back over time.
+//
+// When many nodes stop responding together, the cause is probably the network or the leader, so
+// their tasks are replaced later and in batches. Time in which the leader itself was stalled, and
+// jumps of its clock, do not count against any node.
 
 import type { NodeId } from '../base/id.ts'
 import { graceHeartbeats as usualGraceHeartbeats } from '../object/lease.ts'
 
 export interface LivenessOptions {
   readonly heartbeatMs: () => number
-  /** Missed heartbeats that make the grace; absent: 3. */
+  /** Returns the length of the grace period in heartbeats. The default is 3. */
   readonly graceHeartbeats?: () => number
 }
 
@@ -30,78 +33,85 @@ export interface LivenessVerdict {
 }
 
 const graceMsMax = 60_000
-/** A grace that was doubled halves again in this time. */
+/** An extended grace period shrinks by half in this time. */
 const forgiveMs = 30 * 60_000
-/** Nodes that fall silent within this time do so together. */
+/** Nodes that stop responding within this time of each other count as lost together. */
 const togetherMs = 3_000
 const unknownMs = 15_000
 /**
- * Silent for so many heartbeats when another node's grace ends: lost with it. Two that are cut off in
- * one moment were last heard up to one heartbeat apart, and a little more on a busy machine.
+ * A node that has been quiet for this many heartbeats when another node's grace period expires
+ * counts as lost with it. Two nodes that are disconnected at the same moment were last heard up to
+ * one heartbeat apart, or slightly more on a busy machine.
  */
 const lostHeartbeats = 1.75
-/** At a new leader nobody is missing before so much of a grace has passed without anybody coming. */
+/**
+ * A new leader marks no awaited node as down until this fraction of the grace period has passed
+ * without any node reconnecting.
+ */
 const lullGraces = 1 / 2
-/** Of those that are lost together, this part is given up at a time, and then the next. */
+/** When many nodes are lost together, this fraction of all nodes is marked down in each batch. */
 const batchShare = 0.2
 const batchMs = 2_000
-/** A late heartbeat moves the mean lateness by this part of the way, one in time by the other. */
+/** The weights of a new sample in the average lateness, for samples above and below the average. */
 const latenessRise = 1 / 4
 const latenessFall = 1 / 16
-/** The grace is longer by so many times the mean lateness. */
+/** The grace period is extended by this multiple of the average lateness. */
 const latenessWeight = 4
-/** Servers need a third of it; a board that needs more may be so much longer at its work, too. */
+/**
+ * The CPU time that an agent may need to start before its machine counts as slow. Servers need a
+ * third of it. Any excess is added to the grace period.
+ */
 const usualStartCpuMs = 1_000
 const slowMsMax = 3_000
-/** A verdict that comes so much later than it was due was held up here. */
+/** If a check runs this much later than it was due, the leader itself was stalled. */
 const lateMsMin = 250
 
 interface Watched {
   heardAtMs: number
-  /** Which start of the agent speaks. */
+  /** Identifies the current run of the node's agent. */
   incarnation: string
-  /** The grace is so many times the usual one, as of `stretchedAtMs`. */
+  /** The factor by which the grace period was extended at `stretchedAtMs`. */
   stretch: number
   stretchedAtMs: number
-  /** How much later than a heartbeat's time they come, on the mean. */
+  /** The average lateness of the node's heartbeats. */
   latenessMs: number
-  /** More time for a slow machine. */
+  /** The extra grace time for a slow machine. */
   slowMs: number
   state: 'heard' | 'unknown' | 'down'
   unknownSinceMs: number
-  /** This leader has not heard of it at all. */
+  /** True until this leader first hears from the node. */
   isAwaited: boolean
 }
 
-/** One start of a node's agent. */
+/** Describes one run of a node's agent. */
 export interface AgentStart {
-  /** The same for all sessions of it. */
+  /** An ID that is the same for all sessions of this run. */
   readonly incarnation: string
-  /** CPU time that it has needed. */
+  /** The CPU time that the agent needed to start. */
   readonly startCpuMs?: number
 }
 
 export class Liveness {
   readonly #options: LivenessOptions
   readonly #nodes = new Map<NodeId, Watched>()
-  /** When it was asked last. */
+  /** The time of the last call to `judge`. */
   #judgedAtMs = -Infinity
   /**
-   * No verdict is due before then: whoever is heard of meanwhile has more time, and nobody is looked
-   * at for it. Undefined: to be found out.
+   * The earliest time at which any node can become overdue, so no node has to be checked before
+   * then. It is undefined if it must be recomputed.
    */
   #dueAtMs: number | undefined
   #usualMs = 0
-  /** When the last of those that a new leader waits for has come. */
+  /** The time at which an awaited node last reconnected to this new leader. */
   #cameAtMs = -Infinity
-  /** When the next batch of those that are lost together may be given up. */
+  /** The earliest time at which the next batch of unknown nodes may be marked down. */
   #nextBatchAtMs = -Infinity
 
   constructor(options: LivenessOptions) {
     this.#options = options
   }
 
-  /** A new leader: each of these nodes is given a fresh grace to be heard in. */
+  /** Gives each of these nodes a fresh grace period. A new leader calls this first. */
   begin(nodes: readonly NodeId[], nowMs: number): void {
     this.#nodes.clear()
     this.#judgedAtMs = nowMs
@@ -111,7 +121,7 @@ export class Liveness {
     for (const id of nodes) this.#nodes.set(id, { ...fresh('', nowMs), isAwaited: true })
   }
 
-  /** A session was opened, by an agent that is known by its start. */
+  /** Records that a node has opened a session. */
   open(id: NodeId, { incarnation, startCpuMs = 0 }: AgentStart, nowMs: number): void {
     const had = this.#nodes.get(id)
     const watched = had ?? fresh(incarnation, nowMs)
@@ -132,7 +142,7 @@ export class Liveness {
     const silentMs = nowMs - watched.heardAtMs
     const lateMs = Math.max(0, silentMs - this.#options.heartbeatMs())
     const part = lateMs > watched.latenessMs ? latenessRise : latenessFall
-    // Who was silent for the whole grace was not late, but away.
+    // A gap of a whole grace period is an outage, so it does not count as lateness.
     if (watched.state === 'heard' && silentMs < this.graceMs(id, nowMs)) {
       watched.latenessMs += (lateMs - watched.latenessMs) * part
     }
@@ -140,7 +150,7 @@ export class Liveness {
     if (watched.isAwaited) this.#cameAtMs = nowMs
     watched.isAwaited = false
     if (watched.state === 'heard') {
-      // A grace that shrinks may end sooner than the earliest that is known.
+      // The grace period may have shrunk, so it can expire before the cached deadline.
       const endsAtMs = nowMs + this.graceMs(id, nowMs)
       if (this.#dueAtMs !== undefined && endsAtMs < this.#dueAtMs) this.#dueAtMs = endsAtMs
       return
@@ -149,12 +159,12 @@ export class Liveness {
     this.#dueAtMs = undefined
   }
 
-  /** The node left in good order, or was removed. */
+  /** Stops watching a node that has left or was removed. */
   forget(id: NodeId): void {
     this.#nodes.delete(id)
   }
 
-  /** How long this node may be silent now, in milliseconds. */
+  /** Returns the node's current grace period in milliseconds. */
   graceMs(id: NodeId, nowMs: number): number {
     const watched = this.#nodes.get(id)
     const usual = this.#usualGraceMs()
@@ -164,7 +174,7 @@ export class Liveness {
     return Math.min(most, usual * stretchAt(watched, nowMs) + latenessWeight * latenessMs + slowMs)
   }
 
-  /** The nodes whose state changes now; each is named once. */
+  /** Returns the nodes whose state changes now. Each change is returned only once. */
   judge(nowMs: number): readonly LivenessVerdict[] {
     this.#forgiveSleep(nowMs)
     const dueAtMs = this.wakeAtMs(nowMs)
@@ -187,7 +197,10 @@ export class Liveness {
     return verdicts
   }
 
-  /** When to judge again; undefined: nobody is watched. */
+  /**
+   * Returns the time at which `judge` must be called next, or undefined if no node can become
+   * overdue.
+   */
   wakeAtMs(nowMs: number): number | undefined {
     const usualMs = this.#usualGraceMs()
     if (usualMs !== this.#usualMs) this.#dueAtMs = undefined
@@ -214,7 +227,7 @@ export class Liveness {
     return atMs
   }
 
-  /** When the node has been silent for too long. */
+  /** Returns the time at which the node becomes overdue. */
   #endMs(id: NodeId, watched: Watched, nowMs: number): number {
     const endMs = watched.heardAtMs + this.graceMs(id, nowMs)
     if (!watched.isAwaited) return endMs
@@ -222,7 +235,7 @@ export class Liveness {
     return Math.max(endMs, Math.min(lullEndMs, watched.heardAtMs + graceMsMax))
   }
 
-  /** Those whose time as unknown is over, as far as this batch takes them. */
+  /** Returns the next batch of nodes that have been unknown for long enough to be marked down. */
   #batch(nowMs: number): readonly (readonly [NodeId, Watched])[] {
     if (nowMs < this.#nextBatchAtMs) return []
     const isOver = ({ state, unknownSinceMs }: Watched): boolean =>
@@ -233,11 +246,14 @@ export class Liveness {
     return batch
   }
 
-  /** Time in which this leader did not look, or that never passed, counts against nobody. */
+  /**
+   * Shifts all timestamps so that a stall of this leader, or a jump of its clock, does not count
+   * against any node.
+   */
   #forgiveSleep(nowMs: number): void {
     const sinceMs = nowMs - this.#judgedAtMs
     const isLate = this.#dueAtMs !== undefined && nowMs - this.#dueAtMs >= lateMsMin
-    // Times of a clock that was set back lie ahead: they become now.
+    // After the clock was set back, timestamps lie in the future and are clamped to the present.
     const shiftMs = isLate ? Math.max(0, sinceMs) : 0
     this.#judgedAtMs = nowMs
     if (shiftMs === 0 && sinceMs >= 0) return
@@ -251,14 +267,18 @@ export class Liveness {
     this.#nextBatchAtMs = Math.min(this.#nextBatchAtMs, nowMs + batchMs)
   }
 
-  /** True if a third of all nodes, and at least two, are silent or were lost just now. */
+  /**
+   * Reports whether at least a third of all nodes, and at least two, are overdue or were lost
+   * recently.
+   */
   #isMass(silentCount: number, nowMs: number): boolean {
     if (silentCount === 0) return false
     let together = silentCount
     const lateMs = this.#options.heartbeatMs() * lostHeartbeats
     for (const [id, watched] of this.#nodes) {
       const isLost = watched.state !== 'heard' && nowMs - watched.unknownSinceMs < togetherMs
-      // Whose grace is longer than usual may have been silent for longer than those.
+      // Also count quiet nodes that are not overdue yet, for example because they have a longer
+      // grace period.
       const isLate =
         watched.state === 'heard' &&
         nowMs - watched.heardAtMs >= lateMs &&

@@ -1,6 +1,6 @@
-// Logins on their way to nodes: a task that is sent to its node has the login with which that pulls its image.
-// One that came with the service goes first; the cluster's stands in no task that managers keep, so that a
-// change of it is a change in one place.
+// Adds registry credentials to tasks as they are sent to their nodes. Credentials that came with
+// the service take precedence. The cluster-wide credentials are not copied into stored tasks, so
+// changing them updates only one object.
 
 import type { Login } from '../object/login.ts'
 import type { Task } from '../object/task.ts'
@@ -9,14 +9,17 @@ import { hasLogin } from '../spec/registry-login.ts'
 import type { Applied } from '../store/change.ts'
 import type { View } from '../store/view.ts'
 
-/** The task as its node gets it. */
+/** Returns the task with the cluster's credentials for its registry, if it needs them. */
 export function withLogin(view: View, task: Task): Task {
   if (view.count('login') === 0) return task
   const login = view.get('login', registryFor(task) ?? '')
   return login === undefined ? task : { ...task, registryAuth: login.auth, hasClusterLogin: true }
 }
 
-/** The tasks whose nodes have another login now, or none any more. Those that have ended too: nodes keep them. */
+/**
+ * Returns the tasks whose registry credentials were changed or removed. Stopped tasks are included
+ * because nodes keep them too.
+ */
 export function tasksOfLogins(view: View, applied: readonly Applied[]): readonly Task[] {
   const changed = new Set<string>()
   for (const { before, after } of applied) {
@@ -27,7 +30,10 @@ export function tasksOfLogins(view: View, applied: readonly Applied[]): readonly
   return view.all('task').filter((task) => changed.has(registryFor(task) ?? ''))
 }
 
-/** Whose login of the cluster the task is pulled with; undefined for one that has its own. */
+/**
+ * Returns the registry whose cluster-wide credentials the task uses, or undefined if the task has
+ * its own credentials.
+ */
 function registryFor({ spec, registryAuth }: Task): string | undefined {
   if (hasLogin(registryAuth)) return undefined
   return parseImage(spec.container.image)?.domain.toLowerCase()

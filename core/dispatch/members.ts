@@ -1,7 +1,7 @@
-// Members: what Raft's membership lacks to be what the nodes' roles say, one change at a time.
+// Computes the changes that make Raft's membership match the nodes' roles, one change at a time.
 //
-//   role manager, key known   -> add as learner -> promote once it has caught up
-//   role worker, or node gone -> remove; a leader hands over first -> retire: its key counts no more
+//   role manager, key known      -> add as learner -> promote once it has caught up
+//   role worker, or node removed -> remove (a leader transfers leadership first) -> retire its key
 
 import type { NodeId } from '../base/id.ts'
 import type { Membership, MembershipChange } from '../raft/types.ts'
@@ -9,16 +9,18 @@ import type { View } from '../store/view.ts'
 
 export type MemberStep =
   | { readonly type: 'change'; readonly change: MembershipChange }
-  /** This leader is to go: another one must remove it. */
+  /**
+   * The leader itself must be removed, so it transfers leadership to a manager that can remove it.
+   */
   | { readonly type: 'transfer' }
-  /** Raft has let this member go. */
+  /** Raft has removed this member, so its manager key is retired. */
   | { readonly type: 'retire'; readonly id: NodeId; readonly memberId: string }
 
-/** The next step towards the roles; undefined when all is as it should be. */
+/** Returns the next membership step, or undefined if the membership already matches the roles. */
 export function nextMemberStep(
   view: View,
   raft: {
-    /** In force, and as far as it is committed. */
+    /** The membership in effect, and the last committed membership. */
     readonly membership: Membership
     readonly committed: Membership
     readonly leaderId: string
@@ -33,7 +35,8 @@ export function nextMemberStep(
     if (!isIn && isOver) return { type: 'retire', id, memberId }
   }
   const wanted = new Set<string>()
-  // Learners that do not answer hold up no other's vote; those that never came hold up nothing.
+  // An unreachable learner must not delay other promotions. A learner that has never connected must
+  // not delay removals either.
   let silent: MemberStep | undefined
   let neverCame: MemberStep | undefined
   for (const { spec, description, memberId: id, managerAddress: address } of view.all('node')) {
@@ -51,7 +54,8 @@ export function nextMemberStep(
     if (description === undefined) neverCame = promotion
     else silent = promotion
   }
-  // Removals come last, so that a replacement counts before the old member goes.
+  // Removals come after promotions, so that a replacement can vote before the old member is
+  // removed.
   return silent ?? nextRemoval(raft.membership, wanted, raft.leaderId) ?? neverCame
 }
 

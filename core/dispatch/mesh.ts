@@ -1,10 +1,11 @@
-// Routing mesh: who answers on published ports and for host names, anywhere in the cluster. Every node is sent
-// every such service and its tasks, so that each can take a connection for any of them.
+// The routing mesh lists the tasks behind all published ports and host names in the cluster. Every
+// node receives every such service with its tasks, so any node can accept a connection for any of
+// them.
 //
-//   manager: objects --differences--> MeshChange --session--> worker: applyMesh --> rows of ports
+//   manager: objects --differences--> MeshChange --session--> worker: applyMesh --> port table
 //
-// A difference names tasks that answer now and tasks that do not any more; to get one twice does
-// no harm, so a manager remembers nothing of what it has sent.
+// A change lists the tasks that have started or stopped serving. Applying a change twice is
+// harmless, so a manager does not track what it has sent.
 
 import { defined } from '../base/defined.ts'
 import { equal } from '../base/equal.ts'
@@ -25,45 +26,47 @@ import { hostsOf } from './node-hosts.ts'
 export interface MeshTask {
   readonly id: TaskId
   readonly nodeId: NodeId
-  /** The one that its container listens on, where a host name needs that and it is known. */
+  /** The port on which the task's container listens, if a host name needs it and it is known. */
   readonly port?: number
 }
 
-/** Among `routePorts`: whichever each container listens on. */
+/** The value in `routePorts` that means whichever port each container listens on. */
 export const listeningPort = 0
 
-/** A difference of one service, or with `isComplete` all of it. */
+/** A change to one service, or the whole service if `isComplete` is set. */
 export interface MeshServiceChange {
   readonly id: ServiceId
   readonly isComplete: boolean
   readonly name: string
-  /** Its ingress ports, each with its number. */
+  /** The service's ingress ports, each with its published port number. */
   readonly ports: readonly PortConfig[]
-  /** The ports of its containers that host names lead to; absent: none. */
+  /** The container ports that host names route to, if there are any. */
   readonly routePorts?: readonly number[]
-  /** What its labels ask beyond the defaults. */
+  /** The policy settings that the service's labels override. */
   readonly policy: Partial<IngressPolicy>
   readonly tasks: readonly MeshTask[]
   readonly removedTasks: readonly TaskId[]
 }
 
-/** A node that tasks behind ports run on, and where it may be dialed. It is sent with them. */
+/** A node that runs tasks of the mesh, with its addresses. It is sent together with those tasks. */
 export interface MeshNode {
   readonly id: NodeId
-  /** host:port each; none: it is only reached by a manager. */
+  /**
+   * The node's addresses as host:port. If there are none, it is reachable only through a manager.
+   */
   readonly addresses: readonly string[]
-  /** Its agent is too old to take requests for host names. */
+  /** Set if the node's agent is too old to accept requests for host names. */
   readonly knowsNoHosts?: true
 }
 
-/** The part of assignments that tells of published ports; the same for every node. */
+/** The part of the assignments that describes the routing mesh. It is the same for every node. */
 export interface MeshChange {
   readonly services: readonly MeshServiceChange[]
   readonly removedServices: readonly ServiceId[]
   readonly nodes: readonly MeshNode[]
 }
 
-/** What a node knows in the end. */
+/** A node's view of the mesh after applying all changes. */
 export interface MeshState {
   readonly services: ReadonlyMap<ServiceId, MeshService>
   readonly nodes: ReadonlyMap<NodeId, MeshNode>
@@ -78,17 +81,17 @@ export interface MeshService {
   readonly tasks: ReadonlyMap<TaskId, MeshTask>
 }
 
-/** Nothing new. */
+/** An empty change. */
 export const noMeshChange: MeshChange = {
   services: [],
   removedServices: [],
   nodes: [],
 }
 
-/** No port is published. */
+/** A mesh without any published ports. */
 export const emptyMesh: MeshState = { services: new Map(), nodes: new Map() }
 
-/** Everything that a node must know. */
+/** Returns the whole mesh as one change. */
 export function completeMesh(view: View): MeshChange {
   const services = view.all('service').flatMap((service) => {
     const facts = factsOf(view, service)
@@ -97,7 +100,9 @@ export function completeMesh(view: View): MeshChange {
   return { services, removedServices: [], nodes: nodesOf(view, services) }
 }
 
-/** The difference that these changes, which `view` holds already, make to every node. */
+/**
+ * Returns the mesh change that results from the applied changes, which `view` must already include.
+ */
 export function meshChanges(view: View, applied: readonly Applied[]): MeshChange {
   const whole = new Set<ServiceId>()
   const touched = new Map<TaskId, ServiceId>()
@@ -144,12 +149,12 @@ export function meshChanges(view: View, applied: readonly Applied[]): MeshChange
   return isNoMeshChange(change) ? noMeshChange : change
 }
 
-/** True if the change says nothing. */
+/** Reports whether the change is empty. */
 function isNoMeshChange(change: MeshChange): boolean {
   return change.services.length + change.removedServices.length === 0
 }
 
-/** The state with the change laid over it; with `isComplete` only what the change says. */
+/** Applies a change to the state. With `isComplete`, the change replaces the state. */
 export function applyMesh(state: MeshState, change: MeshChange, isComplete: boolean): MeshState {
   if (!isComplete && isNoMeshChange(change)) return state
   const services = new Map(isComplete ? [] : state.services)
@@ -169,7 +174,7 @@ export function applyMesh(state: MeshState, change: MeshChange, isComplete: bool
   return { services, nodes }
 }
 
-/** The state as one complete change: what is kept on disk. */
+/** Returns the state as one complete change, which is the format stored on disk. */
 export function meshOf(state: MeshState): MeshChange {
   return {
     services: [...state.services.values()].map(wholeService),
@@ -187,7 +192,7 @@ const wholeService = memoized(
   }),
 )
 
-/** Where the tasks of these services run. */
+/** Returns the nodes that run the tasks of these services. */
 function nodesOf(view: View, services: readonly MeshServiceChange[]): readonly MeshNode[] {
   const ids = new Set(services.flatMap(({ tasks }) => tasks.map(({ nodeId }) => nodeId)))
   return [...ids].flatMap((id) => {
@@ -211,7 +216,10 @@ function ingressPorts({ endpoint }: Service): readonly PortConfig[] {
 
 type AssignedTask = Task & { readonly nodeId: NodeId }
 
-/** It runs, is healthy and is to stay, on a node that is not down. */
+/**
+ * Reports whether a task should receive traffic. It must be running, healthy, not shutting down,
+ * and on a node that is not down.
+ */
 function isAnswering(view: View, task: Task | TaskId): task is AssignedTask {
   if (typeof task === 'string' || task.nodeId === undefined || !isUp(task)) return false
   return view.get('node', task.nodeId)?.status.state !== 'down'
@@ -222,7 +230,9 @@ function meshTask(task: AssignedTask): MeshTask {
   return { id: task.id, nodeId: task.nodeId, ...defined({ port }) }
 }
 
-/** What of a task matters here, without its node's state. */
+/**
+ * Returns a key that changes whenever the task's entry in the mesh does, ignoring its node's state.
+ */
 function taskKey(object: Applied['before']): string | undefined {
   if (object?.kind !== 'task' || !isUp(object)) return undefined
   return `${object.nodeId} ${soleListeningPort(object)}`
@@ -230,7 +240,10 @@ function taskKey(object: Applied['before']): string | undefined {
 
 type ServiceFacts = Pick<MeshServiceChange, 'id' | 'name' | 'ports' | 'routePorts' | 'policy'>
 
-/** What of a service matters here; undefined for one that has neither an ingress port nor a host name. */
+/**
+ * Returns the service's fields that the mesh needs, or undefined if it has neither an ingress port
+ * nor a host name.
+ */
 function factsOf(view: View, object: Applied['before']): ServiceFacts | undefined {
   if (object?.kind !== 'service') return undefined
   const ports = ingressPorts(object)
@@ -247,8 +260,9 @@ function factsOf(view: View, object: Applied['before']): ServiceFacts | undefine
 }
 
 /**
- * Whether others' labels make routes is a setting of the cluster, and which do depends on those of all services. Where
- * either has changed: the services that may have other routes now, as if they were new.
+ * Returns the services whose routes may have changed indirectly, in the form of newly created
+ * objects. A cluster setting controls whether labels for other proxies create routes, and those
+ * routes depend on the labels of all services. Returns undefined if neither has changed.
  */
 function rereadServices(
   view: View,

@@ -1,13 +1,19 @@
-// Node hosts: where other nodes may look for a node. It says so itself, so only what is an address of
-// another machine is passed on; that the right node answers there, each handshake finds out.
+// Determines the addresses at which other nodes try to reach a node. The node reports them itself,
+// so only addresses that can belong to a remote machine are passed on. The handshake verifies that
+// the right node responds.
 
 import { formatIp, isCallable, parseIp } from '../base/address.ts'
 import type { Node } from '../object/node.ts'
 
-/** More would not make a node easier to find, and each is tried by all others. */
+/**
+ * The number of addresses is limited because all other nodes try each one, and more would not help.
+ */
 const hostsMax = 9
 
-/** IP addresses: those that the node names first, then as its session is seen. */
+/**
+ * Returns a node's IP addresses: first those that it reports, then the remote address of its
+ * session.
+ */
 export function hostsOf({ description, status }: Pick<Node, 'description' | 'status'>): string[] {
   const named = [...(description?.network?.addresses ?? []), status.address ?? '']
   const ips = named.map((text) => parseIp(text)).filter((ip) => ip !== undefined)

@@ -1,5 +1,5 @@
-// Cluster objects as overlay networks see them: what a node is sent of a network, of another node, of an
-// endpoint (a task, or an attached container) and of a service.
+// Converts cluster objects to the form in which nodes receive them for overlay networking. This
+// covers networks, nodes, services and endpoints (tasks and attached containers).
 
 import { endpointMac } from '../allocate/mac.ts'
 import { formatIp, isCallable, parseIp, plainAddress } from '../base/address.ts'
@@ -14,7 +14,7 @@ import type { View } from '../store/view.ts'
 import { hostsOf } from './node-hosts.ts'
 import type { OverlayEndpoint, OverlayNetwork, OverlayNode, OverlayService } from './overlay.ts'
 
-/** A network as nodes know it. */
+/** Converts a network to the form that is sent to nodes. */
 export function overlayNetworkOf({ id, spec, ipam, vni = 0 }: Network): OverlayNetwork {
   const mtu = Number(spec.driver.options[mtuOption] ?? 0)
   return {
@@ -28,7 +28,7 @@ export function overlayNetworkOf({ id, spec, ipam, vni = 0 }: Network): OverlayN
   }
 }
 
-/** A node as those that share a network with it know it. */
+/** Converts a node to the form that is sent to the nodes that share a network with it. */
 export function overlayNodeOf(view: View, node: Node): OverlayNode {
   const network = node.description?.network
   return {
@@ -42,13 +42,19 @@ export function overlayNodeOf(view: View, node: Node): OverlayNode {
   }
 }
 
-/** A node that has a network for this traffic is reached there alone, or by way of a manager. */
+/**
+ * Returns the addresses for overlay traffic. A node with a data path address is reached only at
+ * that address or through a manager.
+ */
 function dataPathHostsOf(node: Node): readonly string[] {
   const address = parseIp(node.description?.network?.dataPathAddress ?? '')
   return address !== undefined && isCallable(address) ? [formatIp(address)] : hostsOf(node)
 }
 
-/** UDP has one port in the whole cluster, TCP that which the node listens on. */
+/**
+ * Returns the node's data path ports. The UDP port is cluster-wide, and the TCP port is the one on
+ * which the node listens.
+ */
 function portsOf(
   view: View,
   network: NetworkDescription | undefined,
@@ -58,7 +64,7 @@ function portsOf(
   return tcpPort === port ? { port } : { port, tcpPort }
 }
 
-/** What stands under that id on the network, as the view has it. */
+/** Returns the endpoint of the task or attachment with this ID on the network, if it has one. */
 export function endpointOf(
   view: View,
   networkId: NetworkId,
@@ -105,7 +111,10 @@ function attachedEndpoint(view: View, attachment: Attachment): OverlayEndpoint |
   }
 }
 
-/** The service as it stands on the network; undefined: it is not on it. */
+/**
+ * Returns the service's names and VIPs on the network, or undefined if it is not attached to the
+ * network.
+ */
 export function serviceOn(
   view: View,
   networkId: NetworkId,

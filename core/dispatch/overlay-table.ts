@@ -1,11 +1,12 @@
-// Overlay table: all overlay networks as the nodes are to know them, on the leader. It follows what
-// is committed and says what is new to which node, so that a change costs what it concerns: the
-// nodes on that network, and not the size of the cluster.
+// The leader's table of all overlay networks. It follows the committed changes and computes the
+// update for each node. The cost of a change depends on the number of nodes on the affected
+// network, not on the size of the cluster.
 //
-//   network -> endpoints, services, and by them which nodes are on it
-//   node    -> the networks that it is on, and the nodes that it knows of
+//   network -> its endpoints and services, and therefore the nodes that are on it
+//   node    -> the networks that it is on, and the other nodes that it has been sent
 //
-// Nothing of it is in the log: a new leader builds it from the objects, and sessions begin anew.
+// The table is not stored in the log. A new leader rebuilds it from the objects, and all nodes open
+// new sessions.
 
 import { equal } from '../base/equal.ts'
 import type { NetworkId, NodeId, ServiceId } from '../base/id.ts'
@@ -23,15 +24,18 @@ import type {
 import { endpointOf, overlayNetworkOf, overlayNodeOf, serviceOn } from './overlay-objects.ts'
 
 interface Entry {
-  /** The last that was known of it: a network that is gone stays while tasks of it are ending. */
+  /**
+   * The last known configuration. It is kept for a removed network while that network's tasks are
+   * stopping.
+   */
   network: OverlayNetwork | undefined
   readonly endpoints: Map<string, OverlayEndpoint>
   readonly services: Map<ServiceId, OverlayService>
-  /** How many endpoints each node has on it. */
+  /** The number of endpoints that each node has on the network. */
   readonly members: Map<NodeId, number>
 }
 
-/** What has changed in one network by a batch of changes. */
+/** The parts of one network that a batch of changes has affected. */
 interface Delta {
   isNetworkNew: boolean
   readonly endpoints: Set<string>
@@ -42,13 +46,13 @@ export class OverlayTable {
   readonly #view: View
   readonly #networks = new Map<NetworkId, Entry>()
   readonly #nodes = new Map<NodeId, OverlayNode>()
-  /** Those of them that may relay: every node on a network knows them. */
+  /** The nodes that can relay traffic. They are sent to every node that is on a network. */
   readonly #relays = new Set<NodeId>()
   readonly #memberships = new Map<NodeId, Set<NetworkId>>()
-  /** Nodes that have a session, and what each was sent of others. */
+  /** For each node with a session, the other nodes that it has been sent. */
   readonly #sent = new Map<NodeId, Map<NodeId, OverlayNode>>()
 
-  /** Builds the table from the view, which it goes on reading. */
+  /** Builds the table from the view, and keeps reading that view afterwards. */
   constructor(view: View) {
     this.#view = view
     for (const node of view.all('node')) this.#setNode(node.id, overlayNodeOf(view, node))
@@ -61,7 +65,7 @@ export class OverlayTable {
     this.#settle(deltas)
   }
 
-  /** All that a node must know; from here on `take` tells it what is new. */
+  /** Returns a node's complete overlay state. From then on, `take` returns updates for the node. */
   open(nodeId: NodeId): OverlayChange {
     const networks = [...(this.#memberships.get(nodeId) ?? [])].flatMap((id) => this.#whole(id))
     const sent = this.#wantedNodes(nodeId)
@@ -69,12 +73,15 @@ export class OverlayTable {
     return { networks, removedNetworks: [], nodes: [...sent.values()], removedNodes: [] }
   }
 
-  /** The node's session is over. */
+  /** Stops computing updates for a node whose session has closed. */
   close(nodeId: NodeId): void {
     this.#sent.delete(nodeId)
   }
 
-  /** What these changes, which the view holds already, mean to the nodes that have sessions. */
+  /**
+   * Returns the updates for the nodes that have sessions. The view must already include the applied
+   * changes.
+   */
   take(applied: readonly Applied[]): ReadonlyMap<NodeId, OverlayChange> {
     const deltas = new Map<NetworkId, Delta>()
     const changedNodes = new Map<NodeId, OverlayNode | undefined>()
@@ -93,7 +100,7 @@ export class OverlayTable {
     id: NodeId,
     changes: {
       readonly deltas: Map<NetworkId, Delta>
-      /** With what each was before. */
+      /** The changed nodes, each with its previous value. */
       readonly changedNodes: Map<NodeId, OverlayNode | undefined>
     },
   ): void {
@@ -108,7 +115,7 @@ export class OverlayTable {
       this.#setNode(id, facts)
     }
     if (!changes.changedNodes.has(id)) changes.changedNodes.set(id, had)
-    // What runs there serves, or does not any more.
+    // The node's endpoints change only if the node was removed, went down or came back.
     if (node !== undefined && had?.isDown === this.#nodes.get(id)?.isDown) return
     for (const networkId of this.#memberships.get(id) ?? []) {
       const delta = deltaOf(changes.deltas, networkId)
@@ -125,7 +132,7 @@ export class OverlayTable {
     else this.#relays.delete(id)
   }
 
-  /** Marks the places where the object stands in the table. */
+  /** Marks the table entries that depend on this object for recomputation. */
   #touch(object: ClusterObject, deltas: Map<NetworkId, Delta>): void {
     switch (object.kind) {
       case 'network':
@@ -153,8 +160,8 @@ export class OverlayTable {
   }
 
   /**
-   * Brings the table to what the view says at these places; what is as it was leaves its delta.
-   * Returns which nodes have come to, or left, which networks.
+   * Recomputes the marked entries from the view, and drops the unchanged ones from the deltas.
+   * Returns the networks that each node has joined or left.
    */
   #settle(deltas: Map<NetworkId, Delta>): ReadonlyMap<NodeId, ReadonlySet<NetworkId>> {
     const moved = new Map<NodeId, Set<NetworkId>>()
@@ -206,7 +213,10 @@ export class OverlayTable {
     else entry.members.delete(nodeId)
   }
 
-  /** Of the places where endpoints came or went, those where a node came or went with them. */
+  /**
+   * Given the networks where each node gained or lost endpoints, returns those that the node
+   * actually joined or left.
+   */
   #settleMembers(
     moved: ReadonlyMap<NodeId, ReadonlySet<NetworkId>>,
   ): ReadonlyMap<NodeId, ReadonlySet<NetworkId>> {
@@ -263,7 +273,7 @@ export class OverlayTable {
     return changes
   }
 
-  /** The nodes with sessions that may have to hear of it. */
+  /** Returns the nodes with sessions that the changes may affect. */
   #listeners(
     deltas: ReadonlyMap<NetworkId, Delta>,
     moved: ReadonlyMap<NodeId, ReadonlySet<NetworkId>>,
@@ -298,7 +308,7 @@ export class OverlayTable {
     }
   }
 
-  /** All of a network; nothing if nobody knows any more what it was. */
+  /** Returns a network as a complete change, or nothing if its configuration is no longer known. */
   #whole(id: NetworkId): readonly NetworkChange[] {
     const entry = this.#networks.get(id)
     if (entry?.network === undefined) return []
@@ -315,7 +325,10 @@ export class OverlayTable {
     ]
   }
 
-  /** What is new to a node of those others; undefined: of any, for it is on other networks now. */
+  /**
+   * Returns the changes to `others` that a node has not been sent yet. If `others` is undefined,
+   * all nodes are compared, because the node's networks have changed.
+   */
   #nodeDifference(
     nodeId: NodeId,
     others: ReadonlySet<NodeId> | undefined,
@@ -341,7 +354,10 @@ export class OverlayTable {
     return this.#relays.has(other) || [...(others ?? [])].some((id) => own.has(id))
   }
 
-  /** The nodes that a node must know: those on its networks, itself too, and those that may relay. */
+  /**
+   * Returns the nodes that a node must know about: all nodes on its networks, including itself, and
+   * all relays.
+   */
   #wantedNodes(nodeId: NodeId): Map<NodeId, OverlayNode> {
     const wanted = new Map<NodeId, OverlayNode>()
     const memberships = this.#memberships.get(nodeId)

@@ -1,26 +1,27 @@
-// Overlay: what a node must know of the overlay networks that its containers are on: who else is on
-// them and where, which services answer there, and by which nodes the frames go. It is sent in
-// differences, as everything in a session is, and the node lays them over what it has.
+// Defines what a node knows about the overlay networks that its containers are on: the other
+// endpoints and their nodes, the services, and the nodes that carry the traffic. Like everything in
+// a session, this state is sent as incremental changes, which the node applies to its copy.
 //
 //   manager: objects --differences--> OverlayChange --session--> worker: applyOverlay --> keeper
 //
-// A node hears of a network while a task of it, or an attached container, is on that network and
-// has not ended; of other nodes while they share a network with it, or may relay for it.
+// A node receives a network while it has a task that has not stopped, or an attached container, on
+// that network. It receives another node while the two share a network or the other node can relay
+// traffic.
 
 import { endpointMac } from '../allocate/mac.ts'
 import type { NetworkId, NodeId, ServiceId } from '../base/id.ts'
 
-/** Facts of a network. */
+/** The configuration of a network. */
 export interface OverlayNetwork {
   readonly id: NetworkId
   readonly name: string
-  /** 4096 to 16777215. */
+  /** The virtual network identifier, from 4096 to 16777215. */
   readonly vni: number
-  /** CIDR "10.0.1.0/24", gateway "10.0.1.1"; IPv4 first, then IPv6. */
+  /** The subnets, IPv4 first, such as "10.0.1.0/24" with the gateway "10.0.1.1". */
   readonly subnets: readonly OverlaySubnet[]
   readonly isInternal: boolean
   readonly isAttachable: boolean
-  /** Option com.docker.network.driver.mtu; absent: the node decides. */
+  /** The option com.docker.network.driver.mtu. If it is absent, the node uses its default. */
   readonly mtu?: number
 }
 
@@ -29,19 +30,31 @@ export interface OverlaySubnet {
   readonly gateway: string
 }
 
-/** One container's place on one network. It is in the table (ARP, FDB) from its assignment on. */
+/**
+ * One container's attachment to one network. It gets ARP and forwarding entries as soon as it is
+ * assigned to a node.
+ */
 export interface OverlayEndpoint {
-  /** Id of the task, or of the attachment. */
+  /** The ID of the task or attachment. */
   readonly id: string
   readonly nodeId: NodeId
-  /** Plain addresses, IPv4 first. */
+  /** The addresses without a prefix length, IPv4 first. */
   readonly addresses: readonly string[]
-  /** "02:42:0a:00:01:05"; made of the IPv4 address until the node has reported another. */
+  /**
+   * The MAC address, such as "02:42:0a:00:01:05". It is derived from the IPv4 address unless the
+   * node has reported a different one.
+   */
   readonly mac: string
   readonly serviceId?: ServiceId
-  /** DNS names of this endpoint alone: "web.1.<task id>", a container's name, its own aliases. */
+  /**
+   * The DNS names that resolve only to this endpoint, such as "web.1.<task id>", a container name
+   * or container aliases.
+   */
   readonly names: readonly string[]
-  /** It runs and is healthy, on a node that is not down: it is in VIPs and in service names. */
+  /**
+   * Whether the container is running and healthy on a node that is not down. Only then do VIPs and
+   * service names include it.
+   */
   readonly isServing: boolean
 }
 
@@ -49,34 +62,43 @@ export interface OverlayService {
   readonly id: ServiceId
   readonly name: string
   readonly aliases: readonly string[]
-  /** Plain addresses; none: DNS round robin. */
+  /** The virtual IPs without a prefix length. The list is empty for DNS round robin. */
   readonly vips: readonly string[]
-  /** Its names mean all of its tasks, those that are starting too, and never the VIP. */
+  /**
+   * If set, the service's names resolve to all of its tasks, including starting ones, and never to
+   * the VIP.
+   */
   readonly isNamingAll?: true
 }
 
-/** A node that frames come from or go to. */
+/** A node that sends or receives overlay traffic. */
 export interface OverlayNode {
   readonly id: NodeId
-  /** Hosts to try: what it says of itself first, then as its session is seen. */
+  /**
+   * The addresses to try: first those that the node reports, then the remote address of its
+   * session.
+   */
   readonly addresses: readonly string[]
-  /** Data path port: UDP. */
+  /** The UDP port of the data path. */
   readonly port: number
-  /** TCP port of the same; absent: the same number. */
+  /** The TCP port of the data path. The default is the same number as `port`. */
   readonly tcpPort?: number
-  /** X25519 public key that it has as a worker. */
+  /** The node's X25519 public worker key. */
   readonly key: Uint8Array
   readonly hasAes: boolean
-  /** It may relay. */
+  /** Whether the node is a manager and can therefore relay traffic. */
   readonly isManager: boolean
   readonly isDown: boolean
 }
 
-/** A difference of one network, or with `isComplete` all of it. */
+/** A change to one network, or the whole network if `isComplete` is set. */
 export interface NetworkChange {
   readonly id: NetworkId
   readonly isComplete: boolean
-  /** Absent: as it was. A network that is new comes with it. */
+  /**
+   * The network's configuration. It is present only if the network is new or its configuration has
+   * changed.
+   */
   readonly network?: OverlayNetwork
   readonly endpoints: readonly OverlayEndpoint[]
   readonly removedEndpoints: readonly string[]
@@ -84,7 +106,7 @@ export interface NetworkChange {
   readonly removedServices: readonly ServiceId[]
 }
 
-/** The part of assignments that tells of overlay networks. */
+/** The part of the assignments that describes overlay networks. */
 export interface OverlayChange {
   readonly networks: readonly NetworkChange[]
   readonly removedNetworks: readonly NetworkId[]
@@ -92,7 +114,7 @@ export interface OverlayChange {
   readonly removedNodes: readonly NodeId[]
 }
 
-/** What a node knows in the end. */
+/** A node's view of the overlay networks after applying all changes. */
 export interface OverlayState {
   readonly networks: ReadonlyMap<NetworkId, NetworkState>
   readonly nodes: ReadonlyMap<NodeId, OverlayNode>
@@ -104,7 +126,7 @@ export interface NetworkState {
   readonly services: ReadonlyMap<ServiceId, OverlayService>
 }
 
-/** Nothing new. */
+/** An empty change. */
 export const noOverlayChange: OverlayChange = {
   networks: [],
   removedNetworks: [],
@@ -112,18 +134,18 @@ export const noOverlayChange: OverlayChange = {
   removedNodes: [],
 }
 
-/** A node on no network. */
+/** The state of a node that is not on any network. */
 export const emptyOverlay: OverlayState = { networks: new Map(), nodes: new Map() }
 
-/** True if the change says nothing. */
+/** Reports whether the change is empty. */
 function isNoOverlayChange(change: OverlayChange): boolean {
   const { networks, removedNetworks, nodes, removedNodes } = change
   return networks.length + removedNetworks.length + nodes.length + removedNodes.length === 0
 }
 
 /**
- * The state with the change laid over it; with `isComplete` only what the change says. Networks
- * that it does not touch are the same objects as before.
+ * Applies a change to the state. With `isComplete`, the change replaces the state. Unaffected
+ * networks keep their object identity.
  */
 export function applyOverlay(
   state: OverlayState,
@@ -141,7 +163,10 @@ export function applyOverlay(
   return { networks, nodes }
 }
 
-/** Undefined: a difference to a network that this node does not know; a complete one will come. */
+/**
+ * Applies a change to one network. Returns undefined for a partial change to an unknown network,
+ * which a complete change will follow.
+ */
 function applyNetwork(
   before: NetworkState | undefined,
   change: NetworkChange,
@@ -157,14 +182,19 @@ function applyNetwork(
   }
 }
 
-/** An older manager, or a disk, may still tell of a MAC as another node has named it. */
+/**
+ * Validates the endpoint's MAC address, because an older manager or a stored file may contain an
+ * unchecked address that another node reported.
+ */
 function withOwnMac(endpoint: OverlayEndpoint, { subnets }: OverlayNetwork): OverlayEndpoint {
   const place = { addresses: endpoint.addresses, subnets: subnets.map(({ subnet }) => subnet) }
   const mac = endpointMac(place, endpoint.mac)
   return mac === endpoint.mac ? endpoint : { ...endpoint, mac }
 }
 
-/** The map without those removed and with those set; the same map if there are neither. */
+/**
+ * Returns a copy of the map with items removed and set, or the same map if there are no changes.
+ */
 function laid<Id extends string, Item extends { readonly id: Id }>(
   before: ReadonlyMap<Id, Item> | undefined,
   set: readonly Item[],
@@ -177,13 +207,16 @@ function laid<Id extends string, Item extends { readonly id: Id }>(
   return map
 }
 
-/** Whether an endpoint serves, where that is known better than the state says. */
+/**
+ * A local override of whether an endpoint is serving, for when this node has newer information than
+ * the managers.
+ */
 export interface ServingChange {
   readonly id: string
   readonly isServing: boolean
 }
 
-/** The network with these endpoints serving, or not. */
+/** Returns the network state with these overrides applied. */
 export function withServing(state: NetworkState, changes: readonly ServingChange[]): NetworkState {
   const endpoints = changes.flatMap(({ id, isServing }) => {
     const endpoint = state.endpoints.get(id)
@@ -194,7 +227,10 @@ export function withServing(state: NetworkState, changes: readonly ServingChange
     : { ...state, endpoints: laid(state.endpoints, endpoints, []) }
 }
 
-/** All of the state as one change: what is stored on disk, and what a new session begins with. */
+/**
+ * Returns the state as one complete change, which is the format that is stored on disk and that
+ * starts a session.
+ */
 export function overlayOf(state: OverlayState): OverlayChange {
   return {
     networks: [...state.networks.values()].map(({ network, endpoints, services }) => ({

@@ -1,21 +1,29 @@
-// Pending joins: nodes whose join is in the log, and that have not described themselves yet. Mostly they do so
-// at once; one that never does was answered that its join had failed, or was switched off, and would stay in
-// the list for ever.
+// Finds pending joins that have expired. A pending join is a node that is recorded in the log but
+// has not sent its description yet. Most nodes send it immediately. A node that was told its join
+// had failed, or was switched off, never does and would otherwise stay in the node list forever.
 
 import type { NodeId } from '../base/id.ts'
 import type { View } from '../store/view.ts'
 
-/** Long enough for an engine that is being installed meanwhile; a session waits for it. */
+/**
+ * This is long enough to install a container engine, which a node needs before it opens a session.
+ */
 export const pendingJoinMsMax = 15 * 60_000
-/** A voter that is overdue is looked at again, but not at every step. */
+/** The interval at which an overdue node that is a Raft voter is checked again. */
 const lookMsMin = 10_000
 
-/** Those that are overdue, and when the next one will be; undefined: there is none. */
+/**
+ * Returns the overdue nodes and the time of the next check, which is undefined if no joins are
+ * pending.
+ */
 export function nextPendingJoins(
   view: View,
   at: {
     readonly nowMs: number
-    /** One that votes is there, whatever keeps it from a session. */
+    /**
+     * Reports whether a member is a voter. A voter is evidently alive and is kept even without a
+     * session.
+     */
     readonly isVoter: (memberId: string) => boolean
   },
 ): { readonly overdue: readonly NodeId[]; readonly nextAtMs: number | undefined } {

@@ -1,5 +1,5 @@
-// Protocol: what a manager tells a worker and what a worker answers, as data. The wire, the
-// in-process session of a manager's own worker and the simulator all carry these.
+// The data that managers send to workers. The same types are used over the network, in the
+// in-process session of a manager's own worker, and in the simulator.
 
 import type { ConfigId, SecretId, TaskId } from '../base/id.ts'
 import type { Task } from '../object/task.ts'
@@ -7,33 +7,40 @@ import type { MeshChange } from './mesh.ts'
 import type { OverlayChange } from './overlay.ts'
 import type { SiteChange } from './sites.ts'
 
-/** Everything a node must have, or the difference to what it was sent before. */
+/** A node's complete assignments, or the changes since the previous message. */
 export interface Assignments {
-  /** True: forget what is not named here. False: a difference. */
+  /**
+   * If true, this message replaces all earlier assignments. Otherwise it is an incremental change.
+   */
   readonly isComplete: boolean
   readonly tasks: readonly Task[]
   readonly removed: readonly TaskId[]
-  /** The bytes of secrets and configs that tasks of this node need, each once. */
+  /** The contents of the secrets and configs that this node's tasks need. Each is sent once. */
   readonly files: readonly FileContent[]
-  /** No task of this node needs these any more. */
+  /** The secrets and configs that no task on this node needs any more. */
   readonly removedFiles: readonly FileId[]
-  /** The overlay networks that this node is on, who else is, and the nodes between them. */
+  /** This node's overlay networks, their endpoints, and the nodes that carry their traffic. */
   readonly overlay: OverlayChange
-  /** Who answers on published ports and for host names, anywhere. */
+  /** The tasks behind all published ports and host names in the cluster. */
   readonly mesh: MeshChange
-  /** The host names that this node answers for. Absent: none or, in a difference, nothing new. */
+  /**
+   * The host names that this node serves. If absent, there are none or, in an incremental message,
+   * they are unchanged.
+   */
   readonly sites?: SiteChange
 }
 
-/** What a task's file holds is a secret or a config; no two objects share an id. */
+/** The ID of a secret or a config. IDs are unique across both kinds. */
 export type FileId = SecretId | ConfigId
 
-/** The bytes of a secret or config. They never change: only a new object has other ones. */
+/** The contents of a secret or config. The contents for an ID never change. */
 export interface FileContent {
   readonly id: FileId
   readonly data: Uint8Array
-  /** It is filled in for each task (core/template/expand.ts). */
+  /**
+   * Whether the contents are a template that is expanded for each task (core/template/expand.ts).
+   */
   readonly isTemplate?: boolean
-  /** The node may keep a sealed copy on its disk, for restarts without a manager. */
+  /** Whether the node may keep an encrypted copy on disk, for restarts without a manager. */
   readonly isOffline: boolean
 }

@@ -1,5 +1,6 @@
-// Retired keys: what demoted managers went by. A node hears late that it was demoted, and may name the
-// old key once more when it is to be a manager again; the log would then hold a key that nobody has.
+// Remembers the manager keys of demoted nodes. A node may learn of its demotion late, and present
+// its old key again when it is promoted. Accepting that key would record a key that the node is
+// about to delete.
 
 import { equal } from '../base/equal.ts'
 import type { NodeId } from '../base/id.ts'
@@ -7,7 +8,7 @@ import type { ClusterObject } from '../object/object.ts'
 import type { Applied } from '../store/change.ts'
 
 export class RetiredKeys {
-  /** The last one of each node that had one. */
+  /** The most recently retired key of each node. */
   readonly #keys = new Map<NodeId, Uint8Array>()
 
   follow(applied: readonly Applied[]): void {

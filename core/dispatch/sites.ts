@@ -1,10 +1,10 @@
-// Sites: the host names that one node answers for, each with its routes and its certificate, as they travel and
-// as they lie on its disk. The tasks behind the routes come with the mesh (mesh.ts).
+// A site is a host name that a node serves, with its routes and its certificate. This file defines
+// how sites are sent and stored. The tasks behind the routes are part of the mesh (mesh.ts).
 //
 //   manager: hosts.ts --differences--> SiteChange --session--> worker: applySites --> HostTable
 //
-// Most of a chain is the same for all names, and one wildcard may be the certificate of them all. So a change
-// has each PEM block once, and sites name them by their numbers.
+// Most of a certificate chain is the same for all names, and one wildcard certificate may cover all
+// of them. A change therefore contains each PEM block once, and sites refer to the blocks by index.
 
 import { defined } from '../base/defined.ts'
 import type { ServiceId } from '../base/id.ts'
@@ -12,15 +12,15 @@ import type { HostRoute } from '../object/host-route.ts'
 
 export interface Site<Keys = SiteKeys> {
   readonly name: string
-  /** The longest path first. */
+  /** The routes, ordered by descending path length. */
   readonly routes: readonly RouteToService[]
   readonly isOrdered: boolean
-  /** Absent: HTTPS is off, or its first certificate is just being made. */
+  /** Absent if HTTPS is off or the first certificate is still being created. */
   readonly certificate?: {
     readonly isStandIn: boolean
-    /** The node may keep a sealed copy on its disk, for restarts without a manager. */
+    /** Whether the node may keep an encrypted copy on disk, for restarts without a manager. */
     readonly isOffline: boolean
-    /** Absent: withheld from a locked manager, or from the disk. */
+    /** Absent if the keys are withheld from a locked manager or must not be stored on disk. */
     readonly keys?: Keys
   }
 }
@@ -30,28 +30,31 @@ export interface RouteToService extends Omit<HostRoute, 'name' | 'https' | 'node
   readonly serviceName: string
 }
 
-/** PEM. */
+/** A certificate chain and its private key in PEM format. */
 interface SiteKeys {
   readonly chain: string
   readonly key: string
 }
 
-/** Places in `SiteChange.blocks`. */
+/** A certificate chain and its private key as indexes into `SiteChange.blocks`. */
 interface PackedKeys {
   readonly chain: readonly number[]
   readonly key: number
 }
 
-/** The part of assignments that tells of sites: all that the node has, or those that are new or other. */
+/**
+ * The part of the assignments that describes sites. It contains either all of the node's sites or
+ * only the new and changed ones.
+ */
 export interface SiteChange {
   readonly sites: readonly Site<PackedKeys>[]
   readonly removedSites: readonly string[]
   readonly blocks: readonly string[]
-  /** As it is now, changed or not. */
+  /** The current ACME account thumbprint. It is sent whether or not it has changed. */
   readonly accountThumbprint?: string
 }
 
-/** What a node knows in the end. */
+/** A node's view of its sites after applying all changes. */
 export interface SiteState {
   readonly sites: ReadonlyMap<string, Site>
   readonly accountThumbprint?: string
@@ -85,7 +88,7 @@ export function packSites(change: {
   }
 }
 
-/** The state with the change laid over it. */
+/** Applies a change to the state. */
 export function applySites(state: SiteState, change: SiteChange): SiteState {
   const { blocks, accountThumbprint } = change
   const sites = new Map(state.sites)
@@ -101,21 +104,22 @@ export function applySites(state: SiteState, change: SiteChange): SiteState {
   return { sites, ...defined({ accountThumbprint }) }
 }
 
-/** The site without a key that no disk may have. */
+/** Returns the site without its keys if they must not be stored on disk. */
 export function siteForDisk(site: Site): Site {
   return site.certificate?.isOffline === true
     ? site
     : withKeys<SiteKeys, never>(site, () => undefined)
 }
 
-/** All of the state as one change. */
+/** Returns the state as one complete change. */
 export function sitesOf({ sites, accountThumbprint }: SiteState): SiteChange {
   return packSites({ sites: sites.values(), removedSites: [], accountThumbprint })
 }
 
 /**
- * What a locked manager is sent, and one that locks has on its disk: no key, and no hash of a password. A route
- * that asks for one then lets nobody in.
+ * Removes keys and password hashes from a change. The result is what a locked manager receives, and
+ * what a manager with autolock stores on disk. A route that requires a password then rejects every
+ * client.
  */
 export function clearSites(change: SiteChange): SiteChange {
   const sites = change.sites.map((site) => ({

@@ -1,7 +1,8 @@
-// Table of members: who belongs to the cluster, in which role, and by which keys it is known. It is
-// read from the store; signed and numbered it goes to every node, which trusts nobody else.
+// The member table lists the nodes of the cluster with their roles and public keys. Managers build
+// it from the store, sign it and send it to every node. A node trusts only the members of this
+// table.
 //
-//   store (managers)  --tableOf-->  table  --signed-->  nodes: whom to dial, whom to let in
+//   store (managers)  --tableOf-->  table  --signed-->  nodes: which peers to dial and to accept
 
 import { defined } from '../base/defined.ts'
 import { equal } from '../base/equal.ts'
@@ -17,32 +18,32 @@ export interface MemberRow {
   readonly role: NodeRole
   readonly keys: NodePublicKeys
   readonly generation: number
-  /** Counts the changes of its keys; absent: none. */
+  /** The number of times the node has rotated its keys. The default is 0. */
   readonly rotation?: number
-  /** host:port where a manager is reached; absent on workers. */
+  /** The manager's address as host:port. It is absent for workers. */
   readonly managerAddress?: string
 }
 
 export interface MemberTable {
   readonly clusterId: ClusterId
-  /** Counter of the epoch; absent: 1. */
+  /** The epoch counter. The default is 1. */
   readonly epoch?: number
-  /** Index of the log that it was read at: within an epoch a higher one is newer. */
+  /** The log index at which the table was built. Within an epoch, a higher index is newer. */
   readonly index: number
-  /** In order of their ids. */
+  /** The members, sorted by ID. */
   readonly rows: readonly MemberRow[]
 }
 
-/** What a certificate says of its holder, as far as a table can judge it. */
+/** The fields of a certificate that can be checked against the table. */
 export interface Claim {
   readonly clusterId: ClusterId
   readonly nodeId: NodeId
   readonly key: Uint8Array
-  /** Index of the log at which it was given. */
+  /** The log index at which the certificate was issued. */
   readonly tableIndex: number
 }
 
-/** The table as of this view; undefined while there is no cluster. */
+/** Builds the table from a view. Returns undefined if the view has no cluster object. */
 export function tableOf(view: View, index: number): MemberTable | undefined {
   const cluster = view.cluster()
   if (cluster === undefined) return undefined
@@ -52,18 +53,21 @@ export function tableOf(view: View, index: number): MemberTable | undefined {
   return epoch === undefined ? common : { ...common, epoch: epoch.counter }
 }
 
-/** The order of rows. */
+/** Compares rows by node ID. */
 export function byId(a: MemberRow, b: MemberRow): number {
   return a.id < b.id ? -1 : 1
 }
 
-/** Objects of the store never change: one table has the very rows of the one before, and their bytes. */
+/**
+ * Store objects are immutable, so successive tables can share unchanged rows and their cached
+ * encodings.
+ */
 const rowOf = memoized(makeRow)
 
 function makeRow(node: Node): MemberRow {
   const { id, spec, keys, generation, rotation, memberId, managerAddress } = node
   return {
-    // One that is to be a worker is a manager until Raft has let it go.
+    // A demoted node stays a manager until Raft has removed it.
     id,
     role: memberId === undefined ? spec.role : 'manager',
     keys,
@@ -73,8 +77,8 @@ function makeRow(node: Node): MemberRow {
 }
 
 /**
- * What these changes mean for the table: nothing, some more workers (who have their certificates to
- * introduce them, so that there is time), or anything else.
+ * Classifies the effect of these changes on the table: none, only added workers, or anything else.
+ * Added workers are not urgent, because their certificates identify them in the meantime.
  */
 export function kindOfTableChange(applied: readonly Applied[]): 'none' | 'workers' | 'other' {
   let news: 'none' | 'workers' = 'none'
@@ -93,7 +97,10 @@ export function kindOfTableChange(applied: readonly Applied[]): 'none' | 'worker
   return news
 }
 
-/** The rows that are new or other in the newer table, and the members that it has no more. */
+/**
+ * Returns the rows that were added or changed in the newer table, and the IDs of the removed
+ * members.
+ */
 export function tableDifference(
   older: MemberTable,
   newer: MemberTable,
@@ -104,7 +111,10 @@ export function tableDifference(
   return { put, removed: [...had.keys()] }
 }
 
-/** The workers that the newer table has more; undefined if it differs in anything else. */
+/**
+ * Returns the workers that the newer table adds, or undefined if the tables differ in any other
+ * way.
+ */
 export function joinedWorkers(
   older: MemberTable,
   newer: MemberTable,
@@ -115,15 +125,16 @@ export function joinedWorkers(
   return older.epoch === newer.epoch && areNew && areWorkers ? put : undefined
 }
 
-/** True if the table tells newer things than the other one. */
+/** Reports whether `table` is newer than `other`. */
 export function isNewerTable(table: MemberTable, other: MemberTable): boolean {
   const [epoch, otherEpoch] = [table.epoch ?? 1, other.epoch ?? 1]
   return epoch === otherEpoch ? table.index > other.index : epoch > otherEpoch
 }
 
 /**
- * What the holder of a certificate is to the table. The key says it, not the certificate: a manager
- * that was demoted has its worker's key only. Undefined: it is not, or no longer, a member.
+ * Returns the role of a certificate's holder, or undefined if it is not a member. The key
+ * determines the role, not the certificate, so a demoted manager is accepted only with its worker
+ * key.
  */
 export function roleInTable(
   table: MemberTable,
@@ -141,8 +152,8 @@ export function roleInTable(
 }
 
 /**
- * True if the holder of this certificate is what it was, and only goes by another key by now: it
- * has changed its keys, and a connection under the old one is no stranger's.
+ * Reports whether the holder of this certificate is still a member in that role and has only
+ * rotated its key. A connection with the old key then still belongs to a known node.
  */
 export function isSuperseded(
   table: MemberTable,

@@ -1,4 +1,5 @@
-// What of a task may lie on a stolen disk: nothing that nobody has said so of.
+// Tests that a redacted task contains only the fields on the allow-list, so that a stolen disk
+// reveals nothing confidential.
 
 import t from 'tap'
 import { asId, type SecretId } from '../../../core/base/id.ts'

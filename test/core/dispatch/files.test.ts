@@ -1,5 +1,5 @@
-// Which secrets and configs a node is told of: the differences, added up, are always what its tasks
-// need, and nothing else.
+// Tests which secrets and configs a node receives. The incremental changes must always add up to
+// exactly the files that its tasks need.
 
 import fc from 'fast-check'
 import t from 'tap'
@@ -64,7 +64,7 @@ function task({ id, node, state, secrets }: Plan): Task {
 
 const put = (plan: Plan): Change => ({ type: 'put', object: task(plan) })
 
-/** A store, and for each node what its differences come to. */
+/** A store, and the files that each node has after applying its incremental changes. */
 class Cluster {
   readonly store = new Store()
   readonly has = new Map(nodes.map((id) => [id, new Map<FileId, Uint8Array>()]))
@@ -74,7 +74,7 @@ class Cluster {
     this.commit(changes)
   }
 
-  /** What was told for these entries, which are applied at once. */
+  /** Applies these entries as one batch and returns the resulting assignments. */
   commit(...entries: readonly (readonly Change[])[]): ReadonlyMap<NodeId, Assignments> {
     const applied = entries.flatMap((changes) => {
       this.#index += 1

@@ -1,4 +1,4 @@
-// How far a node moves its next heartbeat towards the leader's slot.
+// Tests how far a node shifts its next heartbeat toward the leader's slot.
 
 import t from 'tap'
 import { heartbeatPauseMs } from '../../../core/dispatch/heartbeat-slot.ts'

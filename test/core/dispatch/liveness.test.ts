@@ -1,4 +1,5 @@
-// Verdicts on nodes: what the judge's own sleep, and the setting of its clock, do to them.
+// Tests when nodes are marked down, including after the leader has stalled or its clock has been
+// set.
 
 import t from 'tap'
 import { asId, type NodeId } from '../../../core/base/id.ts'
@@ -6,7 +7,10 @@ import { Liveness } from '../../../core/dispatch/liveness.ts'
 
 const [a, b] = [asId<NodeId>('na'), asId<NodeId>('nb')]
 
-/** Heard every second from `fromMs` to `toMs`, and judged each time. */
+/**
+ * Sends a heartbeat from each node and checks liveness every second from `fromMs` to `toMs`.
+ * Returns the state changes.
+ */
 function beat(liveness: Liveness, nodes: readonly NodeId[], [fromMs, toMs]: [number, number]) {
   const states: string[] = []
   for (let nowMs = fromMs; nowMs <= toMs; nowMs += 1_000) {
@@ -32,7 +36,7 @@ t.test('a node that is silent for the grace is down', async (t) => {
 
 t.test('a node that is heard unevenly has a longer grace, for as long as that is so', async (t) => {
   const liveness = watching(a, b)
-  // Of a, packets are lost: now and then a heartbeat comes with those that follow it.
+  // Node a has a lossy link, so some of its heartbeats arrive together with the next one.
   for (let nowMs = 1_000; nowMs <= 60_000; nowMs += 1_000) {
     if (nowMs % 3_000 !== 2_000) liveness.hear(a, nowMs)
     liveness.hear(b, nowMs)
@@ -94,7 +98,7 @@ t.test('who comes late to a new leader is not down while others still come', asy
   const nodes = Array.from({ length: 100 }, (_, index) => asId<NodeId>(`n${index}`))
   const liveness = watching(...nodes)
   const verdicts: string[] = []
-  // Ten come in a second; the last of them never does.
+  // Ten nodes reconnect each second, but the last node never does.
   const judge = (nowMs: number): void => {
     verdicts.push(...liveness.judge(nowMs).map(({ nodeId }) => `${nodeId} at ${nowMs}`))
   }

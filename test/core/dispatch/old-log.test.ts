@@ -1,5 +1,5 @@
-// What an older manager has let into the log, or told this node, of another node's word: it is there for
-// years, and nobody stumbles over it.
+// Tests that invalid node reports are harmless if an older manager has stored or forwarded them.
+// Such data can stay in the log for years.
 
 import t from 'tap'
 import { asId, type NetworkId, type NodeId, type TaskId } from '../../../core/base/id.ts'

@@ -1,4 +1,5 @@
-// Sites as they travel: they come out as they went in, the largest table fits a message, and what is cleared has no secret.
+// Tests the encoding of sites: they survive a round trip, the largest table fits in one message,
+// and redacted sites contain no secrets.
 
 import t from 'tap'
 import { asId, type ServiceId } from '../../../core/base/id.ts'
@@ -25,7 +26,7 @@ function block(kind: string, text: string, size: number): string {
   return `-----BEGIN ${kind}-----\n${text.padEnd(size, '.')}\n-----END ${kind}-----\n`
 }
 
-/** With the sizes that certificates and keys have with RSA of 4096 bits. */
+/** Returns a site whose certificates and key have the sizes of 4096-bit RSA. */
 function siteOf(name: string, owner = name): Site {
   const issuers = block('CERTIFICATE', 'issuer', 2_400) + block('CERTIFICATE', 'root', 2_400)
   const keys = {

@@ -1,4 +1,4 @@
-// The table of members: a key says who somebody is, a certificate alone does not.
+// Tests the member table. A node's key determines its role, and a certificate alone is not enough.
 
 import t from 'tap'
 import type { ClusterId } from '../../../core/base/id.ts'
@@ -19,7 +19,7 @@ const table: MemberTable = {
   rows: [
     { id: nodeIdOf(1), role: 'manager', keys: { worker: key(1), manager: key(11) }, generation: 1 },
     { id: nodeIdOf(2), role: 'worker', keys: { worker: key(2) }, generation: 1 },
-    // Demoted, and its row was not cleaned: the role decides.
+    // This node was demoted but its row still has a manager key, so the role must decide.
     { id: nodeIdOf(3), role: 'worker', keys: { worker: key(3), manager: key(13) }, generation: 2 },
   ],
 }
