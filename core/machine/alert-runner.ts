@@ -1,12 +1,15 @@
-// Alert runner: when a manager looks at what is wrong, writes down what is to be told, and has it sent.
+// Schedules alert handling on a manager: checking for problems, recording the notifications that
+// are due, and sending them.
 //
-//   conditions -> ledger -> cluster.told -> committed -> tell -> told -> ledger -> cluster.told -> committed -> ...
+//   conditions -> ledger -> cluster.told -> committed -> send -> result -> ledger -> cluster.told -> ...
 //
-// A message leaves when the log has it, and the next one when the log knows that it has arrived. So a new leader
-// repeats at most one for each target, with its id. A manager without a leader can write nothing: what it tells of
-// that is in a ledger of its own, in memory.
+// A notification is sent after it is committed to the log, and the next one only after its delivery
+// is committed. A new leader therefore repeats at most one notification for each target, with the
+// same ID. Without a leader nothing can be written to the log, so each manager tracks alerts about
+// the lost quorum in a separate in-memory ledger.
 //
-// The host adds this part when there is a target (ManagerMachine.addAlerts); without any it asks for no timer.
+// The host adds this component when the first target exists (ManagerMachine.addAlerts). Without
+// targets it needs no timer.
 
 import { nothingTold } from '../alert/ledger.ts'
 import type { Sender } from '../alert/message.ts'
@@ -28,26 +31,32 @@ import type { ManagerContext } from './manager-context.ts'
 
 export interface AlertRunnerOptions {
   readonly clock: ClusterClock
-  /** How far this machine's local time is ahead of UTC at a time. */
+  /** Returns the offset of this machine's local time from UTC at the given time. */
   readonly utcOffsetMs: (atMs: number) => number
 }
 
-/** Between two looks that changes ask for. */
+/** The minimum interval between checks that are triggered by changes. */
 const lookMsMin = 1_000
-/** Conditions also begin and end by time alone; in a cluster at rest only slow ones do. */
+/**
+ * The intervals of periodic checks, which are needed because conditions can start or end by time
+ * alone. An idle cluster is checked less often.
+ */
 const lookMs = 10_000
 const restingLookMs = minuteMs
-/** A leader whose log takes nothing, as with a full disk, tells all the same after so long. */
+/**
+ * If the log cannot be written, for example because the disk is full, the leader sends
+ * notifications anyway after this long.
+ */
 const unsavedMsMax = 10_000
 const saveRetryMsMax = 5 * minuteMs
 
-/** What a leader has, for as long as it leads. */
+/** The state that exists only while this manager is the leader. */
 interface Term {
   readonly outbox: Outbox
   lookedAtMs: number
   lookAtMs: number
   changedAtMs: number
-  /** Absent while the log has committed all that the outbox knows. */
+  /** Set while the outbox has changes that are not committed to the log. */
   unsaved?: { readonly sinceMs: number; readonly retryAtMs: number } | undefined
 }
 
@@ -58,11 +67,11 @@ export class AlertRunner {
   #lastDeliveryId = 0
   #targets: readonly Secret[]
   #term: Term | undefined
-  /** For the loss of the majority. */
+  /** The in-memory outbox for alerts about the loss of quorum. */
   readonly #own = new Outbox(nothingTold)
   #ownLookAtMs = Infinity
   #leaderlessSinceMs: number | undefined
-  /** Something has happened that `run` has not seen. */
+  /** True if something has happened that `run` has not processed yet. */
   #isStirred = true
   #wakeAtMs = Infinity
 
@@ -72,18 +81,18 @@ export class AlertRunner {
     this.#targets = targetsOf(context.store.committed)
   }
 
-  /** Infinity: not by time. */
+  /** The time at which `run` must be called next, or Infinity if no timer is needed. */
   get wakeAtMs(): number {
     return this.#isStirred ? this.#options.clock.nowMs : this.#wakeAtMs
   }
 
-  /** This manager leads no more. */
+  /** Discards the leader state when this manager stops being the leader. */
   end(): void {
     this.#term = undefined
     this.#isStirred = true
   }
 
-  /** The store has changed. */
+  /** Handles changes that were applied to the store. */
   follow(applied: readonly Applied[], nowMs: number): void {
     const hasSecrets = applied.some(({ before, after }) => (after ?? before)?.kind === 'secret')
     const targets = hasSecrets ? targetsOf(this.#context.store.committed) : this.#targets
@@ -95,11 +104,11 @@ export class AlertRunner {
     const term = this.#term
     if (term === undefined) return
     term.changedAtMs = nowMs
-    // A target that was removed gets nothing more.
+    // Check immediately if the targets changed, so that a removed target receives nothing more.
     term.lookAtMs = isRetargeted ? nowMs : Math.min(term.lookAtMs, term.lookedAtMs + lookMsMin)
   }
 
-  /** What has come of an effect `tell`. */
+  /** Records the result of a `tell` effect. */
   settle(deliveryId: number, fault: TargetFault | undefined, nowMs: number): void {
     const sent = this.#deliveries.get(deliveryId)
     if (sent === undefined) return
@@ -117,23 +126,23 @@ export class AlertRunner {
     this.#isStirred = true
   }
 
-  /** After each step of the machine, on every manager. */
+  /** Runs after each step of the machine, on every manager. */
   run(nowMs: number): void {
     const { raft, isReady } = this.#context
     if ((raft.leaderId === undefined) !== (this.#leaderlessSinceMs !== undefined)) {
       this.#leaderlessSinceMs = raft.leaderId === undefined ? nowMs : undefined
-      // An election is not held up by a look at all tasks.
+      // Delay the check, so that scanning all tasks does not slow down an election.
       this.#ownLookAtMs = nowMs + (raft.leaderId === undefined ? gatherMs : 0)
       this.#isStirred = true
     }
     const isNewTerm = isReady() && this.#term === undefined
     if (!this.#isStirred && !isNewTerm && nowMs < this.#wakeAtMs) return
-    // What is proposed below may be applied at once, and stir it again.
+    // Clear the flag first, because a proposal below may be applied immediately and set it again.
     this.#isStirred = false
     this.#wakeAtMs = Math.min(this.#runOwn(nowMs), isReady() ? this.#lead(nowMs) : Infinity)
   }
 
-  /** Returns when to go on. */
+  /** Handles this manager's own alerts about the loss of quorum. Returns the next wake-up time. */
   #runOwn(nowMs: number): number {
     const own = this.#own
     const targets = this.#targets.filter((target) => !isAlive(target))
@@ -147,11 +156,11 @@ export class AlertRunner {
     return Math.min(this.#ownLookAtMs, own.sendAtMs)
   }
 
-  /** Returns when to go on. */
+  /** Handles the cluster's alerts on the leader. Returns the next wake-up time. */
   #lead(nowMs: number): number {
     this.#term ??= {
       outbox: new Outbox(toldOf(this.#view)),
-      // A new leader has more urgent things to do first.
+      // The first check is delayed because a new leader has more urgent work.
       lookedAtMs: nowMs,
       changedAtMs: nowMs,
       lookAtMs: nowMs + (this.#targets.length === 0 ? 0 : lookMsMin),
@@ -183,7 +192,7 @@ export class AlertRunner {
     const { told } = term.outbox
     const isProposed = (): boolean => equal(toldOf(store.newest), told)
     const { sinceMs = nowMs, retryAtMs = Infinity } = term.unsaved ?? {}
-    // It was refused a moment ago.
+    // The last proposal was rejected, and the retry delay has not passed yet.
     if (retryAtMs !== Infinity && nowMs < retryAtMs) return
     if (!isProposed()) runOwn({ type: 'cluster.told', told }, nowMs)
     if (!isProposed()) {
@@ -215,7 +224,10 @@ export class AlertRunner {
     })
   }
 
-  /** It may be this manager alone that is cut off, so it says who it is. */
+  /**
+   * Returns the conditions about the missing leader. Their messages name this manager, because it
+   * may be the only one that is disconnected.
+   */
   #noLeader(nowMs: number): readonly Condition[] {
     const node = this.#view.get('node', nodeOfMember(this.#context.raft.id))
     const source = node === undefined ? '' : `; this is what ${nodeName(node)} knows`

@@ -1,7 +1,7 @@
-// Certificate runner: when the controller of certificates looks again. That is after a change that may concern one,
-// when another set of managers answers, when the clock was put back, and at the time that it has named. In a cluster
-// without host names it never does, and asks for no timer. After changes of services and certificates alone it looks
-// only at their names.
+// Decides when the certificate controller runs. It runs after a change that may affect a
+// certificate, when the set of reachable managers changes, when the clock is set back, and at the
+// time that it requested. In a cluster without host names it never runs and needs no timer. If only
+// services and certificates have changed, it checks only the affected names.
 
 import type { NodeId } from '../base/id.ts'
 import { hourMs, minuteMs } from '../base/time.ts'
@@ -16,7 +16,7 @@ import type { ManagerContext } from './manager-context.ts'
 
 export interface CertificateRunnerOptions {
   readonly clock: ClusterClock
-  /** Of a member of Raft. */
+  /** Reports whether a Raft member is reachable. */
   readonly isReachable: (memberId: string) => boolean
 }
 
@@ -39,9 +39,15 @@ export class CertificateRunner {
   readonly #context: ManagerContext
   readonly #options: CertificateRunnerOptions
   #isDirty = false
-  /** Certificates that have changed since the last pass; undefined: something has that may concern all. */
+  /**
+   * The certificates that have changed since the last pass. It is undefined if all names must be
+   * checked.
+   */
   #changed: Set<string> | undefined
-  /** What the last pass has seen and asked for, by the wall clock; absent while there is nothing to look at. */
+  /**
+   * The inputs and requested wake-up time of the last pass, by the wall clock. It is undefined
+   * while there are no host names.
+   */
   #last: LastPass | undefined
 
   constructor(context: ManagerContext, options: CertificateRunnerOptions) {
@@ -49,12 +55,13 @@ export class CertificateRunner {
     this.#options = options
   }
 
-  /** By the cluster's clock. Infinity: not by time. */
+  /** The next wake-up time on the cluster clock, or Infinity if no timer is needed. */
   get wakeAtMs(): number {
     const { clock } = this.#options
     if (this.#last === undefined) return Infinity
     if (this.#isDirty) return clock.nowMs
-    // A timer does not notice that the wall clock is set, and a manager that is alone has no other.
+    // Wake at least hourly, because timers do not notice wall clock changes and a single manager
+    // has no other timer.
     return Math.min(clock.fromHostMs(this.#last.wakeAtMs), clock.nowMs + hourMs)
   }
 
@@ -106,14 +113,14 @@ export class CertificateRunner {
         ? undefined
         : touchedNames({ before: last.hosts, after: hosts }, this.#changed)
     const askedMs = keepCertificates(draft, { wallMs, leaderId, managers, hasEntry, names })
-    // The others' times still hold.
+    // After a partial pass, the wake-up times of the unchecked names still apply.
     const wakeAtMs = Math.min(askedMs, (names && last?.wakeAtMs) ?? Infinity)
     this.#isDirty = false
     this.#changed = new Set()
     this.#last = { members: reachable.join(), hosts, atMs: wallMs, wakeAtMs }
   }
 
-  /** Raft has not taken what the last pass wrote. */
+  /** Schedules another pass because Raft rejected the changes of the last one. */
   retryAfter(delayMs: number): void {
     if (this.#last === undefined) return
     this.#isDirty = false

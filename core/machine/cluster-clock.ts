@@ -1,21 +1,24 @@
-// The cluster's clock: the times that objects bear. It never goes back, whoever leads, and whatever
-// happens to the clock of a host.
+// The cluster clock provides the timestamps in objects. It never goes backwards, even if the leader
+// changes or a host's clock is set.
 
 export class ClusterClock {
   #nowMs = 0
-  /** How far it is ahead of this host's clock. */
+  /** The offset of the cluster clock from this host's clock. */
   #aheadMs = 0
 
   get nowMs(): number {
     return this.#nowMs
   }
 
-  /** What the host's clock shows now. */
+  /** The current time on this host's clock. */
   get hostMs(): number {
     return this.toHostMs(this.#nowMs)
   }
 
-  /** Moves on with the host's clock and returns the time; a clock that was put back is not followed. */
+  /**
+   * Advances with the host's clock and returns the cluster time. If the host's clock was set back,
+   * the cluster time stays where it was.
+   */
   advance(hostMs: number): number {
     const nowMs = hostMs + this.#aheadMs
     if (nowMs < this.#nowMs) this.#aheadMs += this.#nowMs - nowMs
@@ -24,8 +27,8 @@ export class ClusterClock {
   }
 
   /**
-   * Goes on from the newest time that any object bears. That was by the clock of another leader: one
-   * that is years behind it would wait for years.
+   * Moves the clock forward to the newest timestamp in any object. That timestamp came from another
+   * leader, and a leader whose clock is years behind would otherwise wait for years.
    */
   goOnFrom(newestMs: number): void {
     if (newestMs <= this.#nowMs) return

@@ -1,5 +1,5 @@
-// Controller runner: which services the controllers look at next, and when. A change wakes the services
-// that it concerns (dirty.ts), and a controller names the time at which it wants to look again.
+// Decides which services the controllers process, and when. A change wakes the services that it
+// affects (dirty.ts), and a controller can request a later wake-up for a service.
 
 import { CodedError } from '../base/error.ts'
 import type { NodeId, ServiceId } from '../base/id.ts'
@@ -15,29 +15,41 @@ import type { ManagerContext } from './manager-context.ts'
 
 export interface ControllerRunnerOptions {
   readonly random: Random
-  /** Appends an entry with these changes. Throws CodedError if raft refuses. */
+  /** Appends a log entry with these changes. Throws a CodedError if Raft rejects it. */
   readonly propose: (changes: readonly Change[], nowMs: number) => void
-  /** True for a node that has a session with this leader. */
+  /** Reports whether a node has a session with this leader. */
   readonly isHeard: (node: NodeId) => boolean
-  /** Writes into the same entries: the one that makes a service's tasks makes its certificates. */
+  /**
+   * The certificate controller shares the same drafts, so a service's tasks and certificates are
+   * created together.
+   */
   readonly certificates: CertificateRunner
 }
 
-/** What the controllers write beyond this goes in several entries; raft takes 4 MiB in one. */
+/**
+ * Controller output above this size is split into several entries. Raft's limit for one entry is 4
+ * MiB.
+ */
 const partBytesMax = 512 * 1024
-/** How long the controllers wait for more reports of a service: a millisecond for ten tasks. */
+/**
+ * After a report, the controllers wait for further reports about the service for one millisecond
+ * for every ten of its tasks.
+ */
 const paceTasksPerMs = 10
 const paceMsMax = 250
-/** Passes of the controllers in one step: each but the first was asked for by one before it. */
+/**
+ * The most controller passes in one step. Every pass after the first is triggered by an earlier
+ * pass.
+ */
 const passesMax = 8
-/** How soon the controllers try again what raft did not take. */
+/** The delay before the controllers retry after Raft has rejected their changes. */
 const refusedMs = 100
 
 export class ControllerRunner {
   readonly #context: ManagerContext
   readonly #options: ControllerRunnerOptions
   readonly #wakes = new Map<ServiceId, number>()
-  /** How many tasks a service had when the controllers last looked at it. */
+  /** The number of tasks that each service had when it was last processed. */
   readonly #sizes = new Map<ServiceId, number>()
 
   constructor(context: ManagerContext, options: ControllerRunnerOptions) {
@@ -45,17 +57,17 @@ export class ControllerRunner {
     this.#options = options
   }
 
-  /** Infinity: not by time. */
+  /** The next wake-up time, or Infinity if no timer is needed. */
   get wakeAtMs(): number {
     const { wakeAtMs } = this.#options.certificates
     return this.#wakes.size === 0 ? wakeAtMs : Math.min(wakeAtMs, ...this.#wakes.values())
   }
 
-  /** This manager leads now: all is looked at once. */
+  /** Wakes all services when this manager becomes the leader. */
   begin(nowMs: number): void {
     const { newest } = this.#context.store
     for (const service of newest.all('service')) this.#wake(service.id, nowMs)
-    // Tasks whose service is gone are still to be reaped.
+    // The tasks of removed services must still be cleaned up.
     for (const task of newest.all('task')) this.#wake(task.serviceId, nowMs)
     this.#options.certificates.begin()
   }
@@ -65,7 +77,10 @@ export class ControllerRunner {
     this.#options.certificates.end()
   }
 
-  /** These changes are about to be proposed: they are not in the store's newest view yet. */
+  /**
+   * Wakes the services that these changes affect. Call it before the changes are added to the
+   * store's newest view.
+   */
   follow(
     changes: readonly Change[],
     { nowMs, isReport }: { readonly nowMs: number; readonly isReport: boolean },
@@ -80,13 +95,13 @@ export class ControllerRunner {
     }
   }
 
-  /** The services whose time has come. */
+  /** Returns the services whose wake-up time has come. */
   due(nowMs: number): readonly ServiceId[] {
     if (this.#wakes.size === 0) return []
     return [...this.#wakes].filter(([, atMs]) => atMs <= nowMs).map(([id]) => id)
   }
 
-  /** Runs the controllers on the services whose time has come, until none asks for more. */
+  /** Runs the controllers on the due services until no more are due. */
   run(nowMs: number): void {
     const { store, raft, isReady } = this.#context
     const { certificates } = this.#options
@@ -108,17 +123,18 @@ export class ControllerRunner {
       if (areCertificatesDue) certificates.run(draft)
       const changes = draft.changes()
       const isTaken = changes.length === 0 || this.#propose(changes, nowMs)
-      // What the controllers wrote is not looked at again by itself, only at the times they named.
+      // The controllers' own changes do not wake these services again. Only their requested wake-up
+      // times do.
       for (const id of due) this.#wakes.delete(id)
       for (const [id, atMs] of later) this.#wake(id, atMs)
-      // The log is full or leadership is going: these services are looked at again.
+      // The log is full or leadership is being lost, so process these services again later.
       if (!isTaken) for (const id of due) this.#wake(id, nowMs + refusedMs)
       if (!isTaken && areCertificatesDue) certificates.retryAfter(refusedMs)
       for (const id of due) this.#measure(id)
     }
   }
 
-  /** False if raft has not taken all of it. */
+  /** Proposes the changes. Returns false if Raft rejected any part of them. */
   #propose(changes: readonly Change[], nowMs: number): boolean {
     try {
       for (const part of inParts(changes)) this.#options.propose(part, nowMs)
@@ -134,7 +150,10 @@ export class ControllerRunner {
     this.#wakes.set(service, Math.min(atMs, this.#wakes.get(service) ?? Infinity))
   }
 
-  /** A service of thousands is not looked at for each step that each of its tasks makes, or each node that joins. */
+  /**
+   * Returns the batching delay for a service, so that a large service is not processed for every
+   * task state change or joining node.
+   */
   #paceMs(id: ServiceId): number {
     return Math.min(paceMsMax, Math.floor((this.#sizes.get(id) ?? 0) / paceTasksPerMs))
   }
@@ -146,7 +165,10 @@ export class ControllerRunner {
   }
 }
 
-/** In entries of a size: thousands of tasks do not fit into one, and need not come together. */
+/**
+ * Splits changes into entries of limited size. Thousands of tasks do not fit in one entry and do
+ * not have to be committed atomically.
+ */
 function inParts(changes: readonly Change[]): readonly (readonly Change[])[] {
   const parts: Change[][] = [[]]
   let sizeBytes = 0
@@ -161,7 +183,10 @@ function inParts(changes: readonly Change[]): readonly (readonly Change[])[] {
   return parts
 }
 
-/** A node's join, or its first session: nothing runs there that could have to move. */
+/**
+ * Reports whether the change is a node's join or its first session. Such a node has no tasks that
+ * could need moving.
+ */
 function isOfJoining(view: View, change: Change): boolean {
   if (change.type !== 'put' || change.object.kind !== 'node') return false
   return view.get('node', change.object.id)?.description === undefined

@@ -1,5 +1,5 @@
-// Dirty: which services the controllers must look at after some changes, so that a pass costs what
-// has changed and not what there is.
+// Determines which services the controllers must process after a set of changes, so that the cost
+// of a pass depends on the changes rather than on the size of the cluster.
 
 import { equal } from '../base/equal.ts'
 import type { ServiceId } from '../base/id.ts'
@@ -14,7 +14,9 @@ import type { Change } from '../store/change.ts'
 import { levelInUse } from '../store/level.ts'
 import type { View } from '../store/view.ts'
 
-/** The services that these changes concern; call it before the changes are laid over `view`. */
+/**
+ * Returns the services that these changes affect. Call it before the changes are applied to `view`.
+ */
 export function dirtyServices(view: View, changes: readonly Change[]): ReadonlySet<ServiceId> {
   const dirty = new Set<ServiceId>()
   markDependents(view, changes, dirty)
@@ -34,17 +36,18 @@ function mark(view: View, object: ClusterObject, dirty: Set<ServiceId>): void {
   switch (object.kind) {
     case 'service':
       dirty.add(object.id)
-      // Its addresses may be others': it has left a network, or is gone.
+      // The service may have left a network or been removed, which frees addresses for pending
+      // tasks.
       if (view.get('service', object.id)?.endpoint.virtualIps.length) markPending(view, dirty)
       return
-    // Who waits for a volume may go elsewhere now, or to where it is.
+    // A task that waits for a volume or an address may now be schedulable.
     case 'volume':
     case 'attachment':
       markPending(view, dirty)
       return
     case 'task':
       dirty.add(object.serviceId)
-      // What it held is free: others may have waited for it.
+      // The task's resources are free now, and pending tasks may be waiting for them.
       if (isEnded(object.status.state)) markPending(view, dirty)
       return
     case 'cluster':
@@ -52,7 +55,8 @@ function mark(view: View, object: ClusterObject, dirty: Set<ServiceId>): void {
       return
     case 'node':
       if (concernsTasks(view.get('node', object.id), object)) markNode(view, object, dirty)
-      // What all managers know may be written from now on (core/control/volumes.ts).
+      // Once all managers support volume tracking, volumes can be recorded
+      // (core/control/volumes.ts).
       if (isHoldingLevel(view, view.get('node', object.id)) && !isHoldingLevel(view, object))
         markAll(view, dirty)
       return
@@ -62,8 +66,8 @@ function mark(view: View, object: ClusterObject, dirty: Set<ServiceId>): void {
 }
 
 /**
- * Services whose tasks wait for what these changes are about (core/control/dependencies.ts). One that is not prepared yet
- * is looked at again when it is.
+ * Marks the services whose tasks are waiting for a changed service (core/control/dependencies.ts).
+ * A task that is not prepared yet is processed when it becomes prepared.
  */
 function markDependents(view: View, changes: readonly Change[], dirty: Set<ServiceId>): void {
   const held = view.readyTasks().filter(({ hold }) => hold !== undefined)
@@ -75,7 +79,7 @@ function markDependents(view: View, changes: readonly Change[], dirty: Set<Servi
   }
 }
 
-/** Name of the service that is another now, or has a task in another state. */
+/** Returns the name of the service that has changed or whose task has changed state. */
 function changedService(view: View, change: Change): string | undefined {
   const before = change.type === 'put' ? undefined : view.get(change.kind, change.id)
   const object = change.type === 'put' ? change.object : before
@@ -89,13 +93,16 @@ function markAll(view: View, dirty: Set<ServiceId>): void {
   for (const service of view.all('service')) dirty.add(service.id)
 }
 
-/** True for a manager that does not know of volumes: until it is upgraded, demoted or removed none is written down. */
+/**
+ * Reports whether the node is a manager that is too old to track volumes. No volume is recorded
+ * until it is upgraded, demoted or removed.
+ */
 function isHoldingLevel(view: View, node: Node | undefined): boolean {
   if (node?.spec.role !== 'manager') return false
   return Math.max(levelInUse(view), node.description?.stateLevel ?? 1) < levelOfKind.volume
 }
 
-/** What it has, and what it might have, may be elsewhere now. */
+/** Marks the services that have tasks on the node or could place tasks on it. */
 function markNode(view: View, { id }: Node, dirty: Set<ServiceId>): void {
   for (const task of view.tasksOfNode(id)) dirty.add(task.serviceId)
   for (const service of view.all('service')) {
@@ -104,7 +111,7 @@ function markNode(view: View, { id }: Node, dirty: Set<ServiceId>): void {
   markPending(view, dirty)
 }
 
-/** Tasks without a place may find one now. */
+/** Marks the services with pending tasks, which may now be schedulable. */
 function markPending(view: View, dirty: Set<ServiceId>): void {
   for (const task of view.pendingTasks()) dirty.add(task.serviceId)
 }
@@ -113,7 +120,10 @@ function isGlobal(service: Service): boolean {
   return service.spec.mode.type === 'global' || service.spec.mode.type === 'global-job'
 }
 
-/** True if the change of a node may move tasks: its spec, its state, or what it has. */
+/**
+ * Reports whether a node's change can affect task placement, which is true for its spec, its state
+ * and its description.
+ */
 function concernsTasks(before: Node | undefined, after: Node): boolean {
   return (
     before === undefined ||

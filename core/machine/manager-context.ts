@@ -1,4 +1,5 @@
-// What the parts of the manager machine share: raft, the store, and how each of them asks for more.
+// The context that all components of the manager machine share: Raft, the store, and functions for
+// emitting effects and running commands.
 
 import type { Log } from '../base/log-record.ts'
 import type { Command } from '../command/command.ts'
@@ -11,12 +12,14 @@ export interface ManagerContext {
   readonly store: Store
   readonly emit: (effect: ManagerEffect) => void
   readonly log: Log
-  /** Hands raft an event. Its update must go to `follow` before the next one. */
+  /**
+   * Passes an event to Raft. The resulting update must be passed to `follow` before the next event.
+   */
   readonly stepRaft: (event: RaftEvent) => RaftUpdate
-  /** Carries out what raft orders. */
+  /** Performs the actions in a Raft update. */
   readonly follow: (update: RaftUpdate) => void
-  /** True while this manager leads and takes commands. */
+  /** Reports whether this manager is the leader and accepts commands. */
   readonly isReady: () => boolean
-  /** Runs a command of the manager's own, if it is ready. A refusal is only logged. */
+  /** Runs an internal command if this manager is ready. A rejection is only logged. */
   readonly runOwn: (command: Command, nowMs: number) => void
 }

@@ -1,5 +1,5 @@
-// What goes into the manager machine, and what comes out of it: events are things that happened,
-// effects are orders to its host (agent/manager/manager-host.ts).
+// The inputs and outputs of the manager machine. Events describe things that have happened, and
+// effects are instructions to the host (agent/manager/manager-host.ts).
 
 import type { CodedError } from '../base/error.ts'
 import type { NodeId } from '../base/id.ts'
@@ -33,7 +33,7 @@ export type ManagerEvent =
       readonly from: string
       readonly message: Message
     }
-  /** The connection to the member has ended, with what was on its way. */
+  /** The connection to the member has closed, and any messages in flight are lost. */
   | { readonly type: 'unreachable'; readonly nowMs: number; readonly member: string }
   | {
       readonly type: 'submitted'
@@ -46,37 +46,47 @@ export type ManagerEvent =
       readonly type: 'sessionOpened'
       readonly nowMs: number
       readonly nodeId: NodeId
-      /** One start of the node's agent. */
+      /** Identifies this run of the node's agent. */
       readonly incarnation: string
-      /** The worker of this very process: it needs no heartbeats. */
+      /** True for the worker in this process, which needs no heartbeats. */
       readonly isLocal: boolean
       readonly description: NodeDescription
       readonly address: string
-      /** What its tasks are now: it may have a task that was given up for lost. */
+      /**
+       * The current status of the node's tasks, which may include tasks that were marked orphaned.
+       */
       readonly reports: readonly TaskReport[]
-      /** The named volumes that are there; absent: the node does not say, or not yet. */
+      /**
+       * The named volumes on the node. It is absent if the node does not report them or has not
+       * listed them yet.
+       */
       readonly volumes?: NodeVolumes
-      /** The cluster's key that its certificate is signed with. */
+      /** The cluster key that signed the node's certificate. */
       readonly trustedKey?: Uint8Array
-      /** Why it can run nothing at present. */
+      /** The reason why the node currently cannot run tasks. */
       readonly fault?: string
-      /** When that was, by the node's own clock; absent for one that shares ours. */
+      /**
+       * The send time on the node's clock. It is absent if the node shares this manager's clock.
+       */
       readonly sentAtMs?: number
       readonly manager?: { readonly key: Uint8Array; readonly address: string }
-      /** It is a manager, and comes with its worker's key only. */
+      /** True if the node is a manager that authenticated with only its worker key. */
       readonly isLocked?: boolean
-      /** CPU time that its agent has needed to start. */
+      /** The CPU time that the node's agent needed to start. */
       readonly startCpuMs?: number
     }
-  /** A heartbeat, or anything else, came over the node's session. */
+  /** A heartbeat or any other message arrived on the node's session. */
   | { readonly type: 'heard'; readonly nowMs: number; readonly nodeId: NodeId }
-  /** A connection that breaks is no verdict: the node may be back before its grace is over. */
+  /**
+   * A session has closed. A broken connection does not mark the node down, because it may reconnect
+   * within its grace period.
+   */
   | {
       readonly type: 'sessionClosed'
       readonly nowMs: number
       readonly nodeId: NodeId
       readonly isLeaving: boolean
-      /** It leaves for as long as its machine is off. */
+      /** True if the node is leaving only until its machine is started again. */
       readonly isShutDown?: boolean
     }
   | {
@@ -84,23 +94,25 @@ export type ManagerEvent =
       readonly nowMs: number
       readonly nodeId: NodeId
       readonly reports: readonly TaskReport[]
-      /** The same as in `sessionOpened`; absent: as before. */
+      /** The named volumes on the node. It is absent if they are unchanged. */
       readonly volumes?: NodeVolumes
       readonly sentAtMs?: number
     }
   | { readonly type: 'snapshotSaved'; readonly nowMs: number; readonly snapshot: Snapshot }
-  /** This leader is about to stop: another one is to lead before it does. */
+  /** This leader is about to stop and should transfer leadership first. */
   | { readonly type: 'transferRequested'; readonly nowMs: number }
-  /** It could not be written; nothing of it is left. */
+  /** The snapshot could not be written, and no partial file remains. */
   | { readonly type: 'snapshotFailed'; readonly nowMs: number }
-  /** What `readSnapshot` asked for. */
+  /** The result of a `readSnapshot` effect. */
   | {
       readonly type: 'snapshotRead'
       readonly nowMs: number
       readonly snapshotId: string
       readonly objects: readonly ClusterObject[]
     }
-  /** What has come of `tell`; without a fault the target has taken it. */
+  /**
+   * The result of a `tell` effect. If `fault` is undefined, the target accepted the notification.
+   */
   | {
       readonly type: 'told'
       readonly nowMs: number
@@ -115,36 +127,39 @@ export type ManagerEffect =
   | { readonly type: 'send'; readonly outgoing: Outgoing }
   | { readonly type: 'answer'; readonly requestId: number; readonly answer: CommandAnswer }
   | { readonly type: 'refuse'; readonly requestId: number; readonly error: CodedError }
-  /** The committed view now holds all that the read must see. */
+  /** The committed view now includes everything that the read must see. */
   | { readonly type: 'readReady'; readonly requestId: number }
   | { readonly type: 'assign'; readonly nodeId: NodeId; readonly assignments: Assignments }
-  /** The node was called down, or unknown: it has to open a new session to be ready again. */
+  /** The node was marked down or unknown, and must open a new session to become ready again. */
   | { readonly type: 'endSession'; readonly nodeId: NodeId }
   | { readonly type: 'applied'; readonly applied: readonly Applied[] }
-  /** Write these objects aside under this head, then say `snapshotSaved`. */
+  /** Write a snapshot with this header and these objects, then send `snapshotSaved`. */
   | {
       readonly type: 'takeSnapshot'
       readonly head: SnapshotHead
       readonly objects: readonly ClusterObject[]
     }
-  /** Read this snapshot once the `save` before it is durable, then say `snapshotRead`. */
+  /** Read this snapshot once the preceding `save` is durable, then send `snapshotRead`. */
   | { readonly type: 'readSnapshot'; readonly snapshot: Snapshot }
   | { readonly type: 'role'; readonly role: RoleState }
-  /** Raft has stopped, or should be: this member has no place in the cluster any more. */
+  /**
+   * Raft has stopped or must be stopped, because this member can no longer take part in the
+   * cluster.
+   */
   | { readonly type: 'stop'; readonly reason: StopReason }
   | { readonly type: 'log'; readonly record: LogRecord }
   | TellEffect
 
-/** Try once to bring this to a target of alerts, in bounded time, then say `told`. */
+/** Make one time-limited attempt to deliver a notification to an alert target, then send `told`. */
 export interface TellEffect {
   readonly type: 'tell'
   readonly deliveryId: number
   readonly target: SecretSpec
-  /** Undefined: a sign of life. */
+  /** The notification, or undefined for a heartbeat ping. */
   readonly message: AlertMessage | undefined
 }
 
-/** What an entry of the log says: the time of its making and its changes. */
+/** The contents of a log entry: its creation time and its changes. */
 export interface EntryData {
   readonly atMs: number
   readonly changes: readonly Change[]

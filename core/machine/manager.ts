@@ -1,21 +1,25 @@
-// Manager machine: Raft, the store, the controllers and the sessions of workers as one pure
-// machine. Requests go in, log entries come out; what is committed goes into the store, and from
-// there to clients as answers and to nodes as assignments.
+// The manager machine combines Raft, the store, the controllers and the worker sessions into one
+// pure state machine. It turns requests into log entries. Committed entries are applied to the
+// store, and produce responses for clients and assignments for nodes.
 //
-//   submitted -> draft -> changes -> raft entry --.        (one entry for the command,
-//                 controllers -> raft entry ------+         one for all that follows from it)
+//   submitted -> draft -> changes -> Raft entry --.        (one entry for the command, and
+//                 controllers -> Raft entry ------+         one for the controllers' reaction)
 //                                                 v
-//   persisted, received -> raft -> committed -> store -> answer, assign, applied
+//   persisted, received -> Raft -> committed -> store -> answer, assign, applied
 //
-// A leader takes commands once everything before its own term is applied; what comes earlier
-// waits. Commands see what was proposed before them, committed or not; readers never do.
+// A new leader queues commands until all entries from earlier terms are applied. Commands see
+// earlier proposals even if those are uncommitted, but readers see only committed state.
 //
-// Here the parts meet, and this file says in which order they act:
+// This file connects the components and determines the order in which they run:
 //
-//   proposer.ts            commands, their entries and answers      sessions.ts    what nodes are told
-//   pending-reads.ts       reads, and commands that change nothing  members.ts     who is a manager
-//   controller-runner.ts   which services need a look, and when     snapshots.ts   of the store
-//   certificate-runner.ts  the same for certificates                alert-runner.ts  who is told what
+//   proposer.ts            commands, their log entries and their responses
+//   pending-reads.ts       reads, and commands that change nothing
+//   controller-runner.ts   when the controllers process which services
+//   certificate-runner.ts  when the certificate controller runs
+//   sessions.ts            node assignments and liveness
+//   members.ts             Raft membership
+//   snapshots.ts           snapshots of the store
+//   alert-runner.ts        alert notifications
 
 import { assert, unreachable } from '../base/assert.ts'
 import type { Random } from '../base/random.ts'
@@ -42,11 +46,11 @@ export type { ManagerEffect, ManagerEvent } from './manager-events.ts'
 export interface ManagerOptions {
   readonly raft: Raft
   readonly random: Random
-  /** The rules of time zones; absent: none is known. */
+  /** Looks up time zone offsets. If it is absent, no time zones are known. */
   readonly zoneOffset?: ZoneOffset
-  /** What the newest snapshot holds, and its index. */
+  /** The index and objects of the newest snapshot. */
   readonly snapshot?: { readonly index: number; readonly objects: readonly ClusterObject[] }
-  /** A new epoch may take nodes that have followed another one. */
+  /** If true, a recovered epoch also accepts nodes from epochs other than its parent. */
   readonly isRecoveryForced?: boolean
 }
 
@@ -61,12 +65,15 @@ export class ManagerMachine {
   readonly #members: Members
   readonly #snapshots: Snapshots
   #alerts: AlertRunner | undefined
-  /** A leader is ready once this is applied: the first entry of its term. */
+  /**
+   * The index of the first entry of this leader's term. The leader is ready once that entry is
+   * applied.
+   */
   #readyAtIndex: number | undefined
   #isReady = false
   #isDiskFull = false
   #raftWakeTicks: number | undefined
-  /** Ticks that passed and that raft was not given yet. */
+  /** Elapsed ticks that have not been passed to Raft yet. */
   #elapsedTicks = 0
   #effects: ManagerEffect[] = []
 
@@ -112,12 +119,18 @@ export class ManagerMachine {
     }
   }
 
-  /** Adds the part that only a cluster with targets of alerts needs. It acts from the next step on. */
+  /**
+   * Adds alert handling, which only a cluster with alert targets needs. It takes effect at the next
+   * step.
+   */
   addAlerts(make: (context: ManagerContext, clock: ClusterClock) => AlertRunner): void {
     this.#alerts ??= make(this.#makeContext(), this.#clock)
   }
 
-  /** What is committed, on this manager; see `readRequested` for a view that is up to date. */
+  /**
+   * The committed state on this manager, which may be stale. Use `readRequested` for an up-to-date
+   * view.
+   */
   get view(): View {
     return this.#store.committed
   }
@@ -126,40 +139,43 @@ export class ManagerMachine {
     return this.#raft
   }
 
-  /** Index of the last entry that `view` holds. */
+  /** The index of the last entry that `view` includes. */
   get appliedIndex(): number {
     return this.#store.appliedIndex
   }
 
-  /** All that is committed here, with what a snapshot of it is headed by. */
+  /** Returns all committed objects and the matching snapshot header. */
   copy(): { readonly head: SnapshotHead; readonly objects: readonly ClusterObject[] } {
     return this.#snapshots.copy()
   }
 
-  /** True once this manager leads and takes commands. */
+  /** Whether this manager is the leader and accepts commands. */
   get isReady(): boolean {
     return this.#isReady
   }
 
-  /** True for this manager, and for one that has answered lately; only a leader can tell. */
+  /**
+   * Reports whether a member is this manager or has responded recently. Only the leader knows this
+   * for other members.
+   */
   isReachable(id: string): boolean {
     return this.#members.isReachable(id)
   }
 
   /**
-   * True if this leader has heard of a quorum so lately that there can be no other leader yet: what
-   * it grants until then is granted by the cluster.
+   * Whether this leader has heard from a quorum so recently that no other leader can exist yet.
+   * While this is true, it can grant leases on behalf of the cluster.
    */
   get isQuorate(): boolean {
     return this.#isReady && this.#members.isQuorate
   }
 
-  /** The cluster's time at a time of the host, as far as this manager knows: a leader does. */
+  /** Converts a host time to cluster time. The result is authoritative only on the leader. */
   clusterMs(hostMs: number): number {
     return Math.max(this.#clock.nowMs, this.#clock.fromHostMs(hostMs))
   }
 
-  /** When a part wants to be woken; undefined: not by time. */
+  /** The host time at which a component needs to be woken, or undefined if no timer is needed. */
   get wakeAtMs(): number | undefined {
     const atMs = Math.min(
       this.#controllers.wakeAtMs,
@@ -170,15 +186,16 @@ export class ManagerMachine {
     return atMs === Infinity ? undefined : this.#clock.toHostMs(atMs)
   }
 
-  /** After how many ticks raft wants to be woken; undefined: never. */
+  /** The number of ticks after which Raft needs to be woken, or undefined if it needs no timer. */
   get wakeTicks(): number | undefined {
     if (this.#raftWakeTicks === undefined) return undefined
     return Math.max(0, this.#raftWakeTicks - this.#elapsedTicks)
   }
 
   /**
-   * `elapsedTicks` passed since the step before, for an event other than `ticked`: else raft would
-   * take a heartbeat that comes between two ticks for one that came with the earlier.
+   * Processes an event and returns the effects. For events other than `ticked`, `elapsedTicks` is
+   * the number of ticks since the previous step. Without it, Raft would treat a heartbeat as if it
+   * had arrived at the last `ticked` event.
    */
   step(event: ManagerEvent, elapsedTicks = 0): readonly ManagerEffect[] {
     this.#effects = []
@@ -199,7 +216,10 @@ export class ManagerMachine {
     return effects
   }
 
-  /** `nowMs` is the cluster's time; that of the event is the host's. */
+  /**
+   * Routes an event to its component. `nowMs` is the cluster time, whereas the event carries the
+   * host time.
+   */
   #take(event: ManagerEvent, nowMs: number): void {
     switch (event.type) {
       case 'started':
@@ -259,7 +279,7 @@ export class ManagerMachine {
     return this.#raft.step(event, elapsedTicks)
   }
 
-  /** Carries out what raft says. */
+  /** Performs the actions in a Raft update. */
   #follow(update: RaftUpdate): void {
     const { save, role, stopReason, restore, committed } = update
     if (save !== undefined) this.#effects.push({ type: 'save', operation: save })
@@ -282,13 +302,14 @@ export class ManagerMachine {
     this.#effects.push({ type: 'role', role })
     this.#reads.dropOutcomes()
     if (role.role === 'leader') {
-      // The no-op of the new term is the last entry now.
+      // The last entry is now the no-op that starts the new term.
       this.#readyAtIndex = this.#raft.lastIndex
       return
     }
     this.#readyAtIndex = undefined
     if (this.#isReady) this.#stopLeading()
-    // What is in the log may yet be committed: who waits for it is answered when its index is.
+    // Reject only the queued commands. Commands in the log may still be committed, and get their
+    // response when their index is applied.
     this.#proposer.refuseQueued()
   }
 
@@ -328,7 +349,7 @@ export class ManagerMachine {
     this.#snapshots.takeIfDue(this.#clock.nowMs)
   }
 
-  /** The objects of a leader's snapshot take the place of all that was here. */
+  /** Replaces the whole store with the objects of a snapshot from the leader. */
   #restore(snapshotId: string, objects: readonly ClusterObject[]): void {
     const read = this.#snapshots.finishRead(snapshotId, objects.length)
     if (read === undefined) return
@@ -341,7 +362,7 @@ export class ManagerMachine {
     this.#considerReady()
   }
 
-  /** The store has changed. */
+  /** Notifies the host and the components of changes to the store. */
   #publish(applied: readonly Applied[]): void {
     if (applied.length === 0) return
     this.#effects.push({ type: 'applied', applied })
@@ -351,7 +372,7 @@ export class ManagerMachine {
   }
 }
 
-/** The newest time that any object bears. */
+/** Returns the newest timestamp in any object. */
 function newestTimeMs(view: View): number {
   let newestMs = 0
   for (const kind of objectKinds) {

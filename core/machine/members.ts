@@ -1,5 +1,5 @@
-// Members: the managers as Raft has them. The leader brings Raft's membership to what the roles of the
-// nodes say, takes back joins that nobody has followed up, and says who can be reached.
+// Manages Raft's membership on the leader. It makes the membership match the nodes' roles, removes
+// nodes that never completed their join, and reports which managers are reachable.
 
 import { unreachable } from '../base/assert.ts'
 import type { NodeId } from '../base/id.ts'
@@ -10,26 +10,32 @@ import type { Membership } from '../raft/types.ts'
 import type { Applied } from '../store/change.ts'
 import type { ManagerContext } from './manager-context.ts'
 
-/** How soon a refused change of membership is tried again. */
+/** The delay before a rejected membership change is retried. */
 const retryMs = 200
-/** A follower that answered no heartbeat for so long is called unreachable; on a long line, later. */
+/**
+ * A follower is unreachable if it has not responded for this many ticks, or for the election
+ * timeout if that is longer.
+ */
 const reachableTicks = 20
 
 export class Members {
   readonly #context: ManagerContext
   readonly #isRecoveryForced: boolean
-  /** When to try the next change of Raft's membership again; Infinity: not by time. */
+  /** The time of the next attempt to change the membership, or Infinity if none is scheduled. */
   #retryAtMs = Infinity
-  /** When to look for pending joins that are overdue; Infinity: there are none. */
+  /** The time of the next check for overdue joins, or Infinity if no joins are pending. */
   #joinsAtMs = Infinity
-  /** What Raft's membership was compared with last, and nothing was to be done. */
+  /** The inputs of the last comparison that found nothing to change. */
   #agreed: { readonly nodesIndex: number; readonly raft: readonly Membership[] } | undefined
-  /** Index of the last entry that changed a node which has, or had, a place in Raft. */
+  /** The index of the last entry that changed a current or former Raft member's node. */
   #nodesIndex = 0
-  /** Raft's membership is left alone until the store has come so far. */
+  /** The membership is not changed until the store has reached this index. */
   #fromIndex = 0
 
-  /** `isRecoveryForced`: a new epoch may take nodes that have followed another one. */
+  /**
+   * With `isRecoveryForced`, a recovered epoch also accepts nodes from epochs other than its
+   * parent.
+   */
   constructor(context: ManagerContext, { isRecoveryForced }: { isRecoveryForced: boolean }) {
     this.#context = context
     this.#isRecoveryForced = isRecoveryForced
@@ -39,7 +45,7 @@ export class Members {
     return Math.min(this.#retryAtMs, this.#joinsAtMs)
   }
 
-  /** This manager leads now. */
+  /** Called when this manager becomes the leader. */
   begin(nowMs: number): void {
     this.#agreed = undefined
     this.#joinsAtMs = nowMs
@@ -61,8 +67,8 @@ export class Members {
   }
 
   /**
-   * The first thing in a new epoch: the others that were managers are none any more. It is read from
-   * the state, not told, so that a crash between the two does no harm.
+   * Records a new epoch after a recovery, which demotes all other managers. The need for this is
+   * derived from the stored state, so a crash in the middle of a recovery does no harm.
    */
   #recover(nowMs: number): void {
     const { raft, store, runOwn, log } = this.#context
@@ -75,7 +81,7 @@ export class Members {
     log('warn', 'cluster.recovered', { epoch: epoch.counter, manager: memberId })
   }
 
-  /** Brings Raft's membership one step nearer to the nodes' roles. */
+  /** Performs the next step that brings Raft's membership closer to the nodes' roles. */
   reconcile(nowMs: number): void {
     if (this.#retryAtMs !== Infinity && nowMs < this.#retryAtMs) return
     this.#retryAtMs = Infinity
@@ -102,7 +108,10 @@ export class Members {
     }
   }
 
-  /** Takes back joins whose node has not come: its answer was lost, and nobody asked again. */
+  /**
+   * Removes nodes that never connected after joining, for example because the join response was
+   * lost and they did not retry.
+   */
   forgetOverdueJoins(nowMs: number): void {
     if (nowMs < this.#joinsAtMs) return
     const { raft, store, runOwn, log } = this.#context
@@ -117,7 +126,7 @@ export class Members {
     }
   }
 
-  /** True if enough managers are heard of for a quorum of what remains without this one. */
+  /** Reports whether the reachable managers would still form a quorum if this node were removed. */
   hasQuorumWithout(id: NodeId): boolean {
     const { raft, store } = this.#context
     const memberId = store.newest.get('node', id)?.memberId
@@ -127,7 +136,10 @@ export class Members {
     return left.length > 0 && reachable.length >= Math.floor(left.length / 2) + 1
   }
 
-  /** True for this manager, and for one that has answered lately; only a leader can tell. */
+  /**
+   * Reports whether a member is this manager or has responded recently. Only the leader knows this
+   * for other members.
+   */
   isReachable(id: string): boolean {
     const { raft } = this.#context
     if (id === raft.id) return true
@@ -136,7 +148,7 @@ export class Members {
     return follower !== undefined && follower.heardTicksAgo <= ticksMax
   }
 
-  /** True if a quorum was heard of so lately that there can be no other leader yet. */
+  /** Whether a quorum has responded so recently that no other leader can exist yet. */
   get isQuorate(): boolean {
     const { id, membership, followers, electionTicksMin } = this.#context.raft
     const voters = membership.members.filter((member) => member.isVoter)
@@ -150,7 +162,7 @@ export class Members {
   }
 }
 
-/** A node whose join is in the log, and that has not said what it is. */
+/** Reports whether the object is a node that has joined but has not sent its description yet. */
 function isPendingJoin(object: Applied['after']): object is Node {
   return object?.kind === 'node' && object.description === undefined
 }

@@ -1,5 +1,6 @@
-// Overlay networks as one node knows them: what the managers have sent, and over it which of its own tasks
-// answer. That is known here first, and here alone while the node is cut off.
+// One node's view of the overlay networks. It combines the state from the managers with the serving
+// status of the node's own tasks. The node learns that status before the managers do, and is the
+// only one to know it while disconnected.
 
 import { equal } from '../base/equal.ts'
 import type { NetworkId, TaskId } from '../base/id.ts'
@@ -16,18 +17,22 @@ import {
 import { type DriverChange, isServing } from './task-driver.ts'
 
 export class OverlayView {
-  /** As the managers have sent it. */
+  /** The state that the managers have sent. */
   #assigned: OverlayState = emptyOverlay
-  /** Whether this node's tasks serve, by their networks. */
+  /** The serving status of this node's tasks, grouped by network. */
   readonly #own = new Groups<NetworkId, TaskId, ServingChange>()
-  /** What `next` has returned last, and what it had laid over which network. */
+  /** The last result of `next`, and the local overrides that it applied to each network. */
   #last: OverlayState = emptyOverlay
   readonly #laid = new Map<NetworkId, readonly ServingChange[]>()
-  /** Networks that the managers, or a task of this node, have said something else of since. */
+  /**
+   * The networks that have changed since the last call of `next`, with the source of the change.
+   */
   readonly #stale = new Map<NetworkId, 'assigned' | 'own'>()
   #isAssignedAnew = false
 
-  /** What the managers have sent, to be stored; the same object while that has not changed. */
+  /**
+   * The state from the managers, for storing on disk. It stays the same object until it changes.
+   */
   get memory(): OverlayState {
     return this.#assigned
   }
@@ -41,7 +46,7 @@ export class OverlayView {
 
   assign(change: OverlayChange, isComplete: boolean): void {
     const state = applyOverlay(this.#assigned, change, isComplete)
-    // A session that opens anew mostly brings what is known.
+    // A new session usually resends the state that is already known.
     const isKnown = isComplete && equal(overlayOf(state), overlayOf(this.#assigned))
     if (isKnown || state === this.#assigned) return
     this.restore(state)
@@ -58,7 +63,10 @@ export class OverlayView {
     }
   }
 
-  /** All that is known now; undefined while that is what it was. Networks that are as they were are the same objects. */
+  /**
+   * Returns the current state, or undefined if it has not changed. Unchanged networks keep their
+   * object identity.
+   */
   next(): OverlayState | undefined {
     if (this.#stale.size === 0 && !this.#isAssignedAnew) return undefined
     const networks = new Map(this.#last.networks)

@@ -1,32 +1,39 @@
-// Reads that wait until raft has confirmed them (ReadIndex, thesis 6.4) and the store has come so far.
+// Holds reads until Raft has confirmed them (ReadIndex, section 6.4 of the Raft thesis) and the
+// store has reached their index.
 //
-// A command that is refused, or finds nothing to change, is a read too: its outcome may rest on
-// entries that are not committed yet, or on a leadership that is over. So its answer waits here, and
-// not only for the index of the read but for the last entry that it was judged by.
+// A command that is rejected or changes nothing is also a read, because its outcome may depend on
+// uncommitted entries or on a leadership that has already been lost. Its response waits here for
+// both the read index and the last entry that the command saw.
 
 import { CodedError } from '../base/error.ts'
 import { noLeader } from '../base/no-leader.ts'
 import type { ManagerContext } from './manager-context.ts'
 import type { ManagerEffect } from './manager-events.ts'
 
-/** What a command that changes nothing is answered. */
+/** The response to a command that changes nothing. */
 type Outcome = Extract<ManagerEffect, { type: 'answer' | 'refuse' }>
 
-/** Outcomes that may wait for what they rest on. */
+/** The most outcomes that can wait for confirmation. */
 const outcomesMax = 1_000
 
 export class PendingReads {
   readonly #context: ManagerContext
-  /** Requests that raft has confirmed, each with the index that must be applied first. */
+  /** The requests that Raft has confirmed, each with the index that must be applied first. */
   readonly #confirmed = new Map<number, number>()
-  /** Outcomes of commands, by request, each with the last entry that it was judged by. */
+  /**
+   * The waiting command outcomes by request ID, each with the index of the last entry that the
+   * command saw.
+   */
   readonly #outcomes = new Map<number, { readonly index: number; readonly outcome: Outcome }>()
 
   constructor(context: ManagerContext) {
     this.#context = context
   }
 
-  /** Emits it once it is known that we lead still, and that all it was judged by is committed. */
+  /**
+   * Emits an outcome once leadership is confirmed and all entries that the command saw are
+   * committed.
+   */
   conclude(outcome: Outcome): void {
     const { requestId } = outcome
     const { raft, emit, stepRaft, follow } = this.#context
@@ -40,12 +47,12 @@ export class PendingReads {
     follow(stepRaft({ type: 'readRequested', context: requestId }))
   }
 
-  /** Raft says from which index on the read may be served. */
+  /** Records the index at which Raft allows a read to be served. */
   confirm(requestId: number, index: number): void {
     this.#confirmed.set(requestId, Math.max(index, this.#outcomes.get(requestId)?.index ?? 0))
   }
 
-  /** Answers those whose index the store has reached. */
+  /** Responds to the requests whose index the store has reached. */
   serve(): void {
     const { store, emit } = this.#context
     for (const [requestId, index] of this.#confirmed) {
@@ -57,17 +64,20 @@ export class PendingReads {
     }
   }
 
-  /** Raft has refused it, or lost it with its leadership. */
+  /** Rejects a read that Raft has rejected, or has dropped because leadership was lost. */
   refuse(requestId: number): void {
     this.#outcomes.delete(requestId)
-    // Nothing was done: it may be tried again.
+    // The request had no effect, so it is safe to retry.
     this.#context.emit({ type: 'refuse', requestId, error: noLeader({ isUntried: true }) })
   }
 
-  /** After a change of role the log may go on without the entries that outcomes rest on. */
+  /**
+   * Rejects the confirmed outcomes after a role change, because the entries that they depend on may
+   * be overwritten.
+   */
   dropOutcomes(): void {
     for (const requestId of this.#outcomes.keys()) {
-      // Those that are not confirmed yet raft refuses by itself.
+      // Raft itself rejects the outcomes that are not confirmed yet.
       if (this.#confirmed.delete(requestId)) this.refuse(requestId)
     }
   }

@@ -1,8 +1,8 @@
-// Proposer: makes log entries of commands, and keeps each answer until its entry is committed.
+// Turns commands into log entries, and holds each response until its entry is committed.
 //
 //   submitted --leader, not ready yet--> queued --.
-//       '--ready--------------------------------> run over a draft --changes--> entry --> answer
-//                                                     '--none, or refused--> pending-reads.ts
+//       '--ready--------------------------------> run on a draft --changes--> entry --> response
+//                                                     '--no changes, or rejected--> pending-reads.ts
 
 import { assert } from '../base/assert.ts'
 import { CodedError } from '../base/error.ts'
@@ -25,10 +25,10 @@ export interface ProposerOptions {
   readonly random: Random
   readonly reads: PendingReads
   readonly controllers: ControllerRunner
-  /** True if the managers that answer are a majority without this one. */
+  /** Reports whether the reachable managers would still form a quorum if this node were removed. */
   readonly hasQuorumWithout: (id: NodeId) => boolean
   readonly isDiskFull: () => boolean
-  /** This host's clock, not the cluster's. */
+  /** Returns the time on this host's clock rather than the cluster clock. */
   readonly wallMs: () => number
 }
 
@@ -38,13 +38,13 @@ interface PendingAnswer {
   readonly answer: CommandAnswer
 }
 
-/** Commands that may wait for a new leader to be ready. */
+/** The most commands that can wait for a new leader to become ready. */
 const queuedMax = 1_000
 
 export class Proposer {
   readonly #context: ManagerContext
   readonly #options: ProposerOptions
-  /** By the index of the entry that each waits for. */
+  /** The pending responses, keyed by the index of the entry that each one waits for. */
   readonly #answers = new Map<number, PendingAnswer>()
   readonly #queued: { readonly requestId: number; readonly command: Command }[] = []
 
@@ -63,7 +63,7 @@ export class Proposer {
     emit({ type: 'refuse', requestId, error: noLeader({ isUntried: true }) })
   }
 
-  /** Runs a command of the manager's own, which nobody waits for. */
+  /** Runs an internal command, which has no client waiting for a response. */
   runOwn(command: Command, nowMs: number): void {
     if (this.#context.isReady()) this.#run(undefined, command, nowMs)
   }
@@ -80,7 +80,10 @@ export class Proposer {
     }
   }
 
-  /** Appends one entry; its changes are the newest view from here on. Throws if raft refuses. */
+  /**
+   * Appends one entry and adds its changes to the store's newest view. Throws if Raft rejects the
+   * entry.
+   */
   propose(
     changes: readonly Change[],
     nowMs: number,
@@ -104,7 +107,7 @@ export class Proposer {
     return accepted
   }
 
-  /** The entry is committed: who waits for it is answered. */
+  /** Responds to the request that was waiting for this committed entry. */
   answer(entry: Entry): void {
     const pending = this.#answers.get(entry.index)
     if (pending === undefined) return
@@ -112,11 +115,14 @@ export class Proposer {
     const { requestId, term, answer } = pending
     const { emit } = this.#context
     if (term === entry.term) emit({ type: 'answer', requestId, answer })
-    // Another entry stands in its place: it was not done, and never will be.
+    // Another entry has replaced the proposal, so the command was not executed and never will be.
     else emit({ type: 'refuse', requestId, error: noLeader({ isUntried: true }) })
   }
 
-  /** A snapshot has taken the place of the entries up to `index`: done or not, it does not tell. */
+  /**
+   * Rejects the requests up to `index` after a snapshot has replaced their entries. Their outcome
+   * is unknown.
+   */
   refuseUpTo(index: number): void {
     for (const [at, { requestId }] of this.#answers) {
       if (at > index) continue
@@ -142,7 +148,7 @@ export class Proposer {
       }),
     )
     if (answer instanceof CodedError) {
-      // What is wrong whatever the state is needs no proof of the state.
+      // An error that does not depend on the state can be returned without confirming the state.
       if (requestId === undefined || !isRead) this.#refuse(requestId, command, answer)
       else reads.conclude({ type: 'refuse', requestId, error: answer })
       return
@@ -169,7 +175,8 @@ export class Proposer {
   #errorOf({ reason, text }: RaftRefusal): CodedError {
     const { raft } = this.#context
     const isLeaving = reason === 'not-leader' || reason === 'transferring'
-    // Leadership is going because of the disk: if nobody takes it, that is what is to be mended.
+    // Leadership is being given up because the disk is full. Report the disk, which the operator
+    // must fix if no other manager takes over.
     if (isLeaving && this.#options.isDiskFull()) {
       const help = `the disk of manager ${raft.id} is full, and no other one leads yet: free space`
       return new CodedError('disk-full', help, { detail: { isUntried: true } })
@@ -179,7 +186,7 @@ export class Proposer {
   }
 }
 
-/** What the function returns, or the CodedError that it throws. */
+/** Runs the function and returns its result, or the CodedError that it throws. */
 function outcomeOf<T>(run: () => T): T | CodedError {
   try {
     return run()

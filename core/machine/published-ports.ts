@@ -1,6 +1,6 @@
-// The cluster's published ports as one node serves them: which of its own tasks answer it knows itself, of
-// the others what the managers have sent. Where nothing was sent, those of its own tasks are all. A row is made
-// anew only when a task or a service that names its port has changed.
+// Builds one node's table of published ports. The node uses its own knowledge for local tasks and
+// the managers' mesh for remote tasks. Without mesh data, a port has only local backends. A row is
+// rebuilt only when a task or service that uses its port has changed.
 
 import { defined } from '../base/defined.ts'
 import { equal } from '../base/equal.ts'
@@ -23,32 +23,32 @@ import type { ClusterIngressRow } from './worker-events.ts'
 
 type Drivers = ReadonlyMap<TaskId, TaskDriver>
 
-/** Who names a port, and how. */
+/** A task or service that publishes a port, with its configuration for that port. */
 interface Claim<Owner> {
   readonly owner: Owner
   readonly ports: readonly PortConfig[]
 }
 
 export class PublishedPorts {
-  /** As the managers have sent them, and the same for the disk. */
+  /** The mesh from the managers, and its cached form for storing on disk. */
   #mesh: MeshState = emptyMesh
   #stored: MeshChange | undefined
-  /** By `portKey`: the tasks of this node that name it, and the services. */
+  /** The local tasks and the services that publish each port, keyed by `portKey`. */
   readonly #tasks = new Groups<number, TaskId, Claim<TaskId>>()
   readonly #services = new Groups<number, ServiceId, Claim<MeshService>>()
-  /** Ports that somebody has answered on: they stay open until they are unpublished. */
+  /** Ports that have had a backend. They stay open until they are unpublished. */
   readonly #openPorts = new Set<number>()
-  /** Those whose rows may be others by now. */
+  /** The ports whose rows must be rebuilt. */
   readonly #stale = new Set<number>()
   readonly #rows = new SortedRows<number, ClusterIngressRow>()
-  /** What `next` has seen last. */
+  /** The rows and nodes at the last call of `next`. */
   #last = { rows: this.#rows.list, nodes: emptyMesh.nodes }
 
   get mesh(): MeshState {
     return this.#mesh
   }
 
-  /** All that the managers have sent, to be stored; the same object while that has not changed. */
+  /** The mesh from the managers, for storing on disk. It stays the same object until it changes. */
   get memory(): MeshChange {
     this.#stored ??= meshOf(this.#mesh)
     return this.#stored
@@ -72,12 +72,15 @@ export class PublishedPorts {
     const [had, has] = [this.#touch(was?.task.ports), this.#touch(is?.task.ports)]
     for (const key of had.keys()) if (!has.has(key)) this.#tasks.set(key, id, undefined)
     for (const [key, ports] of has) this.#tasks.set(key, id, { owner: id, ports })
-    // What the managers say of it counts only while it is not here.
+    // The mesh's entry for a task is used only while the task is not local, so its service's rows
+    // may change too.
     const serviceId = (is ?? was)?.task.serviceId
     if (serviceId !== undefined) this.#touch(this.#mesh.services.get(serviceId)?.ports)
   }
 
-  /** All ports to serve, and the nodes that they name; undefined while that is what it was. */
+  /**
+   * Returns all port rows and the nodes that they refer to, or undefined if nothing has changed.
+   */
   next(
     drivers: Drivers,
   ):
@@ -96,7 +99,7 @@ export class PublishedPorts {
     return rows === last.rows && hasSameNodes ? undefined : { rows, nodes: [...nodes.values()] }
   }
 
-  /** The ingress ports among these, by key; their rows are made anew. */
+  /** Marks the rows of these ingress ports for rebuilding, and returns the ports grouped by key. */
   #touch(ports: readonly PortConfig[] = []): ReadonlyMap<number, readonly PortConfig[]> {
     const ingress = ports.filter(
       ({ publishMode, publishedPort = 0 }) => publishMode === 'ingress' && publishedPort > 0,
@@ -121,7 +124,7 @@ export class PublishedPorts {
   }
 }
 
-/** One port with those of these tasks behind it that serve; undefined if none does. */
+/** Returns a port's row with its serving local tasks, or undefined if there are none. */
 function ownRow(claims: readonly Claim<TaskId>[], drivers: Drivers): ClusterIngressRow | undefined {
   const answering = claims.flatMap(({ owner, ports }) => {
     const driver = drivers.get(owner)
@@ -143,7 +146,7 @@ function ownRow(claims: readonly Claim<TaskId>[], drivers: Drivers): ClusterIngr
   }
 }
 
-/** Where this node reaches a task of its own; undefined for one that has no address. */
+/** Returns the backend for a local task, or undefined if the task has no address. */
 export function ownBackend(
   { task, started }: TaskDriver,
   port: number,

@@ -1,6 +1,6 @@
-// The cluster's host names as one node serves them: the sites that the managers have sent, and the tasks behind
-// their routes. Which of its own tasks answer it knows itself, as with published ports; of the others what the
-// mesh says. Only the sites and services that have changed are looked at anew.
+// Builds one node's host table from the sites that the managers have sent and the tasks behind
+// their routes. As with published ports, the node uses its own knowledge for local tasks and the
+// mesh for remote tasks. Only changed sites and services are recomputed.
 
 import { defined } from '../base/defined.ts'
 import { equal } from '../base/equal.ts'
@@ -25,7 +25,10 @@ import type { WatchedContainer, WorkerEffect } from './worker-events.ts'
 
 type Drivers = ReadonlyMap<TaskId, TaskDriver>
 
-/** A port of a service's containers that routes lead to; `listeningPort` for the one that each listens on. */
+/**
+ * A container port of a service that routes point to. The value `listeningPort` means whichever
+ * port each container listens on.
+ */
 interface Target {
   readonly serviceId: ServiceId
   readonly serviceName: string
@@ -33,29 +36,38 @@ interface Target {
 }
 
 export class ServedHosts {
-  /** As the managers have sent them; then the same for the disk, and for the table. */
+  /**
+   * The sites from the managers. The next two fields hold the versions for the disk and for the
+   * host table.
+   */
   #state: SiteState = noSites
   #stored: SiteState = noSites
   readonly #sites = new SortedRows<string, HostSite>()
-  /** By service: where sites lead to it, by their names; its tasks here; the keys of its upstreams. */
+  /**
+   * Indexes by service: the route targets for each site name, the local tasks, and the upstream
+   * keys.
+   */
   readonly #targets = new Groups<ServiceId, string, readonly Target[]>()
   readonly #own = new Groups<ServiceId, TaskId, TaskDriver>()
   readonly #keys = new Map<ServiceId, readonly string[]>()
   readonly #upstreams = new SortedRows<string, HostUpstream>()
   readonly #watched = new SortedRows<ServiceId, readonly WatchedContainer[]>()
-  /** Services whose upstreams may be others by now. */
+  /** The services whose upstreams must be recomputed. */
   readonly #stale = new Set<ServiceId>()
-  /** What `next` has seen and said last. */
+  /** The input and the results of the last call of `next`. */
   #mesh: MeshState = emptyMesh
   #table: HostTable = { sites: this.#sites.list, upstreams: this.#upstreams.list }
   #lastWatched = this.#watched.list
 
-  /** What is to be stored; the same object while that has not changed. Undefined: no site. */
+  /**
+   * The sites to store on disk, or undefined if there are none. It stays the same object until it
+   * changes.
+   */
   get memory(): SiteState | undefined {
     return this.#stored.sites.size === 0 ? undefined : this.#stored
   }
 
-  /** Names that this node would answer for by HTTPS if it had their keys. */
+  /** The names that this node would serve over HTTPS if it had their keys. */
   get namesWithoutKey(): readonly string[] {
     return [...this.#state.sites.values()].filter(isWithoutKey).map(({ name }) => name)
   }
@@ -67,7 +79,7 @@ export class ServedHosts {
 
   restore(state: SiteState): void {
     const before = this.#state
-    // A session that opens anew brings all that is here already.
+    // Compare by value, because a new session resends the sites that are already known.
     const names = changedKeys(before.sites, state.sites).filter(
       (name) => !equal(before.sites.get(name), state.sites.get(name)),
     )
@@ -99,7 +111,7 @@ export class ServedHosts {
     this.#stale.add(serviceId)
   }
 
-  /** What is to be served and watched, as far as that is not what it was. */
+  /** Returns effects for the host table and the watched containers, if they have changed. */
   next(drivers: Drivers, mesh: MeshState): readonly WorkerEffect[] {
     for (const id of changedKeys(this.#mesh.services, mesh.services)) this.#stale.add(id)
     if (mesh.nodes !== this.#mesh.nodes) for (const id of this.#keys.keys()) this.#stale.add(id)
@@ -121,7 +133,10 @@ export class ServedHosts {
     return effects
   }
 
-  /** Its upstreams are those of the sites, and with a task here all: other nodes may have names that this one has not. */
+  /**
+   * Recomputes a service's upstreams. If the service has a local task, all of its route ports get
+   * an upstream, because other nodes may serve names that this node does not.
+   */
   #renew(serviceId: ServiceId, drivers: Drivers): void {
     const mesh = this.#mesh
     const routePorts = mesh.services.get(serviceId)?.routePorts ?? []
@@ -148,7 +163,10 @@ function isWithoutKey({ certificate }: Site): boolean {
   return certificate !== undefined && certificate.keys === undefined
 }
 
-/** Without its key a site would be served in the clear on port 80: it is left to other nodes, unless they do so too. */
+/**
+ * Reports whether this node can serve a site. Without its key, the site would be served unencrypted
+ * on port 80, so it is left to other nodes unless they serve plain HTTP too.
+ */
 function isServable(site: Site): boolean {
   if (!isWithoutKey(site) || site.certificate?.isStandIn === true) return true
   return site.routes.every(({ http }) => http === 'serve')
@@ -184,7 +202,7 @@ function upstreamOf(
   },
 ): HostUpstream {
   const { own, drivers, mesh } = known
-  // The mesh is stored later than the sites: after a power cut it may lack the service.
+  // The mesh is saved later than the sites, so it may lack the service after a power failure.
   const service = mesh.services.get(target.serviceId)
   const named = target.port === listeningPort ? undefined : target.port
   const here = own.filter(isServing).flatMap((driver) => {
@@ -205,10 +223,13 @@ function upstreamOf(
   }
 }
 
-/** Also while its health check is awaited: then its port is known when it is healthy. */
+/**
+ * Returns the container to watch for listening ports. Watching starts before the health check
+ * passes, so the port is already known when it does.
+ */
 function watchedContainer(driver: TaskDriver): readonly WatchedContainer[] {
   const { task, started } = driver
-  // One without an address of its own shares the sockets of its node.
+  // A container without its own address shares the host's sockets and cannot be watched.
   if (started === undefined || !isRunning(driver) || started.addresses.length === 0) return []
   return [{ taskId: task.id, pid: started.container.pid }]
 }

@@ -1,7 +1,8 @@
-// Sessions of nodes with the leader: what each node is sent, and whether it still answers.
+// Tracks the nodes' sessions on the leader. It sends each node its assignments and detects nodes
+// that stop responding.
 //
-//   opened --> all that the node must have --> after each change the difference
-//   silent for too long (dispatch/liveness.ts), or left --> ended, and the node is down
+//   opened --> complete assignments --> incremental assignments after each change
+//   no heartbeats (dispatch/liveness.ts), or node left --> session closed, node marked down
 
 import { defined } from '../base/defined.ts'
 import type { NodeId, ServiceId } from '../base/id.ts'
@@ -32,25 +33,31 @@ type SessionOpened = Extract<ManagerEvent, { type: 'sessionOpened' }>
 type SessionClosed = Extract<ManagerEvent, { type: 'sessionClosed' }>
 type Reported = Extract<ManagerEvent, { type: 'reported' }>
 
-/** Clocks that differ by less are taken for one. */
+/** Clock differences below this value are ignored. */
 const skewMsMin = 2_000
 
 export class Sessions {
   readonly #context: ManagerContext
   readonly #open = new Set<NodeId>()
-  /** Those of them that are given no secrets. */
+  /** The nodes with open sessions that are locked managers and receive no secrets. */
   readonly #locked = new Set<NodeId>()
-  /** Overlay networks as nodes with sessions know them; only a leader has it. */
+  /** The overlay state that the nodes have been sent. Only the leader has it. */
   #overlay: OverlayTable | undefined
-  /** The same of host names. */
+  /** The host names that the nodes have been sent. Only the leader has them. */
   #hosts: HostFeed | undefined
-  /** All published ports as of an entry: the same for all who open their sessions with a new leader. */
+  /**
+   * The complete mesh at one log index. It is cached because all nodes request it from a new
+   * leader.
+   */
   #mesh: { readonly index: number; readonly whole: MeshChange } | undefined
   readonly #liveness: Liveness
   readonly #retiredKeys = new RetiredKeys()
-  /** What nodes have, until the cluster keeps where volumes are: they do not say it again. */
+  /**
+   * Volume reports that are held until the cluster starts tracking volumes, because nodes do not
+   * repeat them.
+   */
   readonly #heldVolumes = new Map<NodeId, NodeVolumes>()
-  /** When to look for nodes that are silent; Infinity: there are none to hear of. */
+  /** The time of the next liveness check, or Infinity if no nodes are being watched. */
   #judgeAtMs = Infinity
 
   constructor(context: ManagerContext) {
@@ -68,7 +75,10 @@ export class Sessions {
     return this.#judgeAtMs
   }
 
-  /** This manager leads now: all nodes that were there have a fresh grace to open a session. */
+  /**
+   * Called when this manager becomes the leader. Every node that was ready or unknown gets a fresh
+   * grace period to open a session.
+   */
   begin(nowMs: number): void {
     const { store, raft } = this.#context
     this.#overlay = new OverlayTable(store.committed)
@@ -133,7 +143,10 @@ export class Sessions {
     this.#takeVolumes(event, nowMs)
   }
 
-  /** After the reports of tasks: what became of them says whether a volume can still be made. */
+  /**
+   * Records a node's volumes. Call it after the task reports, because the tasks' states show
+   * whether a volume may still be created.
+   */
   #takeVolumes({ nodeId, volumes }: SessionOpened | Reported, nowMs: number): void {
     if (volumes === undefined) return
     const { store, runOwn } = this.#context
@@ -142,8 +155,9 @@ export class Sessions {
   }
 
   /**
-   * For the first service that has volumes, before its tasks are placed: until then what nodes have is not written down,
-   * so that nothing is in the way back to an older version. `due`: those that the controllers look at next.
+   * Records the held volume reports before the first service with volumes is scheduled. They are
+   * not recorded earlier, so that a downgrade stays possible. `due` lists the services that the
+   * controllers process next.
    */
   releaseVolumes(due: readonly ServiceId[], nowMs: number): void {
     const { store, runOwn } = this.#context
@@ -169,7 +183,7 @@ export class Sessions {
     this.#overlay?.close(nodeId)
   }
 
-  /** The node said good-bye: there is no grace to wait for. */
+  /** Marks a node down immediately, because it has announced that it is leaving. */
   leave({ nodeId, isShutDown }: Pick<SessionClosed, 'nodeId' | 'isShutDown'>, nowMs: number): void {
     this.close(nodeId)
     this.#liveness.forget(nodeId)
@@ -177,7 +191,7 @@ export class Sessions {
     this.#context.runOwn({ type: 'node.state', id: nodeId, state: 'down', message }, nowMs)
   }
 
-  /** Calls nodes down, or unknown, that were not heard of for too long. */
+  /** Marks nodes as down or unknown if their heartbeats are overdue. */
   judge(nowMs: number): void {
     const { log, emit, runOwn } = this.#context
     for (const { nodeId, state, silentMs } of this.#liveness.judge(nowMs)) {
@@ -190,7 +204,7 @@ export class Sessions {
     this.#judgeAtMs = this.#liveness.wakeAtMs(nowMs) ?? Infinity
   }
 
-  /** The store has changed: each node is sent what is new to it. */
+  /** Sends each node the assignment changes that result from changes to the store. */
   follow(applied: readonly Applied[]): void {
     this.#retiredKeys.follow(applied)
     if (this.#overlay === undefined || this.#hosts === undefined) return
@@ -199,7 +213,7 @@ export class Sessions {
       sites: this.#hosts.take(applied, this.#open),
     }
     if (changesOffline(applied)) {
-      // Rarely: differences do not tell this one.
+      // Incremental assignments cannot express this rare change, so resend everything.
       for (const nodeId of this.#open) this.#assignAll(nodeId)
       return
     }
@@ -223,7 +237,10 @@ export class Sessions {
     this.#context.emit({ type: 'assign', nodeId, assignments })
   }
 
-  /** By this leader's clock: another's may be years off. */
+  /**
+   * Restarts the lease timeouts of down nodes on this leader's clock, because the previous leader's
+   * clock may have been far off.
+   */
   #restartLeases(nowMs: number): void {
     const { newest } = this.#context.store
     for (const { id, status } of newest.all('node')) {
@@ -236,7 +253,9 @@ export class Sessions {
   }
 }
 
-/** The times of reports as the cluster's clock has them. A second of difference is none. */
+/**
+ * Converts the timestamps in reports to cluster time. Differences below `skewMsMin` are ignored.
+ */
 function inOurTime(
   event: { readonly reports: readonly TaskReport[]; readonly sentAtMs?: number },
   nowMs: number,

@@ -1,16 +1,19 @@
-// Snapshots of the store: when this manager takes one, and what is committed while one that its leader
-// has sent is being read.
+// Decides when this manager takes a snapshot of the store. It also holds back committed entries
+// while a snapshot from the leader is being read.
 
 import { defaultClusterSpec } from '../object/defaults.ts'
 import type { ClusterObject } from '../object/object.ts'
 import type { Entry, Snapshot, SnapshotHead } from '../raft/types.ts'
 import type { ManagerContext } from './manager-context.ts'
 
-/** They are in memory, too. */
+/** The number of retained entries is limited because they are also kept in memory. */
 const entriesKeptMax = 100_000
-/** A store of more objects is large: its snapshot takes a tenth of a second and more. */
+/**
+ * A store with more objects is considered large, because its snapshot takes at least a tenth of a
+ * second.
+ */
 const smallObjectsMax = 10_000
-/** A store that has not been larger for so long has stopped growing. */
+/** A store has stopped growing if it has not reached a new maximum size for this long. */
 const growthPauseMs = 5_000
 
 interface Stored {
@@ -20,32 +23,38 @@ interface Stored {
 
 export class Snapshots {
   readonly #context: ManagerContext
-  /** Index of the newest one. */
+  /** The index of the newest snapshot. */
   #index: number
-  /** Objects in the last one that was taken or read here. */
+  /** The number of objects in the last snapshot that was taken or read. */
   #objectsCount: number
   #isBeingTaken = false
-  /** After one that failed: not before this index again. */
+  /** After a failed snapshot, the next attempt waits until this index. */
   #indexMin = 0
-  /** While one is put off: the most objects that the store has had, and since when. */
+  /**
+   * While a snapshot is postponed, the store's highest object count and the time at which it was
+   * reached.
+   */
   #peak: { readonly objectsCount: number; readonly atMs: number } | undefined
-  /** A leader's snapshot that is being read, and what was committed behind it meanwhile. */
+  /**
+   * The leader's snapshot that is being read, and the entries that were committed after it in the
+   * meantime.
+   */
   #restoring: { readonly snapshot: Snapshot; readonly entries: Entry[] } | undefined
 
-  /** With the one that this manager starts from. */
+  /** The second parameter is the snapshot from which this manager starts. */
   constructor(context: ManagerContext, { index, objects }: Stored = { index: 0, objects: [] }) {
     this.#context = context
     this.#index = index
     this.#objectsCount = objects.length
   }
 
-  /** All that is committed here, with what a snapshot of it is headed by. */
+  /** Returns all committed objects and the matching snapshot header. */
   copy(): { readonly head: SnapshotHead; readonly objects: readonly ClusterObject[] } {
     const { raft, store } = this.#context
     return { head: raft.snapshotHead(store.appliedIndex), objects: store.dump() }
   }
 
-  /** Has one taken if enough has been applied since the last. */
+  /** Requests a snapshot if enough entries have been applied since the last one. */
   takeIfDue(nowMs: number): void {
     const index = this.#context.store.appliedIndex
     if (this.#isBeingTaken || index < this.#indexMin) return
@@ -57,7 +66,10 @@ export class Snapshots {
     this.#context.emit({ type: 'takeSnapshot', head, objects })
   }
 
-  /** Time has passed. It needs no timer: heartbeats and raft's ticks come often enough. */
+  /**
+   * Checks whether a postponed snapshot is due. It needs no timer, because heartbeats and Raft
+   * ticks call it often enough.
+   */
   takeIfPutOff(nowMs: number): void {
     if (this.#peak !== undefined) this.takeIfDue(nowMs)
   }
@@ -72,20 +84,23 @@ export class Snapshots {
     this.#indexMin = this.#context.store.appliedIndex + Math.ceil(this.#interval / 10)
   }
 
-  /** The state is to be replaced by this one, once it is read. */
+  /** Requests that this snapshot be read, so that it can replace the store. */
   read(snapshot: Snapshot): void {
     this.#peak = undefined
     this.#restoring = { snapshot, entries: [] }
     this.#context.emit({ type: 'readSnapshot', snapshot })
   }
 
-  /** True if these committed entries have to wait for a snapshot that is being read. */
+  /** Holds back committed entries while a snapshot is being read. Returns true if it did so. */
   holdBack(entries: readonly Entry[]): boolean {
     this.#restoring?.entries.push(...entries)
     return this.#restoring !== undefined
   }
 
-  /** It was read: its index, and the entries to apply after it. Undefined if a newer one came meanwhile. */
+  /**
+   * Completes a snapshot read, and returns its index and the entries to apply after it. Returns
+   * undefined if a newer snapshot has arrived in the meantime.
+   */
   finishRead(
     snapshotId: string,
     objectsCount: number,
@@ -99,8 +114,8 @@ export class Snapshots {
   }
 
   /**
-   * Behind a snapshot, for managers that are late: what the cluster's settings ask for, within reason. The default
-   * is Swarm's, and leaves it to raft.
+   * The number of entries to keep after a snapshot for slow followers, from the cluster's settings
+   * and with an upper limit. For Swarm's default value it is 0, which lets Raft decide.
    */
   get entriesKept(): number {
     const usual = defaultClusterSpec.raft.logEntriesForSlowFollowers
@@ -109,8 +124,9 @@ export class Snapshots {
   }
 
   /**
-   * While a large store grows: an entry that made a new object is no waste in the log, and a snapshot would only write
-   * it again, when the managers are busiest. No longer than until there are as many entries as objects.
+   * Reports whether to postpone a snapshot because a large store is still growing. Entries that
+   * create objects waste no log space, and a snapshot would only rewrite them while the managers
+   * are busiest. The delay ends when the log has as many new entries as the store has objects.
    */
   #isPutOff(nowMs: number): boolean {
     const { objectsCount, appliedIndex } = this.#context.store
@@ -120,7 +136,10 @@ export class Snapshots {
     return this.#peak !== undefined && nowMs - this.#peak.atMs < growthPauseMs
   }
 
-  /** One costs as much as there are objects: so many entries at least are worth the next. */
+  /**
+   * The number of entries between snapshots. It is at least the number of objects, because a
+   * snapshot's cost grows with that number.
+   */
   get #interval(): number {
     const cluster = this.#context.store.committed.cluster()
     return Math.max(cluster?.spec.raft.snapshotInterval ?? 10_000, this.#objectsCount)

@@ -1,13 +1,14 @@
-// Task driver: takes one task from accepted to its end, one executor operation at a time.
+// The task driver takes one task from assignment to its final state, one executor operation at a
+// time.
 //
 //   assigned -> accepted -> preparing -> ready -> starting -> running -> complete | failed
 //                             |  prepare           start, health          exit
 //                             v
-//                          rejected                    any of them -> shutdown (when told to)
+//                          rejected                    any state -> shutdown (on request)
 //
-// It is a plain object and pure functions: the worker machine feeds it what happened and asks it
-// what to do next. It never forgets a container: what it does not know it learns from the list
-// that the executor gives after every (re)connection.
+// A driver is a plain object with pure functions. The worker machine passes events to it and asks
+// it for the next step. The driver never loses track of a container, because the executor lists all
+// containers after every connection to the engine.
 
 import { unreachable } from '../base/assert.ts'
 import { defined } from '../base/defined.ts'
@@ -29,14 +30,17 @@ import {
   type TaskStatus,
 } from '../object/task.ts'
 
-/** What the executor says of a container that was started. */
+/** The executor's description of a container that has started. */
 export interface StartedFacts {
   readonly container: ContainerStatus
   readonly ports: readonly PortConfig[]
   readonly addresses: readonly string[]
   readonly endpoints?: readonly TaskEndpoint[]
   readonly hasHealthCheck: boolean
-  /** What it was asked to have and runs without: its status says so for as long as it runs. */
+  /**
+   * Describes requested settings that the container runs without. The task's status shows it while
+   * the container runs.
+   */
   readonly warning?: string
 }
 
@@ -55,43 +59,58 @@ export type OperationResult =
   | { readonly type: 'started'; readonly started: StartedFacts }
   | { readonly type: 'stopped' }
   | { readonly type: 'removed' }
-  /** `isEngineLost`: the engine does not answer; nothing is known of the task. */
+  /** `isEngineLost` means that the engine did not respond, so the task's state is unknown. */
   | { readonly type: 'failed'; readonly message: string; readonly isEngineLost: boolean }
 
 export interface TaskDriver {
-  /** As last assigned. */
+  /** The task as it was last assigned. */
   readonly task: Task
   readonly status: TaskStatus
-  /** The operation that runs now. */
+  /** The operation in progress. */
   readonly operation?: OperationName
   readonly isPrepared: boolean
-  /** The engine has said what there is of it; before that nobody may call it ended. */
+  /**
+   * Whether the engine has reported the task's container. Until then, the task must not be marked
+   * as finished.
+   */
   readonly isSeen: boolean
   readonly started?: StartedFacts
   readonly exit?: ExitFacts
-  /** This first process of its container is gone; how it ended, the engine has yet to say. */
+  /**
+   * The PID of the container's main process if the kernel has reported its exit, which can precede
+   * the engine's report.
+   */
   readonly endedPid?: number
   readonly health: HealthFacts
-  /** Why we are stopping it, if it was not told to end. */
+  /** The reason why this node is stopping the task on its own initiative. */
   readonly fault?: string
-  /** True once the manager has taken the task away: stop it, remove it, forget it. */
+  /**
+   * True once the manager has unassigned the task, which must then be stopped, removed and
+   * forgotten.
+   */
   readonly isUnassigned: boolean
-  /** Cut off, it is started anew: its ended container goes first. */
+  /**
+   * True if the disconnected node is restarting the task locally. The exited container is removed
+   * first.
+   */
   readonly isRenewed?: boolean
-  /** What restarting it here, without a manager, has come to. */
+  /** The history of local restarts while no manager was reachable. */
   readonly restarts?: RestartHistory
-  /** It runs on the node's lease, which is over. */
+  /** True if the task depends on the node's lease and that lease has expired. */
   readonly isFenced?: boolean
 }
 
-/** A task of this node is another than before; undefined: it was not here, or is not any more. */
+/**
+ * A change to one of this node's tasks. `was` is undefined for a new task, and `is` for a removed
+ * one.
+ */
 export interface DriverChange {
   readonly id: TaskId
   readonly was: TaskDriver | undefined
   readonly is: TaskDriver | undefined
 }
 
-/** A driver for a task that was just assigned. */
+/** Creates a driver for a newly assigned task. */
 export function newDriver(task: Task): TaskDriver {
   return {
     task,
@@ -106,10 +125,10 @@ export function newDriver(task: Task): TaskDriver {
 export type NextStep =
   | { readonly type: 'none' }
   | { readonly type: 'run'; readonly operation: OperationName }
-  /** Give up the operation that runs: the task is to end. */
+  /** Cancel the operation in progress, because the task must stop. */
   | { readonly type: 'cancel' }
 
-/** What to do next with a driver while the engine answers. */
+/** Returns the next step for a task, assuming that the engine is reachable. */
 export function nextStep(driver: TaskDriver): NextStep {
   const none = { type: 'none' } as const
   const isToEnd = mustEnd(driver)
@@ -131,14 +150,17 @@ export function nextStep(driver: TaskDriver): NextStep {
   return none
 }
 
-/** True while a container of the task runs, as far as we know. */
+/** Reports whether the task's container is running, as far as this node knows. */
 export function isRunning(driver: TaskDriver): boolean {
   return driver.started !== undefined && driver.exit === undefined
 }
 
-/** True for a task that answers requests: it runs, is healthy, and is not about to be stopped. */
+/**
+ * Reports whether the task should receive requests. It must be running, healthy and not about to be
+ * stopped.
+ */
 export function isServing(driver: TaskDriver): boolean {
-  // Its address may be another container's by now.
+  // The process has exited, so its address may already belong to another container.
   if (driver.endedPid === driver.started?.container.pid) return false
   return driver.status.state === 'running' && isRunning(driver) && !mustEnd(driver)
 }
@@ -154,12 +176,12 @@ function mustEnd(driver: TaskDriver): boolean {
   )
 }
 
-/** The task was assigned anew: mostly its desired state has changed. */
+/** Handles an updated assignment of the task, which usually changes its desired state. */
 export function reassign(driver: TaskDriver, task: Task, nowMs: number): TaskDriver {
   return settle({ ...driver, task, isUnassigned: false }, nowMs)
 }
 
-/** An operation begins: the state moves on. */
+/** Records the start of an operation and advances the task's state. */
 export function begin(driver: TaskDriver, operation: OperationName, nowMs: number): TaskDriver {
   const next = { ...driver, operation }
   switch (operation) {
@@ -178,8 +200,8 @@ export function begin(driver: TaskDriver, operation: OperationName, nowMs: numbe
 const waiting = /^(waiting|waits) for /
 
 /**
- * The task cannot go on, and its status says for what it waits: "waiting for secret tls". Called with '' once it
- * need not wait: that error is then taken back.
+ * Sets the status error to the reason why the task is waiting, such as "waiting for secret tls". An
+ * empty `text` clears a previous reason.
  */
 export function waitFor(driver: TaskDriver, text: string): TaskDriver {
   const { error, ...status } = driver.status
@@ -188,7 +210,7 @@ export function waitFor(driver: TaskDriver, text: string): TaskDriver {
   return error !== undefined && waiting.test(error) ? { ...driver, status } : driver
 }
 
-/** An operation has ended. */
+/** Handles the result of an operation. */
 export function end(driver: TaskDriver, result: OperationResult, nowMs: number): TaskDriver {
   const { operation, ...idle } = driver
   switch (result.type) {
@@ -217,24 +239,27 @@ export function end(driver: TaskDriver, result: OperationResult, nowMs: number):
   }
 }
 
-/** The container has ended. */
+/** Handles the exit of the task's container. */
 export function exited(driver: TaskDriver, exit: ExitFacts, nowMs: number): TaskDriver {
   if (driver.exit !== undefined) return driver
   return settle({ ...driver, exit }, nowMs)
 }
 
-/** Somebody has started the container again before we heard of its end: it may have other addresses. */
+/**
+ * Handles a container that was restarted externally before its exit was reported. Its addresses may
+ * have changed.
+ */
 export function restarted(driver: TaskDriver, started: StartedFacts): TaskDriver {
   return isRunning(driver) ? { ...driver, started } : driver
 }
 
-/** The health check has a new verdict. */
+/** Handles a new health check result. */
 export function healthChanged(driver: TaskDriver, health: HealthFacts, nowMs: number): TaskDriver {
   const fault = health === 'unhealthy' ? { fault: 'dockerexec: unhealthy container' } : {}
   return settle({ ...driver, health, ...fault }, nowMs)
 }
 
-/** The container with this first process was seen to listen on these ports. */
+/** Records the ports on which the container with this main process is listening. */
 export function listenersSeen(
   driver: TaskDriver,
   { pid, listening }: { readonly pid: number; readonly listening: Listening },
@@ -243,13 +268,14 @@ export function listenersSeen(
   const { status, started } = driver
   if (pid !== started?.container.pid || isEnded(status.state)) return driver
   if (equal(listening, status.listening)) return driver
-  // A port that has served for a while goes on serving: one that comes later, a debugger's, takes no site down.
+  // Keep a port that has been serving for a while, so that a port opened later, for example by a
+  // debugger, does not take the site down.
   const isSettled = nowMs - (status.runningSinceMs ?? nowMs) > listeningSettleMs
   if (isSettled && listening.ports.includes(soleListeningPort(driver) ?? 0)) return driver
   return { ...driver, status: { ...status, listening } }
 }
 
-/** What the executor's list says of the task's container; undefined: there is none. */
+/** The executor's description of a task's container in its container list. */
 export interface ContainerFacts {
   readonly state: 'created' | 'running' | 'ended'
   readonly health: HealthFacts
@@ -257,7 +283,10 @@ export interface ContainerFacts {
   readonly exit?: ExitFacts
 }
 
-/** Takes over what the executor knows of the container after a (re)connection. */
+/**
+ * Synchronizes a driver with the executor's container list after connecting to the engine. `found`
+ * is undefined if the task has no container.
+ */
 export function adopt(
   known: TaskDriver,
   found: ContainerFacts | undefined,
@@ -265,7 +294,8 @@ export function adopt(
 ): TaskDriver {
   const driver = { ...known, isSeen: true }
   if (isEnded(driver.status.state)) {
-    // Ended in the books alone: it is stopped when it must end.
+    // The task is recorded as finished, but its container may still be running. Track the container
+    // so that it can be stopped.
     const isLeft = found?.state === 'running' && found.started !== undefined
     return isLeft ? { ...driver, started: found.started } : driver
   }
@@ -289,7 +319,7 @@ export function adopt(
   )
 }
 
-/** Moves the status to what the facts say. */
+/** Advances the task's status to match the known state of its container. */
 function settle(driver: TaskDriver, nowMs: number): TaskDriver {
   if (!driver.isSeen || isEnded(driver.status.state)) return driver
   if (driver.exit !== undefined) return finish(driver, driver.exit, nowMs)
@@ -324,20 +354,23 @@ function finish(driver: TaskDriver, exit: ExitFacts, nowMs: number): TaskDriver 
     exit.error ??
     (exit.isOomKilled ? 'out of memory: killed by the kernel' : undefined)
   const because = why === undefined ? '' : `: ${why}`
-  // Docker says so of a container that was unhealthy, too, whatever its code.
+  // Docker also reports "non-zero exit" for an unhealthy container, regardless of its exit code.
   const isCodeTold = exit.exitCode !== 0 || driver.fault !== undefined
   const text = isCodeTold ? `task: non-zero exit (${exit.exitCode})${because}` : `task${because}`
   return move(driver, 'failed', 'started', nowMs, text)
 }
 
-/** A task that could not be prepared is rejected; one that could not be started has failed. */
+/**
+ * Marks a task as `rejected` if it could not be prepared, or as `failed` if it could not be
+ * started.
+ */
 function fail(driver: TaskDriver, error: string, nowMs: number): TaskDriver {
   if (mustEnd(driver)) return move(driver, 'shutdown', 'shutdown', nowMs)
   const isStarted = stateRank(driver.status.state) >= stateRank('starting')
   return move(driver, isStarted ? 'failed' : 'rejected', driver.status.message, nowMs, error)
 }
 
-/** The status with a later state; an earlier one changes nothing. */
+/** Advances the status to a later state. An earlier or equal state changes nothing. */
 function move(
   driver: TaskDriver,
   state: TaskState,
@@ -377,7 +410,9 @@ function move(
   }
 }
 
-/** The same task begun anew on this node, after its container was removed. */
+/**
+ * Resets the driver to restart the same task on this node, after its container has been removed.
+ */
 export function renew(driver: TaskDriver, nowMs: number): TaskDriver {
   const fresh = newDriver(driver.task)
   return {
@@ -389,7 +424,10 @@ export function renew(driver: TaskDriver, nowMs: number): TaskDriver {
   }
 }
 
-/** The node's lease is over, and the task runs on it: it is to stop, once the engine is there. */
+/**
+ * Marks a task to be stopped because the node's lease has expired. It is stopped as soon as the
+ * engine is reachable.
+ */
 export function fence(driver: TaskDriver): TaskDriver {
   return { ...driver, isFenced: true }
 }

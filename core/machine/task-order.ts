@@ -1,18 +1,22 @@
-// Task order: in which order a node starts its tasks again that reaches no manager, as after a power cut that has taken
-// these too. Only among its own: of others it knows nothing, and what can run is not to wait for the unknown.
+// Orders the restart of a node's tasks while no manager is reachable, for example after a power
+// failure that also affected the managers. Only dependencies on local tasks count, because the node
+// knows nothing about remote tasks and should not wait for them.
 
 import { expectedUntilMs, waitText } from '../control/dependencies.ts'
 import { knownDependencies } from '../object/dependency.ts'
 import { isWanted } from '../object/task.ts'
 import type { TaskDriver } from './task-driver.ts'
 
-/** For what a task waits, and until when at the most. */
+/** The dependency that a task is waiting for, and the deadline of the wait. */
 export interface LocalWait {
   readonly text: string
   readonly untilMs: number
 }
 
-/** Undefined for a task that may start; so may all that a manager starts, for it has looked after the order. */
+/**
+ * Returns the dependency that a task must wait for, or undefined if it may start. Tasks that a
+ * manager starts never wait here, because the manager has already ordered them.
+ */
 export function findLocalWait(
   { task, restarts }: TaskDriver,
   drivers: Iterable<TaskDriver>,

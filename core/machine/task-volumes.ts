@@ -1,12 +1,16 @@
-// Task volumes: whether a task of this node may go on with the named volumes that it has. The node has the last
-// word, for an empty folder would be made here: where a disk is not mounted, and a database would begin anew.
+// Checks whether a task on this node can use its named volumes. The node makes the final decision,
+// because it would otherwise create an empty directory where a disk is not mounted, and a database
+// would start without its data.
 
 import { isWanted, type Task, taskName } from '../object/task.ts'
 import { isSoleWriter, type NodeVolumes, sharedVolumesLabel } from '../object/volume.ts'
 import { isRunning, type TaskDriver } from './task-driver.ts'
 import type { ListedVolumes } from './worker-events.ts'
 
-/** For what the task waits, as its status says it; '': its volumes are here, or may be made. */
+/**
+ * Returns a status message if the task must wait for a missing volume, or '' if its volumes exist
+ * or may be created.
+ */
 export function missingVolume({ volumes = [] }: Task, listed: ListedVolumes): string {
   const there = new Set([...listed.names, ...(listed.remote ?? [])])
   const missing = new Set(listed.missing)
@@ -23,14 +27,18 @@ export function missingVolume({ volumes = [] }: Task, listed: ListedVolumes): st
   return ''
 }
 
-/** For whose end the task waits: a second writer, of whatever service, would destroy a database. '': for nobody's. */
+/**
+ * Returns a status message if the task must wait for another task that still writes to one of its
+ * volumes, or '' otherwise. A second writer from any service could corrupt a database.
+ */
 export function lastWriter({ task }: TaskDriver, drivers: Iterable<TaskDriver>): string {
   const { volumes = [], serviceLabels } = task
   if (volumes.length === 0 || serviceLabels[sharedVolumesLabel] === 'true') return ''
   const names = new Set(volumes.map(({ name }) => name))
   for (const other of drivers) {
     if (other.task.id === task.id || !mayWrite(other)) continue
-    // Beside others that go on it may write; never beside one of its own slot.
+    // A task may share a volume with tasks that keep running, but a sole writer never overlaps with
+    // a task in its own slot.
     if (!isEnding(other) && !(isOfSlot(other.task, task) && isSoleWriter(task))) continue
     const written = other.task.volumes?.find((each) => !each.isReadOnly && names.has(each.name))
     if (written !== undefined) {
@@ -40,7 +48,7 @@ export function lastWriter({ task }: TaskDriver, drivers: Iterable<TaskDriver>):
   return ''
 }
 
-/** Its container runs, or may. */
+/** Reports whether the task's container is running or being started. */
 function mayWrite(driver: TaskDriver): boolean {
   return isRunning(driver) || driver.operation === 'start'
 }
@@ -53,14 +61,17 @@ function isOfSlot(other: Task, { serviceId, slot }: Task): boolean {
   return other.serviceId === serviceId && other.slot === slot
 }
 
-/** The volumes of the node after it has made those of the task. */
+/** Returns the node's volume list with the task's newly created volumes added. */
 export function withVolumesOf(listed: ListedVolumes, { volumes = [] }: Task): ListedVolumes {
   const there = new Set([...listed.names, ...(listed.remote ?? [])])
   const made = volumes.map(({ name }) => name).filter((name) => !there.has(name))
   return made.length === 0 ? listed : { ...listed, names: [...listed.names, ...made] }
 }
 
-/** What the managers are told: a volume that is missing has its place here all the same. */
+/**
+ * Returns the volume list to report to the managers. Missing volumes are included, because they
+ * still belong to this node.
+ */
 export function toldVolumes({
   names,
   present = [],

@@ -1,5 +1,5 @@
-// What goes into the worker machine, and what comes out of it: events are things that happened, effects
-// are orders to its host (agent/worker/worker-host.ts).
+// The inputs and outputs of the worker machine. Events describe things that have happened, and
+// effects are instructions to the host (agent/worker/worker-host.ts).
 
 import type { TaskId } from '../base/id.ts'
 import type { LogRecord } from '../base/log-record.ts'
@@ -22,28 +22,37 @@ import type {
 } from './task-driver.ts'
 
 export type WorkerEvent =
-  /** The first event of a start: what the disk remembers. */
+  /** The first event after startup, which carries the state that was saved on disk. */
   | ({ readonly type: 'restored'; readonly nowMs: number } & WorkerMemory)
-  /** A manager is reached (again). */
+  /** A manager has become reachable. */
   | { readonly type: 'sessionOpened'; readonly nowMs: number }
-  /** No manager has been reached since then. */
+  /** No manager has been reachable since `nowMs`. */
   | { readonly type: 'sessionLost'; readonly nowMs: number }
-  /** What may run only on a lease may run again. */
+  /** Tasks that depend on the node's lease may run again. */
   | { readonly type: 'leaseRenewed'; readonly nowMs: number }
-  /** ... and must stop, for it may be started elsewhere soon. Before the first lease it is so. */
+  /**
+   * Tasks that depend on the lease must stop, because they may soon be started elsewhere. A node
+   * starts in this state.
+   */
   | { readonly type: 'leaseEnded'; readonly nowMs: number }
-  /** This node is a manager that waits for its key: what needs more than may lie open waits with it. */
+  /**
+   * This node's manager was locked or unlocked. While it is locked, tasks that need confidential
+   * data wait.
+   */
   | { readonly type: 'lockChanged'; readonly nowMs: number; readonly isLocked: boolean }
   | { readonly type: 'ticked'; readonly nowMs: number }
   | { readonly type: 'assigned'; readonly nowMs: number; readonly assignments: Assignments }
-  /** The engine answers; these are its containers of ours. */
+  /** The engine is reachable, and these are its containers that belong to this node's tasks. */
   | {
       readonly type: 'listed'
       readonly nowMs: number
       readonly containers: ReadonlyMap<TaskId, ContainerFacts>
     }
   | { readonly type: 'engineLost'; readonly nowMs: number; readonly reason: string }
-  /** Comes before each `listed`, and after each change. */
+  /**
+   * The current volumes. This event precedes each `listed` event and follows each change to the
+   * volumes.
+   */
   | ({ readonly type: 'volumesListed'; readonly nowMs: number } & ListedVolumes)
   | {
       readonly type: 'operationEnded'
@@ -57,7 +66,10 @@ export type WorkerEvent =
       readonly taskId: TaskId
       readonly exit: ExitFacts
     }
-  /** The kernel's word, mostly before `exited`: the first process of the task's container is gone. */
+  /**
+   * The kernel reports that the container's main process has exited. This usually arrives before
+   * `exited`.
+   */
   | {
       readonly type: 'processEnded'
       readonly nowMs: number
@@ -76,7 +88,7 @@ export type WorkerEvent =
       readonly taskId: TaskId
       readonly health: HealthFacts
     }
-  /** What a container that is watched listens on. */
+  /** The ports on which a watched container is listening. */
   | ({
       readonly type: 'listenersSeen'
       readonly nowMs: number
@@ -87,65 +99,80 @@ export type WorkerEffect =
   | { readonly type: 'run'; readonly operation: OperationName; readonly task: Task }
   | { readonly type: 'removeStray'; readonly taskId: TaskId }
   | { readonly type: 'cancel'; readonly taskId: TaskId }
-  /** The task has ended and will not run again: its secrets and configs are to go. */
+  /**
+   * The task has finished and will not run again, so its secret and config files must be removed.
+   */
   | { readonly type: 'release'; readonly taskId: TaskId }
-  /** `isUrgent`: the manager waits for one of these; else they may wait for company. */
+  /**
+   * `isUrgent` means that the manager is waiting for one of these reports. Other reports may be
+   * delayed for batching.
+   */
   | {
       readonly type: 'report'
       readonly reports: readonly TaskReport[]
       readonly isUrgent: boolean
-      /** All named volumes that are here, if that has changed; `reports` may be empty then. */
+      /**
+       * All named volumes on this node, present only if they have changed. `reports` may then be
+       * empty.
+       */
       readonly volumes?: NodeVolumes
     }
   | {
       readonly type: 'serve'
       readonly rows: readonly ClusterIngressRow[]
-      /** The nodes that they name, and others. */
+      /** The nodes of the mesh, including all that the rows refer to. */
       readonly nodes: readonly MeshNode[]
     }
-  /** The nodes that it names have come with `serve`. */
+  /** Serve this host table. The nodes that it refers to were passed in a `serve` effect. */
   | { readonly type: 'serveHosts'; readonly table: HostTable }
-  /** All containers of which it is to be found out what they listen on. */
+  /** Watch exactly these containers for listening ports. */
   | { readonly type: 'watchListeners'; readonly containers: readonly WatchedContainer[] }
-  /** What is known of overlay networks has changed; comes before what needs it is prepared. */
+  /**
+   * The overlay state has changed. This effect precedes the preparation of any task that needs the
+   * new state.
+   */
   | { readonly type: 'overlay'; readonly state: OverlayState }
-  /** The assignments have changed: keep these. */
+  /** The assignments have changed and must be saved to disk. */
   | ({ readonly type: 'store' } & WorkerMemory)
   | { readonly type: 'log'; readonly record: LogRecord }
 
 /**
- * The named volumes of this node. A task's leave to make one (`Task.volumes`) is good for one time: whoever makes it
- * writes its name to the node's own disk before `prepared` is said, and from then on the name is among these, after
- * a reboot too, until a person removes the volume here. So a disk that is not mounted is told from one that is new.
+ * The named volumes of this node. A task's permission to create a volume (`Task.volumes`) is valid
+ * only once. The executor records the volume's name on disk before it reports `prepared`, and the
+ * name stays listed, even across reboots, until a user removes the volume. This is how an unmounted
+ * disk is distinguished from a new one.
  */
 export interface ListedVolumes extends NodeVolumes {
   /**
-   * Those that the node had and has not now: gone behind the agent, or without the files that they had. Tasks that
-   * need one wait until it is among `names` again. If all are missing, none is made anew: the disk is not there.
+   * Volumes that the node had but that were removed externally or have lost their files. Tasks that
+   * need one wait until it is listed in `names` again. If all volumes are missing, the disk is
+   * assumed to be unmounted and no new volume is created.
    */
   readonly missing: readonly string[]
 }
 
-/** What a node must not forget. */
+/** The worker state that must survive a restart. */
 export interface WorkerMemory {
   readonly tasks: readonly Task[]
-  /** Of the secrets and configs that they need, those that may be kept. */
+  /** The secrets and configs that the tasks need and that may be stored on disk. */
   readonly files: readonly FileContent[]
-  /** All that is known of overlay networks; the same object while that has not changed. */
+  /** The overlay state. It stays the same object until it changes. */
   readonly overlay: OverlayState
-  /** The same of published ports. */
+  /** The routing mesh state. It stays the same object until it changes. */
   readonly mesh: MeshChange
-  /** The same of host names, with those keys that may be kept; absent: none. */
+  /**
+   * The host names, with only the keys that may be stored on disk. It is absent if there are none.
+   */
   readonly sites?: SiteState
 }
 
-/** A task's container that runs, by its first process. */
+/** A task's running container, identified by its main process. */
 export interface WatchedContainer {
   readonly taskId: TaskId
   readonly pid: number
 }
 
-/** A published port of the cluster and the tasks that answer on it. */
+/** A published port of the cluster and the tasks that serve it. */
 export interface ClusterIngressRow {
   readonly port: number
   readonly protocol: PortProtocol

@@ -1,6 +1,6 @@
-// Worker machine: keeps the containers of this node as the managers want them. Events
-// bring assignments and what containers do; effects are executor operations to run, reports to send and
-// the ports and host names to serve. It never asks the time and never waits.
+// The worker machine keeps this node's containers in the state that the managers have assigned. Its
+// events are assignments and container events. Its effects are executor operations, status reports,
+// and the ports and host names to serve. It never reads a clock and never waits.
 
 import { unreachable } from '../base/assert.ts'
 import { defined } from '../base/defined.ts'
@@ -61,21 +61,25 @@ export interface RunningTask {
   readonly container: ContainerStatus
 }
 
-/** A leader that fails is replaced sooner than this; until then what ends waits for it. */
+/**
+ * After this long without a manager, the node restarts exited tasks itself. A failed leader is
+ * normally replaced sooner.
+ */
 const aloneAfterMs = 5_000
 
 export class WorkerMachine {
   readonly #drivers = new Map<TaskId, TaskDriver>()
-  // A step costs what it changes, however many tasks there are.
-  /** Those that this step has changed, as they were before it. */
+  // The following indexes make the cost of a step depend on its changes rather than on the number
+  // of tasks.
+  /** The previous drivers of the tasks that this step has changed. */
   readonly #before = new Map<TaskId, TaskDriver | undefined>()
-  /** Those with an operation to begin or to cancel. */
+  /** The tasks that have an operation to start or cancel. */
   readonly #due = new Set<TaskId>()
-  /** Those that run on the node's lease, and have not ended. */
+  /** The unfinished tasks that depend on the node's lease. */
   readonly #leased = new Set<TaskId>()
-  /** All, as the disk is to have them. */
+  /** All tasks in the form that is stored on disk. */
   readonly #storedTasks = new Map<TaskId, Task>()
-  /** The secrets and configs that tasks here need. */
+  /** The secrets and configs that this node's tasks need. */
   readonly #files = new Map<FileId, FileContent>()
   readonly #overlay = new OverlayView()
   readonly #ports = new PublishedPorts()
@@ -83,52 +87,66 @@ export class WorkerMachine {
   #volumes: ListedVolumes | undefined
   #areVolumesChanged = false
   #isConnected = false
-  /** Since when no manager was reached; undefined while one is. */
+  /** The time since which no manager has been reachable, or undefined while one is. */
   #cutOffSinceMs: number | undefined
-  /** Cut off for so long that this node looks after its tasks itself. */
+  /** True if the node has been disconnected for so long that it restarts its tasks itself. */
   #isAlone = false
-  /** All that is known came from the disk: a manager may say otherwise any moment. */
+  /**
+   * True while the assignments come only from disk, and a manager may replace them at any moment.
+   */
   #isRestored = false
   #restartAtMs: number | undefined
-  /** When a task need no longer wait for others that are started again here. */
+  /** The earliest deadline of a task that is waiting for a locally restarted dependency. */
   #orderUntilMs: number | undefined
   #isLeaseOver = true
   #isLocked = false
-  /** False until a complete assignment has come: before that no container is a stray. */
+  /**
+   * False until the first complete assignment arrives. Until then, no container is treated as a
+   * stray.
+   */
   #isAssigned = false
   #found: ReadonlyMap<TaskId, ContainerFacts> = new Map()
 
-  /** What there is to say of all tasks: a session opens with it. */
+  /** Returns the status of all tasks, which is sent when a session opens. */
   reports(): readonly TaskReport[] {
     return [...this.#drivers.values()].map(({ task, status }) => ({ id: task.id, status }))
   }
 
-  /** Tasks whose containers run, healthy or not, as far as is known. */
+  /**
+   * Returns the tasks whose containers are known to be running, whether or not they are healthy.
+   */
   running(): readonly RunningTask[] {
     return [...this.#drivers.values()].flatMap(({ task, started, exit }) =>
       started === undefined || exit !== undefined ? [] : [{ task, container: started.container }],
     )
   }
 
-  /** All tasks, each with what has become of it here. */
+  /** Returns all tasks with their local status. */
   tasks(): readonly Task[] {
     return [...this.#drivers.values()].map(({ task, status }) => ({ ...task, status }))
   }
 
-  /** The named volumes that are here: a session opens with them. Undefined: nobody has looked yet. */
+  /**
+   * Returns the named volumes on this node, which are sent when a session opens. Returns undefined
+   * if they have not been listed yet.
+   */
   volumes(): NodeVolumes | undefined {
     if (this.#volumes === undefined) return undefined
     const told = toldVolumes(this.#volumes)
-    // Managers refuse a session with more. Last are the new ones and the missing.
+    // Managers reject a session that lists too many volumes. Keep the end of the list, which has
+    // the new and the missing ones.
     return { ...told, names: told.names.slice(-limits.volumesPerNodeMax) }
   }
 
-  /** A secret or config that a task here needs; undefined for any other. */
+  /** Returns a secret or config, or undefined if no task on this node needs it. */
   file(id: FileId): FileContent | undefined {
     return this.#files.get(id)
   }
 
-  /** Host names whose keys have not come: this manager is locked, or no disk may have them and no manager is reached. */
+  /**
+   * The host names whose keys this node lacks. Either this manager is locked, or the keys may not
+   * be stored on disk and no manager is reachable.
+   */
   get namesWithoutKey(): readonly string[] {
     return this.#hosts.namesWithoutKey
   }
@@ -199,7 +217,7 @@ export class WorkerMachine {
         return
       case 'operationEnded':
         this.#update(event.taskId, (driver) => end(driver, event.result, event.nowMs))
-        // The host lists anew when an engine did not answer; until then nothing is begun.
+        // Start no operations until the host has listed the containers again.
         if (event.result.type === 'failed' && event.result.isEngineLost) this.#isConnected = false
         if (event.result.type === 'removed') this.#removed(event.taskId, event.nowMs)
         if (event.result.type === 'prepared') this.#prepared(event.taskId)
@@ -241,7 +259,8 @@ export class WorkerMachine {
       const driver = this.#drivers.get(assigned.id)
       const task = withKnownParts(assigned, driver?.task)
       if (driver !== undefined) {
-        // The managers know of volumes from now on, and not yet which of them are of the network.
+        // The managers have just started tracking volumes and do not know yet which ones are
+        // remote, so report them again.
         this.#areVolumesChanged ||= task.volumes !== undefined && driver.task.volumes === undefined
         this.#set(reassign(driver, task, nowMs))
         continue
@@ -272,9 +291,9 @@ export class WorkerMachine {
     else this.#replace(id, undefined)
   }
 
-  // Without a manager
+  // Operating without a manager
 
-  /** When a step by itself is due; undefined: not by time. */
+  /** The time at which the machine needs a `ticked` event, or undefined if no timer is needed. */
   get wakeAtMs(): number | undefined {
     const since = this.#cutOffSinceMs
     if (since === undefined || this.#drivers.size === 0) return this.#orderUntilMs
@@ -283,7 +302,7 @@ export class WorkerMachine {
     return atMs === Infinity ? undefined : atMs
   }
 
-  /** What the disk remembers is what the last manager said, until one says otherwise. */
+  /** Restores the assignments from disk. They apply until a manager sends new ones. */
   #restore({ tasks, files, overlay, mesh, sites }: WorkerMemory, nowMs: number): void {
     this.#cutOffSinceMs = nowMs
     this.#isRestored = true
@@ -313,12 +332,15 @@ export class WorkerMachine {
     return this.#isAlone
   }
 
-  /** True while there is something here that runs on the node's lease. */
+  /** Whether any task on this node depends on the lease. */
   get isLeasing(): boolean {
     return this.#leased.size > 0
   }
 
-  /** Stops what runs on a lease, or may run: until the engine has said so, nobody knows. */
+  /**
+   * Marks the running tasks that depend on the lease to be stopped. While the engine is
+   * unreachable, all such tasks are assumed to be running.
+   */
   #fence(): void {
     for (const driver of this.#driversOf(this.#leased)) {
       if (driver.isFenced === true) continue
@@ -327,7 +349,9 @@ export class WorkerMachine {
     }
   }
 
-  /** What is being stopped already will end: to let it go on is too late. */
+  /**
+   * Lets tasks continue after the lease was renewed, except those that are already being stopped.
+   */
   #lowerFence(): void {
     for (const driver of this.#driversOf(this.#leased)) {
       if (driver.isFenced !== true || driver.operation === 'stop') continue
@@ -335,7 +359,7 @@ export class WorkerMachine {
     }
   }
 
-  /** Restarts by their own policy what ended. */
+  /** Restarts exited tasks locally, according to their restart policies. */
   #carryOnAlone(nowMs: number, effects: WorkerEffect[]): void {
     this.#restartAtMs = undefined
     for (const driver of this.#drivers.values()) {
@@ -367,14 +391,18 @@ export class WorkerMachine {
   }
 
   #takeFiles({ isComplete, tasks, files, removedFiles }: Assignments): void {
-    // A locked manager is not sent again what it has, but its bytes never change.
+    // Keep the files that are still needed, because a locked manager is not sent them again and
+    // their contents never change.
     const needed = new Set(tasks.flatMap(({ spec }) => fileReferences(spec).map(({ id }) => id)))
     const gone = isComplete ? [...this.#files.keys()].filter((id) => !needed.has(id)) : removedFiles
     for (const id of gone) this.#files.delete(id)
     for (const file of files) this.#files.set(file.id, file)
   }
 
-  /** What the task needs and has not come: "waiting for environment, secret tls, config nginx.conf", and why. */
+  /**
+   * Returns a status message that lists the task's missing files, such as "waiting for environment,
+   * secret tls", or '' if none are missing.
+   */
   #missingFiles(task: Task): string {
     const missing = fileReferences(task.spec).filter(({ id }) => !this.#files.has(id))
     if (missing.length === 0) return ''
@@ -382,7 +410,10 @@ export class WorkerMachine {
     return `waiting for ${this.#isLocked ? 'unlock: ' : ''}${names}`
   }
 
-  /** True if the task has all that this operation needs; else its status says what it waits for. */
+  /**
+   * Reports whether the task has everything that this operation needs. If not, its status is set to
+   * the reason for waiting.
+   */
   #isReady(
     driver: TaskDriver,
     { operation, nowMs }: { readonly operation: OperationName; readonly nowMs: number },
@@ -408,7 +439,10 @@ export class WorkerMachine {
     return text === ''
   }
 
-  /** Containers of ours that no manager wants: what a crash or a lost session left behind. */
+  /**
+   * Removes this node's containers that belong to no assigned task, such as those left by a crash
+   * or a lost session.
+   */
   #removeStrays(effects: WorkerEffect[]): void {
     if (!this.#isAssigned) return
     for (const id of this.#found.keys()) {
@@ -443,7 +477,7 @@ export class WorkerMachine {
 
   #report(effects: WorkerEffect[]): void {
     const reports = this.#changed()
-    // One that has ended will make no volume any more, and perhaps has not.
+    // A finished task will not create its volumes any more, so report which ones actually exist.
     const isGivenUp = reports.some(
       ({ id, status }) => isEnded(status.state) && makesVolumes(this.#drivers.get(id)?.task),
     )
@@ -458,7 +492,7 @@ export class WorkerMachine {
     })
   }
 
-  /** Reports for tasks whose status is not what it was. */
+  /** Returns reports for the tasks whose status has changed in this step. */
   #changed(): TaskReport[] {
     return this.#driversOf(this.#before.keys())
       .filter((driver) => this.#before.get(driver.task.id)?.status !== driver.status)
@@ -483,7 +517,7 @@ export class WorkerMachine {
     this.#replace(driver.task.id, driver)
   }
 
-  /** Undefined: the task is forgotten. */
+  /** Replaces a task's driver and updates the indexes. An undefined driver removes the task. */
   #replace(id: TaskId, driver: TaskDriver | undefined): void {
     const was = this.#drivers.get(id)
     if (was === driver) return
@@ -508,23 +542,26 @@ export class WorkerMachine {
 }
 
 function storedTask({ task, status, isUnassigned }: TaskDriver): Task {
-  // One that is still to be removed would else be unknown to the next start, with what it writes to.
+  // Keep an unassigned task until it is removed, so that a restarted agent still knows about it and
+  // the volumes that it writes to.
   return { ...task, status, ...(isUnassigned ? { desiredState: 'remove' } : {}) }
 }
 
-/** True for a task that should live and whose container ended, or could not be made. */
+/**
+ * Reports whether a task should be running, but its container has exited or could not be created.
+ */
 function hasEndedByItself({ task, status, isRenewed, isUnassigned }: TaskDriver): boolean {
   const { state } = status
   const isOver = state === 'failed' || state === 'complete' || state === 'rejected'
   return isWanted(task) && isOver && isRenewed !== true && !isUnassigned
 }
 
-/** True for a task of whose volumes the managers do not know yet whether they are there. */
+/** Reports whether the task has volumes whose existence the managers have not confirmed yet. */
 function makesVolumes(task: Task | undefined): boolean {
   return task?.volumes?.some(({ isNew }) => isNew) === true
 }
 
-/** True for a state that a controller waits for. */
+/** Reports whether a controller is waiting for the reported state. */
 function isUrgent(report: TaskReport): boolean {
   const { state } = report.status
   return state === 'ready' || stateRank(state) >= stateRank('running') || isEnded(state)
