@@ -59,7 +59,7 @@ export function createCertificateService(options: {
   const gateway = (): NodeId => {
     const id = options.gateway()
     if (id !== undefined && id !== ownId) return id
-    throw new CodedError('unavailable', 'no manager holds the session of this node')
+    throw new CodedError('unavailable', 'this node has no session with a manager')
   }
   return {
     certify: async (keys) => {
@@ -120,7 +120,7 @@ export function certificateHandlers(
  */
 function checkReach({ role, nodeId }: MemberPeer, { manager }: NodePublicKeys): void {
   if (manager === undefined || role === 'manager') return
-  const text = `node ${nodeId} comes with its key as a worker, which cannot change that of a manager`
+  const text = `node ${nodeId} authenticated with its worker key, which cannot be used to change a manager key`
   throw new CodedError('permission-denied', text)
 }
 

@@ -20,7 +20,7 @@ export function addHandlers(table: HandlerTable, parts: readonly Handlers[]): vo
     // mistake here.
     assert(
       Object.keys(others).length === 0,
-      `handlers stand under their type: ${Object.keys(others)}`,
+      `handlers must be grouped under messages, requests or streams: ${Object.keys(others)}`,
     )
     Object.assign(table.messages, messages)
     Object.assign(table.requests, requests)

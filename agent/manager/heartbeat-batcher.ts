@@ -83,7 +83,10 @@ export function createHeartbeatBatcher(
       } else if (queue.length < heartbeatsMax) queue.push(waiting)
       else
         reject(
-          new CodedError('resource-exhausted', `${heartbeatsMax} heartbeats wait to be relayed`),
+          new CodedError(
+            'resource-exhausted',
+            `too many heartbeats are waiting to be relayed (limit: ${heartbeatsMax})`,
+          ),
         )
     })
 }

@@ -151,14 +151,15 @@ async function admit(
 async function checkReachable(managerAddress: string, { peers }: JoinServiceParts): Promise<void> {
   const address = parseNodeAddress(managerAddress)
   if (address === undefined) {
-    const text = 'a manager needs an address that the other managers reach: see --listen-addr'
+    const text =
+      'a manager needs an address that the other managers can reach; set one with --listen-addr'
     throw new CodedError('failed-precondition', text)
   }
   try {
     await peers.probe(address, probeMsMax)
   } catch (error) {
     if (!(error instanceof CodedError)) throw error
-    const text = `could not connect to prospective new cluster member using its advertised address: ${error.message}; name one that the managers reach with --advertise-addr, and open its port`
+    const text = `could not connect to prospective new cluster member using its advertised address: ${error.message}; use --advertise-addr to set an address that the managers can reach, and open its port in the firewall`
     throw new CodedError('unavailable', text, { cause: error })
   }
 }

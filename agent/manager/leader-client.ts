@@ -269,7 +269,7 @@ export class LeaderClient {
   /** Throws `no-leader` unless this manager is the leader. */
   #checkLeads(): void {
     if (this.#options.leader().type === 'self') return
-    const text = 'this manager does not lead'
+    const text = 'this manager is not the leader'
     throw new CodedError('no-leader', text, { detail: { isUntried: true } })
   }
 }

@@ -187,6 +187,6 @@ function earlierStarts(
   const { earlier, incarnation: current } = session
   if (current === incarnation) return earlier
   if (!earlier.includes(incarnation)) return [...earlier, current].slice(-earlierMax)
-  const text = `node ${nodeId} runs twice: a later start of its agent holds the session; if its state folder was copied, remove one of the two and let it join afresh`
+  const text = `two agents are running as node ${nodeId}, and the newer one holds the session; if the state directory was copied, make one of the two machines leave the cluster and join again`
   throw new CodedError('permission-denied', text, { detail: { isExpelled: true } })
 }

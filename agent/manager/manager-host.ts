@@ -213,7 +213,7 @@ export class ManagerHost {
       }
       const cancel = clock.after(requestMsMax, () => {
         this.#indexWaiters.delete(waiter)
-        const text = `this manager is behind the leader: entry ${index} has not come within ${requestMsMax / 1000} s`
+        const text = `this manager is behind the leader: log entry ${index} did not arrive within ${requestMsMax / 1000} seconds`
         reject(new CodedError('timeout', text))
       })
       this.#indexWaiters.add(waiter)

@@ -51,7 +51,7 @@ export async function findManagerKeys(
  * it may have forgotten earlier votes and acknowledgements.
  */
 export const managerRemedy =
-  'this manager does not vote, its containers go on; put the file back from a backup of the state folder, or demote this node on another manager and promote it again; the only manager of a cluster comes back with agent uninstall and agent restore'
+  'this manager does not vote, but its containers keep running; restore the file from a backup of the state directory, or demote this node from another manager and promote it again; if it is the only manager, the last resort is "agent uninstall" followed by "agent restore", which removes the containers and state of this node, needs a file from "agent backup", and loses all cluster changes made since that backup'
 
 export interface ManagerLifecycleOptions
   extends Pick<

@@ -271,7 +271,7 @@ export class Manager {
     isFull: boolean,
     { directory, log }: Pick<ManagerOptions, 'directory' | 'log'>,
   ): void {
-    const remedy = 'make room; the agent tries again every second'
+    const remedy = 'free some disk space; the agent retries every second'
     if (isFull) log('error', 'disk.full', { folder: directory, remedy })
     else log('info', 'disk.has-room', { folder: directory })
     this.host.dispatch({ type: isFull ? 'diskFull' : 'diskFreed', nowMs: this.#clock.nowMs() })
@@ -305,7 +305,7 @@ async function restore(storage: RaftStorage, options: ManagerOptions): Promise<R
   if (start.rewound !== undefined) {
     throw new CodedError(
       'damaged-data',
-      `${options.directory}: ${start.rewound}. The disk holds an older state than this node had, so it may have voted and not know it. Remove it from the cluster and join it again`,
+      `${options.directory}: ${start.rewound}; the disk holds an older state than this node had before, so the node may have forgotten votes that it cast; remove the node from the cluster and join it again`,
     )
   }
   const { initialState, recovery } = options
@@ -319,7 +319,7 @@ async function restore(storage: RaftStorage, options: ManagerOptions): Promise<R
   if (initialState === undefined) {
     throw new CodedError(
       'damaged-data',
-      `${options.directory}/raft: the log of this manager is gone`,
+      `${options.directory}/raft: the Raft log of this manager is missing`,
     )
   }
   await storage.begin(initialState)

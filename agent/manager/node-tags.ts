@@ -24,7 +24,7 @@ export function createNodeTags(view: Pick<View, 'all'>, tagOf = nodeTag): NodeTa
       holders ??= new Map(view.all('node').map((node) => [tagOf(node.id), node.id]))
       const other = holders.get(tagOf(id))
       if (other === undefined || other === id) return
-      const text = `node ${id} would be taken for node ${other} on networks: join again, by another id`
+      const text = `the ID of node ${id} collides with node ${other} on overlay networks; join again to get a different ID`
       throw new CodedError('already-exists', text)
     },
     follow: (applied) => {

@@ -180,11 +180,14 @@ export class RaftTransport {
     try {
       const { from, to, message } = readEnvelope(body)
       if (nodeOfMember(from) !== peer.nodeId) {
-        throw new CodedError('bad-request', `node ${peer.nodeId} writes as member ${from}`)
+        throw new CodedError(
+          'bad-request',
+          `node ${peer.nodeId} sent a message in the name of Raft member ${from}`,
+        )
       }
       if (this.#isUpToDate(peer.nodeId) === false) {
         const { agentVersion } = peer.agreement.peer
-        const text = `agent ${agentVersion} of node ${peer.nodeId} does not know all that the managers keep (state level ${level()}): upgrade it`
+        const text = `agent ${agentVersion} on node ${peer.nodeId} is too old for the cluster state (state level ${level()}); upgrade it`
         throw new CodedError('permission-denied', text)
       }
       if (to === memberId()) return { from, message }
@@ -209,13 +212,19 @@ function hasContent(message: Message): boolean {
 
 function readEnvelope(body: unknown): Received & { readonly to: MemberId } {
   if (!Array.isArray(body) || typeof body[0] !== 'string' || typeof body[1] !== 'string') {
-    throw new CodedError('bad-request', 'a message of raft must be a list: from, to, message')
+    throw new CodedError(
+      'bad-request',
+      'a Raft message must be a list of sender, recipient and message',
+    )
   }
   const message = readRaftMessage(body[2])
   if (message.type === 'snapshotChunk') {
     const { data, sizeBytes } = message
     if (!(data instanceof Uint8Array) || data.length !== sizeBytes) {
-      throw new CodedError('bad-request', `a piece of ${sizeBytes} bytes comes with other bytes`)
+      throw new CodedError(
+        'bad-request',
+        `the data of a snapshot chunk does not match its declared size of ${sizeBytes} bytes`,
+      )
     }
   }
   return { from: body[0], to: body[1], message }

@@ -236,7 +236,7 @@ export class SessionRouter {
     const leader = this.#options.leader()
     if (leader.type === 'self') return here()
     if (leader.type === 'other') return there(leader.nodeId)
-    throw new CodedError('no-leader', 'no manager leads at present')
+    throw new CodedError('no-leader', 'the cluster currently has no leader')
   }
 
   #deliver(nodeId: NodeId, message: SessionAssign): void {
@@ -249,7 +249,7 @@ export class SessionRouter {
 
   #checkLeads(): void {
     if (this.#options.leader().type === 'self') return
-    throw new CodedError('no-leader', 'this manager does not lead')
+    throw new CodedError('no-leader', 'this manager is not the leader')
   }
 
   /** Returns the handlers for the requests that nodes send to their gateway. */

@@ -51,7 +51,7 @@ export function sessionWelcome(
       while (!isRoleKnown(id, open, trust) || machine.view.cluster() === undefined) {
         if (clock.steadyMs() > deadlineMs) {
           if (trust.member(id) !== undefined && machine.view.cluster() !== undefined) return
-          const text = `node ${id} is not in the table of members of manager ${options.nodeId}`
+          const text = `node ${id} is not in the member table of manager ${options.nodeId}`
           throw new CodedError('unavailable', text)
         }
         const isRead = machine.view.cluster() !== undefined
@@ -163,10 +163,10 @@ function checkEpoch(
   if (theirs === undefined || theirs.id === epoch.id) return
   const isChild = epoch.parent === theirs.id || clusterOf(machine).epoch?.isForced === true
   if (!isChild) {
-    const text = `node ${id} follows epoch ${theirs.counter} of the cluster (${theirs.id}), this manager is of epoch ${epoch.counter} (${epoch.id}), which does not descend from it: let the node leave and join again if this cluster is the right one`
+    const text = `node ${id} belongs to cluster epoch ${theirs.counter} (${theirs.id}), but this manager is in epoch ${epoch.counter} (${epoch.id}), which was not recovered from that epoch; if this is the right cluster, make the node leave and join again`
     throw new CodedError('conflict', text)
   }
   if (open.manager === undefined) return
-  const text = `the cluster was recovered without this manager, and is in epoch ${epoch.counter} now`
+  const text = `the cluster was recovered without this manager, and is now in epoch ${epoch.counter}`
   throw new CodedError('permission-denied', text, { detail: { isExpelled: true } })
 }

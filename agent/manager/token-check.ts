@@ -71,7 +71,10 @@ function findRole(view: View | undefined, secret: string): CertificateRole | und
 
 function roleOf(view: View | undefined, secret: string): CertificateRole {
   if (view?.cluster() === undefined) {
-    throw new CodedError('unavailable', 'this node is no manager that could let anybody join')
+    throw new CodedError(
+      'unavailable',
+      'this node is not an active manager and cannot admit new nodes',
+    )
   }
   const role = findRole(view, secret)
   if (role !== undefined) return role

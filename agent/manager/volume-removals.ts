@@ -60,7 +60,7 @@ export function createVolumeRemovals(options: VolumeRemovalsOptions): VolumeRemo
             const name = readVolumeName(body)
             const leader = leaderClient()
             if (leader === undefined) {
-              throw new CodedError('unavailable', 'this node is no manager any more')
+              throw new CodedError('unavailable', 'this node is no longer a manager')
             }
             await leader.submit({ type: 'volume.remove', name, nodeId })
             return {}

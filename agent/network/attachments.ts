@@ -166,7 +166,7 @@ interface Leader {
 
 function leaderOf({ leaderClient }: AttachmentsOptions): Leader {
   const leader = leaderClient()
-  if (leader === undefined) throw new CodedError('unavailable', 'this node is no manager any more')
+  if (leader === undefined) throw new CodedError('unavailable', 'this node is no longer a manager')
   return leader
 }
 
@@ -191,7 +191,10 @@ async function attachFor(
   const attachment = view.get('attachment', id)
   const network = view.get('network', networkId)
   if (attachment === undefined || network === undefined) {
-    throw new CodedError('conflict', `attachment ${id} was removed meanwhile: try again`)
+    throw new CodedError(
+      'conflict',
+      `attachment ${id} was removed while it was being created; try again`,
+    )
   }
   const { addresses } = attachment
   return { id: attachment.id, addresses, network: overlayNetworkOf(network) }

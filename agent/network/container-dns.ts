@@ -313,7 +313,10 @@ export class ContainerDns {
 
   #socket(): NetlinkSocket {
     if (this.#netfilter !== undefined) return this.#netfilter
-    throw new CodedError('unavailable', 'this kernel has no nf_tables; load or build it in')
+    throw new CodedError(
+      'unavailable',
+      'the kernel does not support nf_tables; load the module or use a kernel that includes it',
+    )
   }
 
   /**

@@ -391,7 +391,10 @@ class Keeper {
     }
     const fault = this.#faults.get(id)
     if (fault !== undefined || !this.#local.has(id)) {
-      throw new CodedError('failed-precondition', `network ${network.name}: ${fault ?? 'not made'}`)
+      throw new CodedError(
+        'failed-precondition',
+        `network ${network.name}: ${fault ?? 'it has not been created on this node'}`,
+      )
     }
     const plan = { ...network, bridge: bridgeName(id), mtu: network.mtu ?? defaultMtu }
     await this.#options.executor.ensureNetwork(plan, signal)

@@ -160,7 +160,7 @@ class Keeper {
       await keeper.ready([network.id], this.#soon())
       const side = await runtime.side(network.id, this.#soon())
       if (side === undefined) {
-        const text = `network ${network.name} is not on this node's engine`
+        const text = `network ${network.name} does not exist in this node's container engine`
         throw new CodedError('failed-precondition', text)
       }
       const addresses = cidrs.map(plainAddress)
@@ -210,7 +210,7 @@ class Keeper {
     const deadlineMs = clock.steadyMs() + knownMsMax
     while (!this.#state.networks.has(id)) {
       if (clock.steadyMs() > deadlineMs) {
-        const text = `network ${name} did not come to this node within ${knownMsMax} ms: is it Ready in "agent node ls"?`
+        const text = `network ${name} did not reach this node within ${knownMsMax} ms; check that "agent node ls" shows the node as Ready`
         throw new CodedError('timeout', text)
       }
       await clock.sleep(pollMs, this.#closing.signal)

@@ -29,7 +29,7 @@ export async function askManagers(
 ): Promise<unknown> {
   const ids = managers().filter((id) => id !== ownId)
   const isFar = (id: NodeId): number => (peers.peer(id) === undefined ? 1 : 0)
-  let refusal = new CodedError('unavailable', 'no manager is known')
+  let refusal = new CodedError('unavailable', 'this node does not know of any manager')
   for (const id of [...ids].sort((a, b) => isFar(a) - isFar(b))) {
     try {
       return await peers.request(id, kind, body, { timeoutMs })

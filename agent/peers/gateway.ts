@@ -35,7 +35,7 @@ export async function findGateway(
   const ask = async (id: NodeId): Promise<NodeId> => {
     const reply = await peers.request(id, kind, { nodeId }, { timeoutMs, signal })
     if (readIsHere(reply)) return id
-    throw new Error('not this one')
+    throw new Error('this manager is not connected to the node')
   }
   return await Promise.any(managers.map(ask)).catch(() => undefined)
 }

@@ -276,7 +276,7 @@ class TunnelPool {
     }
     for (const old of ofNode) {
       if (old.connection.proof.incarnation === connection.proof.incarnation) continue
-      old.tunnel.close(lost(`node ${nodeId} has started again`))
+      old.tunnel.close(lost(`node ${nodeId} has restarted`))
     }
   }
 

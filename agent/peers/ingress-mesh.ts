@@ -64,7 +64,7 @@ export function createMeshDialer(options: {
         signal.removeEventListener('abort', giveUp)
         if (first?.[0] === 0) return asDuplex(stream, first.subarray(1))
         giveUp()
-        throw new CodedError('unavailable', 'the task did not answer')
+        throw new CodedError('unavailable', 'the task did not respond')
       }),
     datagrams: (to, { client, onMessage, onFailed }) => {
       const stopped = new AbortController()
@@ -119,7 +119,7 @@ const readTarget = struct<MeshTarget>('header', {
     ({ address, port }) => {
       const client = readClient(address, port)
       if (client !== undefined) return client
-      throw new CodedError('bad-request', `no client comes from ${address} port ${port}`)
+      throw new CodedError('bad-request', `${address} port ${port} is not a valid client address`)
     },
   ),
   taskId: refine(text(textMax), asId<TaskId>),

@@ -71,7 +71,7 @@ export class LogStreams {
     const { promise, resolve, reject } = Promise.withResolvers<MuxStream>()
     promise.catch(() => undefined)
     this.#awaited.set(ticket, { nodeId, take: resolve })
-    const late = new CodedError('timeout', `node ${nodeId} does not send its logs`)
+    const late = new CodedError('timeout', `node ${nodeId} did not send its logs in time`)
     const cancel = clock.after(2 * answerMsMax, () => reject(late))
     try {
       const wait = { timeoutMs: answerMsMax, signal }
@@ -89,7 +89,7 @@ export class LogStreams {
     const search = { kind: logKinds.where, timeoutMs: gatewayMsMax, signal }
     const gateway = await findGateway(nodeId, { peers, managers: others, ...search })
     if (gateway !== undefined) return gateway
-    throw new CodedError('unavailable', `node ${nodeId} is connected with no manager`)
+    throw new CodedError('unavailable', `node ${nodeId} is not connected to any manager`)
   }
 
   /** Returns the handlers that a manager needs for log streams. */
@@ -117,7 +117,7 @@ export class LogStreams {
     const ticket = readTicket(stream.header)
     const awaited = this.#awaited.get(ticket)
     if (awaited?.nodeId !== nodeId) {
-      throw new CodedError('not-found', 'nobody waits for these logs any more')
+      throw new CodedError('not-found', 'the request for these logs is no longer pending')
     }
     this.#awaited.delete(ticket)
     stream.end()

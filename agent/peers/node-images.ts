@@ -285,7 +285,7 @@ async function* contentOf(
   clock: NodeImagesOptions['clock'] | undefined,
 ): AsyncGenerator<Uint8Array> {
   if (head.length > 0) yield head
-  const late = new CodedError('timeout', 'it has the image and does not send it')
+  const late = new CodedError('timeout', 'the node offered the image but did not send it in time')
   let leftMs = waitMsMax
   for (;;) {
     const sinceMs = clock?.steadyMs() ?? 0

@@ -199,7 +199,7 @@ async function* inTime<T>(
   },
 ): AsyncIterable<T> {
   const { stream, nodeId, clock } = from
-  const text = `node ${nodeId} has sent nothing more of its logs for ${silentMsMax / 1_000} s`
+  const text = `node ${nodeId} has not sent any more logs for ${silentMsMax / 1_000} seconds`
   const late = new CodedError('timeout', text)
   const watch = (): (() => void) => clock.after(silentMsMax, () => stream.reset(late))
   let cancel = watch()

@@ -219,6 +219,6 @@ async function copy(from: MuxStream, to: MuxStream): Promise<void> {
 function notReached(nodeId: NodeId): CodedError {
   return new CodedError(
     'unavailable',
-    `node ${nodeId} is not reached, neither directly nor by a manager`,
+    `node ${nodeId} is unreachable, both directly and through the managers`,
   )
 }

@@ -45,19 +45,19 @@ export function encodeBackup(key: Uint8Array, values: Iterable<unknown>): Uint8A
  */
 export function decodeBackup(key: Uint8Array, bytes: Uint8Array): readonly unknown[] {
   const file = Buffer.from(bytes.buffer, bytes.byteOffset, bytes.byteLength)
-  if (!file.subarray(0, magic.length).equals(magic)) throw damaged('this is no backup')
+  if (!file.subarray(0, magic.length).equals(magic)) throw damaged('the file is not a backup')
   const parser = createFrameParser(valueBytesMax)
   const values: unknown[] = []
   let at = magic.length
   for (let number = 0, isLast = false; !isLast; number++) {
-    if (at + 4 > file.length) throw damaged('the backup is cut off')
+    if (at + 4 > file.length) throw damaged('the backup is truncated')
     const end = at + 4 + file.readUInt32LE(at)
-    if (end > file.length) throw damaged('the backup is cut off')
+    if (end > file.length) throw damaged('the backup is truncated')
     const piece = open(key, file.subarray(at + 4, end))
     if (piece === undefined && number === 0) {
       throw new CodedError(
         'bad-request',
-        'the backup does not decrypt: it was made with another key',
+        'cannot decrypt the backup: it was created with a different key',
       )
     }
     if (piece === undefined || Buffer.from(piece).readUInt32LE() !== number) {
@@ -71,5 +71,5 @@ export function decodeBackup(key: Uint8Array, bytes: Uint8Array): readonly unkno
 }
 
 function damaged(why: string): CodedError {
-  return new CodedError('damaged-data', `${why}: take another one`)
+  return new CodedError('damaged-data', `${why}; use a different backup file`)
 }

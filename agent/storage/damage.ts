@@ -100,12 +100,16 @@ export class Damages {
       await disk.rename(path, now)
       await disk.syncDirectory(directory)
       log('error', 'storage.unreadable', { path, reason, now, remedy })
-      const text = `${path} could not be read (${reason}) and is ${now} now: ${remedy}`
+      const text = `${path} could not be read (${reason}) and was renamed to ${now}: ${remedy}`
       this.#setAside = [...this.#present(), { path: now, text }]
     } catch (error) {
       // The file has already been removed.
       if (codeOf(error) === 'ENOENT') return
-      this.report({ path, reason: `${reason}; nor set aside: ${reasonOf(error)}`, remedy })
+      this.report({
+        path,
+        reason: `${reason}; it could not be renamed either: ${reasonOf(error)}`,
+        remedy,
+      })
       throw error
     }
     await this.#record?.put(Buffer.from(JSON.stringify(this.#setAside))).catch((error: unknown) => {
@@ -139,12 +143,12 @@ function freeName(name: string, taken: ReadonlySet<string>): string {
     const next = `${name}${mark}${number === 1 ? '' : `-${number}`}`
     if (!taken.has(next)) return next
   }
-  throw new Error(`there are ${copiesMax} of ${name}${mark} already`)
+  throw new Error(`${copiesMax} copies of ${name}${mark} already exist`)
 }
 
 function readRecord(value: unknown): readonly SetAsideFile[] {
   const isEntry = (file: Partial<SetAsideFile> | null): file is SetAsideFile =>
     typeof file?.path === 'string' && typeof file.text === 'string'
   if (Array.isArray(value) && value.every(isEntry)) return value
-  throw new Error('it is no list of files')
+  throw new Error('the file does not contain a list of files')
 }

@@ -36,8 +36,8 @@ export function findDataKey(keys: DataKeys, sealedBy: { id: string; path: string
   const known = keys.map((key) => key.id).join(', ')
   throw new CodedError(
     'damaged-data',
-    `${sealedBy.path}: sealed with data key ${sealedBy.id}, the key file holds ${known}: ` +
-      'restore manager.key and raft/ from one and the same backup, or join again',
+    `${sealedBy.path}: encrypted with data key ${sealedBy.id}, but the key file holds ${known}; ` +
+      'restore manager.key and raft/ from the same backup, or join the cluster again',
     { detail: { path: sealedBy.path, keyId: sealedBy.id } },
   )
 }

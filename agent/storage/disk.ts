@@ -134,7 +134,7 @@ export function tooLarge(
   path: string,
   { sizeBytes, bytesMax }: { readonly sizeBytes: number; readonly bytesMax: number },
 ): CodedError {
-  const text = `${path} has ${sizeBytes} bytes, ${bytesMax} are allowed`
+  const text = `${path} has ${sizeBytes} bytes, but the limit is ${bytesMax}`
   return new CodedError('too-large', text, { detail: { path } })
 }
 
@@ -156,7 +156,7 @@ function realFile(path: string, handle: FileHandle): DiskFile {
       let done = 0
       while (done < bytes.length) {
         const count = writeSync(handle.fd, bytes, done, bytes.length - done, position + done)
-        assert(count > 0, 'a write moves on or throws')
+        assert(count > 0, 'a write makes progress or throws')
         done += count
       }
     },
@@ -165,7 +165,7 @@ function realFile(path: string, handle: FileHandle): DiskFile {
       while (done < bytes.length) {
         const rest = bytes.length - done
         const { bytesWritten } = await handle.write(bytes, done, rest, position + done)
-        assert(bytesWritten > 0, 'a write moves on or throws')
+        assert(bytesWritten > 0, 'a write makes progress or throws')
         done += bytesWritten
       }
     },

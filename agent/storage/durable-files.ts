@@ -47,7 +47,7 @@ export class DurableFiles {
       return this.disk.listNow(directory)
     } catch (error) {
       if (isAbsent(error)) return []
-      const remedy = 'what is in it is there again once it can be read and the agent was restarted'
+      const remedy = 'make the directory readable and restart the agent to get its contents back'
       this.damages.report({ path: directory, reason: reasonOf(error), remedy })
       return undefined
     }
@@ -118,7 +118,7 @@ export class DurableFiles {
 
   async #put(path: string, bytes: Uint8Array | undefined): Promise<void> {
     await this.#leaving.get(path)?.catch((cause: unknown) => {
-      const text = `${path} cannot be read, and is not written over: ${shortReasonOf(cause)}`
+      const text = `${path} is unreadable and will not be overwritten: ${shortReasonOf(cause)}`
       throw new CodedError('unavailable', text, { cause })
     })
     const file = this.#files.get(path) ?? new LatestFile(this.disk, path)

@@ -58,7 +58,7 @@ export async function replaceFiles(
     await disk.syncDirectory(parentOf(first))
   } catch (error) {
     if (!isNoSpace(error)) throw error
-    const text = `${first} cannot be written: ${reasonOf(error)}. Make room on its file system`
+    const text = `${first} cannot be written: ${reasonOf(error)}; free some space on its file system`
     throw new CodedError('disk-full', text, { detail: { path: first }, cause: error })
   }
 }
@@ -196,20 +196,20 @@ export async function loadState(
   const fail = (reason: string): CodedError =>
     new CodedError(
       'damaged-data',
-      `${path} ${reason}: restore it from a backup of the state folder`,
+      `${path} ${reason}; restore it from a backup of the state directory`,
       { detail: { path, reason: `it ${reason}` } },
     )
   if (Buffer.from(bytes.subarray(0, magic.length)).toString('latin1') !== magic) {
-    throw fail('is no state file')
+    throw fail('is not a state file')
   }
-  if (bytes.length < headBytes) throw fail('is cut off')
+  if (bytes.length < headBytes) throw fail('is truncated')
   const view = new DataView(bytes.buffer, bytes.byteOffset, bytes.byteLength)
   if (view.getUint32(magic.length, true) !== crc32c(bytes, { from: magic.length + 4 })) {
     throw fail('fails its checksum')
   }
   const kind = view.getUint32(magic.length + 4, true)
   if (kind !== kinds.plain && kind !== kinds.sealed) {
-    const text = `${path} is of a newer agent (kind ${kind}): start that one again`
+    const text = `${path} was written by a newer agent (kind ${kind}); start that version again`
     throw new CodedError('not-supported', text, { detail: { path } })
   }
   const isSealed = kind === kinds.sealed

@@ -123,7 +123,8 @@ export async function loadNodeKeys(place: KeyPlace): Promise<StoredNodeKeys | un
   const path = `${place.directory}/${nodeKeyName}`
   const found = await loadState(place.disk, path)
   if (found.type === 'absent') return undefined
-  if (found.type === 'sealed') throw badKeyFile(path, 'is sealed, and should never be')
+  if (found.type === 'sealed')
+    throw badKeyFile(path, 'is encrypted, but this file must never be encrypted')
   const { privateKey, madeAtMs, storageKey, next } = fieldsOf(found.value)
   const keys = exchangePair(privateKey, path)
   return {
@@ -256,6 +257,6 @@ function isKey(value: unknown): value is Uint8Array {
 }
 
 function badKeyFile(path: string, why: string): CodedError {
-  const text = `${path} ${why}: restore the state folder from a backup, or join again as a new node`
+  const text = `${path} ${why}; restore the state directory from a backup, or join the cluster again as a new node`
   return new CodedError('damaged-data', text, { detail: { path } })
 }

@@ -33,8 +33,8 @@ export async function lockDirectory(directory: string): Promise<DirectoryLock> {
   } catch (error) {
     if (codeOf(error) === sqlite.busy) {
       const text =
-        `state folder ${directory} is in use by another agent${readHolder(holderPath)}: ` +
-        'stop that one, or give this one another folder with --state-dir'
+        `state directory ${directory} is in use by another agent${readHolder(holderPath)}; ` +
+        'stop that agent, or choose a different directory with --state-dir'
       throw new CodedError('conflict', text, { detail: { directory } })
     }
     if (codeOf(error) !== sqlite.notDatabase) throw error

@@ -35,7 +35,7 @@ export async function loadMembers(
     return readSigned(value)
   } catch (error) {
     const remedy =
-      'a manager has it in its log, and calls workers that it reaches; one that does not come back has to leave and join again'
+      'managers rebuild the member table from their log and send it to the workers that they can reach; if this node does not reconnect, make it leave the cluster and join again'
     // A failed rename is ignored, because the file is replaced as soon as a newer table arrives.
     await damages.setAside({ path, reason: faultOf(error), remedy }).catch(() => undefined)
     return undefined

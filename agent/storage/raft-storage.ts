@@ -282,7 +282,10 @@ class MemberStorage implements RaftStorage {
     if (chunk !== undefined) {
       const { snapshotId, offset, data } = chunk
       if (!(data instanceof Uint8Array)) {
-        throw new CodedError('bad-request', `a piece of snapshot ${snapshotId} is no byte string`)
+        throw new CodedError(
+          'bad-request',
+          `a chunk of snapshot ${snapshotId} is not a byte string`,
+        )
       }
       const piece: StagedPiece = { snapshotId, offset, bytes: data }
       await this.#whenRoom(() => this.#snapshots.stage(piece))
@@ -403,7 +406,10 @@ class MemberStorage implements RaftStorage {
     }
     if (compactedTo === 0) return { hardState, snapshot: undefined, entries }
     const place = { path: `${this.#options.directory}/snapshots`, offset: 0 }
-    throw damaged(place, `the log begins behind entry ${compactedTo}, no good snapshot reaches it`)
+    throw damaged(
+      place,
+      `the log starts after entry ${compactedTo}, but no intact snapshot covers the entries up to it`,
+    )
   }
 
   #has(snapshotId: string): boolean {
@@ -429,6 +435,6 @@ async function* formatValues(
 }
 
 function unknownLevel(what: string, level: unknown, known: number): CodedError {
-  const text = `${what} holds state of level ${level}, this agent knows levels up to ${known}`
-  return new CodedError('not-supported', `${text}: start the newer agent again`)
+  const text = `${what} holds state of level ${level}, but this agent supports levels up to ${known}`
+  return new CodedError('not-supported', `${text}; start the newer agent again`)
 }

@@ -184,18 +184,18 @@ export function formatHead(generation: number, head: Omit<SegmentHead, 'format'>
 export function parseHead(image: SegmentImage, path: string): SegmentHead {
   const length = image.lengthAt(0)
   const fail = (why: string): CodedError =>
-    new CodedError('damaged-data', `${path}: offset 0: the segment's head ${why}`, {
+    new CodedError('damaged-data', `${path}: offset 0: the segment header ${why}`, {
       detail: { path, offset: 0 },
     })
-  if (image.recordAt(0) !== 0) throw fail('is the sector of a record')
+  if (image.recordAt(0) !== 0) throw fail('contains record data')
   if (length > sectorBodyBytes - lengthBytes) throw fail(`has ${length} bytes`)
   const head = decode(image.sealedAt(0, length))
-  if (typeof head !== 'object' || head === null) throw fail('is no record')
+  if (typeof head !== 'object' || head === null) throw fail('is not an object')
   const { format, recordsBefore, keyId } = head as Record<string, unknown>
   if (typeof format === 'number' && format > headFormat) {
     throw new CodedError(
       'not-supported',
-      `${path}: the log has format ${format}, this build reads up to ${headFormat}: ` +
+      `${path}: the log has format ${format}, but this agent supports formats up to ${headFormat}; ` +
         'start the newer version of the agent again',
     )
   }

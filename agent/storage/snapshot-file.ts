@@ -183,7 +183,10 @@ export async function* readSnapshot(
     await file.close()
   }
   if (hex(digester.digest()) !== snapshot.id) {
-    throw damaged({ path, offset: headBytes }, 'the bytes have another digest than the id says')
+    throw damaged(
+      { path, offset: headBytes },
+      'the hash of the contents does not match the snapshot ID',
+    )
   }
 }
 
@@ -254,14 +257,15 @@ interface WantedFrame {
 /** Verifies a frame and returns its body. Throws `damaged-data`. */
 function parseFrame(bytes: Uint8Array, want: WantedFrame): Uint8Array {
   const fail = (why: string): CodedError => damaged({ path: want.path, offset: want.offset }, why)
-  if (bytes.length < frameHeadBytes) throw fail('the file ends here')
+  if (bytes.length < frameHeadBytes) throw fail('the file is truncated')
   const view = new DataView(bytes.buffer, bytes.byteOffset, bytes.byteLength)
   const length = view.getUint32(1, true)
-  if (length !== bytes.length - frameHeadBytes) throw fail(`a frame announces ${length} bytes`)
+  if (length !== bytes.length - frameHeadBytes)
+    throw fail(`a frame has an invalid length of ${length} bytes`)
   if (view.getUint32(5, true) !== frameSum(bytes, want.number)) {
     throw fail('a frame fails its checksum')
   }
-  if (view.getUint8(0) !== want.kind) throw fail(`a frame is no frame of kind ${want.kind}`)
+  if (view.getUint8(0) !== want.kind) throw fail(`a frame is not of the expected kind ${want.kind}`)
   return bytes.subarray(frameHeadBytes)
 }
 
@@ -278,7 +282,7 @@ export async function readSnapshotEnds(
     const size = await file.sizeBytes()
     const keyId = parseHead(await file.read(0, headBytes), path)
     const endAt = size - endBytes
-    if (endAt < headBytes) throw damaged({ path, offset: size }, 'the file ends here')
+    if (endAt < headBytes) throw damaged({ path, offset: size }, 'the file is truncated')
     const end = await file.read(endAt, endBytes)
     const tail = new DataView(end.buffer, end.byteOffset, end.byteLength)
     const headAt = Number(tail.getBigUint64(frameHeadBytes, true))
@@ -291,7 +295,8 @@ export async function readSnapshotEnds(
     const { key } = findDataKey(keys, { id: keyId, path })
     const want = { kind: frameKinds.head, number: chunks, path, offset: headAt }
     const plain = open(key, parseFrame(head, want))
-    if (plain === undefined) throw damaged({ path, offset: headAt }, 'the head fails its seal')
+    if (plain === undefined)
+      throw damaged({ path, offset: headAt }, 'the header cannot be decrypted')
     return { snapshot: checkSnapshot(decode(plain), { path, offset: headAt }), path, keyId }
   } finally {
     await file.close()
@@ -300,12 +305,12 @@ export async function readSnapshotEnds(
 
 function parseHead(head: Uint8Array, path: string): string {
   if (Buffer.from(head.subarray(0, magic.length)).toString('latin1') !== magic) {
-    throw damaged({ path, offset: 0 }, 'this is no snapshot')
+    throw damaged({ path, offset: 0 }, 'the file is not a snapshot')
   }
-  if (head.length < headBytes) throw damaged({ path, offset: head.length }, 'the file ends here')
+  if (head.length < headBytes) throw damaged({ path, offset: head.length }, 'the file is truncated')
   const found = new DataView(head.buffer, head.byteOffset).getUint32(magic.length, true)
   if (found > format) {
-    const text = `${path}: the snapshot has format ${found}, this build reads up to ${format}: `
+    const text = `${path}: the snapshot has format ${found}, but this agent supports formats up to ${format}; `
     throw new CodedError('not-supported', `${text}start the newer version of the agent again`)
   }
   if (found !== format) throw damaged({ path, offset: magic.length }, `format ${found} is unknown`)
@@ -324,7 +329,7 @@ async function readChunk(
   const length = bytes.length < frameHeadBytes ? 0 : view.getUint32(1, true)
   const frame = bytes.subarray(0, frameHeadBytes + length)
   const plain = open(key, parseFrame(frame, { kind: frameKinds.chunk, number, ...place }))
-  if (plain === undefined) throw damaged(place, `chunk ${number} fails its seal`)
+  if (plain === undefined) throw damaged(place, `chunk ${number} cannot be decrypted`)
   return plain
 }
 

@@ -171,7 +171,7 @@ class Store implements SnapshotStore {
     const staging = this.#staging
     if (staging?.snapshotId !== snapshotId || staging.size !== offset) {
       const have = staging === undefined ? 'nothing' : `${staging.snapshotId} up to ${staging.size}`
-      const text = `a piece of snapshot ${snapshotId} at ${offset} came, staged is ${have}`
+      const text = `received a chunk of snapshot ${snapshotId} at offset ${offset}, but the staged data is ${have}`
       throw new CodedError('out-of-sequence', text)
     }
     try {
@@ -211,7 +211,7 @@ class Store implements SnapshotStore {
     const path = `${this.#options.directory}/${stagedName}`
     const staged = await readSnapshotEnds(this.#options.disk, { path, keys: this.#keys })
     if (staged.snapshot.id !== snapshotId) {
-      const why = `holds snapshot ${staged.snapshot.id}, the log was given ${snapshotId}`
+      const why = `the file holds snapshot ${staged.snapshot.id}, but the log expects ${snapshotId}`
       throw damaged({ path, offset: 0 }, why)
     }
     await this.#name(staged)
@@ -323,6 +323,6 @@ function byIndex(stored: readonly StoredSnapshot[]): readonly StoredSnapshot[] {
 
 function spaceError(path: string, error: unknown): unknown {
   if (!isNoSpace(error)) return error
-  const text = `${path}: the snapshot cannot be written: ${shortReasonOf(error)}. Make room there`
+  const text = `${path}: the snapshot cannot be written: ${shortReasonOf(error)}; free some space on its file system`
   return new CodedError('disk-full', text, { detail: { path }, cause: error })
 }

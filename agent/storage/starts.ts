@@ -66,12 +66,12 @@ function findRewind(
 ): string | undefined {
   if (before === undefined) {
     return now.incarnation > 1
-      ? `the log was started ${now.incarnation} times, and the file "starts" is gone`
+      ? `the log was started ${now.incarnation} times, but the file "starts" is missing`
       : undefined
   }
   for (const name of ['incarnation', 'term', 'commit'] as const) {
     if (now[name] >= before[name]) continue
-    return `the log knows ${name} ${now[name]}, at its last start it knew ${before[name]}`
+    return `the log is at ${name} ${now[name]}, but it was at ${before[name]} at the last start`
   }
   return undefined
 }
@@ -83,5 +83,8 @@ function checkRecord(value: unknown, path: string): StartRecord {
   if (numbers.every((each) => typeof each === 'number') && typeof bootId === 'string') {
     return value as StartRecord
   }
-  throw new CodedError('damaged-data', `${path} lacks a field: restore the folder from a backup`)
+  throw new CodedError(
+    'damaged-data',
+    `${path} lacks a field; restore the state directory from a backup`,
+  )
 }

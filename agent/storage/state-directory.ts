@@ -86,7 +86,7 @@ export function levelsOf(disk: Disk, path: string): LevelKeeper {
 /** Checks the version file. Returns false if it is missing or unreadable and must be written. */
 async function checkVersion(disk: Disk, directory: string, damages: Damages): Promise<boolean> {
   const path = `${directory}/version`
-  const remedy = 'nothing is to be done: its files say themselves what an agent must know'
+  const remedy = 'no action is needed, because each file records the version that it requires'
   try {
     const bytes = await readWhole(disk, path)
     if (bytes === undefined) {
@@ -99,8 +99,8 @@ async function checkVersion(disk: Disk, directory: string, damages: Damages): Pr
     if (version <= stateLevel) return true
     throw new CodedError(
       'not-supported',
-      `state folder ${directory} has version ${version}, this agent knows versions up to ` +
-        `${stateLevel}: start the newer agent again, or restore a backup made by this one`,
+      `state directory ${directory} has version ${version}, but this agent supports versions up to ` +
+        `${stateLevel}; start the newer agent again, or restore a backup that this version created, which loses all later changes`,
       { detail: { path: directory, version } },
     )
   } catch (error) {
@@ -114,5 +114,5 @@ async function checkVersion(disk: Disk, directory: string, damages: Damages): Pr
 function parseVersion(bytes: Uint8Array): number {
   const text = Buffer.from(bytes.subarray(0, 16)).toString('latin1').trim()
   if (/^[1-9]\d{0,8}$/.test(text)) return Number(text)
-  throw new Error(`it reads ${JSON.stringify(text)}`)
+  throw new Error(`it contains ${JSON.stringify(text)}`)
 }

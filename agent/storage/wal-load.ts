@@ -133,7 +133,7 @@ async function readFiles({
       else if (bytes.every((byte) => byte === 0)) leftovers.push(path)
       else {
         const place = { path, offset: bytes.length }
-        throw damaged(place, `the file ends here, it should have ${segmentBytes} bytes`)
+        throw damaged(place, `the file is truncated here, but should have ${segmentBytes} bytes`)
       }
     } finally {
       await file.close()
@@ -149,8 +149,8 @@ async function readFiles({
 function refuseWritten({ path, image }: FoundFile): void {
   for (let sector = 0; sector < segmentSectors; sector++) {
     if (image.state(sector) === 'blank') continue
-    const why = sector === 0 ? 'fails its checksum' : 'is blank, what follows is not'
-    throw damaged({ path, offset: 0 }, `the head of the segment ${why}`)
+    const why = sector === 0 ? 'fails its checksum' : 'is blank, but later sectors contain data'
+    throw damaged({ path, offset: 0 }, `the segment header ${why}`)
   }
 }
 
@@ -166,7 +166,7 @@ function openChain(found: readonly Found[], options: LoadOptions): readonly Open
     const { generation } = file.image
     if (newer !== undefined && newer.image.generation <= firstGeneration) break
     if (newer !== undefined && generation !== newer.image.generation - 1) {
-      const why = `the segment of generation ${newer.image.generation - 1} is missing beside this one`
+      const why = `the preceding segment, generation ${newer.image.generation - 1}, is missing`
       throw damaged({ path: newer.path, offset: 0 }, why)
     }
     const segment = openSegment(file, { ...options, newer })
@@ -206,7 +206,7 @@ function openSegment(
       keys: options.keys,
       sealedBy: { id: head.keyId, path },
     })
-    if (plain === undefined) throw damaged(place, `record ${number} fails its seal`)
+    if (plain === undefined) throw damaged(place, `record ${number} cannot be decrypted`)
     records.push(decodeRecord(plain, place))
     places.push(place)
     tail = { from: sector, to: sector + span.sectors }
@@ -272,13 +272,13 @@ function judge(
   const place = { path, offset: missingSector * sectorBytes }
   if (options.newer !== undefined) {
     const count = options.newer.head.recordsBefore
-    throw damaged(place, `record ${number} of ${count} is missing, and a newer segment exists`)
+    throw damaged(place, `record ${number} of ${count} is missing, but a newer segment exists`)
   }
   let end = sector
   for (let at = sector; at < segmentSectors; at++) {
     const state = image.state(at)
     if (state === 'written' && image.recordAt(at) > number) {
-      throw damaged(place, `record ${number} is missing, and record ${image.recordAt(at)} exists`)
+      throw damaged(place, `record ${number} is missing, but record ${image.recordAt(at)} exists`)
     }
     if (state === 'written' || state === 'damaged') end = at + 1
   }

@@ -123,9 +123,9 @@ export interface WalPlace {
 export function damaged(place: WalPlace, why: string): CodedError {
   return new CodedError(
     'damaged-data',
-    `${place.path}: offset ${place.offset}: ${why}. Nothing was changed. If other managers are ` +
-      'healthy: remove this one there (agent node rm --force), clear its raft folder, and join ' +
-      'again; if this was the only one: agent restore a backup, or agent recover from what is left',
+    `${place.path}: offset ${place.offset}: ${why}; nothing was changed; first make a copy of the state directory; ` +
+      'if the other managers have a quorum, run "agent node rm --force" for this node on one of them, clear its raft directory and join again, which keeps the cluster state but stops the tasks of this node; ' +
+      'if this was the only manager, the last resort is "agent restore", which loses all cluster changes made since the backup',
     { detail: { path: place.path, offset: place.offset } },
   )
 }
@@ -134,7 +134,7 @@ function decodeAt(bytes: Uint8Array, place: WalPlace): unknown {
   try {
     return decode(bytes, ownLimits)
   } catch (error) {
-    throw damaged(place, `the record was sealed by us and cannot be read: ${reasonOf(error)}`)
+    throw damaged(place, `the record was decrypted but cannot be decoded: ${reasonOf(error)}`)
   }
 }
 
@@ -147,12 +147,12 @@ function fieldsOf(value: unknown, place: WalPlace): Record<string, unknown> {
 
 function checkNumber(value: unknown, place: WalPlace): number {
   if (typeof value === 'number') return value
-  throw damaged(place, 'a field of the record is no number')
+  throw damaged(place, 'a field of the record is not a number')
 }
 
 function checkBytes(value: unknown, place: WalPlace): Uint8Array {
   if (value instanceof Uint8Array) return value
-  throw damaged(place, 'a field of the record is no byte string')
+  throw damaged(place, 'a field of the record is not a byte string')
 }
 
 function checkList<T>(
@@ -160,7 +160,7 @@ function checkList<T>(
   check: (item: unknown, place: WalPlace) => T,
   place: WalPlace,
 ): readonly T[] {
-  if (!Array.isArray(value)) throw damaged(place, 'a field of the record is no list')
+  if (!Array.isArray(value)) throw damaged(place, 'a field of the record is not a list')
   return value.map((item: unknown) => check(item, place))
 }
 

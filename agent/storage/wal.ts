@@ -271,7 +271,8 @@ class LogWriter implements Wal {
     this.#isClosed = true
     await this.#running
     await this.#preparing
-    for (const item of this.#queue.splice(0)) item.reject(this.#noSpace('closed while it waited'))
+    for (const item of this.#queue.splice(0))
+      item.reject(this.#noSpace('it was closed while waiting for disk space'))
     forgetEntries()
     await this.#current?.file.close()
     this.#current = undefined
@@ -279,7 +280,7 @@ class LogWriter implements Wal {
 
   #enqueue(item: Omit<Waiting, 'resolve' | 'reject'>): Promise<void> {
     assert(!this.#isClosed, 'a closed log is not written')
-    assert(this.#queue.length < queueMax, 'raft has bounded what it asks of the disk')
+    assert(this.#queue.length < queueMax, 'Raft limits the number of pending storage operations')
     return new Promise((resolve, reject) => {
       if (this.#failure !== undefined) reject(this.#failure)
       else this.#queue.push({ ...item, resolve, reject })
@@ -429,7 +430,7 @@ class LogWriter implements Wal {
     const isFreeing = firstGeneration > this.#oldest()
     const sealed = seal(key, encodeRecord(isFreeing ? { ...record, firstGeneration } : record))
     if (sealed.length > recordBytesMax) {
-      const why = `a record of the log has ${sealed.length} bytes, ${recordBytesMax} are allowed`
+      const why = `a log record has ${sealed.length} bytes, but the limit is ${recordBytesMax}`
       throw new CodedError('too-large', why)
     }
     return sealed
@@ -468,7 +469,7 @@ class LogWriter implements Wal {
     this.#wantSpare()
     await this.#preparing
     const [path] = this.#spares
-    if (path === undefined) throw this.#noSpace('there is no room for the next segment')
+    if (path === undefined) throw this.#noSpace('there is no space for the next segment')
     const [key] = this.#keys
     const before = this.#current
     const generation = (before?.generation ?? 0) + 1
@@ -585,7 +586,7 @@ class LogWriter implements Wal {
 
   #noSpace(why: string): CodedError {
     const { directory } = this.#options
-    const text = `${directory}: the log cannot be written: ${why}. Make room on its file system`
+    const text = `${directory}: the log cannot be written: ${why}; free some space on its file system`
     return new CodedError('disk-full', text, { detail: { directory } })
   }
 
@@ -638,7 +639,7 @@ function segmentPath(directory: string, number: number): string {
 
 function ioError(path: string, error: unknown): CodedError {
   const text =
-    `${path}: ${shortReasonOf(error)}: nobody knows what is on the disk now, so this process must end. ` +
-    'Check the disk (dmesg, smartctl), then start again: the log is read afresh and checked'
+    `${path}: ${shortReasonOf(error)}; the state of the disk is unknown, so the agent must exit; ` +
+    'check the disk (dmesg, smartctl) and start the agent again, which rereads and verifies the log'
   return new CodedError('damaged-data', text, { detail: { path }, cause: error })
 }

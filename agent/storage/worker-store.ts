@@ -272,11 +272,12 @@ class StoredPart<T> {
       const file = await loadState(disk, path, key)
       this.#isAbsent = file.type === 'absent'
       if (file.type === 'absent') return undefined
-      if (file.type === 'sealed') throw new Error('it was sealed under another key')
+      if (file.type === 'sealed') throw new Error('it was encrypted with a different key')
       this.#stored = this.#format.decode(file.value)
       return this.#stored
     } catch (error) {
-      const remedy = 'a manager tells it again; until one is reached, what ends here stays down'
+      const remedy =
+        'a manager will send this data again; until one is reachable, tasks that stop on this node are not restarted'
       await damages.setAside({ path, reason: faultOf(error), remedy }).catch(() => {
         this.#isStuck = true
       })
@@ -289,7 +290,7 @@ class StoredPart<T> {
     if (this.#stored !== undefined && this.#format.isSame(value, this.#stored)) return
     this.#stored = undefined
     this.#isAbsent = false
-    if (this.#isStuck) throw new Error(`${path} cannot be read, and is not written over`)
+    if (this.#isStuck) throw new Error(`${path} is unreadable and will not be overwritten`)
     await saveState(disk, path, { value: this.#format.encode(value), key })
     this.#stored = value
   }

@@ -78,7 +78,7 @@ export function createLeaseKeeper(options: LeaseKeeperOptions): LeaseKeeper {
   return {
     start: () => {
       const remedy =
-        'what runs on the lease of this node stops until the cluster answers; the file can be removed'
+        'tasks that depend on the lease of this node are stopped until a manager responds; the damaged file can be removed'
       const found = files.read(path, { parse: (text) => parseEnd(text, boot), remedy })
       endsAtMs = found.type === 'value' ? found.value : -Infinity
       look()
@@ -106,6 +106,6 @@ export function createLeaseKeeper(options: LeaseKeeperOptions): LeaseKeeper {
 /** Parses the expiry time from the lease file. A lease from an earlier boot has expired. */
 function parseEnd(text: string, boot: string): number {
   const [, ofBoot, endsAtMs] = /^(\S*) (\d+(?:\.\d+)?)\n$/.exec(text) ?? []
-  if (endsAtMs === undefined) throw new Error(`it reads ${JSON.stringify(text.slice(0, 100))}`)
+  if (endsAtMs === undefined) throw new Error(`it contains ${JSON.stringify(text.slice(0, 100))}`)
   return boot !== '' && ofBoot === boot ? Number(endsAtMs) : -Infinity
 }

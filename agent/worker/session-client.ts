@@ -235,7 +235,7 @@ export class SessionClient {
   /** Handles a lost connection to a node, which closes the session if that node is the gateway. */
   peerDown(nodeId: NodeId): void {
     if (this.#session?.gateway !== nodeId) return
-    this.#lose(nodeId, 'its connection has ended')
+    this.#lose(nodeId, 'the connection was closed')
     this.#endWait()
   }
 
@@ -248,7 +248,8 @@ export class SessionClient {
     // Close the client first, so that it does not open a new session after leaving.
     this.#session = undefined
     this.close()
-    if (gateway === undefined) throw new CodedError('unavailable', 'no manager is known')
+    if (gateway === undefined)
+      throw new CodedError('unavailable', 'this node does not know of any manager')
     const { ownId, peers } = this.#options
     const router = this.#ownRouter(gateway)
     if (router !== undefined) await router.leave(ownId, isShutDown)
@@ -398,7 +399,7 @@ export class SessionClient {
       if (session.seq >= pulse.seq || session.seq > complete.seq || peers.isReceiving()) {
         complete = { seq: session.seq, atMs: clock.steadyMs() }
       } else if (clock.steadyMs() - complete.atMs > gapHeartbeats * heartbeatMs) {
-        throw new CodedError('unavailable', 'assignments were lost on the way')
+        throw new CodedError('unavailable', 'assignments were lost in transit')
       }
     }
     while (this.#session === session && failure === undefined) {

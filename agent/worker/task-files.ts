@@ -68,7 +68,7 @@ export function createTaskFiles(options: TaskFilesOptions): HostedTaskFiles {
     try {
       mountMemory(directory)
     } catch (cause) {
-      const text = `secrets and configs are kept in memory only, and this node has no place there: ${reasonOf(cause)}`
+      const text = `secrets and configs are kept only in memory, but this node cannot mount a tmpfs for them: ${reasonOf(cause)}`
       throw new CodedError('failed-precondition', text, { cause })
     }
   }
@@ -161,7 +161,7 @@ function filledFiles(
   return wanted.map((one) => {
     const found = content(one.id)
     if (found === undefined) {
-      throw new CodedError('not-found', `${one.what} has not come to this node`)
+      throw new CodedError('not-found', `${one.what} has not been delivered to this node`)
     }
     if (found.isTemplate !== true) return { ...one, data: found.data }
     try {

@@ -178,7 +178,7 @@ export class Proposer {
     // Leadership is being given up because the disk is full. Report the disk, which the operator
     // must fix if no other manager takes over.
     if (isLeaving && this.#options.isDiskFull()) {
-      const help = `the disk of manager ${raft.id} is full, and no other one leads yet: free space`
+      const help = `the disk of manager ${raft.id} is full, and no other manager has become the leader yet; free some disk space`
       return new CodedError('disk-full', help, { detail: { isUntried: true } })
     }
     if (isLeaving) return noLeader({ isUntried: true })

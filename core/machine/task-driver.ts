@@ -303,7 +303,7 @@ export function adopt(
     const wasThere =
       driver.started !== undefined || stateRank(driver.status.state) >= stateRank('starting')
     if (wasThere)
-      return fail(driver, 'the container is gone: it was removed behind the agent', nowMs)
+      return fail(driver, 'the container is gone: it was removed outside of the agent', nowMs)
     return settle({ ...driver, isPrepared: false }, nowMs)
   }
   if (found.state === 'created') return settle({ ...driver, isPrepared: true }, nowMs)
@@ -419,7 +419,11 @@ export function renew(driver: TaskDriver, nowMs: number): TaskDriver {
     ...fresh,
     isPrepared: false,
     isSeen: true,
-    status: { state: 'assigned', atMs: nowMs, message: 'restarted while no manager was reached' },
+    status: {
+      state: 'assigned',
+      atMs: nowMs,
+      message: 'restarted locally while no manager was reachable',
+    },
     ...defined({ restarts: driver.restarts }),
   }
 }

@@ -18,10 +18,10 @@ export function missingVolume({ volumes = [] }: Task, listed: ListedVolumes): st
   for (const { name, isNew } of volumes) {
     if (there.has(name)) continue
     if (missing.has(name) || !isNew) {
-      return `waits for volume ${name}: its node had it and has it no more; is a disk not mounted?`
+      return `waits for volume ${name}: the volume is missing from its node; check whether a disk is not mounted`
     }
     if (isDiskGone) {
-      return `waits for volume ${name}: its node has none of the volumes that it had; is a disk not mounted?`
+      return `waits for volume ${name}: all volumes of its node are missing; check whether a disk is not mounted`
     }
   }
   return ''
@@ -42,7 +42,7 @@ export function lastWriter({ task }: TaskDriver, drivers: Iterable<TaskDriver>):
     if (!isEnding(other) && !(isOfSlot(other.task, task) && isSoleWriter(task))) continue
     const written = other.task.volumes?.find((each) => !each.isReadOnly && names.has(each.name))
     if (written !== undefined) {
-      return `waits for ${taskName(other.task)} to end, which still writes to volume ${written.name}`
+      return `waits for ${taskName(other.task)} to stop, because that task still writes to volume ${written.name}`
     }
   }
   return ''

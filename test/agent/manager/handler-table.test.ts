@@ -11,16 +11,18 @@ import {
 
 const empty = (): HandlerTable => ({ messages: {}, requests: {}, streams: {} })
 
-t.test('a manager serves certificates and changes of keys', async (t) => {
+t.test('the certificate handlers are added to the table and removed again', async (t) => {
   const table = empty()
-  const part = certificateHandlers(() => t.fail('nobody asks') as never, { clock: systemClock })
+  const part = certificateHandlers(() => t.fail('no request is made') as never, {
+    clock: systemClock,
+  })
   addHandlers(table, [part])
   t.same(Object.keys(table.requests), ['node.certify', 'node.rekey'])
   removeHandlers(table, [part])
   t.same(table, empty())
 })
 
-t.test('handlers that stand under no type are a bug', async (t) => {
+t.test('adding handlers that are not grouped by type throws', async (t) => {
   const bare = { 'node.certify': { from: [], handle: async () => undefined } }
   t.throws(() => addHandlers(empty(), [bare as never]), /node\.certify/)
 })

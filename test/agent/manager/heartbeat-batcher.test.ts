@@ -34,7 +34,7 @@ function play(arrivals: readonly (readonly [number, string])[]): readonly string
   return letters
 }
 
-t.test('who comes after a pause goes at once, and wakes nobody again', async (t) => {
+t.test('the first heartbeat after a pause is relayed immediately', async (t) => {
   t.same(
     play([
       [10, 'a'],
@@ -45,7 +45,7 @@ t.test('who comes after a pause goes at once, and wakes nobody again', async (t)
   )
 })
 
-t.test('who comes within 50 ms of the last letter waits for others', async (t) => {
+t.test('heartbeats within 50 ms of the last batch are relayed together', async (t) => {
   const many = ['b', 'c', 'd', 'e'].map((id, index) => [110 + 10 * index, id] as const)
   t.same(play([[100, 'a'], ...many, [155, 'f']]), ['100: a', '150: b c d e', '200: f'])
 })

@@ -19,39 +19,42 @@ registerHooks({
 })
 const isLoaded = (part: string): boolean => [...loaded].some((url) => url.includes(part))
 
-t.test('nothing without a name, and no HTTPS client for a private one', async (t) => {
-  const { keepHostCertificates } = await import('../../../agent/manager/host-certificates.ts')
-  const cluster = open()
-  let watcher = (_: readonly Applied[]): void => undefined
-  const announce = (): void => watcher([{ after: cluster.view.cluster() } as Applied])
-  const watch = (each: typeof watcher): (() => void) => {
-    watcher = each
-    return () => undefined
-  }
-  const part = keepHostCertificates({
-    nodeId: asId<NodeId>('n1'),
-    clock: systemClock,
-    host: { view: cluster.view, watch },
-    isDiskFull: () => false,
-    log: () => undefined,
-    onFatal: (error) => t.error(error),
-    leaderClient: {
-      read: async () => undefined,
-      submit: async (command) => {
-        cluster.submit(command)
-        announce()
+t.test(
+  'no certificate code is loaded without a host name, and no HTTPS client for a private name',
+  async (t) => {
+    const { keepHostCertificates } = await import('../../../agent/manager/host-certificates.ts')
+    const cluster = open()
+    let watcher = (_: readonly Applied[]): void => undefined
+    const announce = (): void => watcher([{ after: cluster.view.cluster() } as Applied])
+    const watch = (each: typeof watcher): (() => void) => {
+      watcher = each
+      return () => undefined
+    }
+    const part = keepHostCertificates({
+      nodeId: asId<NodeId>('n1'),
+      clock: systemClock,
+      host: { view: cluster.view, watch },
+      isDiskFull: () => false,
+      log: () => undefined,
+      onFatal: (error) => t.error(error),
+      leaderClient: {
+        read: async () => undefined,
+        submit: async (command) => {
+          cluster.submit(command)
+          announce()
+        },
       },
-    },
-  })
-  t.teardown(part.close)
-  announce()
-  await import('../../../agent/manager/manager.ts')
-  t.notOk(isLoaded('/agent/hosts/'))
+    })
+    t.teardown(part.close)
+    announce()
+    await import('../../../agent/manager/manager.ts')
+    t.notOk(isLoaded('/agent/hosts/'))
 
-  create(cluster, spec('good', {}, { labels: { 'skep.host': 'panel.lan' } }))
-  announce()
-  await waitFor({ what: 'certificate', timeoutMs: 60_000 }, () =>
-    certificateFor(cluster.view, 'panel.lan'),
-  )
-  t.same(['/agent/hosts/', 'node:https', 'acme-client'].map(isLoaded), [true, false, false])
-})
+    create(cluster, spec('good', {}, { labels: { 'skep.host': 'panel.lan' } }))
+    announce()
+    await waitFor({ what: 'certificate', timeoutMs: 60_000 }, () =>
+      certificateFor(cluster.view, 'panel.lan'),
+    )
+    t.same(['/agent/hosts/', 'node:https', 'acme-client'].map(isLoaded), [true, false, false])
+  },
+)

@@ -52,7 +52,7 @@ function deskOf(view: View, newest = view): ImagePermits {
   })
 }
 
-t.test('a node may have what its tasks are made of', async (t) => {
+t.test('a node may receive only the images that its tasks use', async (t) => {
   const view = viewOf('registry.example/team/web:2')
   for (const [nodeId, image, want] of [
     [asker, 'registry.example/team/web:2', true],
@@ -68,34 +68,43 @@ t.test('a node may have what its tasks are made of', async (t) => {
     t.equal(await deskOf(view).mayHave(nodeId, image), want, `${nodeId} ${image}`)
   }
   t.ok(await deskOf(viewOf(`web@${digest}`)).mayHave(asker, `web@${digest}`))
-  t.ok(await deskOf(viewOf('web', 'failed')).mayHave(asker, 'web:latest'), 'it may be restarted')
-  t.notOk(await deskOf(viewOf('web', 'shutdown', false)).mayHave(asker, 'web'), 'it is over')
+  t.ok(
+    await deskOf(viewOf('web', 'failed')).mayHave(asker, 'web:latest'),
+    'a failed task may be restarted',
+  )
+  t.notOk(
+    await deskOf(viewOf('web', 'shutdown', false)).mayHave(asker, 'web'),
+    'the task has been shut down',
+  )
   const news = deskOf(new Store().committed, viewOf('web'))
-  t.ok(await news.mayHave(asker, 'web'), 'assigned a moment ago')
+  t.ok(await news.mayHave(asker, 'web'), 'the task was assigned a moment ago')
 })
 
-t.test('a worker asks the managers; one too old to know gives it away as before', async (t) => {
-  const desk = deskOf(viewOf('web'))
-  const answers: Record<NodeId, ErrorCode | 'answers'> = {}
-  const worker = createImagePermits({
-    ownId: holder,
-    managers: () => [other, manager],
-    leaderClient: () => undefined,
-    peers: {
-      peer: (nodeId) => ({ nodeId }) as MemberPeer,
-      request: async (nodeId, kind, body) => {
-        const answer = answers[nodeId] ?? 'unavailable'
-        if (answer !== 'answers') throw new CodedError(answer, 'no')
-        const row = desk.managerHandlers.requests[kind]
-        return await row?.handle({ nodeId: holder } as MemberPeer, body, new AbortController())
+t.test(
+  'a worker asks the managers, and serves the image if they are too old to decide',
+  async (t) => {
+    const desk = deskOf(viewOf('web'))
+    const answers: Record<NodeId, ErrorCode | 'answers'> = {}
+    const worker = createImagePermits({
+      ownId: holder,
+      managers: () => [other, manager],
+      leaderClient: () => undefined,
+      peers: {
+        peer: (nodeId) => ({ nodeId }) as MemberPeer,
+        request: async (nodeId, kind, body) => {
+          const answer = answers[nodeId] ?? 'unavailable'
+          if (answer !== 'answers') throw new CodedError(answer, 'no')
+          const row = desk.managerHandlers.requests[kind]
+          return await row?.handle({ nodeId: holder } as MemberPeer, body, new AbortController())
+        },
       },
-    },
-  })
-  answers[manager] = 'answers'
-  t.ok(await worker.mayHave(asker, 'web'))
-  t.notOk(await worker.mayHave(other, 'web'))
-  answers[manager] = 'unavailable'
-  t.notOk(await worker.mayHave(asker, 'web'), 'nobody can tell')
-  answers[manager] = 'unimplemented'
-  t.ok(await worker.mayHave(other, 'web'), 'an older manager')
-})
+    })
+    answers[manager] = 'answers'
+    t.ok(await worker.mayHave(asker, 'web'))
+    t.notOk(await worker.mayHave(other, 'web'))
+    answers[manager] = 'unavailable'
+    t.notOk(await worker.mayHave(asker, 'web'), 'no manager is reachable')
+    answers[manager] = 'unimplemented'
+    t.ok(await worker.mayHave(other, 'web'), 'an older manager')
+  },
+)

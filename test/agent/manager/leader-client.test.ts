@@ -92,7 +92,7 @@ function openStage(): Stage {
   return stage
 }
 
-t.test('a command goes to the leader, and is done here too when it is answered', async (t) => {
+t.test('a command is sent to the leader and applied locally before it resolves', async (t) => {
   const { client, requests, awaited, outcome } = openStage()
   t.match(await outcome(client.submit(command)), { ms: 0, value: { id: 'x', warnings: [] } })
   t.same(requests, ['command'])
@@ -100,7 +100,7 @@ t.test('a command goes to the leader, and is done here too when it is answered',
 })
 
 t.test(
-  "after a read the time is the leader's, or this host's if an older one tells none",
+  "after a read, leaderTime uses the leader's clock, or the local clock if the leader is older",
   async (t) => {
     const stage = openStage()
     stage.answer = { index: 9, reachable: [], nowMs: 5e12, wallMs: 4e12 }
@@ -113,7 +113,7 @@ t.test(
   },
 )
 
-t.test('a command waits for a leader, and not for ever', async (t) => {
+t.test('a command waits for a leader for a limited time', async (t) => {
   const stage = openStage()
   stage.leader = { type: 'none' }
   const { ms, error } = await stage.outcome(stage.client.submit(command))
@@ -125,16 +125,19 @@ t.test('a command waits for a leader, and not for ever', async (t) => {
   t.match(await stage.outcome(submitted), { value: { id: 'here' } })
 })
 
-t.test('a command whose answer is lost is not sent again: it may have been done', async (t) => {
-  for (const code of ['unavailable', 'timeout'] as const) {
-    const stage = openStage()
-    stage.answer = new CodedError(code, 'the connection has ended')
-    t.match(await stage.outcome(stage.client.submit(command)), { ms: 0, error: { code } })
-    t.same(stage.requests, ['command'])
-  }
-})
+t.test(
+  'a command whose response is lost is not retried, because it may have been executed',
+  async (t) => {
+    for (const code of ['unavailable', 'timeout'] as const) {
+      const stage = openStage()
+      stage.answer = new CodedError(code, 'the connection has ended')
+      t.match(await stage.outcome(stage.client.submit(command)), { ms: 0, error: { code } })
+      t.same(stage.requests, ['command'])
+    }
+  },
+)
 
-t.test('a command that never left is sent again', async (t) => {
+t.test('a command that was never sent is retried', async (t) => {
   const unsent = new CodedError('unavailable', 'it ends', { detail: { isUnsent: true } })
   for (const { isConnected, error } of [
     { isConnected: true, error: unsent },
@@ -152,7 +155,7 @@ t.test('a command that never left is sent again', async (t) => {
   }
 })
 
-t.test('a read asks how far the log is, again if the answer is lost', async (t) => {
+t.test('a read requests the commit index again if the response is lost', async (t) => {
   const stage = openStage()
   const { answer } = stage
   stage.answer = new CodedError('timeout', 'no answer')
@@ -167,7 +170,7 @@ t.test('a read asks how far the log is, again if the answer is lost', async (t) 
 })
 
 t.test(
-  'where there has been no leader for long a read fails at once, unless patient',
+  'a read fails immediately after a long time without a leader, unless isPatient is set',
   async (t) => {
     const stage = openStage()
     stage.leader = { type: 'none' }
@@ -175,7 +178,11 @@ t.test(
     const { ms, error } = await stage.outcome(stage.client.read())
     t.match(error, { code: 'no-leader' })
     t.equal(ms, 0)
-    t.same(stage.client.stale(), { view, ageMs: 60_000 }, 'what is known is to be had with its age')
+    t.same(
+      stage.client.stale(),
+      { view, ageMs: 60_000 },
+      'the stale view is available with its age',
+    )
     const patient = await stage.outcome(stage.client.read({ isPatient: true }))
     t.ok(patient.ms >= 5_000, `${patient.ms} ms`)
   },

@@ -116,7 +116,7 @@ const makeConfig = (name: string) =>
     spec: { name, labels: {}, data: new Uint8Array(3) },
   }) as const
 
-t.test('each request has its own deadline, though one timer watches over all', async (t) => {
+t.test('each request has its own deadline, although they share one timer', async (t) => {
   const stage = await openStage()
   const { host } = stage
   await host.submit(makeConfig('answered'))
@@ -145,7 +145,7 @@ t.test('each request has its own deadline, though one timer watches over all', a
   host.close()
 })
 
-t.test('an event that changes no time makes no timer', async (t) => {
+t.test('an event that changes no deadline creates no timer', async (t) => {
   const { host, timersMade } = await openStage()
   const before = timersMade()
   for (let event = 0; event < 10; event++) {
@@ -155,7 +155,7 @@ t.test('an event that changes no time makes no timer', async (t) => {
   host.close()
 })
 
-t.test('commands that come together are saved as one, and each is answered', async (t) => {
+t.test('concurrent commands are saved in one operation, and each gets its response', async (t) => {
   const { host, saved } = await openStage()
   saved.length = 0
   const names = Array.from({ length: 32 }, (_, at) => `c${at}`)
@@ -171,18 +171,21 @@ t.test('commands that come together are saved as one, and each is answered', asy
   host.close()
 })
 
-t.test('the phase is that of its wake-ups, also when the link has changed the tick', async (t) => {
-  const stage = await openStage()
-  const { host } = stage
-  const check = (periodMs: number): void => {
-    stage.pass(30_123)
-    const [before = 0, last = 0] = stage.wokenAtMs.slice(-2)
-    // A leader without followers wakes every fifth tick.
-    t.same([last - before, last % periodMs], [periodMs, host.phaseMs(5)])
-  }
-  check(500)
-  const { spec, version } = present(host.view.cluster(), 'the cluster')
-  const labels = { [trafficProfileLabel]: 'metered' }
-  await host.submit({ type: 'cluster.update', version, rotate: {}, spec: { ...spec, labels } })
-  check(5_000)
-})
+t.test(
+  'phaseMs matches the wake-ups, even after the traffic profile changes the tick',
+  async (t) => {
+    const stage = await openStage()
+    const { host } = stage
+    const check = (periodMs: number): void => {
+      stage.pass(30_123)
+      const [before = 0, last = 0] = stage.wokenAtMs.slice(-2)
+      // A leader without followers wakes every fifth tick.
+      t.same([last - before, last % periodMs], [periodMs, host.phaseMs(5)])
+    }
+    check(500)
+    const { spec, version } = present(host.view.cluster(), 'the cluster')
+    const labels = { [trafficProfileLabel]: 'metered' }
+    await host.submit({ type: 'cluster.update', version, rotate: {}, spec: { ...spec, labels } })
+    check(5_000)
+  },
+)

@@ -92,15 +92,18 @@ function openManager(t: Test) {
   }
 }
 
-t.test('one who joins alone is a member at once, and all are told soon', async (t) => {
-  const { clock, trust, sent, commit } = openManager(t)
-  commit(node(1_001))
-  t.ok(trust.member(nodeIdOf(1_001)))
-  clock.advance(sendMs)
-  t.match(sent, [{ put: [{ id: nodeIdOf(1_001) }] }])
-})
+t.test(
+  'a single joining node becomes a member immediately, and all nodes are notified soon',
+  async (t) => {
+    const { clock, trust, sent, commit } = openManager(t)
+    commit(node(1_001))
+    t.ok(trust.member(nodeIdOf(1_001)))
+    clock.advance(sendMs)
+    t.match(sent, [{ put: [{ id: nodeIdOf(1_001) }] }])
+  },
+)
 
-t.test('of 300 joins in three seconds come few tables, and fewer changes', async (t) => {
+t.test('300 joins in three seconds produce few tables and even fewer messages', async (t) => {
   const { clock, trust, sent, commit, grant } = openManager(t)
   const member = grant()
   let tables = 0
@@ -115,7 +118,7 @@ t.test('of 300 joins in three seconds come few tables, and fewer changes', async
   t.same(member.signedTable(), trust.signedTable())
 })
 
-t.test('those who join by one commit share one signed table', async (t) => {
+t.test('nodes that join in one commit share one signed table', async (t) => {
   const { machine, commit } = openManager(t)
   commit(node(1_001), node(1_002))
   const first = signTableOf(machine)
@@ -124,7 +127,7 @@ t.test('those who join by one commit share one signed table', async (t) => {
   t.equal(signTableOf(machine).table.rows.length, members + 3)
 })
 
-t.test('what takes rights away does not wait behind joins', async (t) => {
+t.test('a change that revokes rights is not delayed by joins', async (t) => {
   const { clock, trust, sent, commit, grant } = openManager(t)
   commit(node(1_001))
   clock.advance(sendMs)
@@ -132,7 +135,11 @@ t.test('what takes rights away does not wait behind joins', async (t) => {
   const member = grant()
   commit(removal(1_002))
   t.ok(sent.every((change) => member.takeChange(change)))
-  t.equal(member.member(nodeIdOf(1_002)), undefined, 'a removal, also of one who has just come')
+  t.equal(
+    member.member(nodeIdOf(1_002)),
+    undefined,
+    'a removal applies even to a node that has just joined',
+  )
   commit(node(1_003))
   commit(node(2, 'worker'))
   t.equal(trust.member(nodeIdOf(2))?.role, 'worker')
@@ -141,45 +148,56 @@ t.test('what takes rights away does not wait behind joins', async (t) => {
   t.equal(member.member(nodeIdOf(2))?.role, 'worker', 'a demotion')
 })
 
-t.test('the certificate of one who came and went between two tables is void', async (t) => {
-  const { trust, machine, commit } = openManager(t)
-  commit(node(1_001))
-  commit(node(1_002))
-  const certificate = {
-    clusterId,
-    nodeId: nodeIdOf(1_002),
-    key: new Uint8Array(32),
-    role: 'worker' as const,
-    tableIndex: machine.appliedIndex,
-    generation: 1,
-    issuedAtMs: 0,
-  }
-  t.equal(trust.roleOf(certificate), 'newcomer')
-  commit(removal(1_002))
-  t.equal(trust.roleOf(certificate), undefined)
-})
+t.test(
+  'the certificate of a node that joined and was removed between two tables is invalid',
+  async (t) => {
+    const { trust, machine, commit } = openManager(t)
+    commit(node(1_001))
+    commit(node(1_002))
+    const certificate = {
+      clusterId,
+      nodeId: nodeIdOf(1_002),
+      key: new Uint8Array(32),
+      role: 'worker' as const,
+      tableIndex: machine.appliedIndex,
+      generation: 1,
+      issuedAtMs: 0,
+    }
+    t.equal(trust.roleOf(certificate), 'newcomer')
+    commit(removal(1_002))
+    t.equal(trust.roleOf(certificate), undefined)
+  },
+)
 
 t.test(
-  'a session brings the rows that a node lacks, and the whole if they do not help',
+  'a new session gets the missing rows, and the whole table if they cannot be applied',
   async (t) => {
     const { clock, trust, commit, grant, updateFor } = openManager(t)
     commit(node(1_001))
     commit(node(1_002))
     const member = grant()
-    t.same(updateFor(member), { table: new Uint8Array(0) }, "its table is newer than the manager's")
+    t.same(
+      updateFor(member),
+      { table: new Uint8Array(0) },
+      "the node's table is newer than the manager's",
+    )
     commit(node(1_003))
     clock.advance(500)
     const { table, change } = updateFor(member)
     t.same([table.length, change?.put.length], [0, 2])
-    t.same(updateFor(member), { table: trust.signedTable() }, 'it comes again with the same')
+    t.same(
+      updateFor(member),
+      { table: trust.signedTable() },
+      'the node returns with the same index',
+    )
     t.ok(change !== undefined && member.takeChange(change))
     t.same(member.signedTable(), trust.signedTable())
     t.same(updateFor(member), { table: new Uint8Array(0) })
-    t.same(updateFor(member, 2), { table: trust.signedTable() }, 'it follows another epoch')
+    t.same(updateFor(member, 2), { table: trust.signedTable() }, 'the node is in a different epoch')
   },
 )
 
-t.test('after any other change than joins a session brings the whole table', async (t) => {
+t.test('a new session gets the whole table after any change other than joins', async (t) => {
   const next = makeSigningKeys()
   const { signature } = signSuccession(key.privateKey, next.publicKey)
   const rotated = { ...cluster, key: next, formerKeys: [{ publicKey: key.publicKey, signature }] }

@@ -26,13 +26,13 @@ function open() {
   return { seen, add, remove, check: (number: number) => tags.check(nodeIdOf(number)) }
 }
 
-t.test('a joining node does not go by the tag of another, as long as that is there', async (t) => {
+t.test('a joining node is rejected while another member has the same tag', async (t) => {
   const { add, remove, check } = open()
   check(4)
   check(2)
   t.throws(() => check(12), {
     code: 'already-exists',
-    message: /node 0+12 would be taken for node 0+2 on networks: join again/,
+    message: /the ID of node 0+12 collides with node 0+2 on overlay networks; join again/,
   })
   add(4)
   t.throws(() => check(14), { code: 'already-exists' })
@@ -40,7 +40,7 @@ t.test('a joining node does not go by the tag of another, as long as that is the
   check(14)
 })
 
-t.test('a join costs the digests of its own id, not those of all members', async (t) => {
+t.test('a join hashes only its own ID, not the IDs of all members', async (t) => {
   const { seen, add, check } = open()
   check(4)
   seen.digests = 0

@@ -72,7 +72,7 @@ const header = {
 }
 const notice = { type: 'termNotice', ...header } as const
 
-t.test('what is no message of raft, or not for us, is counted and dropped', async (t) => {
+t.test('malformed and misdirected Raft messages are counted and dropped', async (t) => {
   const { transport, received } = openAlone()
   const peer = { nodeId: nodeIdOf(2) } as MemberPeer
   const handle = (from: MemberPeer, body: unknown): void =>
@@ -115,7 +115,7 @@ t.test('what is no message of raft, or not for us, is counted and dropped', asyn
 })
 
 t.test(
-  'pieces travel one at a time, and only the newest waits; messages pass them by',
+  'snapshot chunks are sent one at a time, keep only the newest queued, and delay no messages',
   async (t) => {
     const { transport, sent, pieces } = openAlone()
     const piece = (offset: number): Message => ({
@@ -175,7 +175,7 @@ function append(prevIndex: number, prevTerm: number, count: number): Message {
   }
 }
 
-t.test('appends of one turn that follow upon each other leave as one', async (t) => {
+t.test('consecutive appends in one event loop iteration are sent as one message', async (t) => {
   const { transport, messages, timers } = openAlone()
   const to = nodeIdOf(2)
   // The empty append probes whether the logs match. The last append repeats an entry.
@@ -198,7 +198,7 @@ t.test('appends of one turn that follow upon each other leave as one', async (t)
 })
 
 t.test(
-  'behind an unanswered append others wait, for the answer or 2 ms, and leave as one',
+  'appends wait for the previous response, or for 2 ms, and are then sent as one message',
   async (t) => {
     const { transport, messages, timers } = openAlone()
     const to = nodeIdOf(2)
@@ -219,23 +219,23 @@ t.test(
     for (let index = 5; index < 9; index++) await send(append(index - 1, 3, 1))
     t.same(sent(), [{ commit: 4, indexes: [5] }])
     await send({ ...header, term: 3, type: 'commit', commit: 8 })
-    t.same(sent(), [], 'it leaves with what waits')
+    t.same(sent(), [], 'the commit index joins the pending batch')
     await receive({ ...header, term: 3, type: 'appendReply', match: 4 })
-    t.same(sent(), [], 'an old answer')
+    t.same(sent(), [], 'an outdated response does not release the batch')
     await receive({ ...header, term: 3, type: 'appendReply', match: 5 })
     t.same(sent(), [{ commit: 8, indexes: [6, 7, 8] }])
     t.equal(timers.size, 0)
     await send(append(8, 3, 1))
     t.same(sent(), [])
     for (const call of timers) call()
-    t.same(sent(), [{ commit: 8, indexes: [9] }], 'an answer that is lost is not waited for')
+    t.same(sent(), [{ commit: 8, indexes: [9] }], 'the batch is sent if the response is lost')
     await receive({ ...header, term: 3, type: 'appendReply', match: 9 })
     await send({ ...header, term: 3, type: 'commit', commit: 9 })
-    t.same(sent(), ['commit'], 'with nothing that waits it goes by itself')
+    t.same(sent(), ['commit'], 'without a pending batch, the commit index is sent separately')
   },
 )
 
-t.test('an agent that does not know what the log holds is sent nothing of it', async (t) => {
+t.test("an agent that does not support the log's state level is sent no entries", async (t) => {
   const to = nodeIdOf(2)
   const peerWith = (...features: readonly string[]): MemberPeer => {
     const agreement = { features: new Set(features), peer: { agentVersion: '0.1.0' } }
@@ -243,7 +243,7 @@ t.test('an agent that does not know what the log holds is sent nothing of it', a
   }
   for (const { name, level, peer, sent, isReceived } of [
     {
-      name: 'released first',
+      name: 'first release',
       level: 1,
       peer: peerWith(),
       sent: ['append', 'append'],
@@ -252,13 +252,13 @@ t.test('an agent that does not know what the log holds is sent nothing of it', a
     { name: 'not connected', level: 2, peer: undefined, sent: ['append'], isReceived: true },
     { name: 'older', level: 2, peer: peerWith('echo'), sent: [], isReceived: false },
     {
-      name: 'as new',
+      name: 'same level',
       level: 2,
       peer: peerWith('state-2'),
       sent: ['append', 'append'],
       isReceived: true,
     },
-    { name: 'older than that', level: 3, peer: peerWith('state-2'), sent: [], isReceived: false },
+    { name: 'one level behind', level: 3, peer: peerWith('state-2'), sent: [], isReceived: false },
   ]) {
     const { transport, messages, received, timers } = openAlone({
       level,
@@ -278,13 +278,13 @@ t.test('an agent that does not know what the log holds is sent nothing of it', a
     else
       t.throws(receive, {
         code: 'permission-denied',
-        message: /agent 0\.1\.0 of node .* upgrade it/,
+        message: /agent 0\.1\.0 on node .* upgrade it/,
       })
     t.equal(received.length, isReceived ? 1 : 0, name)
   }
 })
 
-t.test('entries go as bytes only to an agent that reads them so', async (t) => {
+t.test('entries are sent as bytes only to an agent that supports that encoding', async (t) => {
   for (const [features, isBytes] of [
     [[], false],
     [[entryBytesFeature], true],

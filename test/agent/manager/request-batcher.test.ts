@@ -31,15 +31,15 @@ function play(turns: readonly (readonly string[])[], turnMs = 0.1): readonly str
   return handed
 }
 
-t.test('who comes alone goes at the end of the same turn', async (t) => {
+t.test('a single request is passed on at the end of the same iteration', async (t) => {
   t.same(play([['a'], [], ['b'], ['c']]), ['0: a', '2: b', '3: c'])
 })
 
-t.test('as long as each turn brings more, they wait for each other', async (t) => {
+t.test('requests are collected as long as each iteration brings more', async (t) => {
   t.same(play([['a', 'b'], ['c'], ['d', 'e'], [], ['f']]), ['3: a b c d e', '5: f'])
 })
 
-t.test('the first waits for 2 ms at most', async (t) => {
+t.test('the first request of a batch waits at most 2 ms', async (t) => {
   const busy = Array.from({ length: 6 }, (_, turn) => [`${turn}a`, `${turn}b`])
   t.same(play(busy, 1), ['2: 0a 0b 1a 1b 2a 2b', '5: 3a 3b 4a 4b 5a 5b'])
 })

@@ -34,55 +34,72 @@ function open() {
       freshUnlockKey: new Uint8Array(32),
       isUnlockKeyRotated: false,
     })
-    t.equal(behind.machine.view.cluster()?.joinSecrets.worker, 'w', 'it lags behind')
+    t.equal(
+      behind.machine.view.cluster()?.joinSecrets.worker,
+      'w',
+      'the manager still has the old token',
+    )
   }
   return { tokens: createTokenCheck(() => client, clock), clock, leader, rotate }
 }
 
-t.test('a token counts as the cluster has it, however far this manager is behind', async (t) => {
+t.test('a manager that lags behind checks tokens against the current cluster state', async (t) => {
   const { tokens, rotate } = open()
   rotate()
-  await t.rejects(tokens.atHandshake('w'), { code: 'invalid-argument' }, 'it was good before')
+  await t.rejects(
+    tokens.atHandshake('w'),
+    { code: 'invalid-argument' },
+    'the old token is rejected',
+  )
   t.equal(await tokens.atHandshake('new'), 'worker')
   t.equal(await tokens.atHandshake('m'), 'manager')
 })
 
-t.test('while many join, a rotated token passes the handshake at most', async (t) => {
-  const { tokens, rotate } = open()
-  await tokens.atHandshake('w')
-  rotate()
-  t.equal(await tokens.atHandshake('w'), 'worker')
-  await t.rejects(tokens.atRequest('w'), { code: 'invalid-argument' })
-})
+t.test(
+  'while many nodes join, a rotated token may pass the handshake but not the request',
+  async (t) => {
+    const { tokens, rotate } = open()
+    await tokens.atHandshake('w')
+    rotate()
+    t.equal(await tokens.atHandshake('w'), 'worker')
+    await t.rejects(tokens.atRequest('w'), { code: 'invalid-argument' })
+  },
+)
 
-t.test('while many join, a new token is not called wrong', async (t) => {
+t.test('while many nodes join, a new token is accepted', async (t) => {
   const { tokens, rotate } = open()
   await tokens.atHandshake('w')
   rotate()
   t.equal(await tokens.atHandshake('new'), 'worker')
 })
 
-t.test('the first asks at once; those after it share a read that begins after them', async (t) => {
-  const { tokens, clock, leader } = open()
-  await tokens.atHandshake('w')
-  await tokens.atRequest('w')
-  t.equal(leader.reads, 2)
-  for (let count = 0; count < 100; count++) await tokens.atHandshake('w')
-  const roles = Array.from({ length: 100 }, () => tokens.atRequest('w'))
-  t.equal(leader.reads, 2)
-  clock.advance(20)
-  t.same(new Set(await Promise.all(roles)), new Set(['worker']))
-  t.equal(leader.reads, 3)
-})
+t.test(
+  'the first check reads immediately, and later checks share a read that starts after them',
+  async (t) => {
+    const { tokens, clock, leader } = open()
+    await tokens.atHandshake('w')
+    await tokens.atRequest('w')
+    t.equal(leader.reads, 2)
+    for (let count = 0; count < 100; count++) await tokens.atHandshake('w')
+    const roles = Array.from({ length: 100 }, () => tokens.atRequest('w'))
+    t.equal(leader.reads, 2)
+    clock.advance(20)
+    t.same(new Set(await Promise.all(roles)), new Set(['worker']))
+    t.equal(leader.reads, 3)
+  },
+)
 
-t.test('without a leader no token is called wrong, and soon none right', async (t) => {
-  const { tokens, clock, leader } = open()
-  await tokens.atHandshake('w')
-  leader.isThere = false
-  await t.rejects(tokens.atHandshake('x'), { code: 'no-leader' })
-  await t.rejects(tokens.atRequest('w'), { code: 'no-leader' })
-  clock.advance(200)
-  await t.rejects(tokens.atHandshake('w'), { code: 'no-leader' })
-  const ofWorker = createTokenCheck(() => undefined, clock)
-  await t.rejects(ofWorker.atHandshake('w'), { code: 'unavailable' })
-})
+t.test(
+  'without a leader, no token is rejected as invalid, and soon none is accepted',
+  async (t) => {
+    const { tokens, clock, leader } = open()
+    await tokens.atHandshake('w')
+    leader.isThere = false
+    await t.rejects(tokens.atHandshake('x'), { code: 'no-leader' })
+    await t.rejects(tokens.atRequest('w'), { code: 'no-leader' })
+    clock.advance(200)
+    await t.rejects(tokens.atHandshake('w'), { code: 'no-leader' })
+    const ofWorker = createTokenCheck(() => undefined, clock)
+    await t.rejects(ofWorker.atHandshake('w'), { code: 'unavailable' })
+  },
+)

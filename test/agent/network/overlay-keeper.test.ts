@@ -171,7 +171,7 @@ async function settled(): Promise<void> {
   for (let turn = 0; turn < 50; turn++) await Promise.resolve()
 }
 
-t.test('a network is made before a container is, and knows those of other nodes', async (t) => {
+t.test('a network is created with its remote endpoints before a container uses it', async (t) => {
   const { keeper, done } = openWorld()
   keeper.setState(stateOf(endpoint(5, own), endpoint(6, other)))
   await keeper.ready([id], signal)
@@ -195,10 +195,10 @@ t.test('a change sends only what has changed', async (t) => {
   done.length = 0
   keeper.setState(stateOf(endpoint(5, own), { ...endpoint(7, other), isServing: false }))
   await settled()
-  t.strictSame(done, [], 'who serves is no matter of places')
+  t.strictSame(done, [], 'a change of serving status does not touch the kernel or the data plane')
 })
 
-t.test('an endpoint that cannot be costs the network nothing else', async (t) => {
+t.test('an invalid endpoint does not affect the rest of the network', async (t) => {
   const { keeper, done } = openWorld()
   const fit = endpoint(6, other)
   const unfit = ['zz', '01:00:5e:00:00:01', ''].map((mac, at) => ({
@@ -211,7 +211,7 @@ t.test('an endpoint that cannot be costs the network nothing else', async (t) =>
   t.strictSame(done.slice(2, 4), ['remotes task6', 'plane all 02:42:0a:00:01:06 gone '])
 })
 
-t.test('links that somebody has removed are made anew', async (t) => {
+t.test('links that another program has removed are recreated', async (t) => {
   const world = openWorld()
   const { keeper, done } = world
   keeper.setState(stateOf(endpoint(6, other)))
@@ -226,19 +226,22 @@ t.test('links that somebody has removed are made anew', async (t) => {
   ])
 })
 
-t.test('links that are gone again at once are a fault, and no end of tries', async (t) => {
-  const world = openWorld()
-  const remotes = systemError('set neighbors', 19)
-  Object.defineProperty(world, 'failure', { get: () => ({ remotes }), set: () => undefined })
-  world.keeper.setState(stateOf(endpoint(6, other)))
-  await settled()
-  t.equal(world.done.filter((each) => each === 'create').length, 2)
-  await t.rejects(world.keeper.ready([id], signal), {
-    message: /network uber-net: .*no such device/,
-  })
-})
+t.test(
+  'links that disappear again immediately cause an error instead of endless retries',
+  async (t) => {
+    const world = openWorld()
+    const remotes = systemError('set neighbors', 19)
+    Object.defineProperty(world, 'failure', { get: () => ({ remotes }), set: () => undefined })
+    world.keeper.setState(stateOf(endpoint(6, other)))
+    await settled()
+    t.equal(world.done.filter((each) => each === 'create').length, 2)
+    await t.rejects(world.keeper.ready([id], signal), {
+      message: /network uber-net: .*no such device/,
+    })
+  },
+)
 
-t.test('a network that nobody wants goes, once the engine lets it', async (t) => {
+t.test('an unused network is removed once the engine allows it', async (t) => {
   const world = openWorld()
   const { keeper, done, fire } = world
   keeper.setState(stateOf(endpoint(5, own)))
@@ -246,7 +249,7 @@ t.test('a network that nobody wants goes, once the engine lets it', async (t) =>
   done.length = 0
   keeper.setState(emptyOverlay)
   await settled()
-  t.strictSame(done, [], 'it may be wanted again at once')
+  t.strictSame(done, [], 'the network is kept briefly in case it is needed again')
   world.failure = { remove: new CodedError('conflict', 'has active endpoints') }
   fire()
   await settled()
@@ -257,7 +260,7 @@ t.test('a network that nobody wants goes, once the engine lets it', async (t) =>
   t.strictSame(done.slice(1), ['engine -', 'plane - 4097', 'links removed', 'others than '])
 })
 
-t.test('a network that was made anew keeps the number that the old one had', async (t) => {
+t.test('removing an old network does not remove a new network with the same VNI', async (t) => {
   const { keeper, done, fire } = openWorld()
   keeper.setState(stateOf(endpoint(2, own)))
   await keeper.ready([id], signal)
@@ -268,11 +271,11 @@ t.test('a network that was made anew keeps the number that the old one had', asy
   done.length = 0
   fire()
   await settled()
-  t.ok(done.includes('links removed'), 'the old one is gone')
-  t.notOk(done.includes('plane - 4097'), 'frames of the new one go on')
+  t.ok(done.includes('links removed'), 'the old network is removed')
+  t.notOk(done.includes('plane - 4097'), 'the new network stays in the data plane')
 })
 
-t.test('a network that is wanted again while it goes is made anew', async (t) => {
+t.test('a network that is needed again during its removal is recreated', async (t) => {
   const world = openWorld()
   const { keeper, done, fire } = world
   keeper.setState(stateOf(endpoint(5, own)))
@@ -291,7 +294,7 @@ t.test('a network that is wanted again while it goes is made anew', async (t) =>
   t.match(done.join(), /links removed.*create.*engine \+/)
 })
 
-t.test('what happens on other networks does not put off its end', async (t) => {
+t.test('further state changes do not postpone the removal of a network', async (t) => {
   const world = openWorld()
   const { keeper } = world
   keeper.setState(stateOf(endpoint(5, own)))
@@ -300,7 +303,7 @@ t.test('what happens on other networks does not put off its end', async (t) => {
   t.equal(world.timers, 1)
 })
 
-t.test('a network that goes while it is made, and cannot be, holds up nothing', async (t) => {
+t.test('a network that is removed while its creation fails causes no deadlock', async (t) => {
   const world = openWorld()
   const { keeper } = world
   keeper.setState(stateOf(endpoint(5, own)))
@@ -312,44 +315,47 @@ t.test('a network that goes while it is made, and cannot be, holds up nothing', 
   t.ok(world.done.includes('links removed'))
 })
 
+t.test('a network error is the reason for rejecting tasks until it is fixed', async (t) => {
+  const world = openWorld()
+  const { keeper } = world
+  world.failure = { create: new Error('no TAP device') }
+  keeper.setState(stateOf(endpoint(5, own)))
+  const expected = { code: 'failed-precondition', message: 'network uber-net: no TAP device' }
+  await t.rejects(keeper.ready([id], signal), expected)
+  world.failure = {}
+  await keeper.ready([id], signal)
+  await t.rejects(keeper.ready([asId<NetworkId>('unknown')], signal), {
+    code: 'failed-precondition',
+  })
+})
+
 t.test(
-  'what is wrong is the reason for which a task is rejected, until it is mended',
+  'a failure to open the data plane is reported as the reason for rejecting tasks',
   async (t) => {
     const world = openWorld()
-    const { keeper } = world
-    world.failure = { create: new Error('no TAP device') }
-    keeper.setState(stateOf(endpoint(5, own)))
-    const expected = { code: 'failed-precondition', message: 'network uber-net: no TAP device' }
-    await t.rejects(keeper.ready([id], signal), expected)
-    world.failure = {}
-    await keeper.ready([id], signal)
-    await t.rejects(keeper.ready([asId<NetworkId>('unknown')], signal), {
-      code: 'failed-precondition',
-    })
+    world.failure = { plane: new Error('port 2377 is taken') }
+    world.keeper.setState(stateOf(endpoint(5, own)))
+    const expected = { message: 'network uber-net: port 2377 is taken' }
+    await t.rejects(world.keeper.ready([id], signal), expected)
   },
 )
 
-t.test('a data plane that does not open is the reason too', async (t) => {
-  const world = openWorld()
-  world.failure = { plane: new Error('port 2377 is taken') }
-  world.keeper.setState(stateOf(endpoint(5, own)))
-  const expected = { message: 'network uber-net: port 2377 is taken' }
-  await t.rejects(world.keeper.ready([id], signal), expected)
-})
+t.test(
+  "DNS is served in the container's namespace, without the gateway as an upstream resolver",
+  async (t) => {
+    const { keeper, done } = openWorld()
+    keeper.setState(stateOf(endpoint(5, own)))
+    await settled()
+    done.length = 0
+    const place = { id: 'task5', pid: 42, networks: [id] }
+    keeper.started({ ...place, resolvers: ['10.0.1.1', '9.9.9.9'] })
+    keeper.started({ ...place, pid: 0, resolvers: [] })
+    keeper.ended('task5')
+    t.strictSame(done, ['attach task5 /proc/42/ns/net 9.9.9.9', 'detach task5'])
+  },
+)
 
-t.test('names are served in the namespace; the gateway is no resolver of the user', async (t) => {
-  const { keeper, done } = openWorld()
-  keeper.setState(stateOf(endpoint(5, own)))
-  await settled()
-  done.length = 0
-  const place = { id: 'task5', pid: 42, networks: [id] }
-  keeper.started({ ...place, resolvers: ['10.0.1.1', '9.9.9.9'] })
-  keeper.started({ ...place, pid: 0, resolvers: [] })
-  keeper.ended('task5')
-  t.strictSame(done, ['attach task5 /proc/42/ns/net 9.9.9.9', 'detach task5'])
-})
-
-t.test('closing leaves all as it stands', async (t) => {
+t.test('closing the keeper leaves all networks in place', async (t) => {
   const { keeper, done } = openWorld()
   keeper.setState(stateOf(endpoint(5, own)))
   await keeper.ready([id], signal)
@@ -358,12 +364,15 @@ t.test('closing leaves all as it stands', async (t) => {
   t.strictSame(done, ['plane closed', 'links closed'])
 })
 
-t.test('a network that comes in whatever moment is made before a container is', async (t) => {
-  for (let turns = 0; turns < 20; turns++) {
-    const { keeper } = openWorld()
-    keeper.setState(emptyOverlay)
-    for (let turn = 0; turn < turns; turn++) await Promise.resolve()
-    keeper.setState(stateOf(endpoint(5, own)))
-    await t.resolves(keeper.ready([id], signal), `${turns} turns after the state before`)
-  }
-})
+t.test(
+  'a network is created before its container, regardless of when the state arrives',
+  async (t) => {
+    for (let turns = 0; turns < 20; turns++) {
+      const { keeper } = openWorld()
+      keeper.setState(emptyOverlay)
+      for (let turn = 0; turn < turns; turn++) await Promise.resolve()
+      keeper.setState(stateOf(endpoint(5, own)))
+      await t.resolves(keeper.ready([id], signal), `${turns} microtasks after the previous state`)
+    }
+  },
+)

@@ -109,7 +109,7 @@ function containerAt(address: string, name: string): StandaloneContainer {
   return { id: 'c1', name, pid: 0, resolvers: [], endpoints: [endpoint] }
 }
 
-t.test('an address is given back when the container that had it is gone', async (t) => {
+t.test('an address is released when its container is removed', async (t) => {
   const { containers, engine, given } = makeMachine(t)
   const place = await containers.attach({ ...request, network: 'shop' })
   t.same(place?.addresses, ['10.0.1.2'])
@@ -118,12 +118,12 @@ t.test('an address is given back when the container that had it is gone', async 
   await waitFor({ what: 'its MAC', timeoutMs: 5_000 }, async () =>
     [...given.values()].some(({ mac }) => mac !== noMac),
   )
-  t.equal(given.size, 1, 'a container that does not run keeps it')
+  t.equal(given.size, 1, 'a stopped container keeps its address')
   engine.clear()
   await waitFor({ what: 'the address', timeoutMs: 5_000 }, async () => given.size === 0)
 })
 
-t.test('a container that the engine has refused leaves no address behind', async (t) => {
+t.test('an address is released if the engine rejects the container', async (t) => {
   const { containers, given } = makeMachine(t)
   const place = await containers.attach({ ...request, network: 'shop' })
   t.equal(given.size, 1)
@@ -131,7 +131,7 @@ t.test('a container that the engine has refused leaves no address behind', async
   t.equal(given.size, 0)
 })
 
-t.test("a network of the engine's own, or of nobody, is none of the cluster's", async (t) => {
+t.test('a local or unknown network gets no cluster address', async (t) => {
   const { containers, given } = makeMachine(t)
   t.equal(await containers.attach({ ...request, network: 'bridge' }), undefined)
   t.equal(await containers.attach({ ...request, network: 'nowhere' }), undefined)

@@ -48,7 +48,7 @@ async function twoNodes(t: Test, onStream: (stream: MuxStream) => void): Promise
   return mux
 }
 
-t.test('an answer after the asker has ended its side comes whole', async (t) => {
+t.test('a response arrives completely after the client has half-closed', async (t) => {
   const answer = 'honey'.repeat(30_000)
   const mux = await twoNodes(t, (stream) => {
     const duplex = asDuplex(stream, nothing)
@@ -59,10 +59,10 @@ t.test('an answer after the asker has ended its side comes whole', async (t) => 
   t.ok((await text(asker)) === answer)
 })
 
-t.test('a client is an address that somebody can have come from', async (t) => {
+t.test('only addresses that a real client can have are accepted', async (t) => {
   t.same(readClient('203.0.113.7', 51_234), { address: '203.0.113.7', port: 51_234 })
   t.same(readClient('fe80::1%eth0', 7), { address: 'fe80::1', port: 7 })
-  t.ok(readClient('127.0.0.1', 7), 'from that node itself')
+  t.ok(readClient('127.0.0.1', 7), 'a client may be on the node itself')
   for (const address of ['0.0.0.0', '::', '224.0.0.1', '255.255.255.255', 'ff02::1', 'eth0', '']) {
     t.equal(readClient(address, 7), undefined, address)
   }
@@ -72,7 +72,7 @@ t.test('a client is an address that somebody can have come from', async (t) => {
   }
 })
 
-t.test('a client of a task that is gone is refused, and nothing else happens', async (t) => {
+t.test('a client of a task that no longer exists is rejected without side effects', async (t) => {
   const gone = new CodedError('unavailable', 'task a takes no connections on port 53 here')
   const refuse = (): never => {
     throw gone
@@ -96,7 +96,11 @@ t.test('a client of a task that is gone is refused, and nothing else happens', a
   await t.rejects(dialer.connect(to, { client, timeoutMs: 1_000 }), { message: gone.message })
   await new Promise<void>((resolve) => {
     dialer
-      .datagrams(to, { client, onMessage: () => t.fail('nobody is there'), onFailed: resolve })
+      .datagrams(to, {
+        client,
+        onMessage: () => t.fail('no task can have replied'),
+        onFailed: resolve,
+      })
       .send(Buffer.from('question'))
   })
   t.same(

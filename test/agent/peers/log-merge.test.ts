@@ -50,7 +50,7 @@ t.test('the lines of several tasks come in order of time', async (t) => {
   ])
 })
 
-t.test('many logs of different lengths are one in order', async (t) => {
+t.test('many logs of different lengths are merged in order', async (t) => {
   const logs = Object.fromEntries(
     Array.from({ length: 40 }, (_, log) => [
       `log${log}`,
@@ -62,7 +62,7 @@ t.test('many logs of different lengths are one in order', async (t) => {
   t.same(seen, seen.toSorted())
 })
 
-t.test('one task that writes backwards does not hold up the others', async (t) => {
+t.test('a task whose timestamps go backwards does not hold up the others', async (t) => {
   const seen = await times({
     a: ['2026-01-01T00:00:05Z', '2026-01-01T00:00:01Z'],
     b: ['2026-01-01T00:00:06Z'],
@@ -71,7 +71,7 @@ t.test('one task that writes backwards does not hold up the others', async (t) =
   t.equal(seen.at(-1), 'b@2026-01-01T00:00:06Z')
 })
 
-t.test('a silent log is asked once, however much the others say', async (t) => {
+t.test('a quiet log is read only once, however many lines the others produce', async (t) => {
   let asked = 0
   const silent = Promise.withResolvers<IteratorResult<readonly TaskLog[]>>()
   const iterator = {
@@ -95,12 +95,12 @@ t.test('a silent log is asked once, however much the others say', async (t) => {
   t.same([asked, lines], [1, 100])
 })
 
-t.test('following passes on what comes and ends when all have ended', async (t) => {
+t.test('following passes on all lines and finishes when all logs have finished', async (t) => {
   const seen = await times({ a: ['1', '2'], b: ['3'] }, { ...all, follow: true })
   t.same(seen.sort(), ['a@1', 'a@2', 'b@3'])
 })
 
-t.test('the newest lines are held back until the end, unless they are too many', async (t) => {
+t.test('only the newest lines are returned, unless they exceed the memory limit', async (t) => {
   const linesOf = async (lengths: readonly number[], count: number): Promise<number[]> => {
     const lines = lengths.map((length, at): readonly TaskLog[] => [
       {
@@ -127,5 +127,9 @@ t.test('the newest lines are held back until the end, unless they are too many',
   t.same(await linesOf([], 3), [])
   const long = Array.from({ length: 10 }, () => 6 * 2 ** 20)
   t.same(await linesOf(long, 2), [8, 9])
-  t.same(await linesOf(long, 5), [0, 1, 2, 3, 4, 5, 6, 7, 8, 9], 'more than asked for')
+  t.same(
+    await linesOf(long, 5),
+    [0, 1, 2, 3, 4, 5, 6, 7, 8, 9],
+    'more lines than requested are returned',
+  )
 })

@@ -83,55 +83,58 @@ const serve = ({ handlers }: NodeImages): Handle => {
   return async (peer, stream) => await row?.handle(peer, stream)
 }
 
-t.test('who has the image and does not send it is given up, and asked last', async (t) => {
-  const holder = makeNode(good, {
-    images: {
-      open: async () =>
-        (async function* () {
-          yield Buffer.from('layers')
-        })(),
-    },
-  })
-  const clock = manualClock()
-  const asked: NodeId[] = []
-  let isHeld = false
-  const others = new Map<NodeId, Handle>([
-    [
-      bad,
-      async (_peer, stream) => {
-        asked.push(bad)
-        await stream.write(Uint8Array.of(1))
-        isHeld = true
+t.test(
+  'a node that offers an image but does not send it is abandoned and asked last',
+  async (t) => {
+    const holder = makeNode(good, {
+      images: {
+        open: async () =>
+          (async function* () {
+            yield Buffer.from('layers')
+          })(),
       },
-    ],
-    [
-      good,
-      async (peer, stream) => {
-        // Let the bad node respond first.
-        await waitFor({ what: 'a quick answer', timeoutMs: 5_000 }, () => isHeld)
-        asked.push(good)
-        await serve(holder)(peer, stream)
+    })
+    const clock = manualClock()
+    const asked: NodeId[] = []
+    let isHeld = false
+    const others = new Map<NodeId, Handle>([
+      [
+        bad,
+        async (_peer, stream) => {
+          asked.push(bad)
+          await stream.write(Uint8Array.of(1))
+          isHeld = true
+        },
+      ],
+      [
+        good,
+        async (peer, stream) => {
+          // Let the bad node respond first.
+          await waitFor({ what: 'a quick answer', timeoutMs: 5_000 }, () => isHeld)
+          asked.push(good)
+          await serve(holder)(peer, stream)
+        },
+      ],
+    ])
+    let taken = 0
+    const node = makeNode(asker, {
+      others,
+      clock,
+      images: {
+        take: async (archive) => {
+          for await (const bytes of archive) taken += bytes.length
+        },
       },
-    ],
-  ])
-  let taken = 0
-  const node = makeNode(asker, {
-    others,
-    clock,
-    images: {
-      take: async (archive) => {
-        for await (const bytes of archive) taken += bytes.length
-      },
-    },
-  })
-  const turning = setInterval(() => clock.advance(1_000), 1)
-  t.teardown(() => clearInterval(turning))
-  t.ok(await node.bring(image, signal))
-  t.ok(taken > 0)
-  t.equal(asked.filter((id) => id === bad).length, 1)
-})
+    })
+    const turning = setInterval(() => clock.advance(1_000), 1)
+    t.teardown(() => clearInterval(turning))
+    t.ok(await node.bring(image, signal))
+    t.ok(taken > 0)
+    t.equal(asked.filter((id) => id === bad).length, 1)
+  },
+)
 
-t.test('one that does not read takes one place, not all', async (t) => {
+t.test('a worker that stops reading occupies only one transfer slot', async (t) => {
   const endless = async function* (): AsyncGenerator<Uint8Array> {
     for (;;) yield crypto.getRandomValues(new Uint8Array(65_536))
   }

@@ -38,7 +38,7 @@ function makeWorker(number: number, send: (stream: MuxStream) => Promise<void>):
   return node
 }
 
-t.test("a node's answer is its own tasks' lines, and comes to an end", async (t) => {
+t.test("only a node's own lines are accepted, and a stalled node times out", async (t) => {
   const clock = manualClock()
   const manager = makeMemoryNode(9, 'manager')
   const logs = createNodeLogs({
@@ -82,11 +82,11 @@ t.test("a node's answer is its own tasks' lines, and comes to an end", async (t)
   t.teardown(() => clearInterval(turning))
   await reading
   t.same(seen.sort(), [`${badId} hm`, `${goodId} hello`])
-  t.same(missed, [`${badId}: node ${badId} has sent nothing more of its logs for 15 s`])
+  t.same(missed, [`${badId}: node ${badId} has not sent any more logs for 15 seconds`])
 })
 
 t.test(
-  'a manager without a connection to the node reads its logs by the one that has it',
+  "a manager reads a node's logs through another manager if it has no connection itself",
   async (t) => {
     const nodes = (['manager', 'manager', 'worker'] as const).map((role, at) => {
       const node = makeMemoryNode(at + 1, role)
@@ -130,7 +130,7 @@ t.test(
   },
 )
 
-t.test('the newest lines of all tasks are followed without a gap, and none twice', async (t) => {
+t.test('following the newest lines of all tasks neither skips nor repeats a line', async (t) => {
   const node = makeMemoryNode(1, 'manager')
   const second = (at: number): string => `2026-01-01T00:00:0${at}.000000001Z`
   const written: Record<string, number[]> = { quiet: [1], loud: [2, 3, 4], new: [] }

@@ -60,20 +60,23 @@ async function say(from: StreamNode | undefined, to: StreamNode | undefined, kin
   return Buffer.concat(bytes).toString()
 }
 
-t.test('a node that only dials out is reached by the manager that it has called', async (t) => {
-  const [one, two, three, four] = await makeCluster(t)
-  t.equal(await say(two, three, echo), 'hello', 'directly')
-  t.equal(await say(one, three, echo), 'hello', 'by one manager')
-  t.equal(await say(four, three, echo), 'hello', 'by two')
-})
+t.test(
+  'a node that only dials out is reached through the manager that it is connected to',
+  async (t) => {
+    const [one, two, three, four] = await makeCluster(t)
+    t.equal(await say(two, three, echo), 'hello', 'directly')
+    t.equal(await say(one, three, echo), 'hello', 'through one manager')
+    t.equal(await say(four, three, echo), 'hello', 'through two managers')
+  },
+)
 
-t.test('a manager relays for a worker only what that worker might open itself', async (t) => {
+t.test('a manager relays for a worker only the streams that a worker may open', async (t) => {
   const [one, , three, four] = await makeCluster(t)
   t.equal(await say(one, three, onlyManagers), 'hello')
   await t.rejects(say(four, three, onlyManagers), { code: 'permission-denied' })
 })
 
-t.test('a node that no manager is connected with is unavailable', async (t) => {
+t.test('a node that is not connected to any manager is unavailable', async (t) => {
   const [one, , , four] = await makeCluster(t)
   const lost = { ...makeMemoryNode(9, 'worker') } as StreamNode
   await t.rejects(say(one, lost, echo), { code: 'unavailable' })

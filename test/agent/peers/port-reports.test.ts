@@ -12,30 +12,36 @@ function reportOf(serviceName: string, port: number): PortReport {
   return { serviceName, port, protocol: 'tcp', state: 'listening', totals, backends: [] }
 }
 
-t.test('each node reports its own, and one that is silent is named', async (t) => {
-  const clock = manualClock()
-  const nodes = (['manager', 'worker', 'worker'] as const).map((role, at) => {
-    const node = makeMemoryNode(at + 1, role)
-    const reports = createPortReports({
-      ownId: node.id,
-      clock,
-      own: () => [reportOf('web', 8000 + at), reportOf('other', 9000)],
-      streams: {
-        open: (id, { kind, header, signal }) => node.peers.openStream(id, kind, header, { signal }),
-      },
+t.test(
+  'each node reports its own ports, and a node that does not respond is reported as missed',
+  async (t) => {
+    const clock = manualClock()
+    const nodes = (['manager', 'worker', 'worker'] as const).map((role, at) => {
+      const node = makeMemoryNode(at + 1, role)
+      const reports = createPortReports({
+        ownId: node.id,
+        clock,
+        own: () => [reportOf('web', 8000 + at), reportOf('other', 9000)],
+        streams: {
+          open: (id, { kind, header, signal }) =>
+            node.peers.openStream(id, kind, header, { signal }),
+        },
+      })
+      Object.assign(node.streams, reports.streams)
+      return { ...node, reports }
     })
-    Object.assign(node.streams, reports.streams)
-    return { ...node, reports }
-  })
-  const [manager, worker, silent] = nodes
-  if (manager === undefined || worker === undefined || silent === undefined) return
-  silent.streams[portReportKind] = { from: ['manager'], handle: async () => undefined }
-  for (const node of [worker, silent]) await connectNodes(t, node, manager)
-  t.same(await manager.reports.gather('web', [manager.id, worker.id]), [
-    { nodeId: manager.id, reports: [reportOf('web', 8000)] },
-    { nodeId: worker.id, reports: [reportOf('web', 8001)] },
-  ])
-  const passing = setInterval(() => clock.advance(1_000), 1)
-  t.teardown(() => clearInterval(passing))
-  t.match(await manager.reports.gather('web', [silent.id]), [{ nodeId: silent.id, missed: String }])
-})
+    const [manager, worker, silent] = nodes
+    if (manager === undefined || worker === undefined || silent === undefined) return
+    silent.streams[portReportKind] = { from: ['manager'], handle: async () => undefined }
+    for (const node of [worker, silent]) await connectNodes(t, node, manager)
+    t.same(await manager.reports.gather('web', [manager.id, worker.id]), [
+      { nodeId: manager.id, reports: [reportOf('web', 8000)] },
+      { nodeId: worker.id, reports: [reportOf('web', 8001)] },
+    ])
+    const passing = setInterval(() => clock.advance(1_000), 1)
+    t.teardown(() => clearInterval(passing))
+    t.match(await manager.reports.gather('web', [silent.id]), [
+      { nodeId: silent.id, missed: String },
+    ])
+  },
+)

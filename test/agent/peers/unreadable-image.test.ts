@@ -13,28 +13,31 @@ async function* broken(): AsyncIterable<Uint8Array> {
   throw gone
 }
 
-t.test('an image that vanishes while it is asked for or sent is unavailable', async (t) => {
-  const opened = [async () => broken(), () => Promise.reject(gone)]
-  for (const open of opened) {
-    const { handlers } = createNodeImages({
-      ownId: asId<NodeId>('own'),
-      streams: { open: () => Promise.reject(new Error('nobody is asked')) },
-      members: () => [],
-      images: { layers: () => [], open, take: async () => undefined },
-      clock: { after: () => () => undefined, steadyMs: () => 0 },
-      log: () => undefined,
-      permits: { mayHave: async () => true },
-    })
-    const stream = {
-      header: { image: 'web:1', layers: [] },
-      signal: new AbortController().signal,
-      write: async () => undefined,
-      end: () => undefined,
+t.test(
+  'an image that disappears while it is being opened or sent is reported as unavailable',
+  async (t) => {
+    const opened = [async () => broken(), () => Promise.reject(gone)]
+    for (const open of opened) {
+      const { handlers } = createNodeImages({
+        ownId: asId<NodeId>('own'),
+        streams: { open: () => Promise.reject(new Error('nobody is asked')) },
+        members: () => [],
+        images: { layers: () => [], open, take: async () => undefined },
+        clock: { after: () => () => undefined, steadyMs: () => 0 },
+        log: () => undefined,
+        permits: { mayHave: async () => true },
+      })
+      const stream = {
+        header: { image: 'web:1', layers: [] },
+        signal: new AbortController().signal,
+        write: async () => undefined,
+        end: () => undefined,
+      }
+      const answer = handlers.streams[imageKind]?.handle(
+        {} as MemberPeer,
+        stream as unknown as MuxStream,
+      )
+      await t.rejects(answer ?? Promise.resolve(), { code: 'unavailable', message: /ENOENT/ })
     }
-    const answer = handlers.streams[imageKind]?.handle(
-      {} as MemberPeer,
-      stream as unknown as MuxStream,
-    )
-    await t.rejects(answer ?? Promise.resolve(), { code: 'unavailable', message: /ENOENT/ })
-  }
-})
+  },
+)

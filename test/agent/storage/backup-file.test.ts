@@ -23,12 +23,12 @@ const key = new Uint8Array(32).fill(7)
 const large = { id: 'large', data: new Uint8Array(1_500_000).fill(9) }
 const values = [{ format: 1 }, large, 'last']
 
-t.test('values of all sizes come back', async (t) => {
+t.test('values of all sizes survive a round trip', async (t) => {
   t.same(decodeBackup(key, encodeBackup(key, values)), values)
   t.same(decodeBackup(key, encodeBackup(key, [])), [])
 })
 
-t.test('another key, another file and a damaged one are distinguished', async (t) => {
+t.test('a wrong key is distinguished from an invalid or damaged file', async (t) => {
   const bytes = encodeBackup(key, values)
   t.throws(() => decodeBackup(new Uint8Array(32), bytes), { code: 'bad-request' })
   t.throws(() => decodeBackup(key, Buffer.from('something else')), { code: 'damaged-data' })
@@ -40,7 +40,7 @@ t.test('another key, another file and a damaged one are distinguished', async (t
   t.throws(() => decodeBackup(key, changed), { code: 'damaged-data' })
 })
 
-t.test('where managers lock, a restored one never has its keys open on the disk', async (t) => {
+t.test('with autolock, a restored manager never stores its keys unencrypted', async (t) => {
   const directory = mkdtempSync(`${tmpdir()}/skep-restore-`)
   t.teardown(() => rmSync(directory, { recursive: true, force: true }))
   const place = { disk: realDisk, directory }

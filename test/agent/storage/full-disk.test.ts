@@ -20,14 +20,14 @@ t.teardown(() => rmSync(directory, { recursive: true, maxRetries: 5 }))
  */
 const refuse = (path: string): void => void mkdirSync(`${path}.new`)
 
-t.test('without a file that names the holder of the lock, the lock holds', async (t) => {
+t.test('the lock works even if the lock-holder file cannot be written', async (t) => {
   refuse(join(directory, 'lock-holder'))
   const lock = await lockDirectory(directory)
   await t.rejects(lockDirectory(directory), { code: 'conflict' })
   lock.release()
 })
 
-t.test('without a file that names its user, an image is still in use', async (t) => {
+t.test('an image counts as in use even if its holder file cannot be written', async (t) => {
   const damages = new Damages({ disk, log: () => undefined })
   const index = await ImageIndex.open({ disk, directory, damages, reserveBytes: 9 })
   await addImage({ disk, index, directory, number: 1, content: Buffer.from('a file') })

@@ -40,7 +40,7 @@ function directoryOf(test: Test): string {
   return directory
 }
 
-t.test('an unlock key is read and written in the form that Swarm gives it', async (t) => {
+t.test("an unlock key is parsed and formatted in Swarm's format", async (t) => {
   const text = 'SWMKEY-1-jz+lRoTssQW+fOY4Sk/zSjzpYKdjw2Xvr1eHeiTcgiw'
   t.equal(formatUnlockKey(parseUnlockKey(text)), text)
   t.equal(formatUnlockKey(makeUnlockKey()).length, text.length)
@@ -58,7 +58,7 @@ t.test('an unlock key is read and written in the form that Swarm gives it', asyn
 })
 
 t.test(
-  'a sealed key file opens with its key only, and shows nothing of what it holds',
+  'an encrypted key file opens only with its key and reveals none of its contents',
   async (t) => {
     const place = { disk: realDisk, directory: directoryOf(t) }
     t.same(await loadManagerKeys(place), { type: 'absent' })
@@ -70,7 +70,7 @@ t.test(
     t.equal(statSync(`${place.directory}/manager.key`).mode & 0o777, 0o600)
     t.ok(
       findInDirectory(place.directory, keys.managerKey.privateKey),
-      'plain: the search does find it',
+      'the search finds the key in the unencrypted file',
     )
 
     await saveManagerKeys(place, { keys, unlockKey })
@@ -95,7 +95,7 @@ function findInDirectory(directory: string, secret: Uint8Array): boolean {
 }
 
 t.test(
-  'keys work after they were stored, and old data keys go when they are not needed',
+  'keys work after being saved, and old data keys are dropped when no longer needed',
   async (t) => {
     const place = { disk: realDisk, directory: directoryOf(t) }
     const clusterKey = makeSigningKeys()
@@ -123,7 +123,7 @@ t.test(
   },
 )
 
-t.test('a state file with a flipped bit is refused wherever it is', async (t) => {
+t.test('a state file with a flipped bit at any position is rejected', async (t) => {
   const directory = directoryOf(t)
   const path = `${directory}/file`
   await saveState(realDisk, path, { value: { hello: 'world', bytes: new Uint8Array(3) } })
@@ -139,25 +139,28 @@ t.test('a state file with a flipped bit is refused wherever it is', async (t) =>
   t.same(await loadState(realDisk, `${directory}/none`), { type: 'absent' })
 })
 
-t.test('a state folder belongs to root, and a newer version is refused', async (t) => {
-  const directory = `${directoryOf(t)}/state`
-  mkdirSync(directory, { mode: 0o755 })
-  const open = await openStateDirectory(realDisk, directory)
-  t.equal(statSync(directory).mode & 0o777, 0o700)
-  await saveNodeKeys({ disk: realDisk, directory }, makeNodeKeys(0))
-  writeFileSync(`${directory}/manager.key.new`, 'left by a crash')
-  open.close()
-  const again = await openStateDirectory(realDisk, directory)
-  t.notOk(readdirSync(directory).includes('manager.key.new'))
-  again.close()
-  writeFileSync(`${directory}/version`, `${stateLevel + 1}\n`)
-  await t.rejects(openStateDirectory(realDisk, directory), {
-    code: 'not-supported',
-    message: `state folder ${directory} has version ${stateLevel + 1}, this agent knows versions up to ${stateLevel}: start the newer agent again, or restore a backup made by this one`,
-  })
-})
+t.test(
+  'a state directory is accessible only to its owner, and a newer version is rejected',
+  async (t) => {
+    const directory = `${directoryOf(t)}/state`
+    mkdirSync(directory, { mode: 0o755 })
+    const open = await openStateDirectory(realDisk, directory)
+    t.equal(statSync(directory).mode & 0o777, 0o700)
+    await saveNodeKeys({ disk: realDisk, directory }, makeNodeKeys(0))
+    writeFileSync(`${directory}/manager.key.new`, 'left by a crash')
+    open.close()
+    const again = await openStateDirectory(realDisk, directory)
+    t.notOk(readdirSync(directory).includes('manager.key.new'))
+    again.close()
+    writeFileSync(`${directory}/version`, `${stateLevel + 1}\n`)
+    await t.rejects(openStateDirectory(realDisk, directory), {
+      code: 'not-supported',
+      message: `state directory ${directory} has version ${stateLevel + 1}, but this agent supports versions up to ${stateLevel}; start the newer agent again, or restore a backup that this version created, which loses all later changes`,
+    })
+  },
+)
 
-t.test('a version or a lock that says nothing keeps no agent from starting', async (t) => {
+t.test('a damaged version or lock file does not keep the agent from starting', async (t) => {
   const directory = directoryOf(t)
   const logged: string[] = []
   const log = (level: string, event: string, fields?: object): void =>
@@ -173,7 +176,11 @@ t.test('a version or a lock that says nothing keeps no agent from starting', asy
   const texts = ['', 'x', '-1', '0']
   for (const [at, text] of texts.entries()) {
     writeFileSync(`${directory}/version`, text)
-    t.equal((await open()).length, at + 1, 'it is reported for as long as the file is there')
+    t.equal(
+      (await open()).length,
+      at + 1,
+      'the damage is reported for as long as the renamed file exists',
+    )
     t.equal(readFileSync(`${directory}/version`, 'utf8'), version)
   }
   const aside = readdirSync(directory).filter((name) => name.startsWith('version.damaged'))
@@ -194,7 +201,7 @@ t.test('a version or a lock that says nothing keeps no agent from starting', asy
   held.close()
 })
 
-t.test('a second agent is kept out, and let in when the first is killed', async (t) => {
+t.test('a second agent cannot open the state directory until the first is killed', async (t) => {
   const directory = directoryOf(t)
   const held = await openStateDirectory(realDisk, directory)
   await t.rejects(openStateDirectory(realDisk, directory), { code: 'conflict' }, 'in one process')
@@ -220,7 +227,7 @@ t.test('a second agent is kept out, and let in when the first is killed', async 
   mine.close()
 })
 
-t.test('a log that is behind its start file is refused', async (t) => {
+t.test('a log that is older than its record of starts is detected', async (t) => {
   const directory = directoryOf(t)
   const start = (
     state: { incarnation: number; term: number; commit: number } | undefined,
@@ -243,5 +250,5 @@ t.test('a log that is behind its start file is refused', async (t) => {
   t.match(await start(undefined), { rewound: /incarnation 0/ })
   t.match(await start({ incarnation: 2, term: 3, commit: 9 }), { rewound: undefined })
   rmSync(`${directory}/starts`)
-  t.match(await start({ incarnation: 3, term: 3, commit: 9 }), { rewound: /is gone/ })
+  t.match(await start({ incarnation: 3, term: 3, commit: 9 }), { rewound: /"starts" is missing/ })
 })

@@ -64,62 +64,68 @@ async function valuesIn(storage: RaftStorage, id: string): Promise<unknown[]> {
 
 const values = Array.from({ length: 3_000 }, (_, at) => ({ id: `object-${at}`, size: at }))
 
-t.test('a member begins, takes a snapshot, compacts, and is there again', async (t) => {
-  const directory = directoryOf(t)
-  const storage = await openOn(directory)
-  t.equal(storage.restored, undefined)
-  const epoch = { counter: 1, id: 'e', parent: undefined }
-  await storage.begin(bootstrapState({ membership, epoch }))
-  await storage.save({
-    id: 1,
-    commit: 0,
-    hardState: hardState(2, 1),
-    entries: entriesOf(2, 20, { term: 2 }),
-  })
-  const snapshot = await storage.takeSnapshot(headAt(15), values)
-  await storage.save({ id: 2, commit: 0, compactTo: 12, hardState: hardState(2, 18) })
-  await storage.close()
-  const again = await openOn(directory)
-  t.same(again.restored, {
-    hardState: hardState(2, 18),
-    snapshot,
-    entries: entriesOf(13, 20, { term: 2 }),
-  })
-  t.same(await valuesIn(again, snapshot.id), values)
+t.test(
+  'a member is restored after it has begun, taken a snapshot and compacted its log',
+  async (t) => {
+    const directory = directoryOf(t)
+    const storage = await openOn(directory)
+    t.equal(storage.restored, undefined)
+    const epoch = { counter: 1, id: 'e', parent: undefined }
+    await storage.begin(bootstrapState({ membership, epoch }))
+    await storage.save({
+      id: 1,
+      commit: 0,
+      hardState: hardState(2, 1),
+      entries: entriesOf(2, 20, { term: 2 }),
+    })
+    const snapshot = await storage.takeSnapshot(headAt(15), values)
+    await storage.save({ id: 2, commit: 0, compactTo: 12, hardState: hardState(2, 18) })
+    await storage.close()
+    const again = await openOn(directory)
+    t.same(again.restored, {
+      hardState: hardState(2, 18),
+      snapshot,
+      entries: entriesOf(13, 20, { term: 2 }),
+    })
+    t.same(await valuesIn(again, snapshot.id), values)
 
-  const id = { id: 'm1', address: 'b', epochId: 'f' }
-  const recovered = recoverState(again.restored ?? bootstrapState({ membership, epoch }), id)
-  await again.begin(recovered)
-  await again.close()
-  const third = await openOn(directory)
-  t.same(third.restored, recovered)
-  t.same(await valuesIn(third, snapshot.id), values)
-  await third.close()
-})
+    const id = { id: 'm1', address: 'b', epochId: 'f' }
+    const recovered = recoverState(again.restored ?? bootstrapState({ membership, epoch }), id)
+    await again.begin(recovered)
+    await again.close()
+    const third = await openOn(directory)
+    t.same(third.restored, recovered)
+    t.same(await valuesIn(third, snapshot.id), values)
+    await third.close()
+  },
+)
 
-t.test('a damaged newest snapshot is passed over if the log reaches back behind it', async (t) => {
-  const directory = directoryOf(t)
-  const storage = await openOn(directory)
-  await storage.save({ id: 1, commit: 0, hardState: hardState(1, 30), entries: entriesOf(1, 30) })
-  const older = await storage.takeSnapshot(headAt(10), values.slice(0, 5))
-  await storage.takeSnapshot(headAt(20), values)
-  await storage.save({ id: 2, commit: 0, compactTo: 10 })
-  await storage.close()
-  const name = readdirSync(`${directory}/snapshots`).at(-1)
-  const path = `${directory}/snapshots/${name}`
-  const bytes = readFileSync(path)
-  bytes[1000] = (bytes[1000] ?? 0) ^ 1
-  writeFileSync(path, bytes)
-  const again = await openOn(directory)
-  t.same(again.restored?.snapshot, older)
-  t.equal(again.restored?.entries[0]?.index, 11)
-  await again.save({ id: 3, commit: 0, compactTo: 15 })
-  await again.close()
-  await t.rejects(openOn(directory), {
-    code: 'damaged-data',
-    message: /no good snapshot reaches it/,
-  })
-})
+t.test(
+  'a damaged newest snapshot is skipped if the log reaches back to an older one',
+  async (t) => {
+    const directory = directoryOf(t)
+    const storage = await openOn(directory)
+    await storage.save({ id: 1, commit: 0, hardState: hardState(1, 30), entries: entriesOf(1, 30) })
+    const older = await storage.takeSnapshot(headAt(10), values.slice(0, 5))
+    await storage.takeSnapshot(headAt(20), values)
+    await storage.save({ id: 2, commit: 0, compactTo: 10 })
+    await storage.close()
+    const name = readdirSync(`${directory}/snapshots`).at(-1)
+    const path = `${directory}/snapshots/${name}`
+    const bytes = readFileSync(path)
+    bytes[1000] = (bytes[1000] ?? 0) ^ 1
+    writeFileSync(path, bytes)
+    const again = await openOn(directory)
+    t.same(again.restored?.snapshot, older)
+    t.equal(again.restored?.entries[0]?.index, 11)
+    await again.save({ id: 3, commit: 0, compactTo: 15 })
+    await again.close()
+    await t.rejects(openOn(directory), {
+      code: 'damaged-data',
+      message: /no intact snapshot covers the entries up to it/,
+    })
+  },
+)
 
 /**
  * Returns the operations that deliver a snapshot in chunks, install it, and append two entries
@@ -154,7 +160,7 @@ async function saveAll(to: RaftStorage, operations: readonly StorageOperation[])
 }
 
 t.test(
-  'a snapshot on its way in is installed whole or not at all, whenever the power goes',
+  'an incoming snapshot is installed completely or not at all, whenever the power fails',
   async (t) => {
     const source = await openOn(directoryOf(t))
     await source.save({
@@ -197,7 +203,7 @@ t.test(
   },
 )
 
-t.test('a snapshot waits for entries that wait behind an install', async (t) => {
+t.test('a snapshot waits for entries that are queued behind an install', async (t) => {
   const source = await openOn(directoryOf(t))
   await source.save({ id: 1, commit: 0, hardState: hardState(3, 100), entries: entriesOf(1, 100) })
   const snapshot = await source.takeSnapshot(headAt(90), values)
@@ -218,45 +224,53 @@ t.test('a snapshot waits for entries that wait behind an install', async (t) => 
   await source.close()
 })
 
-t.test('a member that was sent a snapshot starts again when that is replaced', async (t) => {
-  const source = await openOn(directoryOf(t))
-  await source.save({ id: 1, commit: 0, hardState: hardState(3, 100), entries: entriesOf(1, 100) })
-  const snapshot = await source.takeSnapshot(headAt(90), values)
-  const directory = directoryOf(t)
-  const target = await openOn(directory)
-  await saveAll(target, await operationsOf(source, snapshot))
-  const entries = entriesOf(93, 100)
-  await target.save({ id: 90, commit: 100, hardState: hardState(3, 100), entries })
-  await target.close()
-  const names = (): readonly string[] => readdirSync(`${directory}/snapshots`)
-  const [installed = ''] = names()
+t.test(
+  'a member can restart after its installed snapshot has been replaced by newer ones',
+  async (t) => {
+    const source = await openOn(directoryOf(t))
+    await source.save({
+      id: 1,
+      commit: 0,
+      hardState: hardState(3, 100),
+      entries: entriesOf(1, 100),
+    })
+    const snapshot = await source.takeSnapshot(headAt(90), values)
+    const directory = directoryOf(t)
+    const target = await openOn(directory)
+    await saveAll(target, await operationsOf(source, snapshot))
+    const entries = entriesOf(93, 100)
+    await target.save({ id: 90, commit: 100, hardState: hardState(3, 100), entries })
+    await target.close()
+    const names = (): readonly string[] => readdirSync(`${directory}/snapshots`)
+    const [installed = ''] = names()
 
-  const again = await openOn(directory)
-  // Raft keeps thousands of entries before a snapshot, so these snapshots do not compact the log.
-  for (const index of [95, 99]) await again.takeSnapshot(headAt(index), [{ at: index }])
-  await again.close()
-  t.notOk(names().includes(installed))
-  const third = await openOn(directory)
-  t.same([third.restored?.snapshot?.index, third.restored?.entries[0]?.index], [99, 92])
-  await third.close()
+    const again = await openOn(directory)
+    // Raft keeps thousands of entries before a snapshot, so these snapshots do not compact the log.
+    for (const index of [95, 99]) await again.takeSnapshot(headAt(index), [{ at: index }])
+    await again.close()
+    t.notOk(names().includes(installed))
+    const third = await openOn(directory)
+    t.same([third.restored?.snapshot?.index, third.restored?.entries[0]?.index], [99, 92])
+    await third.close()
 
-  // Recreate the state that the first release left: the log starts at 90, but that snapshot is
-  // missing.
-  const left = directoryOf(t)
-  const first = await openOn(left)
-  await saveAll(first, await operationsOf(source, snapshot))
-  await first.save({ id: 90, commit: 100, hardState: hardState(3, 100), entries })
-  await first.close()
-  for (const name of names())
-    copyFileSync(`${directory}/snapshots/${name}`, `${left}/snapshots/${name}`)
-  rmSync(`${left}/snapshots/${installed}`)
-  for (const entry of [91, 92]) {
-    const opened = await openOn(left)
-    t.same([opened.restored?.snapshot?.index, opened.restored?.entries[0]?.index], [99, entry])
-    await opened.close()
-  }
-  await source.close()
-})
+    // Recreate the state that the first release left: the log starts at 90, but that snapshot is
+    // missing.
+    const left = directoryOf(t)
+    const first = await openOn(left)
+    await saveAll(first, await operationsOf(source, snapshot))
+    await first.save({ id: 90, commit: 100, hardState: hardState(3, 100), entries })
+    await first.close()
+    for (const name of names())
+      copyFileSync(`${directory}/snapshots/${name}`, `${left}/snapshots/${name}`)
+    rmSync(`${left}/snapshots/${installed}`)
+    for (const entry of [91, 92]) {
+      const opened = await openOn(left)
+      t.same([opened.restored?.snapshot?.index, opened.restored?.entries[0]?.index], [99, entry])
+      await opened.close()
+    }
+    await source.close()
+  },
+)
 
 /** Flips a bit in the last record of the only segment in use. */
 function damageTail(directory: string): void {
@@ -270,7 +284,7 @@ function damageTail(directory: string): void {
   }
 }
 
-t.test('a log that lost its tail gives way to a snapshot ahead of it', async (t) => {
+t.test('a log that lost its tail is replaced by a snapshot that is ahead of it', async (t) => {
   const directory = directoryOf(t)
   const storage = await openOn(directory)
   await storage.begin(bootstrapState({ membership, epoch: hardState(1).epoch }))
@@ -313,66 +327,77 @@ t.test('a log that lost its tail gives way to a snapshot ahead of it', async (t)
 /** Returns a cluster object with only the fields that the storage reads. */
 const clusterAt = (stateLevel: number): object => ({ kind: 'cluster', id: 'c', stateLevel })
 
-t.test('the state folder is marked before what needs a newer agent is on the disk', async (t) => {
-  const disk = createPowerDisk()
-  const marks: string[] = []
-  const levelOnDisk = async (): Promise<number> => {
-    const levels = { known: 2, mark: async () => undefined }
-    const found = await openOn('/state/raft', disk.cut(numberedRandom(1)), { levels })
-    await found.close()
-    return found.level
-  }
-  const levels = {
-    known: 2,
-    mark: async (level: number) => {
-      marks.push(`marked ${level}, found ${await levelOnDisk()}`)
-    },
-  }
-  const rise = entriesOf(11, 11).map((entry) => ({
-    ...entry,
-    data: { changes: [{ type: 'put', object: clusterAt(2) }] },
-  })) as readonly Entry[]
+t.test(
+  'the state directory is marked before data that needs a newer agent is written',
+  async (t) => {
+    const disk = createPowerDisk()
+    const marks: string[] = []
+    const levelOnDisk = async (): Promise<number> => {
+      const levels = { known: 2, mark: async () => undefined }
+      const found = await openOn('/state/raft', disk.cut(numberedRandom(1)), { levels })
+      await found.close()
+      return found.level
+    }
+    const levels = {
+      known: 2,
+      mark: async (level: number) => {
+        marks.push(`marked ${level}, found ${await levelOnDisk()}`)
+      },
+    }
+    const rise = entriesOf(11, 11).map((entry) => ({
+      ...entry,
+      data: { changes: [{ type: 'put', object: clusterAt(2) }] },
+    })) as readonly Entry[]
 
-  const storage = await openOn('/state/raft', disk, { levels })
-  await storage.save({ id: 1, commit: 0, hardState: hardState(1, 10), entries: entriesOf(1, 10) })
-  const old = await storage.takeSnapshot(headAt(9), [clusterAt(1), ...values])
-  const saved = storage.save({ id: 2, commit: 0, entries: rise })
-  t.equal(storage.level, 2, 'known at once: what follows is sent to nobody who does not know it')
-  await Promise.all([saved, storage.save({ id: 3, commit: 0, entries: entriesOf(12, 13) })])
-  t.same(marks, ['marked 1, found 1', 'marked 2, found 1'])
-  t.equal(await levelOnDisk(), 2)
-  const snapshot = await storage.takeSnapshot(headAt(12), [clusterAt(2), ...values])
+    const storage = await openOn('/state/raft', disk, { levels })
+    await storage.save({ id: 1, commit: 0, hardState: hardState(1, 10), entries: entriesOf(1, 10) })
+    const old = await storage.takeSnapshot(headAt(9), [clusterAt(1), ...values])
+    const saved = storage.save({ id: 2, commit: 0, entries: rise })
+    t.equal(
+      storage.level,
+      2,
+      'the level rises immediately, so that older agents are sent no later entries',
+    )
+    await Promise.all([saved, storage.save({ id: 3, commit: 0, entries: entriesOf(12, 13) })])
+    t.same(marks, ['marked 1, found 1', 'marked 2, found 1'])
+    t.equal(await levelOnDisk(), 2)
+    const snapshot = await storage.takeSnapshot(headAt(12), [clusterAt(2), ...values])
 
-  for (const [from, wanted] of [
-    [old, 1],
-    [snapshot, 2],
-  ] as const) {
-    const marked: number[] = []
-    const mark = async (level: number): Promise<void> => void marked.push(level)
-    const follower = await openOn(directoryOf(t), realDisk, { levels: { known: 2, mark } })
-    await saveAll(follower, await operationsOf(storage, from))
-    t.same([follower.level, marked], [wanted, wanted === 1 ? [1] : [1, 2]], 'a follower likewise')
-    await follower.close()
-  }
+    for (const [from, wanted] of [
+      [old, 1],
+      [snapshot, 2],
+    ] as const) {
+      const marked: number[] = []
+      const mark = async (level: number): Promise<void> => void marked.push(level)
+      const follower = await openOn(directoryOf(t), realDisk, { levels: { known: 2, mark } })
+      await saveAll(follower, await operationsOf(storage, from))
+      t.same(
+        [follower.level, marked],
+        [wanted, wanted === 1 ? [1] : [1, 2]],
+        'a follower marks its directory too',
+      )
+      await follower.close()
+    }
 
-  const directory = directoryOf(t)
-  const older = await openOn(directory)
-  const pieces = (await operationsOf(storage, snapshot)).slice(0, -1)
-  const install = pieces.pop()
-  for (const piece of pieces) await older.save(piece)
-  const refusal = {
-    code: 'not-supported',
-    message: /state of level 2, .* levels up to 1: start the/,
-  }
-  if (install !== undefined) await t.rejects(older.save(install), refusal)
-  await t.rejects(older.save({ id: 9, commit: 0, entries: rise }), refusal)
-  await older.close()
-  const clean = await openOn(directory)
-  t.equal(clean.restored, undefined, 'nothing of it was kept')
-  await clean.close()
-  await storage.close()
-  await t.rejects(openOn('/state/raft', disk), refusal)
-})
+    const directory = directoryOf(t)
+    const older = await openOn(directory)
+    const pieces = (await operationsOf(storage, snapshot)).slice(0, -1)
+    const install = pieces.pop()
+    for (const piece of pieces) await older.save(piece)
+    const refusal = {
+      code: 'not-supported',
+      message: /state of level 2, .* levels up to 1; start the/,
+    }
+    if (install !== undefined) await t.rejects(older.save(install), refusal)
+    await t.rejects(older.save({ id: 9, commit: 0, entries: rise }), refusal)
+    await older.close()
+    const clean = await openOn(directory)
+    t.equal(clean.restored, undefined, 'none of the rejected data was stored')
+    await clean.close()
+    await storage.close()
+    await t.rejects(openOn('/state/raft', disk), refusal)
+  },
+)
 
 /** Returns a sample of the encrypted bytes from every used sector of these files. */
 function sealedIn(files: ReadonlyMap<string, Uint8Array>): ReadonlySet<string> {
@@ -390,7 +415,7 @@ for (const [what, count, bytes, step] of [
   ['a few entries', 20, 100, 2],
   ['entries of two files', 20, 240_000, 7],
 ] as const) {
-  t.test(`another key: ${what} are sealed anew, whenever the power goes`, async (t) => {
+  t.test(`a key change re-encrypts ${what}, whenever the power fails`, async (t) => {
     const disk = createPowerDisk()
     const random = numberedRandom(count)
     const storage = await openOn('/state/raft', disk)
@@ -426,19 +451,19 @@ for (const [what, count, bytes, step] of [
     const changed = storage.changeKey(both)
     await Promise.all([changed, storage.save({ id: 3, commit: 9, hardState: hardState(1) })])
     disk.onSync = undefined
-    t.ok(cuts >= 10, `${cuts} moments`)
+    t.ok(cuts >= 10, `${cuts} syncs`)
     t.same(storage.stats().keyIds, [both[0].id])
     await storage.close()
     t.notOk(
       [...sealedIn(disk.files())].some((piece) => old.has(piece)),
-      'nothing old is left',
+      'no data encrypted with the old key remains',
     )
     await check(await openOn('/state/raft', disk, { keys: [both[0]] }))
   })
 }
 
 t.test(
-  'a crash between a new key and the segment that it seals leaves a log that opens',
+  'the log opens after a crash between adding a key and starting the segment that uses it',
   async (t) => {
     const disk = createPowerDisk()
     const both: DataKeys = [makeDataKey(), ...keys]

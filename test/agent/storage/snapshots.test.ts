@@ -49,7 +49,7 @@ async function readAll(store: SnapshotStore, id: string): Promise<Buffer> {
 }
 
 for (const size of [0, 1, 65_536, 65_537, 1_000_000]) {
-  t.test(`a snapshot of ${size} bytes comes back after a restart`, async (t) => {
+  t.test(`a snapshot of ${size} bytes can be read after a restart`, async (t) => {
     const directory = directoryOf(t)
     const bytes = bytesOf(size)
     const store = await openStore(directory)
@@ -68,7 +68,7 @@ for (const size of [0, 1, 65_536, 65_537, 1_000_000]) {
   })
 }
 
-t.test('a flipped bit anywhere in a snapshot is found', async (t) => {
+t.test('a flipped bit anywhere in a snapshot is detected', async (t) => {
   const directory = directoryOf(t)
   const store = await openStore(directory)
   const bytes = bytesOf(150_000)
@@ -90,33 +90,36 @@ t.test('a flipped bit anywhere in a snapshot is found', async (t) => {
   }
 })
 
-t.test('a received snapshot is adopted only when it is whole and the right one', async (t) => {
-  const directory = directoryOf(t)
-  const source = await openStore(`${directory}-source`)
-  const bytes = bytesOf(300_000)
-  const made = await source.make(headAt(9), [bytes])
-  const store = await openStore(directory)
-  const stage = async (count: number): Promise<void> => {
-    for (let offset = 0; offset < count; offset += 100_000) {
-      const part = await source.readAt(made.id, { offset, count: 100_000 })
-      await store.stage({ snapshotId: made.id, offset, bytes: part })
+t.test(
+  'a received snapshot is adopted only if it is complete and has the expected ID',
+  async (t) => {
+    const directory = directoryOf(t)
+    const source = await openStore(`${directory}-source`)
+    const bytes = bytesOf(300_000)
+    const made = await source.make(headAt(9), [bytes])
+    const store = await openStore(directory)
+    const stage = async (count: number): Promise<void> => {
+      for (let offset = 0; offset < count; offset += 100_000) {
+        const part = await source.readAt(made.id, { offset, count: 100_000 })
+        await store.stage({ snapshotId: made.id, offset, bytes: part })
+      }
     }
-  }
-  await stage(200_000)
-  await t.rejects(store.complete(made), { code: 'damaged-data' })
-  await stage(300_000)
-  await t.rejects(store.stage({ snapshotId: 'x', offset: 5, bytes }), { code: 'out-of-sequence' })
-  await store.complete(made)
-  t.same(store.list(), [])
-  const again = await openStore(directory)
-  await t.rejects(again.adopt('other'), { code: 'damaged-data' })
-  await again.adopt(made.id)
-  t.ok((await readAll(again, made.id)).equals(bytes))
-  await source.close()
-  rmSync(`${directory}-source`, { recursive: true })
-})
+    await stage(200_000)
+    await t.rejects(store.complete(made), { code: 'damaged-data' })
+    await stage(300_000)
+    await t.rejects(store.stage({ snapshotId: 'x', offset: 5, bytes }), { code: 'out-of-sequence' })
+    await store.complete(made)
+    t.same(store.list(), [])
+    const again = await openStore(directory)
+    await t.rejects(again.adopt('other'), { code: 'damaged-data' })
+    await again.adopt(made.id)
+    t.ok((await readAll(again, made.id)).equals(bytes))
+    await source.close()
+    rmSync(`${directory}-source`, { recursive: true })
+  },
+)
 
-t.test('pruning keeps two and what is being sent', async (t) => {
+t.test('pruning keeps the newest two snapshots and those that are being sent', async (t) => {
   const store = await openStore(directoryOf(t))
   const ids: string[] = []
   for (let index = 1; index <= 5; index++) {
@@ -127,7 +130,7 @@ t.test('pruning keeps two and what is being sent', async (t) => {
   t.same(left, [2, 4, 5])
 })
 
-t.test('as many older snapshots are kept as asked for, one at least', async (t) => {
+t.test('the configured number of older snapshots is kept, and at least one', async (t) => {
   for (const [asked, kept] of [
     [undefined, 2],
     [0, 2],

@@ -36,7 +36,7 @@ function storeOn(disk: Disk, log: Log, damages?: Damages) {
   return createWorkerStore({ disk, directory, storageKey, clock, log, ...reported })
 }
 
-t.test('what was stored is there after any loss of power', async (t) => {
+t.test('stored assignments survive any power failure', async (t) => {
   const open = async (disk: Disk, log: Log): Promise<Driven> => {
     const store = storeOn(disk, log)
     let { tasks, files } = await store.load()
@@ -60,7 +60,7 @@ t.test('what was stored is there after any loss of power', async (t) => {
   }
 })
 
-t.test('what cannot be read is set aside, and the rest is there', async (t) => {
+t.test('an unreadable file is renamed, and the other files are still loaded', async (t) => {
   const damage: Readonly<Record<string, (bytes: Uint8Array) => Uint8Array>> = {
     empty: () => new Uint8Array(0),
     'cut off': (bytes) => bytes.subarray(0, bytes.length / 2),
@@ -86,14 +86,16 @@ t.test('what cannot be read is set aside, and the rest is there', async (t) => {
       t.equal(found.tasks.length, name === 'assignments' ? 0 : 1, `${name} ${what}`)
       store.store({ tasks, files: [], overlay: { ...emptyOverlay }, mesh: noMeshChange })
       await store.close()
-      t.same(disk.files().get(`${path}.damaged`), spoilt, 'nothing is written over it')
-      t.match(damages.texts(), [new RegExp(`^${path} could not be read .*${path}.damaged now: `)])
+      t.same(disk.files().get(`${path}.damaged`), spoilt, 'the damaged file is not overwritten')
+      t.match(damages.texts(), [
+        new RegExp(`^${path} could not be read .* was renamed to ${path}.damaged: `),
+      ])
       t.equal((await storeOn(disk, log).load()).tasks.length, 1)
     }
   }
 })
 
-t.test('what finds no room is stored once there is some', async (t) => {
+t.test('a write that fails on a full disk is retried once there is space', async (t) => {
   const disk = createPowerDisk()
   let isFull = true
   const refuse = (): never => {
@@ -136,30 +138,36 @@ const packed = packSites({
 const sites = applySites(noSites, packed)
 const withoutSites = { tasks: [], files: [], overlay: emptyOverlay, mesh: noMeshChange }
 
-t.test('the keys of host names lie sealed, and their file goes with the last name', async (t) => {
-  const disk = createPowerDisk()
-  const store = storeOn(disk, () => undefined)
-  store.store({ ...withoutSites, sites })
-  await store.flush()
-  t.same((await storeOn(disk, () => undefined).load()).sites, sites)
-  t.notMatch(Buffer.from(disk.files().get(`${directory}/sites`) ?? 'honey').toString(), 'honey')
-  store.store(withoutSites)
-  await store.flush()
-  t.notOk(disk.files().has(`${directory}/sites`))
-})
+t.test(
+  'the keys of host names are stored encrypted, and their file is removed with the last name',
+  async (t) => {
+    const disk = createPowerDisk()
+    const store = storeOn(disk, () => undefined)
+    store.store({ ...withoutSites, sites })
+    await store.flush()
+    t.same((await storeOn(disk, () => undefined).load()).sites, sites)
+    t.notMatch(Buffer.from(disk.files().get(`${directory}/sites`) ?? 'honey').toString(), 'honey')
+    store.store(withoutSites)
+    await store.flush()
+    t.notOk(disk.files().has(`${directory}/sites`))
+  },
+)
 
-t.test('where the sites find no room the tasks are stored, and they later', async (t) => {
-  const disk = createPowerDisk()
-  let isFull = true
-  const open: Disk['open'] = (path, mode) =>
-    isFull && path.includes('sites') ? Promise.reject(new Error('ENOSPC')) : disk.open(path, mode)
-  const events: string[] = []
-  const store = storeOn({ ...disk, open }, (_level, event) => events.push(event))
-  store.store({ ...withoutSites, tasks: [makeTask({ image: 'web:1' })], sites })
-  await store.flush()
-  t.same(events, ['assignments.not-stored'])
-  t.equal((await storeOn(disk, () => undefined).load()).tasks.length, 1)
-  isFull = false
-  await store.flush()
-  t.same((await storeOn(disk, () => undefined).load()).sites, sites)
-})
+t.test(
+  'if there is no space for the sites, the tasks are stored first and the sites later',
+  async (t) => {
+    const disk = createPowerDisk()
+    let isFull = true
+    const open: Disk['open'] = (path, mode) =>
+      isFull && path.includes('sites') ? Promise.reject(new Error('ENOSPC')) : disk.open(path, mode)
+    const events: string[] = []
+    const store = storeOn({ ...disk, open }, (_level, event) => events.push(event))
+    store.store({ ...withoutSites, tasks: [makeTask({ image: 'web:1' })], sites })
+    await store.flush()
+    t.same(events, ['assignments.not-stored'])
+    t.equal((await storeOn(disk, () => undefined).load()).tasks.length, 1)
+    isFull = false
+    await store.flush()
+    t.same((await storeOn(disk, () => undefined).load()).sites, sites)
+  },
+)

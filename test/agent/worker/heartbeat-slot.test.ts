@@ -117,10 +117,13 @@ async function play(t: Test, gateways: readonly number[]): Promise<Seen> {
   return { askedAtMs: last, silentMsMax }
 }
 
-t.test('the leader of six nodes is asked in its slot, once by each gateway', async (t) => {
+t.test('the leader of six nodes receives one request from each gateway, in its slot', async (t) => {
   const { askedAtMs, silentMsMax } = await play(t, [1, 2, 2])
   t.same(askedAtMs, [slotAtMs, slotAtMs, slotAtMs])
-  t.ok(silentMsMax <= 1_060, `on the way there nobody is silent for more than ${silentMsMax} ms`)
+  t.ok(
+    silentMsMax <= 1_060,
+    `the longest gap between heartbeats while converging is ${silentMsMax} ms`,
+  )
 })
 
 t.test('the heartbeats of many nodes stay spread over the second', async (t) => {

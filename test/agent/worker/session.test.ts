@@ -192,36 +192,39 @@ function opened(manager: Manager): readonly ManagerEvent[] {
   return manager.events.filter(({ type }) => type === 'sessionOpened')
 }
 
-t.test('a session through a follower reaches the leader, and both ways carry', async (t) => {
-  const stage = await openStage(t)
-  const [leader] = stage.managers
-  stage.lead(0)
-  stage.client.start()
-  await waitFor({ what: 'session', timeoutMs }, () => opened(leader).length === 1)
-  t.match(opened(leader)[0], { nodeId: nodeIdOf(9), isLocal: false, description })
-  leader.router.assign(nodeIdOf(9), { ...nothing, isComplete: true })
-  leader.router.assign(nodeIdOf(9), nothing)
-  await waitFor({ what: 'assignments', timeoutMs }, () => stage.assigned.length === 2)
-  t.same(
-    stage.assigned.map(({ isComplete }) => isComplete),
-    [true, false],
-  )
-  const status = { state: 'running', atMs: 1, message: 'started' } as const
-  stage.client.report([{ id: nodeIdOf(5) as unknown as TaskId, status }])
-  await waitFor({ what: 'report', timeoutMs }, () =>
-    leader.events.some(({ type }) => type === 'reported'),
-  )
-  await waitFor({ what: 'heartbeats', timeoutMs }, () => {
-    return leader.events.filter(({ type }) => type === 'heard').length > 2
-  })
-  await stage.client.leave()
-  t.match(leader.events.at(-1), { type: 'sessionClosed', isLeaving: true, isShutDown: false })
-  const count = leader.events.length
-  await systemClock.sleep(500)
-  t.equal(leader.events.length, count, 'and nothing comes of it any more')
-})
+t.test(
+  'a session through a follower reaches the leader and carries data in both directions',
+  async (t) => {
+    const stage = await openStage(t)
+    const [leader] = stage.managers
+    stage.lead(0)
+    stage.client.start()
+    await waitFor({ what: 'session', timeoutMs }, () => opened(leader).length === 1)
+    t.match(opened(leader)[0], { nodeId: nodeIdOf(9), isLocal: false, description })
+    leader.router.assign(nodeIdOf(9), { ...nothing, isComplete: true })
+    leader.router.assign(nodeIdOf(9), nothing)
+    await waitFor({ what: 'assignments', timeoutMs }, () => stage.assigned.length === 2)
+    t.same(
+      stage.assigned.map(({ isComplete }) => isComplete),
+      [true, false],
+    )
+    const status = { state: 'running', atMs: 1, message: 'started' } as const
+    stage.client.report([{ id: nodeIdOf(5) as unknown as TaskId, status }])
+    await waitFor({ what: 'report', timeoutMs }, () =>
+      leader.events.some(({ type }) => type === 'reported'),
+    )
+    await waitFor({ what: 'heartbeats', timeoutMs }, () => {
+      return leader.events.filter(({ type }) => type === 'heard').length > 2
+    })
+    await stage.client.leave()
+    t.match(leader.events.at(-1), { type: 'sessionClosed', isLeaving: true, isShutDown: false })
+    const count = leader.events.length
+    await systemClock.sleep(500)
+    t.equal(leader.events.length, count, 'the node sends nothing after leaving')
+  },
+)
 
-t.test('a member table counts only from the manager that holds the session', async (t) => {
+t.test('a member table is accepted only from the manager that holds the session', async (t) => {
   const stage = await openStage(t)
   const [other, gateway] = stage.managers
   stage.lead(0)
@@ -248,7 +251,7 @@ t.test('a member table counts only from the manager that holds the session', asy
   t.same(stage.tables, [8])
 })
 
-t.test('what is reported while a session is being opened is not lost', async (t) => {
+t.test('reports that are made while a session is opening are not lost', async (t) => {
   const stage = await openStage(t)
   const [leader] = stage.managers
   stage.lead(0)
@@ -267,12 +270,12 @@ t.test('what is reported while a session is being opened is not lost', async (t)
       event.type === 'reported' ? event.reports.map(({ id }) => String(id)) : [],
     )
   await waitFor({ what: 'last report', timeoutMs }, () => reported().includes(nodeIdOf(7_777)))
-  t.ok(reported().includes(nodeIdOf(count)), 'the last before it stood')
-  t.ok(count < 2 || reported().length > 2, 'and those before')
+  t.ok(reported().includes(nodeIdOf(count)), 'the last report before the session opened arrives')
+  t.ok(count < 2 || reported().length > 2, 'earlier reports arrive too')
 })
 
 t.test(
-  'a task that is restarted while a manager is dialed is reported as it is then',
+  'a task that restarts while a manager is being dialed is reported with its new status',
   async (t) => {
     const stage = await openStage(t)
     const [leader, gateway] = stage.managers
@@ -299,19 +302,23 @@ t.test(
   },
 )
 
-t.test('another leader gets the session at once, and the reports with it', async (t) => {
+t.test('the session moves to a new leader without the node becoming disconnected', async (t) => {
   const stage = await openStage(t)
   const [one, two] = stage.managers
   stage.lead(0)
   stage.client.start()
   await waitFor({ what: 'session', timeoutMs }, () => opened(one).length === 1)
   stage.lead(1)
-  await waitFor({ what: 'session with the next', timeoutMs }, () => opened(two).length === 1)
+  await waitFor({ what: 'session with the new leader', timeoutMs }, () => opened(two).length === 1)
   two.router.assign(nodeIdOf(9), { ...nothing, isComplete: true })
-  await waitFor({ what: 'its word', timeoutMs }, () => stage.assigned.length === 1)
+  await waitFor({ what: 'an assignment', timeoutMs }, () => stage.assigned.length === 1)
   // The old leader may still send an assignment, which must be ignored.
   one.router.assign(nodeIdOf(9), nothing)
-  t.equal(stage.reached.filter((isReached) => !isReached).length, 0, 'nobody was cut off')
+  t.equal(
+    stage.reached.filter((isReached) => !isReached).length,
+    0,
+    'the node was never disconnected',
+  )
 })
 
 t.test('a lost assignment is noticed, and everything is sent again', async (t) => {
@@ -327,21 +334,24 @@ t.test('a lost assignment is noticed, and everything is sent again', async (t) =
   t.equal(stage.assigned.length, 0)
 })
 
-t.test('without a leader the node waits; one that is not known is told so', async (t) => {
-  const stage = await openStage(t)
-  const [leader] = stage.managers
-  stage.client.start()
-  await waitFor({ what: 'a refusal', timeoutMs }, () => !stage.client.isOpen)
-  leader.isKnown = false
-  stage.lead(0)
-  await waitFor({ what: 'word of it', timeoutMs }, () => stage.expelled.length > 0)
-  t.match(stage.expelled[0], /is not a member of this cluster/)
-  leader.isKnown = true
-  await waitFor({ what: 'session', timeoutMs }, () => stage.client.isOpen)
-  t.pass('and is let in when it is')
-})
+t.test(
+  'a node waits for a leader, and an unknown node is told that it is not a member',
+  async (t) => {
+    const stage = await openStage(t)
+    const [leader] = stage.managers
+    stage.client.start()
+    await waitFor({ what: 'a refusal', timeoutMs }, () => !stage.client.isOpen)
+    leader.isKnown = false
+    stage.lead(0)
+    await waitFor({ what: 'the rejection', timeoutMs }, () => stage.expelled.length > 0)
+    t.match(stage.expelled[0], /is not a member of this cluster/)
+    leader.isKnown = true
+    await waitFor({ what: 'session', timeoutMs }, () => stage.client.isOpen)
+    t.pass('the node is admitted once it is a member')
+  },
+)
 
-t.test('an agent that stood still says how late its heartbeat was', async (t) => {
+t.test('an agent that was stalled logs how late its heartbeat was', async (t) => {
   const stage = await openStage(t)
   const [leader] = stage.managers
   stage.lead(0)
@@ -351,11 +361,11 @@ t.test('an agent that stood still says how late its heartbeat was', async (t) =>
   })
   t.same(stage.lateMs, [])
   Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 800)
-  await waitFor({ what: 'word of it', timeoutMs }, () => stage.lateMs.length > 0)
+  await waitFor({ what: 'the log record', timeoutMs }, () => stage.lateMs.length > 0)
   t.ok(Number(stage.lateMs[0]) >= 500, String(stage.lateMs[0]))
 })
 
-t.test('a leader that may have a successor renews no lease', async (t) => {
+t.test('a leader that may have been replaced renews no lease', async (t) => {
   const stage = await openStage(t)
   const [leader] = stage.managers
   stage.lead(0)
@@ -365,25 +375,25 @@ t.test('a leader that may have a successor renews no lease', async (t) => {
   const before = leader.events.length
   await waitFor({ what: 'heartbeats', timeoutMs }, () => leader.events.length > before + 2)
   const count = stage.leases.length
-  await waitFor({ what: 'more of them', timeoutMs }, () => leader.events.length > before + 5)
+  await waitFor({ what: 'more heartbeats', timeoutMs }, () => leader.events.length > before + 5)
   t.equal(stage.leases.length, count)
-  t.ok(stage.client.isOpen, 'the session stays')
+  t.ok(stage.client.isOpen, 'the session stays open')
 })
 
-t.test('a node that was called down opens a new session with its next heartbeat', async (t) => {
+t.test('a node that was marked down opens a new session after its next heartbeat', async (t) => {
   const stage = await openStage(t)
   const [leader] = stage.managers
   stage.lead(0)
   stage.client.start()
   await waitFor({ what: 'session', timeoutMs }, () => opened(leader).length === 1)
   leader.router.endSession(nodeIdOf(9))
-  await waitFor({ what: 'another one', timeoutMs }, () => opened(leader).length === 2)
+  await waitFor({ what: 'a new session', timeoutMs }, () => opened(leader).length === 2)
   const leases = stage.leases.length
   await waitFor({ what: 'heartbeats', timeoutMs }, () => stage.leases.length > leases + 2)
   t.equal(opened(leader).length, 2)
 })
 
-t.test('an earlier start of an agent is told that it runs twice', async (t) => {
+t.test('a replaced run of an agent is told that two agents are running as one node', async (t) => {
   const stage = await openStage(t)
   stage.lead(0)
   const { router } = stage.managers[0]
@@ -402,7 +412,7 @@ t.test('an earlier start of an agent is told that it runs twice', async (t) => {
   await open('c', 'second')
   await t.rejects(open('d', 'first'), {
     code: 'permission-denied',
-    message: /runs twice.*state folder was copied/,
+    message: /two agents are running as node .*state directory was copied/,
     detail: { isExpelled: true },
   })
   await open('e', 'second')
@@ -410,7 +420,7 @@ t.test('an earlier start of an agent is told that it runs twice', async (t) => {
 })
 
 t.test(
-  'who reports without end is heard no more, until it opens anew with all of it',
+  'excessive reports are dropped, and the node resends its status in a new session',
   async (t) => {
     const stage = await openStage(t)
     const [leader] = stage.managers
@@ -426,12 +436,12 @@ t.test(
       return opened(leader).length > 1
     })
     const reported = leader.events.filter(({ type }) => type === 'reported').length
-    t.ok(reported < count, `${reported} of ${count} reports were heard`)
+    t.ok(reported < count, `${reported} of ${count} reports were accepted`)
     t.match(opened(leader).at(-1), { reports: [{ id, status: { state: 'running' } }] })
   },
 )
 
-t.test('managers that answer late are given more time at each try', async (t) => {
+t.test('the timeout for opening a session grows with each failed attempt', async (t) => {
   const timesMs: number[] = []
   const client = new SessionClient({
     ownId: nodeIdOf(9),

@@ -36,7 +36,7 @@ for (const [missing, task] of [
   ],
   ['what only a newer agent knows', taskWith({ spell: word } as Partial<ContainerSpec>)],
 ] as const) {
-  t.test(`${missing}: left out, and waited for`, async (t) => {
+  t.test(`redaction removes this part and the task waits for it: ${missing}`, async (t) => {
     const clear = clearTask(task)
     t.notMatch(JSON.stringify(clear), word)
     t.match(
@@ -44,7 +44,7 @@ for (const [missing, task] of [
       [missing],
     )
     t.ok(isCut(clear))
-    t.same(clearTask(clear), clear, 'once is enough')
+    t.same(clearTask(clear), clear, 'redaction is idempotent')
     t.same(withKnownParts({ ...clear, desiredState: 'shutdown' }, task), {
       ...task,
       desiredState: 'shutdown',
@@ -53,7 +53,7 @@ for (const [missing, task] of [
   })
 }
 
-t.test('what has nothing to hide is whole, but for words that nobody needs', async (t) => {
+t.test('a task without confidential parts loses only labels that it does not need', async (t) => {
   const secrets = [{ secretId: asId<SecretId>('s'), secretName: 'tls' }]
   const plain = taskWith(
     {
@@ -72,5 +72,8 @@ t.test('what has nothing to hide is whole, but for words that nobody needs', asy
   t.same(clearTask(labelled).serviceLabels, { 'skep.on-disconnect': 'stop' })
   t.notOk(isCut(clearTask(labelled)))
   const named = taskWith({ hostname: '{{index .Service.Labels "team"}}' })
-  t.ok(isCut(clearTask({ ...named, serviceLabels: { team: word } })), 'unless a template does')
+  t.ok(
+    isCut(clearTask({ ...named, serviceLabels: { team: word } })),
+    'a label that a template uses is needed',
+  )
 })

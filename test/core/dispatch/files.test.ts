@@ -123,14 +123,14 @@ t.test('a node gets the secrets of its tasks with them, once, and no others', as
   t.same([cluster.names('n1'), cluster.names('n2')], [['a', 'b', 'c'], []])
 })
 
-t.test('they go with the last task that needs them', async (t) => {
+t.test('secrets are removed from a node with the last task that needs them', async (t) => {
   const cluster = new Cluster(['a', 'b'].map(secret))
   const plan = { node: 'n1', state: 'running', secrets: ['a'] } as const
   cluster.commit([put({ ...plan, id: 't1' }), put({ ...plan, id: 't2', secrets: ['a', 'b'] })])
-  t.equal(cluster.commit([put({ ...plan, id: 't1', state: 'failed' })]).size, 0, 'no news')
+  t.equal(cluster.commit([put({ ...plan, id: 't1', state: 'failed' })]).size, 0, 'nothing is sent')
   t.same(cluster.names('n1'), ['a', 'b'])
   cluster.commit([put({ ...plan, id: 't2', state: 'shutdown', secrets: ['a', 'b'] })])
-  t.same(cluster.names('n1'), [], 'an ended task needs none, though it is remembered')
+  t.same(cluster.names('n1'), [], 'a finished task needs no secrets, although it is still stored')
   t.equal(
     completeAssignments(cluster.store.committed, asId<NodeId>('n1'), {
       overlay: noOverlayChange,
@@ -140,7 +140,7 @@ t.test('they go with the last task that needs them', async (t) => {
   )
 })
 
-t.test('a task that is replaced in one go keeps what both need', async (t) => {
+t.test('a task and its replacement in the same batch keep their shared secrets', async (t) => {
   const cluster = new Cluster(['a'].map(secret))
   const plan = { node: 'n1', secrets: ['a'] } as const
   cluster.commit([put({ ...plan, id: 't1', state: 'running' })])
@@ -152,7 +152,7 @@ t.test('a task that is replaced in one go keeps what both need', async (t) => {
   t.same(told.get(asId<NodeId>('n1'))?.removedFiles, [])
 })
 
-t.test('new labels of a secret are no news to a node', async (t) => {
+t.test("changing a secret's labels sends nothing to nodes", async (t) => {
   const cluster = new Cluster(['a'].map(secret))
   cluster.commit([put({ id: 't1', node: 'n1', state: 'running', secrets: ['a'] })])
   t.equal(cluster.commit([secret('a')]).size, 0)
@@ -172,26 +172,29 @@ const change = fc.oneof(
     .map((id): Change => ({ type: 'remove', kind: 'task', id })),
 )
 
-t.test('whatever happens, the differences come to what a new session would be told', async () => {
-  fc.assert(
-    fc.property(
-      fc.array(fc.array(fc.array(change, { maxLength: 3 }), { maxLength: 3 })),
-      (steps) => {
-        const cluster = new Cluster(['a', 'b', 'c'].map(secret))
-        for (const entries of steps) {
-          cluster.commit(...entries)
-          for (const node of nodes) {
-            const { files } = completeAssignments(cluster.store.committed, node, {
-              overlay: noOverlayChange,
-              sites: undefined,
-            })
-            const whole = files.map(({ id }) => String(id)).sort()
-            if (whole.join() !== cluster.names(node).join()) return false
+t.test(
+  'incremental changes always add up to the complete assignments of a new session',
+  async () => {
+    fc.assert(
+      fc.property(
+        fc.array(fc.array(fc.array(change, { maxLength: 3 }), { maxLength: 3 })),
+        (steps) => {
+          const cluster = new Cluster(['a', 'b', 'c'].map(secret))
+          for (const entries of steps) {
+            cluster.commit(...entries)
+            for (const node of nodes) {
+              const { files } = completeAssignments(cluster.store.committed, node, {
+                overlay: noOverlayChange,
+                sites: undefined,
+              })
+              const whole = files.map(({ id }) => String(id)).sort()
+              if (whole.join() !== cluster.names(node).join()) return false
+            }
           }
-        }
-        return true
-      },
-    ),
-    { seed: 11, numRuns: 300 },
-  )
-})
+          return true
+        },
+      ),
+      { seed: 11, numRuns: 300 },
+    )
+  },
+)

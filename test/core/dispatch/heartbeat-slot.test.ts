@@ -4,13 +4,17 @@ import t from 'tap'
 import { heartbeatPauseMs } from '../../../core/dispatch/heartbeat-slot.ts'
 
 const cases = [
-  { name: 'in the slot it keeps the period', nowMs: 7_300, want: 1_000 },
-  { name: 'a little late it catches up at once', nowMs: 7_330, want: 970 },
-  { name: 'much too late it hurries by a tenth', nowMs: 7_800, want: 900 },
-  { name: 'a little early it waits', nowMs: 7_296, want: 1_004 },
-  { name: 'it never waits longer than a hundredth', nowMs: 7_220, want: 1_010 },
-  { name: 'much too early it hurries to the slot before', nowMs: 7_150, want: 900 },
-  { name: 'a slot that lies ahead is as good as one behind', nowMs: 330, want: 970 },
+  { name: 'a node in the slot keeps its period', nowMs: 7_300, want: 1_000 },
+  { name: 'a slightly late node catches up in one step', nowMs: 7_330, want: 970 },
+  { name: 'a very late node shortens its interval by a tenth', nowMs: 7_800, want: 900 },
+  { name: 'a slightly early node waits for the slot', nowMs: 7_296, want: 1_004 },
+  {
+    name: 'a node never lengthens its interval by more than a hundredth',
+    nowMs: 7_220,
+    want: 1_010,
+  },
+  { name: 'a very early node moves toward the previous slot', nowMs: 7_150, want: 900 },
+  { name: 'a future slot gives the same result as a past one', nowMs: 330, want: 970 },
 ] as const
 
 for (const { name, nowMs, want } of cases) {

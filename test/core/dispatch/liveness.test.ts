@@ -28,36 +28,47 @@ function watching(...nodes: readonly NodeId[]): Liveness {
   return liveness
 }
 
-t.test('a node that is silent for the grace is down', async (t) => {
+t.test('a node without heartbeats for the grace period is marked down', async (t) => {
   const liveness = watching(a)
   t.same(beat(liveness, [a], [1_000, 5_000]), [])
   t.same(beat(liveness, [], [6_000, 9_000]), ['na down'])
 })
 
-t.test('a node that is heard unevenly has a longer grace, for as long as that is so', async (t) => {
-  const liveness = watching(a, b)
-  // Node a has a lossy link, so some of its heartbeats arrive together with the next one.
-  for (let nowMs = 1_000; nowMs <= 60_000; nowMs += 1_000) {
-    if (nowMs % 3_000 !== 2_000) liveness.hear(a, nowMs)
-    liveness.hear(b, nowMs)
-    t.same(liveness.judge(nowMs), [])
-    liveness.wakeAtMs(nowMs)
-  }
-  t.equal(liveness.graceMs(b, 60_000), 3_000)
-  const uneven = liveness.graceMs(a, 60_000)
-  t.ok(uneven > 4_000 && uneven < 9_000, `${uneven} ms`)
-  t.same(beat(liveness, [a, b], [61_000, 180_000]), [])
-  t.ok(liveness.graceMs(a, 180_000) < 3_010, 'its line is good again')
-  t.same(beat(liveness, [b], [181_000, 183_000]), [])
-  t.match(liveness.judge(183_100), [{ nodeId: a, state: 'down' }])
-})
+t.test(
+  'a node with irregular heartbeats has a longer grace period while they stay irregular',
+  async (t) => {
+    const liveness = watching(a, b)
+    // Node a has a lossy link, so some of its heartbeats arrive together with the next one.
+    for (let nowMs = 1_000; nowMs <= 60_000; nowMs += 1_000) {
+      if (nowMs % 3_000 !== 2_000) liveness.hear(a, nowMs)
+      liveness.hear(b, nowMs)
+      t.same(liveness.judge(nowMs), [])
+      liveness.wakeAtMs(nowMs)
+    }
+    t.equal(liveness.graceMs(b, 60_000), 3_000)
+    const uneven = liveness.graceMs(a, 60_000)
+    t.ok(uneven > 4_000 && uneven < 9_000, `${uneven} ms`)
+    t.same(beat(liveness, [a, b], [61_000, 180_000]), [])
+    t.ok(
+      liveness.graceMs(a, 180_000) < 3_010,
+      'the grace period shrinks once the link is good again',
+    )
+    t.same(beat(liveness, [b], [181_000, 183_000]), [])
+    t.match(liveness.judge(183_100), [{ nodeId: a, state: 'down' }])
+  },
+)
 
-t.test('nodes that are cut off in one moment are unknown first', async (t) => {
+t.test('nodes that are disconnected together are first marked unknown', async (t) => {
   const others = ['nc', 'nd', 'ne', 'nf'].map((id) => asId<NodeId>(id))
   for (const { what, aAtMs, bAtMs, lateBeats } of [
-    { what: 'heard in one moment', aAtMs: 30_000, bAtMs: 30_000, lateBeats: 0 },
-    { what: 'one is heard just before the cut', aAtMs: 30_000, bAtMs: 31_040, lateBeats: 0 },
-    { what: 'one has a longer grace', aAtMs: 30_000, bAtMs: 29_900, lateBeats: 4 },
+    { what: 'both were last heard at the same time', aAtMs: 30_000, bAtMs: 30_000, lateBeats: 0 },
+    {
+      what: 'one was heard just before the disconnection',
+      aAtMs: 30_000,
+      bAtMs: 31_040,
+      lateBeats: 0,
+    },
+    { what: 'one has a longer grace period', aAtMs: 30_000, bAtMs: 29_900, lateBeats: 4 },
   ]) {
     const liveness = watching(a, b, ...others)
     for (let nowMs = 1_000; nowMs < 30_000; nowMs += 1_000) {
@@ -77,16 +88,20 @@ t.test('nodes that are cut off in one moment are unknown first', async (t) => {
   }
 })
 
-t.test('a leader that stood still blames nobody, and hears all out again', async (t) => {
+t.test('a leader that was stalled marks no node down, and gives all nodes more time', async (t) => {
   const liveness = watching(a, b)
   t.same(beat(liveness, [a, b], [1_000, 5_000]), [])
   liveness.hear(a, 25_000)
   t.same(liveness.judge(25_000), [])
   liveness.wakeAtMs(25_000)
-  t.same(beat(liveness, [a], [26_000, 30_000]), ['nb down'], 'who is really gone is found')
+  t.same(
+    beat(liveness, [a], [26_000, 30_000]),
+    ['nb down'],
+    'a node that is really gone is still detected',
+  )
 })
 
-t.test('a clock that is set back or forward blames nobody', async (t) => {
+t.test('setting the clock back or forward marks no node down', async (t) => {
   const liveness = watching(a)
   const hour = 3_600_000
   t.same(beat(liveness, [a], [2 * hour, 2 * hour + 5_000]), [])
@@ -94,29 +109,32 @@ t.test('a clock that is set back or forward blames nobody', async (t) => {
   t.same(beat(liveness, [], [hour + 6_000, hour + 9_000]), ['na down'])
 })
 
-t.test('who comes late to a new leader is not down while others still come', async (t) => {
-  const nodes = Array.from({ length: 100 }, (_, index) => asId<NodeId>(`n${index}`))
-  const liveness = watching(...nodes)
-  const verdicts: string[] = []
-  // Ten nodes reconnect each second, but the last node never does.
-  const judge = (nowMs: number): void => {
-    verdicts.push(...liveness.judge(nowMs).map(({ nodeId }) => `${nodeId} at ${nowMs}`))
-  }
-  for (const [index, id] of nodes.slice(0, -1).entries()) {
-    const nowMs = (index + 1) * 100
-    judge(nowMs)
-    for (const here of nodes.slice(0, index)) liveness.hear(here, nowMs)
-    liveness.open(id, { incarnation: 'start' }, nowMs)
-  }
-  t.same(verdicts, [])
-  for (let nowMs = 10_000; nowMs <= 14_000; nowMs += 100) {
-    for (const here of nodes.slice(0, -1)) liveness.hear(here, nowMs)
-    judge(nowMs)
-  }
-  t.same(verdicts, ['n99 at 11400'])
-})
+t.test(
+  'a new leader does not mark a late node down while other nodes are still reconnecting',
+  async (t) => {
+    const nodes = Array.from({ length: 100 }, (_, index) => asId<NodeId>(`n${index}`))
+    const liveness = watching(...nodes)
+    const verdicts: string[] = []
+    // Ten nodes reconnect each second, but the last node never does.
+    const judge = (nowMs: number): void => {
+      verdicts.push(...liveness.judge(nowMs).map(({ nodeId }) => `${nodeId} at ${nowMs}`))
+    }
+    for (const [index, id] of nodes.slice(0, -1).entries()) {
+      const nowMs = (index + 1) * 100
+      judge(nowMs)
+      for (const here of nodes.slice(0, index)) liveness.hear(here, nowMs)
+      liveness.open(id, { incarnation: 'start' }, nowMs)
+    }
+    t.same(verdicts, [])
+    for (let nowMs = 10_000; nowMs <= 14_000; nowMs += 100) {
+      for (const here of nodes.slice(0, -1)) liveness.hear(here, nowMs)
+      judge(nowMs)
+    }
+    t.same(verdicts, ['n99 at 11400'])
+  },
+)
 
-t.test('a machine that is slow by nature has more time, and a server has not', async (t) => {
+t.test('a slow machine gets a longer grace period, and a fast server does not', async (t) => {
   const liveness = watching(a, b)
   liveness.open(a, { incarnation: 'board', startCpuMs: 3_000 }, 0)
   liveness.open(b, { incarnation: 'server', startCpuMs: 400 }, 0)
@@ -125,5 +143,5 @@ t.test('a machine that is slow by nature has more time, and a server has not', a
     [5_000, 3_000],
   )
   liveness.open(a, { incarnation: 'liar', startCpuMs: 1e9 }, 0)
-  t.equal(liveness.graceMs(a, 0), 6_000, 'nobody gives himself more than twice the time')
+  t.equal(liveness.graceMs(a, 0), 6_000, 'a node cannot claim more than twice the grace period')
 })

@@ -97,14 +97,14 @@ for (const [id, last, mac] of [
 }
 store.apply(1, draft.changes())
 
-t.test('places that are none are not passed on', async (t) => {
+t.test('invalid addresses are not passed on to other nodes', async (t) => {
   const [node] = completeMesh(store.committed).nodes
   t.same(node?.addresses, ['[fd00::3]:2377', '10.0.0.3:2377'])
   const told = new OverlayTable(store.committed).open(nodeId)
   t.same(told.nodes[0]?.addresses, ['fd00::3', '10.0.0.3'])
 })
 
-t.test('endpoints go by their own MACs, whatever was named', async (t) => {
+t.test('endpoints use their own MAC addresses, even if invalid ones were reported', async (t) => {
   const want = { one: '02:42:0a:00:01:05', two: '02:42:0a:00:01:06' }
   const told = new OverlayTable(store.committed).open(nodeId)
   const macs = Object.fromEntries(told.networks[0]?.endpoints.map(({ id, mac }) => [id, mac]) ?? [])
@@ -119,5 +119,9 @@ t.test('endpoints go by their own MACs, whatever was named', async (t) => {
   const state = applyOverlay(emptyOverlay, { ...told, networks: older }, true)
   const endpoints = state.networks.get(networkId)?.endpoints
   t.equal(endpoints?.get('one')?.mac, want.one)
-  t.equal(endpoints?.get('two')?.mac, want.two, 'also where an older manager tells it')
+  t.equal(
+    endpoints?.get('two')?.mac,
+    want.two,
+    'the same holds for endpoints from an older manager',
+  )
 })

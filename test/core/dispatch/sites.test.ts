@@ -53,30 +53,30 @@ function assign(sites: unknown): unknown {
 
 const names = Array.from({ length: limits.hostNamesMax }, (_, at) => `tenant-${at}.shop.example`)
 
-t.test(
-  'as many names as may be, each with a large key, cross the wire in one message',
-  async (t) => {
-    const sites = names.map((name) => siteOf(name))
-    const bytes = encode(assign(pack(sites)))
-    t.ok(bytes.length < muxLimits.messageBytesMax * 0.8, `${bytes.length} bytes`)
-    const arrived = readAssign(decode(bytes)).assignments.sites
-    const state = arrived && applySites(noSites, arrived)
-    t.equal(JSON.stringify([...(state?.sites.values() ?? [])]), JSON.stringify(sites))
-    t.equal(state?.accountThumbprint, 'print')
-  },
-)
+t.test('the maximum number of names, each with a large key, fits in one message', async (t) => {
+  const sites = names.map((name) => siteOf(name))
+  const bytes = encode(assign(pack(sites)))
+  t.ok(bytes.length < muxLimits.messageBytesMax * 0.8, `${bytes.length} bytes`)
+  const arrived = readAssign(decode(bytes)).assignments.sites
+  const state = arrived && applySites(noSites, arrived)
+  t.equal(JSON.stringify([...(state?.sites.values() ?? [])]), JSON.stringify(sites))
+  t.equal(state?.accountThumbprint, 'print')
+})
 
-t.test('the certificate of a wildcard travels once', async (t) => {
+t.test('a wildcard certificate is sent only once', async (t) => {
   t.equal(pack(names.map((name) => siteOf(name, '*.shop.example'))).blocks.length, 4)
 })
 
-t.test('sites of a wrong form are refused, and a leader of before sends none', async (t) => {
-  t.throws(() => readAssign(assign({ sites: [], removedSites: [] })), /blocks/)
-  t.throws(() => readAssign(assign('all')), { code: 'bad-request' })
-  t.equal(readAssign(decode(encode(assign(undefined)))).assignments.sites, undefined)
-})
+t.test(
+  'malformed sites are rejected, and assignments from an older leader have none',
+  async (t) => {
+    t.throws(() => readAssign(assign({ sites: [], removedSites: [] })), /blocks/)
+    t.throws(() => readAssign(assign('all')), { code: 'bad-request' })
+    t.equal(readAssign(decode(encode(assign(undefined)))).assignments.sites, undefined)
+  },
+)
 
-t.test('cleared, a site has no key, and its password lets nobody in', async (t) => {
+t.test('a redacted site has no key, and its password protection rejects everyone', async (t) => {
   const basicAuth = { realm: 'shop', users: ['ann:hash'], isRemoved: false }
   const cleared = clearSites(pack([{ ...siteOf('shop.lan'), routes: [{ ...route, basicAuth }] }]))
   t.notMatch(JSON.stringify(cleared), /BEGIN|hash/)

@@ -25,15 +25,38 @@ const table: MemberTable = {
 }
 
 const rows = [
-  { what: 'a manager by its manager key', number: 1, first: 11, is: 'manager' },
-  { what: 'the same, locked, by its worker key', number: 1, first: 1, is: 'worker' },
-  { what: 'a worker', number: 2, first: 2, is: 'worker' },
-  { what: 'one who was demoted, by its old key', number: 3, first: 13, is: undefined },
-  { what: 'a known id with a key of its own', number: 2, first: 9, is: undefined },
-  { what: 'one who was removed', number: 7, first: 7, is: undefined },
-  { what: 'one newer than the table', number: 8, first: 8, index: 101, is: 'newcomer' },
-  { what: 'a new key, newer than the table', number: 2, first: 9, index: 101, is: 'newcomer' },
-  { what: 'one of another cluster', number: 1, first: 11, cluster: 'd', is: undefined },
+  { what: 'a manager with its manager key is a manager', number: 1, first: 11, is: 'manager' },
+  { what: 'a locked manager with its worker key is a worker', number: 1, first: 1, is: 'worker' },
+  { what: 'a worker with its key is a worker', number: 2, first: 2, is: 'worker' },
+  {
+    what: 'a demoted manager with its old key is not a member',
+    number: 3,
+    first: 13,
+    is: undefined,
+  },
+  { what: 'a known ID with an unknown key is not a member', number: 2, first: 9, is: undefined },
+  { what: 'a removed node is not a member', number: 7, first: 7, is: undefined },
+  {
+    what: 'a node whose certificate is newer than the table is a newcomer',
+    number: 8,
+    first: 8,
+    index: 101,
+    is: 'newcomer',
+  },
+  {
+    what: 'a new key whose certificate is newer than the table is a newcomer',
+    number: 2,
+    first: 9,
+    index: 101,
+    is: 'newcomer',
+  },
+  {
+    what: 'a node of another cluster is not a member',
+    number: 1,
+    first: 11,
+    cluster: 'd',
+    is: undefined,
+  },
 ] as const
 
 for (const row of rows) {
@@ -48,14 +71,14 @@ for (const row of rows) {
   })
 }
 
-t.test('a member that has changed its key is told from one that is out', async (t) => {
+t.test('a member that has rotated its key is distinguished from a removed member', async (t) => {
   for (const [what, number, role, want] of [
-    ['a worker under an old key', 2, 'worker', true],
-    ['a manager under an old key', 1, 'manager', true],
-    ["its worker's half", 1, 'worker', true],
-    ['one who is no manager any more', 3, 'manager', false],
-    ['one who never was', 2, 'manager', false],
-    ['one who was removed', 7, 'worker', false],
+    ['a worker with an old key', 2, 'worker', true],
+    ['a manager with an old key', 1, 'manager', true],
+    ['a manager with an old worker key', 1, 'worker', true],
+    ['a demoted manager', 3, 'manager', false],
+    ['a worker that claims to be a manager', 2, 'manager', false],
+    ['a removed node', 7, 'worker', false],
   ] as const) {
     const claim = { clusterId, nodeId: nodeIdOf(number), key: key(99), tableIndex: 50, role }
     t.equal(isSuperseded(table, claim), want, what)
@@ -63,14 +86,14 @@ t.test('a member that has changed its key is told from one that is out', async (
   }
 })
 
-t.test('a member of raft leads back to its node', async (t) => {
+t.test('a Raft member ID maps back to its node ID', async (t) => {
   for (const generation of [1, 2, 17]) {
     t.equal(nodeOfMember(memberIdOf({ id: nodeIdOf(4), generation })), nodeIdOf(4))
   }
   t.not(memberIdOf({ id: nodeIdOf(4), generation: 2 }), nodeIdOf(4))
 })
 
-t.test('what a change of nodes means for the table', async (t) => {
+t.test('node changes are classified by their effect on the table', async (t) => {
   const node = (more: Partial<Node> = {}): Node => ({
     kind: 'node',
     id: nodeIdOf(5),
