@@ -1,11 +1,12 @@
-// Backup file: values, one after the other, sealed under one key, in pieces, so that no size is too
-// large for a cipher that wants the whole.
+// The backup file format: a sequence of values encrypted with one key. The data is split into
+// pieces because the cipher needs each message in memory as a whole.
 //
 //   SKEPSAVE | piece | piece | ...
-//   piece:     length, 4 | nacl.secretbox of: number, 4 | is it the last, 1 | bytes
-//   all bytes: the values, each a frame of MessagePack
+//   piece:     length, 4 | nacl.secretbox of: number, 4 | last-piece flag, 1 | bytes
+//   all bytes: the values, each in a MessagePack frame
 //
-// Each piece knows its place, so none can be left out, repeated or cut off unseen.
+// Each piece contains its own number, so missing or repeated pieces and a truncated file are
+// detected.
 
 import { CodedError } from '../../core/base/error.ts'
 import { open, seal } from '../../net/secure/crypto.ts'
@@ -15,10 +16,10 @@ import { createFrameParser, FrameWriter } from '../../net/wire/length-frames.ts'
 const magic = Buffer.from('SKEPSAVE', 'latin1')
 const pieceBytes = 1024 * 1024
 const pieceHeadBytes = 5
-/** One object of the store. Secrets and configs are bounded far below. */
+/** The size limit for one store object. The limits on secrets and configs are much lower. */
 const valueBytesMax = 16 * 1024 * 1024
 
-/** The bytes of a backup. */
+/** Encodes and encrypts the values as a backup file. */
 export function encodeBackup(key: Uint8Array, values: Iterable<unknown>): Uint8Array {
   const frames = new FrameWriter()
   for (const value of values) frames.add(encodeView(value))
@@ -38,22 +39,25 @@ export function encodeBackup(key: Uint8Array, values: Iterable<unknown>): Uint8A
   return Buffer.concat(parts)
 }
 
-/** The values of a backup. Throws bad-request for another key, damaged-data for another file. */
+/**
+ * Decrypts and decodes a backup file. Throws `bad-request` if the key is wrong, and `damaged-data`
+ * if the file is invalid.
+ */
 export function decodeBackup(key: Uint8Array, bytes: Uint8Array): readonly unknown[] {
   const file = Buffer.from(bytes.buffer, bytes.byteOffset, bytes.byteLength)
-  if (!file.subarray(0, magic.length).equals(magic)) throw damaged('this is no backup')
+  if (!file.subarray(0, magic.length).equals(magic)) throw damaged('the file is not a backup')
   const parser = createFrameParser(valueBytesMax)
   const values: unknown[] = []
   let at = magic.length
   for (let number = 0, isLast = false; !isLast; number++) {
-    if (at + 4 > file.length) throw damaged('the backup is cut off')
+    if (at + 4 > file.length) throw damaged('the backup is truncated')
     const end = at + 4 + file.readUInt32LE(at)
-    if (end > file.length) throw damaged('the backup is cut off')
+    if (end > file.length) throw damaged('the backup is truncated')
     const piece = open(key, file.subarray(at + 4, end))
     if (piece === undefined && number === 0) {
       throw new CodedError(
         'bad-request',
-        'the backup does not decrypt: it was made with another key',
+        'cannot decrypt the backup: it was created with a different key',
       )
     }
     if (piece === undefined || Buffer.from(piece).readUInt32LE() !== number) {
@@ -67,5 +71,5 @@ export function decodeBackup(key: Uint8Array, bytes: Uint8Array): readonly unkno
 }
 
 function damaged(why: string): CodedError {
-  return new CodedError('damaged-data', `${why}: take another one`)
+  return new CodedError('damaged-data', `${why}; use a different backup file`)
 }

@@ -1,12 +1,14 @@
-// Snapshot file: the bytes of a snapshot in sealed chunks, and behind them raft's head of it (index, term,
-// membership).
+// The snapshot file format: the snapshot's bytes in encrypted chunks, followed by Raft's snapshot
+// header (index, term and membership).
 //
-//   file    'SKEPSNAP', format u32, key id (16 characters), then frames: chunks, head, end mark
-//   frame   kind u8 (1 chunk, 2 head, 3 end), length u32, CRC32C u32 of the frame's number, kind,
-//           length and bytes; then the bytes: sealed; in the end mark the head's offset, u64, plain
+//   file    'SKEPSNAP', format u32, key ID (16 characters), then frames: chunks, header, end mark
+//   frame   kind u8 (1 chunk, 2 header, 3 end), length u32, CRC32C u32, body
+//   CRC     covers the frame's number, kind, length and body
+//   body    encrypted, except in the end mark, which holds the header's offset as a plain u64
 //
-// Chunks are all of one size but the last, so that any part can be found without reading the rest. The end
-// mark is written last: a file that has it and fails a check is damaged, not cut short.
+// All chunks except the last have the same size, so any range can be read without reading the rest.
+// The end mark is written last, so a file that has one and fails a check is damaged rather than
+// incomplete.
 
 import { CodedError } from '../../core/base/error.ts'
 import type { Snapshot } from '../../core/raft/types.ts'
@@ -23,26 +25,29 @@ const keyIdBytes = 16
 const headBytes = magic.length + 4 + keyIdBytes
 const frameHeadBytes = 9
 const frameKinds = { chunk: 1, head: 2, end: 3 } as const
-/** Sealing one takes half a millisecond: more would hold up the event loop. */
+/**
+ * Encrypting a chunk of this size takes half a millisecond. Larger chunks would block the event
+ * loop for too long.
+ */
 const chunkBytes = 64 * 1024
 const chunkStride = frameHeadBytes + sealOverheadBytes + chunkBytes
 const endBytes = frameHeadBytes + 8
 
-/** A snapshot on the disk. */
+/** A snapshot that is stored on disk. */
 export interface StoredSnapshot {
   readonly snapshot: Snapshot
   readonly path: string
-  /** The data key that opens it. */
+  /** The ID of the data key that decrypts the file. */
   readonly keyId: string
 }
 
-/** A run of a snapshot's bytes. */
+/** A range of a snapshot's bytes. */
 export interface ByteRange {
   readonly offset: number
   readonly count: number
 }
 
-/** What a snapshot's id and size say of its bytes. */
+/** The hash (`id`) and size of a snapshot's bytes. */
 export interface SnapshotDigest {
   readonly id: string
   readonly sizeBytes: number
@@ -54,7 +59,7 @@ export class SnapshotWriter {
   readonly #file: DiskFile
   readonly #key: Uint8Array
   readonly #digester = createSha256()
-  /** Appended, and less than a chunk. */
+  /** Appended bytes that do not fill a chunk yet. */
   #pending: Uint8Array = new Uint8Array(0)
   #frames = 0
   #position = headBytes
@@ -67,7 +72,7 @@ export class SnapshotWriter {
     this.#key = key
   }
 
-  /** Begins a file, over one that is there. Throws the disk's error. */
+  /** Creates the file, overwriting any existing one. Throws the disk's error. */
   static async create(
     disk: Disk,
     { path, keys }: { readonly path: string; readonly keys: DataKeys },
@@ -84,7 +89,7 @@ export class SnapshotWriter {
     return new SnapshotWriter(disk, file, key)
   }
 
-  /** If it throws, nothing was appended, and it may be tried again. */
+  /** Appends bytes. If it throws, nothing was appended and the call can be retried. */
   async append(bytes: Uint8Array): Promise<void> {
     const pending = this.#pending
     let rest = pending.length === 0 ? bytes : new Uint8Array(Buffer.concat([pending, bytes]))
@@ -98,12 +103,15 @@ export class SnapshotWriter {
     this.#pending = rest.slice()
   }
 
-  /** Id and size of all that was appended. To be called once, last. */
+  /** Returns the hash and size of all appended bytes. Call it once, after the last append. */
   digest(): SnapshotDigest {
     return { id: hex(this.#digester.digest()), sizeBytes: this.#sizeBytes }
   }
 
-  /** Writes head and end mark, syncs, closes. A failed write may be tried again, a sync not. */
+  /**
+   * Writes the header and the end mark, then syncs and closes the file. It can be retried after a
+   * failed write, but not after a failed sync.
+   */
   async finish(snapshot: Snapshot): Promise<void> {
     await this.#undoOnError(async () => {
       if (this.#pending.length > 0) {
@@ -132,7 +140,9 @@ export class SnapshotWriter {
     this.#frames++
   }
 
-  /** What was written before the error is written over next time. */
+  /**
+   * Runs `write` and rewinds the position if it fails, so that a retry overwrites the partial data.
+   */
   async #undoOnError(write: () => Promise<void>): Promise<void> {
     const [position, frames] = [this.#position, this.#frames]
     try {
@@ -151,7 +161,10 @@ export class SnapshotWriter {
   }
 }
 
-/** All bytes in chunks, checked as they come. Throws damaged-data, also at the end for another digest. */
+/**
+ * Yields the snapshot's bytes in verified chunks. Throws `damaged-data`, possibly after the last
+ * chunk if the overall hash is wrong.
+ */
 export async function* readSnapshot(
   disk: Disk,
   { path, keyId, snapshot }: StoredSnapshot,
@@ -170,11 +183,14 @@ export async function* readSnapshot(
     await file.close()
   }
   if (hex(digester.digest()) !== snapshot.id) {
-    throw damaged({ path, offset: headBytes }, 'the bytes have another digest than the id says')
+    throw damaged(
+      { path, offset: headBytes },
+      'the hash of the contents does not match the snapshot ID',
+    )
   }
 }
 
-/** A part of the bytes, shorter at the end. Throws damaged-data. */
+/** Reads a range of the snapshot's bytes, or fewer bytes at the end. Throws `damaged-data`. */
 export async function readSnapshotRange(
   disk: Disk,
   { path, keyId, snapshot }: StoredSnapshot,
@@ -238,21 +254,25 @@ interface WantedFrame {
   readonly offset: number
 }
 
-/** The body of a frame whose bytes are given. Throws damaged-data. */
+/** Verifies a frame and returns its body. Throws `damaged-data`. */
 function parseFrame(bytes: Uint8Array, want: WantedFrame): Uint8Array {
   const fail = (why: string): CodedError => damaged({ path: want.path, offset: want.offset }, why)
-  if (bytes.length < frameHeadBytes) throw fail('the file ends here')
+  if (bytes.length < frameHeadBytes) throw fail('the file is truncated')
   const view = new DataView(bytes.buffer, bytes.byteOffset, bytes.byteLength)
   const length = view.getUint32(1, true)
-  if (length !== bytes.length - frameHeadBytes) throw fail(`a frame announces ${length} bytes`)
+  if (length !== bytes.length - frameHeadBytes)
+    throw fail(`a frame has an invalid length of ${length} bytes`)
   if (view.getUint32(5, true) !== frameSum(bytes, want.number)) {
     throw fail('a frame fails its checksum')
   }
-  if (view.getUint8(0) !== want.kind) throw fail(`a frame is no frame of kind ${want.kind}`)
+  if (view.getUint8(0) !== want.kind) throw fail(`a frame is not of the expected kind ${want.kind}`)
   return bytes.subarray(frameHeadBytes)
 }
 
-/** Reads both ends of a finished file: which snapshot it is. Throws damaged-data, not-supported. */
+/**
+ * Identifies a finished snapshot file by reading its start and its end. Throws `damaged-data` or
+ * `not-supported`.
+ */
 export async function readSnapshotEnds(
   disk: Disk,
   { path, keys }: { readonly path: string; readonly keys: DataKeys },
@@ -262,7 +282,7 @@ export async function readSnapshotEnds(
     const size = await file.sizeBytes()
     const keyId = parseHead(await file.read(0, headBytes), path)
     const endAt = size - endBytes
-    if (endAt < headBytes) throw damaged({ path, offset: size }, 'the file ends here')
+    if (endAt < headBytes) throw damaged({ path, offset: size }, 'the file is truncated')
     const end = await file.read(endAt, endBytes)
     const tail = new DataView(end.buffer, end.byteOffset, end.byteLength)
     const headAt = Number(tail.getBigUint64(frameHeadBytes, true))
@@ -275,7 +295,8 @@ export async function readSnapshotEnds(
     const { key } = findDataKey(keys, { id: keyId, path })
     const want = { kind: frameKinds.head, number: chunks, path, offset: headAt }
     const plain = open(key, parseFrame(head, want))
-    if (plain === undefined) throw damaged({ path, offset: headAt }, 'the head fails its seal')
+    if (plain === undefined)
+      throw damaged({ path, offset: headAt }, 'the header cannot be decrypted')
     return { snapshot: checkSnapshot(decode(plain), { path, offset: headAt }), path, keyId }
   } finally {
     await file.close()
@@ -284,12 +305,12 @@ export async function readSnapshotEnds(
 
 function parseHead(head: Uint8Array, path: string): string {
   if (Buffer.from(head.subarray(0, magic.length)).toString('latin1') !== magic) {
-    throw damaged({ path, offset: 0 }, 'this is no snapshot')
+    throw damaged({ path, offset: 0 }, 'the file is not a snapshot')
   }
-  if (head.length < headBytes) throw damaged({ path, offset: head.length }, 'the file ends here')
+  if (head.length < headBytes) throw damaged({ path, offset: head.length }, 'the file is truncated')
   const found = new DataView(head.buffer, head.byteOffset).getUint32(magic.length, true)
   if (found > format) {
-    const text = `${path}: the snapshot has format ${found}, this build reads up to ${format}: `
+    const text = `${path}: the snapshot has format ${found}, but this agent supports formats up to ${format}; `
     throw new CodedError('not-supported', `${text}start the newer version of the agent again`)
   }
   if (found !== format) throw damaged({ path, offset: magic.length }, `format ${found} is unknown`)
@@ -302,13 +323,13 @@ async function readChunk(
 ): Promise<Uint8Array> {
   const offset = headBytes + number * chunkStride
   const place = { path: file.path, offset }
-  // The last chunk is shorter, and what follows it is read along.
+  // The last chunk is shorter, so this read may include the frames after it.
   const bytes = await file.read(offset, chunkStride)
   const view = new DataView(bytes.buffer, bytes.byteOffset, bytes.byteLength)
   const length = bytes.length < frameHeadBytes ? 0 : view.getUint32(1, true)
   const frame = bytes.subarray(0, frameHeadBytes + length)
   const plain = open(key, parseFrame(frame, { kind: frameKinds.chunk, number, ...place }))
-  if (plain === undefined) throw damaged(place, `chunk ${number} fails its seal`)
+  if (plain === undefined) throw damaged(place, `chunk ${number} cannot be decrypted`)
   return plain
 }
 

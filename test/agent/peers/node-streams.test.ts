@@ -1,4 +1,5 @@
-// Streams to nodes that are not connected with us: by which managers they go, and for whom.
+// Tests streams to nodes without a direct connection: which managers relay them, and for which
+// roles.
 
 import t, { type Test } from 'tap'
 import { createNodeStreams, type NodeStreams } from '../../../agent/peers/node-streams.ts'
@@ -12,7 +13,7 @@ interface StreamNode extends MemoryNode {
   readonly nodeStreams: NodeStreams
 }
 
-/** Managers 1 and 2; worker 3 has called manager 2, and worker 4 manager 1. */
+/** Creates managers 1 and 2. Worker 3 is connected to manager 2, and worker 4 to manager 1. */
 async function makeCluster(t: Test): Promise<readonly StreamNode[]> {
   const nodes = (['manager', 'manager', 'worker', 'worker'] as const).map((role, at) => {
     const node = makeMemoryNode(at + 1, role)
@@ -47,7 +48,7 @@ async function makeCluster(t: Test): Promise<readonly StreamNode[]> {
   return nodes
 }
 
-/** What comes back from the node; a refusal is thrown. */
+/** Sends a greeting and returns the node's echo. Throws if the stream is rejected. */
 async function say(from: StreamNode | undefined, to: StreamNode | undefined, kind: string) {
   if (from === undefined || to === undefined) return undefined
   const { signal } = new AbortController()
@@ -59,20 +60,23 @@ async function say(from: StreamNode | undefined, to: StreamNode | undefined, kin
   return Buffer.concat(bytes).toString()
 }
 
-t.test('a node that only dials out is reached by the manager that it has called', async (t) => {
-  const [one, two, three, four] = await makeCluster(t)
-  t.equal(await say(two, three, echo), 'hello', 'directly')
-  t.equal(await say(one, three, echo), 'hello', 'by one manager')
-  t.equal(await say(four, three, echo), 'hello', 'by two')
-})
+t.test(
+  'a node that only dials out is reached through the manager that it is connected to',
+  async (t) => {
+    const [one, two, three, four] = await makeCluster(t)
+    t.equal(await say(two, three, echo), 'hello', 'directly')
+    t.equal(await say(one, three, echo), 'hello', 'through one manager')
+    t.equal(await say(four, three, echo), 'hello', 'through two managers')
+  },
+)
 
-t.test('a manager relays for a worker only what that worker might open itself', async (t) => {
+t.test('a manager relays for a worker only the streams that a worker may open', async (t) => {
   const [one, , three, four] = await makeCluster(t)
   t.equal(await say(one, three, onlyManagers), 'hello')
   await t.rejects(say(four, three, onlyManagers), { code: 'permission-denied' })
 })
 
-t.test('a node that no manager is connected with is unavailable', async (t) => {
+t.test('a node that is not connected to any manager is unavailable', async (t) => {
   const [one, , , four] = await makeCluster(t)
   const lost = { ...makeMemoryNode(9, 'worker') } as StreamNode
   await t.rejects(say(one, lost, echo), { code: 'unavailable' })

@@ -1,5 +1,5 @@
-// Sessions over TCP on loopback: two managers, of which one leads, and a worker that knows both. What
-// the leader's machine would get is recorded; the test says who leads.
+// Tests sessions over loopback TCP with two managers and one worker. The test chooses the leader
+// and records the events that its machine would receive.
 
 import { connect, createServer, type Socket } from 'node:net'
 import t, { type Test } from 'tap'
@@ -36,19 +36,19 @@ interface Manager {
 interface Stage {
   readonly managers: readonly [Manager, Manager]
   readonly client: SessionClient
-  /** The worker's. */
+  /** The worker's peer connections. */
   readonly peers: Peers
-  /** How its tasks stand. */
+  /** The status of the worker's tasks. */
   reports: readonly TaskReport[]
   readonly assigned: Assignments[]
   readonly reached: boolean[]
   readonly leases: number[]
-  /** Indexes of the member tables that it got. */
+  /** The indexes of the member tables that the worker received. */
   readonly tables: number[]
   readonly expelled: string[]
-  /** How late heartbeats were, as it was logged. */
+  /** The logged lateness of heartbeats. */
   readonly lateMs: unknown[]
-  /** Messages to the worker are lost from here on. */
+  /** While this is set, assignments to the worker are dropped. */
   isLossy: boolean
   readonly lead: (index: 0 | 1) => void
 }
@@ -142,7 +142,7 @@ async function openStage(t: Test): Promise<Stage> {
   const client = new SessionClient({
     ownId: nodeIdOf(9),
     peers,
-    // The follower alone, so that what the leader says takes the longer way.
+    // The worker uses only the follower, so that the leader's messages must be relayed.
     managers: () => [nodeIdOf(2)],
     router: () => undefined,
     openRequest: () => ({
@@ -192,36 +192,39 @@ function opened(manager: Manager): readonly ManagerEvent[] {
   return manager.events.filter(({ type }) => type === 'sessionOpened')
 }
 
-t.test('a session through a follower reaches the leader, and both ways carry', async (t) => {
-  const stage = await openStage(t)
-  const [leader] = stage.managers
-  stage.lead(0)
-  stage.client.start()
-  await waitFor({ what: 'session', timeoutMs }, () => opened(leader).length === 1)
-  t.match(opened(leader)[0], { nodeId: nodeIdOf(9), isLocal: false, description })
-  leader.router.assign(nodeIdOf(9), { ...nothing, isComplete: true })
-  leader.router.assign(nodeIdOf(9), nothing)
-  await waitFor({ what: 'assignments', timeoutMs }, () => stage.assigned.length === 2)
-  t.same(
-    stage.assigned.map(({ isComplete }) => isComplete),
-    [true, false],
-  )
-  const status = { state: 'running', atMs: 1, message: 'started' } as const
-  stage.client.report([{ id: nodeIdOf(5) as unknown as TaskId, status }])
-  await waitFor({ what: 'report', timeoutMs }, () =>
-    leader.events.some(({ type }) => type === 'reported'),
-  )
-  await waitFor({ what: 'heartbeats', timeoutMs }, () => {
-    return leader.events.filter(({ type }) => type === 'heard').length > 2
-  })
-  await stage.client.leave()
-  t.match(leader.events.at(-1), { type: 'sessionClosed', isLeaving: true, isShutDown: false })
-  const count = leader.events.length
-  await systemClock.sleep(500)
-  t.equal(leader.events.length, count, 'and nothing comes of it any more')
-})
+t.test(
+  'a session through a follower reaches the leader and carries data in both directions',
+  async (t) => {
+    const stage = await openStage(t)
+    const [leader] = stage.managers
+    stage.lead(0)
+    stage.client.start()
+    await waitFor({ what: 'session', timeoutMs }, () => opened(leader).length === 1)
+    t.match(opened(leader)[0], { nodeId: nodeIdOf(9), isLocal: false, description })
+    leader.router.assign(nodeIdOf(9), { ...nothing, isComplete: true })
+    leader.router.assign(nodeIdOf(9), nothing)
+    await waitFor({ what: 'assignments', timeoutMs }, () => stage.assigned.length === 2)
+    t.same(
+      stage.assigned.map(({ isComplete }) => isComplete),
+      [true, false],
+    )
+    const status = { state: 'running', atMs: 1, message: 'started' } as const
+    stage.client.report([{ id: nodeIdOf(5) as unknown as TaskId, status }])
+    await waitFor({ what: 'report', timeoutMs }, () =>
+      leader.events.some(({ type }) => type === 'reported'),
+    )
+    await waitFor({ what: 'heartbeats', timeoutMs }, () => {
+      return leader.events.filter(({ type }) => type === 'heard').length > 2
+    })
+    await stage.client.leave()
+    t.match(leader.events.at(-1), { type: 'sessionClosed', isLeaving: true, isShutDown: false })
+    const count = leader.events.length
+    await systemClock.sleep(500)
+    t.equal(leader.events.length, count, 'the node sends nothing after leaving')
+  },
+)
 
-t.test('a member table counts only from the manager that holds the session', async (t) => {
+t.test('a member table is accepted only from the manager that holds the session', async (t) => {
   const stage = await openStage(t)
   const [other, gateway] = stage.managers
   stage.lead(0)
@@ -240,20 +243,21 @@ t.test('a member table counts only from the manager that holds the session', asy
       signature,
     })
   tell(other, 7)
-  // Messages of one connection come in order: this one is answered behind it.
+  // Messages on one connection arrive in order, so the table has arrived once this request
+  // completes.
   await other.peers.request(nodeIdOf(9), 'nothing', {}, { timeoutMs }).catch(() => undefined)
   tell(gateway, 8)
   await waitFor({ what: 'a table', timeoutMs }, () => stage.tables.length > 0)
   t.same(stage.tables, [8])
 })
 
-t.test('what is reported while a session is being opened is not lost', async (t) => {
+t.test('reports that are made while a session is opening are not lost', async (t) => {
   const stage = await openStage(t)
   const [leader] = stage.managers
   stage.lead(0)
   stage.client.start()
   const status = { state: 'running', atMs: 1, message: 'started' } as const
-  // At each moment until the session stands, and after.
+  // Send reports continuously until the session is open, and once more afterwards.
   let count = 0
   await waitFor({ what: 'session', timeoutMs, everyMs: 1 }, () => {
     count += 1
@@ -266,17 +270,18 @@ t.test('what is reported while a session is being opened is not lost', async (t)
       event.type === 'reported' ? event.reports.map(({ id }) => String(id)) : [],
     )
   await waitFor({ what: 'last report', timeoutMs }, () => reported().includes(nodeIdOf(7_777)))
-  t.ok(reported().includes(nodeIdOf(count)), 'the last before it stood')
-  t.ok(count < 2 || reported().length > 2, 'and those before')
+  t.ok(reported().includes(nodeIdOf(count)), 'the last report before the session opened arrives')
+  t.ok(count < 2 || reported().length > 2, 'earlier reports arrive too')
 })
 
 t.test(
-  'a task that is restarted while a manager is dialed is reported as it is then',
+  'a task that restarts while a manager is being dialed is reported with its new status',
   async (t) => {
     const stage = await openStage(t)
     const [leader, gateway] = stage.managers
     stage.lead(0)
-    // A long way to the gateway: the first connection is carried on when the test says so.
+    // Simulate a slow link with a proxy that forwards the first connection only when the test
+    // allows it.
     const knocking = Promise.withResolvers<Socket>()
     const door = createServer((socket) => knocking.resolve(socket))
     t.teardown(() => door.close())
@@ -297,19 +302,23 @@ t.test(
   },
 )
 
-t.test('another leader gets the session at once, and the reports with it', async (t) => {
+t.test('the session moves to a new leader without the node becoming disconnected', async (t) => {
   const stage = await openStage(t)
   const [one, two] = stage.managers
   stage.lead(0)
   stage.client.start()
   await waitFor({ what: 'session', timeoutMs }, () => opened(one).length === 1)
   stage.lead(1)
-  await waitFor({ what: 'session with the next', timeoutMs }, () => opened(two).length === 1)
+  await waitFor({ what: 'session with the new leader', timeoutMs }, () => opened(two).length === 1)
   two.router.assign(nodeIdOf(9), { ...nothing, isComplete: true })
-  await waitFor({ what: 'its word', timeoutMs }, () => stage.assigned.length === 1)
-  // The old leader may still send something: it does not count.
+  await waitFor({ what: 'an assignment', timeoutMs }, () => stage.assigned.length === 1)
+  // The old leader may still send an assignment, which must be ignored.
   one.router.assign(nodeIdOf(9), nothing)
-  t.equal(stage.reached.filter((isReached) => !isReached).length, 0, 'nobody was cut off')
+  t.equal(
+    stage.reached.filter((isReached) => !isReached).length,
+    0,
+    'the node was never disconnected',
+  )
 })
 
 t.test('a lost assignment is noticed, and everything is sent again', async (t) => {
@@ -325,21 +334,24 @@ t.test('a lost assignment is noticed, and everything is sent again', async (t) =
   t.equal(stage.assigned.length, 0)
 })
 
-t.test('without a leader the node waits; one that is not known is told so', async (t) => {
-  const stage = await openStage(t)
-  const [leader] = stage.managers
-  stage.client.start()
-  await waitFor({ what: 'a refusal', timeoutMs }, () => !stage.client.isOpen)
-  leader.isKnown = false
-  stage.lead(0)
-  await waitFor({ what: 'word of it', timeoutMs }, () => stage.expelled.length > 0)
-  t.match(stage.expelled[0], /is not a member of this cluster/)
-  leader.isKnown = true
-  await waitFor({ what: 'session', timeoutMs }, () => stage.client.isOpen)
-  t.pass('and is let in when it is')
-})
+t.test(
+  'a node waits for a leader, and an unknown node is told that it is not a member',
+  async (t) => {
+    const stage = await openStage(t)
+    const [leader] = stage.managers
+    stage.client.start()
+    await waitFor({ what: 'a refusal', timeoutMs }, () => !stage.client.isOpen)
+    leader.isKnown = false
+    stage.lead(0)
+    await waitFor({ what: 'the rejection', timeoutMs }, () => stage.expelled.length > 0)
+    t.match(stage.expelled[0], /is not a member of this cluster/)
+    leader.isKnown = true
+    await waitFor({ what: 'session', timeoutMs }, () => stage.client.isOpen)
+    t.pass('the node is admitted once it is a member')
+  },
+)
 
-t.test('an agent that stood still says how late its heartbeat was', async (t) => {
+t.test('an agent that was stalled logs how late its heartbeat was', async (t) => {
   const stage = await openStage(t)
   const [leader] = stage.managers
   stage.lead(0)
@@ -349,11 +361,11 @@ t.test('an agent that stood still says how late its heartbeat was', async (t) =>
   })
   t.same(stage.lateMs, [])
   Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 800)
-  await waitFor({ what: 'word of it', timeoutMs }, () => stage.lateMs.length > 0)
+  await waitFor({ what: 'the log record', timeoutMs }, () => stage.lateMs.length > 0)
   t.ok(Number(stage.lateMs[0]) >= 500, String(stage.lateMs[0]))
 })
 
-t.test('a leader that may have a successor renews no lease', async (t) => {
+t.test('a leader that may have been replaced renews no lease', async (t) => {
   const stage = await openStage(t)
   const [leader] = stage.managers
   stage.lead(0)
@@ -363,25 +375,25 @@ t.test('a leader that may have a successor renews no lease', async (t) => {
   const before = leader.events.length
   await waitFor({ what: 'heartbeats', timeoutMs }, () => leader.events.length > before + 2)
   const count = stage.leases.length
-  await waitFor({ what: 'more of them', timeoutMs }, () => leader.events.length > before + 5)
+  await waitFor({ what: 'more heartbeats', timeoutMs }, () => leader.events.length > before + 5)
   t.equal(stage.leases.length, count)
-  t.ok(stage.client.isOpen, 'the session stays')
+  t.ok(stage.client.isOpen, 'the session stays open')
 })
 
-t.test('a node that was called down opens a new session with its next heartbeat', async (t) => {
+t.test('a node that was marked down opens a new session after its next heartbeat', async (t) => {
   const stage = await openStage(t)
   const [leader] = stage.managers
   stage.lead(0)
   stage.client.start()
   await waitFor({ what: 'session', timeoutMs }, () => opened(leader).length === 1)
   leader.router.endSession(nodeIdOf(9))
-  await waitFor({ what: 'another one', timeoutMs }, () => opened(leader).length === 2)
+  await waitFor({ what: 'a new session', timeoutMs }, () => opened(leader).length === 2)
   const leases = stage.leases.length
   await waitFor({ what: 'heartbeats', timeoutMs }, () => stage.leases.length > leases + 2)
   t.equal(opened(leader).length, 2)
 })
 
-t.test('an earlier start of an agent is told that it runs twice', async (t) => {
+t.test('a replaced run of an agent is told that two agents are running as one node', async (t) => {
   const stage = await openStage(t)
   stage.lead(0)
   const { router } = stage.managers[0]
@@ -400,7 +412,7 @@ t.test('an earlier start of an agent is told that it runs twice', async (t) => {
   await open('c', 'second')
   await t.rejects(open('d', 'first'), {
     code: 'permission-denied',
-    message: /runs twice.*state folder was copied/,
+    message: /two agents are running as node .*state directory was copied/,
     detail: { isExpelled: true },
   })
   await open('e', 'second')
@@ -408,7 +420,7 @@ t.test('an earlier start of an agent is told that it runs twice', async (t) => {
 })
 
 t.test(
-  'who reports without end is heard no more, until it opens anew with all of it',
+  'excessive reports are dropped, and the node resends its status in a new session',
   async (t) => {
     const stage = await openStage(t)
     const [leader] = stage.managers
@@ -424,12 +436,12 @@ t.test(
       return opened(leader).length > 1
     })
     const reported = leader.events.filter(({ type }) => type === 'reported').length
-    t.ok(reported < count, `${reported} of ${count} reports were heard`)
+    t.ok(reported < count, `${reported} of ${count} reports were accepted`)
     t.match(opened(leader).at(-1), { reports: [{ id, status: { state: 'running' } }] })
   },
 )
 
-t.test('managers that answer late are given more time at each try', async (t) => {
+t.test('the timeout for opening a session grows with each failed attempt', async (t) => {
   const timesMs: number[] = []
   const client = new SessionClient({
     ownId: nodeIdOf(9),
