@@ -1,5 +1,5 @@
-// Backend: what the HTTP API needs of the daemon, and nothing more. The daemon implements it; the
-// routes know neither Raft nor executors.
+// Defines the interface through which the HTTP API uses the daemon. The daemon implements this
+// interface, so the routes do not depend on Raft or on executors.
 
 import type { Duplex } from 'node:stream'
 import type { ClusterId, NodeId, TaskId } from '../../core/base/id.ts'
@@ -24,119 +24,179 @@ import type { InitRequest, RecoveryPlan } from '../node/requests.ts'
 import type { ClusterUsage } from '../usage/cluster-usage.ts'
 
 export interface ControlApi {
-  /** How this node stands to a cluster, for /info and for refusing calls. */
+  /**
+   * Returns this node's cluster membership state, which /info reports and which decides whether a
+   * request is allowed.
+   */
   readonly state: () => LocalState
   /**
-   * A view that holds all that was committed when the call was made (ReadIndex). Throws
-   * `not-in-swarm`, `not-a-manager`, `locked`, `no-leader`.
+   * Returns a view of the store that contains everything committed before the call (Raft's
+   * ReadIndex). Throws `not-in-swarm`, `not-a-manager`, `locked` or `no-leader`.
    */
   readonly read: () => Promise<View>
   /**
-   * What this manager knows without asking anybody, and for how long it has known of no leader.
-   * Throws `not-in-swarm`, `not-a-manager`, `locked`.
+   * Returns this manager's local view, which may be out of date, and how long the manager has been
+   * without a leader. Throws `not-in-swarm`, `not-a-manager` or `locked`.
    */
   readonly stale: () => { readonly view: View; readonly ageMs: number }
-  /** The leader's clocks as of the last read: the cluster's, which objects bear, and its host's. Throws the same. */
+  /**
+   * Returns the leader's cluster time (used in object timestamps) and wall-clock time as of the
+   * last read. Throws the same errors as `stale`.
+   */
   readonly leaderTime: () => { readonly nowMs: number; readonly wallMs: number }
-  /** What this machine knows of itself, in a cluster or not. `isExamined`: the doctor looks now, at all. */
+  /**
+   * Returns this machine's own status, even outside a cluster. With `isExamined`, all doctor checks
+   * run first.
+   */
   readonly own: (how: { readonly isExamined: boolean }) => OwnNode
-  /** Resolves when committed. Throws the same, and whatever the command breaks. */
+  /**
+   * Submits a command and resolves when it is committed. Throws the same errors as `read`, or the
+   * command's own error.
+   */
   readonly submit: (command: Command) => Promise<CommandAnswer>
-  /** POST /swarm/init. Resolves to the node's id. */
+  /** Implements POST /swarm/init and returns the ID of the new node. */
   readonly init: (request: InitRequest) => Promise<NodeId>
-  /** POST /swarm/join. Resolves when the node takes part, with remarks. */
+  /** Implements POST /swarm/join. Resolves with any warnings once the node is a member. */
   readonly join: (request: JoinCall) => Promise<readonly string[]>
-  /** POST /skep/recover: this manager goes on alone. Throws failed-precondition while there is a leader. */
+  /**
+   * Implements POST /skep/recover, which makes this node the only manager. Throws
+   * failed-precondition if there is a leader.
+   */
   readonly recover: (request: RecoverCall) => Promise<RecoveryPlan>
-  /** POST /skep/backup: this manager, sealed under that key; '': the unlock key, or a new one. */
+  /**
+   * Implements POST /skep/backup. The backup is encrypted with `unlockKey`. If that is empty, the
+   * cluster's unlock key or a new key is used.
+   */
   readonly backup: (unlockKey: string) => Promise<BackupAnswer>
-  /** POST /skep/restore: this node becomes the manager that was saved, alone, in a new epoch. */
+  /**
+   * Implements POST /skep/restore. This node takes the identity of the saved manager and becomes
+   * the only manager of a new epoch.
+   */
   readonly restore: (request: RestoreCall) => Promise<NodeId>
-  /** POST /swarm/leave. */
+  /** Implements POST /swarm/leave. */
   readonly leave: (request: { readonly force: boolean }) => Promise<void>
-  /** POST /swarm/unlock. Throws bad-request in Swarm's words, conflict if it is not locked. */
+  /**
+   * Implements POST /swarm/unlock. Throws bad-request with Swarm's message, or conflict if the
+   * manager is not locked.
+   */
   readonly unlock: (key: string) => Promise<void>
-  /** The text of the unlock key; '' while managers do not lock. */
+  /** Returns the unlock key as text, or '' if autolock is disabled. */
   readonly unlockKey: () => Promise<string>
-  /** The two join tokens, as of the last read. */
+  /** Returns the worker and manager join tokens as of the last read. */
   readonly joinTokens: () => Promise<{ readonly worker: string; readonly manager: string }>
-  /** What Raft says of a manager now; undefined for workers and while nobody knows. */
+  /**
+   * Returns the current Raft status of a manager. Returns undefined for a worker, or if the status
+   * is unknown.
+   */
   readonly managerStatus: (id: NodeId) => ManagerStatus | undefined
-  /** Calls the listener with each committed batch of changes; returns how to stop. */
+  /**
+   * Calls the listener with each committed batch of changes. Returns a function that unsubscribes.
+   */
   readonly watch: (listener: (applied: readonly Applied[]) => void) => () => void
   /**
-   * Logs of tasks, wherever they run, each entry with its task, lines with their line end; what has
-   * come at once together. Ends when all have ended (without `follow`) or the signal aborts. Nodes that cannot
-   * be read are reported; an error that it throws is shown to the client at the end of what came before.
+   * Streams the logs of tasks from the nodes where they run. Each entry names its task and includes
+   * its line ending, and entries that arrive together form one batch.
+   *
+   * The stream finishes when all logs have been read (without `follow`) or when the signal aborts.
+   * Unreachable nodes are reported to `reader`. If the stream throws, the client sees the error
+   * after the preceding entries.
    */
   readonly logs: (
     tasks: readonly TaskId[],
     options: LogOptions,
     reader: LogFollower,
   ) => AsyncIterable<readonly TaskLogEntry[]>
-  /** People have removed these volumes of this node's engine: tasks may have new ones. Throws disk-full. */
+  /**
+   * Records that the user has removed these local volumes, so that tasks may create new, empty
+   * ones. Throws disk-full.
+   */
   readonly giveUpVolumes: (names: readonly string[]) => Promise<void>
-  /** A connection to the API of another node, for its containers. Throws unavailable. */
+  /**
+   * Opens a connection to another node's API in order to reach that node's containers. Throws
+   * unavailable.
+   */
   readonly openApi: (nodeId: NodeId, signal: AbortSignal) => Promise<Duplex>
-  /** A new secret for one of the join tokens. */
+  /** Generates a new secret for a join token. */
   readonly makeJoinSecret: () => string
-  /** A new key for managers to lock with, 32 bytes. */
+  /** Generates a new 32-byte unlock key for autolock. */
   readonly makeUnlockKey: () => Uint8Array
-  /** The cluster's key as a certificate. */
+  /** Returns the cluster's public key in the form of a certificate. */
   readonly trustRoot: (cluster: Cluster) => TrustRootFacts
-  /** DER of a public key of the cluster, as such a certificate has it. */
+  /** Encodes a public key of the cluster in DER, as it appears in the `trustRoot` certificate. */
   readonly issuerKey: (publicKey: Uint8Array) => Uint8Array
-  /** A new key of the cluster, signed by the present one if nodes are to follow by themselves. */
+  /**
+   * Generates a new cluster key. With `isSigned`, the current key signs the new key, so that nodes
+   * accept it automatically.
+   */
   readonly makeClusterKey: (
     cluster: Cluster,
     how: { readonly isSigned: boolean },
   ) => Required<Extract<Command, { type: 'cluster.update' }>>['nextKey']
   /**
-   * An endpoint for a standalone container on a network of the cluster; undefined if it has none of that name,
-   * or this node is in no cluster. Throws what the leader refuses, and what this node cannot make.
+   * Allocates an endpoint on a cluster network for a standalone container. Returns undefined if the
+   * network does not exist or this node is not in a cluster. Throws if the leader rejects the
+   * request or this node cannot set up the network.
    */
   readonly attach: (request: EndpointRequest) => Promise<ConnectedEndpoint | undefined>
-  /** What this agent has logged lately. */
+  /** This agent's most recent log lines. */
   readonly recentLog: RecentLog
-  /** Figures of this node, in a cluster or not. */
+  /** Returns this node's metrics, even outside a cluster. */
   readonly metrics: () => readonly Metric[]
-  /** What nodes and tasks use: on a manager all, else this node. Throws not-in-swarm. */
+  /**
+   * Returns the resource usage of nodes and tasks. A manager covers all nodes, and a worker covers
+   * only itself. Throws not-in-swarm.
+   */
   readonly usage: () => Promise<ClusterUsage>
-  /** What these nodes report of the service's published ports; those that do not answer are named. */
+  /**
+   * Collects statistics of a service's published ports from the given nodes. The result also lists
+   * nodes that did not respond.
+   */
   readonly portReports: (
     serviceName: string,
     nodes: readonly NodeId[],
   ) => Promise<readonly NodePorts[]>
-  /** What this machine's kernel lacks for networks: sentences, for /info. */
+  /** Returns a warning for /info about each networking feature that this machine's kernel lacks. */
   readonly kernelLacks: () => readonly string[]
-  /** What could not be read on this node's disk, and what to do: sentences, for /info. */
+  /** Returns a warning for /info, including the remedy, about each unreadable file on this node. */
   readonly damages: () => readonly string[]
-  /** Host names that this node would answer for by HTTPS if it had their keys, for /info. */
+  /**
+   * Returns the host names that this node cannot serve over HTTPS because it lacks their private
+   * keys. /info lists them.
+   */
   readonly namesWithoutKey: () => readonly string[]
   readonly nowMs: () => number
-  /** What this node knows of the overlay networks that it is on; nothing without a cluster. */
+  /**
+   * Returns the state of the overlay networks that this node is attached to. The state is empty
+   * outside a cluster.
+   */
   readonly overlay: () => OverlayState
   /**
-   * Connects a standalone container of this node's engine with an attachable network of the cluster. Throws
-   * not-found, permission-denied, resource-exhausted, conflict, engine.
+   * Connects a local standalone container to an attachable cluster network. Throws not-found,
+   * permission-denied, resource-exhausted, conflict or engine.
    */
   readonly connectContainer: (request: ConnectRequest) => Promise<void>
-  /** Takes it away from there. */
+  /** Disconnects a standalone container from a cluster network. */
   readonly disconnectContainer: (request: DisconnectRequest) => Promise<void>
 }
 
 export interface OwnNode {
-  /** As far as it knows: what managers say of it is left at its default. */
+  /**
+   * The node object as built from local information. Fields that managers set have their default
+   * values.
+   */
   readonly node: Node
   readonly tasks: readonly Task[]
-  /** For how long no manager has answered; undefined while one does, and without a cluster. */
+  /**
+   * The time since a manager last responded. It is undefined while a manager is reachable, and
+   * outside a cluster.
+   */
   readonly cutOffMs: number | undefined
 }
 
 export interface TrustRootFacts {
-  /** PEM. */
+  /** The certificate in PEM format. */
   readonly certificate: string
-  /** DER of the issuer's name and of its key. */
+  /** The issuer's name in DER format. `publicKey` is in DER format too. */
   readonly subject: Uint8Array
   readonly publicKey: Uint8Array
 }
@@ -145,19 +205,21 @@ export interface LocalState {
   readonly state: 'inactive' | 'pending' | 'active' | 'locked' | 'error'
   readonly nodeId?: NodeId
   readonly clusterId?: ClusterId
-  /** Address without port that others use. */
+  /** The address, without a port, at which other nodes reach this node. */
   readonly nodeAddress: string
   readonly isManager: boolean
   readonly error?: string
   readonly remoteManagers: readonly { readonly nodeId: string; readonly address: string }[]
-  /** Version of the agent and of the engine behind it (absent without Docker). */
   readonly agentVersion: string
   readonly runtime: 'docker' | 'embedded'
 }
 
 export interface JoinCall {
   readonly token: string
-  /** host[:port] of managers; empty: those that the token names. */
+  /**
+   * The managers' addresses as host[:port]. If the list is empty, the addresses in the token are
+   * used.
+   */
   readonly remoteAddresses: readonly string[]
   readonly listenAddress?: string
   readonly advertiseAddress?: string
@@ -170,17 +232,17 @@ export interface LogFollower {
   readonly onMissed: (missed: MissedLog) => void
 }
 
-/** A node whose logs could not be had, or not to the end. */
+/** Describes a node whose logs could not be read completely. */
 export interface MissedLog {
   readonly nodeId: NodeId
-  /** One of its tasks, under whose name the gap is reported. */
+  /** A task on that node. The warning about the missing logs is attributed to this task. */
   readonly taskId: TaskId
   readonly reason: string
 }
 
 export interface BackupAnswer {
   readonly bytes: Uint8Array
-  /** The text of a key that was made for it, and is kept nowhere. */
+  /** The key that was generated for this backup, if any. The key is not stored anywhere. */
   readonly unlockKey?: string
 }
 
@@ -192,11 +254,11 @@ export interface RestoreCall {
 }
 
 export interface RecoverCall {
-  /** Only says what would be done. */
+  /** Whether to return the recovery plan without carrying it out. */
   readonly isDryRun: boolean
-  /** Also while there is a leader; and nodes of any epoch may follow. */
+  /** Whether to recover even if there is a leader, and to let nodes of any epoch reconnect. */
   readonly isForced: boolean
-  /** ip[:port]; absent: as before. */
+  /** The new address as ip[:port]. By default, the address does not change. */
   readonly advertiseAddress?: string
 }
 

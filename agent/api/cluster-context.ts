@@ -1,4 +1,4 @@
-// What the handlers of the cluster's routes share, besides the request.
+// Defines the dependencies that all handlers of cluster routes receive along with the request.
 
 import type { Log } from '../../core/base/log-record.ts'
 import type { ControlApi } from './backend.ts'

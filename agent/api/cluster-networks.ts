@@ -1,4 +1,5 @@
-// The networks of the cluster, as this node knows them: a manager from the store, a worker those that it is on.
+// Lists the cluster's networks. A manager reads all networks from the store, whereas a worker knows
+// only the networks that it is attached to.
 
 import { type CodedError, hasCode } from '../../core/base/error.ts'
 import { asId, type NetworkId } from '../../core/base/id.ts'
@@ -11,7 +12,7 @@ import type { View } from '../../core/store/view.ts'
 import type { ClusterRequestContext } from './cluster-context.ts'
 import { readKnown } from './read-view.ts'
 
-/** A network of the cluster as it is shown: from the store, or on a worker from what its manager has sent. */
+/** A cluster network in the form that the API presents. */
 export interface ClusterNetwork {
   readonly id: NetworkId
   readonly name: string
@@ -22,10 +23,13 @@ export interface ClusterNetwork {
   readonly json: Readonly<Record<string, unknown>>
 }
 
-/** Why a node has no view of the cluster's objects. */
+/** The error codes that mean that this node cannot read the cluster's store. */
 export const noViewCodes = ['not-in-swarm', 'not-a-manager', 'locked'] as const
 
-/** The networks of the cluster that this node knows, and why there may be others by now. */
+/**
+ * Returns the cluster networks that this node knows. If the list may be out of date, `doubt` gives
+ * the reason.
+ */
 export async function clusterNetworks(
   call: ClusterRequestContext,
 ): Promise<{ readonly list: readonly ClusterNetwork[]; readonly doubt?: CodedError }> {
@@ -59,8 +63,8 @@ export function fromView(view: View): readonly ClusterNetwork[] {
 }
 
 /**
- * Published ports need no network here: every node carries connections itself. Clients look for one
- * all the same, and find this, which has no addresses.
+ * Returns a placeholder ingress network without addresses. Skep needs no such network, because
+ * every node proxies published ports itself, but Docker clients expect to find one.
  */
 export function ingressNetwork(view: View): Network | undefined {
   const cluster = view.cluster()
@@ -103,7 +107,10 @@ function shownNetwork(network: Network, isUsed: boolean): ClusterNetwork {
   }
 }
 
-/** A worker knows of a network what it needs: it is on it, and so it is used. */
+/**
+ * Converts a worker's partial record of a network. The network counts as used because the worker is
+ * attached to it.
+ */
 function fromOverlay({ network }: NetworkState): ClusterNetwork {
   const { id, name, vni, subnets, isInternal, isAttachable } = network
   return shownNetwork(

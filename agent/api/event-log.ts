@@ -1,5 +1,5 @@
-// Event log: what changed in the cluster, in the words of `docker events`. Keeps the last 256 (as
-// the engine does for its own) for `--since`, and calls listeners for each new one.
+// Converts changes of the cluster's state to `docker events` events. The log calls listeners for
+// each new event and, like Docker, keeps the last 256 events for `--since`.
 
 import { CodedError } from '../../core/base/error.ts'
 import type { Node } from '../../core/object/node.ts'
@@ -28,24 +28,27 @@ export interface ClusterEvent {
 }
 
 export interface EventLog {
-  /** Begins to listen to the store. */
+  /** Starts watching the store. */
   readonly start: () => void
   readonly stop: () => void
-  /** Those kept, oldest first. */
+  /** Returns the retained events, oldest first. */
   readonly recent: (kinds?: EventKinds) => readonly ClusterEvent[]
-  /** Calls the listener with each new event; returns how to stop. */
+  /** Calls the listener with each new event. Returns a function that unsubscribes. */
   readonly listen: (listener: (event: ClusterEvent) => void, kinds?: EventKinds) => () => void
 }
 
-/** Docker has no events of tasks and alerts, so only who asks for them gets them. As many of them are kept, apart. */
+/**
+ * Selects optional events. Docker has no task or alert events, so clients must request them. They
+ * are retained separately, with the same limit.
+ */
 export interface EventKinds {
   readonly hasTasks: boolean
 }
 
-/** Events kept for `--since`. */
+/** The number of events retained for `--since`. */
 const eventsKept = 256
 
-/** A log of what the backend says has changed. */
+/** Creates an event log that is fed by the backend's committed changes. */
 export function createEventLog(backend: Pick<ControlApi, 'watch' | 'nowMs' | 'stale'>): EventLog {
   const kept: ClusterEvent[] = []
   const listeners = new Set<(event: ClusterEvent) => void>()
@@ -95,7 +98,7 @@ export function createEventLog(backend: Pick<ControlApi, 'watch' | 'nowMs' | 'st
   }
 }
 
-/** None where this node is no manager, or no more. */
+/** Converts task changes to events. Returns no events if this node is not currently a manager. */
 function taskEvents(
   backend: Pick<ControlApi, 'nowMs' | 'stale'>,
   happenings: readonly TaskHappening[],
@@ -116,7 +119,7 @@ function taskEvents(
   }
 }
 
-/** One for each target of alerts that has taken a message. */
+/** Returns an event for each alert target to which a new message was delivered. */
 function toldEvents({ before, after }: Applied): readonly ClusterEvent[] {
   if (before?.kind !== 'cluster' || after?.kind !== 'cluster') return []
   return (after.told?.targets ?? []).flatMap(({ id, last }) => {
@@ -128,18 +131,22 @@ function toldEvents({ before, after }: Applied): readonly ClusterEvent[] {
   })
 }
 
-/** What a change is called; undefined for what Docker has no event for (tasks, the cluster). */
+/**
+ * Converts a change to an event. Returns undefined for objects that have no Docker event, such as
+ * tasks and the cluster.
+ */
 export function eventOf(applied: Applied, nowMs: number): ClusterEvent | undefined {
   const { before, after } = applied
   const object = after ?? before
   if (object === undefined || object.kind === 'task' || object.kind === 'cluster') return undefined
-  // Where a volume lies is no event: its node tells when it is made and removed.
+  // Volume records produce no cluster event, because the volume's node reports its creation and
+  // removal.
   if (object.kind === 'attachment' || object.kind === 'volume' || object.kind === 'login') {
     return undefined
   }
   if (object.kind === 'certificate') return undefined
   const action = before === undefined ? 'create' : after === undefined ? 'remove' : 'update'
-  // A network never changes, but for what the managers write into it.
+  // Users cannot update a network, so an update is only internal bookkeeping by the managers.
   if (object.kind === 'network' && action === 'update') return undefined
   const atMs = { create: object.createdAtMs, update: object.updatedAtMs, remove: nowMs }[action]
   const changes = action === 'update' ? changesOf(before, after) : {}
@@ -203,7 +210,7 @@ function changed(
   }
 }
 
-/** Filters that are the start of an id or name, of whatever type the event is. */
+/** The filters that match a prefix of the object's ID or name, regardless of the event type. */
 const nameFilters = [
   'daemon',
   'container',
@@ -216,7 +223,7 @@ const nameFilters = [
   'config',
 ]
 
-/** True if the filters of `docker events` let the event through. */
+/** Reports whether the event matches the filters of `docker events`. */
 export function isWanted(event: ClusterEvent, filters: QueryFilters): boolean {
   const name = event.attributes['name'] ?? ''
   return (
@@ -233,7 +240,10 @@ export function isWanted(event: ClusterEvent, filters: QueryFilters): boolean {
   )
 }
 
-/** The event as a line of JSON, without line end. Nanoseconds do not fit a number of ours. */
+/**
+ * Formats an event as JSON without a line ending. The text is built by hand because a time in
+ * nanoseconds exceeds the precision of a number.
+ */
 export function formatEvent(event: ClusterEvent): string {
   const { type, action, id, attributes, atMs } = event
   const actor = JSON.stringify({ ID: id, Attributes: sorted(attributes) })
@@ -243,7 +253,7 @@ export function formatEvent(event: ClusterEvent): string {
   return `{${head},"Actor":${actor},"scope":"swarm","time":${seconds},"timeNano":${nanoseconds}}`
 }
 
-/** Keys in order, as Go prints maps. */
+/** Sorts the keys, as Go does when it encodes a map. */
 function sorted(record: Readonly<Record<string, string>>): Readonly<Record<string, string>> {
   return Object.fromEntries(Object.entries(record).sort(([a], [b]) => (a < b ? -1 : 1)))
 }

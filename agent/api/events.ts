@@ -1,11 +1,12 @@
-// Events: GET /events, the engine's events and the cluster's in one stream, a line each.
+// Implements GET /events, which merges the engine's events and the cluster's events into one stream
+// with one event per line.
 //
 //   engine  --line--line--------line-->  \
-//                                          whole lines, none cut, in order of time while
-//   cluster --------line---line------->  /  past ones are replayed (`since`)
+//                                          Lines are never split. Past events (`since`)
+//   cluster --------line---line------->  /  are replayed in time order.
 //
-// The stream ends when both have ended (`until`), or when the engine that it carries goes away, as
-// it would with Docker: clients then connect anew.
+// The stream closes when both sources have reached `until`. As with Docker, it also closes when the
+// engine stops, and clients then reconnect.
 
 import { CodedError } from '../../core/base/error.ts'
 import { parseFilters, type QueryFilters } from '../../core/store/query.ts'
@@ -14,22 +15,31 @@ import type { ClusterRequestContext } from './cluster-context.ts'
 import { type ClusterEvent, type EventKinds, formatEvent, isWanted } from './event-log.ts'
 import { readFlag } from './http/request-context.ts'
 
-/** Longest line of the engine; its events are some 500 bytes, labels and all. */
+/** The maximum length of an engine event. A typical event has about 500 bytes, including labels. */
 const lineBytesMax = 1024 * 1024
 
-/** How long an engine may be silent before our past events are not held back for its. */
+/**
+ * Past cluster events are held back so that they can be merged in order, until the engine has sent
+ * nothing for this long.
+ */
 const replayQuietMs = 100
 
-/** How often an engine that is not there is looked for again. */
+/** The interval between attempts to connect to an unreachable engine. */
 const retryMs = 1_000
 
-/** Longer timers fire at once; who waits 24 days connects again. */
+/**
+ * The longest delay that setTimeout supports, about 24 days. A client that waits longer has to
+ * reconnect.
+ */
 const timerMsMax = 2 ** 31 - 1
 
-/** What a slow client may leave unread before it is cut off. */
+/** A slow client is disconnected when it has this many unread bytes. */
 const unreadBytesMax = 4 * 1024 * 1024
 
-/** GET /events; with `tasks=true` also what happens to tasks. Throws bad-request for unreadable times and filters. */
+/**
+ * GET /events. With `tasks=true`, the stream includes task events. Throws bad-request for invalid
+ * times or filters.
+ */
 export async function streamEvents(call: ClusterRequestContext): Promise<void> {
   const since = readTime(call, 'since')
   const until = readTime(call, 'until')
@@ -69,7 +79,9 @@ export async function streamEvents(call: ClusterRequestContext): Promise<void> {
   call.response.end()
 }
 
-/** Unix seconds, with up to nine decimals, to milliseconds. Throws bad-request. */
+/**
+ * Converts a Unix time in seconds, which may have a fraction, to milliseconds. Throws bad-request.
+ */
 export function readTime(call: ClusterRequestContext, name: string): number | undefined {
   const text = call.query.get(name) ?? ''
   if (text === '') return undefined
@@ -93,7 +105,7 @@ function pastEvents(
   },
 ): readonly ClusterEvent[] {
   const { filters, since, until, kinds } = asked
-  // As with Docker, `until` alone replays all that is kept.
+  // As with Docker, `until` without `since` replays all retained events.
   if (since === undefined && until === undefined) return []
   return call.api.events
     .recent(kinds)
@@ -102,13 +114,13 @@ function pastEvents(
 }
 
 interface Merge {
-  /** A new event of the cluster. */
+  /** Adds a new cluster event. */
   readonly take: (event: ClusterEvent) => void
-  /** A whole line of the engine. */
+  /** Adds a complete line from the engine. */
   readonly line: (line: string) => void
-  /** The cluster's side is over (`until`). */
+  /** Marks the end of the cluster's events, for example because `until` has been reached. */
   readonly endOurs: () => void
-  /** Resolves when the cluster's side is over or the client has gone. */
+  /** Resolves when the cluster's events have ended or the client has disconnected. */
   readonly ended: Promise<void>
   /** Writes the past events that are still held back. */
   readonly flush: () => void
@@ -151,16 +163,16 @@ function startMerge(call: ClusterRequestContext, past: readonly ClusterEvent[]):
   }
 }
 
-/** When an event of the engine happened, in milliseconds. */
+/** Returns the time of an engine event in milliseconds. */
 function timeOf(line: string): number {
   const nanoseconds = /"timeNano":(\d+)/.exec(line)?.[1]
   return nanoseconds === undefined ? Infinity : Number(nanoseconds) / 1e6
 }
 
 /**
- * Copies the engine's events until its stream ends. An engine that is not there at the start is
- * looked for until the client leaves or `until` has come. Ends the cluster's side when the engine
- * breaks off.
+ * Copies the engine's events until its stream closes. If the engine is unreachable at first,
+ * retries until the client disconnects or `until` is reached. If the engine's stream breaks, the
+ * cluster's events end too.
  */
 async function copyEngine(call: ClusterRequestContext, merge: Merge): Promise<void> {
   if (call.api.engine.socketPath === undefined) return
@@ -201,7 +213,8 @@ async function copyOnce(
   request.on('error', () => resolve('absent'))
   request.on('response', (answer) => {
     if (answer.statusCode !== 200) {
-      // It read the same times and filters as we did; whatever it dislikes, it has no events.
+      // The times and filters have already been validated, so treat an error from the engine as an
+      // empty stream.
       answer.resume()
       resolve('ended')
       return

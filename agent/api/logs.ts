@@ -1,8 +1,9 @@
-// Logs: GET /services/{id}/logs and /tasks/{id}/logs, in the stream format of the engine.
+// Implements GET /services/{id}/logs and GET /tasks/{id}/logs in Docker's stream format.
 //
-//   without a terminal, each entry is a frame (agent/base/log-frames.ts); with one, bytes as they come
+// Without a terminal, each entry is sent as a frame (agent/base/log-frames.ts). With a terminal,
+// the bytes are sent without framing. An entry has this layout:
 //
-//   an entry: [time ' '] [details ' '] line         (`timestamps=1`, `details=1`)
+//   [time ' '] [details ' '] line         (`timestamps=1`, `details=1`)
 
 import type { ServerResponse } from 'node:http'
 import { defined } from '../../core/base/defined.ts'
@@ -23,8 +24,8 @@ import { isOn, param } from './http/request-context.ts'
 import { readView } from './read-view.ts'
 
 /**
- * GET /services/{id}/logs: of all its tasks, those of the past too; with `follow` also of those to
- * come, until the service is removed.
+ * GET /services/{id}/logs returns the logs of a service's current and past tasks. With `follow`,
+ * the stream also includes new tasks and continues until the service is removed.
  */
 export async function serviceLogs(call: ClusterRequestContext): Promise<void> {
   const options = readOptions(call)
@@ -39,7 +40,7 @@ export async function serviceLogs(call: ClusterRequestContext): Promise<void> {
   })
 }
 
-/** GET /tasks/{id}/logs; with `follow`, until it has ended. */
+/** GET /tasks/{id}/logs. With `follow`, the stream continues until the task has exited. */
 export async function taskLogs(call: ClusterRequestContext): Promise<void> {
   const options = readOptions(call)
   const task = findTask(await readView(call), param(call))
@@ -69,7 +70,7 @@ function readOptions(call: ClusterRequestContext): LogOptions {
   }
 }
 
-/** `?tail=`; undefined for all. Throws bad-request. */
+/** Parses `?tail=`, and returns undefined for all lines. Throws bad-request. */
 export function readTail(text: string): number | undefined {
   if (text === '' || text === 'all') return undefined
   if (/^-\d+$/.test(text)) {
@@ -83,16 +84,18 @@ export function readTail(text: string): number | undefined {
 
 interface LogRequest {
   readonly options: LogOptions
-  /** Those there are now. */
+  /** The tasks that exist when the request arrives. */
   readonly tasks: readonly Task[]
-  /** True for a task that belongs to the stream, now or later. */
+  /** Reports whether an existing or new task belongs in the stream. */
   readonly isWanted: (task: Task) => boolean
-  /** True when nothing can come any more but what is being read. */
+  /** Reports whether no further tasks can be added to the stream. */
   readonly isOver: (now: View) => boolean
   readonly isTerminal: boolean
 }
 
-/** Who reads: until when, and what is done with a node that could not be read. */
+/**
+ * The cancellation signal of a log stream, and its callback for nodes whose logs could not be read.
+ */
 interface Reader {
   readonly signal: AbortSignal
   readonly onMissed: (missed: MissedLog) => void
@@ -103,7 +106,8 @@ async function streamLogs(call: ClusterRequestContext, asked: LogRequest): Promi
   const isMultiplexed = !asked.isTerminal && !isOlder(call.version, '1.42')
   const subtype = isMultiplexed ? 'multiplexed-stream' : 'raw-stream'
   response.writeHead(200, { 'Content-Type': `application/vnd.docker.${subtype}` })
-  // The client waits for the head although nothing may be logged for long.
+  // Send the headers now, because the client waits for them and the first log line may take a long
+  // time.
   response.flushHeaders()
   try {
     if (asked.options.follow) await follow(call, asked)
@@ -122,7 +126,7 @@ async function streamLogs(call: ClusterRequestContext, asked: LogRequest): Promi
   response.end()
 }
 
-/** Writes the logs of these tasks until they end. */
+/** Writes the logs of the given tasks to the response until the logs end. */
 async function copyLogs(
   call: ClusterRequestContext,
   asked: LogRequest,
@@ -142,7 +146,10 @@ async function copyLogs(
   }
 }
 
-/** All that is written in this turn leaves as one piece: a line alone is mostly overhead. */
+/**
+ * Combines all writes of this event loop iteration, because sending lines one by one is mostly
+ * overhead.
+ */
 function bundle(response: ServerResponse): void {
   if (response.writableCorked > 0) return
   response.cork()
@@ -157,9 +164,9 @@ function formatOf(
 }
 
 /**
- * One line on stderr that names the nodes that were missed. It comes in the name of a task of the
- * first of them, since clients want to know for each line where it is from, and give up at a frame
- * of any other kind.
+ * Writes a warning to stderr that names the nodes whose logs are missing. The warning is attributed
+ * to a task of the first such node, because clients require a source for every line and abort on
+ * any other kind of frame.
  */
 async function warnOf(
   call: ClusterRequestContext,
@@ -185,14 +192,14 @@ async function warnOf(
   call.response.write(formatEntry(entry, serviceId, formatOf(call, asked)))
 }
 
-/** Writes logs as they come, those of tasks that begin later too. */
+/** Streams logs as they are written, including the logs of tasks that start later. */
 async function follow(call: ClusterRequestContext, asked: LogRequest): Promise<void> {
   const { backend } = call.api
   const stop = new AbortController()
   const warned = new Set<string>()
   const reader: Reader = {
     signal: AbortSignal.any([call.signal, stop.signal]),
-    // There is no end to wait for: it is reported at once.
+    // A followed stream may never end, so report a missing node immediately.
     onMissed: (missed) => {
       if (warned.has(missed.nodeId)) return
       warned.add(missed.nodeId)
@@ -219,7 +226,7 @@ async function follow(call: ClusterRequestContext, asked: LogRequest): Promise<v
       .then(endIfOver)
       .catch(reject)
   }
-  // A task that begins from now on is shown from its first line.
+  // `tail` does not apply to tasks that start later. Their logs are shown from the first line.
   const { tail: _, ...fromStart } = asked.options
   const unwatch = backend.watch((applied) => {
     begin(
@@ -239,12 +246,12 @@ async function follow(call: ClusterRequestContext, asked: LogRequest): Promise<v
   }
 }
 
-/** True once there is a container that may have written something. */
+/** Reports whether the task has got far enough to have produced logs. */
 function hasBegun(task: Task): boolean {
   return stateRank(task.status.state) >= stateRank('running')
 }
 
-/** The bytes of one entry. */
+/** Encodes one log entry for the response. */
 export function formatEntry(
   entry: TaskLogEntry,
   serviceId: string,
@@ -263,17 +270,20 @@ export function formatEntry(
 
 const fixedTimeLength = '2026-01-02T03:04:05.123456789Z'.length
 
-/** Always nine decimals, so that times stand in a column. */
+/** Pads the fraction to nine digits so that timestamps line up. */
 function fixedTime(time: string): string {
   if (time.length === fixedTimeLength) return time
   const match = /^([^.Z+]*)(?:\.(\d+))?(Z|[+-]\d\d:\d\d)$/.exec(time)
   return match === null ? time : `${match[1]}.${(match[2] ?? '').padEnd(9, '0')}${match[3]}`
 }
 
-/** Where the entry comes from, with what the log driver adds: sorted, escaped as in a query. */
+/**
+ * Formats the entry's source and the log driver's attributes as sorted, URL-escaped key=value
+ * pairs.
+ */
 function formatDetails(entry: TaskLogEntry, serviceId: string): string {
   if (entry.details === undefined) {
-    // Ids need no escapes, and this is done for each line.
+    // This fast path runs for every line. IDs need no escaping.
     return `com.docker.swarm.node.id=${entry.nodeId},com.docker.swarm.service.id=${serviceId},com.docker.swarm.task.id=${entry.taskId}`
   }
   const details: Readonly<Record<string, string>> = {
@@ -288,7 +298,7 @@ function formatDetails(entry: TaskLogEntry, serviceId: string): string {
     .join(',')
 }
 
-/** As Go's url.QueryEscape. */
+/** Escapes text like Go's url.QueryEscape. */
 function queryEscape(text: string): string {
   return encodeURIComponent(text)
     .replaceAll('%20', '+')

@@ -1,5 +1,5 @@
-// Filters of networks, as the engine has them, for those of the cluster: the same question must
-// strike out the same networks, whoever holds them.
+// Implements Docker's network filters, so that a filter selects cluster networks by the same rules
+// as the engine's networks.
 
 import { CodedError } from '../../core/base/error.ts'
 import { parseTime } from '../../core/base/time.ts'
@@ -21,7 +21,7 @@ export interface FilteredNetwork {
   readonly isUsed: boolean
 }
 
-/** Throws bad-request, in Docker's words, for filters that GET /networks does not have. */
+/** Throws bad-request with Docker's message for a filter that GET /networks does not support. */
 export function checkNetworkFilters(filters: QueryFilters): void {
   checkFilters(filters, ['dangling', 'driver', 'id', 'label', 'name', 'scope', 'type'])
   const dangling = [...(filters.get('dangling') ?? [])]
@@ -40,7 +40,7 @@ export function checkNetworkFilters(filters: QueryFilters): void {
   }
 }
 
-/** True if the filters let the network through. */
+/** Reports whether the network matches the filters. */
 export function matchesNetwork(filters: QueryFilters, network: FilteredNetwork): boolean {
   const { id, name, driver, scope, type, labels, isUsed } = network
   const dangling = [...(filters.get('dangling') ?? [])][0]
@@ -56,15 +56,20 @@ export function matchesNetwork(filters: QueryFilters, network: FilteredNetwork):
   )
 }
 
-/** A value of the filter is a pattern that may stand anywhere in the text. */
+/**
+ * Reports whether any value of the filter, used as a regular expression, matches part of the text.
+ */
 function matchesPattern(filters: QueryFilters, name: string, text: string): boolean {
   const values = filters.get(name)
   if (values === undefined || values.size === 0) return true
-  // The engine passes over what is no pattern.
+  // As in Docker, an invalid pattern matches nothing.
   return [...values].some((pattern) => clientPattern(pattern)?.test(text) === true)
 }
 
-/** What `network prune` and `container prune` take: older than `until`, with `label` and without `label!`. */
+/**
+ * Returns the predicate for `network prune` and `container prune`. An object matches if it is older
+ * than `until`, has the `label` labels and lacks the `label!` labels.
+ */
 export function matchesPrune(
   filters: QueryFilters,
   nowMs: number,
@@ -86,7 +91,7 @@ export function matchesPrune(
 
 const unitMs: Readonly<Record<string, number>> = { h: 3_600_000, m: 60_000, s: 1_000, ms: 1 }
 
-/** A time, seconds since 1970, or a duration before now: "24h", "10m". */
+/** Parses a timestamp, a Unix time in seconds, or a duration before now such as "24h". */
 function readUntil(text: string, nowMs: number): number {
   const parts = [...text.matchAll(/(\d+(?:\.\d+)?)(ms|h|m|s)/g)]
   if (parts.length > 0 && parts.map(([part]) => part).join('') === text) {

@@ -1,9 +1,9 @@
-// Networks: the routes of /networks. A client sees one list: the cluster's networks are ours, the
-// others the engine's; the bridges that carry ours on this node are the engine's too, and hidden.
+// Implements the /networks routes. Clients see the cluster's networks and the engine's networks as
+// one list. The engine's bridges that carry overlay networks on this node are hidden.
 //
-//   name -> ours only       answered here, with what the engine says of the bridge below it
-//        -> engine's only   passed through
-//        -> both, or many   ambiguous, in Docker's words
+//   a name matches -> a cluster network    handled here, with the engine's details of the underlying bridge
+//                  -> an engine network    forwarded to the engine
+//                  -> several networks     rejected with Docker's "ambiguous" error
 
 import { CodedError, hasCode } from '../../core/base/error.ts'
 import { asId } from '../../core/base/id.ts'
@@ -21,7 +21,7 @@ import { checkNetworkFilters, matchesNetwork, matchesPrune } from './network-fil
 import { type EngineNetwork, engineNetworks, pruneEngine } from './proxy/engine-networks.ts'
 import { passThrough } from './proxy/pass-through.ts'
 
-/** GET /networks: ours first, as Docker lists those of a swarm. */
+/** GET /networks lists the cluster's networks first, as Docker does. */
 export async function listNetworks(call: ClusterRequestContext): Promise<void> {
   const filters = parseFilters(call.query.get('filters') ?? undefined)
   checkNetworkFilters(filters)
@@ -35,12 +35,15 @@ export async function listNetworks(call: ClusterRequestContext): Promise<void> {
   sendJson(call, 200, [...ours.map(({ json }) => json), ...list])
 }
 
-/** GET /networks/{id}: verbose=1 adds the services as this node sees them. */
+/**
+ * GET /networks/{id}. With verbose=1, the response includes the services that this node knows on
+ * the network.
+ */
 export async function inspectNetwork(call: ClusterRequestContext): Promise<void> {
   const isVerbose = readFlag(call, 'verbose')
   const scope = call.query.get('scope') ?? ''
   const name = param(call)
-  // So clients ask for the id of what a service is to be on.
+  // Clients send this request to resolve the ID of a network that a service is to use.
   if (scope === 'swarm' && isNodeNetwork(name)) {
     sendJson(call, 200, { Name: name, Id: name, Scope: 'local', Driver: name })
     return
@@ -62,8 +65,8 @@ export async function inspectNetwork(call: ClusterRequestContext): Promise<void>
 }
 
 /**
- * From here on a name is never given twice. Older engines look only where they are asked to, which newer clients no
- * longer do.
+ * From this API version on, engines always reject duplicate network names. Older engines check only
+ * if the request sets CheckDuplicate, which newer clients no longer send.
  */
 const checkingVersion = '1.44'
 
@@ -124,7 +127,10 @@ export async function removeNetwork(call: ClusterRequestContext): Promise<void> 
   sendNothing(call, 204)
 }
 
-/** POST /networks/prune: those of ours that nothing uses, then the engine's; never our bridges. */
+/**
+ * POST /networks/prune removes unused cluster networks and then unused engine networks, except for
+ * overlay bridges.
+ */
 export async function pruneNetworks(call: ClusterRequestContext): Promise<void> {
   const text = call.query.get('filters') ?? ''
   const filters = parseFilters(text)
@@ -134,7 +140,7 @@ export async function pruneNetworks(call: ClusterRequestContext): Promise<void> 
       await call.api.backend.submit({ type: 'network.remove', id: network.id })
       deleted.push(network.name)
     } catch (error) {
-      // Somebody has begun to use it.
+      // Skip a network that has come into use or has been removed in the meantime.
       if (!hasCode(error, 'failed-precondition', 'not-found')) throw error
     }
   }
@@ -152,13 +158,13 @@ async function prunable(
     const view = await call.api.backend.read()
     return fromView(view).filter((network) => !network.isUsed && isOld(network))
   } catch (error) {
-    // On a worker, and without a cluster, only the engine's are there to be pruned.
+    // On a worker or outside a cluster, only the engine's networks can be pruned.
     if (!hasCode(error, ...noViewCodes)) throw error
     return []
   }
 }
 
-/** POST /networks/{id}/connect: connects a standalone container with a network. */
+/** POST /networks/{id}/connect connects a standalone container to a network. */
 export async function connectNetwork(call: ClusterRequestContext): Promise<void> {
   const { value: body, bytes } = await readBodyJson(call)
   const found = await findNetwork(call, '')
@@ -205,8 +211,9 @@ type Found =
   | { readonly type: 'engine'; readonly network: EngineNetwork }
 
 /**
- * The network of that id, name or start of an id. Throws not-found, bad-request (ambiguous); to who
- * wants to change it, no-leader while this manager cannot know.
+ * Finds a network by ID, name or ID prefix. Throws not-found, or bad-request if the match is
+ * ambiguous. For a modifying request, throws no-leader instead if this manager's view may be out of
+ * date.
  */
 async function findNetwork(call: ClusterRequestContext, scope: string): Promise<Found> {
   const term = param(call)
@@ -246,7 +253,10 @@ async function findNetwork(call: ClusterRequestContext, scope: string): Promise<
   throw fault ?? doubt ?? new CodedError('not-found', `network ${term} not found`)
 }
 
-/** The cluster's networks are there also while this node's engine is not. */
+/**
+ * Lists the engine's networks. An unreachable engine is reported in `fault`, so that cluster
+ * networks can still be listed.
+ */
 async function reachableNetworks(
   call: ClusterRequestContext,
   filters: string,
@@ -259,7 +269,7 @@ async function reachableNetworks(
   }
 }
 
-/** The containers of this node on the bridge, as the engine lists them. */
+/** Returns the local containers on the bridge, in the engine's format. */
 async function containersOf(call: ClusterRequestContext, helper: EngineNetwork): Promise<unknown> {
   const { engine } = call.api
   const answer = await engine.json({}, { path: `/networks/${helper.id}` })
@@ -267,7 +277,7 @@ async function containersOf(call: ClusterRequestContext, helper: EngineNetwork):
   return record(record(answer.json)['Containers'])
 }
 
-/** The nodes on the network, by address, as far as this node knows. */
+/** Returns the addresses of the nodes that this node knows to be on the network. */
 function peersOf(call: ClusterRequestContext, local: NetworkState): readonly unknown[] {
   const { backend } = call.api
   const ids = new Set([...local.endpoints.values()].map(({ nodeId }) => nodeId))

@@ -1,4 +1,4 @@
-// Nodes: the routes of /nodes.
+// Implements the /nodes routes.
 
 import { defined } from '../../core/base/defined.ts'
 import { hasCode } from '../../core/base/error.ts'
@@ -20,7 +20,10 @@ import {
 import { readView } from './read-view.ts'
 import { nodeTls } from './tls.ts'
 
-/** So often it is looked whether a new manager has the log: for 15 s. */
+/**
+ * A demotion polls this many times, 15 seconds in total, for a new manager to catch up with the
+ * Raft log.
+ */
 const countedTries = 150
 const countedPollMs = 100
 
@@ -65,8 +68,9 @@ export async function updateNode(call: ClusterRequestContext): Promise<void> {
 }
 
 /**
- * A manager that was promoted a moment ago counts once it has the log. Until then no other one may go: a
- * demotion that comes too soon waits for it.
+ * Submits a node update, and retries a demotion while another manager is still catching up. A newly
+ * promoted manager counts towards quorum only once it has the Raft log, and until then no other
+ * manager can be demoted.
  */
 async function submitWhenCounted(
   call: ClusterRequestContext,

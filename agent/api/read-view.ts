@@ -1,8 +1,9 @@
-// Read view: how routes that only show something come to what they show. While no manager leads,
-// they show what this one knows, and mark it by a header; a client that does not want that sends another.
+// Provides the view of the store for read-only routes. While there is no leader, these routes serve
+// this manager's local state and mark the response as stale. A client can opt out with a request
+// header.
 //
-//   Skep-Stale: 5120          answer: for so many milliseconds there has been no leader
-//   Skep-Read: strict         request: up to date or not at all (status 503)
+//   Skep-Stale: 5120          response: there has been no leader for this many milliseconds
+//   Skep-Read: strict         request: fail with status 503 instead of returning stale data
 
 import { CodedError } from '../../core/base/error.ts'
 import type { View } from '../../core/store/view.ts'
@@ -11,12 +12,18 @@ import type { ClusterRequestContext } from './cluster-context.ts'
 export const staleHeader = 'Skep-Stale'
 const waitedFor: readonly string[] = ['no-leader', 'timeout']
 
-/** A view for reading. Throws what Backend.read throws; `unavailable` if none is up to date. */
+/**
+ * Returns a view for reading. Throws the errors of ControlApi.read, or `unavailable` if a strict
+ * read is not possible.
+ */
 export async function readView(call: ClusterRequestContext): Promise<View> {
   return (await readKnown(call)).view
 }
 
-/** The same, with why it may be old: then no change can be refused by it. */
+/**
+ * Works like `readView`, and sets `doubt` if the view may be stale. A stale view must not be used
+ * to reject a change.
+ */
 export async function readKnown({
   api,
   request,
@@ -30,7 +37,7 @@ export async function readKnown({
       throw new CodedError('unavailable', error.message, { cause: error })
     }
     const { view, ageMs } = api.backend.stale()
-    // One that has not read its log yet knows nothing at all.
+    // A manager that has not replayed its log yet has no state to serve.
     if (view.cluster() === undefined) throw error
     response.setHeader(staleHeader, ageMs)
     return { view, doubt: error }

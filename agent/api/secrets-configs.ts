@@ -1,5 +1,5 @@
-// The routes of /secrets and /configs, which are the same but for what differs below. A secret's bytes
-// come in and never go out; a config's may be read back.
+// Implements the /secrets and /configs routes, which share their handlers. The API never returns
+// the data of a secret, but it does return the data of a config.
 
 import type { Command } from '../../core/command/command.ts'
 import type { Config, Secret } from '../../core/object/secret.ts'
@@ -31,7 +31,7 @@ import { readView } from './read-view.ts'
 interface Kind<Found extends Secret | Config> {
   readonly name: Found['kind']
   readonly list: (view: View, filters: QueryFilters) => readonly Found[]
-  /** By name, id, or the beginning of an id. Throws not-found. */
+  /** Finds the object by name, ID or ID prefix. Throws not-found. */
   readonly find: (view: View, reference: string) => Found
   readonly format: (found: Found) => unknown
   readonly create: (body: unknown) => Command
@@ -44,9 +44,12 @@ type Handler = (call: ClusterRequestContext) => Promise<void>
 interface Handlers {
   readonly list: Handler
   readonly inspect: Handler
-  /** Answers the id. */
+  /** Creates the object and responds with its ID. */
   readonly create: Handler
-  /** Labels only. Throws out-of-sequence if it changed since `?version=N`. */
+  /**
+   * Updates the object's labels. Throws out-of-sequence if the object has changed since
+   * `?version=N`.
+   */
   readonly update: Handler
   readonly remove: Handler
 }
@@ -89,7 +92,8 @@ function handlersOf<Found extends Secret | Config>(kind: Kind<Found>): Handlers 
     create: async (call) => {
       const { backend } = call.api
       const body = await readJson(call)
-      // Who is no manager says so before it looks at what was asked.
+      // This call throws on a node that is not a manager. That error takes precedence over
+      // validation errors.
       backend.stale()
       const { id } = await backend.submit(kind.create(body))
       sendJson(call, 201, { ID: id })

@@ -1,9 +1,9 @@
-// Server: the Docker Engine API on the agent's unix socket. Each request is either ours (the table
-// in routes.ts) or the engine's (pass-through.ts), and each error becomes {"message": ...} with the
-// status of the one table in core/base/error.ts.
+// Serves the Docker Engine API on the agent's unix socket. The agent handles the routes in
+// routes.ts and forwards other requests to the engine (proxy/pass-through.ts). An error becomes
+// {"message": ...} with the status defined in core/base/error.ts.
 //
-// The socket is root's and, where there is one, group docker's: whoever may write to it is root on
-// this machine, as with Docker's own.
+// The socket belongs to root, and to the group docker if that group exists. As with Docker, write
+// access to the socket is equivalent to root access to the machine.
 
 import type { IncomingMessage, ServerResponse } from 'node:http'
 import type { Duplex } from 'node:stream'
@@ -26,34 +26,42 @@ import { addLogin } from './skep/logins.ts'
 
 export interface ApiServer {
   /**
-   * Resolves when clients can connect. The socket's folder must be there. Throws conflict if
-   * another daemon answers there, invalid-argument for a path that no socket can have, unavailable
-   * when the system refuses.
+   * Resolves when clients can connect. The socket's directory must exist. Throws conflict if
+   * another daemon is listening, invalid-argument for an invalid path, or unavailable for a system
+   * error.
    */
   readonly listen: () => Promise<void>
-  /** Stops accepting, lets short requests finish, then ends what is left. */
+  /**
+   * Stops accepting connections, waits briefly for active requests, and then closes the remaining
+   * connections.
+   */
   readonly close: () => Promise<void>
 }
 
 export interface ApiServerOptions {
   readonly backend: ControlApi
-  /** The engine's unix socket; undefined on a node without one. */
+  /** The engine's unix socket, or undefined if this node has no engine. */
   readonly engineSocket: string | undefined
   readonly socketPath: string
   readonly log: Log
 }
 
-/** Head of a request: engines allow 1 MiB, no client of theirs sends 64 KiB. */
+/**
+ * The maximum size of the request headers. Docker allows 1 MiB, but its clients never send as much
+ * as 64 KiB.
+ */
 const headBytesMax = 64 * 1024
 const headTimeoutMs = 15_000
-/** Clients keep a connection for their next call; one that is idle for long is closed. */
+/** A keep-alive connection is closed after it has been idle for this long. */
 const idleTimeoutMs = 10 * 60_000
-/** Clients of one node: each `logs -f`, `events` and `attach` is one. */
+/**
+ * The maximum number of client connections. Each `logs -f`, `events` and `attach` holds one open.
+ */
 const connectionsMax = 4_096
-/** How long `close` waits for requests under way. */
+/** How long `close` waits for active requests. */
 const closeGraceMs = 1_000
 
-/** The API server. Nothing happens before `listen`. */
+/** Creates the API server, which is inactive until `listen` is called. */
 export function createApiServer(options: ApiServerOptions): ApiServer {
   const engine = new EngineProxy(options.engineSocket)
   const events = createEventLog(options.backend)
@@ -64,7 +72,8 @@ export function createApiServer(options: ApiServerOptions): ApiServer {
     settings: {
       maxHeaderSize: headBytesMax,
       headersTimeout: headTimeoutMs,
-      // Bodies for the engine (build, load, cp) may take hours; request-context.ts bounds those of ours.
+      // Uploads to the engine (build, load, cp) may take hours. request-context.ts limits the
+      // bodies that the agent reads itself.
       requestTimeout: 0,
       keepAliveTimeout: idleTimeoutMs,
       shouldUpgradeCallback: ({ method = 'GET', url = '/' }) =>
@@ -108,12 +117,16 @@ function httpApi(api: ApiContext): HttpApi<{ readonly api: ApiContext }> {
     setHeaders: (response) => setHeaders(api, response),
     formatError: errorText,
     logFailure: (request, failure) => logFailure(api, request, failure),
-    // Bodies of these routes are short: a long one is refused at once.
+    // These routes expect short bodies, so an error is sent without waiting for the rest of the
+    // body.
     unreadBodyMsMax: 0,
   }
 }
 
-/** The version asked for, or the one offered now. Throws bad-request if it is outside of what we speak. */
+/**
+ * Returns the requested API version, or the newest offered version by default. Throws bad-request
+ * for an unsupported version.
+ */
 async function negotiateVersion(api: ApiContext, asked: string | undefined): Promise<string> {
   let offered = offeredVersion(api.engine.known()?.apiVersion)
   if (asked === undefined) return offered
@@ -123,8 +136,8 @@ async function negotiateVersion(api: ApiContext, asked: string | undefined): Pro
 }
 
 /**
- * The headers that all answers of a Docker engine carry, and two of ours: they spare our own client
- * a ping, and /info, which takes an engine some 10 ms.
+ * Sets Docker's standard response headers and two Skep headers. The Skep headers save the agent's
+ * CLI a ping and a call to /info, which takes the engine about 10 ms.
  */
 function setHeaders(api: ApiContext, response: ServerResponse): void {
   const facts = api.engine.known()
@@ -138,7 +151,7 @@ function setHeaders(api: ApiContext, response: ServerResponse): void {
   if (nodeId !== undefined) response.setHeader('Skep-Node', nodeId)
 }
 
-/** The text of an error, as clients of the Docker API see it. */
+/** Formats an error for clients of the Docker API. */
 function errorText(error: unknown): string {
   if (error instanceof CodedError) return formatError(error)
   return `internal error: ${reasonOf(error)}`
@@ -171,7 +184,7 @@ async function upgradeToEngine(
   }
 }
 
-/** A request that is no HTTP, is too long or comes too slowly. */
+/** Responds to a request that is not valid HTTP, is too long or arrives too slowly. */
 function refuseBroken(error: Error & { readonly code?: string }, socket: Duplex): void {
   if (!socket.writable) {
     socket.destroy()

@@ -1,4 +1,4 @@
-// Services: the routes of /services but their logs.
+// Implements the /services routes, except for logs, which are in logs.ts.
 
 import { defined } from '../../core/base/defined.ts'
 import { CodedError, hasCode } from '../../core/base/error.ts'
@@ -43,7 +43,7 @@ import { readView } from './read-view.ts'
 import { authFor } from './skep/logins.ts'
 import { portStats } from './skep/port-stats.ts'
 
-/** GET /services, with counts of tasks if `status=true` (API 1.41). */
+/** GET /services. With `status=true` (API 1.41), the response includes task counts. */
 export async function listServices(call: ClusterRequestContext): Promise<void> {
   const filters = parseFilters(call.query.get('filters') ?? undefined)
   const isCounted = !isOlder(call.version, '1.41') && readFlag(call, 'status')
@@ -56,8 +56,8 @@ export async function listServices(call: ClusterRequestContext): Promise<void> {
 }
 
 /**
- * GET /services/{id}, with what absent fields mean if `insertDefaults=true`, and with `ingress=true`
- * what all nodes have counted of its published ports (`Ingress`, a field of ours).
+ * GET /services/{id}. `insertDefaults=true` fills in default values. `ingress=true` adds the Skep
+ * field `Ingress`, which holds all nodes' statistics for the published ports.
  */
 export async function inspectService(call: ClusterRequestContext): Promise<void> {
   const isFull = readFlag(call, 'insertDefaults')
@@ -69,12 +69,16 @@ export async function inspectService(call: ClusterRequestContext): Promise<void>
   sendJson(call, 200, Ingress === undefined ? document : { ...(document as object), Ingress })
 }
 
-/** An object of the store never changes, so its JSON is made once for all lists that it stands in. */
+/**
+ * Caches the JSON of each service. Objects in the store are immutable, so an entry never becomes
+ * stale.
+ */
 const jsonOf = new WeakMap<Service, string>()
 
-/** The JSON of `formatService`. */
+/** Returns the result of `formatService` as JSON text, using the cache if possible. */
 function formatText(service: Service, counts: ServiceCounts | undefined): string {
-  // Docker's order of the fields: only a job has one behind the counts.
+  // In Docker's field order, a job's status follows the counts, so the counts cannot be appended to
+  // a job's cached JSON.
   if (counts !== undefined && service.job !== undefined) {
     return JSON.stringify(formatService(service, counts))
   }
@@ -87,7 +91,10 @@ function formatText(service: Service, counts: ServiceCounts | undefined): string
   return `${json.slice(0, -1)},"ServiceStatus":${JSON.stringify(formatServiceStatus(counts))}}`
 }
 
-/** As the client's version of the API has it: before 1.25 networks stood in the spec itself. */
+/**
+ * Formats a service for the client's API version. Before 1.25, networks were listed directly in the
+ * service spec.
+ */
 function format(call: ClusterRequestContext, service: Service): unknown {
   const document = formatService(service)
   const { networks } = service.spec.task
@@ -97,11 +104,11 @@ function format(call: ClusterRequestContext, service: Service): unknown {
   return { ...rest, Spec: { ...Spec, Networks } }
 }
 
-/** The service with each default filled in that Docker fills in. */
+/** Returns the service with the same defaults filled in as Docker would. */
 function withDefaults(service: Service): Service {
   const { spec } = service
   const { task } = spec
-  const { windowNs: _, ...restart } = defaultRestart // No window is no field, not one of length 0.
+  const { windowNs: _, ...restart } = defaultRestart // Omit the window instead of showing it as 0.
   const filled: ServiceSpec = {
     ...spec,
     task: {
@@ -117,14 +124,16 @@ function withDefaults(service: Service): Service {
   return { ...service, spec: filled }
 }
 
-/** POST /services/create: answers the id, and warnings if any. */
+/** POST /services/create responds with the service ID and any warnings. */
 export async function createService(call: ClusterRequestContext): Promise<void> {
   const { backend } = call.api
   const body = await readJson(call)
-  // Who is no manager says so before it looks at what was asked.
+  // This call throws on a node that is not a manager. That error takes precedence over validation
+  // errors.
   const known = backend.stale()
   const asked = parseServiceSpec(body)
-  // Only what names a network has to know of those that were made a moment ago.
+  // An up-to-date view is needed only to resolve networks, which may have been created a moment
+  // ago.
   const view = asked.task.networks.length > 0 ? await backend.read() : known.view
   const spec = await withNetworkIds(call, view, asked)
   const registryAuth = readAuth(call)
@@ -139,7 +148,10 @@ export async function createService(call: ClusterRequestContext): Promise<void> 
   sendJson(call, 201, { ID: answer.id, ...(warnings.length === 0 ? {} : { Warnings: warnings }) })
 }
 
-/** POST /services/{id}/update?version=N. Throws out-of-sequence if it changed since. */
+/**
+ * POST /services/{id}/update?version=N. Throws out-of-sequence if the service has changed since
+ * that version.
+ */
 export async function updateService(call: ClusterRequestContext): Promise<void> {
   const { backend } = call.api
   const body = await readJson(call)
@@ -165,7 +177,10 @@ export async function updateService(call: ClusterRequestContext): Promise<void> 
   sendJson(call, 200, { Warnings: warnings.length === 0 ? null : warnings })
 }
 
-/** A host name may be the first that an authority is asked for. */
+/**
+ * Submits a service spec. A spec with host names may cause the first request to the ACME server, so
+ * it goes through `submitWithTerms`.
+ */
 async function submitSpec(
   { api: { backend } }: ClusterRequestContext,
   command: Extract<Command, { type: 'service.create' | 'service.update' }>,
@@ -176,7 +191,10 @@ async function submitSpec(
   return (await import('./skep/acme.ts')).submitWithTerms(backend, command)
 }
 
-/** POST /skep/services/{id}/rebalance: evens its tasks out over the nodes, one after the other. */
+/**
+ * POST /skep/services/{id}/rebalance spreads the service's tasks evenly over the nodes, moving one
+ * task at a time.
+ */
 export async function rebalanceService(call: ClusterRequestContext): Promise<void> {
   const { backend } = call.api
   const { id } = findService(await backend.read(), param(call))
@@ -204,7 +222,10 @@ function readAuthFrom(call: ClusterRequestContext): 'spec' | 'previous-spec' | u
   throw new CodedError('bad-request', `invalid registryAuthFrom '${value}'`)
 }
 
-/** Networks may be named by id, name or the start of an id; the cluster keeps ids. */
+/**
+ * Replaces each network name or ID prefix in the spec with the full ID, which is what the cluster
+ * stores.
+ */
 async function withNetworkIds(
   call: ClusterRequestContext,
   view: View,
@@ -234,7 +255,8 @@ async function networkId(
     return asId<NetworkId>(findNetworkId(view, reference))
   } catch (error) {
     if (!hasCode(error, 'not-found')) throw error
-    // Without its engine a node knows nothing of local networks: then it is just not found.
+    // If the engine is unreachable, local networks cannot be checked, and the not-found error
+    // stands.
     const local = await engineNetworks(call, '').catch(() => [])
     if (!local.some(({ name, helps }) => name === reference && helps === undefined)) throw error
     throw new CodedError(
@@ -244,7 +266,9 @@ async function networkId(
   }
 }
 
-/** What the image's name stands for on this node, if it has no digest. */
+/**
+ * Returns the ID that the service's image has on this node, unless the image is pinned to a digest.
+ */
 async function localImage(
   call: ClusterRequestContext,
   spec: ServiceSpec,
@@ -255,7 +279,10 @@ async function localImage(
   return imageId === undefined ? {} : { imageId }
 }
 
-/** Clients from API 1.30 on ask the registry themselves; for older ones we do. */
+/**
+ * Pins the image to a digest for clients older than API 1.30. Newer clients query the registry
+ * themselves.
+ */
 async function pin(
   call: ClusterRequestContext,
   spec: ServiceSpec,

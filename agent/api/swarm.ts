@@ -1,4 +1,4 @@
-// Swarm: the routes of /swarm: make a cluster, look at it, change its settings, leave it.
+// Implements the routes that create, join, inspect, update, back up, recover and leave a cluster.
 
 import type { IncomingMessage } from 'node:http'
 import { CodedError } from '../../core/base/error.ts'
@@ -30,7 +30,7 @@ import { readView } from './read-view.ts'
 import { engineInfo } from './system.ts'
 import { clusterTls, isRotating } from './tls.ts'
 
-/** POST /swarm/init: answers the node's id. Throws conflict-like refusals of the backend. */
+/** POST /swarm/init creates a cluster and responds with the node's ID. */
 export async function initSwarm(call: ClusterRequestContext): Promise<void> {
   const request = parseSwarmInit(await readJson(call), defaultClusterSpec)
   const isFree = request.defaultAddressPool.length > 0 || !(await isEngineInSwarm(call))
@@ -39,8 +39,8 @@ export async function initSwarm(call: ClusterRequestContext): Promise<void> {
 }
 
 /**
- * The engine is in a Swarm, whose networks it holds addresses for: it would refuse ours with the same ones.
- * A Swarm takes them from 10.0.0.0 upward.
+ * The default address pool if the engine is also in a Docker swarm. A swarm allocates subnets from
+ * 10.0.0.0 upward, and the engine would reject overlapping networks.
  */
 const poolBesideSwarm = ['10.128.0.0/9']
 
@@ -49,7 +49,7 @@ async function isEngineInSwarm(call: ClusterRequestContext): Promise<boolean> {
   return swarm['LocalNodeState'] === 'active'
 }
 
-/** POST /skep/recover: this manager goes on alone; `DryRun` only says what that would do. */
+/** POST /skep/recover makes this node the only manager. With `DryRun`, it only returns the plan. */
 export async function recoverSwarm(call: ClusterRequestContext): Promise<void> {
   const request = parseRecover(await readJson(call))
   const plan = await call.api.backend.recover(request)
@@ -64,7 +64,10 @@ export async function recoverSwarm(call: ClusterRequestContext): Promise<void> {
   })
 }
 
-/** POST /skep/backup: the file's bytes; a key that was made for it stands in a header. */
+/**
+ * POST /skep/backup responds with the backup file. If a new key was generated, a header contains
+ * it.
+ */
 export async function backupSwarm(call: ClusterRequestContext): Promise<void> {
   const { request, response, api } = call
   const { bytes, unlockKey } = await api.backend.backup(headerText(request, backupKeyHeader))
@@ -76,7 +79,7 @@ export async function backupSwarm(call: ClusterRequestContext): Promise<void> {
   response.end(bytes)
 }
 
-/** POST /skep/restore?advertise=ADDRESS: answers the node's id. */
+/** POST /skep/restore?advertise=ADDRESS restores a backup and responds with the node's ID. */
 export async function restoreSwarm(call: ClusterRequestContext): Promise<void> {
   const { request, query, api } = call
   const bytes = await readBody(call, backupBytesMax)
@@ -86,7 +89,7 @@ export async function restoreSwarm(call: ClusterRequestContext): Promise<void> {
 }
 
 const backupKeyHeader = 'Skep-Key'
-/** A cluster of 100,000 tasks. */
+/** This limit is enough for a cluster with 100,000 tasks. */
 const backupBytesMax = 512 * 1024 * 1024
 
 function headerText(request: IncomingMessage, name: string): string {
@@ -94,13 +97,13 @@ function headerText(request: IncomingMessage, name: string): string {
   return typeof value === 'string' ? value : ''
 }
 
-/** POST /swarm/join: this node becomes a member; answers when it takes part. */
+/** POST /swarm/join joins a cluster and responds once this node is a member. */
 export async function joinSwarm(call: ClusterRequestContext): Promise<void> {
   const { joinToken: token, ...request } = parseSwarmJoin(await readJson(call))
   sendWarnings(call, await call.api.backend.join({ ...request, token }))
 }
 
-/** GET /swarm: settings and join tokens. */
+/** GET /swarm returns the cluster's settings and join tokens. */
 export async function inspectSwarm(call: ClusterRequestContext): Promise<void> {
   const { backend } = call.api
   const view = await readView(call)
@@ -111,8 +114,9 @@ export async function inspectSwarm(call: ClusterRequestContext): Promise<void> {
 }
 
 /**
- * POST /swarm/update?version=N, with the flags that rotate tokens, and `compromised=1`: the key of
- * the cluster that is to be rotated is in wrong hands, and so is what it signs.
+ * POST /swarm/update?version=N updates the settings and optionally rotates tokens and keys.
+ * `compromised=1` declares that the old cluster key has leaked, so it does not sign the new key,
+ * and both join tokens are rotated too.
  */
 export async function updateSwarm(call: ClusterRequestContext): Promise<void> {
   const { backend } = call.api
@@ -144,18 +148,18 @@ export async function updateSwarm(call: ClusterRequestContext): Promise<void> {
   sendNothing(call)
 }
 
-/** POST /swarm/unlock: opens the keys of a locked manager. */
+/** POST /swarm/unlock decrypts the keys of a locked manager. */
 export async function unlockSwarm(call: ClusterRequestContext): Promise<void> {
   await call.api.backend.unlock(parseSwarmUnlock(await readJson(call)))
   sendNothing(call)
 }
 
-/** GET /swarm/unlockkey: the key as text, empty while managers do not lock. */
+/** GET /swarm/unlockkey returns the unlock key, which is empty if autolock is disabled. */
 export async function showUnlockKey(call: ClusterRequestContext): Promise<void> {
   sendJson(call, 200, { UnlockKey: await call.api.backend.unlockKey() })
 }
 
-/** POST /swarm/leave?force=1. Throws not-in-swarm, locked, conflict as Docker words them. */
+/** POST /swarm/leave?force=1. Throws not-in-swarm, locked or unavailable with Docker's messages. */
 export async function leaveSwarm(call: ClusterRequestContext): Promise<void> {
   const { backend } = call.api
   const force = isOn(call, 'force')
@@ -174,7 +178,7 @@ const leavePrefix =
 const leaveSuffix =
   'The only way to restore a swarm that has lost consensus is to reinitialize it with `--force-new-cluster`. Use `--force` to suppress this message.'
 
-/** What a manager that leaves would do to the cluster, in Docker's words. */
+/** Returns Docker's explanation of what would happen to the cluster if this manager left. */
 async function whyNotLeave(call: ClusterRequestContext): Promise<string> {
   const { reachable, unreachable, isCounted } = await countManagers(call)
   if (!isCounted) return `${leavePrefix}${leaveSuffix}`

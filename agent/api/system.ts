@@ -1,5 +1,5 @@
-// System: ping, version and info: the engine's own answers with the cluster's part ours. Each has
-// an answer too when no engine is there, so that clients can still see the cluster.
+// Implements ping, version and info by adding the cluster's information to the engine's responses.
+// These routes also work without an engine, so that clients can still use the cluster.
 
 import { cpus, hostname, release, totalmem } from 'node:os'
 import { defined } from '../../core/base/defined.ts'
@@ -20,10 +20,16 @@ import { clusterTls, isRotating } from './tls.ts'
 
 type Document = Readonly<Record<string, unknown>>
 
-/** A ping that the engine does not answer soon is answered without it. */
+/**
+ * If the engine does not respond to a ping within this time, the agent responds without the
+ * engine's headers.
+ */
 const pingTimeoutMs = 1_000
 
-/** GET and HEAD /_ping. Clients read the headers: API version, builder, state of the cluster. */
+/**
+ * GET and HEAD /_ping. Clients read the API version, the builder version and the cluster state from
+ * the headers.
+ */
 export async function ping(call: ClusterRequestContext): Promise<void> {
   const { response } = call
   const engine = await pingEngine(call)
@@ -53,7 +59,7 @@ async function pingEngine(call: ClusterRequestContext): Promise<EnginePing> {
   const { engine } = call.api
   if (engine.socketPath === undefined) return {}
   try {
-    // HEAD has no body to wait for, and engines from 18.09 on know it.
+    // HEAD avoids waiting for a body. Docker supports it from 18.09 on.
     const answer = await engine.json(
       {},
       { method: 'HEAD', path: '/_ping', timeoutMs: pingTimeoutMs },
@@ -75,12 +81,15 @@ async function pingEngine(call: ClusterRequestContext): Promise<EnginePing> {
   }
 }
 
-/** `active/manager`, `active/worker`, `inactive`, `pending`, `locked`, `error`. */
+/** Returns `active/manager`, `active/worker`, `inactive`, `pending`, `locked` or `error`. */
 function formatSwarmState(local: LocalState): string {
   return local.state === 'active' ? `active/${local.isManager ? 'manager' : 'worker'}` : local.state
 }
 
-/** GET /version: the engine's document with our API versions and ourselves among its parts. */
+/**
+ * GET /version returns the engine's response with the agent's API versions, and with Skep added as
+ * a component.
+ */
 export async function version(call: ClusterRequestContext): Promise<void> {
   const { engine, backend } = call.api
   const { agentVersion } = backend.state()
@@ -116,12 +125,12 @@ function ownVersion(agentVersion: string): Document {
   }
 }
 
-/** The architecture as Docker's documents spell it. */
+/** Returns the CPU architecture under the name that Go and Docker use. */
 function goArchitecture(): string {
   return process.arch === 'x64' ? 'amd64' : process.arch
 }
 
-/** GET /info: the engine's document with Swarm ours. */
+/** GET /info returns the engine's response with the Swarm section replaced by this cluster's. */
 export async function info(call: ClusterRequestContext): Promise<void> {
   const document = (await engineInfo(call)) ?? ownInfo(call)
   const { swarm, warnings } = await swarmInfo(call)
@@ -139,7 +148,10 @@ export async function info(call: ClusterRequestContext): Promise<void> {
   })
 }
 
-/** A locked manager has no keys; nor has a node that was started anew and may keep none on its disk. */
+/**
+ * Returns a warning if HTTPS keys are missing. That happens on a locked manager, and after a
+ * restart on a node that may not store the keys on disk.
+ */
 function keyLacks(backend: ControlApi): readonly string[] {
   const [first, ...more] = backend.namesWithoutKey().toSorted()
   if (first === undefined) return []
@@ -151,7 +163,7 @@ function keyLacks(backend: ControlApi): readonly string[] {
   ]
 }
 
-/** The engine's own document; undefined without one, or while it does not answer. */
+/** Returns the engine's /info, or undefined if the engine is absent or unreachable. */
 export async function engineInfo(call: ClusterRequestContext): Promise<Document | undefined> {
   const { engine } = call.api
   const facts = await engine.facts()
@@ -165,7 +177,7 @@ export async function engineInfo(call: ClusterRequestContext): Promise<Document 
   }
 }
 
-/** What is known of this machine without an engine. */
+/** Builds a replacement for the engine's /info from what the agent knows about this machine. */
 function ownInfo(call: ClusterRequestContext): Document {
   const { agentVersion, nodeId } = call.api.backend.state()
   return {
@@ -216,7 +228,10 @@ function engineWarning(call: ClusterRequestContext): string {
     : `WARNING: The container engine at unix://${socketPath} does not answer`
 }
 
-/** The Swarm section. Never fails: what goes wrong stands in its Error field. */
+/**
+ * Builds the Swarm section of /info. Failures are reported in its Error field instead of being
+ * thrown.
+ */
 async function swarmInfo(
   call: ClusterRequestContext,
 ): Promise<{ readonly swarm: Document; readonly warnings: readonly string[] }> {
@@ -261,7 +276,10 @@ function trustOf(call: ClusterRequestContext, view: View, cluster: Cluster): Clu
   return { tls, isRotating: isRotating(view, cluster) }
 }
 
-/** Swarm counts an election in ticks of a second; ours takes less than one, and goes by the network. */
+/**
+ * Reports whether the user has changed Swarm's Raft tick settings. Skep ignores them and adapts its
+ * election timing to the network.
+ */
 function hasOwnTicks({ spec: { raft } }: Cluster): boolean {
   const { electionTick, heartbeatTick } = defaultClusterSpec.raft
   return raft.electionTick !== electionTick || raft.heartbeatTick !== heartbeatTick

@@ -1,4 +1,4 @@
-// Tasks: the routes of /tasks but their logs.
+// Implements the /tasks routes, except for logs, which are in logs.ts.
 
 import { isDirty } from '../../core/control/slots.ts'
 import type { Task } from '../../core/object/task.ts'

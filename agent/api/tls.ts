@@ -1,5 +1,5 @@
-// TLSInfo: what clients of the Docker API see as the root of trust of the cluster and of its nodes.
-// Clients compare the two to tell whether a node has followed a rotation.
+// Builds TLSInfo, which Docker clients see as the root of trust of the cluster and of each node.
+// Clients compare the two to find out whether a node has completed a CA rotation.
 
 import { encodeBase64 } from '../../core/base/base64.ts'
 import { equal } from '../../core/base/equal.ts'
@@ -9,10 +9,13 @@ import type { TlsInfo } from '../../core/spec/node-json.ts'
 import type { View } from '../../core/store/view.ts'
 import type { ControlApi } from './backend.ts'
 
-/** Its certificate is signed once, not for each node of a list. */
+/**
+ * Caches the result per cluster key, so that listing nodes does not sign a certificate for each
+ * node.
+ */
 const tlsOfKeys = new WeakMap<Cluster['key'], TlsInfo>()
 
-/** The cluster's own. */
+/** Returns the cluster's TLSInfo. */
 export function clusterTls(backend: Pick<ControlApi, 'trustRoot'>, cluster: Cluster): TlsInfo {
   const known = tlsOfKeys.get(cluster.key)
   if (known !== undefined) return known
@@ -26,7 +29,10 @@ export function clusterTls(backend: Pick<ControlApi, 'trustRoot'>, cluster: Clus
   return tls
 }
 
-/** A node's: the cluster's, or that of the key before, whose certificate nobody can make any more. */
+/**
+ * Returns a node's TLSInfo. If the node still trusts an earlier cluster key, the root certificate
+ * is empty, because it can no longer be signed.
+ */
 export function nodeTls(
   backend: Pick<ControlApi, 'trustRoot' | 'issuerKey'>,
   cluster: Cluster,
@@ -38,7 +44,7 @@ export function nodeTls(
   return { ...current, trustRoot: '', issuerPublicKey }
 }
 
-/** True while nodes that are there have certificates of a key before this one. */
+/** Reports whether any ready node still has a certificate from an earlier cluster key. */
 export function isRotating(view: View, cluster: Cluster): boolean {
   const { formerKeys = [] } = cluster
   if (formerKeys.length === 0) return false

@@ -1,4 +1,5 @@
-// Addresses: reading them, and the one of this machine that others should use when no flag names it.
+// Parses and formats network addresses, and chooses the address that this machine advertises by
+// default.
 
 import { readFileSync } from 'node:fs'
 import { networkInterfaces } from 'node:os'
@@ -7,18 +8,23 @@ import { CodedError } from '../../core/base/error.ts'
 
 const defaultPort = 2377
 
-/** Interfaces that lead to containers or nowhere, never to other machines. */
+/**
+ * Matches loopback, container and tunnel interfaces, which are not used to reach other machines.
+ */
 const inward = /^(lo|docker|br-|veth|virbr|cni|flannel|skep0|sk-|st-|sv[0-9a-f]{8}|tap|tun)/
 
-/** False for those of containers, our own and other engines', which no other machine can reach. */
+/**
+ * Reports whether other machines may be able to reach the interface. Container interfaces of any
+ * engine are excluded.
+ */
 export function leadsOutward(name: string): boolean {
   return !inward.test(name)
 }
 
 /**
- * Parses "host:port", "[v6]:port", "host" or "interface" (then `port` is the default's), as somebody on
- * this machine has written it; for addresses from other nodes there is `parseNodeAddress`. Throws
- * invalid-argument with the value and what is wrong.
+ * Parses a locally supplied "host:port", "[v6]:port", "host" or interface name, with `port` as the
+ * default port. Use `parseNodeAddress` for addresses that come from other nodes. Throws
+ * invalid-argument.
  */
 export function parseHostPort(text: string, port: number = defaultPort): HostPort {
   const match = /^\[([^\]]+)\](?::(\d+))?$/.exec(text) ?? /^([^:]*)(?::(\d+))?$/.exec(text)
@@ -33,14 +39,18 @@ export function parseHostPort(text: string, port: number = defaultPort): HostPor
   return { host: resolveInterface(bare ?? match?.[1] ?? ''), port: given }
 }
 
-/** "host:port", with brackets around IPv6. */
+/** Formats "host:port", with brackets around an IPv6 address. */
 export function formatHostPort({ host, port }: HostPort): string {
   return host.includes(':') ? `[${host}]:${port}` : `${host}:${port}`
 }
 
-/** The first IPv4 (else IPv6) address of an interface of that name; any other text as it is. */
+/**
+ * Returns the first address of the named interface, preferring IPv4. Text that is not an interface
+ * name is returned unchanged.
+ */
 function resolveInterface(name: string): string {
-  // Asking the kernel for all interfaces takes as long as a request, and more with each container.
+  // Skip the lookup for IP addresses. Listing interfaces costs as much as a whole request, and more
+  // with each container.
   if (/^[\d.]+$|:/.test(name)) return name
   const addresses = networkInterfaces()[name]
   if (addresses === undefined) return name
@@ -49,8 +59,9 @@ function resolveInterface(name: string): string {
 }
 
 /**
- * The address to advertise: that of the interface with the default route, else the only one that
- * leads outward, else loopback (a machine without a network is a cluster of one).
+ * Returns the default address to advertise. It prefers the interface with the default route, then
+ * any external interface. A machine without a network uses loopback and can form only a single-node
+ * cluster.
  */
 export function defaultAddress(): string {
   const outward = Object.entries(networkInterfaces()).flatMap(([name, addresses = []]) =>
@@ -67,7 +78,10 @@ export function defaultAddress(): string {
   return chosen?.address ?? '127.0.0.1'
 }
 
-/** Name of the interface of the IPv4 default route (proc(5), /proc/net/route), if there is one. */
+/**
+ * Returns the interface of the IPv4 default route, if any, according to /proc/net/route (see
+ * proc(5)).
+ */
 function defaultRouteInterface(): string | undefined {
   try {
     const lines = readFileSync('/proc/net/route', 'utf8').split('\n').slice(1)

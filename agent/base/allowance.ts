@@ -1,18 +1,21 @@
-// Allowance (a token bucket for each node): how often a worker may have the managers write to the log, or
-// send it everything anew. Far more than an honest one ever does; a bad one would else keep
-// all managers busy with itself.
+// Implements a rate limit with one token bucket per node. It limits how often a worker can make the
+// managers write to the Raft log or resend its full state. The limits are far above normal use, and
+// keep a misbehaving worker from overloading the managers.
 
 import { CodedError } from '../../core/base/error.ts'
 import type { NodeId } from '../../core/base/id.ts'
 import type { Clock } from './clock.ts'
 
 export interface Rate {
-  /** At once, after a time of quiet. */
+  /** The burst size, which is available after an idle period. */
   readonly most: number
   readonly perMinute: number
 }
 
-/** False when the node has used up what it may do now; else it has used up one more. */
+/**
+ * Returns a function that takes one token from a node's bucket, and returns false if the bucket is
+ * empty.
+ */
 export function createAllowance(
   clock: Pick<Clock, 'steadyMs'>,
   { most, perMinute }: Rate,
@@ -27,7 +30,10 @@ export function createAllowance(
   }
 }
 
-/** The same for requests. `what` is what the node does: "opens sessions". Throws resource-exhausted. */
+/**
+ * Works like `createAllowance`, but throws resource-exhausted. `what` describes the action in the
+ * message, such as "opens sessions".
+ */
 export function createLimit(
   clock: Pick<Clock, 'steadyMs'>,
   { what, ...rate }: Rate & { readonly what: string },

@@ -1,29 +1,40 @@
-// Versions of the Docker Engine API: which ones each part of the agent speaks, and how they compare.
+// Defines the Docker Engine API versions that each part of the agent supports, and compares
+// versions.
 
-/** Oldest version that is answered, and that an engine must speak. Older Traefiks are fixed at it. */
+/**
+ * The oldest version that the agent serves and requires of an engine. Older releases of Traefik
+ * always use this version.
+ */
 export const apiVersionMin = '1.24'
 
 /**
- * What the agent offers at the least, however old the engine behind it is: clients of engine 29 want 1.44, and ask for
- * a service's OOM score from 1.46 on.
+ * The agent offers at least this version, even with an older engine. Docker 29's client requires
+ * 1.44, and supports a service's OOM score only from 1.46 on.
  */
 export const apiVersionFloor = '1.46'
 
-/** Newest version that the agent's own routes speak. */
+/** The newest version that the agent's own routes support. */
 export const apiVersionNewest = '1.52'
 
-/** Of the agent's own container engine. */
+/** The version of the built-in engine. */
 export const ownEngineVersion = apiVersionFloor
 
-/** Newest version in which the agent asks a Docker engine, but for single fields that need a newer one. */
+/**
+ * The newest version that the agent uses in requests to Docker, except for individual fields that
+ * need a newer one.
+ */
 export const dockerVersionMax = '1.44'
 
-/** Newest version in which the command line asks. */
+/** The newest version that the agent's CLI uses in requests. */
 export const commandVersionMax = '1.50'
 
-/** Negative, 0 or positive, as `a` is older than, the same as or newer than `b`: "1.9" is older than "1.41". */
+/**
+ * Returns a negative number, 0 or a positive number if `a` is older than, equal to or newer than
+ * `b`. "1.9" is older than "1.41".
+ */
 export function compareVersions(a: string, b: string): number {
-  // Read in place: each request compares several times.
+  // Scan the strings instead of splitting them, because every request compares versions several
+  // times.
   for (let left = 0, right = 0; left < a.length || right < b.length; ) {
     const [leftEnd, rightEnd] = [endOfPart(a, left), endOfPart(b, right)]
     const difference = Number(a.slice(left, leftEnd)) - Number(b.slice(right, rightEnd))
@@ -39,7 +50,7 @@ function endOfPart(version: string, from: number): number {
   return dot < 0 ? version.length : dot
 }
 
-/** True if the version is older than the other. */
+/** Reports whether `version` is older than `other`. */
 export function isOlder(version: string, other: string): boolean {
   return compareVersions(version, other) < 0
 }

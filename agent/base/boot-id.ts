@@ -1,8 +1,8 @@
-// Boot id: which boot of the machine this is.
+// Reads the boot ID, which changes each time the machine starts.
 
 import { readTextIfAny } from '../../net/linux/text-file.ts'
 
-/** The kernel's id of this boot (random(4)); '' where it cannot be read. */
+/** Returns the kernel's boot ID (see random(4)), or '' if it cannot be read. */
 export function bootId(): string {
   return readTextIfAny('/proc/sys/kernel/random/boot_id').trim()
 }

@@ -1,13 +1,13 @@
-// Child: programs that somebody asks. One may stand for a socket, as ssh does: what it reads and writes is the
-// connection. Others are given a text, and answer with one.
+// Runs child processes. A process can act as a connection through its stdin and stdout, as ssh
+// does, or it can be given some input and run to completion.
 
 import { spawn } from 'node:child_process'
 import { Duplex } from 'node:stream'
 
 /**
- * Starts a program whose standard input and output are a stream to somewhere. What it writes to standard
- * error is shown; an end with another code than 0 breaks the stream. `explain` makes the error of that code, or of
- * the reason why there is no such program.
+ * Starts a program and returns its stdin and stdout as one stream. Its stderr is inherited. If the
+ * program cannot be started or exits with a non-zero code, the stream fails with the error that
+ * `explain` returns.
  */
 export function connectProgram(
   words: readonly [string, ...string[]],
@@ -31,7 +31,7 @@ export function connectProgram(
   child.stdout.on('data', (bytes) => {
     if (!stream.push(bytes)) child.stdout.pause()
   })
-  // A broken pipe explains less than the end of the program, which follows.
+  // Ignore a broken pipe, because the exit status that follows is more informative.
   child.stdin.on('error', () => undefined)
   child.on('error', (error) => stream.destroy(explain(error)))
   child.on('close', (code) => {
@@ -41,7 +41,9 @@ export function connectProgram(
   return stream
 }
 
-/** Starts a program that outlives this one. Nothing is heard of it, not even that it is missing. */
+/**
+ * Starts a program that outlives this process. All errors are ignored, even a missing executable.
+ */
 export function startDetached([program, ...args]: readonly [string, ...string[]]): void {
   spawn(program, args, { stdio: 'ignore', detached: true })
     .on('error', () => undefined)
@@ -54,12 +56,13 @@ export interface ProgramOptions {
   readonly isQuiet?: boolean
 }
 
-/** What a program may answer. */
+/** The maximum size of a program's output. */
 const outputBytesMax = 1024 * 1024
 
 /**
- * Gives a program a text, and resolves with what it writes when it ends. `failure` says how it has failed; one
- * that takes longer, or writes without end, is killed. What it writes to standard error is shown, if not `isQuiet`.
+ * Runs a program with the given input and returns its output. `failure` describes any failure. The
+ * program is killed if it exceeds the timeout or the output limit. Its stderr is inherited unless
+ * `isQuiet` is set.
  */
 export function runProgram(
   [program, ...args]: readonly [string, ...string[]],
@@ -76,7 +79,7 @@ export function runProgram(
   const giveUp = (failure: string): void => {
     end(failure)
     child.kill('SIGKILL')
-    // What it has started itself may hold the pipe open.
+    // The program's own children could keep the pipe open.
     child.stdout.destroy()
   }
   AbortSignal.timeout(timeoutMs).addEventListener('abort', () =>
@@ -87,7 +90,7 @@ export function runProgram(
     size += bytes.length
     if (size > outputBytesMax) giveUp(`writes over ${outputBytesMax} bytes`)
   })
-  // One that does not read has its reasons, and an exit code.
+  // A program need not read its input. Its exit code shows whether it failed.
   child.stdin.on('error', () => undefined)
   child.on('error', (error: NodeJS.ErrnoException) => {
     end(error.code === 'ENOENT' ? 'is not installed' : `cannot be started: ${error.message}`)

@@ -1,39 +1,51 @@
-// Clock: real time and the system's randomness, which only this file uses. Everything else is given a
-// Clock, so that a test can give another.
+// Provides real time, timers and randomness. Other code receives a Clock instead of using these
+// directly, so that tests can substitute a fake.
 
 export interface Clock {
-  /** Milliseconds since 1970: for what people read. */
+  /** Returns the wall-clock time in milliseconds since 1970, for timestamps that users see. */
   readonly nowMs: () => number
-  /** Milliseconds that never jump: for measuring how long something takes. */
+  /** Returns a monotonic time in milliseconds, for measuring durations. */
   readonly steadyMs: () => number
-  /** The same, but it goes on while the machine is asleep (CLOCK_BOOTTIME), to 10 ms. */
+  /**
+   * Works like `steadyMs`, but also advances while the machine is suspended (CLOCK_BOOTTIME). It is
+   * accurate to 10 ms.
+   */
   readonly bootMs: () => number
-  /** Resolves after that time; rejects with the signal's reason when that comes first. */
+  /** Resolves after `ms`, or rejects with the signal's reason if the signal aborts first. */
   readonly sleep: (ms: number, signal?: AbortSignal) => Promise<void>
-  /** Calls back after that time; returns how to cancel. Does not keep the process alive. */
+  /**
+   * Calls the callback after `ms`, and returns a function that cancels the timer. The timer does
+   * not keep the process alive.
+   */
   readonly after: (ms: number, callback: () => void) => () => void
   /**
-   * Calls back when all that this turn of the event loop has brought was handled: what many sockets
-   * have asked for is then done at once. In order, and before the loop waits for anything. What a
-   * callback of `after` is the first to put off follows right upon it.
+   * Defers a callback until all events of this event loop iteration have been handled, so that work
+   * from many sockets can be batched. Callbacks run in order, before the loop blocks again. If an
+   * `after` timer queues the first callback, the queue runs directly after that timer.
    */
   readonly soon: (callback: () => void) => void
-  /** The same a turn later, which does not wait for anything either: it handles what is there. */
+  /**
+   * Works like `soon`, but one iteration later. That iteration handles pending events without
+   * blocking.
+   */
   readonly nextTurn: (callback: () => void) => void
-  /** Bytes of the system's generator. */
+  /** Returns bytes from the system's random number generator. */
   readonly randomBytes: (count: number) => Uint8Array
 }
 
-/** setTimeout fires at once for more than this; we then wake early and are asked again. */
+/**
+ * setTimeout fires immediately for longer delays, so delays are capped. The caller then wakes early
+ * and sets a new timer.
+ */
 const timerMsMax = 2 ** 31 - 1
 
-/** What this turn has put off. */
+/** The callbacks deferred to the end of this event loop iteration. */
 let putOff: (() => void)[] = []
-/** What this turn has put off for the next. */
+/** The callbacks deferred to the next iteration. */
 let putOffAgain: (() => void)[] = []
 let isInTimer = false
 
-/** Also what is put off by what was put off: it belongs to the same turn. */
+/** Runs the deferred callbacks, including any that they defer with `soon`. */
 function runPutOff(): void {
   for (let at = 0; at < putOff.length; at++) putOff[at]?.()
   putOff = putOffAgain
@@ -45,7 +57,10 @@ function putOffSoon(callback: () => void): void {
   if (putOff.push(callback) === 1 && !isInTimer) setImmediate(runPutOff)
 }
 
-/** An agent at rest is woken by a timer, to send a heartbeat: it need not go round the loop for that. */
+/**
+ * Runs a timer callback and then the work that it deferred. This saves an idle agent one event loop
+ * iteration per heartbeat.
+ */
 function runTimer(callback: () => void): void {
   if (putOff.length > 0) return callback()
   isInTimer = true
@@ -57,12 +72,21 @@ function runTimer(callback: () => void): void {
   }
 }
 
-/** How far the two other clocks were ahead of the steady one when the uptime was read last. */
+/**
+ * The offsets of the wall clock and the boot clock from the monotonic clock, as of the last uptime
+ * reading.
+ */
 const aheadMs = { date: Number.NaN, boot: -Infinity }
-/** The date has whole milliseconds, and is read a moment later. */
+/**
+ * The tolerance for detecting a wall-clock jump. Date.now() is rounded, and is read slightly after
+ * the monotonic clock.
+ */
 const sameDateMs = 5
 
-/** The uptime is a file. Sleep moves the date as well, so it is read only when that has jumped. */
+/**
+ * Reading the uptime requires a file read. A suspend also makes the wall clock jump, so the uptime
+ * is read only after such a jump.
+ */
 function bootMs(): number {
   const steadyMs = performance.now()
   const dateAheadMs = Date.now() - steadyMs
@@ -97,7 +121,7 @@ export const systemClock: Clock = {
   after: (ms, callback) => {
     const timer = setTimeout(runTimer, Math.min(Math.max(0, ms), timerMsMax), callback)
     timer.unref()
-    // Else Node keeps its list of the timers of that length, and wakes up for the empty list.
+    // Without ref(), Node keeps its empty list of timers for that duration and wakes up for it.
     return () => clearTimeout(timer.ref())
   },
   soon: putOffSoon,
@@ -106,7 +130,8 @@ export const systemClock: Clock = {
     if (putOff.length === 0) putOffSoon(() => {})
   },
   randomBytes: (count) => {
-    // Loaded on first use: it takes longer than all else that a short command does.
+    // Load node:crypto on first use, because loading it takes longer than the rest of a short
+    // command.
     const { randomFillSync } = process.getBuiltinModule('node:crypto')
     return randomFillSync(new Uint8Array(count))
   },

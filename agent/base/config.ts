@@ -1,5 +1,5 @@
-// Config: the flags of `agent daemon`, read and held to their bounds. `init` takes the same ones
-// and hands them on to the daemon that it starts.
+// Parses and validates the flags of `agent daemon`. `agent init` accepts the same flags and passes
+// them to the daemon that it starts.
 
 import { resolve } from 'node:path'
 import { parseArgs } from 'node:util'
@@ -27,20 +27,25 @@ export interface DaemonConfig {
   readonly stateDirectory: string
   readonly socketPath: string
   readonly engineSocket: string
-  /** host:port */
+  /** The listen address as host:port. */
   readonly listenAddress: string
   readonly advertiseAddress: string
-  /** Which of the two were given; the others come from this machine. */
+  /**
+   * The addresses that were set by flags. Any other address is a default derived from this machine.
+   */
   readonly given: readonly ('listen' | 'advertise')[]
-  /** A single bit of packets' marks, for published ports; undefined: the usual one. */
+  /** The packet mark bit for published ports, or undefined for the default bit. */
   readonly markBit?: number
-  /** Absent: Docker if its socket answers, else the agent's own. */
+  /**
+   * The container runtime. By default, Docker is used if its socket is listening, and the built-in
+   * runtime otherwise.
+   */
   readonly runtime?: 'docker' | 'embedded'
-  /** Only where no Docker is. */
+  /** The registry settings, which apply only to the built-in runtime. */
   readonly registries: RegistrySettings
-  /** Only where no Docker is. */
+  /** The engine labels and generic resources, which apply only to the built-in runtime. */
   readonly traits: NodeTraits
-  /** Absent: metrics are on the API's socket alone. */
+  /** An additional address for metrics. By default, metrics are served only on the API socket. */
   readonly metricsAddress?: MetricsAddress
   readonly logLevel: Level
   readonly logFormat: 'text' | 'json'
@@ -49,7 +54,7 @@ export interface DaemonConfig {
 /** The path of a unix socket, or an IP address with a port. */
 export type MetricsAddress = string | HostPort
 
-/** Reads the flags. Throws invalid-argument with the flag, the value and what it takes. */
+/** Parses the flags. Throws invalid-argument with the flag, its value and the expected form. */
 export function parseDaemonConfig(args: readonly string[]): DaemonConfig {
   const given = parseFlags(args)
   const socketPath = unixPath(given.socket ?? defaultSocket, 'socket')
@@ -87,7 +92,7 @@ export function parseDaemonConfig(args: readonly string[]): DaemonConfig {
   }
 }
 
-/** The command line that gives a daemon this configuration; defaults are left out. */
+/** Formats flag values as command-line arguments for the daemon. */
 export function formatDaemonFlags(args: Readonly<Partial<Record<DaemonFlag, string>>>): string[] {
   return Object.entries(args).flatMap(([flag, value]) => [`--${flag}`, value])
 }
@@ -104,7 +109,7 @@ function parseFlags(args: readonly string[]): Partial<Record<DaemonFlag, string>
   }
 }
 
-/** Several values with commas between. */
+/** Parses a flag whose value is a comma-separated list. */
 function readEach<T>(
   given: Partial<Record<DaemonFlag, string>>,
   flag: DaemonFlag,
@@ -115,7 +120,7 @@ function readEach<T>(
 }
 
 function invalid(flag: DaemonFlag, value: string, why: string): CodedError {
-  // What a service prints stays in the machine's log.
+  // Remove credentials from URLs, because a service's output is stored in the system log.
   const shown = value.includes('://') ? withoutLogin(value) : value
   return new CodedError('invalid-argument', `invalid argument "${shown}" for --${flag}: ${why}`)
 }
@@ -127,7 +132,7 @@ function parseMark(value: string): number {
   throw invalid('ingress-mark', value, 'must be a single bit of 32, as 0x2000')
 }
 
-/** `taken`: what the agent has for other things. */
+/** Parses --metrics-addr. `taken` holds the socket and port that the agent already uses. */
 function parseMetricsAddress(
   value: string,
   taken: { readonly socketPath: string; readonly port: number },
@@ -141,7 +146,7 @@ function parseMetricsAddress(
   const form = 'must be IP:PORT, as 127.0.0.1:9323, or unix:///PATH'
   if (!/^(\[.*\]|[^:]*):\d+$/.test(value)) throw invalid(flag, value, form)
   const { host: named, port } = read({ [flag]: value }, flag, parseHostPort)
-  // Both as dockerd takes them.
+  // Like dockerd, accept an empty host and "localhost".
   const host = named === '' ? '0.0.0.0' : named === 'localhost' ? '127.0.0.1' : named
   if (parseIp(host) === undefined) throw invalid(flag, value, form)
   if (port !== taken.port) return { host, port }
@@ -157,7 +162,7 @@ function oneOf<T extends string>(flag: DaemonFlag, value: string, all: readonly 
 function unixPath(value: string, flag: DaemonFlag): string {
   const path = value.replace(/^unix:\/\//, '')
   if (!path.startsWith('/')) throw invalid(flag, value, 'must be unix:///PATH or an absolute path')
-  // sun_path of unix(7) has 108 bytes with its end mark.
+  // sun_path (see unix(7)) has 108 bytes, including the terminating NUL.
   if (Buffer.byteLength(path) > 107) throw invalid(flag, value, 'must have at most 107 bytes')
   return path
 }
@@ -166,7 +171,9 @@ function checked(flag: DaemonFlag, value: string, port?: number): string {
   return read({ [flag]: value }, flag, (text) => formatHostPort(parseHostPort(text, port)))
 }
 
-/** The flag's value as that function reads it, '' where it is not given. */
+/**
+ * Parses a flag's value, which is '' if the flag is absent, and adds the flag's name to any error.
+ */
 function read<T>(
   given: Partial<Record<DaemonFlag, string>>,
   flag: DaemonFlag,

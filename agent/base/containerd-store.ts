@@ -1,13 +1,17 @@
-// Docker's newer image store, that of containerd, as it shows in the Engine API: for all that load images.
+// Helps code that loads images to work with Docker's containerd image store.
 
-/** By the rows of DriverStatus in GET /info. */
+/**
+ * Reports whether the engine uses the containerd image store, according to DriverStatus in GET
+ * /info.
+ */
 export function isContainerdStore(driverStatus: readonly (readonly unknown[])[]): boolean {
   return driverStatus.some(([, name]) => name === 'io.containerd.snapshotter.v1')
 }
 
 /**
- * It keeps what it cannot unpack, calls it loaded, and says so only to people (moby, LoadImage). From what a load
- * has said: that line, and of it "IMAGE: why".
+ * Finds an unpack error in the output of an image load, and returns the line and its "IMAGE:
+ * reason" part. The containerd store reports such an image as loaded, and mentions the error only
+ * in its text output (see LoadImage in moby).
  */
 export function findUnpackFailure(
   said: string,

@@ -1,21 +1,25 @@
-// Folders that the user names by a flag: made with all that is missing above them, or refused at once.
+// Creates directories that are named by flags, including their parents, and fails early if they are
+// unusable.
 //
-// Not mkdir's own `recursive`: where the kernel says ENOENT although the folder above is there, as in
-// /proc, Node tries again for ever.
+// mkdir's `recursive` option is not used, because Node retries forever if the kernel returns ENOENT
+// although the parent exists, as it does in /proc.
 
 import { accessSync, constants, mkdirSync, statSync } from 'node:fs'
 import { dirname } from 'node:path'
 import { CodedError, reasonOf } from '../../core/base/error.ts'
 
-/** A folder, and the flag that names it. */
+/** A directory and the flag that names it. */
 export interface NamedDirectory {
   readonly path: string
   readonly flag: string
-  /** Of folders that are made. */
+  /** The mode of newly created directories. */
   readonly mode: number
 }
 
-/** Makes the folder unless it is there. Throws invalid-argument with the flag to change, also if it is not ours. */
+/**
+ * Creates the directory if it is missing. Throws invalid-argument, naming the flag, if it cannot be
+ * created or written.
+ */
 export function makeDirectory(directory: NamedDirectory): void {
   const missing: string[] = []
   for (let path = directory.path; !isDirectory(path, directory); path = dirname(path))
@@ -43,7 +47,7 @@ function makeOne(path: string, directory: NamedDirectory): void {
   try {
     mkdirSync(path, { mode: directory.mode })
   } catch (error) {
-    // Somebody else may have made it since.
+    // Another process may have created the directory in the meantime.
     if (!isDirectory(path, directory)) throw refused(path, directory, error)
   }
 }

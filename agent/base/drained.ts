@@ -1,8 +1,11 @@
-// Drained: waiting for a reader that is slower than we write (backpressure).
+// Implements backpressure for writable streams.
 
 import type { Writable } from 'node:stream'
 
-/** To be awaited where `write` has returned false: resolves when more is wanted, or nobody reads. */
+/**
+ * Resolves when the stream can accept more data or has closed. Await it after `write` has returned
+ * false.
+ */
 export function drained(output: Writable): Promise<void> {
   return new Promise((resolve) => {
     const done = (): void => {

@@ -1,9 +1,10 @@
-// Frames of Docker's multiplexed stream: logs, attach and exec without a terminal.
+// Encodes and decodes Docker's multiplexed stream format, which logs, attach and exec use when
+// there is no terminal.
 //
 //   byte 0                               1 2 3    4 5 6 7              8...
 //   stream: 1 stdout, 2 stderr, 3 system 0 0 0    length, big-endian   bytes
 //
-// On the system stream a daemon tells of an error of its own.
+// The daemon reports its own errors on the system stream.
 
 import { concatBytes } from '../../core/base/bytes.ts'
 import { CodedError } from '../../core/base/error.ts'
@@ -16,13 +17,13 @@ export interface LogFrame {
 }
 
 const headerBytes = 8
-/** A longer frame is no log: the stream is not what we think it is. */
+/** A longer frame indicates that the stream is not in this format. */
 const frameBytesMax = 16 * 1024 * 1024
 const streamNumbers = { stdout: 1, stderr: 2, system: 3 } as const
-/** By number; 0 is stdin, which clients show as stdout. */
+/** The stream names by number. Number 0 is stdin, which clients display as stdout. */
 const streams: readonly FrameStream[] = ['stdout', 'stdout', 'stderr', 'system']
 
-/** One frame of all these bytes. */
+/** Encodes the concatenated payloads as one frame. */
 export function encodeFrame(stream: FrameStream, ...payload: readonly Uint8Array[]): Buffer {
   const sizeBytes = payload.reduce((sum, { length }) => sum + length, 0)
   const header = Buffer.alloc(headerBytes)
@@ -31,16 +32,19 @@ export function encodeFrame(stream: FrameStream, ...payload: readonly Uint8Array
   return Buffer.concat([header, ...payload], headerBytes + sizeBytes)
 }
 
-/** Cuts a stream into frames, wherever its chunks end. */
+/** Splits a byte stream into frames, regardless of chunk boundaries. */
 export class FrameDecoder {
   #pending: Uint8Array = new Uint8Array()
 
-  /** Bytes of a frame that has not come in full. */
+  /** The number of buffered bytes that belong to an incomplete frame. */
   get pendingBytes(): number {
     return this.#pending.length
   }
 
-  /** The frames that end in this chunk; they share its memory. Throws damaged-data for what is no frame. */
+  /**
+   * Yields the frames that this chunk completes. The frames share the chunk's memory. Throws
+   * damaged-data for an invalid header.
+   */
   *push(chunk: Uint8Array): Generator<LogFrame> {
     const bytes = this.#pending.length === 0 ? chunk : concatBytes([this.#pending, chunk])
     const view = new DataView(bytes.buffer, bytes.byteOffset, bytes.length)

@@ -1,12 +1,12 @@
-// Log: one line an event: time, level, constant event name, fields. Text for people, JSON for
-// collectors. Never a secret: whoever logs names what it logs, field by field.
+// Writes the agent's log, in text or JSON format. Each event is one line with a time, a level, a
+// constant event name and fields. Callers pass each field explicitly and must never log a secret.
 
 import type { Level, Log, LogFields } from '../../core/base/log-record.ts'
 import { formatTime } from '../../core/base/time.ts'
 
 export const logLevels = ['error', 'warn', 'info', 'debug'] as const satisfies readonly Level[]
 
-/** A line of the log with its line end. */
+/** A log line, including its line ending. */
 export interface TimedLine {
   readonly atMs: number
   readonly text: string
@@ -19,7 +19,7 @@ export interface LoggerOptions {
   readonly nowMs: () => number
 }
 
-/** A Log that writes lines of the chosen format, of the chosen level and above. */
+/** Creates a logger that writes events of the given level and more severe levels. */
 export function createLog(options: LoggerOptions): Log {
   const most = logLevels.indexOf(options.level)
   return (level, event, fields = {}) => {

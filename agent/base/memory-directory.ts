@@ -1,5 +1,5 @@
-// Memory folder: a tmpfs of our own, for what must not be on any disk. It outlives the agent, as containers
-// do, and is gone with the power.
+// Manages a private tmpfs for data that must never be written to disk. Like containers, the tmpfs
+// survives a restart of the agent, but not a reboot.
 
 import {
   existsSync,
@@ -13,23 +13,26 @@ import {
 import { dirname, join } from 'node:path'
 import { mountTmpfs, unmount } from '../../net/linux/mount.ts'
 
-/** f_type of statfs(2). */
+/** The f_type that statfs(2) reports for tmpfs. */
 const tmpfsType = 0x01021994
 
-/** Makes the folder one, root's alone. Fine when it is. Throws where no tmpfs can be mounted. */
+/**
+ * Mounts a root-only tmpfs on the directory unless one is mounted already. Throws if mounting
+ * fails.
+ */
 export function mountMemory(directory: string): void {
   mkdirSync(directory, { recursive: true, mode: 0o700 })
   if (!isMemory(directory)) mountTmpfs(directory)
 }
 
-/** True if the folder is a tmpfs of its own, not merely a folder in one. */
+/** Reports whether the directory is the mount point of a tmpfs, rather than merely inside one. */
 export function isMemory(directory: string): boolean {
   if (!existsSync(directory)) return false
   const isOwn = statSync(directory).dev !== statSync(dirname(directory)).dev
   return isOwn && statfsSync(directory).type === tmpfsType
 }
 
-/** Removes all that is there, and the tmpfs. Fine where there is none. */
+/** Removes the tmpfs and its contents. Does nothing if no tmpfs is mounted on the directory. */
 export function eraseMemory(directory: string): void {
   if (!isMemory(directory)) return
   for (const name of readdirSync(directory))
@@ -39,6 +42,6 @@ export function eraseMemory(directory: string): void {
   try {
     rmdirSync(dirname(directory))
   } catch {
-    // Another agent may have its own beside it.
+    // The parent directory may still contain another agent's tmpfs.
   }
 }

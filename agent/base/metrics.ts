@@ -1,16 +1,19 @@
-// Metrics: figures as Prometheus reads them (text format 0.0.4).
+// Defines metrics and formats them for Prometheus (text format 0.0.4).
 //
 //   # HELP skep_ingress_connections_total Connections that clients made.
 //   # TYPE skep_ingress_connections_total counter
 //   skep_ingress_connections_total{service="web",port="8080"} 12
 //
-// A metric is plain data. Whoever has figures makes a list of them; agent/daemon/metrics.ts has those of a node,
-// agent/api/skep/cluster-metrics.ts those of the cluster.
+// A metric is plain data. agent/daemon/metrics.ts lists the node's metrics, and
+// agent/api/skep/cluster-metrics.ts lists the cluster's.
 
 export interface Metric {
-  /** `skep_...`; a counter ends in `_total`, and units are whole: seconds, bytes. */
+  /**
+   * The name starts with `skep_` and uses base units (seconds, bytes). A counter's name ends in
+   * `_total`.
+   */
   readonly name: string
-  /** One sentence. */
+  /** A one-sentence description. */
   readonly help: string
   readonly type: 'counter' | 'gauge'
   readonly samples: readonly Sample[]
@@ -21,7 +24,10 @@ export interface Sample {
   readonly value: number
 }
 
-/** One figure of each row; undefined where a row has none. */
+/**
+ * Describes a metric that has one sample per row. A row for which `value` returns undefined has no
+ * sample.
+ */
 export interface Column<Row> {
   readonly name: string
   readonly help: string
@@ -32,12 +38,15 @@ export interface Column<Row> {
 
 export const metricsContentType = 'text/plain; version=0.0.4; charset=utf-8'
 
-/** A metric with one figure. */
+/** Creates a metric with a single sample. */
 export function single(metric: Omit<Metric, 'samples'>, value: number): Metric {
   return { ...metric, samples: [{ value }] }
 }
 
-/** One metric for each name; columns of one name differ by their labels. */
+/**
+ * Builds metrics from a table. Columns with the same name form one metric and must have different
+ * labels.
+ */
 export function tabulate<Row>(
   columns: readonly Column<Row>[],
   rows: readonly { readonly labels: Readonly<Record<string, string>>; readonly row: Row }[],
@@ -59,7 +68,7 @@ export function tabulate<Row>(
   return [...metrics.values()]
 }
 
-/** The text of all; what has no samples is left out. */
+/** Formats metrics as text, and omits metrics without samples. */
 export function formatMetrics(metrics: readonly Metric[]): string {
   const parts = metrics.map(({ name, help, type, samples }) => {
     if (samples.length === 0) return ''

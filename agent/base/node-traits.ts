@@ -1,7 +1,7 @@
-// Node traits: what an administrator configures of a node for placement, as dockerd takes it: labels of its
-// engine (`engine.labels.KEY` in constraints) and generic resources.
+// Parses the placement attributes that an administrator can give a node, in dockerd's syntax. These
+// are engine labels (`engine.labels.KEY` in constraints) and generic resources.
 
-/** As core/object/node.ts has them. */
+/** This type mirrors the one in core/object/node.ts. */
 type GenericResource =
   | { readonly type: 'discrete'; readonly kind: string; readonly value: number }
   | { readonly type: 'named'; readonly kind: string; readonly value: string }
@@ -13,7 +13,7 @@ export interface NodeTraits {
 
 const amountMax = 2 ** 53 - 1
 
-/** `KEY=VALUE,KEY`. Throws with what is wrong. */
+/** Parses `KEY=VALUE,KEY`. Throws if the text is invalid. */
 export function parseEngineLabels(text: string): NodeTraits['labels'] {
   return Object.fromEntries(
     pairsOf(text).map(({ name, value }) => {
@@ -24,8 +24,8 @@ export function parseEngineLabels(text: string): NodeTraits['labels'] {
 }
 
 /**
- * `ssd=3,gpu=GPU-a,gpu=GPU-b`: a number counts what has no names; anything else is one by its name.
- * Throws with what is wrong.
+ * Parses a list such as `ssd=3,gpu=GPU-a,gpu=GPU-b`. A number is a count of interchangeable
+ * resources, and any other value names a single resource. Throws if the text is invalid.
  */
 export function parseNodeResources(text: string): NodeTraits['generic'] {
   const found = new Map<string, GenericResource[]>()

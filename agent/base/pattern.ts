@@ -1,16 +1,20 @@
-// Patterns that clients write into filters. Node's own matcher may need longer than the world lasts for
-// `(a+)+$` and a name of 60 letters, and the whole agent would stand still for it. V8 has another one,
-// whose time grows with the text alone, as that of Go's patterns does, for which clients write them.
+// Compiles regular expressions from client filters safely. With Node's default engine, a pattern
+// such as `(a+)+$` takes exponential time and would block the whole agent. This file uses V8's
+// linear-time engine, which gives the same guarantee as Go's regexp package in Docker.
 
-/** Nobody needs more to find a container. */
+/** The maximum length of a pattern, which is far more than any real filter needs. */
 const lengthMax = 1_024
 let isPrepared = false
 
-/** The pattern; undefined for what is none, or cannot be searched for in linear time (`\1`, `(?=a)`). */
+/**
+ * Compiles a pattern. Returns undefined if the pattern is invalid or cannot be matched in linear
+ * time (`\1`, `(?=a)`).
+ */
 export function clientPattern(source: string): RegExp | undefined {
   if (source.length > lengthMax) return undefined
   if (!isPrepared) {
-    // From then on, since it is asked for at each search. It changes nothing for other patterns.
+    // The flag must stay enabled, because V8 checks it at every match. It does not affect other
+    // regular expressions.
     const { setFlagsFromString } = process.getBuiltinModule('node:v8')
     setFlagsFromString('--enable-experimental-regexp-engine')
     isPrepared = true

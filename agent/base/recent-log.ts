@@ -1,17 +1,20 @@
-// Recent log: the last lines that this agent has logged, in memory, so that a manager can show them
-// of any node without its shell. All of it is where the service's output goes: journal or file.
+// Keeps the agent's most recent log lines in memory, so that a manager can show any node's log
+// without shell access. The complete log is in the journal or the log file.
 
 import type { TimedLine } from './log.ts'
 
 export interface RecentLog {
   readonly take: (line: TimedLine) => void
-  /** The newest `tail` lines since that time, the oldest first. */
+  /** Returns the last `tail` lines since `sinceMs`, oldest first. */
   readonly read: (which: { readonly tail?: number; readonly sinceMs?: number }) => readonly string[]
-  /** Calls back with each line to come; returns how to stop. */
+  /** Calls the listener with each new line. Returns a function that unsubscribes. */
   readonly follow: (listener: (text: string) => void) => () => void
 }
 
-/** Some thousand lines: an hour of much trouble, weeks of none. */
+/**
+ * This holds about a thousand lines, which is an hour during an incident or weeks of normal
+ * operation.
+ */
 const textLengthMax = 128 * 1024
 
 export function createRecentLog(): RecentLog {

@@ -1,16 +1,19 @@
-// What dockerd is told of registries, in the form of its own flags: --insecure-registry and --registry-mirror.
+// Parses --insecure-registry and --registry-mirror, which have the same syntax as in dockerd.
 
 import { formatCidr, parseCidr, subnetOf } from '../../core/base/address.ts'
 import { CodedError } from '../../core/base/error.ts'
 
 export interface RegistrySettings {
-  /** "host", "host:port" or subnets: they may be spoken to without TLS, or with anybody's certificate. */
+  /**
+   * The registries ("host", "host:port" or a subnet) that may be used without TLS or without
+   * certificate verification.
+   */
   readonly insecure: readonly string[]
-  /** URLs, ending in a slash, that are asked before Docker Hub. */
+  /** The mirrors that are tried before Docker Hub. Each URL ends in a slash. */
   readonly mirrors: readonly string[]
 }
 
-/** Reads a host with or without its port, or a subnet. Throws invalid-argument for any other text. */
+/** Parses a host with an optional port, or a subnet. Throws invalid-argument for any other text. */
 export function parseInsecureRegistry(text: string): string {
   const plain = text.replace(/^https?:\/\//i, '').toLowerCase()
   const subnet = parseCidr(plain)
@@ -19,7 +22,7 @@ export function parseInsecureRegistry(text: string): string {
   throw invalid('must be HOST, HOST:PORT or a subnet as 10.0.0.0/8')
 }
 
-/** Reads a mirror's URL, by dockerd's rules. Throws invalid-argument for any other text. */
+/** Parses a mirror URL by dockerd's rules. Throws invalid-argument for an invalid URL. */
 export function parseMirror(text: string): string {
   const url = /^https?:\/\//i.test(text) ? URL.parse(text) : null
   if (url === null) throw invalid('must be a URL: https://HOST or http://HOST')
@@ -30,7 +33,7 @@ export function parseMirror(text: string): string {
   return url.href.replace(/\/*$/, '/')
 }
 
-/** A URL as it may be shown: without user and password. */
+/** Removes the user name and password from a URL, so that it is safe to display. */
 export function withoutLogin(url: string): string {
   return url.replace(/^(.*:\/\/)?.*@/s, '$1...@')
 }

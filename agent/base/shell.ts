@@ -1,6 +1,6 @@
-// Shell: words as a POSIX shell reads them back.
+// Quotes arguments for a POSIX shell.
 
-/** One line for a shell: each word as it is, in quotes where it needs them. */
+/** Joins arguments into a shell command line, and quotes them where necessary. */
 export function formatShellWords(words: readonly string[]): string {
   return words.map((word) => (/^[\w./:=@%+,-]+$/.test(word) ? word : quoted(word))).join(' ')
 }

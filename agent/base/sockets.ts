@@ -1,16 +1,19 @@
-// Sockets: streams of the agent to daemons and pipes of this machine, as net opens them.
+// Opens streams to local daemons and pipes, using the socket wrappers in net/.
 
 import type { NetConnectOpts, Socket } from 'node:net'
 import { openSocket } from '../../net/linux/sockets/tcp-socket.ts'
 
-/** Begins to connect. `allowHalfOpen`: it goes on when the other side has ended. */
+/**
+ * Starts connecting. With `allowHalfOpen`, the socket stays writable after the peer has closed its
+ * side.
+ */
 export function dial(options: NetConnectOpts): Socket {
   return openSocket(options).connect(options)
 }
 
 /**
- * Whether somebody listens on a unix socket. Only the errors that mean nobody does count: one of another kind
- * is that of a daemon which is there, and busy, or not for us.
+ * Reports whether a process listens on a unix socket. Errors other than those in `nobody` count as
+ * true, because they come from a daemon that is busy or denies access.
  */
 export function isListening(path: string): Promise<boolean> {
   return new Promise((resolve) => {
@@ -26,12 +29,12 @@ export function isListening(path: string): Promise<boolean> {
 
 const nobody = ['ENOENT', 'ENOTDIR', 'ECONNREFUSED']
 
-/** The end of a pipe that we write into; the descriptor is the socket's from now on. */
+/** Wraps the write end of a pipe. The socket takes ownership of the descriptor. */
 export function writePipe(fd: number): Socket {
   return openSocket({ fd, readable: false })
 }
 
-/** The other one. */
+/** Wraps the read end of a pipe. The socket takes ownership of the descriptor. */
 export function readPipe(fd: number): Socket {
   return openSocket({ fd, writable: false })
 }

@@ -1,22 +1,26 @@
-// Time zones: the rules that came with Node (ICU), so that they are those of this executable, not of the machine.
+// Computes time zone offsets. Named zones use the ICU data built into Node, so the results do not
+// depend on the machine's zone files.
 
 import type { ZoneOffset } from '../../core/base/time-zone.ts'
 
-/** Zone in lower case -> what knows its clocks. Making one takes long; there are some 600 zones. */
+/**
+ * Caches a formatter for each lower-case zone name, because creating one is slow. There are only
+ * about 600 zones.
+ */
 const formats = new Map<string, Intl.DateTimeFormat>()
 
-/** How far ahead of UTC the clocks of a zone are. */
+/** Returns a zone's offset from UTC in milliseconds, or undefined for an unknown zone. */
 export const zoneOffset: ZoneOffset = (zone, atMs) => {
   const text = formatOf(zone)?.format(atMs)
   if (text === undefined) return undefined
-  // "1/1/1970, GMT", "..., GMT+05:45", "..., GMT-00:44:30"
+  // The text looks like "1/1/1970, GMT", "..., GMT+05:45" or "..., GMT-00:44:30".
   const [, sign, hours = 0, minutes = 0, seconds = 0] =
     /GMT(?:([+-])(\d+):(\d+)(?::(\d+))?)?$/.exec(text) ?? []
   const ms = ((Number(hours) * 60 + Number(minutes)) * 60 + Number(seconds)) * 1000
   return sign === '-' ? -ms : ms
 }
 
-/** How far ahead of UTC the clocks of this machine are. */
+/** Returns this machine's offset from UTC in milliseconds. */
 export function localOffsetMs(atMs: number): number {
   return 0 - new Date(atMs).getTimezoneOffset() * 60_000
 }

@@ -1,17 +1,17 @@
-// Turnstile: lets some through in one turn of the event loop, the others in the next ones, in their
-// order. A crowd that comes at once is served as fast as before, and what must not be late (raft's
-// heartbeats) gets its time between.
+// Limits how many callers proceed in one event loop iteration. The remaining callers proceed in
+// order in later iterations. A burst takes no longer overall, and urgent work such as Raft
+// heartbeats can run in between.
 
 import type { Clock } from './clock.ts'
 
-/** Resolves when the caller may go. */
+/** Returns a function whose promise resolves when the caller may proceed. */
 export function createTurnstile(clock: Pick<Clock, 'after'>, most: number): () => Promise<void> {
   const waiting: (() => void)[] = []
   let passed = 0
   const next = (): void => {
     const now = waiting.splice(0, most)
     passed = now.length
-    // Until a turn has come in which nobody went.
+    // Keep scheduling until there is an iteration in which no caller proceeds.
     if (passed > 0) clock.after(0, next)
     for (const go of now) go()
   }

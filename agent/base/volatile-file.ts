@@ -1,9 +1,12 @@
-// Volatile file: what is worth nothing after the next boot, or is made anew by whoever needs it. Files that
-// must outlive a loss of power are written by agent/storage.
+// Writes files that are worthless after a reboot or can be recreated. Use agent/storage for files
+// that must survive a power failure.
 
 import { renameSync, writeFileSync } from 'node:fs'
 
-/** Whole for all who read it now, not waited for, and perhaps empty after a loss of power. */
+/**
+ * Replaces a file atomically but without syncing it, so the file may be empty after a power
+ * failure.
+ */
 export function writeVolatile(path: string, text: string): void {
   writeFileSync(`${path}.new`, text, { mode: 0o600 })
   renameSync(`${path}.new`, path)

@@ -1,8 +1,9 @@
-// Boot service: what starts the agent with this machine, whichever init that has.
+// Provides one interface to the service that starts the agent at boot, for each supported init
+// system.
 //
 //   systemd                a unit                         service-unit.ts
 //   sysvinit, OpenRC       a script in /etc/init.d        init-script.ts
-//   another, a container   none: the agent runs in the background, until somebody ends it
+//   other, or a container  no service; the agent runs in the background until it is stopped
 
 import {
   installScript,
@@ -25,19 +26,25 @@ import {
 } from './service-unit.ts'
 
 export interface BootService {
-  /** As its init calls it. */
+  /** The name of the service, for messages. */
   readonly name: string
-  /** What people type to start it. */
+  /** The shell command that starts the service. */
   readonly startLine: string
-  /** How people see what it logs; absent where that is in the background's file. */
+  /** The shell command that shows the log. It is absent if the agent logs to its own file. */
   readonly logLine?: string
-  /** Has the command run now and at every boot. Throws the error of a program. */
+  /**
+   * Installs the service, enables it at boot and starts it. Throws if a command of the init system
+   * fails.
+   */
   readonly install: (plan: ServicePlan) => void
-  /** The agent's process, 0 while there is none. */
+  /** Returns the agent's process ID, or 0 if it is not running. */
   readonly pid: () => number
-  /** True if this process is the service's. */
+  /** Reports whether the process belongs to the service. */
   readonly owns: (pid: number) => boolean
-  /** Until somebody starts it, or the next boot. Throws the error of a program. */
+  /**
+   * Stops the service until it is started manually or at the next boot. Throws if a command of the
+   * init system fails.
+   */
   readonly stop: () => void
 }
 
@@ -62,20 +69,26 @@ function script(init: ScriptInit): BootService {
   }
 }
 
-/** Undefined where no init runs that we know. */
+/**
+ * Returns the service for the running init system, or undefined if that init system is not
+ * supported.
+ */
 export function bootService(): BootService | undefined {
   if (hasSystemd()) return unit
   const init = scriptInit()
   return init === undefined ? undefined : script(init)
 }
 
-/** For the doctor: units, or scripts in /etc/init.d. */
+/** Returns the kind of init system, for `agent doctor`. */
 export function initKind(): 'systemd' | 'scripts' | 'none' {
   if (hasSystemd()) return 'systemd'
   return scriptInit() === undefined ? 'none' : 'scripts'
 }
 
-/** Ends the agent and takes it out of what runs at boot, also that of another init; true if it was there. */
+/**
+ * Stops the agent and removes its service from every supported init system. Reports whether a
+ * service existed.
+ */
 export function removeBootService(): boolean {
   return [removeUnit(), removeScript()].includes(true)
 }

@@ -1,5 +1,6 @@
-// Control API: the daemon's side of the HTTP API. `agent/api` has routes and JSON, and asks here what this
-// machine's node, its runtime and its kernel know; whether there is a node or not yet is `local-node.ts`.
+// Implements ControlApi, the daemon's side of the HTTP API. `agent/api` handles routes and JSON,
+// and calls this class for information about the node, the runtime and the kernel. `local-node.ts`
+// tracks whether the machine is in a cluster.
 
 import type { Duplex } from 'node:stream'
 import { parseNodeAddress } from '../../core/base/address.ts'
@@ -51,14 +52,17 @@ import type { LocalNode } from './local-node.ts'
 import { nodeMetrics } from './metrics.ts'
 import { ownNode } from './own-node.ts'
 
-/** What the kernel lacks is found by trials; clients that look each second shall not repeat them. */
+/**
+ * How long the list of missing kernel features is cached, so that clients that poll do not repeat
+ * the probes.
+ */
 const lacksKeptMs = 60_000
 
 export interface LocalControlApiOptions {
   readonly config: Pick<DaemonConfig, 'advertiseAddress'>
   readonly clock: Pick<Clock, 'nowMs'>
   readonly local: LocalNode
-  /** Absent with Docker. */
+  /** The built-in runtime, which is absent on a node with Docker. */
   readonly embedded?: Pick<Embedded, 'lacks' | 'rest'> | undefined
   readonly damages: Pick<Damages, 'texts'>
   readonly machine: MachineWatch
@@ -91,7 +95,8 @@ export class LocalControlApi implements ControlApi {
       return {
         ...common,
         ...(failure === undefined ? { state: 'inactive' } : { state: 'error', error: failure }),
-        // Not before it is asked for: the name of an interface is looked up among all of them.
+        // Parse the address only in this branch, because resolving an interface name requires
+        // listing all interfaces.
         nodeAddress: parseHostPort(this.#options.config.advertiseAddress).host,
         isManager: false,
         remoteManagers: [],
@@ -130,7 +135,7 @@ export class LocalControlApi implements ControlApi {
     return ownNode(this.state(), { ...this.#local.node?.own(), found })
   }
 
-  /** Those of /info that the description of a node does not have anyway. */
+  /** Returns the warnings of /info that the node description does not already contain. */
   #warnings(): readonly string[] {
     const lacks = this.kernelLacks().filter((text) => !text.startsWith('No overlay networks'))
     return [...this.damages(), ...lacks]
@@ -139,7 +144,8 @@ export class LocalControlApi implements ControlApi {
   async submit(command: Parameters<ControlApi['submit']>[0]): ReturnType<ControlApi['submit']> {
     const node = this.#local.member()
     const answer = await node.submit(command)
-    // Once a client has the answer that managers lock, the power may go: the keys are sealed by then.
+    // Encrypt the keys before confirming that autolock is enabled, because the power could fail
+    // right after the response.
     if (command.type === 'cluster.update') await node.followLock()
     return answer
   }
@@ -175,7 +181,7 @@ export class LocalControlApi implements ControlApi {
 
   async backup(unlockKey: string): Promise<BackupAnswer> {
     const node = this.#local.member()
-    // First: the cluster notes a backup as it begins.
+    // Validate the key first, because the cluster records a backup as soon as it begins.
     const given = unlockKey === '' ? undefined : parseUnlockKey(unlockKey)
     const parts = await node.backup()
     const inUse = node.stale().view.cluster()?.unlockKey
@@ -295,11 +301,15 @@ export class LocalControlApi implements ControlApi {
         rest: (this.#options.embedded?.lacks() ?? []).map((what) => `Containers: ${what}`),
       }
     }
-    // Who has published a port, or opened one, looks at once.
+    // Blocked ports are not cached, because a user who has just published or opened a port expects
+    // to see the result.
     return [...this.#lacks.ofNetworks, ...this.#closedPorts(), ...this.#lacks.rest]
   }
 
-  /** Where others come to this node: managers by its own port, clients by published ones. */
+  /**
+   * Returns warnings about ports that the firewall blocks. It checks the manager's port and the
+   * published ports.
+   */
   #closedPorts(): readonly string[] {
     const { node } = this.#local
     if (node === undefined || !linuxFeatures().hasNftables) return []

@@ -1,4 +1,4 @@
-// Daemon: all parts of the agent on this machine, started in order and stopped in reverse.
+// Starts all components of the agent in order, and stops them in reverse order.
 
 import { mkdirSync } from 'node:fs'
 import { dirname, join } from 'node:path'
@@ -33,7 +33,10 @@ import { startRepairLoop } from './repair-loop.ts'
 import { chooseRuntime } from './runtime-choice.ts'
 
 export interface Daemon {
-  /** Containers run on, unless the machine itself goes down: then they end in good order, and others are told. */
+  /**
+   * Stops the daemon and leaves containers running. If the machine is shutting down, it stops
+   * containers gracefully and notifies the managers.
+   */
   readonly close: (why?: { readonly isMachineStopping: boolean }) => Promise<void>
 }
 
@@ -41,23 +44,27 @@ export interface DaemonOptions {
   readonly config: DaemonConfig
   readonly clock: Clock
   readonly log: Log
-  /** What `log` has written lately. */
+  /** The most recent lines written by `log`. */
   readonly recentLog: RecentLog
-  /** The process must end. */
+  /** Called with an error that must terminate the process. */
   readonly onFatal: (error: unknown) => void
 }
 
-/** For an engine that does not answer: the unit (service-unit.ts) gives the agent 90 s in all. */
+/**
+ * The time limit for stopping containers if the engine hangs. The systemd unit (service-unit.ts)
+ * allows the agent 90 s in total.
+ */
 const stopMsMax = 80_000
 
-/** Where Docker keeps images unless it is told otherwise; they may be on a disk of their own. */
+/** Docker's default image directories, which may be on a separate disk. */
 const dockerDirectories = ['/var/lib/docker', '/var/lib/containerd']
 
-/** Starts everything; resolves when the API answers. */
+/** Starts all components, and resolves when the API is listening. */
 export async function startDaemon(options: DaemonOptions): Promise<Daemon> {
   const { config, log } = options
   const directory = await openStateDirectory(realDisk, config.stateDirectory, log)
-  // Before all else: an address that cannot be had ends the agent while nothing runs yet.
+  // Bind the metrics address first, so that the agent fails before it has started anything if the
+  // address is unavailable.
   const metrics =
     config.metricsAddress === undefined
       ? undefined
@@ -68,7 +75,7 @@ export async function startDaemon(options: DaemonOptions): Promise<Daemon> {
   try {
     return await startParts(options, { directory, metrics })
   } catch (error) {
-    // It would keep the process alive.
+    // An open metrics server would keep the process alive.
     await metrics?.close()
     throw error
   }
@@ -88,7 +95,7 @@ async function startParts(
   const files = new DurableFiles({ disk: realDisk, damages, log })
   const kind = await chooseRuntime(config, { isMember: await isMember(config), files, log })
   if (kind === 'docker') refuseTraits(config)
-  // Loaded only where it is needed: with Docker nobody pays for it.
+  // Load the built-in runtime lazily, so that it costs nothing on nodes with Docker.
   const embedded =
     kind === 'embedded'
       ? await (await import('./embedded.ts')).openEmbedded({ config, clock, log, damages })
@@ -146,7 +153,7 @@ async function startParts(
         log('info', 'machine.stopping', {})
         const signal = AbortSignal.timeout(stopMsMax)
         await local.shutDown(signal)
-        // Those that people run, where there is no node.
+        // Stop standalone containers, which also exist when the machine is not in a cluster.
         await embedded?.stopAll(signal)
       }
       await local.close()
@@ -157,7 +164,9 @@ async function startParts(
   }
 }
 
-/** A node whose identity cannot be read is a member all the same. */
+/**
+ * Reports whether this machine is in a cluster. An unreadable identity file counts as membership.
+ */
 async function isMember({ stateDirectory }: DaemonConfig): Promise<boolean> {
   try {
     return (await loadIdentity(stateDirectory)) !== undefined
@@ -167,7 +176,10 @@ async function isMember({ stateDirectory }: DaemonConfig): Promise<boolean> {
   }
 }
 
-/** Labels and resources of a Docker engine are dockerd's to configure. Throws invalid-argument. */
+/**
+ * Throws invalid-argument if engine labels or generic resources were given. With Docker, they are
+ * configured in dockerd.
+ */
 function refuseTraits({ traits }: DaemonConfig): void {
   const flag = Object.keys(traits.labels).length > 0 ? 'engine-label' : 'node-generic-resource'
   if (flag !== 'engine-label' && traits.generic.length === 0) return
@@ -176,7 +188,7 @@ function refuseTraits({ traits }: DaemonConfig): void {
   throw new CodedError('invalid-argument', `--${flag} is for nodes without Docker; ${remedy}`)
 }
 
-/** What this machine gives a node, with Docker or the embedded runtime. */
+/** Builds the options for this machine's node, with either Docker or the built-in runtime. */
 function nodeOptions(
   { config, clock, log, onFatal }: DaemonOptions,
   {

@@ -1,5 +1,5 @@
-// The embedded runtime as the daemon has it: the store of images and the runtime on it, opened before
-// there is a node, since containers run on whether or not this machine is in a cluster.
+// Opens the built-in container runtime and its image store. They are opened before the node,
+// because containers run whether or not this machine is in a cluster.
 
 import { join } from 'node:path'
 import type { NodeId } from '../../core/base/id.ts'
@@ -22,18 +22,21 @@ import type { Damages } from '../storage/damage.ts'
 import { realDisk } from '../storage/disk.ts'
 
 export interface Embedded {
-  /** Where it answers Docker's API. */
+  /** The socket on which the built-in engine serves Docker's API. */
   readonly engineSocket: string
   readonly makeExecutor: (nodeId: NodeId, given: GivenToExecutor) => Executor
-  /** For other nodes. */
+  /** The local images, which other nodes may fetch. */
   readonly images: LocalImages
-  /** What this machine cannot do for containers: sentences. */
+  /** Returns a message for each container feature that this machine lacks. */
   readonly lacks: () => readonly string[]
-  /** The node has left its cluster: unless other containers run, this host gets back what it had. */
+  /**
+   * Restores the host's network settings after the node has left its cluster, unless containers are
+   * still running.
+   */
   readonly rest: () => void
-  /** Puts back what other programs have taken from this host's kernel, and names it. */
+  /** Restores kernel settings that other programs have removed, and returns their names. */
   readonly repair: () => readonly string[]
-  /** The machine goes down: all containers end by their own signal and grace. */
+  /** Stops all containers at machine shutdown, each with its own stop signal and grace period. */
   readonly stopAll: (signal: AbortSignal) => Promise<void>
   readonly close: () => Promise<void>
 }
@@ -51,7 +54,10 @@ export interface EmbeddedOptions {
   readonly damages: Damages
 }
 
-/** Opens it; containers that run are taken over. Throws unavailable where none can run. */
+/**
+ * Opens the runtime and adopts running containers. Throws unavailable if this machine cannot run
+ * containers.
+ */
 export async function openEmbedded({
   config,
   clock,
@@ -67,7 +73,7 @@ export async function openEmbedded({
     damages,
     registries: registryOptions(config.registries, { env: process.env, log }),
   })
-  // There are others only while this machine is a node of a cluster.
+  // Images can be fetched from other nodes only while this machine is in a cluster.
   let neighbors: Neighbors = { bring: async () => false }
   const bring: Neighbors['bring'] = (image, signal) => neighbors.bring(image, signal)
   const source = storePulls(images)

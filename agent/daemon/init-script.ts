@@ -1,5 +1,5 @@
-// Init script: how sysvinit and OpenRC start the agent, and how the agent puts itself there and away again. It does
-// by a few lines of shell what the unit of systemd says in words.
+// Generates, installs and removes the init script for sysvinit and OpenRC. The script does in shell
+// code what the systemd unit declares.
 
 import { execFileSync } from 'node:child_process'
 import { existsSync, readFileSync, renameSync, rmSync, writeFileSync } from 'node:fs'
@@ -11,18 +11,18 @@ export type ScriptInit = 'sysvinit' | 'OpenRC'
 export const scriptName = 'skep'
 const scriptPath = `/etc/init.d/${scriptName}`
 const pidPath = `/run/${scriptName}.pid`
-const newPath = `/etc/${scriptName}.new` // Whatever lies in init.d is taken for a script.
+const newPath = `/etc/${scriptName}.new` // Any file in init.d would be treated as a script.
 const enabler = '/usr/sbin/update-rc.d'
-/** Containers have their own grace first (daemon.ts), and the agent's end comes after that. */
+/** The stop timeout is longer than the time that daemon.ts allows for stopping containers. */
 const stopSecondsMax = 100
 
-/** What a service of any init is told. */
+/** The settings needed to install the service under any init system. */
 export interface ServicePlan {
-  /** The daemon's whole command line. */
+  /** The daemon's complete command line. */
   readonly command: readonly string[]
-  /** Of a daemon whose init keeps no log. */
+  /** The log file, for init systems that do not collect output. */
   readonly logPath: string
-  /** A daemon that ends while this file is there ends its containers first. */
+  /** If this file exists when the daemon stops, the daemon stops its containers first. */
   readonly markPath: string
 }
 
@@ -31,7 +31,7 @@ export interface InitScriptPlan extends ServicePlan {
 }
 
 const headers: Readonly<Record<ScriptInit, string>> = {
-  // Containers end while networks, mounts and Docker are still there.
+  // These dependencies make containers stop while networks, mounts and Docker are still available.
   sysvinit: `#!/bin/sh
 ### BEGIN INIT INFO
 # Provides:          ${scriptName}
@@ -66,7 +66,7 @@ case \${1:-} in
 esac
 `
 
-/** The text of the script. */
+/** Returns the text of the init script. */
 export function scriptText({ init, command, logPath, markPath }: InitScriptPlan): string {
   const environment = Object.entries(daemonEnvironment).map((pair) => pair.join('='))
   const word = (text: string): string => formatShellWords([text])
@@ -130,14 +130,19 @@ stop() {
 ${init === 'sysvinit' ? verbs : ''}`
 }
 
-/** The init that runs here and starts what lies in /etc/init.d; undefined for another one, and in a container. */
+/**
+ * Detects sysvinit or OpenRC. Returns undefined for any other init system, and inside a container.
+ */
 export function scriptInit(): ScriptInit | undefined {
   if (existsSync('/run/openrc')) return 'OpenRC'
   const hasScripts = existsSync('/etc/init.d/rc') && existsSync(enabler)
   return hasScripts && readFileSync('/proc/1/comm', 'utf8') === 'init\n' ? 'sysvinit' : undefined
 }
 
-/** Writes the script, has it run at every boot, and starts it now. Throws the error of a program. */
+/**
+ * Writes the script, enables it at boot and starts it. Throws if a command of the init system
+ * fails.
+ */
 export function installScript(plan: InitScriptPlan): void {
   writeFileSync(newPath, scriptText(plan), { mode: 0o755, flush: true })
   renameSync(newPath, scriptPath)
@@ -147,7 +152,7 @@ export function installScript(plan: InitScriptPlan): void {
   callScript(plan.init, 'start')
 }
 
-/** The process of the service; 0 if it has none, or none yet. */
+/** Returns the service's process ID, or 0 if the service has no process yet. */
 export function scriptPid(): number {
   return existsSync(pidPath) ? Number(readFileSync(pidPath, 'utf8')) || 0 : 0
 }
@@ -156,7 +161,7 @@ export function stopScript(init: ScriptInit): void {
   callScript(init, 'stop')
 }
 
-/** Stops the agent and removes its script; true if there was one. */
+/** Stops the agent and removes its script. Reports whether the script existed. */
 export function removeScript(): boolean {
   if (!existsSync(scriptPath)) return false
   const init = scriptInit()
@@ -167,7 +172,9 @@ export function removeScript(): boolean {
   return true
 }
 
-/** OpenRC remembers what it has started. */
+/**
+ * Runs the script. OpenRC tracks the state of services, so it must be called through rc-service.
+ */
 function callScript(init: ScriptInit, verb: 'start' | 'stop'): void {
   if (init === 'OpenRC') run('rc-service', scriptName, verb)
   else run(scriptPath, verb)

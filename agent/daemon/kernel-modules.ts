@@ -1,5 +1,6 @@
-// Kernel modules that containers and their networks need, loaded before the agent takes part. The kernel would load
-// each at its first use, inside a system call of the main loop: on a small board that is seconds without a heartbeat.
+// Loads the kernel modules for containers and networking at startup. Otherwise the kernel would
+// load each module on first use, during a system call of the main thread, which delays heartbeats
+// by seconds on a small board.
 
 import { existsSync } from 'node:fs'
 import { runProgram } from '../base/child.ts'
@@ -11,11 +12,15 @@ const modules = [
 ]
 const loadMsMax = 120_000
 
-/** Never fails: what this kernel lacks is found, and told, by those who try it (net/linux/features.ts). */
+/**
+ * Loads the missing modules and ignores failures. net/linux/features.ts detects and reports missing
+ * features later.
+ */
 export async function loadKernelModules(): Promise<void> {
   const missing = modules.filter((name) => !existsSync(`/sys/module/${name}`))
   if (missing.length === 0 || !existsSync('/proc/modules')) return
-  // All of them, but for those that the machine's owner has blacklisted; busybox knows no long flags.
+  // -a loads all named modules, and -b honors the blacklist. BusyBox does not support the long
+  // options.
   await runProgram(['modprobe', '-a', '-b', ...missing], {
     input: '',
     timeoutMs: loadMsMax,

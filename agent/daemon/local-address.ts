@@ -1,4 +1,4 @@
-// Addresses of this machine, as --listen-addr, --advertise-addr and --data-path-addr name them.
+// Resolves this machine's addresses from --listen-addr, --advertise-addr and --data-path-addr.
 
 import { isIP } from 'node:net'
 import type { HostPort } from '../../core/base/address.ts'
@@ -7,21 +7,24 @@ import { formatHostPort, parseHostPort } from '../base/addresses.ts'
 import type { Addresses } from '../keys/identity.ts'
 import { swarmTexts } from '../node/swarm-texts.ts'
 
-/** The addresses that a request or a command names; absent or '' where it names none. */
+/** The addresses given in a request or command. An address that was not given is absent or ''. */
 export interface OwnAddressFlags {
   readonly listenAddress?: string
   readonly advertiseAddress?: string
   readonly dataPathAddress?: string
 }
 
-/** The address to listen on, and the one that other nodes are given. */
+/** The address to listen on, and the addresses to advertise to other nodes. */
 export interface OwnAddresses {
   readonly listenOn: string
   readonly advertise: HostPort
   readonly dataPath: string | undefined
 }
 
-/** What a request leaves out is as the daemon's flags have it. Throws bad-request, in Swarm's words. */
+/**
+ * Resolves the addresses of a request, with the daemon's flags as defaults. Throws bad-request with
+ * Swarm's message.
+ */
 export function ownAddresses(request: OwnAddressFlags, configured: Addresses): OwnAddresses {
   const listen = localAddress(request.listenAddress || configured.listen, {
     refusal: swarmTexts.badListen,
@@ -37,22 +40,25 @@ export function ownAddresses(request: OwnAddressFlags, configured: Addresses): O
   return { listenOn: formatHostPort(listen), advertise, dataPath }
 }
 
-/** The daemon's; where that is on the port that the daemon would listen on, on the one asked for now. */
+/**
+ * Returns the daemon's advertise address. If its port is the daemon's listen port, the requested
+ * listen port replaces it.
+ */
 function defaultAdvertise(configured: Addresses, listen: HostPort): string {
   const { host, port } = parseHostPort(configured.advertise)
   const isOwnPort = port === parseHostPort(configured.listen).port
   return formatHostPort({ host, port: isOwnPort ? listen.port : port })
 }
 
-/** An IP address of this machine, or that of an interface. */
+/** Resolves an IP address or interface name, which must not have a port. */
 function dataPathAddress(text: string): string {
-  // Not a port that anybody would name: it tells whether one was named.
+  // Port 1 is a sentinel that reveals whether the text contained a port.
   const { host, port } = localAddress(text, { port: 1, refusal: swarmTexts.badDataPath })
   if (port === 1 && !/^[0.:]+$/.test(host)) return host
   throw new CodedError('bad-request', `${swarmTexts.badDataPath}: ${text}`)
 }
 
-/** An address of this machine: an IP address or the name of an interface, and perhaps a port. */
+/** Resolves an IP address or interface name with an optional port. */
 function localAddress(
   text: string,
   options: { readonly port?: number; readonly refusal: string },

@@ -1,11 +1,12 @@
-// Local node: whether this machine is a node of a cluster, and how it becomes one or stops being one.
+// Tracks whether this machine is a cluster node, and implements init, join, restore, recover and
+// leave.
 //
 //   no node --init, join, restore--> node --leave--> no node
-//                                     | the agent starts again, and a key file cannot be read
+//                                     | the agent restarts and cannot read a key file
 //                                     v
 //                               failed node --leave --force--> no node
 //
-// One change at a time. The API answers in all three states (control-api.ts).
+// Only one transition runs at a time. The API is available in all three states (control-api.ts).
 
 import { defined } from '../../core/base/defined.ts'
 import { CodedError, reasonOf } from '../../core/base/error.ts'
@@ -26,7 +27,9 @@ import { isUnreadable } from '../storage/damage.ts'
 import { parseUnlockKey } from '../storage/keystore.ts'
 import { type OwnAddresses, type OwnAddressFlags, ownAddresses } from './local-address.ts'
 
-/** For a new member to take part, before init and join answer all the same. */
+/**
+ * How long init and join wait for the new node to become ready. After this time they return anyway.
+ */
 const readyMsMax = 15_000
 
 export class LocalNode {
@@ -34,7 +37,10 @@ export class LocalNode {
   readonly #watchers = new Set<(applied: readonly Applied[]) => void>()
   #node: ClusterNode | undefined
   #failure: string | undefined
-  /** Kept between attempts to join, until a manager has accepted it: then it is one node to them. */
+  /**
+   * The identity is reused for each attempt to join, so that the managers do not register several
+   * nodes.
+   */
   #joiningNode: JoiningNode | undefined
   #isChanging = false
 
@@ -45,30 +51,38 @@ export class LocalNode {
     this.#options = { ...options, onApplied }
   }
 
-  /** Undefined without a cluster, and where the node cannot be opened. */
+  /** The node, or undefined if this machine is not in a cluster or its node could not be opened. */
   get node(): ClusterNode | undefined {
     return this.#node
   }
 
-  /** There is a node, and it cannot be opened: why, and what helps. */
+  /** The reason why the node could not be opened, together with the remedy. */
   get failure(): string | undefined {
     return this.#failure
   }
 
-  /** The node. Throws not-in-swarm without a cluster, not-a-manager where it cannot be opened. */
+  /**
+   * Returns the node. Throws not-in-swarm outside a cluster, or not-a-manager if the node could not
+   * be opened.
+   */
   member(): ClusterNode {
     if (this.#node !== undefined) return this.#node
     if (this.#failure !== undefined) throw new CodedError('not-a-manager', this.#failure)
     throw new CodedError('not-in-swarm', swarmTexts.notManager)
   }
 
-  /** Calls the listener with each committed batch of changes, also of later nodes; returns how to stop. */
+  /**
+   * Calls the listener with each committed batch of changes, even after a leave and a new join.
+   * Returns a function that unsubscribes.
+   */
   watch(listener: (applied: readonly Applied[]) => void): () => void {
     this.#watchers.add(listener)
     return () => this.#watchers.delete(listener)
   }
 
-  /** Opens the node that the state folder holds. One that cannot be read is reported, not thrown. */
+  /**
+   * Opens the node stored in the state directory. Unreadable state is reported instead of thrown.
+   */
   async resume(): Promise<void> {
     const { stateDirectory, damages } = this.#options
     try {
@@ -82,7 +96,7 @@ export class LocalNode {
     }
   }
 
-  /** The machine goes down: see ClusterNode.shutDown. */
+  /** Handles a machine shutdown. See ClusterNode.shutDown. */
   async shutDown(signal: AbortSignal): Promise<void> {
     await this.#node?.shutDown(signal)
   }
@@ -101,7 +115,10 @@ export class LocalNode {
     })
   }
 
-  /** `init --force-new-cluster`: with a cluster here it goes on alone, without one it is an init. */
+  /**
+   * Implements `init --force-new-cluster`, which recovers an existing cluster, or creates a cluster
+   * if there is none.
+   */
   async #recoverByInit(request: InitRequest): Promise<NodeId> {
     const node = this.#node
     if (node === undefined) return this.init({ ...request, forceNewCluster: false })
@@ -167,7 +184,7 @@ export class LocalNode {
       else if (this.#failure === undefined) {
         throw new CodedError('not-in-swarm', swarmTexts.notPart)
       } else {
-        // It may be a manager, and the only one.
+        // Require --force, because the unreadable node may be the cluster's only manager.
         if (!force) throw new CodedError('unavailable', this.#failure)
         await giveUpState(stateDirectory, damages)
       }
@@ -189,7 +206,10 @@ export class LocalNode {
     return node.identity.nodeId
   }
 
-  /** Throws unavailable for a node of a cluster, also for one that cannot be opened. */
+  /**
+   * Throws unavailable if this machine is already in a cluster, even if its node could not be
+   * opened.
+   */
   #checkFree(): void {
     if (this.#failure !== undefined) throw new CodedError('unavailable', this.#failure)
     if (this.#node !== undefined) throw new CodedError('unavailable', swarmTexts.isPart)
@@ -207,13 +227,13 @@ export class LocalNode {
     }
   }
 
-  /** What a request leaves out is as the daemon's flags have it. */
+  /** Resolves the addresses of a request, with the daemon's flags as defaults. */
   #addresses(request: OwnAddressFlags): OwnAddresses {
     return ownAddresses(request, this.#options.configured)
   }
 }
 
-/** As a node's identity holds them. */
+/** Converts addresses to the form stored in a node's identity. */
 function identityOf({ listenOn, advertise, dataPath }: OwnAddresses): {
   readonly listenOn: string
   readonly address: string

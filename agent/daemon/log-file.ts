@@ -1,28 +1,32 @@
-// Log file: an agent that no service manager keeps a log for writes it into a file of its own, and bounds that itself:
+// Limits the size of the log file that the agent uses when no service manager collects its output.
 //
-//   agent.log        the newest lines; when it is full, all of it goes to
-//   agent.log.1      ... whose former lines are lost
+//   agent.log        the newest lines; copied to agent.log.1 when it is full
+//   agent.log.1      the previous lines; overwritten at each rotation
 //
-// The file is emptied and not renamed, for the descriptor came from whoever has started the agent.
+// The file is truncated rather than renamed, because its descriptor was inherited from the process
+// that started the agent.
 
 import { copyFileSync, fstatSync, ftruncateSync, rmSync, type Stats, statSync } from 'node:fs'
 import { join } from 'node:path'
 
 const bytesMaxUsual = 8 * 1024 * 1024
 
-/** Where an agent with this state folder has it. */
+/** Returns the path of the log file in a state directory. */
 export function logPathIn(stateDirectory: string): string {
   return join(stateDirectory, 'agent.log')
 }
 
 export interface LogFileOptions {
   readonly path: string
-  /** What the lines are written to, with O_APPEND. */
+  /** The descriptor that the log is written to. It must have O_APPEND set. */
   readonly fd: number
   readonly bytesMax?: number
 }
 
-/** Called with the length of each line that was written. Does nothing where the log goes somewhere else. */
+/**
+ * Returns a function to call with the length of each written line. The function does nothing if
+ * `fd` is not the log file.
+ */
 export function boundLogFile(options: LogFileOptions): (bytes: number) => void {
   const { path, fd, bytesMax = bytesMaxUsual } = options
   const own = fstatSync(fd)
@@ -34,14 +38,17 @@ export function boundLogFile(options: LogFileOptions): (bytes: number) => void {
     try {
       copyFileSync(path, `${path}.1`)
     } catch {
-      rmSync(`${path}.1`, { force: true }) // A full disk has no use for half of it.
+      rmSync(`${path}.1`, { force: true }) // Remove the partial copy if the disk is full.
     }
     ftruncateSync(fd)
     size = 0
   }
 }
 
-/** False also for who may not look there: what else is wrong then is said by the daemon's start. */
+/**
+ * Reports whether `path` refers to the file. Errors such as denied access return false, and the
+ * daemon's startup reports them.
+ */
 function isAt(file: Stats, path: string): boolean {
   try {
     const { ino, dev } = statSync(path)

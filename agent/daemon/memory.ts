@@ -1,15 +1,15 @@
-// Gives memory back to the machine when the agent has nothing to do, which is most of its life.
+// Returns memory to the operating system when the agent is idle, which is most of the time.
 //
-// Three things hold more than an idle agent needs: V8's heap after a burst (collect it), malloc's
-// free lists (trim them), and pages of the executable that ran once, at start. The last are the
-// most, some 20 MB: they are unchanged copies of the file, so the kernel may drop them, and reads
-// back those few that are touched again.
+// An idle agent has three kinds of unneeded memory: garbage in V8's heap, malloc's free lists, and
+// pages of the executable that were used only at startup. Those pages are the largest part, about
+// 20 MB. They are unmodified copies of the file, so they can be dropped, and the kernel reads them
+// again on demand.
 //
 //   r-xp /usr/bin/agent  Anonymous: 0 kB    code        dropped
 //   r--p /usr/bin/agent  Anonymous: 0 kB    constants   dropped
-//   r--p /usr/bin/agent  Anonymous: 84 kB   relocated   never: its pages differ from the file, and
-//                                           dropping them is a crash at the next call through them
-//   rw-p, heap, stack                       never
+//   r--p /usr/bin/agent  Anonymous: 84 kB   relocated   kept, because these pages differ from the file,
+//                                                       and dropping them would crash the process
+//   rw-p, heap, stack                                   kept
 
 import { readFileSync, readlinkSync } from 'node:fs'
 import { CodedError } from '../../core/base/error.ts'
@@ -17,13 +17,13 @@ import { checked, libc, MADV_DONTNEED } from '../../net/native/ffi.ts'
 import { collectGarbage } from '../../net/native/garbage.ts'
 import type { Clock } from '../base/clock.ts'
 
-/** A piece of the executable in memory that can be dropped at any time. */
+/** A mapping of the executable whose pages can safely be dropped at any time. */
 export interface CleanMapping {
   readonly address: bigint
   readonly sizeBytes: bigint
 }
 
-/** What one giving back did. */
+/** The resident set size before and after memory was released. */
 export interface Trimmed {
   readonly rssBytesBefore: number
   readonly rssBytesAfter: number
@@ -31,21 +31,21 @@ export interface Trimmed {
 
 export interface TrimOptions {
   readonly clock: Pick<Clock, 'after'>
-  /** CPU time used by this process so far. By default the process is asked. */
+  /** Returns the CPU time used by this process so far. The default is `ownCpuMs`. */
   readonly cpuUsedMs?: () => number
-  /** What gives back; by default giveBackMemory. */
+  /** Releases memory. The default is `giveBackMemory`. */
   readonly giveBack?: () => Trimmed
-  /** Called each time that memory was given back. */
+  /** Called each time that memory has been released. */
   readonly onTrimmed?: (trimmed: Trimmed) => void
 }
 
-/** How often to look whether the agent is idle. */
+/** The interval between checks for idleness. */
 export const lookEveryMs = 10_000
-/** An interval with less CPU than this was quiet: 4 % of a core. An idle leader of five uses 1 to 2. */
+/** The agent counts as idle below 4% of a core. An idle leader of five nodes uses 1% to 2%. */
 const quietCpuMs = lookEveryMs / 25
 /**
- * Work since the last time that makes it worth to do it again, which costs some 30 ms itself. What an
- * idle leader does comes to that in some minutes.
+ * Memory is released again after this much CPU time, because releasing costs about 30 ms itself. An
+ * idle leader reaches this amount after a few minutes.
  */
 const workCpuMs = 3_000
 
@@ -53,14 +53,14 @@ const headPattern = /^([0-9a-f]+)-([0-9a-f]+) (\S{4}) [0-9a-f]+ \S+ (\d+)\s+(.*)
 const anonymousPattern = /^Anonymous:\s+(\d+) kB$/
 
 /**
- * Looks every ten seconds, and gives memory back in the first quiet interval after the start and
- * after each burst of work. Returns what stops it.
+ * Checks every ten seconds, and releases memory in the first idle interval after startup and after
+ * each burst of work. Returns a function that stops the checks.
  */
 export function startTrimming(options: TrimOptions): () => void {
   const cpuUsedMs = options.cpuUsedMs ?? ownCpuMs
   const giveBack = options.giveBack ?? giveBackMemory
   let lastLookMs = cpuUsedMs()
-  // The start is a burst too.
+  // Startup counts as a burst of work.
   let hasWorked = true
   let lastTrimMs = lastLookMs
   let cancel = options.clock.after(lookEveryMs, look)
@@ -78,19 +78,20 @@ export function startTrimming(options: TrimOptions): () => void {
       hasWorked = false
       options.onTrimmed?.(trimmed)
     } catch (error) {
-      // Without a descriptor, say. It is a saving, and can be had the next time.
+      // A system error, such as running out of descriptors, is harmless here. The next check tries
+      // again.
       if (!(error instanceof Error && 'code' in error)) throw error
     }
-    // Its own cost counts as no work.
+    // Do not count the cost of releasing memory as work.
     lastLookMs = cpuUsedMs()
     lastTrimMs = lastLookMs
   }
 }
 
 /**
- * Collects garbage, trims malloc's heap and drops the clean pages of the
- * executable. Takes some 30 ms of CPU. Linux only; throws internal when a call
- * fails, and the process goes on as before then.
+ * Collects garbage, trims malloc's heap and drops the clean pages of the executable. This takes
+ * about 30 ms of CPU time and works only on Linux. Throws internal if a system call fails, which
+ * leaves the process unharmed.
  */
 export function giveBackMemory(): Trimmed {
   const rssBytesBefore = process.memoryUsage.rss()
@@ -106,9 +107,9 @@ export function giveBackMemory(): Trimmed {
 }
 
 /**
- * The mappings of `path` in the text of /proc/PID/smaps that hold nothing but the file's own bytes:
- * private, not writable, and without one anonymous page. Throws damaged-data when the text is not
- * what the kernel writes, since a wrong guess here is a crash.
+ * Parses /proc/PID/smaps and returns the mappings of `path` that are private, read-only and have no
+ * anonymous pages. Throws damaged-data for unexpected input, because dropping the wrong mapping
+ * would crash the process.
  */
 export function cleanMappings(smaps: string, path: string): CleanMapping[] {
   const found: CleanMapping[] = []
@@ -137,7 +138,7 @@ function noAnonymousLine(mapping: CleanMapping): CodedError {
   return new CodedError('damaged-data', `smaps has no line Anonymous for the mapping at ${where}`)
 }
 
-/** CPU time that this process has used. */
+/** Returns the CPU time that this process has used. */
 export function ownCpuMs(): number {
   const { user, system } = process.cpuUsage()
   return (user + system) / 1000

@@ -1,4 +1,4 @@
-// Own node: this machine as a node object, made of what it knows without a manager.
+// Builds a node object for this machine from local information, without contacting a manager.
 
 import { hostname } from 'node:os'
 import { asId, type NodeId } from '../../core/base/id.ts'
@@ -33,7 +33,9 @@ export function ownNode(
   }
 }
 
-/** In no cluster, or before its engine has answered. */
+/**
+ * Returns a placeholder description for use outside a cluster, or before the engine has responded.
+ */
 function undescribed({ runtime, agentVersion }: LocalState): NodeDescription {
   return {
     hostname: hostname(),

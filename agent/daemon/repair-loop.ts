@@ -1,43 +1,48 @@
-// Upkeep: what the agent has written into this host's kernel stays there. Other programs take it away: a restart
-// of the firewall flushes all rules, systemd-networkd removes those that it does not know, `sysctl --system` turns
-// forwarding off.
+// Restores the agent's kernel network settings when other programs remove them. For example,
+// restarting the firewall flushes all rules, systemd-networkd removes rules that it does not know,
+// and `sysctl --system` disables forwarding.
 //
-//   the kernel tells of a change --0.2 s--> look, and write again what is missing
-//   nothing is told --a minute----------> the same: of some parameters there is no news
+// A check runs 0.2 s after the kernel reports a change. A check also runs every minute, because
+// some settings change without a notification.
 //
-// Who has written something knows what must be there and offers a `Mend`; this file only says when.
+// This file only schedules the checks. Each component provides a `Repairer` for its own settings.
 
 import { CodedError } from '../../core/base/error.ts'
 import type { Log } from '../../core/base/log-record.ts'
 import type { Clock } from '../base/clock.ts'
 
-/** Puts back what is missing, and names it. Throws the kernel's errors, and those of node:fs. */
+/**
+ * Restores missing settings and returns their names. Throws errors from the kernel or from node:fs.
+ */
 export type Repairer = () => readonly string[]
 
 export interface RepairLoopOptions {
   readonly clock: Pick<Clock, 'after' | 'steadyMs'>
   readonly log: Log
-  /** All that there are now; one that fails holds up no other. */
+  /** Returns the current repairers. A repairer that fails does not block the others. */
   readonly repairers: () => readonly Repairer[]
-  /** Calls back when something may be missing. Throws unavailable. */
+  /** Calls `onChange` whenever a setting may have been removed. Throws unavailable. */
   readonly watch: (onChange: () => void) => void
 }
 
-/** Changes come in groups: the next ones of a flush are on their way. */
+/** The delay before a check. Changes such as a firewall flush arrive in bursts. */
 const settleMs = 200
 const lookMsMax = 60_000
-/** Between two looks; twice as long each time that something was missing, should somebody insist. */
+/**
+ * The minimum pause between checks. The pause doubles after each repair, in case another program
+ * keeps undoing the repairs.
+ */
 const pauseMsMin = 1_000
 /**
- * Our own changes are told too, and a look costs more with each container and network: the pause is at least so many
- * times the last look, up to the bound.
+ * The pause is at least this multiple of the last check's duration, up to `restMsMax`. The agent's
+ * own changes also trigger checks, and a check gets slower with each container and network.
  */
 const pausePerLook = 50
 const restMsMax = 10_000
-/** Nobody insists who was quiet for so long. */
+/** The pause returns to its minimum after this long without a repair. */
 const peaceMs = 300_000
 
-/** Returns what stops it. */
+/** Starts the loop and returns a function that stops it. */
 export function startRepairLoop({ clock, log, repairers, watch }: RepairLoopOptions): () => void {
   let [lookedAtMs, repairedAtMs, pauseMs] = [-Infinity, -Infinity, pauseMsMin]
   let restMs = 0
@@ -75,7 +80,8 @@ export function startRepairLoop({ clock, log, repairers, watch }: RepairLoopOpti
         repaired.push(...repair())
       } catch (error) {
         if (!isOfSystem(error)) throw error
-        // The kernel has no memory for an answer, /proc/sys cannot be written: the next look may have more luck.
+        // The next check may succeed, for example if the kernel was out of memory or /proc/sys was
+        // not writable.
         failures.push(error.message)
       }
     }
@@ -91,7 +97,7 @@ export function startRepairLoop({ clock, log, repairers, watch }: RepairLoopOpti
   }
 }
 
-/** True for what a system call has refused, ours or one of node:fs; anything else is a bug. */
+/** Reports whether the error comes from a failed system call. Any other error is a bug. */
 function isOfSystem(error: unknown): error is Error {
   return error instanceof CodedError || (error instanceof Error && 'errno' in error)
 }

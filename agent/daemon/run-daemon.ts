@@ -1,4 +1,5 @@
-// `agent daemon`: the daemon in the foreground, until a signal or a fatal error ends it.
+// Implements `agent daemon`, which runs in the foreground until it receives a signal or hits a
+// fatal error.
 
 import { rmSync, writeFileSync } from 'node:fs'
 import { dirname, join } from 'node:path'
@@ -19,19 +20,25 @@ import { isMachineStopping, renewUnit } from './service-unit.ts'
 import { hasStopMark } from './stop-daemon.ts'
 import { startWatchdog } from './watchdog.ts'
 
-/** For scripts, and uninstalling by an older agent; this one asks the kernel who holds the lock. */
+/**
+ * The PID file exists for scripts and for the uninstall command of older agents. This agent finds
+ * the daemon through its file lock.
+ */
 const pidFileName = 'agent.pid'
 
-/** Exit code 0 after SIGTERM or SIGINT, 125 for bad flags, 1 for what could not be started. */
+/**
+ * Runs the daemon. Returns the exit code: 0 after SIGTERM or SIGINT, 125 for invalid flags, or 1 if
+ * startup fails.
+ */
 export async function runDaemon(args: readonly string[]): Promise<number> {
   const config = readConfig(args)
   if (typeof config === 'string') {
     process.stderr.write(`${config}\n`)
     return 125
   }
-  // Node calls its main thread MainThread, and so would top, ps and pgrep call the agent.
+  // Set the process name. Otherwise top, ps and pgrep would show Node's thread name, MainThread.
   writeFileSync('/proc/self/comm', 'agent')
-  // A full disk or a collector that has gone takes the log, and not the node.
+  // A full disk or a closed log collector must not crash the node.
   process.stderr.on('error', () => undefined)
   forbidCoreDumps()
   preferThisThread()
@@ -53,7 +60,7 @@ export async function runDaemon(args: readonly string[]): Promise<number> {
   })
   const onFatal = (error: unknown): void => {
     log('error', 'agent.fatal', { error: describe(error) })
-    // Nothing may be promised any more: not even an orderly end.
+    // The process state can no longer be trusted, so exit without an orderly shutdown.
     process.exit(1)
   }
   process.on('uncaughtException', onFatal)
@@ -85,7 +92,7 @@ export async function runDaemon(args: readonly string[]): Promise<number> {
   }
 }
 
-/** The agent works with the old one too. */
+/** Updates an outdated systemd unit. A failure is only logged, because the old unit still works. */
 function renew(log: Log): void {
   try {
     if (renewUnit()) log('info', 'unit.renewed', {})

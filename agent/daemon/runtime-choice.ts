@@ -1,6 +1,7 @@
-// Which runtime this node has: Docker where its socket answers, else the agent's own. A flag decides
-// by hand. A member of a cluster stays with what it has, for its containers are there: an engine that
-// starts later than the agent must not find its node gone over to another runtime.
+// Chooses the container runtime. Unless a flag says otherwise, Docker is used if its socket is
+// listening, and the built-in runtime if not. A cluster member keeps its previous runtime, because
+// its containers are there. This also keeps a node from switching runtimes when Docker starts later
+// than the agent.
 
 import { join } from 'node:path'
 import type { Log } from '../../core/base/log-record.ts'
@@ -13,7 +14,7 @@ export type RuntimeKind = 'docker' | 'embedded'
 const fileName = 'runtime-kind'
 
 export interface ChoiceOptions {
-  /** The state folder holds a node of a cluster. */
+  /** Whether the state directory contains a cluster node. */
   readonly isMember: boolean
   readonly files: DurableFiles
   readonly log: Log
@@ -45,12 +46,15 @@ function parseKind(text: string): RuntimeKind {
   throw new Error(`it reads ${JSON.stringify(kind)}`)
 }
 
-/** Containers and images are here only without Docker; nodes that are older than this choice have it. */
+/**
+ * Infers the previous runtime if none is recorded, as on older nodes. Only the built-in runtime
+ * stores containers and images in the state directory.
+ */
 function guess(stateDirectory: string, files: DurableFiles): RuntimeKind {
   return files.list(join(stateDirectory, 'runtime'))?.length === 0 ? 'docker' : 'embedded'
 }
 
-/** An engine that systemd starts at the first connection counts as one that is there. */
+/** Detects Docker by connecting to its socket, so a socket-activated Docker counts as present. */
 async function found(socketPath: string): Promise<RuntimeKind> {
   return (await isListening(socketPath)) ? 'docker' : 'embedded'
 }

@@ -1,4 +1,4 @@
-// Service unit: how systemd starts the agent, and how the agent puts itself there and away again.
+// Generates, installs and removes the agent's systemd unit.
 
 import { execFileSync, spawn, spawnSync } from 'node:child_process'
 import {
@@ -18,32 +18,38 @@ import { makeDirectory } from '../base/directories.ts'
 export const unitName = 'skep.service'
 const unitPath = `/etc/systemd/system/${unitName}`
 const newPath = `${unitPath}.new`
-/** The Debian package's (scripts/build/deb.ts), for a daemon without flags; one in /etc goes before it. */
+/**
+ * The unit from the Debian package (scripts/build/deb.ts), which runs the daemon without flags. A
+ * unit in /etc overrides it.
+ */
 const packagedPath = `/usr/lib/systemd/system/${unitName}`
-/** A slow machine that ends all its services at once needs over 5 s to say so; the watchdog gives us 30. */
+/**
+ * The timeout for querying systemd's state. A slow machine can need over 5 s during shutdown, and
+ * the watchdog allows 30 s.
+ */
 const stateMsMax = 15_000
-/** Where `systemctl enable` puts a link to it. */
+/** The directory in which `systemctl enable` links the unit. */
 const wantsPath = `${dirname(unitPath)}/multi-user.target.wants`
 
 /**
- * What the daemon needs in its environment. One heap of malloc for all threads: with one for each, as
- * the C library has it, an idle agent holds 3 MB more (21 and 24 MB), which threads have freed but keep.
+ * The daemon's environment. A single malloc arena saves 3 MB in an idle agent (21 MB instead of 24
+ * MB), because per-thread arenas retain freed memory.
  */
 export const daemonEnvironment = { MALLOC_ARENA_MAX: '1' } as const
 
-/** Of units that earlier agents have written, without the line of ExecStart. */
+/** The SHA-256 digests of the units that earlier releases wrote, excluding the ExecStart line. */
 const formerDigests: readonly string[] = [
   '98512f8168ca0d175fcea7fa90bc9cb76ac76a934e09f713ff5091ac2ef86f1c',
 ]
 
-/** The text of the unit. `command` is the daemon's whole command line. */
+/** Returns the text of the unit. `command` is the daemon's complete command line. */
 export function unitText(command: readonly string[]): string {
   return unitWith(`ExecStart=${command.map(quote).join(' ')}`)
 }
 
 /**
- * The unit of an earlier agent as this one would write it, for the same command line. Undefined for a present
- * one, and for one that somebody has changed: that is theirs.
+ * Converts a unit written by an earlier release to the current version, keeping its command line.
+ * Returns undefined if the unit is current or the user has edited it.
  */
 export function renewedUnit(text: string): string | undefined {
   const start = /^ExecStart=.*$/m.exec(text)?.[0]
@@ -91,31 +97,38 @@ WantedBy=multi-user.target
 `
 }
 
-/** systemd splits at spaces and expands % and $. */
+/** Quotes an argument for systemd, which splits at spaces and expands % and $. */
 function quote(word: string): string {
   const escaped = word.replaceAll('%', '%%').replaceAll('$', '$$$$')
   return /[\s"'\\]/.test(escaped) ? `"${escaped.replace(/["\\]/g, '\\$&')}"` : escaped
 }
 
-/** True where systemd is the init that runs (sd_booted(3)). */
+/** Reports whether systemd is the running init system (see sd_booted(3)). */
 export function hasSystemd(): boolean {
   return existsSync('/run/systemd/system')
 }
 
-/** True while systemd takes this machine down, for a restart too; false where another init runs. */
+/**
+ * Reports whether systemd is shutting down or rebooting the machine. It is always false under other
+ * init systems.
+ */
 export function isMachineStopping(): boolean {
   if (!hasSystemd()) return false
-  // It ends with 1 for all states but "running".
+  // Ignore the exit code, which is 1 for every state except "running".
   const { stdout } = spawnSync('systemctl', ['is-system-running'], { timeout: stateMsMax })
   return String(stdout).trim() === 'stopping'
 }
 
-/** Writes the unit, enables and starts it, also after a loss of power. Throws the error of systemctl. */
+/**
+ * Writes, enables and starts the unit, and syncs it so that it survives a power failure. Throws if
+ * systemctl fails.
+ */
 export function installUnit(command: readonly string[]): void {
   const text = unitText(command)
   const isPackaged = existsSync(packagedPath) && readFileSync(packagedPath, 'utf8') === text
   if (!isPackaged || existsSync(unitPath)) writeUnit(text)
-  systemctl('enable', '--now', unitName) // It has systemd read all units anew, which a slow machine needs long for.
+  // This also reloads all units, which takes long on a slow machine.
+  systemctl('enable', '--now', unitName)
   for (const directory of [dirname(unitPath), wantsPath]) {
     const fd = openSync(directory, 'r')
     fsyncSync(fd)
@@ -123,25 +136,27 @@ export function installUnit(command: readonly string[]): void {
   }
 }
 
-/** True if this process is the service's. */
+/** Reports whether the process belongs to the systemd service. */
 export function isUnit(pid: number | 'self'): boolean {
   return hasSystemd() && readFileSync(`/proc/${pid}/cgroup`, 'utf8').includes(`/${unitName}`)
 }
 
-/** The service's process; 0 if it has none. */
+/** Returns the service's main process ID, or 0 if it is not running. */
 export function unitPid(): number {
   const words = ['show', '--property=MainPID', '--value', unitName]
   return Number(execFileSync('systemctl', words, { encoding: 'utf8' }))
 }
 
-/** Until somebody starts it, or the next boot. Throws the error of systemctl. */
+/**
+ * Stops the service until it is started manually or at the next boot. Throws if systemctl fails.
+ */
 export function stopUnit(): void {
   systemctl('stop', unitName)
 }
 
 /**
- * After an upgrade: brings the unit of an earlier agent up to date, if this process is its service. True if it
- * did; what is new holds from then on. Throws the error of systemctl, and of a disk that cannot be written.
+ * Updates a unit written by an earlier release, if this process runs under that unit. Reports
+ * whether the unit was changed. Throws if systemctl fails or the file cannot be written.
  */
 export function renewUnit(): boolean {
   if (!hasSystemd() || !existsSync(unitPath)) return false
@@ -153,13 +168,15 @@ export function renewUnit(): boolean {
   return true
 }
 
-/** Whole, or as it was: without it nothing would start the agent at the next boot. */
+/**
+ * Replaces the unit atomically, because a partial file would keep the agent from starting at boot.
+ */
 function writeUnit(text: string): void {
   writeFileSync(newPath, text, { mode: 0o644, flush: true })
   renameSync(newPath, unitPath)
 }
 
-/** Stops, disables and removes the unit; true if there was one. */
+/** Stops, disables and removes the unit. Reports whether the unit existed. */
 export function removeUnit(): boolean {
   if (![unitPath, packagedPath].some((path) => existsSync(path))) return false
   if (hasSystemd()) systemctl('disable', '--no-reload', '--now', unitName)
@@ -168,7 +185,10 @@ export function removeUnit(): boolean {
   return true
 }
 
-/** Starts the daemon in the background, away from this terminal; its log goes to the file. */
+/**
+ * Starts the daemon detached from this terminal, with its output appended to `logPath`. Returns the
+ * process ID.
+ */
 export function startInBackground(command: readonly string[], logPath: string): number {
   makeDirectory({ path: dirname(logPath), flag: 'state-dir', mode: 0o700 })
   const log = openSync(logPath, 'a', 0o600)

@@ -1,4 +1,4 @@
-// Stop daemon: how a command ends the agent that runs on this machine.
+// Finds and stops the daemon that runs on this machine, on behalf of CLI commands.
 
 import {
   closeSync,
@@ -22,7 +22,7 @@ import { lockPathOf } from '../storage/lock.ts'
 import { bootService } from './boot-service.ts'
 
 const stopMsMax = 30_000
-/** Containers have their own grace first (daemon.ts), and the agent's end comes after that. */
+/** The stop timeout is longer than the time that daemon.ts allows for stopping containers. */
 const stopAllMsMax = 100_000
 
 export interface StopOptions {
@@ -33,8 +33,8 @@ export interface StopOptions {
 }
 
 /**
- * Ends the agent with all its containers, as if the machine went down: other nodes take over, and the state
- * stays for the next start. Throws timeout.
+ * Stops the agent and all its containers, as a machine shutdown would. Other nodes take over the
+ * tasks, and the node's state is kept for the next start. Throws timeout.
  */
 export async function stopWithContainers(options: StopOptions): Promise<void> {
   const { stateDirectory, socketPath, clock, say } = options
@@ -54,7 +54,10 @@ export async function stopWithContainers(options: StopOptions): Promise<void> {
   say(`To start it again: ${startLine}`)
 }
 
-/** As it runs now: in the background with a file for its log, or in front of whoever has started it. */
+/**
+ * Returns a shell command that starts the daemon as it runs now, either in the background with a
+ * log file or in the foreground.
+ */
 function startLineOf(pid: number): string {
   const line = formatShellWords(commandLine(pid).split('\0').slice(0, -1))
   const output = readlinkSync(`/proc/${pid}/fd/2`)
@@ -63,8 +66,8 @@ function startLineOf(pid: number): string {
 }
 
 /**
- * The socket of the one agent that a state folder and a socket name, either of them perhaps by default. Throws
- * invalid-argument if they are those of two: who ends one must not end, or remove, the other.
+ * Returns the socket of the agent that uses the state directory. Throws invalid-argument if `named`
+ * belongs to a different agent, so that a command never stops or removes the wrong agent.
  */
 export async function socketOfAgent(
   stateDirectory: string,
@@ -80,7 +83,7 @@ export async function socketOfAgent(
   throw new CodedError('invalid-argument', text)
 }
 
-/** As its command line has it. */
+/** Returns the socket path from the process's command line. */
 function socketOfProcess(pid: number): string {
   const [, path = defaultSocket] = /\0--socket[=\0]([^\0]+)/.exec(commandLine(pid)) ?? []
   return path.replace(/^unix:\/\//, '')
@@ -90,17 +93,25 @@ function commandLine(pid: number): string {
   return readFileSync(`/proc/${pid}/cmdline`, 'utf8')
 }
 
-/** True if whoever ends this agent wants its containers to end, too. */
+/**
+ * Reports whether the command that is stopping the agent has requested that containers stop too.
+ */
 export function hasStopMark(socketPath: string): boolean {
   return existsSync(stopMarkOf(socketPath))
 }
 
-/** A daemon that ends while this file is there ends its containers first. */
+/**
+ * Returns the path of the stop marker. If this file exists when the daemon stops, the daemon stops
+ * its containers first.
+ */
 export function stopMarkOf(socketPath: string): string {
   return `${socketPath}.stop`
 }
 
-/** Ends the agent of a state folder; false if none runs. Throws timeout if it does not end. */
+/**
+ * Stops the agent that uses the state directory. Returns false if none is running. Throws timeout
+ * if the agent does not exit.
+ */
 export async function stopDaemon(
   stateDirectory: string,
   clock: Clock,
@@ -120,7 +131,10 @@ export async function stopDaemon(
   return true
 }
 
-/** The process of a state folder's agent; undefined if none runs. Throws if it is not for us to end. */
+/**
+ * Returns the process ID of the agent that uses the state directory, if any. Throws if the agent is
+ * in another PID namespace.
+ */
 function visiblePid(stateDirectory: string): number | undefined {
   const pid = daemonPid(stateDirectory)
   if (pid !== 0) return pid
@@ -129,8 +143,8 @@ function visiblePid(stateDirectory: string): number | undefined {
 }
 
 /**
- * The process that holds the lock of this state folder, as the kernel has it: a number in a file may be
- * another program's by now. 0: it cannot be seen from here.
+ * Returns the process that holds the state directory's lock, or 0 if that process is in another PID
+ * namespace. The kernel is queried because the number in a PID file may have been reused.
  */
 function daemonPid(stateDirectory: string): number | undefined {
   const fd = openLock(stateDirectory)
@@ -142,7 +156,10 @@ function daemonPid(stateDirectory: string): number | undefined {
   }
 }
 
-/** Undefined if no agent was ever there. Without rights nobody can tell. */
+/**
+ * Opens the lock file. Returns undefined if no agent has ever used the directory, and throws
+ * forbidden if access is denied.
+ */
 function openLock(stateDirectory: string): number | undefined {
   try {
     return openSync(lockPathOf(stateDirectory), 'r')

@@ -1,34 +1,45 @@
-// Watchdog: systemd restarts an agent whose main loop stands still. Its containers live on, and the next agent
-// takes them over.
+// Sends keep-alive notifications to systemd's watchdog, so that systemd restarts an agent whose
+// event loop hangs. Containers keep running, and the new agent adopts them.
 //
-// The unit gives the start some minutes (WatchdogSec), for a large state on a slow disk; who has started asks to be
-// looked after more closely.
+// The unit's WatchdogSec allows several minutes for startup, because a large state loads slowly
+// from a slow disk. Once the agent is running, it requests a shorter timeout.
 
 import { reasonOf } from '../../core/base/error.ts'
 import type { Log } from '../../core/base/log-record.ts'
 import { notifyService } from '../../net/linux/service-notify.ts'
 import type { Clock } from '../base/clock.ts'
 
-/** Who has stood still for so long is ended and started again, on a usual machine. */
+/**
+ * The minimum time that the event loop may hang before a restart. It applies on machines of normal
+ * speed.
+ */
 const silenceMsMin = 30_000
-/** As long as the unit gives the start. */
+/** The maximum timeout, which equals the time that the unit allows for startup. */
 const silenceMsMax = 300_000
-/** In starts: on a slow machine all that the main loop does at once takes longer, as the start did. */
+/**
+ * The timeout as a multiple of the startup CPU time, so that slow machines get a longer timeout.
+ */
 const silenceStarts = 5
-/** The last word may be so old when the main loop stops: systemd waits that much longer. */
+/**
+ * The interval between notifications. It is added to the timeout, because the last notification may
+ * be this old when a hang begins.
+ */
 const speakMs = 5_000
 
-/** What systemd has given this process, by names of its environment (sd_watchdog_enabled(3)). */
+/**
+ * `socketPath` and `watchdogUsec` come from the environment that systemd sets (see
+ * sd_watchdog_enabled(3)).
+ */
 export interface WatchdogOptions {
   readonly socketPath: string | undefined
   readonly watchdogUsec: string | undefined
-  /** CPU time of the start. */
+  /** The CPU time that startup took. */
   readonly startCpuMs: number
   readonly clock: Pick<Clock, 'after'>
   readonly log: Log
 }
 
-/** Does nothing where nobody watches. Returns what stops it. */
+/** Starts the notifications if the watchdog is enabled. Returns a function that stops them. */
 export function startWatchdog(options: WatchdogOptions): () => void {
   const { socketPath, watchdogUsec, startCpuMs, clock, log } = options
   if (socketPath === undefined || watchdogUsec === undefined) return () => undefined

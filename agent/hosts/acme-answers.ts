@@ -1,5 +1,5 @@
-// What an ACME authority answers (RFC 8555, 7.1; RFC 9773), read as a stranger's words: each field is checked, and
-// what is not ACME counts as no answer.
+// Parses the responses of an ACME server (RFC 8555, 7.1; RFC 9773). The responses are untrusted, so
+// every field is validated. An invalid response is treated as if the server were unreachable.
 
 import { type JsonRecord, list, parseJson, record, text } from '../../core/base/loose-json.ts'
 import { parseTime } from '../../core/base/time.ts'
@@ -24,9 +24,9 @@ export interface OrderState {
 }
 
 export interface Authorization {
-  /** "pending", "valid", or one of the ways in which it has ended. */
+  /** "pending", "valid", or one of the failure states. */
   readonly status: string
-  /** That of type http-01. */
+  /** The http-01 challenge, if the server offers one. */
   readonly challenge: Challenge | undefined
 }
 
@@ -39,11 +39,11 @@ export interface Challenge {
 
 const orderStates = ['pending', 'ready', 'processing', 'valid', 'invalid'] as const
 const problemPrefix = 'urn:ietf:params:acme:error:'
-/** URLs of accounts and orders go into the log. */
+/** URLs are limited because account and order URLs are stored in the Raft log. */
 const urlMax = 1_024
-/** We order one name at a time. */
+/** The limit is small because each order contains only one name. */
 const authorizationsMax = 4
-/** The longest limit of Let's Encrypt is a week's. */
+/** The longest rate limit of Let's Encrypt lasts one week. */
 const retryAfterMsMax = 8 * 86_400_000
 const tooMany = { problem: 'rateLimited', detail: 'too many requests' }
 const base64Url = /^[\w-]{1,512}$/
@@ -63,7 +63,7 @@ export function readDirectory(answer: AuthorityAnswer): Directory {
 export function readOrder(answer: AuthorityAnswer): OrderState {
   const fields = fieldsOf(answer)
   const status = orderStates.find((each) => each === fields['status'])
-  // Not in the RFC, but some say so.
+  // The RFC has no "expired" status for orders, but some servers use it.
   if (fields['status'] === 'expired') throw new OrderFailure({ type: 'order-lost' })
   if (status === undefined) throw notAcme('an order without a known status')
   const authorizations = list(fields['authorizations'])
@@ -97,7 +97,7 @@ export function readAuthorization(answer: AuthorityAnswer): Authorization {
   return { status, challenge }
 }
 
-/** RFC 9773, 4.2. */
+/** Parses the suggested renewal window (RFC 9773, 4.2). */
 export function readWindow(answer: AuthorityAnswer): Validity {
   const window = record(fieldsOf(answer)['suggestedWindow'])
   const [startMs, endMs] = [window['start'], window['end']].map((each) => parseTime(text(each)))
@@ -105,11 +105,11 @@ export function readWindow(answer: AuthorityAnswer): Validity {
   throw notAcme('no window for the renewal')
 }
 
-/** Why an answer that is no success is none. */
+/** Converts an error response to an OrderFailure. */
 export function readRefusal(answer: AuthorityAnswer): OrderFailure {
   const { status } = answer
   const said = problemIn(fieldsOf(answer))
-  // Balancers in front of an authority say so without a document.
+  // A load balancer in front of the ACME server may send 429 without a problem document.
   const problem = said ?? (status === 429 ? makeProblem(tooMany) : undefined)
   if (problem === undefined) return unanswered(`it answers ${status}`, { status })
   if (status >= 500) return unanswered(`it answers ${status}: ${problem.detail}`, { status })
@@ -118,7 +118,10 @@ export function readRefusal(answer: AuthorityAnswer): OrderFailure {
   return new OrderFailure({ ...problem, ...wait }, { status })
 }
 
-/** From the time of the answer on. RFC 9110, 10.2.3: seconds, or a date, which is by the authority's clock. */
+/**
+ * Returns the Retry-After delay (RFC 9110, 10.2.3). The header holds either seconds or a date,
+ * which is compared with the server's clock.
+ */
 export function readRetryAfterMs(answer: AuthorityAnswer): number | undefined {
   const value = answer.headers['retry-after'] ?? ''
   const ms = /^\d+$/.test(value)
@@ -127,19 +130,22 @@ export function readRetryAfterMs(answer: AuthorityAnswer): number | undefined {
   return Number.isNaN(ms) ? undefined : Math.min(Math.max(0, ms), retryAfterMsMax)
 }
 
-/** What time it is for the authority. */
+/** Returns the ACME server's current time from the Date header. */
 export function readDateMs({ headers }: AuthorityAnswer): number | undefined {
   const ms = headers.date?.endsWith(' GMT') === true ? Date.parse(headers.date) : Number.NaN
   return Number.isNaN(ms) ? undefined : ms
 }
 
-/** RFC 8555, 6.5.1: one that is not base64url is ignored. */
+/** Returns the Replay-Nonce header. A nonce that is not base64url is ignored (RFC 8555, 6.5.1). */
 export function readNonce({ headers }: AuthorityAnswer): string | undefined {
   const nonce = text(headers['replay-nonce'])
   return base64Url.test(nonce) ? nonce : undefined
 }
 
-/** As it was written, for it is signed so (RFC 8555, 6.4). */
+/**
+ * Validates an HTTPS URL without normalizing it, because requests must sign the exact string (RFC
+ * 8555, 6.4).
+ */
 export function readUrl(value: unknown, what: string): string {
   const url = text(value)
   if (url.length <= urlMax && /^https:\/\/[!-~]+$/.test(url) && URL.canParse(url)) return url
@@ -154,7 +160,10 @@ function fieldsOf({ body }: AuthorityAnswer): JsonRecord {
   return record(parseJson(body))
 }
 
-/** RFC 8555, 6.7. Of one name there is one subproblem at most, which says more than what is around it. */
+/**
+ * Parses a problem document (RFC 8555, 6.7). An order for one name has at most one subproblem,
+ * which is preferred because it is more specific.
+ */
 function problemIn(fields: JsonRecord): Problem | undefined {
   const inner = record(list(fields['subproblems'])[0])
   const said = text(inner['type']) === '' ? fields : inner

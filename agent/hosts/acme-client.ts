@@ -1,8 +1,9 @@
-// ACME client (RFC 8555) for one authority: its directory, nonces, signed requests, and the steps that are one request
-// each. Addresses are RFC 8738, renewal information is RFC 9773, profiles are draft-ietf-acme-profiles. Taking an order
-// to its certificate is left to acme-order.ts; what to ask for and when, to core.
+// Implements an ACME client (RFC 8555) for one server: the directory, nonces, signed requests, and
+// the operations that take a single request. It supports IP addresses (RFC 8738), renewal
+// information (RFC 9773) and profiles (draft-ietf-acme-profiles). acme-order.ts completes orders,
+// and core decides what to order and when.
 //
-// All throw OrderFailure, or the reason of their signal.
+// All methods throw OrderFailure, or the reason of their signal.
 
 import { clockSkewMsMax } from '../../core/control/certificate-work.ts'
 import type { Validity } from '../../core/object/certificate.ts'
@@ -29,9 +30,9 @@ export interface AcmeClientOptions {
 }
 
 export interface Account {
-  /** PEM, P-256. */
+  /** The P-256 private key in PEM format. */
   readonly key: string
-  /** Absent until it is registered. */
+  /** The account URL, which is absent until the account is registered. */
   readonly url?: string
 }
 
@@ -39,16 +40,22 @@ export interface NewOrder {
   readonly account: Required<Account>
   readonly name: string
   readonly identifier: 'dns' | 'ip'
-  /** Asked for if the authority has it. */
+  /** The certificate profile, which is requested only if the server offers it. */
   readonly profile?: string
-  /** The renewal id of the certificate that the new one follows. */
+  /** The renewal ID of the certificate that the new certificate replaces. */
   readonly replaces?: string
 }
 
-/** A nonce is refused now and then, by chance or for its age; the refusal brings a fresh one. */
+/**
+ * The maximum number of attempts after badNonce errors. Servers reject nonces occasionally, and
+ * each rejection includes a fresh nonce.
+ */
 const badNoncesMax = 20
 const noncesKeptMax = 16
-/** An authority that is busy for a moment is waited for. A longer wait is for the log to remember. */
+/**
+ * The longest Retry-After that the client waits for itself. A longer delay fails the step and is
+ * recorded in the Raft log.
+ */
 const busyMsMax = 10_000
 const busyTriesMax = 3
 const busyStatuses = [429, 503]
@@ -56,14 +63,17 @@ const busyStatuses = [429, 503]
 export class AcmeClient {
   readonly #options: AcmeClientOptions
   #directory: Directory | undefined
-  /** The newest last. */
+  /** The unused nonces, newest last. */
   #nonces: string[] = []
 
   constructor(options: AcmeClientOptions) {
     this.#options = options
   }
 
-  /** The URL of the account of this key, which is made if there is none. Agrees to the authority's terms. */
+  /**
+   * Returns the URL of the key's account, and creates the account if necessary. This agrees to the
+   * CA's terms of service.
+   */
   async register(
     { key, binding }: { readonly key: string; readonly binding?: Binding | undefined },
     signal: AbortSignal,
@@ -75,7 +85,7 @@ export class AcmeClient {
     return readUrl(answer.headers.location, 'the account')
   }
 
-  /** The URL of a new order, and the time by the authority's clock. */
+  /** Creates an order. Returns its URL and the server's current time. */
   async order(
     { account, name, identifier, profile, replaces }: NewOrder,
     signal: AbortSignal,
@@ -90,19 +100,25 @@ export class AcmeClient {
     return { url: readUrl(answer.headers.location, 'the order'), authorityMs: readDateMs(answer) }
   }
 
-  /** When the authority wants that certificate renewed; undefined if it gives no such advice. */
+  /**
+   * Returns the renewal window that the CA suggests, or undefined if the CA does not provide
+   * renewal information.
+   */
   async renewalWindow(renewalId: string, signal: AbortSignal): Promise<Validity | undefined> {
     const { renewalInfo } = await this.directory(signal)
     if (renewalInfo === undefined) return undefined
     return readWindow(await this.#get(`${renewalInfo.replace(/\/$/, '')}/${renewalId}`, signal))
   }
 
-  /** As it was last read. */
+  /** Returns the ACME directory, from the cache if possible. */
   async directory(signal: AbortSignal): Promise<Directory> {
     return this.#directory ?? (await this.#readDirectory(signal)).directory
   }
 
-  /** The answer to a signed request, if it is a success. Without a payload it is a POST-as-GET. */
+  /**
+   * Sends a signed request and returns the successful response. A request without a payload is a
+   * POST-as-GET.
+   */
   async post(
     url: string,
     asked: { readonly account: Account; readonly payload?: object; readonly signal: AbortSignal },
@@ -131,7 +147,10 @@ export class AcmeClient {
     }
   }
 
-  /** What makes something at the authority begins with its directory of now, and with a look at the two clocks. */
+  /**
+   * Fetches the directory again and checks for clock skew. This precedes every request that creates
+   * an account or an order.
+   */
   async #begin(signal: AbortSignal): Promise<Directory> {
     const { directory, authorityMs } = await this.#readDirectory(signal)
     const aheadMs = authorityMs === undefined ? 0 : this.#options.clock.nowMs() - authorityMs

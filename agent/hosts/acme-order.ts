@@ -1,6 +1,6 @@
-// Takes an ACME order to its certificate (RFC 8555, 7.4 and 7.5), from whatever state it is in: each turn asks the
-// authority where the order stands and does the one thing that is next. So a manager can take up what another has
-// left, and two that work on the same order for a moment do no harm.
+// Drives an ACME order from any state to its certificate (RFC 8555, 7.4 and 7.5). Each iteration
+// fetches the order's state and performs the next step. A manager can therefore resume another
+// manager's order, and it is harmless if two managers briefly work on the same order.
 //
 //   pending --challenge answered--> ready --finalize--> processing --> valid --download
 //      '--------------------------------> invalid <---------'
@@ -28,23 +28,32 @@ export interface Completion {
   readonly account: Required<Account>
   readonly order: Order
   readonly name: string
-  /** Resolves when the authority may come and ask for this token. */
+  /** Resolves when the nodes are ready for the CA to validate this token. */
   readonly prepare: (token: string) => Promise<void>
   readonly clock: Pick<Clock, 'sleep'>
-  /** The only end of an order that stays as it is. */
+  /** Aborting this signal is the only way to stop waiting for an order that makes no progress. */
   readonly signal: AbortSignal
 }
 
-/** Where the authority does not say how long to wait: doubling, from the first to the second. */
+/** Without a Retry-After header, the polling interval doubles from `pollMsMin` to `pollMsMax`. */
 const pollMsMin = 50
 const pollMsMax = 3_000
 const retryAfterMsMax = 30_000
-/** Some try a challenge again and again (RFC 8555, 8.2). After so many polls their last error counts: 20 s. */
+/**
+ * Some CAs keep retrying a challenge (RFC 8555, 8.2). After this many polls, about 20 s, their last
+ * error is treated as final.
+ */
 const patientPolls = 12
-/** After these core tries the same order again, which is of no use where they have ended it. */
+/**
+ * core retries the same order after these problems. If such a problem has invalidated the order,
+ * the order is reported as lost instead.
+ */
 const passingProblems = ['serverInternal', 'rateLimited', 'badNonce']
 
-/** The chain, which is for the order's key and name. Throws OrderFailure, or the signal's reason. */
+/**
+ * Completes the order and returns a chain that matches its key and name. Throws OrderFailure, or
+ * the signal's reason.
+ */
 export async function completeOrder(work: Completion): Promise<Chain> {
   const { client, account, signal } = work
   let answer = await fetchOrder(work)
@@ -119,7 +128,7 @@ async function answerChallenge(
     return await client.post(url, { account, payload: {}, signal })
   } catch (error) {
     if (problemOf(error) !== 'malformed') throw error
-    // The manager before this one may have said it just now.
+    // The previous manager may have just responded to this challenge.
     const answer = await client.post(authorizationUrl, { account, signal })
     if (readAuthorization(answer).challenge?.status === 'pending') throw error
     return answer
@@ -137,7 +146,10 @@ async function finalize(state: OrderState, work: Completion): Promise<AuthorityA
   }
 }
 
-/** Why an order is invalid: its challenge says most. */
+/**
+ * Returns the reason why an order is invalid. A challenge's error is preferred because it is the
+ * most specific.
+ */
 async function failureOf(state: OrderState, work: Completion): Promise<OrderFailure> {
   const { client, account, signal } = work
   for (const url of state.authorizations) {

@@ -1,4 +1,5 @@
-// HTTPS to an ACME authority. How a private one is trusted, and proxies: agent/outbound/outbound-http.ts.
+// Sends HTTPS requests to an ACME server. agent/outbound/outbound-http.ts handles proxies and trust
+// in private CAs.
 
 import { reasonOf } from '../../core/base/error.ts'
 import {
@@ -10,17 +11,17 @@ import {
 } from '../outbound/outbound-http.ts'
 import { unanswered } from './order-failure.ts'
 
-/** Its body is a JWS. */
+/** A request to the ACME server. Its body, if any, is a JWS. */
 export type AuthorityRequest = Omit<OutboundRequest, 'headers'>
 export type AuthorityAnswer = OutboundAnswer
 export type AuthorityHttpOptions = OutboundHttpOptions
 
 const limits: OutboundLimits = {
-  // The largest is a chain, of 3 to 6 kB.
+  // The largest response is a certificate chain of 3 to 6 kB.
   answerBytesMax: 64 * 1024,
-  // Let's Encrypt may take some seconds to finalise.
+  // Let's Encrypt may take several seconds to finalize an order.
   answerMsMax: 30_000,
-  // An authority names what hosts it likes.
+  // The server's responses can contain URLs on arbitrary hosts.
   hostsMax: 4,
 }
 
@@ -31,9 +32,12 @@ export class AuthorityHttp {
     this.#http = new OutboundHttp(options, limits)
   }
 
-  /** Any answer, whatever its status. Throws OrderFailure `unreachable` without one, or the signal's reason. */
+  /**
+   * Returns the response, whatever its status. Throws the OrderFailure `unreachable` if there is no
+   * response, or the signal's reason.
+   */
   async send(url: URL, asked: AuthorityRequest): Promise<AuthorityAnswer> {
-    // RFC 8555, 6.1.
+    // RFC 8555, 6.1 requires HTTPS.
     if (url.protocol !== 'https:') throw unanswered('it names a URL without HTTPS')
     const headers = asked.body === undefined ? {} : { 'Content-Type': 'application/jose+json' }
     try {

@@ -1,5 +1,6 @@
-// The jobs of certificate work that ask an authority or DNS. Each step of an attempt ends with a command, be it that
-// it has failed. Connections, and the list of trusted roots with them, are given up soon after the last job.
+// Runs the certificate jobs that contact an ACME server or DNS. Each step of an attempt produces a
+// command, even if the step fails. Connections and the list of trusted root certificates are
+// released shortly after the last job.
 
 import { equal } from '../../core/base/equal.ts'
 import { reasonOf } from '../../core/base/error.ts'
@@ -29,24 +30,29 @@ export interface AuthorityJobsOptions {
   readonly view: () => View
   readonly clock: Clock
   readonly log: Log
-  /** Absent: Docker's. */
+  /** The directory of per-host CA certificates. The default is Docker's directory. */
   readonly certificatesDirectory?: string
 }
 
-/** What is held while jobs run, and for a moment after. */
+/** The connections and clients that are kept while jobs run, and briefly afterwards. */
 interface Line {
   readonly http: AuthorityHttp
-  /** By the URL of the directory. */
+  /** The ACME clients by directory URL. */
   readonly clients: Map<string, AcmeClient>
 }
 
-/** The next step of an attempt follows within this time. */
+/**
+ * How long idle connections are kept. The next step of an attempt normally starts within this time.
+ */
 const idleMs = 10_000
 const httpPort = 80
 
 export class AuthorityJobs {
   readonly #options: AuthorityJobsOptions
-  /** Each name that is due registers the same key, which not every authority takes twice at once. */
+  /**
+   * Serializes registrations. Every pending name registers the same account key, and some CAs
+   * reject concurrent registrations.
+   */
   readonly #registrations = createSemaphore(1)
   #line: Line | undefined
   #users = 0
@@ -56,7 +62,9 @@ export class AuthorityJobs {
     this.#options = options
   }
 
-  /** The command that ends the step. Throws only the signal's reason. */
+  /**
+   * Runs a step and returns the command that records its result. Throws only the signal's reason.
+   */
   async step(job: StepJob, stopped: AbortSignal): Promise<CertificateCommand> {
     const { clock, log } = this.#options
     const { name, turn } = job
@@ -77,7 +85,8 @@ export class AuthorityJobs {
           const reason = reasonOf(error)
           const isExpected = error instanceof OrderFailure
           log(isExpected ? 'warn' : 'error', 'acme.failed', { name, step: job.type, reason })
-          // Whatever it was, the log has to count it: else the authority would be asked again at once.
+          // Record every failure in the Raft log, even an unexpected one. Otherwise the step would
+          // be retried without a delay.
           const fault = await explain(isExpected ? error : unanswered(reason), name, stopped)
           return { type: 'certificate.failed', name, turn, fault }
         }
@@ -85,7 +94,10 @@ export class AuthorityJobs {
     )
   }
 
-  /** The command that tells what is new, if anything is. Throws OrderFailure, or the signal's reason. */
+  /**
+   * Checks DNS or renewal information, and returns a command if it has changed. Throws
+   * OrderFailure, or the signal's reason.
+   */
   async watch(job: WatchJob, signal: AbortSignal): Promise<CertificateCommand | undefined> {
     const { name } = job
     if (job.type === 'watch-dns') {
@@ -101,7 +113,7 @@ export class AuthorityJobs {
     return { type: 'certificate.advised', name, renewalId, window }
   }
 
-  /** Ends the connections. */
+  /** Closes the connections. */
   close(): void {
     this.#cancelIdle?.()
     this.#line?.http.close()
@@ -190,7 +202,7 @@ export class AuthorityJobs {
   }
 }
 
-/** With what DNS says, where the authority has looked for us in vain. */
+/** Adds the name's DNS addresses to the failure if the CA could not validate the challenge. */
 async function explain(
   { fault, isOfChallenge }: OrderFailure,
   name: string,

@@ -1,9 +1,10 @@
-// Certificate jobs: carries out what core/control/certificate-work.ts lists for this manager. Each job that is listed
-// runs, each that is not any more is aborted. Nothing here is worth keeping: what counts is in the log.
+// Runs the jobs that core/control/certificate-work.ts lists for this manager, and aborts jobs that
+// are no longer listed. All lasting state is in the Raft log.
 //
-// A job begins only when a leader has confirmed that this manager's view is the present one. So nothing is asked of an
-// authority by a manager that replays its log, is cut off, or could not commit the answer. And a job is done once: it
-// is its command that is sent again until a leader takes it, lest there be a second order.
+// A job starts only after the leader has confirmed that this manager's view is current. A manager
+// that is replaying its log, is disconnected or cannot commit therefore never contacts the CA. To
+// avoid duplicate orders, each job runs once, and only its resulting command is retried until a
+// leader accepts it.
 
 import { CodedError, hasCode, reasonOf } from '../../core/base/error.ts'
 import type { NodeId } from '../../core/base/id.ts'
@@ -19,7 +20,7 @@ import { makeProblem, OrderFailure } from './order-failure.ts'
 
 export interface CertificateJobsOptions {
   readonly nodeId: NodeId
-  /** What is committed, as far as this manager knows. */
+  /** Returns this manager's view of the committed state. */
   readonly view: () => View
   readonly leaderClient: {
     readonly read: () => Promise<unknown>
@@ -28,17 +29,17 @@ export interface CertificateJobsOptions {
   readonly isDiskFull: () => boolean
   readonly clock: Clock
   readonly log: Log
-  /** Of roots that are trusted for one host. Absent: Docker's. */
+  /** The directory of per-host CA certificates. The default is Docker's directory. */
   readonly certificatesDirectory?: string
 }
 
-/** While no leader answers, or the disk is full. */
+/** The retry interval while there is no leader or the disk is full. */
 const againMs = 1_000
-/** A job that is still listed so long after its end is done anew. */
+/** A job that is still listed this long after it has finished runs again. */
 const repeatMs = 30_000
-/** A thousand names may be due at the same moment. */
+/** Limits concurrent checks, because a thousand names may be due at the same time. */
 const watchesAtOnceMax = 4
-/** After renewal information could not be had. */
+/** The longest delay before retrying a failed request for renewal information. */
 const adviceAgainMsMax = 3_600_000
 const passingCodes = [
   'no-leader',
@@ -52,7 +53,10 @@ export class CertificateJobs {
   readonly #options: CertificateJobsOptions
   readonly #running = new Map<string, AbortController>()
   readonly #watches = createSemaphore(watchesAtOnceMax)
-  /** By renewal id, on the steady clock. It outlives a job, which becomes another with each new window. */
+  /**
+   * The monotonic time of the next check, by renewal ID. It is stored outside the job, because each
+   * new renewal window creates a new job.
+   */
   readonly #nextAdviceMs = new Map<string, number>()
   #authority: Promise<AuthorityJobs> | undefined
   #cancelWake: (() => void) | undefined
@@ -63,14 +67,14 @@ export class CertificateJobs {
     this.#options = options
   }
 
-  /** The work may be another now. */
+  /** Signals that the list of jobs may have changed. */
   changed(): void {
     if (this.#isDue) return
     this.#isDue = true
     this.#options.clock.soon(() => this.#follow())
   }
 
-  /** Aborts all jobs. Another manager, or this one after its next start, takes them up. */
+  /** Aborts all jobs. Another manager resumes them, or this manager does after a restart. */
   close(): void {
     this.#isClosed = true
     this.#cancelWake?.()
@@ -104,7 +108,7 @@ export class CertificateJobs {
     this.#cancelWake = clock.after(wakeAtMs - clock.nowMs(), () => this.changed())
   }
 
-  /** Ends when the job is aborted, and never throws. */
+  /** Runs a job repeatedly until it is aborted. Never throws. */
   async #run(job: CertificateJob, signal: AbortSignal): Promise<void> {
     const { clock, log } = this.#options
     while (!signal.aborted) {
@@ -133,21 +137,23 @@ export class CertificateJobs {
       await this.#submit(command, signal)
     } catch (error) {
       if (!hasCode(error, 'invalid-argument')) throw error
-      // The leader does not take what the authority has said. To ask again would bring the same.
+      // The leader rejected the CA's data. Record a failure, because repeating the request would
+      // give the same result.
       const fault = makeProblem({ problem: 'malformed', detail: error.message })
       const { name, turn } = job
       await this.#submit({ type: 'certificate.failed', name, turn, fault }, signal)
     }
   }
 
-  /** Waits for its time, and looks once. */
+  /** Waits until the job is due, and then performs one check. */
   async #watch(job: WatchJob, signal: AbortSignal): Promise<void> {
     const { clock, log } = this.#options
     const isAdvice = job.type === 'watch-renewal'
     const askAgainIn = (ms: number): void => {
       if (isAdvice) this.#nextAdviceMs.set(job.renewalId, clock.steadyMs() + ms)
     }
-    // DNS was asked when the attempt failed. Were it asked at once, a name whose answers take turns would never rest.
+    // DNS jobs wait first, because DNS was queried when the attempt failed. Otherwise a name with
+    // rotating records would be retried constantly.
     const adviceMs = isAdvice ? (this.#nextAdviceMs.get(job.renewalId) ?? 0) - clock.steadyMs() : 0
     await clock.sleep(isAdvice ? Math.max(0, adviceMs) : job.everyMs, signal)
     try {
@@ -164,7 +170,7 @@ export class CertificateJobs {
     }
   }
 
-  /** Resolves when the job is known to be this manager's now, and what comes of it could be kept. */
+  /** Resolves when the job is confirmed to belong to this manager and its result can be stored. */
   async #confirm(signal: AbortSignal): Promise<void> {
     const { leaderClient, isDiskFull } = this.#options
     await this.#persist(async () => {
@@ -179,7 +185,7 @@ export class CertificateJobs {
     try {
       await this.#persist(() => this.#options.leaderClient.submit(command), signal)
     } catch (error) {
-      // The job is over, or another manager's.
+      // The job has finished or now belongs to another manager.
       if (!hasCode(error, 'conflict', 'not-found')) throw error
     }
   }
@@ -197,7 +203,10 @@ export class CertificateJobs {
     }
   }
 
-  /** A cluster whose names are all private never loads HTTPS. */
+  /**
+   * Loads the ACME code lazily, so that a cluster with only private names never loads the HTTPS
+   * client.
+   */
   async #loadAuthority(signal: AbortSignal): Promise<AuthorityJobs> {
     this.#authority ??= import('./authority-jobs.ts').then(
       ({ AuthorityJobs }) => new AuthorityJobs(this.#options),

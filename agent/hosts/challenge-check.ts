@@ -1,9 +1,10 @@
-// Before the authority is told to look, the nodes are asked what it will ask. They need no word of the order, but they
-// must have heard of the name and of the account, and with their first name they start a thread. An authority looks
-// once, and counts each failure against a limit.
+// Checks that the nodes respond to an http-01 challenge before the CA is asked to validate it. A CA
+// validates only once and counts failures against a rate limit. A node does not need to know the
+// order, but it must know the name and the account, and must have started its web thread.
 //
-// This only waits, and never fails: a node that this manager cannot reach may well be reached from outside. Nodes are
-// asked at their own addresses, not by the name, which behind NAT leads nowhere from inside.
+// The check only delays and never fails, because a node that this manager cannot reach may still be
+// reachable from outside. Nodes are contacted by address, because behind NAT the public name may
+// not be reachable from inside.
 
 import { matchesNode, parseConstraints } from '../../core/spec/constraint.ts'
 import { hostsOf } from '../../core/store/hosts.ts'
@@ -12,7 +13,10 @@ import { dialTcp } from '../../net/linux/sockets/tcp-socket.ts'
 import type { Clock } from '../base/clock.ts'
 
 export interface ChallengeCheck {
-  /** Asked again and again: a node that is called down meanwhile is waited for no longer. */
+  /**
+   * Returns the addresses to check. It is called repeatedly, so that the check stops waiting for a
+   * node that goes down.
+   */
   readonly addresses: () => readonly string[]
   readonly port: number
   readonly name: string
@@ -22,17 +26,26 @@ export interface ChallengeCheck {
   readonly signal: AbortSignal
 }
 
-/** All hear of a name at the same time: in a larger cluster these stand for the rest. */
+/**
+ * In a larger cluster, only this many nodes are checked. All nodes learn of a name at the same
+ * time.
+ */
 const nodesMax = 32
-/** For a slow node to start its thread; one that never will delays each order by so much. */
+/**
+ * How long a slow node may take to start its web thread. A node that never responds delays each
+ * order by this time.
+ */
 const waitMsMax = 10_000
-/** A kernel answers at once, however busy its machine is. */
+/**
+ * The connect timeout is short because the kernel accepts connections immediately, even on a busy
+ * machine.
+ */
 const connectMsMax = 1_000
 const pauseMsMin = 25
 const pauseMsMax = 500
 const answerBytesMax = 4_096
 
-/** Of the nodes that are to answer for the name. */
+/** Returns the addresses of the ready nodes that should serve the name. */
 export function addressesToCheck(view: View, name: string): readonly string[] {
   const routes = hostsOf(view).get(name)?.routes ?? []
   const rules = routes.map(({ route }) => parseConstraints(route.nodes))
@@ -44,7 +57,10 @@ export function addressesToCheck(view: View, name: string): readonly string[] {
   return [...new Set(addresses)].slice(0, nodesMax)
 }
 
-/** Waits until they give the answer. Returns those that can be reached and still do not. Throws the signal's reason. */
+/**
+ * Waits until the nodes serve the challenge response. Returns the reachable nodes that still do
+ * not. Throws the signal's reason.
+ */
 export async function awaitNodes(check: ChallengeCheck): Promise<readonly string[]> {
   const { clock, signal } = check
   const addresses = check.addresses()

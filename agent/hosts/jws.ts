@@ -1,5 +1,5 @@
-// JSON Web Signatures (RFC 7515) as ACME has them (RFC 8555, 6.2): flattened, all headers protected, ES256 by the
-// account's key, or HS256 by the key of an external account.
+// Creates JSON Web Signatures (RFC 7515) in the form that ACME requires (RFC 8555, 6.2): flattened,
+// with all headers protected. Account keys use ES256, and external account keys use HS256.
 
 import { encodeBase64Url } from '../../core/base/base64.ts'
 import { encodeText } from '../../core/base/text.ts'
@@ -14,13 +14,16 @@ export interface Jws {
 
 export interface Binding {
   readonly keyId: string
-  /** base64url. */
+  /** The HMAC key in base64url. */
   readonly key: string
 }
 
 const coordinateBytes = 32
 
-/** A request signed by a P-256 key (PEM). Without `accountUrl` it names the key; without `payload` it is a POST-as-GET. */
+/**
+ * Signs a request with a P-256 key (PEM). Without `accountUrl`, the header contains the public key.
+ * Without `payload`, the request is a POST-as-GET.
+ */
 export function signRequest(options: {
   readonly key: string
   readonly accountUrl: string | undefined
@@ -34,7 +37,7 @@ export function signRequest(options: {
   return makeJws({ header, payload }, (input) => signP256(key, input, 'ieee-p1363'))
 }
 
-/** Says that the account's key belongs to an external account (RFC 8555, 7.3.4). */
+/** Signs the binding between the account key and an external account (RFC 8555, 7.3.4). */
 export function signBinding(
   binding: Binding,
   { key, url }: { readonly key: string; readonly url: string },
@@ -44,12 +47,15 @@ export function signBinding(
   return makeJws({ header, payload: jwkOf(key) }, (input) => hmacSha256(secret, input))
 }
 
-/** RFC 7638, base64url. */
+/** Returns the key's JWK thumbprint (RFC 7638) in base64url. */
 export function thumbprintOf(key: string): string {
   return encodeBase64Url(sha256(encodeText(JSON.stringify(jwkOf(key)))))
 }
 
-/** With its fields in the order that the thumbprint wants. The point, uncompressed, ends the key's DER. */
+/**
+ * Returns the public key as a JWK, with fields in the order that the thumbprint requires. The DER
+ * encoding ends with the uncompressed point.
+ */
 function jwkOf(key: string): object {
   const point = publicKeyOf(key).subarray(-2 * coordinateBytes)
   const x = encodeBase64Url(point.subarray(0, coordinateBytes))

@@ -1,4 +1,5 @@
-// The jobs of certificate work that need nobody else: the cluster's own root, what it signs, and a look into a secret.
+// Runs the certificate jobs that need no network access: creating the internal CA, signing with it,
+// creating the ACME account key, and reading a certificate from a secret.
 
 import { hasCode } from '../../core/base/error.ts'
 import type { CertificateCommand } from '../../core/command/command.ts'
@@ -14,7 +15,7 @@ export type LocalJob = Extract<
   { readonly type: 'make-root' | 'sign' | 'inspect-secret' | 'make-account-key' }
 >
 
-/** Does it, and returns the command that ends it. */
+/** Runs the job and returns the command that records its result. */
 export function doLocalJob(job: LocalJob): CertificateCommand {
   switch (job.type) {
     case 'make-root':
@@ -39,7 +40,7 @@ export function doLocalJob(job: LocalJob): CertificateCommand {
 
 function inspect(data: Uint8Array): SecretFinding {
   try {
-    // What stands between the blocks may be in any encoding.
+    // Decode as latin1, because text between the PEM blocks may be in any encoding.
     const found = readKeyedChain(Buffer.from(data).toString('latin1'))
     const { chain, key, names, notBeforeMs: startMs, notAfterMs: endMs } = found
     return { type: 'found', chain, key, names, startMs, endMs }

@@ -1,24 +1,31 @@
-// What DNS says of a host name. It is looked at only to explain why an authority has not found us, and to notice when
-// that may have changed: behind NAT or a split horizon we see something else than the authority does.
+// Resolves a host name in DNS. The result is used only to explain a failed validation and to notice
+// DNS changes, because with NAT or split-horizon DNS the CA may see different addresses.
 //
-// The name servers are asked, not the system's resolver: /etc/hosts and search domains mean nothing to an authority.
+// The name servers are queried directly, because /etc/hosts and search domains do not apply to the
+// CA.
 
 import { Resolver } from 'node:dns/promises'
 import { formatIp, parseIp } from '../../core/base/address.ts'
 import { codeOf } from '../../core/base/system-faults.ts'
 
-/** Enough for any sentence; the same ones each time, for they are sorted first. */
+/**
+ * This is enough for any message. Addresses are sorted before they are truncated, so the result is
+ * stable.
+ */
 const addressesMax = 32
 const noRecords = ['ENOTFOUND', 'ENODATA']
 
-/** A and AAAA, sorted; of an address, that. Undefined if DNS does not answer. Throws the signal's reason. */
+/**
+ * Returns the sorted A and AAAA records, or the name itself if it is an IP address. Returns
+ * undefined if DNS does not respond. Throws the signal's reason.
+ */
 export async function lookUpName(
   name: string,
   signal: AbortSignal,
 ): Promise<readonly string[] | undefined> {
   if (parseIp(name) !== undefined) return [name]
   signal.throwIfAborted()
-  // A new one reads resolv.conf anew, and has no cache.
+  // A new resolver rereads resolv.conf and has no cache.
   const resolver = new Resolver({ timeout: 2_000, tries: 2 })
   const cancel = (): void => resolver.cancel()
   signal.addEventListener('abort', cancel)

@@ -1,5 +1,5 @@
-// Order failure: how a step with an ACME authority ends when it does not succeed. It carries what was seen; what that
-// means, and when to try again, core decides. Words of the authority pass through here, and leave as one short line.
+// Defines the error for a failed ACME step. The error only describes what happened, and core
+// decides when to retry. Text from the ACME server is reduced to one short line here.
 
 import { shownText } from '../../core/base/text.ts'
 import type { OrderFault } from '../../core/object/certificate.ts'
@@ -13,9 +13,9 @@ const detailMax = 1_000
 export class OrderFailure extends Error {
   override readonly name = 'OrderFailure'
   readonly fault: OrderFault
-  /** The authority has looked for its challenge, and not found it. */
+  /** Whether the CA tried to validate the challenge and failed. */
   readonly isOfChallenge: boolean
-  /** Of the answer that has refused. */
+  /** The HTTP status of the error response. */
   readonly status: number | undefined
 
   constructor(
@@ -38,7 +38,7 @@ export function makeProblem(words: { readonly problem: string; readonly detail: 
   return { type: 'problem', problem, detail: shownText(words.detail, detailMax) }
 }
 
-/** The type of the problem with which the authority has refused; undefined for any other error. */
+/** Returns the ACME problem type of an error, or undefined for any other error. */
 export function problemOf(error: unknown): string | undefined {
   const fault = error instanceof OrderFailure ? error.fault : undefined
   return fault?.type === 'problem' ? fault.problem : undefined

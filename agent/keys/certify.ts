@@ -1,11 +1,14 @@
-// Certificates of this cluster's nodes, signed by its key.
+// Signs node certificates with the cluster's key.
 
 import type { NodeId } from '../../core/base/id.ts'
 import type { ManagerMachine } from '../../core/machine/manager.ts'
 import type { Cluster } from '../../core/object/cluster.ts'
 import { type CertificateRole, encodeCertificate } from '../../net/secure/certificate.ts'
 
-/** A certificate for a node's key. It only introduces; the log says what it may. */
+/**
+ * Signs a certificate for a node's key. The certificate proves only identity. Permissions come from
+ * the member table.
+ */
 export function certify(
   cluster: Cluster,
   machine: ManagerMachine,
@@ -14,9 +17,15 @@ export function certify(
     readonly role: CertificateRole
     readonly key: Uint8Array
     readonly nowMs: number
-    /** A key to come: it is in no table yet, and counts as newer than those that there are. */
+    /**
+     * Whether this is the node's next key, which is not in any member table yet and ranks as newer
+     * than the existing keys.
+     */
     readonly isNext?: boolean
-    /** Of a table that has the key, which may be ahead of this manager's log. */
+    /**
+     * The index of a member table that contains the key. That table may be ahead of this manager's
+     * log.
+     */
     readonly tableIndex?: number | undefined
   },
 ): Uint8Array {

@@ -1,16 +1,16 @@
-// Key rotation: a connected node changes its own keys when they have reached a certain age. The next key
-// is certified and on the disk before the cluster is told of it, and the old one is erased last.
+// Rotates a connected node's keys when they reach a certain age. The new key is certified and saved
+// before the cluster records it, and the old key is erased last.
 //
-//   1. new keys, and the cluster's certificates for them          (nobody else knows of them)
-//   2. both are written down beside those in use                  node.key, manager.key
-//   3. the log: the node goes by the new ones
-//   4. the table with them comes: their certificates are taken    node.state; this is the change
-//   5. the old ones are erased                                    node.key, manager.key
+//   1. Generate new keys and obtain certificates for them.          (no other node uses them yet)
+//   2. Save them next to the current keys.                          node.key, manager.key
+//   3. Record the new public keys in the Raft log.
+//   4. When the member table lists them, switch certificates.       node.state; this commits the rotation
+//   5. Erase the old keys.                                          node.key, manager.key
 //
-// A crash between 3 and 4 leaves a node that shows a key which nobody takes any more: when it is refused,
-// it shows the other one. All of it may be done again from the start at any time. Nothing depends on its
-// being done: a node that misses its time, for years perhaps, is let in as ever. A locked manager changes
-// the key of its worker only.
+// After a crash between steps 3 and 4, the node presents a key that peers no longer accept. When it
+// is rejected, it presents the other key. The procedure can be restarted at any time. Rotation is
+// not enforced, so a node that misses it, even for years, is still accepted. A locked manager
+// rotates only its worker key.
 
 import { defined } from '../../core/base/defined.ts'
 import { CodedError } from '../../core/base/error.ts'
@@ -26,14 +26,19 @@ import type { NodeKeys } from './node-keys.ts'
 /** The cluster's certificates for a node's keys. */
 export interface KeyCertificates {
   readonly worker: Uint8Array
-  /** Of a manager. */
+  /** The manager certificate, which only managers have. */
   readonly manager?: Uint8Array
 }
 
-/** Where a node turns to with its next keys. Both throw unavailable, no-leader, timeout. */
+/**
+ * Certifies and records a node's new keys. Both methods throw unavailable, no-leader or timeout.
+ */
 export interface CertificateService {
   readonly certify: (keys: NodePublicKeys) => Promise<KeyCertificates>
-  /** Resolves when it is committed; throws conflict if the node goes by other keys than `from`. */
+  /**
+   * Resolves when the change is committed. Throws conflict if the node's recorded keys differ from
+   * `from`.
+   */
   readonly record: (change: KeyChange) => Promise<void>
 }
 
@@ -44,43 +49,54 @@ export interface KeyChange {
 
 export interface KeyRotationOptions {
   readonly nodeKeys: NodeKeys
-  /** The manager's, locked or not; undefined on a worker. */
+  /** Returns the manager's keys, even if they are locked, or undefined on a worker. */
   readonly managerKeys: () => ManagerKeys | undefined
-  /** Those that node.state holds: they say which keys are in use. */
+  /** Returns the certificates in node.state, which determine the keys in use. */
   readonly certificates: () => KeyCertificates
-  /** Writes other ones down. */
+  /** Saves new certificates to node.state. */
   readonly saveCertificates: (certificates: Partial<KeyCertificates>) => Promise<void>
-  /** This node's row of the table. */
+  /** Returns this node's row of the member table. */
   readonly member: () => MemberRow | undefined
   readonly service: CertificateService
-  /** Makes connections anew, under the new key. */
+  /** Reconnects to peers with the new key. */
   readonly redial: () => void
   readonly clock: Pick<Clock, 'nowMs' | 'steadyMs' | 'after' | 'randomBytes'>
   readonly log: Log
-  /** The process must end. */
+  /** Called with an error that must terminate the process. */
   readonly onFatal: (error: unknown) => void
 }
 
-/** A key is changed at a random point between these parts of its time, so that not all do at once. */
+/**
+ * A key is rotated at a random point between these fractions of its maximum age, so that nodes do
+ * not all rotate together.
+ */
 const earliestPart = 0.5
 const latestPart = 0.8
-/** The age is checked so often: a timer cannot wait for months, and clocks are set. */
+/**
+ * The key's age is checked at least this often, because a timer cannot wait for months and the
+ * clock may be changed.
+ */
 const checkMsMax = 3_600_000
 const retryMsMin = 5_000
 const retryMsMax = 3_600_000
-/** By then all managers have the table with the new key. */
+/**
+ * The delay before reconnecting, which lets all managers receive the member table with the new key.
+ */
 const redialMs = 2_000
 
 export class KeyRotation {
   readonly #options: KeyRotationOptions
   #madeAtMs: number
-  /** Of the time that a key may be used, the part after which it is changed. */
+  /** The fraction of the maximum age at which the current key is rotated. */
   #part: number
   #keyMsMax: number | undefined
   #failures = 0
-  /** By the steady clock: no two tries are nearer than this, whatever the other clock does. */
+  /**
+   * The earliest time of the next attempt. It is monotonic, so changing the wall clock cannot cause
+   * rapid retries.
+   */
   #retryAtMs = -Infinity
-  /** Others are shown the next key, for they do not take the one in use. */
+  /** Whether the next key is presented to peers because they have rejected the current key. */
   #showsNext = false
   #isRotating = false
   #isClosed = false
@@ -94,18 +110,21 @@ export class KeyRotation {
     this.#part = drawPart(clock)
   }
 
-  /** A session is open: keys are to be changed before they are so old. */
+  /** Sets the maximum key age. It is called when a session opens. */
   setMaxAge(keyMsMax: number | undefined): void {
     this.#keyMsMax = keyMsMax
     if (keyMsMax !== undefined) this.#check()
   }
 
-  /** The member table is another, or the manager's keys have been opened. */
+  /**
+   * Continues a pending rotation after the member table has changed or the manager has been
+   * unlocked.
+   */
   followTable(): Promise<void> {
     return this.hasNext() ? this.#inTurn(() => this.#followTable()) : Promise.resolve()
   }
 
-  /** What to show to others. */
+  /** Returns the key and certificate to present to peers. */
   inUse(role: 'worker' | 'manager'): NextKey {
     const { nodeKeys } = this.#options
     const managerKeys = role === 'manager' ? this.#managerKeys : undefined
@@ -117,7 +136,10 @@ export class KeyRotation {
       : { keys: nodeKeys.keysFor(worker), certificate: worker }
   }
 
-  /** Others do not take us for a member; true if there is another key, which is shown from now on. */
+  /**
+   * Handles a rejection by a peer. Returns true if there is a next key, which is presented from now
+   * on.
+   */
   refused(): boolean {
     this.#showsNext = !this.#showsNext && this.hasNext()
     if (this.#showsNext) this.#options.log('info', 'key.next-shown', {})
@@ -133,14 +155,14 @@ export class KeyRotation {
     this.#cancelCheck?.()
   }
 
-  /** The manager's keys, if they are open and there is a certificate that makes it one. */
+  /** The manager's keys, if they are unlocked and the node has a manager certificate. */
   get #managerKeys(): ManagerKeys | undefined {
     const keys = this.#options.managerKeys()
     const isManager = this.#options.certificates().manager !== undefined
     return isManager && keys?.isLocked === false ? keys : undefined
   }
 
-  /** Steps run one after the other. */
+  /** Runs steps one at a time. */
   #inTurn(run: () => Promise<void>): Promise<void> {
     const done = this.#lastStep.then(run)
     this.#lastStep = done.catch(() => undefined)
@@ -149,23 +171,24 @@ export class KeyRotation {
 
   #dueAtMs(): number {
     if (this.#keyMsMax === undefined) return Infinity
-    // What was begun is brought to its end, and what lay open counts no more.
+    // Rotate immediately if a rotation is unfinished or the manager key was once stored
+    // unencrypted.
     if (this.hasNext() || this.#managerKeys?.isExposed === true) return -Infinity
     return this.#madeAtMs + this.#keyMsMax * this.#part
   }
 
-  /** How long until it is due, and not just tried in vain. */
+  /** Returns the time until the next rotation attempt, including any retry delay. */
   #waitMs(): number {
     const { clock } = this.#options
-    // A clock that was put back does not make a key younger than now.
+    // If the clock was set back, do not let the key's creation time lie in the future.
     this.#madeAtMs = Math.min(this.#madeAtMs, clock.nowMs())
     return Math.max(this.#dueAtMs() - clock.nowMs(), this.#retryAtMs - clock.steadyMs())
   }
 
-  /** Changes the keys if that is due, else checks again later. */
+  /** Rotates the keys if rotation is due, and otherwise schedules another check. */
   #check(): void {
     this.#cancelCheck?.()
-    // What is under way checks again when it ends.
+    // A running rotation checks again when it finishes.
     if (this.#isClosed || this.#isRotating) return
     const { clock } = this.#options
     if (this.#waitMs() <= 0) {
@@ -194,7 +217,7 @@ export class KeyRotation {
       })
   }
 
-  /** Steps 1 to 3. */
+  /** Performs steps 1 to 3 of the rotation described at the top of this file. */
   async #changeKeys(): Promise<void> {
     const { nodeKeys, service, clock } = this.#options
     await this.#eraseOld()
@@ -217,7 +240,7 @@ export class KeyRotation {
     this.#failures = 0
   }
 
-  /** Those that the node's certificates are for. */
+  /** Returns the keys that match the node's current certificates. */
   #certifiedKeys(): KeyPairs {
     const { worker, manager } = this.#options.certificates()
     const managerKeys = this.#managerKeys
@@ -229,7 +252,9 @@ export class KeyRotation {
     }
   }
 
-  /** Step 4: takes the certificates of the next keys if the table has those keys. */
+  /**
+   * Performs step 4 by switching to the new certificates once the member table lists the new keys.
+   */
   async #followTable(): Promise<void> {
     const { nodeKeys, member, saveCertificates, redial, clock, log } = this.#options
     const { keys: recorded } = member() ?? {}
@@ -250,7 +275,9 @@ export class KeyRotation {
     })
   }
 
-  /** Step 5, also where a crash came before it. */
+  /**
+   * Performs step 5 by erasing the old keys. It also completes a rotation that a crash interrupted.
+   */
   async #eraseOld(): Promise<void> {
     const { nodeKeys, clock } = this.#options
     const { worker, manager } = this.#certifiedKeys()
@@ -269,7 +296,7 @@ interface KeyPairs {
   readonly manager?: KeyPair | undefined
 }
 
-/** That of the next key, if it is the one that the cluster has recorded. */
+/** Returns the next key's certificate if the cluster has recorded that key. */
 function certificateFor(
   recorded: Uint8Array | undefined,
   next: NextKey | undefined,

@@ -1,7 +1,9 @@
-// Manager keys: in memory and on the disk, where they are sealed if the cluster locks its managers.
-// Turning locking on or off, or rotating the unlock key, brings a new data key, under which all that lies
-// on the disk is sealed anew: whoever has a copy of the keys from before opens nothing. A manager's own
-// key that lay open is to be changed as soon as the keys are sealed (key-rotation.ts).
+// Holds a manager's keys in memory and on disk. With autolock, the key file is encrypted with the
+// unlock key.
+//
+// Enabling or disabling autolock, or rotating the unlock key, creates a new data key and
+// re-encrypts the stored data, so that earlier copies of the keys become useless. A manager key
+// that was stored unencrypted is rotated as soon as autolock is enabled (key-rotation.ts).
 
 import { CodedError } from '../../core/base/error.ts'
 import { isEqual, type KeyPair } from '../../net/secure/crypto.ts'
@@ -20,7 +22,7 @@ import {
 import type { RaftStorage } from '../storage/raft-storage.ts'
 import { keysFor } from './node-keys.ts'
 
-/** What the data keys seal. */
+/** The storage that the data keys encrypt. */
 export interface SealedStorage extends Pick<RaftStorage, 'changeKey'> {
   readonly stats: () => Pick<ReturnType<RaftStorage['stats']>, 'keyIds'>
 }
@@ -28,9 +30,9 @@ export interface SealedStorage extends Pick<RaftStorage, 'changeKey'> {
 export class ManagerKeys {
   readonly #place: KeyPlace
   #keys: StoredManagerKeys | undefined
-  /** What the file is sealed under now. */
+  /** The unlock key with which the file is currently encrypted. */
   #unlockKey: Uint8Array | undefined
-  /** Changes run one after the other. */
+  /** The last queued change. Changes run one at a time. */
   #last: Promise<unknown> = Promise.resolve()
 
   private constructor(place: KeyPlace, keys: StoredManagerKeys | undefined) {
@@ -38,7 +40,7 @@ export class ManagerKeys {
     this.#keys = keys
   }
 
-  /** New keys for the first manager of a cluster, written down. Throws disk-full. */
+  /** Generates and saves keys for the first manager of a cluster. Throws disk-full. */
   static async createFirst(
     place: KeyPlace,
     clusterKey: KeyPair,
@@ -51,13 +53,16 @@ export class ManagerKeys {
     return keys
   }
 
-  /** Keys for a node that is to be a manager, written down; the cluster's come with its log. */
+  /**
+   * Saves keys for a node that is becoming a manager. The cluster's signing key arrives later with
+   * the Raft log.
+   */
   static async make(place: KeyPlace, keys = makeManagerKeys()): Promise<ManagerKeys> {
     await saveManagerKeys(place, { keys, unlockKey: undefined })
     return new ManagerKeys(place, keys)
   }
 
-  /** The keys of the folder, locked if they are sealed. Throws damaged-data. */
+  /** Loads the keys from the state directory. Encrypted keys stay locked. Throws damaged-data. */
   static async load(place: KeyPlace): Promise<ManagerKeys> {
     const found = await loadManagerKeys(place)
     if (found.type === 'absent') {
@@ -69,7 +74,7 @@ export class ManagerKeys {
     return new ManagerKeys(place, found.type === 'open' ? found.keys : undefined)
   }
 
-  /** All of them, for a backup. Throws locked. */
+  /** All keys, for a backup. Throws locked. */
   get keys(): StoredManagerKeys {
     return this.#open()
   }
@@ -78,7 +83,7 @@ export class ManagerKeys {
     return this.#keys === undefined
   }
 
-  /** On the disk it opens with the unlock key only. */
+  /** Whether the key file is encrypted with the unlock key. */
   get isSealed(): boolean {
     return this.isLocked || this.#unlockKey !== undefined
   }
@@ -87,12 +92,12 @@ export class ManagerKeys {
     return this.#open().dataKeys
   }
 
-  /** What is, or soon will be, the manager's key. */
+  /** The new manager key while a rotation is in progress. */
   get next(): NextKey | undefined {
     return this.#open().next
   }
 
-  /** The manager's key that this certificate is for. */
+  /** Returns the manager key pair that matches the certificate. */
   keysFor(certificate: Uint8Array): KeyPair {
     return keysFor(this.#open().managerKey, { next: this.next, certificate })
   }
@@ -101,7 +106,10 @@ export class ManagerKeys {
     return this.#open().managerKey
   }
 
-  /** The keys are sealed, and the manager's key has been on a disk in clear: another one is due. */
+  /**
+   * Whether autolock is enabled but the manager key was once stored unencrypted, so that it must be
+   * rotated.
+   */
   get isExposed(): boolean {
     const { managerKey, hiddenKey } = this.#open()
     const isHidden = hiddenKey !== undefined && isEqual(hiddenKey, managerKey.publicKey)
@@ -109,8 +117,9 @@ export class ManagerKeys {
   }
 
   /**
-   * Writes down the next key of this manager. One that is there already may have lain open, and may be the
-   * one that the cluster has recorded by now: it is not given up, but followed by another. Throws disk-full.
+   * Saves the manager's next key. An existing next key is kept even if it was stored unencrypted,
+   * because the cluster may already have recorded it. A second rotation then replaces it. Throws
+   * disk-full.
    */
   saveNext(next: NextKey): Promise<void> {
     return this.#put((keys) => {
@@ -120,7 +129,7 @@ export class ManagerKeys {
     })
   }
 
-  /** The next key is the one in use from here on; the one before it is gone. */
+  /** Makes the next key the current key and erases the old key. */
   useNext(): Promise<void> {
     return this.#put(({ next, ...keys }) =>
       next === undefined ? keys : { ...keys, managerKey: next.keys },
@@ -137,7 +146,7 @@ export class ManagerKeys {
     return done
   }
 
-  /** On the disk first, then in use. Throws disk-full. */
+  /** Writes the keys to disk before using them. Throws disk-full. */
   async #save(keys: StoredManagerKeys, unlockKey: Uint8Array | undefined): Promise<void> {
     await saveManagerKeys(this.#place, { keys, unlockKey })
     const { hiddenKey: _open, ...rest } = keys
@@ -145,14 +154,14 @@ export class ManagerKeys {
     this.#unlockKey = unlockKey
   }
 
-  /** Removes them: this node is no manager any more. */
+  /** Removes the key file when this node stops being a manager. */
   async remove(): Promise<void> {
-    // Not before what is being written has been.
+    // Wait for pending writes first.
     await this.#last
     await removeManagerKeys(this.#place)
   }
 
-  /** Opens the keys. Throws bad-request in Swarm's words for a wrong key. */
+  /** Decrypts the keys. Throws bad-request with Swarm's message if the unlock key is wrong. */
   async unlock(key: Uint8Array): Promise<void> {
     const found = await loadManagerKeys(this.#place, key)
     if (found.type !== 'open') {
@@ -162,7 +171,10 @@ export class ManagerKeys {
     this.#unlockKey = found.isSealed ? key : undefined
   }
 
-  /** Seals the keys as the cluster wants it; resolves with whether that was a change. Throws disk-full. */
+  /**
+   * Rewrites the key file to match the cluster's autolock setting, and reports whether anything
+   * changed. Throws disk-full.
+   */
   followLock(wanted: () => Uint8Array | undefined): Promise<boolean> {
     return this.#inTurn(async () => {
       const unlockKey = wanted()
@@ -171,7 +183,7 @@ export class ManagerKeys {
           ? this.#unlockKey === undefined
           : this.#unlockKey !== undefined && isEqual(unlockKey, this.#unlockKey)
       if (isSame) return false
-      // Also what was sealed lies open to who has the old unlock key.
+      // Even an encrypted key counts as exposed now, because the old unlock key can decrypt it.
       const { hiddenKey: _open, ...keys } = addDataKey(this.#open())
       await this.#save(keys, unlockKey)
       return true
@@ -179,8 +191,8 @@ export class ManagerKeys {
   }
 
   /**
-   * Seals log and snapshots with the newest data key, and forgets those that nothing needs any more. Goes on
-   * where a crash came between. Throws disk-full.
+   * Re-encrypts the log and snapshots with the newest data key, and drops data keys that are no
+   * longer needed. It resumes work that a crash interrupted. Throws disk-full.
    */
   sealData(storage: SealedStorage): Promise<void> {
     return this.#inTurn(async () => {

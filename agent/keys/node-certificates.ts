@@ -1,6 +1,6 @@
-// Node certificates: the cluster's signature on the keys of this node, which it shows to others. They are
-// renewed when the cluster has another key, or when the node has one itself. A manager signs its own, as
-// of its log; a worker is given them with its session.
+// Manages the certificates that this node presents to peers. They are renewed when the cluster's
+// key or the node's key changes. A manager signs its own certificates, and a worker receives its
+// certificate when it opens a session.
 
 import type { Log } from '../../core/base/log-record.ts'
 import type { ManagerMachine } from '../../core/machine/manager.ts'
@@ -18,15 +18,15 @@ export interface NodeCertificatesOptions {
   readonly identity: NodeIdentity
   readonly trust: Pick<Trust, 'clusterKeys' | 'chain' | 'table'>
   readonly nodeKeys: NodeKeys
-  /** Of this node while it is a manager. */
+  /** Returns the manager state machine while this node is a manager. */
   readonly machine: () => ManagerMachine | undefined
-  /** A session that is opened anew brings a new certificate. */
+  /** Reopens the session, which delivers a new certificate. */
   readonly renewSession: () => void
   readonly clock: Pick<Clock, 'nowMs' | 'after'>
   readonly log: Log
 }
 
-/** Until a manager is asked again for a certificate of the cluster's new key. */
+/** The delay before requesting a certificate signed with the new cluster key again. */
 const retryMs = 1_000
 
 export class NodeCertificates {
@@ -43,7 +43,7 @@ export class NodeCertificates {
     return this.#identity
   }
 
-  /** Another identity counts once it is on the disk. Throws disk-full. */
+  /** Saves a new identity to disk and then starts using it. Throws disk-full. */
   async setIdentity(identity: NodeIdentity): Promise<void> {
     await saveIdentity(this.#options.stateDirectory, identity)
     this.#identity = identity
@@ -55,7 +55,7 @@ export class NodeCertificates {
     return manager === undefined ? { worker } : { worker, manager: manager.certificate }
   }
 
-  /** Other keys are in use from here on: the certificates say which. */
+  /** Replaces the certificates, which switches the node to the keys that they certify. */
   async replace({ worker, manager }: Partial<KeyCertificates>): Promise<void> {
     const { manager: before, ...rest } = this.#identity
     const next = {
@@ -65,18 +65,19 @@ export class NodeCertificates {
         ? {}
         : { manager: { ...before, certificate: manager ?? before.certificate } }),
     }
-    // A manager signs for itself, as of the table that has its key: who is behind that lets it in.
+    // A manager signs again with the index of the table that lists its new key, so that peers with
+    // an older table accept it.
     await this.setIdentity({ ...next, ...this.#signOwn(next.clusterKey, next) })
   }
 
-  /** The cluster's key that the worker's certificate is signed with. */
+  /** Returns the cluster key that signed the worker certificate. */
   signer(): Uint8Array {
     const { certificate, clusterKey } = this.#identity
     const keys = this.#options.trust.clusterKeys()
     return keys.find((key) => isSignedBy(certificate, [key])) ?? clusterKey
   }
 
-  /** The cluster's key may be another: it is written down, and new certificates are asked for. */
+  /** If the cluster's key has changed, saves the new key and obtains new certificates. */
   async followClusterKey(): Promise<void> {
     const { trust, renewSession, log } = this.#options
     const [clusterKey, ...formerKeys] = trust.clusterKeys()
@@ -94,7 +95,10 @@ export class NodeCertificates {
     renewSession()
   }
 
-  /** What a session has brought; a manager that does not know the new key yet brings nothing. */
+  /**
+   * Accepts the certificate that a session delivered. Retries later if the manager did not know the
+   * new cluster key yet.
+   */
   async takeCertificate(certificate: Uint8Array | undefined): Promise<void> {
     const { machine, nodeKeys, renewSession, clock } = this.#options
     const { clusterKey } = this.#identity
@@ -114,7 +118,7 @@ export class NodeCertificates {
     this.#cancelRetry?.()
   }
 
-  /** False for who is no manager, or has not read of that key in its log. */
+  /** Reports whether this node is a manager whose log already contains that cluster key. */
   #canSign(clusterKey: Uint8Array, { manager }: NodeIdentity): boolean {
     const cluster = this.#options.machine()?.view.cluster()
     return (
@@ -122,7 +126,7 @@ export class NodeCertificates {
     )
   }
 
-  /** New certificates for both keys; undefined for who cannot sign. */
+  /** Signs new worker and manager certificates. Returns undefined if this node cannot sign. */
   #signOwn(
     clusterKey: Uint8Array,
     identity: NodeIdentity,

@@ -1,6 +1,6 @@
-// Node keys: those of the worker, in memory and on the disk. While a key is being changed there are
-// two; which of them is in use is said by the certificate that node.state holds, so that the change
-// from one to the other is the writing of that one file.
+// Holds the worker's keys in memory and on disk. During a rotation there are two keys. The
+// certificate in node.state determines which key is in use, so writing that one file switches keys
+// atomically.
 
 import { CodedError } from '../../core/base/error.ts'
 import { keyInCertificate } from '../../net/secure/certificate.ts'
@@ -23,7 +23,10 @@ export class NodeKeys {
     this.#stored = stored
   }
 
-  /** New keys, written down; with those keys that the node has asked to join with. */
+  /**
+   * Generates and saves new keys. Pass `keys` to keep the key pair with which the node requested to
+   * join.
+   */
   static async make(
     place: KeyPlace,
     { nowMs, keys }: { readonly nowMs: number; readonly keys?: KeyPair },
@@ -33,7 +36,7 @@ export class NodeKeys {
     return new NodeKeys(place, stored)
   }
 
-  /** The keys of the folder. Throws damaged-data. */
+  /** Loads the keys from the state directory. Throws damaged-data. */
   static async load(place: KeyPlace): Promise<NodeKeys> {
     const stored = await loadNodeKeys(place)
     if (stored !== undefined) return new NodeKeys(place, stored)
@@ -43,7 +46,7 @@ export class NodeKeys {
     )
   }
 
-  /** All of them, for a backup. */
+  /** All keys, for a backup. */
   get keys(): StoredNodeKeys {
     return this.#stored
   }
@@ -56,29 +59,29 @@ export class NodeKeys {
     return this.#stored.madeAtMs
   }
 
-  /** The worker's key, but for one that is being changed. */
+  /** The worker's current key. During a rotation, use `keysFor` instead. */
   get inUse(): KeyPair {
     return this.#stored.keys
   }
 
-  /** What is, or soon will be, the worker's key. */
+  /** The new worker key while a rotation is in progress. */
   get next(): NextKey | undefined {
     return this.#stored.next
   }
 
-  /** The worker's key that this certificate is for. */
+  /** Returns the worker key pair that matches the certificate. */
   keysFor(certificate: Uint8Array): KeyPair {
     return keysFor(this.#stored.keys, { next: this.next, certificate })
   }
 
-  /** Writes down the next key of this worker. Throws disk-full. */
+  /** Saves the worker's next key. Throws disk-full. */
   async saveNext(next: NextKey): Promise<void> {
     const stored = { ...this.#stored, next }
     await saveNodeKeys(this.#place, stored)
     this.#stored = stored
   }
 
-  /** The next key is the one in use from here on; the one before it is gone. Throws disk-full. */
+  /** Makes the next key the current key and erases the old key. Throws disk-full. */
   async useNext(madeAtMs: number): Promise<void> {
     const { next, ...rest } = this.#stored
     if (next === undefined) return
@@ -88,7 +91,9 @@ export class NodeKeys {
   }
 }
 
-/** The next key if the certificate is for that one. */
+/**
+ * Returns the next key pair if the certificate is for that key, and the current key pair otherwise.
+ */
 export function keysFor(
   keys: KeyPair,
   of: { readonly next: NextKey | undefined; readonly certificate: Uint8Array },

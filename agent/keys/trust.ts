@@ -1,5 +1,6 @@
-// Trust: whom this node takes for a member, and for what. It holds the newest table of members that
-// it has seen, from its own log or from a manager, and calls its listeners when that changes.
+// Decides which peers this node accepts as members, and in which role. It holds the newest member
+// table that the node has seen, either from its own Raft log or from a manager, and notifies
+// listeners of changes.
 
 import { hasCode } from '../../core/base/error.ts'
 import type { NodeId } from '../../core/base/id.ts'
@@ -24,31 +25,34 @@ import {
 
 export interface Trust extends TrustPolicy {
   readonly table: () => MemberTable | undefined
-  /** The same with the cluster's signature, for others and for the disk. */
+  /** Returns the member table with the cluster's signature, for sending or storing. */
   readonly signedTable: () => Uint8Array | undefined
   readonly member: (nodeId: NodeId) => MemberRow | undefined
   readonly managers: () => readonly MemberRow[]
-  /** How the cluster came to its newest key, as the last table has it. */
+  /** Returns the chain of signatures from earlier cluster keys to the newest key. */
   readonly chain: () => readonly Succession[]
-  /** What a manager's own log says of the cluster's keys. */
+  /** Adopts the cluster keys from this manager's own Raft log. */
   readonly adopt: (cluster: Pick<Cluster, 'key' | 'formerKeys'>) => void
   /**
-   * Takes a signed table if it is newer; `isOwn` for the one of this node's disk, which an old key
-   * may have signed. Throws permission-denied if another cluster has signed it.
-   * True if it was.
+   * Accepts a signed table if it is newer, and reports whether it was accepted. Set `isOwn` for the
+   * table from this node's disk, which an earlier cluster key may have signed. Throws
+   * permission-denied if another cluster signed the table.
    */
   readonly take: (signed: Uint8Array, options?: { readonly isOwn?: boolean }) => boolean
-  /** Takes the table that this manager has just made of its log and signed, if it is newer. */
+  /** Accepts a table that this manager has just built and signed, if it is newer. */
   readonly takeMade: (table: MemberTable, signed: Uint8Array) => void
-  /** Makes the newer table of the one it has; false if that cannot be, and the whole is needed. */
+  /**
+   * Applies an incremental change to the table. Returns false if that fails and the complete table
+   * is needed.
+   */
   readonly takeChange: (change: TableChange) => boolean
-  /** Calls the listener after each change; returns how to stop. */
+  /** Calls the listener after each change. Returns a function that unsubscribes. */
   readonly watch: (listener: () => void) => () => void
 }
 
 /**
- * Trust in the cluster of these public keys, the newest first; nobody is known yet. Keys that come
- * later are followed if the one before has signed them.
+ * Creates a Trust without a member table for the given cluster keys, newest first. A later cluster
+ * key is accepted if its predecessor has signed it.
  */
 export function createTrust(
   clusterKeys: readonly Uint8Array[],
@@ -74,8 +78,8 @@ export function createTrust(
       keys = [cluster.key.publicKey, ...former.toReversed()]
       chain = successionsOf(cluster)
     },
-    // Who knows nobody yet has the cluster's key from a token or a manager, and a certificate says
-    // the rest.
+    // Without a member table, the node relies on the peer's certificate and on the cluster key from
+    // its token or manager.
     roleOf: (certificate) =>
       current === undefined
         ? 'newcomer'
@@ -99,7 +103,7 @@ export function createTrust(
       if (current === undefined || isNewerTable(table, current.table)) accept(table, signed)
     },
     takeChange: (change) => {
-      // A change leads from one table to the next of the same epoch; into another one leads the whole.
+      // Incremental changes apply only within an epoch. A new epoch requires the complete table.
       if (current === undefined || change.epoch !== current.table.epoch) return false
       if (change.index <= current.table.index) return true
       if (change.from > current.table.index) return false

@@ -1,7 +1,9 @@
-// Backup and restore: a manager as one sealed file, and a manager out of it on an empty machine.
+// Saves a manager's state to one encrypted file, and restores it on a machine that is not in a
+// cluster.
 //
-// What comes back is the very manager that was saved, with its keys, in a new epoch: as after
-// `agent recover`, it goes on alone, workers follow it, and the other managers of then do not.
+// The restored node has the identity and keys of the saved manager, and starts a new epoch. As
+// after `agent recover`, it is the only manager. Workers reconnect to it, but the former managers
+// do not.
 
 import { existsSync, readdirSync } from 'node:fs'
 import { CodedError } from '../../core/base/error.ts'
@@ -32,7 +34,7 @@ import {
 } from '../storage/keystore.ts'
 import { levelOfObjects } from '../storage/state-level.ts'
 
-/** What stands in front of the objects. */
+/** The header that precedes the cluster objects in a backup. */
 interface BackupHead {
   /** The state level of the objects. */
   readonly format: number
@@ -48,7 +50,7 @@ export interface BackupParts extends Omit<BackupHead, 'format' | 'agentVersion'>
   readonly objects: readonly ClusterObject[]
 }
 
-/** The file's bytes. */
+/** Encodes and encrypts a backup file. */
 export function makeBackup({ objects, ...parts }: BackupParts, key: Uint8Array): Uint8Array {
   const format = levelOfObjects(objects)
   const head: BackupHead = { format, agentVersion: version, ...parts }
@@ -56,10 +58,10 @@ export function makeBackup({ objects, ...parts }: BackupParts, key: Uint8Array):
 }
 
 export interface RestoreRequest {
-  /** The file, and what opens it. */
+  /** The contents of the backup file, which `key` decrypts. */
   readonly bytes: Uint8Array
   readonly key: Uint8Array
-  /** This machine's. */
+  /** The addresses of this machine. */
   readonly addresses: {
     readonly listenOn: string
     readonly managerAddress: string
@@ -71,14 +73,17 @@ export interface RestoreRequest {
 export interface Restored {
   readonly nodeId: NodeId
   readonly madeAtMs: number
-  /** What opens the manager, where managers lock. */
+  /** The key that unlocks the restored manager, if autolock is enabled. */
   readonly unlockKey?: Uint8Array
 }
 
 /**
- * Makes the state folder of the manager that was saved; it is started like any other then. Throws
- * bad-request for another key, damaged-data, not-supported for a newer format, conflict where a log is.
- * Leaves nothing behind when it throws; what it leaves when it is killed, the next agent erases.
+ * Recreates the saved manager's state directory, from which the node can then start normally.
+ * Throws bad-request for a wrong key, damaged-data, not-supported for a newer format, or conflict
+ * if a Raft log exists.
+ *
+ * If this function throws, it leaves no files behind. If the process is killed, the next agent
+ * erases the partial state.
  */
 export async function restoreBackup(
   directory: string,
@@ -88,7 +93,7 @@ export async function restoreBackup(
   const [first, ...objects] = decodeBackup(key, bytes)
   const head = checkHead(first)
   const log = `${directory}/raft`
-  // Before its keys are written over.
+  // Check for an existing Raft log before its keys are overwritten.
   if (existsSync(log) && readdirSync(log).length > 0) {
     throw new CodedError(
       'conflict',
@@ -127,7 +132,7 @@ async function writeManager(
   await saveManagerKeys(place, { keys, unlockKey })
   const storage = await openIdleLog(directory, dataKeys, clock)
   try {
-    // As a joining manager that was sent a snapshot, and then goes on alone.
+    // Build the log as if this manager had joined, received a snapshot and then been recovered.
     const { hardState } = joinState(snapshot.epoch)
     const { term, index } = snapshot
     const base = { hardState: { ...hardState, term, commit: index }, entries: [] }
@@ -139,7 +144,7 @@ async function writeManager(
     await storage.begin(recovered)
     const { listenOn: listenAddress, ...own } = addresses
     const { epoch } = recovered.hardState
-    // That of the machine before this one.
+    // Drop the data path address, which belonged to the original machine.
     const { dataPathAddress: _before, ...kept } = identity
     await saveIdentity(directory, { ...kept, ...own, listenAddress, epoch })
   } finally {
@@ -149,13 +154,19 @@ async function writeManager(
   return { nodeId: identity.nodeId, madeAtMs: head.madeAtMs, ...lock }
 }
 
-/** Where managers lock, nothing is written open first: what was once on a disk may be found there again. */
+/**
+ * Returns the saved cluster's unlock key. With autolock, keys must be encrypted from the first
+ * write, because overwritten data can be recovered from a disk.
+ */
 function unlockKeyIn(objects: readonly unknown[]): Uint8Array | undefined {
   const all = objects as readonly ClusterObject[]
   return all.find((object) => object.kind === 'cluster')?.unlockKey
 }
 
-/** The seal says that an agent wrote it; which one, the format does. */
+/**
+ * Checks only the format version. Successful decryption already proves that an agent wrote the
+ * header.
+ */
 function checkHead(value: unknown): BackupHead {
   const head = value as BackupHead
   if (head.format >= 1 && head.format <= stateLevel) return head

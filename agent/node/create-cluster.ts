@@ -1,4 +1,4 @@
-// Create a cluster (init): a machine that belongs to no cluster becomes the first manager of a new one.
+// Implements init, which makes this machine the first manager of a new cluster.
 
 import { defined } from '../../core/base/defined.ts'
 import { hasCode } from '../../core/base/error.ts'
@@ -35,8 +35,8 @@ export interface CreateClusterRequest extends InitRequest {
 }
 
 /**
- * Makes a new cluster whose first manager is this node. Leaves nothing behind when it throws; what it leaves when
- * it is killed, the next agent erases.
+ * Creates a cluster with this node as its first manager. If this function throws, it leaves no
+ * files behind. If the process is killed, the next agent erases the partial state.
  */
 export async function createCluster(
   options: NodeOptions,
@@ -115,7 +115,9 @@ export async function createCluster(
   }
 }
 
-/** On a slow machine the first election alone takes longer than a request waits for a leader. */
+/**
+ * Waits for the first election, which on a slow machine can take longer than a request's timeout.
+ */
 async function awaitLeader(node: ClusterNode, clock: NodeOptions['clock']): Promise<void> {
   const deadlineMs = clock.steadyMs() + leaderMsMax
   for (;;) {
@@ -125,7 +127,7 @@ async function awaitLeader(node: ClusterNode, clock: NodeOptions['clock']): Prom
     } catch (error) {
       if (!hasCode(error, 'no-leader', 'timeout') || clock.steadyMs() > deadlineMs) throw error
     }
-    // It may say at once that there is none: who asks again at once leaves no time for an election.
+    // The read may fail immediately, so sleep to give the election time to run.
     await clock.sleep(lookMs)
   }
 }

@@ -1,5 +1,6 @@
-// Join: a node that belongs to no cluster becomes a member of one, by its token alone. Until a
-// manager has said yes nothing is kept; after that it is a member, whatever happens to the answer.
+// Joins this machine to a cluster with a join token. Nothing is kept unless a manager accepts the
+// request. Once it is accepted, the cluster counts the node as a member even if the response is
+// lost.
 
 import { defined } from '../../core/base/defined.ts'
 import { CodedError, hasCode } from '../../core/base/error.ts'
@@ -33,39 +34,45 @@ import { addressesOf } from './resume-node.ts'
 
 export interface JoinRequest {
   readonly token: string
-  /** host[:port] of managers; those of the token when there are none. */
+  /**
+   * The managers' addresses as host[:port]. If the list is empty, the addresses in the token are
+   * used.
+   */
   readonly remoteAddresses: readonly string[]
   readonly listenOn: string
   readonly managerAddress: string
-  /** Without port; empty: as the managers see it. */
+  /**
+   * The node's address without a port. If it is empty, the local address of the connection to the
+   * manager is used.
+   */
   readonly address: string
   readonly dataPathAddress?: string
   readonly availability: 'active' | 'pause' | 'drain'
 }
 
 /**
- * Who asks. One whose answer was lost asks again as the same, and so becomes no second node; and what
- * managers only now find time for, of an earlier try, says nothing else than the last one.
+ * The identity of a joining node. Retries reuse it, so that a lost response does not create a
+ * second node, and a delayed earlier request does not conflict with the latest request.
  */
 export interface JoiningNode {
   readonly nodeId: NodeId
   readonly keys: KeyPair
-  /** For the case that its token makes it a manager. */
+  /** The keys to use if the token makes the node a manager. */
   readonly managerKeys: StoredManagerKeys
 }
 
 const joinMsMax = 4_500
 const retryMs = 250
 
-/** Draws who asks. */
+/** Generates the ID and keys of a joining node. */
 export function makeJoiningNode(clock: Clock): JoiningNode {
   const nodeId = makeId<NodeId>(seededRandom(clock.randomBytes(16)))
   return { nodeId, keys: makeExchangeKeys(), managerKeys: makeManagerKeys() }
 }
 
 /**
- * Makes this node a member. Leaves nothing behind when it throws: bad-request for a token that
- * cannot be, in Swarm's words what the managers say, unavailable or timeout if none answers.
+ * Joins the cluster, and leaves no files behind on failure. Throws bad-request for a malformed
+ * token, the manager's error in Swarm's wording, or unavailable or timeout if no manager responds.
  */
 export async function joinCluster(
   options: NodeOptions,
@@ -85,7 +92,7 @@ export async function joinCluster(
     const call = { addresses, keys: joining.keys, token, kind: 'join' }
     const reply = await requestToJoin(peers, { call, request, joining, clock })
     const grant = readGrant(reply.value)
-    // Its port is the node's own from here on.
+    // Release the port, because the new node is about to listen on it.
     await peers.close()
     const isManager = grant.role === 'manager'
     const identity = identityOf(joining.nodeId, { request, reply, grant, options })
@@ -94,7 +101,8 @@ export async function joinCluster(
     else await beginLog(initialState, { directory, dataKeys: managerKeys.dataKeys, clock })
     await saveMembers(directory, grant.table)
     await saveIdentity(directory, identity)
-    // Before it opens: from then on it may vote, and must not be erased.
+    // Mark the state as complete first. Once the node is open it may vote, so its state must not be
+    // erased at the next start.
     await markFinished(directory)
     const keys = isManager ? { nodeKeys, managerKeys } : { nodeKeys }
     node = new ClusterNode(options, { identity, ...keys })
@@ -110,7 +118,7 @@ export async function joinCluster(
   }
 }
 
-/** The connections of a machine that is no member yet. */
+/** Creates the temporary peer connections of a machine that is not a member yet. */
 function createJoiningPeers({ clock, log, onFatal }: NodeOptions): Peers {
   return createPeers({
     identity: () => {
@@ -139,8 +147,9 @@ async function requestToJoin(
 ): Promise<CallReply> {
   const { request, joining } = of
   const { address, availability } = request
-  // The managers try whether they reach a manager to be, so it listens before it asks. What keeps
-  // it from that concerns no worker, and only the answer tells which of the two it becomes.
+  // Listen before sending the request, because managers test whether they can reach a new manager.
+  // A failure to listen does not matter for a worker, but only the response reveals the node's
+  // role.
   const listenError = await listenBefore(peers, request.listenOn)
   const body: JoinRequestMessage = {
     nodeId: joining.nodeId,
@@ -187,7 +196,7 @@ function identityOf(
   }
 }
 
-/** Listens already; returns why it cannot. */
+/** Starts listening, and returns the error if the address is unavailable. */
 async function listenBefore(peers: Peers, address: string): Promise<CodedError | undefined> {
   try {
     await peers.listen(parseHostPort(address))
@@ -198,7 +207,10 @@ async function listenBefore(peers: Peers, address: string): Promise<CodedError |
   }
 }
 
-/** Asks again, as the same node, while the answer was lost on its way and there is time. */
+/**
+ * Sends the join request, and retries with the same identity after a lost response until the
+ * deadline.
+ */
 async function askUntilAnswered(
   peers: Peers,
   call: Omit<CallOptions, 'timeoutMs'>,

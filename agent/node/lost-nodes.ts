@@ -1,6 +1,6 @@
-// Lost nodes: a node that is down may look for its managers where they no longer are, for the leader has
-// moved, or was restored on another machine. The leader calls it where it was last; the rest is its own
-// doing.
+// Lets the leader contact nodes that are down. Such a node may be dialing outdated manager
+// addresses, because the leader has moved or was restored on another machine. The leader dials the
+// node's last known address, and the node then opens a session itself.
 
 import type { NodeId } from '../../core/base/id.ts'
 import { hostsOf } from '../../core/dispatch/node-hosts.ts'
@@ -17,7 +17,7 @@ const callMs = 10_000
 
 export function createLostNodeCaller(options: {
   readonly ownId: NodeId
-  /** Of this node while it is a manager. */
+  /** Returns the manager state machine while this node is a manager. */
   readonly machine: () => Pick<ManagerMachine, 'isReady' | 'view'> | undefined
   readonly streams: Pick<NodeStreams, 'call'>
   readonly clock: Pick<Clock, 'after'>

@@ -1,6 +1,6 @@
-// Manager recovery: how the manager that the disk holds goes on: after a restart, when it is unlocked,
-// and alone in a new epoch when the majority of managers is lost. One whose log or keys cannot be read
-// does not vote.
+// Starts the manager from its state on disk: after a restart, after an unlock, or as the only
+// manager of a new epoch after quorum is lost. A manager whose log or keys are unreadable does not
+// vote.
 
 import { CodedError, reasonOf } from '../../core/base/error.ts'
 import { makeId } from '../../core/base/id.ts'
@@ -29,7 +29,7 @@ export interface ManagerRecoveryOptions {
   readonly certificates: Pick<NodeCertificates, 'identity' | 'setIdentity'>
   readonly rotation: Pick<KeyRotation, 'followTable'>
   readonly openManager: (start?: ManagerStart) => Promise<Manager>
-  /** The manager is open: tasks may start whose secrets lay behind its lock. */
+  /** Called after an unlock, so that tasks whose secrets were locked can start. */
   readonly onUnlocked: () => void
   readonly damages: Damages
   readonly clock: Pick<Clock, 'randomBytes'>
@@ -39,7 +39,7 @@ export interface ManagerRecoveryOptions {
 export interface RecoverRequest {
   readonly isDryRun: boolean
   readonly isForced: boolean
-  /** host:port; absent: as before. */
+  /** The new address as host:port. By default, the address does not change. */
   readonly managerAddress?: string
 }
 
@@ -50,7 +50,7 @@ export class ManagerRecovery {
     this.#options = options
   }
 
-  /** When the node starts. A manager that is locked waits for its key. */
+  /** Starts the manager when the node starts. A locked manager waits for its unlock key. */
   async start(initialState: Restored | undefined): Promise<void> {
     const { stateDirectory, lifecycle, membership, certificates, openManager, log } = this.#options
     const { nodeId, manager } = certificates.identity
@@ -67,14 +67,18 @@ export class ManagerRecovery {
     }
   }
 
-  /** Opens the keys and starts the manager. Throws bad-request in Swarm's words. */
+  /**
+   * Decrypts the keys and starts the manager. Throws bad-request with Swarm's message if the key is
+   * wrong.
+   */
   async unlock(key: Uint8Array): Promise<void> {
     const { lifecycle, membership, rotation, openManager, onUnlocked } = this.#options
     const { keys } = lifecycle
     if (keys?.isLocked !== true) throw new CodedError('conflict', 'swarm is not locked')
     await keys.unlock(key)
     await rotation.followTable()
-    // What others said of this node while it was locked says nothing of its log.
+    // Clear rejections received while the manager was locked, because they say nothing about the
+    // state of its log.
     membership.managerTrouble = undefined
     await openManager().catch((error: unknown) => this.#doWithoutVote(error))
     onUnlocked()
@@ -84,8 +88,8 @@ export class ManagerRecovery {
   }
 
   /**
-   * Goes on alone after the majority of managers was lost, in a new epoch, with all that this one
-   * holds. Throws failed-precondition while a leader is heard, unless forced.
+   * Makes this node the only manager of a new epoch after quorum is lost, keeping its whole log.
+   * Unless forced, throws failed-precondition if there is a leader.
    */
   async recover(machine: ManagerMachine, request: RecoverRequest): Promise<RecoveryPlan> {
     const plan = planRecovery(machine, request)
@@ -105,7 +109,10 @@ export class ManagerRecovery {
     return plan
   }
 
-  /** The log, or what stands beside it, cannot be read: this manager must not vote. */
+  /**
+   * Reports an unreadable Raft log or related file, and leaves the manager closed so that it cannot
+   * vote.
+   */
   #doWithoutVote(error: unknown): void {
     if (!isUnreadable(error)) throw error
     const { stateDirectory, membership, damages } = this.#options

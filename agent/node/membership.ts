@@ -1,13 +1,13 @@
-// Membership: what this node is in its cluster, and what follows when that changes. Three things say so:
-// the member table, the manager that a session is opened with, and raft, for a manager.
+// Tracks this node's role in the cluster and carries out role changes. It reacts to the member
+// table, to the manager that holds the node's session and, on a manager, to Raft.
 //
-//   worker --manager in the table--> has keys --certificate with a welcome--> manager
-//     ^                                                                         |
-//     '------- worker in the table, or there as another member of raft ---------'
+//   worker --promoted in the table--> has keys --certificate in a session welcome--> manager
+//     ^                                                                                |
+//     '------- demoted in the table, or listed with a different Raft member ID --------'
 //
-//   any --not in the table, or refused by most managers--> expelled --a welcome--> member again
+//   any role --missing from the table, or rejected by most managers--> expelled --session welcome--> member
 //
-// Changes of role run one after the other.
+// Role changes run one at a time.
 
 import { present } from '../../core/base/assert.ts'
 import type { CodedError } from '../../core/base/error.ts'
@@ -37,26 +37,29 @@ export interface MembershipOptions {
   >
   readonly peers: Pick<Peers, 'list' | 'disconnect'>
   readonly openManager: (start: ManagerStart) => Promise<unknown>
-  /** Opens the session with a manager anew. */
+  /** Reopens the session with a manager. */
   readonly renewSession: () => void
-  /** Addresses and connections are to be those of the member table. */
+  /** Updates peer addresses and connections to match the member table. */
   readonly followConnections: () => void
-  /** The manager's keys are gone: what the worker has on the disk need not be hidden any more. */
+  /**
+   * Called after the manager's keys are removed, when the worker's data no longer needs autolock
+   * protection.
+   */
   readonly followLock: () => Promise<void>
   readonly dropTasks: () => void
   readonly isClosing: () => boolean
   readonly log: Log
-  /** The process must end. */
+  /** Called with an error that must terminate the process. */
   readonly onFatal: (error: unknown) => void
 }
 
 export class Membership {
   readonly #options: MembershipOptions
-  /** Why the manager of this node does not work; undefined while it does. */
+  /** The reason why this node's manager is not working, or undefined if it works. */
   managerTrouble: string | undefined
   #expelled: string | undefined
   #isDoubted = false
-  /** Managers that do not know this node at all, since one did. */
+  /** The managers that have rejected this node since its last successful session. */
   readonly #refusers = new Set<NodeId>()
   #isLeaving = false
   #lastChange: Promise<void> = Promise.resolve()
@@ -65,29 +68,32 @@ export class Membership {
     this.#options = options
   }
 
-  /** What keeps this node from being what it should be; undefined if nothing does. */
+  /** The problem that keeps this node from performing its role, if any. */
   get trouble(): string | undefined {
     return this.#expelled ?? this.managerTrouble
   }
 
-  /** Others do not take this node for a manager: until that is cleared it comes as a worker. */
+  /**
+   * Whether a peer has rejected this node as a manager. Until that is resolved, the node connects
+   * as a worker.
+   */
   get isDoubted(): boolean {
     return this.#isDoubted
   }
 
-  /** The manager goes on alone: what others said of it counts no more. */
+  /** Clears earlier rejections after this manager has recovered the cluster. */
   recovered(): void {
     this.managerTrouble = undefined
     this.#isDoubted = false
     this.reconnect()
   }
 
-  /** The node leaves: what the member table says of it is not followed any more. */
+  /** Stops following role changes in the member table, because the node is leaving. */
   leave(): void {
     this.#isLeaving = true
   }
 
-  /** Runs when the changes before it are done; what it throws ends the process. */
+  /** Runs a change after all earlier changes have finished. An error terminates the process. */
   change(run: () => Promise<void>): Promise<void> {
     const { isClosing, onFatal } = this.#options
     this.#lastChange = this.#lastChange.then(run).catch((error: unknown) => {
@@ -96,7 +102,7 @@ export class Membership {
     return this.#lastChange
   }
 
-  /** A session is open. */
+  /** Handles the welcome message of a newly opened session. */
   welcomed(welcome: SessionWelcome): void {
     const { trust, certificates, rotation, lifecycle, log } = this.#options
     this.#refusers.clear()
@@ -123,7 +129,7 @@ export class Membership {
     this.change(() => this.#becomeManager(managerCertificate))
   }
 
-  /** The member table is another: whom to dial, whom to answer, and what this node is. */
+  /** Updates connections, keys and this node's role after the member table has changed. */
   followTable(): void {
     const { trust, certificates, rotation, lifecycle, onFatal } = this.#options
     this.#options.followConnections()
@@ -132,9 +138,11 @@ export class Membership {
     this.change(() => certificates.followClusterKey())
     const { nodeId, manager } = this.#identity
     const member = trust.member(nodeId)
-    // Demoted, and perhaps promoted again while it was away: as another member.
+    // The node may have been demoted while it was offline, and even promoted again with a new Raft
+    // member ID.
     const isOver = manager !== undefined && !this.#isStillManager()
-    // A manager whose keys cannot be read gets no others: it may have promised what they would not know.
+    // Do not create new keys for a manager whose keys are unreadable, because it would forget the
+    // votes in its old log.
     const hasKeys = lifecycle.keys !== undefined || manager !== undefined
     if (member === undefined) this.#expel(`node ${nodeId} was removed from the cluster`)
     else if (member.role === 'manager' && !hasKeys) this.change(() => this.#prepareManager())
@@ -144,21 +152,23 @@ export class Membership {
   }
 
   /**
-   * A manager does not know this node as what it says it is. `isFinal`: the leader has said so, or the node
-   * runs twice.
+   * Handles a manager's rejection of this node's identity. `isFinal` is set if the leader rejected
+   * the node or the same node is running twice.
    */
   refused(by: NodeId, error: CodedError, isFinal: boolean): void {
     const { rotation, lifecycle, log } = this.#options
     if (isFinal) return this.#expel(error.message)
     if (rotation.hasNext()) {
-      // It may be known by its next key already, which no table has shown it yet.
+      // The cluster may already have recorded the next key, although this node has not received
+      // that member table yet.
       const isAnother = rotation.refused()
       this.#disconnectAll()
       if (isAnother) return
     }
     const isManager = this.#identity.manager !== undefined && lifecycle.keys?.isLocked === false
     if (isManager && !this.#isDoubted) {
-      // Demoted while it was away, perhaps: as a worker it is let in, and gets the table that says so.
+      // The node may have been demoted while it was offline. Reconnect as a worker to receive the
+      // current member table.
       this.#isDoubted = true
       log('warn', 'manager.doubted', { by, reason: error.message })
       this.reconnect()
@@ -166,11 +176,11 @@ export class Membership {
     }
     this.#refusers.add(by)
     this.managerTrouble = error.message
-    // One alone may be behind, or of another epoch.
+    // Require a majority, because a single manager may be out of date or in another epoch.
     if (this.#refusers.size * 2 > this.#otherManagers().length) this.#expel(error.message)
   }
 
-  /** Raft has no place for this member any more. */
+  /** Handles Raft stopping this member because it was removed, is outdated or was superseded. */
   managerStopped(reason: StopReason): void {
     const { lifecycle, log, renewSession } = this.#options
     const { nodeId, manager } = this.#identity
@@ -186,7 +196,7 @@ export class Membership {
     })
   }
 
-  /** This node is somebody else to the others now: connections begin anew. */
+  /** Reopens all connections and the session, so that peers see this node's changed identity. */
   reconnect(): void {
     this.#disconnectAll()
     this.#options.renewSession()
@@ -196,7 +206,9 @@ export class Membership {
     return this.#options.certificates.identity
   }
 
-  /** Promoted: the certificate for the new keys comes with the next welcome. */
+  /**
+   * Creates manager keys after a promotion. Their certificate arrives in the next session welcome.
+   */
   async #prepareManager(): Promise<void> {
     await this.#options.lifecycle.makeKeys()
     this.#options.renewSession()
@@ -216,7 +228,9 @@ export class Membership {
     log('info', 'manager.opened', { node: nodeId, member: memberId })
   }
 
-  /** Demoted: the manager's log and keys go once raft has let this member go. */
+  /**
+   * Handles a demotion. The manager's log and keys are removed once Raft has removed this member.
+   */
   async #stepDown(): Promise<void> {
     const { certificates, lifecycle, followLock, log } = this.#options
     await lifecycle.awaitRelease()
@@ -232,7 +246,10 @@ export class Membership {
     log('info', 'manager.closed', { node: this.#identity.nodeId })
   }
 
-  /** The cluster does not know this node: its tasks run elsewhere by now. */
+  /**
+   * Marks the node as expelled and stops its tasks, which the cluster has rescheduled on other
+   * nodes.
+   */
   #expel(why: string): void {
     if (this.#expelled !== undefined) return
     this.#expelled = `${why}: run "agent leave --force" here, and join again`
@@ -247,7 +264,9 @@ export class Membership {
     this.followTable()
   }
 
-  /** True if the table has this node as the manager that it is. */
+  /**
+   * Reports whether the member table lists this node as a manager with its current Raft member ID.
+   */
   #isStillManager(): boolean {
     const { nodeId, manager } = this.#identity
     const member = this.#options.trust.member(nodeId)

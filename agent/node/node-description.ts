@@ -1,7 +1,6 @@
-// Node description: what a node says of itself when it opens a session: its engine, the networks of its
-// machine, the published ports that it cannot listen on, a full disk, what the doctor finds.
-// Where one of them changes the session is opened
-// anew, and so all that the managers know of a node is from one moment.
+// Maintains the description that a node sends when it opens a session: its engine, its networks,
+// the published ports that it cannot listen on, a full disk and the doctor's findings. Any change
+// reopens the session, so the managers always have a consistent description.
 
 import { defined } from '../../core/base/defined.ts'
 import { equal } from '../../core/base/equal.ts'
@@ -22,21 +21,27 @@ import type { Executor } from '../containers/executor.ts'
 
 export interface DescriptionKeeperOptions {
   readonly executor: Pick<Executor, 'describe' | 'kind'>
-  /** This machine's, as of the call. */
+  /** Reads this machine's current network configuration. */
   readonly readNetwork: () => NetworkDescription
-  /** Published ports as this node serves them. */
+  /** Returns the status of the published ports on this node. */
   readonly ports: () => readonly PortReport[]
-  /** Its disk and what the doctor finds: the same object while nothing is new. */
+  /**
+   * Returns the disk state and the doctor's findings. It returns the same object until something
+   * changes.
+   */
   readonly machine: () => MachineState
-  /** Where the node takes connections of others, once it does. */
+  /** Returns the port for peer connections, once the node is listening. */
   readonly listenPort: () => number | undefined
-  /** The description has changed. */
+  /** Called when the description has changed. */
   readonly onChange: () => void
   readonly clock: Clock
   readonly log: Log
 }
 
-/** An engine that is upgraded is back before that. */
+/**
+ * How long the engine may be unreachable before the node reports a failure. An engine upgrade takes
+ * less time.
+ */
 const engineMsMax = 15_000
 const retryMsMin = 250
 const retryMsMax = 5_000
@@ -45,7 +50,7 @@ const portCheckMs = 3_000
 
 export interface Described {
   readonly description: NodeDescription
-  /** Why this node can run nothing at present. */
+  /** The reason why this node currently cannot run tasks. */
   readonly fault?: string | undefined
 }
 
@@ -53,7 +58,7 @@ export class DescriptionKeeper {
   readonly #options: DescriptionKeeperOptions
   readonly #closing = new AbortController()
   #engine: NodeDescription | undefined
-  /** Questions to the engine, one after the other. */
+  /** The last queued query to the engine. Queries run one at a time. */
   #lastQuestion: Promise<void> = Promise.resolve()
   #fault: string | undefined
   #network: NetworkDescription | undefined
@@ -68,7 +73,10 @@ export class DescriptionKeeper {
     this.#options = options
   }
 
-  /** As of the call; undefined until engine and kernel have answered once. */
+  /**
+   * Returns the current description, or undefined until both the engine and the kernel have
+   * responded once.
+   */
   describe(): Described | undefined {
     if (this.#engine === undefined) return undefined
     this.#network = this.#readNetwork()
@@ -85,7 +93,10 @@ export class DescriptionKeeper {
     return { description, fault: this.#fault }
   }
 
-  /** For who looks at this node: it asks no kernel, and does not count as told. */
+  /**
+   * Returns the description for local display. It does not query the kernel or mark the description
+   * as sent.
+   */
   peek(): Described | undefined {
     if (this.#engine === undefined) return undefined
     const ports = unavailablePorts(this.#options.ports())
@@ -97,13 +108,13 @@ export class DescriptionKeeper {
     return { description, fault: this.#fault }
   }
 
-  /** What templates of tasks may name. As the engine answered last: without one nothing is asked. */
+  /** Returns the node fields that task templates can use, from the engine's last response. */
   templateNode(): TemplateHost {
     const { hostname = '', platform = { architecture: '', os: '' } } = this.#engine ?? {}
     return { hostname, platform }
   }
 
-  /** Begins to watch the networks and the state of this machine. */
+  /** Starts polling this machine's networks and state for changes. */
   start(): void {
     const { clock, onChange, machine } = this.#options
     this.#cancelNetworkCheck = clock.after(networkCheckMs, () => {
@@ -113,14 +124,17 @@ export class DescriptionKeeper {
     })
   }
 
-  /** The engine is there, or is another: asks it until it answers. */
+  /** Handles an engine that has appeared or restarted by querying it until it responds. */
   engineFound(): void {
     this.#cancelFault?.()
     this.#cancelFault = undefined
     this.#lastQuestion = this.#lastQuestion.then(() => this.#askEngine())
   }
 
-  /** Containers may outlive a restart of the engine; after a while the node is as good as down. */
+  /**
+   * Reports a lost engine as a node failure, but only after a delay, because containers may survive
+   * a restart of the engine.
+   */
   engineLost(reason: string): void {
     const { clock, onChange } = this.#options
     this.#cancelFault ??= clock.after(engineMsMax, () => {
@@ -129,7 +143,7 @@ export class DescriptionKeeper {
     })
   }
 
-  /** There are published ports: whether this node can listen on them is checked until there are none. */
+  /** Polls whether this node can listen on its published ports, for as long as it has any. */
   watchPorts(): void {
     const { clock, ports, onChange } = this.#options
     this.#cancelPortCheck ??= clock.after(portCheckMs, () => {
@@ -148,7 +162,10 @@ export class DescriptionKeeper {
     await this.#lastQuestion
   }
 
-  /** As the kernel tells it; as it was while that cannot be asked, for want of descriptors say. */
+  /**
+   * Reads the network configuration. If that fails, for example for lack of descriptors, returns
+   * the previous result.
+   */
   #readNetwork(): NetworkDescription | undefined {
     try {
       const network = this.#options.readNetwork()
@@ -192,7 +209,7 @@ export class DescriptionKeeper {
   }
 }
 
-/** The ports that this node cannot listen on, and why. */
+/** Returns the published ports that this node cannot listen on, with the reasons. */
 function unavailablePorts(reports: readonly PortReport[]): readonly UnavailablePort[] {
   const all = reports.flatMap(({ port, protocol, serviceName: service, state, reason = '' }) =>
     state === 'failed' ? [{ port, protocol, service, reason }] : [],

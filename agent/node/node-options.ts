@@ -1,4 +1,4 @@
-// What a node is given when it starts: by the daemon, and from its state folder.
+// Defines what a node receives at startup from the daemon and from its state directory.
 
 import type { NodeId } from '../../core/base/id.ts'
 import type { Log } from '../../core/base/log-record.ts'
@@ -15,36 +15,44 @@ import type { Damages } from '../storage/damage.ts'
 
 export interface NodeOptions {
   readonly stateDirectory: string
-  /** That, and where an engine keeps images and volumes: the fullest of their disks is the node's. */
+  /**
+   * The state directory and the engine's data directories. The node reports the fullest of their
+   * disks.
+   */
   readonly diskDirectories: readonly string[]
-  /** The daemon's own addresses, and which of them its flags have named. */
+  /** The daemon's addresses. `given` lists the addresses that were set by flags. */
   readonly configured: Addresses & { readonly given: readonly (keyof Addresses)[] }
-  /** A single bit of packets' marks, for published ports. */
+  /** The packet mark bit for published ports. */
   readonly markBit?: number
-  /** CPU time that this process has needed to start. */
+  /** The CPU time that this process needed to start. */
   readonly startCpuMs?: number
   readonly clock: Clock
   readonly log: Log
-  /** The agent's own. */
+  /** The agent's API socket. */
   readonly socketPath: string
-  /** Where the tmpfs with secrets and configs is mounted. */
+  /** The directory in which the tmpfs for secrets and configs is mounted. */
   readonly filesDirectory: string
   readonly makeExecutor: (nodeId: NodeId, files: TaskFiles, neighbors: Neighbors) => Executor
-  /** This machine's images, for other nodes too. */
+  /** The local images, which other nodes may fetch. */
   readonly images: LocalImages
-  /** Its disk and what the doctor finds: the same object while nothing is new. */
+  /**
+   * Returns the disk state and the doctor's findings. It returns the same object until something
+   * changes.
+   */
   readonly machine: () => MachineState
-  /** Told of what cannot be read. */
+  /** Receives reports of unreadable files. */
   readonly damages: Damages
-  /** Told of everything that is committed. */
+  /** Called with each committed batch of changes. */
   readonly onApplied: (applied: readonly Applied[]) => void
-  /** The process must end. */
+  /** Called with an error that must terminate the process. */
   readonly onFatal: (error: unknown) => void
 }
 
 export interface NodeParts {
   readonly identity: NodeIdentity
   readonly nodeKeys: NodeKeys
-  /** Absent on workers, and on a manager whose keys cannot be read. */
+  /**
+   * The manager's keys. They are absent on a worker, and on a manager whose keys are unreadable.
+   */
   readonly managerKeys?: ManagerKeys
 }

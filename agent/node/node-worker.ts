@@ -1,5 +1,5 @@
-// Node worker: the worker that every node is. It joins the tasks with what they need on this machine: the
-// executor, overlay networks, published ports, and the store from which they start without a manager.
+// Assembles the worker, which runs on every node. It connects tasks to the executor, the overlay
+// networks, the published ports, and the local store that lets tasks start without a manager.
 
 import { join } from 'node:path'
 import { reasonOf } from '../../core/base/error.ts'
@@ -42,18 +42,18 @@ export interface NodeWorkerParts {
   readonly nodeKeys: NodeKeys
   readonly services: Pick<PeerServices, 'images' | 'attachments' | 'mesh'>
   readonly usage: UsagePort
-  /** Where the node takes connections of others, once it does. */
+  /** Returns the port for peer connections, once the node is listening. */
   readonly listenPort: () => number | undefined
-  /** True if the manager of this node is to start locked. */
+  /** Reports whether this node is a manager with autolock enabled. */
   readonly isLocking: () => boolean
-  /** What a session opens with has changed. */
+  /** Called when the data that is sent to open a session has changed. */
   readonly onChange: () => void
   readonly onReport: (reports: readonly TaskReport[], volumes?: NodeVolumes) => void
-  /** Nodes that are no managers and take connections. */
+  /** Called with the worker nodes that accept peer connections. */
   readonly onMeshNodes: (nodes: readonly MeshNode[]) => void
 }
 
-/** How long a node that leaves waits for requests that are under way. */
+/** How long a leaving node waits for active connections to its published ports. */
 const leaveDrainMs = 7_000
 
 export class NodeWorker {
@@ -139,12 +139,12 @@ export class NodeWorker {
     })
   }
 
-  /** What this node knows of the overlay networks that it is on. */
+  /** The state of the overlay networks that this node is attached to. */
   get overlay(): OverlayState {
     return this.#overlay
   }
 
-  /** Starts the tasks that the disk remembers, and watches those that run. */
+  /** Starts the tasks that are stored on disk, and monitors the tasks that are already running. */
   async open({ isLocked }: { readonly isLocked: boolean }): Promise<void> {
     await this.executor.hide?.(this.#parts.isLocking())
     this.host.restore(await this.#store.load())
@@ -154,26 +154,35 @@ export class NodeWorker {
     this.description.start()
   }
 
-  /** The manager of this node locks from now on, or no longer: the disk holds what it may then. */
+  /** Adjusts what the worker stores on disk after autolock has been enabled or disabled. */
   async followLock(): Promise<void> {
     await this.executor.hide?.(this.#parts.isLocking())
     await this.#store.followLock()
   }
 
-  /** No member any more: its tasks run elsewhere by now. */
+  /**
+   * Stops all tasks after the node has been expelled. The cluster has rescheduled them on other
+   * nodes.
+   */
   dropTasks(): void {
     const nothing = { tasks: [], removed: [], files: [], removedFiles: [] }
     const changes = { overlay: noOverlayChange, mesh: noMeshChange }
     this.host.assign({ isComplete: true, ...nothing, ...changes })
   }
 
-  /** Each puts back what other programs have taken from what this node has in the kernel, and names it. */
+  /**
+   * Returns functions that restore kernel settings removed by other programs. Each function returns
+   * the names of what it restored.
+   */
   repairers(): readonly (() => readonly string[])[] {
-    // The links of overlays first: others hang on them.
+    // Overlay links are repaired first, because the other settings depend on them.
     return [this.networks, this.ingress, this.executor].flatMap(({ repair }) => repair ?? [])
   }
 
-  /** Stops; containers go on running. The executor is closed by itself, after the peers. */
+  /**
+   * Stops the worker and leaves containers running. The caller closes the executor later, after the
+   * peer connections.
+   */
   async close(): Promise<void> {
     this.lease.close()
     this.host.close()
@@ -185,16 +194,18 @@ export class NodeWorker {
     ])
   }
 
-  /** The machine goes down: ends the containers, each by its own signal and grace. */
+  /** Stops all containers at machine shutdown, each with its own stop signal and grace period. */
   async stopAll(signal: AbortSignal): Promise<void> {
-    // It would start anew what ends.
+    // Close the worker host first, because it would restart the containers.
     this.host.close()
     await this.executor.stopAll(signal).catch((error: unknown) => {
       this.#options.log('warn', 'containers.not-stopped', { error: reasonOf(error) })
     })
   }
 
-  /** The node leaves: takes no more clients, lets connections end, and removes the containers. */
+  /**
+   * Drains the published ports and removes the task containers when the node leaves the cluster.
+   */
   async removeContainers(): Promise<void> {
     this.host.close()
     await this.#drainPorts()
@@ -204,7 +215,7 @@ export class NodeWorker {
     await Promise.allSettled(containers.map((container) => remove(container.taskId)))
   }
 
-  /** Removes what lies outside the state folder, after `close`. */
+  /** Removes the worker's files outside the state directory. Call it after `close`. */
   async erase(): Promise<void> {
     await this.#files.erase()
     this.lease.erase()
@@ -262,7 +273,10 @@ export class NodeWorker {
     await Promise.all([...ids].map((id) => this.ingress.drain(id, deadlineMs)))
   }
 
-  /** On all addresses of this machine: the node may get another one. */
+  /**
+   * Opens the overlay data plane. It listens on all addresses, because the node's address may
+   * change.
+   */
   #openPlane(udpPort: number | undefined): Promise<DataPlane> {
     const { clock, log, onFatal } = this.#options
     const { identity, nodeKeys } = this.#parts

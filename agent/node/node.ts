@@ -1,5 +1,5 @@
-// Node: one member of a cluster on this machine. It is a worker always, and a manager while it has that
-// role and its keys are open. Here the parts are joined; each has a file of its own, named in the README.
+// Assembles this machine's cluster node from its components, which the README lists. A node is
+// always a worker. It is also a manager while it has that role and its keys are unlocked.
 //
 //   manager <-> raft storage                 worker <-> executor, published ports
 //     ^   session router <----- session client -----^
@@ -57,17 +57,20 @@ import { swarmTexts } from './swarm-texts.ts'
 import { createTableCatchUp, type TableCatchUp } from './table-catch-up.ts'
 
 const pollMs = 50
-/** For a manager's key to be changed, before who asked for the lock is answered all the same. */
+/**
+ * How long a request to enable autolock waits for the manager key to be rotated. After this time it
+ * returns anyway.
+ */
 const keyChangeMsMax = 5_000
 
 export class ClusterNode {
   readonly trust: Trust
-  /** What this node, its tasks and all others use. */
+  /** The resource usage of this node, its tasks and the other nodes. */
   readonly usage: LazyUsage
   readonly #options: NodeOptions
   readonly #parts: NodeParts
   readonly #incarnation: string
-  /** What other nodes may ask of this one now. */
+  /** The handlers for messages and requests from other nodes. */
   readonly #handlers: HandlerTable = { messages: {}, requests: {}, streams: {} }
   readonly #peers: Peers
   readonly #addresses: PeerAddresses
@@ -84,10 +87,13 @@ export class ClusterNode {
   readonly #lostNodes: LostNodeCaller
   readonly #serviceImages: ServiceImages
   readonly #closing = new AbortController()
-  /** Where it takes connections of other nodes, once it does. */
+  /** The port for peer connections, once the node is listening. */
   #listenPort: number | undefined
 
-  /** The parts know each other by functions that are called later: most are made after who calls them. */
+  /**
+   * The components refer to each other through callbacks, because many are created after the
+   * components that use them.
+   */
   constructor(options: NodeOptions, parts: NodeParts) {
     const { stateDirectory, socketPath, images, clock, log } = options
     const { identity, nodeKeys } = parts
@@ -179,22 +185,22 @@ export class ClusterNode {
     return this.#worker.ingress
   }
 
-  /** What all nodes say of their published ports. */
+  /** Collects statistics of published ports from all nodes. */
   get ports(): PortReports {
     return this.#services.ports
   }
 
-  /** Standalone containers on overlay networks. */
+  /** Manages standalone containers on overlay networks. */
   get standalone(): StandaloneContainers {
     return this.#worker.standalone
   }
 
-  /** Host names that it would answer for by HTTPS if it had their keys. */
+  /** The host names that this node cannot serve over HTTPS because it lacks their private keys. */
   get namesWithoutKey(): readonly string[] {
     return this.#worker.host.namesWithoutKey()
   }
 
-  /** What this node knows of the overlay networks that it is on. */
+  /** The state of the overlay networks that this node is attached to. */
   get overlay(): OverlayState {
     return this.#worker.overlay
   }
@@ -207,51 +213,66 @@ export class ClusterNode {
     return this.#lifecycle.isLocked
   }
 
-  /** What keeps this node from being what it should be; undefined if nothing does. */
+  /** The problem that keeps this node from performing its role, if any. */
   get trouble(): string | undefined {
     return this.#membership.trouble
   }
 
-  /** Starts the worker, and the manager unless it is locked. A new manager begins with that state. */
+  /**
+   * Starts the worker, and the manager unless it is locked. `initialState` is the Raft state of a
+   * new manager.
+   */
   async open(initialState?: Restored): Promise<void> {
     await this.#worker.open({ isLocked: this.isLocked })
     this.#lostNodes.start()
     this.#serviceImages.start()
     await this.#recovery.start(initialState)
     await this.#listen().catch((error: unknown) => {
-      // A worker works without: others reach it by a manager that it has called.
+      // A worker can run without listening, because other nodes can reach it through a manager.
       this.#options.log('warn', 'peers.not-listening', { reason: reasonOf(error) })
     })
     this.#worker.description.engineFound()
     this.#session.start()
   }
 
-  /** Opens the manager's keys and starts it. Throws bad-request in Swarm's words. */
+  /**
+   * Decrypts the manager's keys and starts the manager. Throws bad-request with Swarm's message if
+   * the key is wrong.
+   */
   unlock(key: Uint8Array): Promise<void> {
     return this.#recovery.unlock(key)
   }
 
-  /** Resolves when committed. Throws locked, not-a-manager, no-leader, and what it breaks. */
+  /**
+   * Submits a command and resolves when it is committed. Throws locked, not-a-manager, no-leader or
+   * the command's own error.
+   */
   submit(command: Command): Promise<CommandAnswer> {
     return this.#openedManager().leaderClient.submit(command)
   }
 
-  /** What is committed as of this call. Throws the same. */
+  /**
+   * Returns a view with everything committed before this call. Throws locked, not-a-manager or
+   * no-leader.
+   */
   read(): Promise<View> {
     return this.#openedManager().leaderClient.read()
   }
 
-  /** What this manager knows without a leader. Throws locked, not-a-manager. */
+  /**
+   * Returns this manager's local view without contacting the leader. Throws locked or
+   * not-a-manager.
+   */
   stale(): { readonly view: View; readonly ageMs: number } {
     return this.#openedManager().leaderClient.stale()
   }
 
-  /** The leader's clocks, as of the last read. Throws locked, not-a-manager. */
+  /** Returns the leader's clocks as of the last read. Throws locked or not-a-manager. */
   leaderTime(): LeaderTime {
     return this.#openedManager().leaderClient.leaderTime()
   }
 
-  /** What this node knows of itself, without any manager. */
+  /** Returns this node's own status without contacting a manager. */
   own(): Partial<Described> & {
     readonly tasks: readonly Task[]
     readonly cutOffMs: number | undefined
@@ -260,7 +281,7 @@ export class ClusterNode {
     return { ...description.peek(), tasks: host.tasks(), cutOffMs: this.#session.cutOffMs }
   }
 
-  /** The logs of tasks of the whole cluster. Throws locked, not-a-manager. */
+  /** Streams the logs of tasks on any node. Throws locked or not-a-manager. */
   readLogs(
     tasks: readonly TaskId[],
     request: Pick<LogRequest, 'log' | 'signal' | 'onMissed'>,
@@ -269,25 +290,31 @@ export class ClusterNode {
     return this.#services.readLogs(tasks, request, () => machine.view)
   }
 
-  /** A connection to the API of another node. Throws locked, not-a-manager, unavailable. */
+  /** Opens a connection to another node's API. Throws locked, not-a-manager or unavailable. */
   openApi(nodeId: NodeId, signal: AbortSignal): Promise<Duplex> {
     this.#openedManager()
     return this.#services.openApi(nodeId, signal)
   }
 
-  /** Each puts back what other programs have taken from what this node has in the kernel, and names it. */
+  /**
+   * Returns functions that restore kernel settings removed by other programs. Each function returns
+   * the names of what it restored.
+   */
   repairers(): readonly (() => readonly string[])[] {
     return this.#worker.repairers()
   }
 
-  /** People have removed these volumes on this node: tasks may have new ones. Throws disk-full. */
+  /**
+   * Records that the user has removed these local volumes, so that tasks may create new, empty
+   * ones. Throws disk-full.
+   */
   async giveUpVolumes(names: readonly string[]): Promise<void> {
     await this.#worker.executor.volumes.forget(names)
     for (const name of names) {
       try {
         await this.#services.volumeRemovals.remove(name)
       } catch (error) {
-        // Mostly no task has ever had it.
+        // These errors usually mean that no task has ever used the volume.
         if (hasCode(error, 'not-found', 'conflict')) continue
         const fields = { volumes: names.join(' '), reason: reasonOf(error) }
         this.#options.log('info', 'volume.removal-unheard', fields)
@@ -301,33 +328,37 @@ export class ClusterNode {
   }
 
   /**
-   * Seals what this manager has on its disk as the cluster wants it; resolves when it is so, and keys that lay
-   * open are worth nothing any more. Throws disk-full.
+   * Applies the cluster's autolock setting to this manager's files. Resolves when that is done and
+   * any key that was stored unencrypted has been rotated. Throws disk-full.
    */
   async followLock(): Promise<void> {
     await this.#lifecycle.followLock()
     const { clock } = this.#options
     const deadlineMs = clock.steadyMs() + keyChangeMsMax
-    // Without a quorum that takes longer, and goes on by itself.
+    // The wait is limited because rotation needs quorum. It continues in the background.
     while (this.#managerKeys?.isExposed === true && clock.steadyMs() < deadlineMs) {
       await clock.sleep(pollMs)
     }
   }
 
   /**
-   * Goes on alone after the majority of managers was lost, in a new epoch, with all that this one
-   * holds. Throws failed-precondition while a leader is heard, unless forced; locked, not-a-manager.
+   * Makes this node the only manager of a new epoch after quorum is lost, keeping its whole log.
+   * Throws locked or not-a-manager. Unless forced, throws failed-precondition if there is a leader.
    */
   async recover(request: RecoverRequest): Promise<RecoveryPlan> {
     return this.#recovery.recover(this.#openedManager().machine, request)
   }
 
-  /** This manager with all that it knows. Throws locked, not-a-manager, no-leader. */
+  /**
+   * Returns this manager's identity, keys and cluster state for a backup. Throws locked,
+   * not-a-manager or no-leader.
+   */
   async backup(): Promise<BackupParts> {
     const { leaderClient, machine } = this.#openedManager()
     await leaderClient.read()
-    // Before the copy, so that a cluster that is restored knows of it. A leader that is older, or whose disk is full,
-    // refuses: that is no reason to have no backup.
+    // Record the backup before copying the state, so that a restored cluster knows about it. An
+    // older leader or a leader with a full disk rejects the command, which must not prevent the
+    // backup.
     await leaderClient.submit({ type: 'cluster.backedUp' }).catch((error: unknown) => {
       this.#options.log('info', 'backup.not-noted', { reason: reasonOf(error) })
     })
@@ -342,7 +373,10 @@ export class ClusterNode {
     }
   }
 
-  /** Waits until the node takes part: its session is open, and a manager has read the log. */
+  /**
+   * Waits until the session is open and, on a manager, the log has caught up. Returns false on
+   * timeout.
+   */
   async ready(timeoutMs: number): Promise<boolean> {
     const { clock } = this.#options
     const deadlineMs = clock.steadyMs() + timeoutMs
@@ -352,7 +386,10 @@ export class ClusterNode {
     return isReady()
   }
 
-  /** Stops; containers go on running. Another manager leads first, if this one does. */
+  /**
+   * Stops the node and leaves containers running. A leader first transfers leadership to another
+   * manager.
+   */
   async close(): Promise<void> {
     await this.#manager?.handOver()
     this.#closing.abort(new CodedError('unavailable', 'the agent is stopping'))
@@ -370,8 +407,9 @@ export class ClusterNode {
   }
 
   /**
-   * The machine goes down: ends the containers, and then says so, for others take their place at once and may
-   * write to the same storage. Does not throw; `close` comes after it.
+   * Handles a machine shutdown. Containers are stopped before the managers are notified, because
+   * replacement tasks start immediately and may write to the same storage. Never throws. Call
+   * `close` afterwards.
    */
   async shutDown(signal: AbortSignal): Promise<void> {
     const { log } = this.#options
@@ -383,11 +421,15 @@ export class ClusterNode {
     })
   }
 
-  /** Says good-bye to the cluster, stops, and removes the containers and the state. */
+  /**
+   * Leaves the cluster by removing the task containers, notifying the managers, stopping the node
+   * and erasing its state.
+   */
   async leave(): Promise<void> {
     const { images, log, stateDirectory } = this.#options
     this.#membership.leave()
-    // First: once the managers know, they start the same elsewhere.
+    // Remove the containers first, because the managers start replacements as soon as they are
+    // notified.
     await this.#worker.removeContainers()
     if (this.trouble === undefined) {
       try {
@@ -414,7 +456,7 @@ export class ClusterNode {
     return this.#lifecycle.keys
   }
 
-  /** Throws locked, not-a-manager. */
+  /** Returns the running manager. Throws locked or not-a-manager. */
   #openedManager(): Manager {
     if (this.isLocked) throw new CodedError('locked', swarmTexts.isLocked)
     if (this.#manager !== undefined) return this.#manager
@@ -594,7 +636,10 @@ export class ClusterNode {
     })
   }
 
-  /** Who this node is to others: the manager if its keys are open, else the worker. */
+  /**
+   * Returns the identity to present to peers: the manager's if its keys are unlocked, and the
+   * worker's otherwise.
+   */
   #channelIdentity(): Identity {
     const { clusterId, nodeId, clusterKey, successions, manager } = this.identity
     const isOpen = this.#managerKeys?.isLocked === false
@@ -609,7 +654,9 @@ export class ClusterNode {
     }
   }
 
-  /** What a session opens with; undefined until the executor has answered. */
+  /**
+   * Builds the request that opens a session. Returns undefined until the executor has responded.
+   */
   #openRequest(): Omit<SessionOpen, 'session' | 'sentAtMs'> | undefined {
     const described = this.#worker.description.describe()
     if (described === undefined) return undefined
@@ -635,7 +682,10 @@ export class ClusterNode {
     }
   }
 
-  /** Of the table that this node has, if it is of the epoch that the node says it follows; else 0. */
+  /**
+   * Returns the index of this node's member table, or 0 if that table belongs to a different epoch
+   * than the node.
+   */
   #tableIndex(): number {
     const table = this.trust.table()
     const isSame = (table?.epoch ?? 1) === (this.identity.epoch?.counter ?? 1)
@@ -644,11 +694,12 @@ export class ClusterNode {
 
   async #followSealing(): Promise<void> {
     await this.#worker.followLock()
-    // A new session brings all that may be kept now, and has the manager's key changed.
+    // A new session delivers everything that the worker may now store, and triggers the rotation of
+    // the manager key.
     this.#session.renew()
   }
 
-  /** Takes connections of other nodes from now on. Rejects with unavailable. */
+  /** Starts accepting connections from other nodes. Rejects with unavailable. */
   async #listen(): Promise<void> {
     if (this.#listenPort !== undefined) return
     const { port } = await this.#peers.listen(parseHostPort(this.identity.listenAddress))

@@ -1,5 +1,5 @@
-// Peer addresses: where other nodes take connections. For a manager the member table says so, for any
-// other node what it has said itself.
+// Keeps the addresses for dialing other nodes up to date. A manager's address comes from the member
+// table, and a worker's addresses are those that the worker has reported.
 
 import { parseNodeAddress } from '../../core/base/address.ts'
 import type { NodeId } from '../../core/base/id.ts'
@@ -8,9 +8,9 @@ import type { Peers } from '../../net/cluster/peers.ts'
 import type { Trust } from '../keys/trust.ts'
 
 export interface PeerAddresses {
-  /** The member table is another. */
+  /** Updates the addresses after the member table has changed. */
   readonly followTable: () => void
-  /** All nodes that are no managers and take connections. */
+  /** Sets the list of worker nodes that accept peer connections. */
   readonly setNodes: (nodes: readonly MeshNode[]) => void
 }
 
@@ -20,13 +20,14 @@ export function createPeerAddresses(options: {
   readonly peers: Pick<Peers, 'setAddresses'>
 }): PeerAddresses {
   const { ownId, trust, peers } = options
-  /** host:port */
+  /** Each worker's addresses as host:port. */
   let addressesOf: ReadonlyMap<NodeId, readonly string[]> = new Map()
   const update = (): void => {
     for (const { id, managerAddress } of trust.table()?.rows ?? []) {
       if (id === ownId) continue
       const texts = managerAddress === undefined ? addressesOf.get(id) : [managerAddress]
-      // Other nodes have named them, perhaps years ago: one that cannot be read is left out.
+      // Skip invalid addresses, because they come from other nodes and may have been stored years
+      // ago.
       const addresses = (texts ?? []).flatMap((text) => parseNodeAddress(text) ?? [])
       peers.setAddresses(id, addresses)
     }

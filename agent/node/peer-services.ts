@@ -1,5 +1,5 @@
-// Peer services: what the nodes of a cluster do for each other, and what this one answers them: logs,
-// images, clients of published ports, addresses for standalone containers, the API of another node.
+// Assembles the services that nodes provide to each other: logs, image transfers, the routing mesh,
+// addresses for standalone containers, and access to another node's API.
 
 import type { Duplex } from 'node:stream'
 import type { NodeId, TaskId } from '../../core/base/id.ts'
@@ -38,14 +38,14 @@ export interface PeerServicesOptions {
   readonly peers: Peers
   readonly trust: Trust
   readonly isManager: () => boolean
-  /** While this node is a manager. */
+  /** Returns the leader client while this node is a manager. */
   readonly leaderClient: () => LeaderClient | undefined
-  /** Those of this node's worker, which is made later. */
+  /** `executor` and `ingress` are functions because the worker that owns them is created later. */
   readonly executor: () => Pick<Executor, 'logs'>
   readonly ingress: () => Ingress
-  /** This machine's. */
+  /** The images stored on this machine. */
   readonly images: LocalImages
-  /** The agent's own. */
+  /** The agent's API socket. */
   readonly socketPath: string
   readonly clock: Clock
   readonly log: Log
@@ -55,11 +55,11 @@ export class PeerServices {
   readonly streams: NodeStreams
   readonly images: NodeImages
   readonly connections: IngressConnections
-  /** Asks for addresses of standalone containers. */
+  /** Requests overlay addresses for standalone containers. */
   readonly attachments: Attachments
-  /** What all nodes say of their published ports. */
+  /** Collects statistics of published ports from all nodes. */
   readonly ports: PortReports
-  /** Tells of volumes that people have removed here. */
+  /** Notifies the managers of volumes that the user has removed on this node. */
   readonly volumeRemovals: VolumeRemovals
   readonly #options: PeerServicesOptions
   readonly #permits: ImagePermits
@@ -108,7 +108,7 @@ export class PeerServices {
     })
   }
 
-  /** Carries clients of published ports to tasks on other nodes. */
+  /** Forwards connections on published ports to tasks on other nodes. */
   get mesh(): MeshDialer {
     const { streams, connections } = this
     return {
@@ -117,7 +117,7 @@ export class PeerServices {
     }
   }
 
-  /** What every node answers. */
+  /** Returns the handlers that every node provides. */
   nodeHandlers(): readonly Handlers[] {
     const { ingress, socketPath, log } = this.#options
     return [
@@ -131,7 +131,7 @@ export class PeerServices {
     ]
   }
 
-  /** What only managers answer. */
+  /** Returns the handlers that only managers provide. */
   managerHandlers(): readonly Handlers[] {
     const parts = [
       ...[this.#logs, this.streams, this.attachments, this.#permits],
@@ -140,7 +140,7 @@ export class PeerServices {
     return parts.map(({ managerHandlers }) => managerHandlers)
   }
 
-  /** The logs of tasks wherever they run. */
+  /** Streams the logs of tasks on any node. */
   readLogs(
     tasks: readonly TaskId[],
     request: Pick<LogRequest, 'log' | 'signal' | 'onMissed'>,
@@ -149,7 +149,7 @@ export class PeerServices {
     return this.#logs.read({ ...request, ...logTargets(tasks, view) })
   }
 
-  /** A connection to the API of another node. Throws unavailable. */
+  /** Opens a connection to another node's API. Throws unavailable. */
   openApi(nodeId: NodeId, signal: AbortSignal): Promise<Duplex> {
     return openRemoteApi(this.streams, nodeId, signal)
   }
@@ -158,7 +158,7 @@ export class PeerServices {
     this.connections.close()
   }
 
-  /** Streams that a manager carries between two other nodes. */
+  /** Returns the kinds of streams that a manager relays between two other nodes. */
   #relayedStreams(): ReadonlyMap<string, RelayRow> {
     const anyNode = ['manager', 'worker'] as const
     return new Map<string, RelayRow>([
@@ -171,7 +171,7 @@ export class PeerServices {
   }
 }
 
-/** Where the logs of tasks are, and which of them are worth waiting for. */
+/** Determines which nodes hold the tasks' logs, and which of those nodes are worth waiting for. */
 function logTargets(
   ids: readonly TaskId[],
   view: () => View,
@@ -181,7 +181,7 @@ function logTargets(
     return task !== undefined && isWanted(task)
   }
   return {
-    // Where a node was removed, nobody is left to be missed.
+    // Skip tasks on removed nodes, so that those nodes are not reported as unavailable.
     tasks: ids.flatMap((id) => {
       const nodeId = view().get('task', id)?.nodeId
       const isKnown = nodeId !== undefined && view().get('node', nodeId) !== undefined

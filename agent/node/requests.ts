@@ -1,4 +1,4 @@
-// What is asked of a node as a whole, and what it plans to do then.
+// Defines the request to create a cluster and the plan of a recovery.
 
 import type { NodeId } from '../../core/base/id.ts'
 import type { ClusterSpec } from '../../core/object/cluster.ts'
@@ -13,18 +13,21 @@ export interface InitRequest {
   readonly forceNewCluster: boolean
   readonly availability: 'active' | 'pause' | 'drain'
   readonly autoLockManagers: boolean
-  /** ClusterSpec of the request, as it came; absent fields take defaults. */
+  /** The requested cluster settings. Absent fields take their defaults. */
   readonly spec: ClusterSpec
 }
 
-/** What recovering does, or would do. */
+/** Describes what a recovery does, or would do in a dry run. */
 export interface RecoveryPlan {
-  /** Counter of the new epoch. */
+  /** The counter of the new epoch. */
   readonly epoch: number
-  /** The last entry of the log, and how many before it may not have been committed. */
+  /**
+   * The index of the last log entry. `uncommitted` counts the trailing entries that may not have
+   * been committed.
+   */
   readonly index: number
   readonly uncommitted: number
-  /** Nodes whose managers are forgotten. */
+  /** The other managers, which the recovery removes from Raft. */
   readonly forgotten: readonly NodeId[]
   readonly services: number
   readonly nodes: number

@@ -1,4 +1,4 @@
-// Resume: the node that the state folder holds goes on, with the addresses that its machine has now.
+// Restarts the node that is stored in the state directory, using the machine's current addresses.
 
 import { defined } from '../../core/base/defined.ts'
 import { equal } from '../../core/base/equal.ts'
@@ -12,7 +12,7 @@ import { loadMembers } from '../storage/members.ts'
 import { ClusterNode } from './node.ts'
 import type { NodeOptions } from './node-options.ts'
 
-/** Starts the node that the folder holds; undefined if it holds none. */
+/** Starts the stored node. Returns undefined if the state directory contains no node. */
 export async function resumeNode(options: NodeOptions): Promise<ClusterNode | undefined> {
   const { stateDirectory: directory } = options
   const stored = await loadIdentity(directory)
@@ -33,7 +33,8 @@ export async function resumeNode(options: NodeOptions): Promise<ClusterNode | un
     try {
       node.trust.take(members, { isOwn: true })
     } catch (error) {
-      // A manager's log has it all, and a worker gets it again.
+      // This is not fatal. A manager rebuilds the table from its log, and a worker receives it
+      // again.
       if (!(error instanceof CodedError)) throw error
       options.log('warn', 'members.unreadable', { reason: error.message })
     }
@@ -42,14 +43,15 @@ export async function resumeNode(options: NodeOptions): Promise<ClusterNode | un
   return node
 }
 
-/** The daemon's addresses, for the identity. */
+/** Returns the daemon's addresses in the form stored in the identity. */
 export function addressesOf({ configured }: Pick<NodeOptions, 'configured'>): Addresses {
   return { listen: configured.listen, advertise: configured.advertise }
 }
 
 /**
- * The identity with the addresses that the daemon has now. A flag that was changed says so; without
- * a flag the address follows the machine, unless another one was asked for at init or join.
+ * Returns the identity updated to the daemon's current addresses. A changed flag always takes
+ * effect. Without a flag, the address follows the machine's address, unless a different address was
+ * requested at init or join.
  */
 export function followConfiguration(
   identity: NodeIdentity,
@@ -81,7 +83,9 @@ export function followConfiguration(
   return next
 }
 
-/** The address in use, on the machine's new one if it was on its old one; a port of its own it keeps. */
+/**
+ * Moves an address to the machine's new host if it used the old host. A custom port is preserved.
+ */
 function followMachine(inUse: string, before: string, now: string): string {
   const [own, old, fresh] = [parseHostPort(inUse), parseHostPort(before), parseHostPort(now)]
   if (own.host !== old.host || isLoopback(fresh.host)) return inUse

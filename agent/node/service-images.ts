@@ -1,8 +1,10 @@
-// Images that no registry has, as `agent image push` and `load` bring them: each manager keeps those that services and
-// their previous versions name, so that nodes find them that come later, whatever becomes of the one they were
-// brought to. Which ones stands in the services (Service.imageIds); nothing is remembered here.
+// Keeps copies on every manager of images that are in no registry, such as those from `agent image
+// push` and `load`. New nodes can then fetch these images even if the node that first received them
+// is gone.
 //
-//   manager --each minute--> keep what is named here, fetch from other nodes what is not
+// Once a minute, each manager retains the images that services and their previous specs refer to
+// (Service.imageIds), and fetches missing images from other nodes. This file stores no state of its
+// own.
 
 import { reasonOf } from '../../core/base/error.ts'
 import type { Log } from '../../core/base/log-record.ts'
@@ -20,13 +22,16 @@ export interface ServiceImages {
 }
 
 const lookMs = 60_000
-/** Before an image is asked for again that no node has given. */
+/** The delay before retrying an image that no node could provide. */
 const retryMs = 600_000
 
 export function createServiceImages(options: {
-  /** Also while it is locked or still opens: what it has said before then holds. */
+  /**
+   * Reports whether this node is a manager, even a locked or starting one. Such a manager keeps the
+   * images that it retained earlier.
+   */
   readonly isManager: () => boolean
-  /** What this node knows as a manager, leader or not. */
+  /** Returns this manager's local view, whether or not there is a leader. */
   readonly view: () => Services | undefined
   readonly images: Pick<LocalImages, 'has' | 'keep'>
   readonly neighbors: Neighbors
@@ -53,7 +58,7 @@ export function createServiceImages(options: {
     const wanted = imagesOfServices(view)
     await images.keep(new Set(wanted.keys()))
     for (const id of missedAtMs.keys()) if (!wanted.has(id)) missedAtMs.delete(id)
-    // Over a metered line images go only where tasks need them.
+    // On a metered link, images are transferred only to nodes whose tasks need them.
     const isMetered = view.cluster()?.spec.labels[trafficProfileLabel] === 'metered'
     if (!isMetered) await fetchMissing(wanted)
   }
@@ -61,7 +66,7 @@ export function createServiceImages(options: {
     cancel = clock.after(lookMs, () => {
       look()
         .catch((error: unknown) => {
-          // The engine is away, mostly.
+          // The usual cause is that the engine is not running.
           if (!signal.aborted) log('info', 'image.not-kept', { reason: reasonOf(error) })
         })
         .finally(() => signal.aborted || start())
@@ -76,7 +81,7 @@ export function createServiceImages(options: {
   }
 }
 
-/** By their ids, each with the name that a service has for it. */
+/** Returns the images that services refer to, keyed by image ID. */
 function imagesOfServices(view: Services): ReadonlyMap<string, ImageReference> {
   const named = view.all('service').flatMap(({ imageIds = {} }) => Object.entries(imageIds))
   return new Map(

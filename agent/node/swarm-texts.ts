@@ -1,29 +1,29 @@
-// What Docker says to whoever asks a node for what it cannot do: clients and scripts look for these words.
+// Holds Docker's error messages for requests that a node cannot serve. Clients and scripts match on
+// these exact texts.
 
-/** Refusals of a node that cannot do what was asked, in the words users and scripts know. */
 export const swarmTexts = {
-  /** bad-request, for init. */
+  /** The three address errors use the code bad-request. */
   badListen:
     'listen address must be an IP address or network interface (with optional port number)',
   badAdvertise:
     'advertise address must be a non-zero IP address or network interface (with optional port number)',
   badDataPath:
     'data path address must be a non-zero IP address or network interface (without a port number)',
-  /** not-in-swarm, when leaving. */
+  /** Used with not-in-swarm when leaving. */
   notPart: 'This node is not part of a swarm',
-  /** not-in-swarm, for everything else. */
+  /** Used with not-in-swarm for all other requests. */
   notManager:
     'This node is not a swarm manager. Use "docker swarm init" or "docker swarm join" to connect this node to swarm and try again.',
-  /** not-a-manager, on a worker. */
+  /** Used with not-a-manager on a worker. */
   isWorker:
     "This node is not a swarm manager. Worker nodes can't be used to view or modify cluster state. Please run this command on a manager node or promote the current node to a manager.",
-  /** forbidden, on a worker. */
+  /** Used with forbidden on a worker. */
   networkOnWorker:
     'Cannot create a multi-host network from a worker node. Please create the network from a manager node.',
-  /** not-a-manager, on a manager that is not ready yet. */
+  /** Used with not-a-manager on a manager that is not ready yet. */
   isPreparing:
     'This node is not a swarm manager. Manager is being prepared or has trouble connecting to the cluster.',
-  /** unavailable (status 503), for init and join. */
+  /** Used with unavailable (status 503) for init and join. */
   isPart:
     'This node is already part of a swarm. Use "docker swarm leave" to leave this swarm and join another one.',
   isLocked:

@@ -1,11 +1,13 @@
-// Table catch-up: how a manager without a leader gets a newer member table. Tables come by the log or by a
-// session, and both need a leader. One that was away while others were promoted or changed their keys takes
-// those for newcomers and refuses their votes: if the quorum depends on it, there never is a leader. So it asks
-// them for their table, which is signed like any other.
+// Lets a manager obtain a newer member table while there is no leader. Tables normally arrive
+// through the Raft log or a session, and both need a leader.
 //
-//   manager that is behind                     newcomer with a manager's certificate
-//     | -- members.table: our epoch ---------> |
-//     | <- the signed table ------------------ |   only within one epoch
+// A manager that was offline while other managers were promoted or rotated their keys does not
+// recognize them and rejects their votes. If quorum depends on that manager, no leader can be
+// elected. It therefore requests their signed table directly.
+//
+//   outdated manager                           unknown peer with a manager certificate
+//     | -- members.table: own epoch ---------> |
+//     | <- the signed table ------------------ |   only if both are in the same epoch
 
 import { CodedError } from '../../core/base/error.ts'
 import type { NodeId } from '../../core/base/id.ts'
@@ -19,15 +21,18 @@ import type { Trust } from '../keys/trust.ts'
 export interface TableCatchUpOptions {
   readonly trust: Pick<Trust, 'signedTable' | 'take'>
   readonly peers: Pick<Peers, 'list' | 'request'>
-  /** Of this node's manager; undefined on a worker. */
+  /** Returns the Raft status of this node's manager, or undefined on a worker. */
   readonly raft: () => { readonly epochId: string; readonly hasLeader: boolean } | undefined
   readonly log: Log
-  /** A bug. */
+  /** Called with an unexpected error, which indicates a bug. */
   readonly onFatal: (error: unknown) => void
 }
 
 export interface TableCatchUp {
-  /** Asks those who say that they are managers and are none by our table, if there is no leader. */
+  /**
+   * If there is no leader, requests the table from peers that have a manager certificate but are
+   * not in the local table.
+   */
   readonly ask: () => void
   readonly handlers: Pick<PeerHandlers, 'requests'>
 }

@@ -1,5 +1,5 @@
-// Standard input of containers that a client attaches to before their start, and who still reads what a
-// container writes.
+// Holds the stdin pipes of containers that a client has attached to before they start. It also
+// tracks the clients that are still reading a container's output.
 
 import { closeSync } from 'node:fs'
 import type { Socket } from 'node:net'
@@ -7,16 +7,22 @@ import { openPipe } from '../../../net/linux/spawn.ts'
 import { writePipe } from '../../base/sockets.ts'
 import type { Containers } from '../../containers/runtime/containers.ts'
 
-/** Pipes for containers that have not been started yet, by their ids. */
+/** The pipes of containers that have not started yet, by container ID. */
 export interface AttachPipes {
-  /** The other end is for the client who has come first. */
+  /**
+   * Creates the container's stdin pipe and returns its write end. Only the first client gets a
+   * pipe.
+   */
   readonly hold: (id: string) => Socket | undefined
-  /** For the start: its standard input, the caller's to close. */
+  /**
+   * Returns the read end of the pipe, to be used as the container's stdin. The caller must close
+   * it.
+   */
   readonly take: (id: string) => number | undefined
   readonly close: (fd: number) => void
-  /** Somebody reads what the container says, until this resolves. */
+  /** Records that a client is reading the container's output until `reading` settles. */
   readonly read: (id: string, reading: Promise<unknown>) => void
-  /** Resolves when all who read it have read it to its end. */
+  /** Resolves when all clients have finished reading the container's output. */
   readonly settled: (id: string) => Promise<unknown>
 }
 

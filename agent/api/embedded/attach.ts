@@ -1,8 +1,9 @@
-// Attach: a client's terminal on a container. Output is read from the container's log as it grows, so that
-// no client takes it from another; input goes to the container's terminal, or into a pipe that it gets at
-// its start.
+// Implements `docker attach`. Output is read from the container's log as the log grows, so every
+// client sees all output. Input goes to the container's terminal, or to a pipe that becomes the
+// container's stdin when it starts.
 //
-//   run -it:  create - attach - start     the attach waits for the start, and is there for the first output
+// `docker run -it` sends create, attach and start, in that order. The attach request waits for the
+// container to start, so the client does not miss the first output.
 
 import type { Socket } from 'node:net'
 import { encodeFrame } from '../../base/log-frames.ts'
@@ -21,14 +22,15 @@ export async function attachContainer(call: EngineRequestContext): Promise<void>
   const isStarted = state.status === 'running'
   const hasInput = isOn(call, 'stdin') && config.hasInput
   const pipe = hasInput && !config.isTty && !isStarted ? attachments.hold(config.id) : undefined
-  // Before the answer: the client starts the container then, and it may write much at once.
+  // Suspend log rotation before responding, because the client then starts the container, which may
+  // write a lot immediately.
   const directory = call.parts.runtime.containers.directoryOf(config.id)
   const releaseLog = isStarted ? () => undefined : holdLog(directory)
   const stream = takeOver(call, { isFramed: !config.isTty })
   if (pipe !== undefined) pipeInput(stream, pipe)
   const attached = { stream, id: config.id, isStarted, hasInput, releaseLog }
   const reading = copyOutput(call, attached).finally(releaseLog)
-  // One that is removed at its end waits until its last output was read.
+  // A container started with --rm is not removed until its last output has been read.
   attachments.read(config.id, reading)
   await reading.finally(stream.end)
 }
@@ -40,7 +42,7 @@ async function copyOutput(
     readonly id: string
     readonly isStarted: boolean
     readonly hasInput: boolean
-    /** Lets the log be rotated again: it is being read. */
+    /** Allows log rotation to resume. It is called once reading has begun. */
     readonly releaseLog: () => void
   },
 ): Promise<void> {
@@ -48,7 +50,7 @@ async function copyOutput(
   const { stream, id, isStarted, hasInput, releaseLog } = attached
   const follow = isOn(call, 'stream')
   if (!isStarted && follow) {
-    // Until it runs, or has run, or is gone.
+    // Wait until the container starts, exits or is removed.
     const isMeant = ({ type, container }: ContainerEvent): boolean =>
       container.config.id === id && type !== 'created' && type !== 'changed'
     await nextEvent(containers, isMeant, stream.signal)
@@ -66,7 +68,7 @@ async function copyOutput(
       stderr: isOn(call, 'stderr'),
       isRaw: true,
       follow,
-      // Earlier output is for those alone who ask for the log.
+      // Earlier output is sent only if the client requested `logs`.
       ...(isStarted && !isOn(call, 'logs') ? { tail: 0 } : {}),
       ...(isStarted ? {} : { sinceMs: state.startedAtMs ?? 0, heldUntil: releaseLog }),
     },
@@ -77,17 +79,17 @@ async function copyOutput(
   }
 }
 
-/** The end of the client's input is the pipe's. */
+/** Copies the client's input to the pipe, and closes the pipe when the input closes. */
 function pipeInput({ input }: RawStream, pipe: Socket): void {
   pipe.on('error', () => pipe.destroy())
   if (input === undefined) pipe.end()
   else input.pipe(pipe)
 }
 
-/** Ctrl-P, Ctrl-Q: the client leaves, and the container stays. */
+/** Ctrl-P followed by Ctrl-Q detaches the client and leaves the container running. */
 const detachKeys = Buffer.of(16, 17)
 
-/** What the client types goes to the terminal. */
+/** Copies the client's input to the terminal until the client detaches. */
 export function pipeTerminalInput({ input, end }: RawStream, terminal: Socket): void {
   let last = 0
   input?.on('data', (bytes: Buffer) => {

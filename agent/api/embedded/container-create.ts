@@ -1,6 +1,7 @@
-// The JSON of POST /containers/create -> container config (agent/containers/create-json.ts writes that JSON).
-// What the agent's own runtime does not have is refused by name: a flag that does nothing would be found out in
-// the field.
+// Converts the body of POST /containers/create to a container config.
+// agent/containers/create-json.ts does the reverse. An option that the built-in runtime does not
+// support is rejected with an error that names it, because users would otherwise discover only in
+// production that the option has no effect.
 
 import { isIP } from 'node:net'
 import { hostname } from 'node:os'
@@ -33,13 +34,15 @@ import { readRestartPolicy } from './restarts.ts'
 
 export interface CreateContext {
   readonly name: string
-  /** "80/tcp": what the image says that it listens on. */
+  /** The ports that the image exposes, such as "80/tcp". */
   readonly exposedPorts: readonly string[]
-  /** A place on a network of this node alone; undefined where there is no such network. */
+  /**
+   * Allocates an endpoint on a local network. Returns undefined if no local network has that name.
+   */
   readonly placeOn: (name: string, settings: JsonRecord) => ContainerEndpoint | undefined
 }
 
-/** Throws not-supported, bad-request. */
+/** Parses the request body. Throws not-supported or bad-request. */
 export function parseCreateRequest(body: JsonRecord, context: CreateContext): ContainerConfig {
   const host = record(body['HostConfig'])
   const { network, endpoints } = networkOf(host, body, context.placeOn)
@@ -64,7 +67,7 @@ export function parseCreateRequest(body: JsonRecord, context: CreateContext): Co
     },
     logDriver: logDriverOf(body, record(host['LogConfig'])),
     ...defined({
-      // On the host's network it has the host's name.
+      // A container on the host network uses the host's name by default.
       hostname: word(body['Hostname']) ?? (network === 'host' ? hostname() : undefined),
       domainname: word(body['Domainname']),
       shmBytes: shmBytesOf(host),
@@ -80,7 +83,7 @@ function shmBytesOf(host: JsonRecord): number | undefined {
 
 type Part<K extends keyof ContainerConfig> = Pick<ContainerConfig, K>
 
-/** What runs in it, and how it is stopped and watched. */
+/** Parses the container's process settings, stop settings and health check. */
 function processOf(
   body: JsonRecord,
   host: JsonRecord,
@@ -109,7 +112,7 @@ function processOf(
   }
 }
 
-/** What it may do, and with what of the host. */
+/** Parses the container's privileges and its access to the host. */
 function accessOf(
   host: JsonRecord,
 ): Part<
@@ -147,13 +150,13 @@ function deviceOf(device: JsonRecord): ContainerDevice {
   }
 }
 
-/** "name:IP" to a line of a hosts file. */
+/** Converts "name:IP" to a line of /etc/hosts. */
 function hostsLine(entry: string): string {
   const at = entry.indexOf(':')
   return `${entry.slice(at + 1)} ${entry.slice(0, at)}`
 }
 
-/** The text; undefined if it is empty. */
+/** Returns the value as a string, or undefined if the string is empty. */
 function word(value: unknown): string | undefined {
   return text(value) || undefined
 }
@@ -162,7 +165,10 @@ function words(value: unknown): readonly string[] {
   return list(value).map(text)
 }
 
-/** What a HostConfig lets it use. Throws not-supported for what is not offered, and bad-request. */
+/**
+ * Parses the resource limits of a HostConfig. Throws not-supported for an unsupported option, or
+ * bad-request.
+ */
 export function readLimits(host: JsonRecord): ContainerLimits {
   checkOffered(host)
   const cpuShares = number(host['CpuShares'])
@@ -170,8 +176,8 @@ export function readLimits(host: JsonRecord): ContainerLimits {
 }
 
 /**
- * Who is there from the start reads from the log what it says (attach.ts): where none is to be kept, a
- * little is, for him alone.
+ * Chooses the log driver. Attached clients read the output from the log (see attach.ts), so an
+ * attached container with the driver `none` still gets a small log.
  */
 function logDriverOf(body: JsonRecord, log: JsonRecord): NonNullable<TaskSpec['logDriver']> {
   const isHeard = body['AttachStdout'] === true || body['AttachStderr'] === true
@@ -192,7 +198,7 @@ function resourcesOf(host: JsonRecord): NonNullable<TaskSpec['resources']> {
       pids: Math.max(0, number(host['PidsLimit'])),
     },
     reservations: { memoryBytes: number(host['MemoryReservation']) },
-    // Docker counts memory and swap together, -1 is without end.
+    // Docker's MemorySwap is the sum of memory and swap, and -1 means unlimited.
     ...(swap === 0 ? {} : { swapBytes: swap < 0 ? -1 : Math.max(0, swap - memory) }),
     ...(typeof swappiness === 'number' ? { memorySwappiness: swappiness } : {}),
   }
@@ -220,7 +226,8 @@ function privilegesOf(options: readonly string[]): Privileges {
 
 function appArmorOf(options: readonly string[]): string | undefined {
   const name = options.findLast((each) => /^apparmor[:=]/.test(each))?.slice('apparmor='.length)
-  // The kernel takes the name as the rest of a line.
+  // The profile name must not contain whitespace, because the kernel reads the name up to the end
+  // of the line.
   if (name === undefined || /^[^\s]+$/.test(name)) return name
   throw new CodedError('bad-request', `invalid --security-opt apparmor=${name}: a profile's name`)
 }
@@ -243,7 +250,7 @@ function mountsOf(host: JsonRecord, body: JsonRecord): readonly Mount[] {
 
 const propagations = ['private', 'rprivate', 'shared', 'rshared', 'slave', 'rslave']
 
-/** "/host:/container:ro", "volume:/container" */
+/** Parses a bind such as "/host:/container:ro" or "volume:/container". */
 function bindOf(line: string): Mount {
   const [source = '', target = '', modes = ''] = line.split(':')
   if (!target.startsWith('/')) {
@@ -312,7 +319,10 @@ function portOf(port: string, place: JsonRecord): PublishedHostPort {
   }
 }
 
-/** "8080", or "8000-8010": one of these; "": any. */
+/**
+ * Parses a host port ("8080") or a range to choose a port from ("8000-8010"). An empty string means
+ * any port.
+ */
 function portRange(value: string): readonly [first: number, last?: number] {
   const [, first = '0', last] = /^(\d{1,5})?(?:-(\d{1,5}))?$/.exec(value) ?? [undefined, '99999']
   const isRange = last === undefined || Number(last) >= Number(first)
@@ -334,7 +344,8 @@ function networkOf(
   if (mode.includes(':')) throw notOffered(`--network ${mode}`)
   const places = record(record(body['NetworkingConfig'])['EndpointsConfig'])
   const own = ['', 'default', 'bridge']
-  // The agent has put the ids of the cluster's networks in the place of their names, with addresses.
+  // The agent's API has already replaced the names of cluster networks with their IDs and added the
+  // addresses.
   const names = [...new Set([mode, ...Object.keys(places)])].filter((name) => !own.includes(name))
   const endpoints = names.map((name): ContainerEndpoint => {
     const place = record(places[name])
@@ -342,7 +353,8 @@ function networkOf(
     if (local !== undefined) return local
     const ipam = record(place['IPAMConfig'])
     const addresses = [ipam['IPv4Address'], ipam['IPv6Address']].map(text).filter((ip) => ip !== '')
-    // Not "not-found": the CLI takes that for the image, and pulls it.
+    // Do not use not-found here, because the Docker CLI would assume that the image is missing and
+    // pull it.
     if (addresses.length === 0) throw new CodedError('bad-request', `network ${name} not found`)
     const mac = text(place['MacAddress']) || (derivedMac(addresses) ?? '')
     return { networkId: asId<NetworkId>(name), addresses, mac }
@@ -353,14 +365,15 @@ function networkOf(
     throw new CodedError('bad-request', words)
   }
   const mac = ownPlaces.map((place) => text(place['MacAddress'])).find((each) => each !== '') ?? ''
-  // Without a MAC of its own the runtime chooses all of its place there.
+  // Unless the client chose a MAC address, the runtime allocates the whole endpoint on the default
+  // bridge.
   const ownPlace = mac === '' ? [] : [{ addresses: [], mac }]
   return { network: 'own', endpoints: endpoints.length > 0 ? endpoints : ownPlace }
 }
 
-// What is not offered
+// Unsupported options
 
-/** HostConfig's fields that are read here, or mean nothing to this runtime. */
+/** The HostConfig fields that are either parsed here or irrelevant to this runtime. */
 const known = new Set([
   ...['AutoRemove', 'Binds', 'CapAdd', 'CapDrop', 'ConsoleSize', 'ContainerIDFile', 'CpuPeriod'],
   'CpuShares',
@@ -386,7 +399,7 @@ const known = new Set([
   ...['Sysctls', 'Tmpfs', 'Ulimits', 'VolumeDriver'],
 ])
 
-/** Words that ask for what this runtime does anyway. */
+/** The option values that are accepted because they match the runtime's fixed behavior. */
 const usual: Readonly<Record<string, readonly string[]>> = {
   IpcMode: ['private', 'shareable'],
   CgroupnsMode: ['private'],

@@ -1,10 +1,10 @@
-// The container that a request is about.
+// Looks up the container that a request refers to.
 
 import { CodedError } from '../../../core/base/error.ts'
 import type { Container } from '../../containers/runtime/containers.ts'
 import type { EngineRequestContext } from './request-context.ts'
 
-/** By id, the beginning of one, or name. Throws not-found in Docker's words. */
+/** Finds a container by ID, ID prefix or name. Throws not-found with Docker's message. */
 export function presentContainer(call: EngineRequestContext, reference: string): Container {
   const found = call.parts.runtime.containers.find(reference)
   if (found !== undefined) return found

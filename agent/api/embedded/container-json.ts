@@ -1,5 +1,5 @@
-// Containers in the JSON of Docker's API: what was asked for (create-request.ts), and over it what the
-// runtime knows.
+// Formats containers as JSON for Docker's API. The result combines the stored create request
+// (create-request.ts) with the runtime's current state, which takes precedence.
 
 import { join } from 'node:path'
 import { record } from '../../../core/base/loose-json.ts'
@@ -16,7 +16,7 @@ import type { EngineParts } from './request-context.ts'
 
 const never = '0001-01-01T00:00:00Z'
 
-/** Docker's word for its state. */
+/** Returns Docker's name for the container's state. */
 export function stateOf(
   { runtime, restarts }: EngineParts,
   { config, state }: Container,
@@ -26,7 +26,7 @@ export function stateOf(
   return state.status === 'ended' ? 'exited' : state.status
 }
 
-/** A row of GET /containers/json */
+/** Formats one entry of GET /containers/json. */
 export function formatContainerRow(parts: EngineParts, container: Container): object {
   const { config, state } = container
   return {
@@ -46,7 +46,7 @@ export function formatContainerRow(parts: EngineParts, container: Container): ob
   }
 }
 
-/** Arguments with spaces stand in quotes. */
+/** Formats the command line, and quotes arguments that contain spaces. */
 function commandText(config: ResolvedConfig): string {
   const [path = '', ...args] = commandOf(config)
   return [path, ...args.map((arg) => (arg.includes(' ') ? `'${arg}'` : arg))].join(' ')
@@ -94,7 +94,7 @@ function networkMode({ network, endpoints }: ResolvedConfig): string {
   return endpoints[0]?.networkId ?? 'bridge'
 }
 
-/** By name, as Docker has them. */
+/** Returns the container's network settings keyed by network name, as Docker does. */
 function networksOf(
   { runtime }: EngineParts,
   { network, endpoints }: ResolvedConfig,
@@ -142,7 +142,7 @@ function formatMount({ runtime }: EngineParts, mount: ContainerMount): object {
   return { ...common, Mode: 'z', Name: mount.name, Source, Driver: 'local' }
 }
 
-/** GET /containers/{id}/json */
+/** Formats the response of GET /containers/{id}/json. */
 export function formatContainer(parts: EngineParts, container: Container): object {
   const { config, state } = container
   const { HostConfig: host, NetworkingConfig: _, ...asked } = loadCreateRequest(parts, config.id)
@@ -238,7 +238,9 @@ export function formatContainer(parts: EngineParts, container: Container): objec
   }
 }
 
-/** {"80/tcp": [{"HostIp": "0.0.0.0", "HostPort": "8080"}]} */
+/**
+ * Formats the published ports, for example {"80/tcp": [{"HostIp": "0.0.0.0", "HostPort": "8080"}]}.
+ */
 function portMap({ runtime }: EngineParts, { id }: ResolvedConfig): object {
   const ports: Record<string, object[]> = {}
   for (const { port } of runtime.networks.portsOf(id)) {

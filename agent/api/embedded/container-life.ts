@@ -1,4 +1,5 @@
-// Containers that go by themselves: `run --rm`. One whose end no agent has seen goes at the next start.
+// Removes containers that were started with `run --rm` when they exit. A container that exits while
+// the agent is not running is removed when the agent next starts.
 
 import { reasonOf } from '../../../core/base/error.ts'
 import { record } from '../../../core/base/loose-json.ts'
@@ -6,10 +7,13 @@ import type { Container } from '../../containers/runtime/containers.ts'
 import { loadCreateRequest } from '../../containers/runtime/create-request.ts'
 import type { EngineParts } from './request-context.ts'
 
-/** Whoever reads so slowly that it lasts longer has lost what is left. */
+/**
+ * How long removal waits for attached clients to read the remaining output. A slower client loses
+ * the rest.
+ */
 const readMsMax = 30_000
 
-/** Removes them as they end; returns how to stop that. */
+/** Removes each `--rm` container when it exits. Returns a function that stops watching. */
 export function removeTemporary(parts: EngineParts): () => void {
   const { runtime, attachments, clock, log } = parts
   const removeNow = async ({ config }: Container): Promise<void> => {

@@ -1,4 +1,4 @@
-// GET /containers/json: the list of containers, and its filters.
+// Implements GET /containers/json, which lists and filters containers.
 
 import {
   checkFilters,
@@ -57,7 +57,8 @@ function matches(call: EngineRequestContext, filters: QueryFilters, container: C
     exited: (value) => state.status === 'ended' && state.exitCode === Number(value),
     health: (value) => parts.runtime.health.statusOf(config.id) === value,
     id: (value) => config.id.startsWith(value),
-    // Patterns are written with and without the slash that names have here.
+    // Container names start with a slash in the API, and a pattern may be written with or without
+    // that slash.
     name: (value) => isIn(value, `/${config.name}`) || isIn(value, config.name),
     network: (value) => networkNames(parts, config).includes(value),
     since: (value) => createdAtMs(value) < config.createdAtMs,
@@ -76,7 +77,7 @@ function matches(call: EngineRequestContext, filters: QueryFilters, container: C
   )
 }
 
-/** All that its networks are called by. */
+/** Returns the names and IDs of the container's networks. */
 function networkNames(
   { runtime }: EngineRequestContext['parts'],
   { network, endpoints }: Container['config'],

@@ -1,4 +1,5 @@
-// What runs in a container, and what it uses: top and stats.
+// Implements `docker top` and `docker stats`, which show a container's processes and resource
+// usage.
 
 import { cpus, totalmem } from 'node:os'
 import { CodedError } from '../../../core/base/error.ts'
@@ -28,7 +29,7 @@ export async function topContainer(call: EngineRequestContext): Promise<void> {
   })
 }
 
-/** How often statistics are sent. */
+/** The interval between two samples in a stream of statistics. */
 const statsMs = 1_000
 
 /** GET /containers/{id}/stats */
@@ -40,12 +41,12 @@ export async function containerStats(call: EngineRequestContext): Promise<void> 
   if (!isStream && isOn(call, 'one-shot')) return sendJson(call, 200, before)
   call.response.writeHead(200, { 'Content-Type': 'application/json' })
   do {
-    // Shares of processors need two samples.
+    // The client needs two samples to compute a CPU percentage.
     await clock.sleep(statsMs, call.signal).catch(() => undefined)
     if (call.signal.aborted || call.parts.runtime.containers.find(config.id) === undefined) break
     const now = readStats(call, config.id)
     const line = `${JSON.stringify({ ...now, precpu_stats: before.cpu_stats })}\n`
-    // Who does not read has nothing kept for him.
+    // Wait for a slow client instead of buffering samples.
     if (!call.response.write(line)) await drained(call.response)
     before = now
   } while (isStream)
@@ -100,7 +101,9 @@ function trafficRow({ name, received, sent }: InterfaceUse): readonly [string, o
   return [name, counts]
 }
 
-/** What all processors have done since the start, in nanoseconds. */
+/**
+ * Returns the host's total CPU time since boot in nanoseconds, its CPU count and its memory size.
+ */
 function machineUsage(): {
   readonly system: number
   readonly cpus: number

@@ -1,4 +1,4 @@
-// Routes of containers, as Docker's engine answers them.
+// Implements Docker's container routes for the built-in runtime.
 
 import { defined } from '../../../core/base/defined.ts'
 import { CodedError } from '../../../core/base/error.ts'
@@ -32,7 +32,7 @@ import { nextEvent } from './next-event.ts'
 import { takeOver } from './raw-stream.ts'
 import type { EngineRequestContext } from './request-context.ts'
 
-/** For the kernel to let go of all processes. */
+/** How long to wait for the container's processes to exit after SIGKILL. */
 const killMsMax = 10_000
 
 /** POST /containers/create */
@@ -79,7 +79,10 @@ export async function createContainer(call: EngineRequestContext): Promise<void>
   })
 }
 
-/** No refusal: the first release took these settings, and what ran with it is to run on. */
+/**
+ * Returns warnings about unsupported endpoint settings. They are not errors, because the first
+ * release accepted these settings and existing setups must keep working.
+ */
 function endpointWarnings(networking: unknown): readonly string[] {
   const endpoints = Object.values(record(record(networking)['EndpointsConfig']))
   return [...new Set(endpoints.flatMap(discardedSettings))].map(
@@ -88,7 +91,10 @@ function endpointWarnings(networking: unknown): readonly string[] {
   )
 }
 
-/** In Docker's words. It may run all the same, by an emulator that the kernel knows. */
+/**
+ * Returns Docker's warning for an image of another platform. Such an image can still run if the
+ * kernel has an emulator registered.
+ */
 function foreignWarning(image: ImagePlatform): readonly string[] {
   if (isOwnPlatform(image)) return []
   const [theirs, ours] = [formatPlatform(image), `linux/${architectureName()}`]
@@ -118,7 +124,8 @@ export async function startContainer(call: EngineRequestContext): Promise<void> 
   const input = attachments.take(config.id)
   try {
     const wanted = restarts.want(config.id, true)
-    // Also when that cannot be stored, the input is open for as long as the start needs it.
+    // Wait for both operations, so that stdin stays open during the start even if saving the
+    // desired state fails.
     const started = runtime.containers.start(config.id, input === undefined ? {} : { input })
     await Promise.allSettled([wanted, started])
     await Promise.all([wanted, started])
@@ -134,7 +141,7 @@ export async function stopContainer(call: EngineRequestContext): Promise<void> {
   const { config, state } = presentContainer(call, param(call))
   const isIdle = state.status !== 'running' && !restarts.isWaiting(config.id)
   await restarts.want(config.id, false)
-  // Also an idle one may just be starting again.
+  // Stop even a container that looks idle, because its restart policy may be starting it right now.
   await stop(call, config.id)
   if (isIdle) return notModified(call)
   sendNothing(call, 204)
@@ -156,7 +163,7 @@ async function stop(call: EngineRequestContext, id: string): Promise<void> {
   const seconds = call.query.get('t') ?? ''
   const stopSignal = parseSignal(call.query.get('signal') ?? '')
   await call.parts.runtime.containers.stop(id, {
-    // -1: for as long as it takes.
+    // A timeout of -1 means waiting indefinitely.
     graceMs: graceMsOf(seconds, config.stopGraceMs),
     signal: call.signal,
     ...defined({ stopSignal }),
@@ -176,7 +183,8 @@ export async function killContainer(call: EngineRequestContext): Promise<void> {
     await call.parts.restarts.want(config.id, false)
   const { containers } = call.parts.runtime
   containers.kill(config.id, signal)
-  // As Docker: who removes it next must not find it running.
+  // Wait for the exit as Docker does, so that a subsequent remove request does not find the
+  // container running.
   if (signal === SIGKILL) {
     const late = AbortSignal.timeout(killMsMax)
     await containers.wait(config.id, AbortSignal.any([late, call.signal])).catch(() => undefined)
@@ -205,14 +213,15 @@ export async function pruneContainers(call: EngineRequestContext): Promise<void>
   const filters = parseFilters(call.query.get('filters') ?? undefined)
   const { parts, signal } = call
   const isMeant = matchesPrune(filters, parts.clock.nowMs())
-  // One that waits for its next start is not done yet.
+  // A container that is waiting to be restarted is not pruned.
   const isIdle = (container: Container): boolean =>
     ['created', 'exited'].includes(stateOf(parts, container))
   const ids: string[] = []
   let SpaceReclaimed = 0
   for (const { config } of parts.runtime.containers.list()) {
     const { SizeRw } = isMeant(config) ? await sizesOf(parts, config) : { SizeRw: 0 }
-    // Others may have been started since.
+    // Look up the container again, because it may have been started while sizes were being
+    // computed.
     const found = parts.runtime.containers.find(config.id)
     if (found === undefined || !isMeant(config) || !isIdle(found)) continue
     await parts.runtime.containers.remove(config.id, signal, { isForced: false })
@@ -231,12 +240,12 @@ export async function renameContainer(call: EngineRequestContext): Promise<void>
   sendNothing(call, 204)
 }
 
-/** POST /containers/{id}/update: limits, and when it is started again. */
+/** POST /containers/{id}/update changes the resource limits and the restart policy. */
 export async function updateContainer(call: EngineRequestContext): Promise<void> {
   const { parts } = call
   const { config } = presentContainer(call, param(call))
   const kept = loadCreateRequest(parts, config.id)
-  // All fields come, those that shall stay as they are without a value.
+  // The client sends all fields. A zero or empty value means that the field does not change.
   const { RestartPolicy: policy, ...resources } = record(await readJson(call))
   const changes = Object.entries(resources).filter(([, value]) => Boolean(value))
   const HostConfig = {
@@ -269,7 +278,7 @@ export async function resizeContainer(call: EngineRequestContext): Promise<void>
   sendNothing(call)
 }
 
-/** POST /containers/{id}/wait: the head goes out at once, the code when it is known. */
+/** POST /containers/{id}/wait sends the headers immediately, and the exit code once it is known. */
 export async function waitContainer(call: EngineRequestContext): Promise<void> {
   const { config, state } = presentContainer(call, param(call))
   const condition = call.query.get('condition') ?? ''
@@ -278,7 +287,7 @@ export async function waitContainer(call: EngineRequestContext): Promise<void> {
   const isNext = condition === 'next-exit' || condition === 'removed'
   const hasEnded = state.status === 'ended' && !isNext
   const { containers } = call.parts.runtime
-  // How it ends next; how it ended, if it is removed before.
+  // Wait for the next exit. If the container is removed first, use its last exit status.
   const next = hasEnded
     ? { state }
     : await nextEvent(
@@ -294,7 +303,8 @@ export async function waitContainer(call: EngineRequestContext): Promise<void> {
   }
   if (next === undefined || call.signal.aborted) return
   const end = next.state
-  // Why one never ran is the start's to tell: the CLI would say it twice.
+  // Omit the error of a failed start. The start request reports that error, and the CLI would print
+  // it twice.
   const hasRun = end.startedAtMs !== undefined
   const error = end.error === undefined || !hasRun ? null : { Message: end.error }
   call.response.end(`${JSON.stringify({ StatusCode: end.exitCode, Error: error })}\n`)

@@ -1,7 +1,8 @@
-// `docker cp` and `docker export`: files of a container, as archives both ways.
+// Implements `docker cp` and `docker export`, which transfer a container's files as tar archives.
 //
-// A container's links are its own: one that says /etc must not lead to the host's. So its root is walked
-// part by part, as a layer's is when it is unpacked (runtime/layer-directory.ts).
+// A symbolic link to /etc inside a container must not resolve to the host's /etc. Paths are
+// therefore resolved one component at a time, in the same way as when a layer is unpacked
+// (runtime/layer-directory.ts).
 
 import { fstatSync, lstatSync, readlinkSync, type Stats } from 'node:fs'
 import { posix } from 'node:path'
@@ -21,12 +22,12 @@ import { presentContainer } from './container-find.ts'
 import type { EngineRequestContext } from './request-context.ts'
 
 const limits = { bytesMax: Number.POSITIVE_INFINITY, entriesMax: Number.POSITIVE_INFINITY }
-/** Left free on the host's disk. */
+/** Copying into a container must leave at least this much free space on the host's disk. */
 const freeBytesMin = 256 * 1024 * 1024
 
 interface Place {
   readonly directory: LayerDirectory
-  /** '' for the root itself. */
+  /** The file name, or '' for the root directory. */
   readonly name: string
   readonly stat: Stats
 }
@@ -59,7 +60,7 @@ export async function copyOut(call: EngineRequestContext): Promise<void> {
   }
 }
 
-/** GET /containers/{id}/export: all its files, but for those of mounts. */
+/** GET /containers/{id}/export returns all of the container's files, excluding mounts. */
 export async function exportFiles(call: EngineRequestContext): Promise<void> {
   const view = await viewOf(call, { hasMounts: false })
   try {
@@ -75,8 +76,9 @@ export async function exportFiles(call: EngineRequestContext): Promise<void> {
 }
 
 /**
- * What the archive calls it, latin1: the last name that was asked for, wherever a link there leads. Clients put their own in
- * its place. "x/." is what is in x, and not x; the root has none.
+ * Returns the name of the archive's top-level entry, in latin1. The name is the last component of
+ * the requested path, even if that is a symbolic link, and clients replace it with the destination
+ * name. "x/." means the contents of x rather than x itself. The root directory has an empty name.
  */
 function archiveName(path: string): string {
   if (/(^|\/)\.$/.test(path)) return '.'
@@ -96,7 +98,7 @@ async function sendTree(
   response.end(tarEnd)
 }
 
-/** PUT /containers/{id}/archive: the body's files go into the folder. */
+/** PUT /containers/{id}/archive extracts the request body into a directory of the container. */
 export async function copyIn(call: EngineRequestContext): Promise<void> {
   const view = await viewOf(call)
   try {
@@ -115,7 +117,7 @@ async function writeInto(call: EngineRequestContext, view: StoppedFiles): Promis
   const place = open(call, view)
   const { stat } = place
   place.directory.close()
-  // A link to a folder is as good as one.
+  // The destination may also be a symbolic link to a directory.
   if (stat.isSymbolicLink()) open(call, view, `${path}/`).directory.close()
   else if (!stat.isDirectory()) {
     throw new CodedError('bad-request', 'extraction point is not a directory')
@@ -134,7 +136,7 @@ async function writeInto(call: EngineRequestContext, view: StoppedFiles): Promis
     content: (bytes) => writer.content(bytes),
   })
   try {
-    // A refusal in the middle must not take the connection along, which carries it.
+    // Keep the connection open if extraction fails midway, so that the client receives the error.
     const body = call.request.iterator({ destroyOnReturn: false })
     for await (const bytes of body) reader.push(bytes as Buffer)
     reader.finish()
@@ -145,8 +147,9 @@ async function writeInto(call: EngineRequestContext, view: StoppedFiles): Promis
 }
 
 /**
- * What a mount shows is not to be replaced: seen from here the kernel would take the mount off, and the
- * container would have another file from then on.
+ * Returns the check that runs before an existing file is replaced. A mount point must not be
+ * replaced, because the kernel would detach the mount and the container would see a different file
+ * from then on.
  */
 function replacementRule(
   call: EngineRequestContext,
@@ -186,7 +189,7 @@ function open(
   const directory = view.enter()
   try {
     const parts = partsOf(Buffer.from(path).toString('latin1'))
-    // A slash at the end means what a link leads to.
+    // A trailing slash means that a final symbolic link is followed.
     const name = path.endsWith('/') || parts.at(-1) === '..' ? '' : (parts.pop() ?? '')
     directory.go(parts, missing)
     if (name !== '' && isMadeUp(directory)) missing()
@@ -203,7 +206,7 @@ function open(
 
 function describe({ directory, name, stat }: Place): string {
   const linkTarget = stat.isSymbolicLink() ? readlinkSync(directory.place(name)) : ''
-  // Go's bits of a mode: the kinds stand above the permissions.
+  // Docker uses Go's FileMode, in which the file type is stored in the high bits.
   const kind = stat.isDirectory() ? 2 ** 31 : stat.isSymbolicLink() ? 2 ** 27 : 0
   const mode = kind + (stat.mode & 0o777)
   const mtime = formatTime(stat.mtimeMs)

@@ -1,4 +1,4 @@
-// What images, containers and volumes take on the disk: `system df`, `ps --size`.
+// Computes the disk usage of images, containers and volumes for `system df` and `ps --size`.
 
 import { join } from 'node:path'
 import { sendJson } from '../http/request-context.ts'
@@ -13,7 +13,7 @@ export async function diskUse(call: EngineRequestContext): Promise<void> {
   const { images, runtime } = call.parts
   const containers = runtime.containers.list()
   const sizes = images.list().map((image) => ({ image, layers: images.layerBytes(image.id) }))
-  // A folder of a layer belongs to all images that have it.
+  // Count each layer directory once, even if several images share it.
   const layers = new Map(
     sizes.flatMap(({ image, layers }) =>
       image.layers.toReversed().map((directory, at) => [directory, layers[at] ?? 0] as const),
@@ -45,7 +45,7 @@ export async function diskUse(call: EngineRequestContext): Promise<void> {
   })
 }
 
-/** Of a container: its own files, and all that it sees. */
+/** Returns the size of a container's writable layer, and its total size including the image. */
 export async function sizesOf(
   { images, runtime }: EngineParts,
   { id, image }: { readonly id: string; readonly image: { readonly id: string } },

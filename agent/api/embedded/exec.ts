@@ -1,5 +1,6 @@
-// Exec: one more program in a container. A client creates it, then starts it and is connected with its
-// input and output, and can ask for it afterwards for a while (executions.ts).
+// Implements `docker exec`, which runs an additional process in a container. A client creates an
+// exec instance and then starts it, which connects the client to the process's input and output.
+// The instance can still be inspected for a while after the process exits (executions.ts).
 
 import { defined } from '../../../core/base/defined.ts'
 import { CodedError, hasCode, reasonOf } from '../../../core/base/error.ts'
@@ -12,7 +13,7 @@ import { presentContainer } from './container-find.ts'
 import { type RawStream, takeOver } from './raw-stream.ts'
 import type { EngineRequestContext } from './request-context.ts'
 
-/** As Docker's, for a program that could not be run. */
+/** The exit code that Docker reports for a command that could not be executed. */
 const notRunnableCode = 126
 
 /** POST /containers/{id}/exec */
@@ -61,7 +62,7 @@ export async function startExec(call: EngineRequestContext): Promise<void> {
     execution = await call.parts.runtime.containers.exec(container.config.id, program)
   } catch (error) {
     if (isDetached || !hasCode(error, 'invalid-argument')) throw error
-    // A client that waits for output shows no other answer.
+    // Send the error as output, because an attached client would not display an error response.
     exec.exitCode = notRunnableCode
     const stream = takeOver(call, { isFramed })
     await writeError(stream, { isFramed, message: reasonOf(error) })
@@ -89,7 +90,7 @@ export async function startExec(call: EngineRequestContext): Promise<void> {
   stream.end()
 }
 
-/** What could not be run says so where its output would have been. */
+/** Writes an error message to the client as if it were output of the process. */
 async function writeError(
   stream: RawStream,
   { isFramed, message }: { readonly isFramed: boolean; readonly message: string },
@@ -98,7 +99,7 @@ async function writeError(
   await stream.write(isFramed ? encodeFrame('stdout', line) : line)
 }
 
-/** Joins a client to a program's input and output; resolves at the end of the output. */
+/** Connects a client to the input and output of a process. Resolves when the output closes. */
 async function connect(
   stream: RawStream,
   execution: Execution,
@@ -130,7 +131,8 @@ async function copyOutput(
       await to.write(framed === undefined ? bytes : encodeFrame(framed, bytes))
     }
   } catch (error) {
-    // A terminal that has lost its last program ends with an error.
+    // Reading from a terminal fails after its last process has exited. That error marks the end of
+    // the output.
     if (!(error instanceof Error && 'code' in error)) throw error
   }
 }
@@ -168,10 +170,10 @@ export async function resizeExec(call: EngineRequestContext): Promise<void> {
   sendNothing(call)
 }
 
-/** A terminal's size has two bytes for each. */
+/** The kernel stores a terminal's row and column counts in 16 bits each. */
 const cellsMax = 65_535
 
-/** `?h=ROWS&w=COLUMNS`. Throws bad-request. */
+/** Parses `?h=ROWS&w=COLUMNS`. Throws bad-request. */
 export function readSize({ query }: EngineRequestContext): {
   readonly rows: number
   readonly columns: number

@@ -1,5 +1,5 @@
-// The programs that clients run in containers (exec), by their ids: they can be asked for for a while after
-// their end.
+// Keeps exec instances by ID, so that clients can inspect an instance for a while after its process
+// has exited.
 
 import { CodedError } from '../../../core/base/error.ts'
 import type { Clock } from '../../base/clock.ts'
@@ -18,11 +18,14 @@ export interface Exec {
 
 export interface Executions {
   readonly make: (exec: Omit<Exec, 'id'>) => Exec
-  /** Throws not-found. */
+  /** Returns the exec instance with this ID. Throws not-found. */
   readonly find: (id: string) => Exec
 }
 
-/** Health checks of other tools make one every few seconds; the oldest are forgotten. */
+/**
+ * The oldest instances are dropped beyond this limit, because external health checks create one
+ * every few seconds.
+ */
 const execsMax = 1_000
 
 export function createExecutions({ clock }: { readonly clock: Clock }): Executions {

@@ -1,18 +1,21 @@
-// What files take on the disk, all that are in a folder together. Containers may be changing it while we
-// look: each folder is opened from the one it is in, and none that a link has taken the place of.
+// Computes the disk usage of a directory tree. A container may change the tree during the walk, so
+// each directory is opened relative to its parent and symbolic links are never followed.
 
 import { constants, type Dirent } from 'node:fs'
 import { lstat, open, readdir } from 'node:fs/promises'
 
 const blockBytes = 512
 const directoryFlags = constants.O_RDONLY | constants.O_DIRECTORY
-/** Each is a descriptor while we are in it; real trees have some twenty. What is deeper counts nothing. */
+/**
+ * Each level holds a file descriptor open, so deeper files are not counted. Real trees have about
+ * twenty levels.
+ */
 const depthMax = 200
 
-/** What has gone meanwhile counts nothing. */
+/** Returns the bytes used under `path`. Files that disappear during the walk count as zero. */
 export async function bytesUnder(path: string, depth = 0): Promise<number> {
   if (depth > depthMax) return 0
-  // The first one is the host's.
+  // The top-level path belongs to the host, so it may be a symbolic link.
   const flags = depth === 0 ? directoryFlags : directoryFlags | constants.O_NOFOLLOW
   const directory = await open(path, flags).catch(() => undefined)
   if (directory === undefined) return 0

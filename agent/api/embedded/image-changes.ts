@@ -1,4 +1,5 @@
-// What `import --change` takes: instructions of a Dockerfile that say how containers run.
+// Parses the arguments of `import --change`, which are Dockerfile instructions that set an image's
+// defaults. Examples:
 //
 //   CMD ["sh"]   ENV A=b C="d e"   EXPOSE 80 53/udp
 
@@ -31,7 +32,10 @@ const changes: Readonly<Record<string, Change>> = {
   WORKDIR: (config, rest) => ({ ...config, WorkingDir: rest }),
 }
 
-/** The configuration that the instructions make. Throws bad-request for one that is none of these. */
+/**
+ * Returns the image configuration that the instructions produce. Throws bad-request for an
+ * unsupported instruction.
+ */
 export function applyChanges(lines: readonly string[]): Config {
   let config: Config = {}
   for (const line of lines.flatMap((each) => each.split('\n')).map((each) => each.trim())) {
@@ -49,7 +53,7 @@ export function applyChanges(lines: readonly string[]): Config {
   return config
 }
 
-/** JSON is taken as it is, all else is for the shell. */
+/** Parses a command. A JSON array is used directly, and any other text is run by the shell. */
 function readCommand(rest: string): readonly string[] {
   const json = parseJson(rest)
   const isList = Array.isArray(json) && json.every((word) => typeof word === 'string')
@@ -68,7 +72,7 @@ function readPort(word: string): string {
   throw new CodedError('bad-request', `EXPOSE ${word}: must be a port, as 80 or 53/udp`)
 }
 
-/** KEY=value KEY="a value", or the old form KEY a value. */
+/** Parses `KEY=value KEY="a value"`, or the legacy form `KEY a value`. */
 function readPairs(what: string, rest: string): Readonly<Record<string, string>> {
   const first = readWords(rest)[0] ?? ''
   if (!first.includes('=')) {
@@ -85,7 +89,7 @@ function readPairs(what: string, rest: string): Readonly<Record<string, string>>
   )
 }
 
-/** Words, in which quotes and backslashes keep blanks together. */
+/** Splits text at whitespace that is neither quoted nor escaped with a backslash. */
 function readWords(rest: string): readonly string[] {
   const words = rest.match(/(?:\\.|"(?:\\.|[^"\\])*"|'[^']*'|[^\s"'\\])+/g) ?? []
   return words.map((word) =>

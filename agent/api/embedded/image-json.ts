@@ -1,10 +1,10 @@
-// Images in the JSON of Docker's API.
+// Formats images as JSON for Docker's API.
 
 import { type JsonRecord, list, record, text } from '../../../core/base/loose-json.ts'
 import { parseTime } from '../../../core/base/time.ts'
 import type { StoredImage } from '../../containers/images/image-store.ts'
 
-/** A row of GET /images/json. */
+/** Formats one entry of GET /images/json. */
 export function formatImageRow(image: StoredImage): object {
   const [tags, digests] = namesOf(image)
   const isNameless = tags.length === 0
@@ -14,7 +14,7 @@ export function formatImageRow(image: StoredImage): object {
     Id: image.id,
     Labels: record(image.document.json['config'])['Labels'] ?? null,
     ParentId: '',
-    // Older clients show an image without a name only if it is called so.
+    // Older clients list an untagged image only if it has these placeholder names.
     RepoDigests: isNameless && digests.length === 0 ? ['<none>@<none>'] : digests,
     RepoTags: isNameless ? ['<none>:<none>'] : tags,
     SharedSize: -1,
@@ -23,7 +23,7 @@ export function formatImageRow(image: StoredImage): object {
   }
 }
 
-/** GET /images/{name}/json */
+/** Formats the response of GET /images/{name}/json. */
 export function formatImageInspect(image: StoredImage): object {
   const { json, architecture, variant, os, author, diffIds } = image.document
   const [RepoTags, RepoDigests] = namesOf(image)
@@ -56,7 +56,7 @@ export function formatImageInspect(image: StoredImage): object {
   }
 }
 
-/** A container's configuration as clients expect it: with all its fields. */
+/** Fills in missing fields of a container configuration, because clients expect all of them. */
 function formatConfig(config: JsonRecord): object {
   return {
     Hostname: '',
@@ -80,7 +80,7 @@ function formatConfig(config: JsonRecord): object {
   }
 }
 
-/** GET /images/{name}/history, the newest step first. */
+/** Formats the response of GET /images/{name}/history, with the newest build step first. */
 export function formatHistory(
   image: StoredImage,
   layerBytes: readonly number[],
@@ -107,7 +107,7 @@ export function createdSeconds({ document }: StoredImage): number {
   return Math.floor((parseTime(document.created) ?? 0) / 1000)
 }
 
-/** Tags, and digests. */
+/** Splits the image's references into tags and digests. */
 export function namesOf({
   references,
 }: StoredImage): readonly [readonly string[], readonly string[]] {

@@ -1,4 +1,4 @@
-// Routes of images, as Docker's engine answers them.
+// Implements Docker's image routes for the built-in runtime.
 
 import { defined } from '../../../core/base/defined.ts'
 import { CodedError } from '../../../core/base/error.ts'
@@ -28,7 +28,9 @@ import {
 } from './image-json.ts'
 import { type EngineRequestContext, streamJson } from './request-context.ts'
 
-/** POST /auth: whether a registry takes the login, which the client then keeps. */
+/**
+ * POST /auth checks credentials against a registry. Storing the credentials is up to the client.
+ */
 export async function logIn(call: EngineRequestContext): Promise<void> {
   const body = await readJson(call)
   const server = text(record(body)['serveraddress'])
@@ -37,7 +39,10 @@ export async function logIn(call: EngineRequestContext): Promise<void> {
   sendJson(call, 200, { Status: 'Login Succeeded', IdentityToken: token })
 }
 
-/** GET /distribution/{name}/json: the digest that a name stands for, which services are pinned to. */
+/**
+ * GET /distribution/{name}/json resolves an image name to the digest that a service is then pinned
+ * to.
+ */
 export async function lookUpImage(call: EngineRequestContext): Promise<void> {
   const image = await call.parts.images.look(param(call), { signal: call.signal, ...authOf(call) })
   sendJson(call, 200, {
@@ -55,7 +60,7 @@ function authOf({ request }: EngineRequestContext): { readonly auth?: string } {
   return typeof auth === 'string' ? { auth } : {}
 }
 
-/** POST /build/prune: nothing is built here, so nothing of it is left over. */
+/** POST /build/prune does nothing, because the built-in runtime has no build cache. */
 export async function pruneBuilds(call: EngineRequestContext): Promise<void> {
   sendJson(call, 200, { CachesDeleted: null, SpaceReclaimed: 0 })
 }
@@ -92,7 +97,7 @@ export async function imageHistory(call: EngineRequestContext): Promise<void> {
   sendJson(call, 200, formatHistory(image, call.parts.images.layerBytes(image.id)))
 }
 
-/** POST /images/create: a pull, or an import of the body. */
+/** POST /images/create pulls an image, or imports an image from the request body. */
 export async function createImage(call: EngineRequestContext): Promise<void> {
   const source = call.query.get('fromSrc')
   if (source === null) await pullImage(call)
@@ -158,7 +163,10 @@ async function importImage(call: EngineRequestContext): Promise<void> {
   })
 }
 
-/** POST /images/load; with keep=0 it is as if a task had brought the image, and goes by itself one day. */
+/**
+ * POST /images/load. With keep=0, the image is treated as if a task had pulled it, so it is
+ * eventually garbage-collected.
+ */
 export async function loadImages(call: EngineRequestContext): Promise<void> {
   const isQuiet = isOn(call, 'quiet')
   await streamJson(call, async (write) => {
@@ -205,7 +213,10 @@ export async function removeImage(call: EngineRequestContext): Promise<void> {
   sendJson(call, 200, removed.map(formatRemoved))
 }
 
-/** POST /images/prune: those without a name; with dangling=false all that no container uses. */
+/**
+ * POST /images/prune removes untagged images. With dangling=false, it removes all images that no
+ * container uses.
+ */
 export async function pruneImages(call: EngineRequestContext): Promise<void> {
   const filters = readFilters(call, ['dangling', 'label', 'label!', 'until'])
   const isAll = readSwitch(filters, 'dangling') === false
@@ -230,7 +241,10 @@ function present(call: EngineRequestContext, name: string): StoredImage {
   return image
 }
 
-/** "fromImage=nginx&tag=1.27", "repo=nginx:1.27": a tag may also be a digest. */
+/**
+ * Builds an image reference from a query such as "fromImage=nginx&tag=1.27" or "repo=nginx:1.27".
+ * The tag may be a digest.
+ */
 function nameFrom({ query }: EngineRequestContext, key: 'fromImage' | 'repo'): string {
   const [name, tag] = [query.get(key) ?? '', query.get('tag') ?? '']
   if (tag === '') return name
@@ -247,7 +261,7 @@ function labelsOf(image: StoredImage): Readonly<Record<string, string>> {
   return texts(image.config.labels)
 }
 
-/** The image with those of its names that a pattern lets through. */
+/** Returns the image with only the references that match one of the patterns. */
 function onlyMatching(image: StoredImage, patterns: readonly string[]): StoredImage {
   if (patterns.length === 0) return image
   const expressions = patterns.map(expressionOf)
@@ -258,7 +272,7 @@ function onlyMatching(image: StoredImage, patterns: readonly string[]): StoredIm
   return { ...image, references: image.references.filter(matches) }
 }
 
-/** Go's path.Match: stars and question marks stop at a slash. */
+/** Compiles a glob pattern. As in Go's path.Match, `*` and `?` do not match a slash. */
 function expressionOf(pattern: string): RegExp {
   const escaped = pattern.replaceAll(/[.+^${}()|\\]/g, '\\$&')
   const source = escaped.replaceAll('*', '[^/]*').replaceAll('?', '[^/]')
@@ -267,7 +281,7 @@ function expressionOf(pattern: string): RegExp {
   throw new CodedError('bad-request', `invalid filter 'reference=${pattern}': no pattern`)
 }
 
-/** "24h" ago, a time of RFC 3339, or seconds since 1970. */
+/** Parses a duration before now ("24h"), an RFC 3339 time, or a Unix time in seconds. */
 function timeOf(value: string, { parts }: EngineRequestContext): number {
   if (/^\d+(\.\d+)?$/.test(value)) return Number(value) * 1000
   return parseTime(value) ?? parts.clock.nowMs() - parseDuration(value) / 1_000_000

@@ -1,5 +1,5 @@
-// The JSON of a new network of this node -> what the runtime is asked for. What would have no effect is refused
-// by its name.
+// Converts a request to create a local network into the runtime's network description. An option
+// that would have no effect is rejected with an error that names it.
 
 import {
   firstIp,
@@ -22,12 +22,15 @@ import {
 import type { LocalRuntimeNetwork } from '../../containers/runtime/network/networks.ts'
 
 const nameOption = 'com.docker.network.bridge.name'
-/** IFNAMSIZ without the end mark. */
+/** IFNAMSIZ minus the terminating NUL byte. */
 const bridgeNameLengthMax = 15
-/** Four addresses: the subnet's own, its gateway, one container, broadcast. */
+/**
+ * A subnet needs at least four addresses: the network address, the gateway, one container and the
+ * broadcast address.
+ */
 const prefixMax = 30
 
-/** Throws bad-request, forbidden, not-supported. */
+/** Parses the request body. Throws bad-request, forbidden or not-supported. */
 export function readNetwork(
   body: JsonRecord,
   given: {

@@ -1,4 +1,4 @@
-// Networks of this node in the JSON of Docker's API.
+// Formats this node's local networks as JSON for Docker's API.
 
 import { defined } from '../../../core/base/defined.ts'
 import type { NetworkId } from '../../../core/base/id.ts'
@@ -7,10 +7,10 @@ import type { ResolvedConfig } from '../../containers/runtime/container.ts'
 import type { RuntimeNetwork } from '../../containers/runtime/network/network.ts'
 import type { EngineRequestContext } from './request-context.ts'
 
-/** Networks that every engine has. */
+/** The predefined networks that every Docker engine has. */
 export const builtinNetworks: readonly string[] = ['bridge', 'host', 'none']
 
-/** All networks, as GET /networks shows them. */
+/** Formats all local networks for GET /networks. */
 export function formatNetworks(call: EngineRequestContext) {
   const { networks } = call.parts.runtime
   const own = networks.find(undefined)
@@ -69,7 +69,7 @@ function formatUsers(call: EngineRequestContext, network: RuntimeNetwork | undef
   )
 }
 
-/** Containers that run there. */
+/** Returns the running containers that are attached to the network. */
 export function usersOf(
   { parts }: EngineRequestContext,
   id: NetworkId | undefined,

@@ -1,5 +1,5 @@
-// Networks of this node alone, as Docker's engine answers them: bridges that people make for their
-// containers. Those of the cluster are answered by agent/api/networks.ts.
+// Implements Docker's routes for local networks, which are bridges that users create for standalone
+// containers. agent/api/networks.ts handles cluster networks.
 
 import { isIPv4 } from 'node:net'
 import { derivedMac } from '../../../core/base/address.ts'
@@ -132,7 +132,7 @@ export async function disconnectNetwork(call: EngineRequestContext): Promise<voi
   sendNothing(call)
 }
 
-/** An endpoint for one container more on a network of this node, with what its settings ask for. */
+/** Allocates an endpoint with the requested settings on a local network. */
 export function placeOn(
   { networks, containers }: Runtime,
   network: LocalRuntimeNetwork | undefined,

@@ -1,8 +1,11 @@
-// Waiting for what happens to a container, for as long as the client waits.
+// Waits for a container event on behalf of a client.
 
 import type { Container, ContainerEvent, Containers } from '../../containers/runtime/containers.ts'
 
-/** The container at the next event that is meant; undefined when the signal comes first. */
+/**
+ * Waits for the next event that satisfies `isMeant` and returns its container. Returns undefined if
+ * the signal aborts first.
+ */
 export function nextEvent(
   containers: Pick<Containers, 'listen'>,
   isMeant: (event: ContainerEvent) => boolean,
@@ -18,7 +21,7 @@ export function nextEvent(
     const stop = containers.listen((event) => {
       if (isMeant(event)) finish(event.container)
     })
-    // One that has gone already says so no more.
+    // A signal that is already aborted does not fire its event again.
     if (signal.aborted) leave()
     else signal.addEventListener('abort', leave, { once: true })
   })

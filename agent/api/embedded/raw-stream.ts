@@ -1,9 +1,10 @@
-// Hijacked connections: attach and exec take a connection over from HTTP.
+// Implements hijacked connections, which attach and exec use to switch from HTTP to a raw byte
+// stream.
 //
-//   client: POST ... Upgrade: tcp     ->  101, then bytes both ways
-//   client without the upgrade        ->  200, then what the program writes, to its end
+//   request with "Upgrade: tcp"    ->  101, then bytes in both directions
+//   request without an upgrade     ->  200, then the process's output until it exits
 //
-// Without a terminal, what is written comes in frames that say which stream it is of
+// Without a terminal, output is sent in frames that identify stdout or stderr
 // (agent/base/log-frames.ts).
 
 import type { Socket } from 'node:net'
@@ -12,12 +13,15 @@ import { drained } from '../../base/drained.ts'
 import type { EngineRequestContext } from './request-context.ts'
 
 export interface RawStream {
-  /** What the client sends; undefined if it cannot send anything. */
+  /** The client's input, or undefined if the connection was not upgraded. */
   readonly input: Duplex | undefined
-  /** Resolves when there is room for more. What a client that has gone would get is dropped. */
+  /**
+   * Writes bytes and resolves when more can be written. The bytes are dropped if the client has
+   * disconnected.
+   */
   readonly write: (bytes: Uint8Array) => Promise<void>
   readonly end: () => void
-  /** Aborts when the client has gone. */
+  /** Aborts when the client disconnects. */
   readonly signal: AbortSignal
 }
 
@@ -26,7 +30,10 @@ const types = {
   framed: 'application/vnd.docker.multiplexed-stream',
 } as const
 
-/** Takes the connection over. From then on an error can only end it. */
+/**
+ * Hijacks the connection. After this call, the only way to report an error is to close the
+ * connection.
+ */
 export function takeOver(
   call: EngineRequestContext,
   { isFramed }: { readonly isFramed: boolean },

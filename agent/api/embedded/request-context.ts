@@ -1,4 +1,4 @@
-// A request to the agent's own engine: what a handler gets.
+// Defines the context that handlers of the built-in engine receive with each request.
 
 import type { Log } from '../../../core/base/log-record.ts'
 import type { Clock } from '../../base/clock.ts'
@@ -9,7 +9,7 @@ import type { AttachPipes } from './attach-pipes.ts'
 import type { Executions } from './executions.ts'
 import type { ContainerRestarts } from './restarts.ts'
 
-/** What all handlers share. */
+/** The dependencies that all handlers share. */
 export interface EngineParts {
   readonly images: ImageStore
   readonly runtime: Runtime
@@ -18,7 +18,7 @@ export interface EngineParts {
   readonly restarts: ContainerRestarts
   readonly clock: Clock
   readonly log: Log
-  /** Of the engine, as its flags say. */
+  /** The engine labels from the daemon's flags. */
   readonly labels: Readonly<Record<string, string>>
 }
 
@@ -27,8 +27,8 @@ export interface EngineRequestContext extends RequestContext {
 }
 
 /**
- * A stream of progress in JSON. What fails before its first line is an ordinary error; later it is the last
- * line of the stream, as Docker's clients expect it.
+ * Streams progress as JSON lines. A failure before the first line becomes an ordinary error
+ * response. A later failure is sent as the last line, as Docker's clients expect.
  */
 export async function streamJson(
   { response }: Pick<EngineRequestContext, 'response'>,

@@ -1,11 +1,13 @@
-// Restart policies of people's containers: `run --restart always`. Tasks have none: their service decides.
+// Implements restart policies for standalone containers, such as `run --restart always`. Tasks do
+// not use these policies, because their service replaces them.
 //
-//   running --ends--> waiting --after the delay--> running     100 ms, doubled up to a minute each time
-//                        |                                     it ends within 10 s of its start
-//                        +--stopped by a person--> ended
+//   running --exits--> waiting --after the delay--> running     The delay starts at 100 ms. It doubles, up to
+//                         |                                     one minute, each time that the container exits
+//                         +--stopped by the user--> ended       within 10 s of starting.
 //
-// What a person wants of it is kept with the container, so that the next agent knows, too. What ended
-// while none was there, or with the machine, is started when one comes.
+// Whether the user wants a container to run is stored with the container, so it survives a restart
+// of the agent. Containers that exited while the agent or the machine was down are restarted when
+// the agent starts.
 
 import { CodedError, reasonOf } from '../../../core/base/error.ts'
 import type { Log } from '../../../core/base/log-record.ts'
@@ -17,24 +19,24 @@ import type { Runtime } from '../../containers/runtime/runtime.ts'
 
 interface RestartPolicy {
   readonly name: string
-  /** 0: without end. */
+  /** The maximum number of restarts, or 0 for no limit. */
   readonly countMax: number
 }
 
-/** What is remembered of a container that has been started again. */
+/** The restart history of one container. */
 interface Attempt {
   count: number
   delayMs: number
-  /** While it waits. */
+  /** Cancels the pending restart. It is set only during the restart delay. */
   cancel: (() => void) | undefined
 }
 
 const names = ['', 'no', 'always', 'unless-stopped', 'on-failure']
-/** As Docker. */
+/** These delays are the same as Docker's. */
 const delayMs = { first: 100, max: 60_000 }
 const steadyMs = 10_000
 
-/** Of the JSON of a request. Throws bad-request in Docker's words. */
+/** Parses the restart policy of a HostConfig. Throws bad-request with Docker's message. */
 export function readRestartPolicy(host: JsonRecord): RestartPolicy {
   const policy = record(host['RestartPolicy'])
   const [name, countMax] = [text(policy['Name']), number(policy['MaximumRetryCount'])]
@@ -55,7 +57,7 @@ interface Options {
   readonly log: Log
 }
 
-/** Nothing happens before `start`. */
+/** Restarts containers according to their policies. It is inactive until `start` is called. */
 export class ContainerRestarts {
   readonly #options: Options
   readonly #containers: Containers
@@ -67,34 +69,39 @@ export class ContainerRestarts {
     this.#containers = options.runtime.containers
   }
 
-  /** Starts what should run, and watches from then on. */
+  /** Starts the containers that should be running, and then watches for exits. */
   start(): void {
     for (const container of this.#containers.list()) {
       const { id } = container.config
       const isWanted = this.#containers.isWanted(id)
       if (container.state.status === 'running' || isWanted === undefined) continue
-      // Docker's difference between the two: one comes back with the engine, though a person has stopped it.
+      // As in Docker, `always` differs from `unless-stopped` in that the container starts with the
+      // engine even if the user stopped it.
       if (!isWanted && this.#policyOf(id).name === 'always') this.#saveWanted(id, true)
       this.#schedule(container)
     }
     this.#stopListening = this.#containers.listen(({ type, container }) => {
-      // One that never ran is the business of whoever has tried to start it.
+      // A container that failed to start is not handled here, because the caller of the start gets
+      // the error.
       if (type === 'ended' && container.state.startedAtMs !== undefined) this.#schedule(container)
       if (type === 'removed') this.#cancel(container.config.id)
     })
   }
 
-  /** It has ended and will be started again: "restarting" in Docker's words. */
+  /**
+   * Reports whether the container has exited and is waiting to be restarted. Docker calls this
+   * state "restarting".
+   */
   isWaiting(id: string): boolean {
     return this.#attempts.get(id)?.cancel !== undefined
   }
 
-  /** How often it was started again since a person has started it. */
+  /** Returns the number of automatic restarts since the user last started the container. */
   countOf(id: string): number {
     return this.#attempts.get(id)?.count ?? 0
   }
 
-  /** A person wants it to run, or not to. */
+  /** Records whether the user wants the container to run, and cancels any pending restart. */
   async want(id: string, isWanted: boolean): Promise<void> {
     this.#cancel(id)
     await this.#containers.want(id, isWanted)
@@ -123,7 +130,7 @@ export class ContainerRestarts {
     this.#attempts.delete(id)
   }
 
-  /** Starts an ended container after its delay, if its policy says so. */
+  /** Schedules the restart of an exited container if its policy requires one. */
   #schedule(container: Container): void {
     const { id } = container.config
     const policy = this.#policyOf(id)
@@ -133,7 +140,8 @@ export class ContainerRestarts {
       cancel: undefined,
     }
     const isDue = isRestartDue(policy, container, attempt.count)
-    // It is given up for good, also by the next agent.
+    // Persist the decision to give up, so that the container also stays stopped after the agent
+    // restarts.
     if (!isDue && policy.name === 'on-failure') this.#saveWanted(id, false)
     if (!isDue || this.#containers.isWanted(id) !== true || attempt.cancel !== undefined) return
     const { startedAtMs, endedAtMs = 0 } = container.state

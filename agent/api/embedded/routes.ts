@@ -1,5 +1,5 @@
-// Routes of the agent's own engine: the part of Docker's API that is about containers and images, for
-// nodes where no Docker is. What is not offered is named here too, and answers 501.
+// Lists the routes of the built-in engine, which serves the container and image part of Docker's
+// API on nodes without Docker. Unsupported routes are listed too, and respond with 501.
 
 import { CodedError } from '../../../core/base/error.ts'
 import { param, sendJson } from '../http/request-context.ts'
@@ -57,7 +57,10 @@ const loadInstead = 'do it on a machine with Docker, and bring the image here wi
 
 type Shared = { readonly parts: EngineParts }
 
-/** In the order in which they are tried. `docker inspect` asks each kind for a name, also for one with slashes. */
+/**
+ * The routes in matching order. Inspect routes accept slashes in names, because `docker inspect`
+ * tries a name on every object type.
+ */
 export const engineRoutes: readonly Route<Shared>[] = [
   { method: 'GET', path: '/_ping', handle: ping },
   { method: 'HEAD', path: '/_ping', handle: ping },
@@ -135,10 +138,13 @@ export const engineRoutes: readonly Route<Shared>[] = [
   { method: 'POST', path: '/commit', handle: missing('making images of containers', loadInstead) },
 ]
 
-/** Looks a request up. `path` is without version and query. */
+/** Finds the route for a request. `path` must not include the version prefix or the query. */
 export const findEngineRoute: Router<Shared> = createRouter(engineRoutes)
 
-/** There are none; `docker inspect` looks here too for a name that nothing else has. */
+/**
+ * Always throws not-found, because there are no plugins. `docker inspect` tries this route for
+ * names that match nothing else.
+ */
 async function inspectPlugin(call: EngineRequestContext): Promise<void> {
   throw new CodedError('not-found', `plugin "${param(call)}" not found`)
 }

@@ -1,6 +1,6 @@
-// The agent's own engine: where no Docker is, this server stands in its place behind the API of the
-// agent, on a socket of its own. To the rest of the agent it is an engine like any other: requests are
-// passed on to it, lists and events are merged with those of the cluster.
+// Runs the built-in engine, an HTTP server on a separate socket that replaces Docker on nodes
+// without Docker. The rest of the agent treats this server like any other engine: it forwards
+// requests to the server, and merges the server's lists and events with those of the cluster.
 //
 //   docker CLI --> agent.sock (agent/api) --pass-through--> engine.sock (here) --> runtime, images
 
@@ -21,14 +21,20 @@ import type { EngineParts } from './request-context.ts'
 import { ContainerRestarts } from './restarts.ts'
 import { findEngineRoute } from './routes.ts'
 
-/** For archives that a client goes on sending though they are refused. */
+/**
+ * How long to keep reading a rejected request, such as an archive upload, so that the client
+ * receives the error.
+ */
 const unreadBodyMsMax = 5_000
 
 export interface EngineServer {
   readonly close: () => Promise<void>
 }
 
-/** Listens on the socket, for root alone: whoever may speak to it is root on this machine. */
+/**
+ * Starts the server. Only root may open the socket, because access to it is equivalent to root
+ * access to the machine.
+ */
 export async function startEngineServer(
   runtime: Pick<EngineParts, 'images' | 'runtime' | 'clock' | 'log' | 'labels'>,
   socketPath: string,
@@ -69,8 +75,9 @@ function canUpgrade({ method = 'GET', url = '/' }: IncomingMessage): boolean {
 }
 
 /**
- * An ordinary answer for a client that has asked for an upgrade, unless takeOver (raw-stream.ts)
- * grants it. Undefined for one that has an earlier answer to come: its connection ends.
+ * Creates an ordinary HTTP response for an upgrade request, which is used unless takeOver
+ * (raw-stream.ts) grants the upgrade. If an earlier response on the connection is still pending,
+ * closes the connection and returns undefined.
  */
 function answerOn(socket: Duplex, request: IncomingMessage): ServerResponse | undefined {
   const response = new ServerResponse(request)

@@ -1,4 +1,4 @@
-// What the agent's own engine says of itself, and of what happens in it.
+// Implements the ping, version, info and events routes of the built-in engine.
 
 import { cpus, hostname, release, totalmem } from 'node:os'
 import { hubAddress } from '../../../core/spec/registry-login.ts'
@@ -90,7 +90,10 @@ export async function info(call: EngineRequestContext): Promise<void> {
   })
 }
 
-/** By which rules registries are asked, so that one can see what holds. */
+/**
+ * Formats the registry and proxy settings for /info, so that users can check which settings are in
+ * effect.
+ */
 function registriesOf({ insecure, mirrors, proxies }: RegistryHttpOptions): object {
   const subnets = insecure.filter((each) => each.includes('/'))
   const hosts = insecure.filter((each) => !each.includes('/'))
@@ -115,7 +118,7 @@ function registriesOf({ insecure, mirrors, proxies }: RegistryHttpOptions): obje
   }
 }
 
-/** Our event -> Docker's action; an event without one is not sent. */
+/** Maps runtime events to Docker's event actions. Events that are not listed are not sent. */
 const actions: Readonly<Partial<Record<ContainerEvent['type'], string>>> = {
   created: 'create',
   started: 'start',
@@ -123,7 +126,7 @@ const actions: Readonly<Partial<Record<ContainerEvent['type'], string>>> = {
   removed: 'destroy',
 }
 
-/** GET /events: from now on; what is past is not kept. */
+/** GET /events streams new events only, because past events are not stored. */
 export async function streamEvents(call: EngineRequestContext): Promise<void> {
   const { response, signal, parts } = call
   const filters = parseFilters(call.query.get('filters') ?? undefined)
@@ -136,7 +139,7 @@ export async function streamEvents(call: EngineRequestContext): Promise<void> {
     const isWanted =
       matchesExactly(filters, 'type', 'container') &&
       matchesExactly(filters, 'scope', 'local') &&
-      // `health_status` stands for `health_status: healthy` and the others.
+      // The filter `health_status` matches `health_status: healthy` and every other health status.
       (matchesExactly(filters, 'event', action) ||
         matchesExactly(filters, 'event', action.replace(/: .*/, ''))) &&
       matchesLabels(filters, 'label', config.labels)
@@ -170,7 +173,7 @@ export async function streamEvents(call: EngineRequestContext): Promise<void> {
     const { state } = container
     send(action, container, type === 'ended' ? { exitCode: String(state.exitCode) } : {})
   })
-  // Proxies and watchdogs wait for this one.
+  // Reverse proxies and watchdog tools depend on health events.
   const stopHealth = parts.runtime.onHealth((container, health) => {
     send(`health_status: ${health}`, container, {})
   })

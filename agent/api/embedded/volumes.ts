@@ -1,4 +1,4 @@
-// Routes of volumes, as Docker's engine answers them.
+// Implements Docker's volume routes for the built-in runtime.
 
 import { CodedError } from '../../../core/base/error.ts'
 import { record, text, texts } from '../../../core/base/loose-json.ts'
@@ -79,7 +79,10 @@ export async function removeVolume(call: EngineRequestContext): Promise<void> {
   sendNothing(call, 204)
 }
 
-/** POST /volumes/prune: anonymous ones; with all=true, and until API 1.41, those with names too. */
+/**
+ * POST /volumes/prune removes unused anonymous volumes. With all=true, or up to API 1.41, it also
+ * removes unused named volumes.
+ */
 export async function pruneVolumes(call: EngineRequestContext): Promise<void> {
   const filters = parseFilters(call.query.get('filters') ?? undefined)
   const { isAll, isMeant } = readVolumePrune(filters, call.version)
@@ -91,7 +94,7 @@ export async function pruneVolumes(call: EngineRequestContext): Promise<void> {
     if (!(isAll || isAnonymous) || !isMeant(labelsOf(volume)) || isUsed(call, name)) continue
     if (containers.isOfDamaged(volume)) continue
     const bytes = await bytesUnder(volumes.directoryOf(name))
-    // A container may have come to use it meanwhile.
+    // A container may have started to use the volume while its size was being computed.
     if (isUsed(call, name)) continue
     await volumes.remove(name)
     VolumesDeleted.push(name)
@@ -100,7 +103,7 @@ export async function pruneVolumes(call: EngineRequestContext): Promise<void> {
   sendJson(call, 200, { VolumesDeleted, SpaceReclaimed })
 }
 
-/** With the mark that Docker gives to those without a name. */
+/** Returns the volume's labels, including Docker's label for anonymous volumes. */
 function labelsOf({ labels, isAnonymous }: Volume): Labels {
   return isAnonymous ? { ...labels, 'com.docker.volume.anonymous': '' } : labels
 }
@@ -111,7 +114,7 @@ function present(call: EngineRequestContext): Volume {
   throw new CodedError('not-found', `get ${param(call)}: no such volume`)
 }
 
-/** Ids of the containers that have it. */
+/** Returns the IDs of the containers that use the volume. */
 export function usersOf({ parts }: EngineRequestContext, name: string): readonly string[] {
   return parts.runtime.containers.usersOf(name)
 }

@@ -1,6 +1,7 @@
-// HTTP listener: a server on a unix socket or a port, whose clients may do what they like. What one of them does
-// wrong ends its own request or connection: also one that has left HTTP (an upgrade), which Node's
-// server no longer looks after, and one that the kernel could not accept.
+// Runs an HTTP server on a unix socket or a TCP port, and isolates it from misbehaving clients. An
+// error affects only the request or connection on which it occurs. This includes upgraded
+// connections, which Node's server no longer manages, and connections that the kernel fails to
+// accept.
 
 import {
   createServer,
@@ -15,37 +16,52 @@ import type { Log } from '../../../core/base/log-record.ts'
 import { formatHostPort } from '../../base/addresses.ts'
 
 export interface HttpListener {
-  /** Resolves when clients can connect: to a socket root alone, at first. Throws unavailable as the system says. */
+  /**
+   * Resolves when clients can connect. A unix socket is initially accessible only to root. Throws
+   * unavailable with the system's error.
+   */
   readonly listen: (at: string | HostPort) => Promise<void>
-  /** Stops accepting, and ends what is left after so long. Node removes the socket's file. */
+  /**
+   * Stops accepting connections, and closes the remaining ones after `graceMs`. Node removes the
+   * socket file.
+   */
   readonly close: (graceMs: number) => Promise<void>
 }
 
 export interface HttpListenerOptions {
   readonly settings: ServerOptions
   readonly connectionsMax?: number
-  /** Rejects with failed assertions alone, which end the process. */
+  /**
+   * Handles a request. It may reject only with a failed assertion, which terminates the process.
+   */
   readonly answer: (request: IncomingMessage, response: ServerResponse) => Promise<void>
-  /** The same for a client that leaves HTTP; `head` is what it has sent already. */
+  /**
+   * Handles an upgrade request under the same rule as `answer`. `head` contains the bytes received
+   * after the headers.
+   */
   readonly upgrade: (
     request: IncomingMessage,
     client: { readonly socket: Duplex; readonly head: Buffer },
   ) => Promise<void>
-  /** A request that is no HTTP, is too long or comes too slowly. */
+  /** Handles a request that is not valid HTTP, is too long or arrives too slowly. */
   readonly refuse?: (error: Error & { readonly code?: string }, socket: Duplex) => void
   readonly log: Log
 }
 
-/** Without descriptors or memory every connection fails: that is logged once in so long. */
+/**
+ * The minimum interval between warnings about failed accepts. Every accept fails while descriptors
+ * or memory are exhausted.
+ */
 const warnIntervalMs = 60_000
 
-/** Nothing happens before `listen`. */
+/** Creates the server, which is inactive until `listen` is called. */
 export function createHttpListener(options: HttpListenerOptions): HttpListener {
   const { settings, connectionsMax, log } = options
   const server = createServer(settings)
   if (connectionsMax !== undefined) server.maxConnections = connectionsMax
   const answer = (request: IncomingMessage, response: ServerResponse): void => {
-    // The connection may die at any time; what matters of it is seen by the streams' users.
+    // The connection can fail at any time. Handlers that need to know detect the failure on their
+    // own streams.
     response.on('error', () => response.destroy())
     void options.answer(request, response)
   }
@@ -75,7 +91,8 @@ export function createHttpListener(options: HttpListenerOptions): HttpListener {
           const message = `cannot listen on ${where}: ${shortReasonOf(error)}`
           reject(new CodedError('unavailable', message, { cause: error }))
         }
-        // The socket exists from bind on: its first mode must not be wider than its last.
+        // Clients can open the socket as soon as it is bound, so create it with restrictive
+        // permissions.
         const mask = process.umask(0o177)
         server.once('error', fail)
         server.listen(typeof at === 'string' ? { path: at } : at, () => {

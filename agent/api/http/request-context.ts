@@ -1,5 +1,5 @@
-// The context of a request: what a handler of any route gets, how it reads body and query, and how it
-// answers.
+// Defines the context that every route handler receives, and the helpers that read requests and
+// send responses.
 
 import type { IncomingMessage, ServerResponse } from 'node:http'
 import type { Duplex } from 'node:stream'
@@ -12,24 +12,29 @@ import { systemClock } from '../../base/clock.ts'
 export interface RequestContext {
   readonly request: IncomingMessage
   readonly response: ServerResponse
-  /** What stands for the `{...}` of the route's path, decoded, in order. */
+  /** The decoded values of the `{...}` placeholders in the route's path, in order. */
   readonly params: readonly string[]
   readonly query: URLSearchParams
-  /** Version asked for, or the newest offered. */
+  /** The API version that the client requested, or the newest supported version by default. */
   readonly version: string
-  /** Aborts when the client has gone. */
+  /** Aborts when the client disconnects. */
   readonly signal: AbortSignal
-  /** The connection itself, of a client that wants to take it over (`Upgrade: tcp`). */
+  /** The underlying connection. It is set only if the client requested `Upgrade: tcp`. */
   readonly upgraded?: Duplex
 }
 
-/** Largest JSON body: a config of 1000 KiB in base64 fits twice over. */
+/**
+ * The maximum size of a JSON body. It is more than twice the size of a 1000 KiB config in base64.
+ */
 export const bodyBytesMax = 4 * 1024 * 1024
 
-/** How long a body of ours may take to arrive. (Bodies passed to the engine may take hours.) */
+/**
+ * The timeout for bodies that the agent reads itself. Bodies that are forwarded to the engine may
+ * take hours.
+ */
 export const bodyTimeoutMs = 30_000
 
-/** Answers with JSON. */
+/** Sends a JSON response. */
 export function sendJson(
   call: Pick<RequestContext, 'response'>,
   status: number,
@@ -38,7 +43,7 @@ export function sendJson(
   sendJsonText(call, status, JSON.stringify(value))
 }
 
-/** Answers with JSON that is text already. */
+/** Sends a response whose JSON is already serialized. */
 export function sendJsonText(
   call: Pick<RequestContext, 'response'>,
   status: number,
@@ -52,26 +57,33 @@ export function sendJsonText(
   call.response.end(body)
 }
 
-/** Answers with a status and no body. */
+/** Sends a response without a body. */
 export function sendNothing(call: Pick<RequestContext, 'response'>, status: 200 | 204 = 200): void {
   call.response.writeHead(status, status === 204 ? {} : { 'Content-Length': 0 })
   call.response.end()
 }
 
-/** Answers remarks where docker's client looks for nothing, and ours prints them; nothing if there are none. */
+/**
+ * Sends warnings, or an empty response if there are none. Docker's client ignores this body, but
+ * Skep's client prints it.
+ */
 export function sendWarnings(call: RequestContext, warnings: readonly string[]): void {
   if (warnings.length === 0) sendNothing(call)
   else sendJson(call, 200, { Warnings: warnings })
 }
 
 /**
- * Reads a JSON body; an absent one is {}. Throws bad-request (type, syntax, too slow), too-large.
+ * Reads a JSON body, and returns {} if there is no body. Throws too-large, or bad-request for a
+ * wrong content type, invalid JSON or a timeout.
  */
 export async function readJson(call: Pick<RequestContext, 'request'>): Promise<unknown> {
   return (await readBodyJson(call)).value
 }
 
-/** The same, and its bytes, for the engine to have them too. */
+/**
+ * Works like `readJson`, but also returns the raw bytes so that they can be forwarded to the
+ * engine.
+ */
 export async function readBodyJson(
   call: Pick<RequestContext, 'request'>,
 ): Promise<{ readonly value: unknown; readonly bytes: Buffer }> {
@@ -105,13 +117,16 @@ function checkContentType(type: string, isAbsent: boolean): void {
   }
 }
 
-/** Reads a body to its end. Throws too-large, bad-request if it comes too slowly or breaks off. */
+/**
+ * Reads the whole body. Throws too-large, or bad-request if the body arrives too slowly or is
+ * truncated.
+ */
 export function readBody(
   { request }: Pick<RequestContext, 'request'>,
   bytesMax = bodyBytesMax,
 ): Promise<Buffer> {
-  // A short body comes with its head: then all of it is here, and there is nobody to listen for.
-  // Node hands it over before it says that the request is complete.
+  // A short body arrives together with the headers and can be returned without waiting. The length
+  // is checked too, because Node buffers the body before it sets `request.complete`.
   const isHere =
     request.complete || request.readableLength === Number(request.headers['content-length'])
   if (isHere && request.readableLength <= bytesMax) {
@@ -132,13 +147,19 @@ export function readBody(
   })
 }
 
-/** A query flag as Docker reads it: anything but "", 0, no, false, none is true. */
+/**
+ * Parses a boolean query parameter as Docker does. Every value except "", 0, no, false and none is
+ * true.
+ */
 export function isOn(call: Pick<RequestContext, 'query'>, name: string): boolean {
   const value = (call.query.get(name) ?? '').trim().toLowerCase()
   return !['', '0', 'no', 'false', 'none'].includes(value)
 }
 
-/** A strict flag (Go's ParseBool); absent is false. Throws bad-request. */
+/**
+ * Parses a boolean query parameter strictly, like Go's ParseBool. The default is false. Throws
+ * bad-request.
+ */
 export function readFlag(call: Pick<RequestContext, 'query'>, name: string): boolean {
   const value = call.query.get(name) ?? ''
   if (['', '0', 'f', 'F', 'false', 'FALSE', 'False'].includes(value)) return false
@@ -146,7 +167,9 @@ export function readFlag(call: Pick<RequestContext, 'query'>, name: string): boo
   throw new CodedError('bad-request', `invalid value for ${name}: ${value}`)
 }
 
-/** `?version=` of an update: the version the client has read. Throws bad-request. */
+/**
+ * Parses `?version=`, the object version on which the client based its update. Throws bad-request.
+ */
 export function readObjectVersion(call: RequestContext, kind: string): number {
   const value = call.query.get('version') ?? ''
   if (/^\d{1,15}$/.test(value)) return Number(value)
@@ -156,7 +179,7 @@ export function readObjectVersion(call: RequestContext, kind: string): number {
   )
 }
 
-/** The nth part of the path that the route leaves open. */
+/** Returns the value of the path placeholder with index `at`. */
 export function param(call: Pick<RequestContext, 'params'>, at = 0): string {
   return call.params[at] ?? ''
 }

@@ -1,6 +1,6 @@
-// From a request to the handler of its route, and from an error to an answer. Both servers use it: the
-// agent's (server.ts) and that of its own container engine (containers/server.ts). What differs between
-// them is an HttpApi.
+// Dispatches a request to its route handler and converts errors to responses. The agent's server
+// (../server.ts) and the built-in engine (../embedded/server.ts) both use this file, and each
+// describes its own behavior in an HttpApi.
 
 import type { IncomingMessage, ServerResponse } from 'node:http'
 import type { Duplex } from 'node:stream'
@@ -13,18 +13,18 @@ import { pathOf, splitVersion } from './version.ts'
 
 export interface HttpApi<Shared extends object> {
   readonly findRoute: Router<Shared>
-  /** What handlers get besides the request. */
+  /** The dependencies that handlers receive along with the request. */
   readonly shared: Shared
-  /** The version to answer in. Throws bad-request for one that is not spoken. */
+  /** Chooses the API version of the response. Throws bad-request for an unsupported version. */
   readonly negotiate: (asked: string | undefined) => Promise<string>
-  /** Answers what has no route. */
+  /** Handles a request that matches no route. */
   readonly answerUnrouted: (request: IncomingMessage, response: ServerResponse) => Promise<void>
-  /** Sets the headers that all answers have. */
+  /** Sets the headers that are common to all responses. */
   readonly setHeaders: (response: ServerResponse) => void
   readonly formatError: (error: unknown) => string
-  /** Called for answers of status 500 and above. */
+  /** Logs a response with a status of 500 or above. */
   readonly logFailure: (request: IncomingMessage, failure: Failure) => void
-  /** How long the rest of a refused body is read before the answer. */
+  /** How long to keep reading the body of a rejected request before the error is sent. */
   readonly unreadBodyMsMax: number
 }
 
@@ -34,15 +34,15 @@ export interface Failure {
   readonly error: unknown
 }
 
-/** Who has asked. */
+/** A request together with its response. */
 export interface HttpExchange {
   readonly request: IncomingMessage
   readonly response: ServerResponse
-  /** The connection, if the client wants to take it over. */
+  /** The underlying connection. It is set only for upgrade requests. */
   readonly socket?: Duplex
 }
 
-/** Answers one request. Never rejects but with a failed assertion, which ends the process. */
+/** Handles one request. It rejects only with a failed assertion, which terminates the process. */
 export async function answerRequest<Shared extends object>(
   api: HttpApi<Shared>,
   exchange: HttpExchange,
@@ -64,8 +64,9 @@ export async function answerRequest<Shared extends object>(
 }
 
 /**
- * A class, because V8 keeps the getters of an object literal among its old objects: they would hold each request
- * with all its buffers until the next full collection.
+ * Implements RequestContext. This is a class because V8 allocates the getters of an object literal
+ * in the old generation, where they would keep each request and its buffers alive until the next
+ * full garbage collection.
  */
 class Call implements RequestContext {
   readonly request: IncomingMessage
@@ -91,7 +92,7 @@ class Call implements RequestContext {
     this.#url = asked.url
   }
 
-  // Most calls are answered before anybody asks for these.
+  // `query` and `signal` are created lazily because most handlers do not use them.
   get query(): URLSearchParams {
     this.#query ??= new URLSearchParams(this.#url.slice(pathOf(this.#url).length))
     return this.#query
@@ -103,7 +104,7 @@ class Call implements RequestContext {
   }
 }
 
-/** Aborts when the connection closes before the answer is complete. */
+/** Returns a signal that aborts if the connection closes before the response is complete. */
 function signalOf({ response, socket }: HttpExchange): AbortSignal {
   const gone = new AbortController()
   const connection = socket ?? response
@@ -122,7 +123,8 @@ async function sendError<Shared extends object>(
   error: unknown,
 ): Promise<void> {
   const { request, response, socket, asked } = failed
-  // Node says that a request is complete only after it has handed over the body.
+  // Wait one iteration of the event loop, because Node sets `request.complete` only after it has
+  // delivered the body.
   if (!request.complete) await new Promise(setImmediate)
   if ((socket ?? response).destroyed) return
   if (!request.complete && api.unreadBodyMsMax > 0) await readRest(request, api.unreadBodyMsMax)
@@ -130,12 +132,13 @@ async function sendError<Shared extends object>(
   const message = api.formatError(error)
   if (status >= 500) api.logFailure(request, { status, message, error })
   if (socket !== undefined && response.socket === null) {
-    // The connection has left HTTP: an error can only end it.
+    // The connection has been hijacked, so closing it is the only way to signal an error.
     socket.destroy()
     return
   }
   if (response.headersSent) {
-    // Half an answer must not look like a whole one.
+    // Destroy the connection so that the client does not mistake a partial response for a complete
+    // one.
     response.destroy()
     return
   }
@@ -145,7 +148,7 @@ async function sendError<Shared extends object>(
     request.resume()
   }
   if (asked !== undefined && isOlder(asked, apiVersionMin)) {
-    // Clients that old print the body as it is.
+    // Very old clients print the body without parsing it, so send plain text.
     response.writeHead(status, { 'Content-Type': 'text/plain; charset=utf-8' })
     response.end(`${message}\n`)
     return
@@ -153,12 +156,15 @@ async function sendError<Shared extends object>(
   sendJson({ response }, status, { message })
 }
 
-/** HTTP status of whatever was thrown. */
+/** Returns the HTTP status for a thrown value. */
 export function statusOf(error: unknown): number {
   return errorCodes[error instanceof CodedError ? error.code : 'internal'].status
 }
 
-/** A client that still sends when the connection ends would see that, and not the answer. */
+/**
+ * Discards the rest of the body. A client that is still sending would otherwise see a closed
+ * connection instead of the response.
+ */
 function readRest(request: IncomingMessage, msMax: number): Promise<void> {
   return new Promise((resolve) => {
     const timer = setTimeout(resolve, msMax)

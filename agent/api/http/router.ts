@@ -1,27 +1,36 @@
-// Router: finds the route of a request in a table of routes.
+// Matches requests against a table of routes.
 
 import type { RequestContext } from './request-context.ts'
 
-/** `Shared`: what the handlers of this API get besides the request. */
+/**
+ * One route. `Shared` is the type of the dependencies that the handler receives along with the
+ * request.
+ */
 export interface Route<Shared> {
   readonly method: string
-  /** Without version; `{...}` is one part of the path, `{...*}` several. */
+  /**
+   * The path without a version prefix. `{...}` matches one path segment, and `{...*}` matches
+   * several.
+   */
   readonly path: string
   readonly handle: (call: RequestContext & Shared) => Promise<void>
-  /** A client may take the connection over (`Upgrade: tcp`). */
+  /** Whether a client may hijack the connection with `Upgrade: tcp`. */
   readonly canUpgrade?: boolean
 }
 
 export interface FoundRoute<Shared> {
   readonly route: Route<Shared>
-  /** What stands for the `{...}` of the path, decoded, in order. */
+  /** The decoded values of the `{...}` placeholders in the path, in order. */
   readonly params: readonly string[]
 }
 
-/** Looks a request up; `path` is without version and query. */
+/** Finds the route for a request. `path` must not include the version prefix or the query. */
 export type Router<Shared> = (method: string, path: string) => FoundRoute<Shared> | undefined
 
-/** Routes are tried in their order, those without an open part first. */
+/**
+ * Creates a router. Routes without placeholders are tried first, and the other routes are tried in
+ * order.
+ */
 export function createRouter<Shared>(routes: readonly Route<Shared>[]): Router<Shared> {
   const isOpen = ({ path }: Route<Shared>): boolean => path.includes('{')
   const open = routes.filter(isOpen).map((route) => ({ route, pattern: patternOf(route.path) }))
@@ -50,7 +59,9 @@ function patternOf(path: string): RegExp {
   return new RegExp(`^${parts}/?$`)
 }
 
-/** A part of the path as it was meant; one that is no proper escape stays as it is. */
+/**
+ * Decodes a percent-encoded path segment. A segment with an invalid escape is returned unchanged.
+ */
 function decode(part: string): string {
   try {
     return decodeURIComponent(part)

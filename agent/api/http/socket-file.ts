@@ -1,13 +1,14 @@
-// The file of a unix socket: its path, what a dead daemon has left there, and who may open it.
+// Manages the file of a unix socket: validates its path, removes a stale socket and sets the
+// permissions.
 
 import { chmodSync, chownSync, lstatSync, readFileSync, unlinkSync } from 'node:fs'
 import { CodedError } from '../../../core/base/error.ts'
 import { isListening } from '../../base/sockets.ts'
 
-/** Bytes of sun_path (unix(7)), less the one that ends it. */
+/** The size of sun_path (see unix(7)) minus the terminating NUL byte. */
 const pathBytesMax = 107
 
-/** Throws invalid-argument. */
+/** Throws invalid-argument if the path is too long for a unix socket. */
 export function checkPath(path: string): void {
   if (Buffer.byteLength(path) <= pathBytesMax) return
   throw new CodedError(
@@ -16,7 +17,10 @@ export function checkPath(path: string): void {
   )
 }
 
-/** Removes a socket that nobody listens on. Throws conflict if somebody does, or it is no socket. */
+/**
+ * Removes a socket on which no process listens. Throws conflict if the socket is in use or the file
+ * is not a socket.
+ */
 export async function removeStale(path: string, flag = 'socket'): Promise<void> {
   const stat = lstatSync(path, { throwIfNoEntry: false })
   if (stat === undefined) return
@@ -32,14 +36,17 @@ export async function removeStale(path: string, flag = 'socket'): Promise<void> 
   unlinkSync(path)
 }
 
-/** Mode 0660, group docker if this machine has it. */
+/** Sets the mode to 0660, and sets the group to docker if that group exists. */
 export function giveToGroup(path: string): void {
   const gid = groupId('docker')
   if (gid !== undefined) chownSync(path, 0, gid)
   chmodSync(path, 0o660)
 }
 
-/** Number of a group in /etc/group; undefined if it is not there or we may not give to it. */
+/**
+ * Looks up a group ID in /etc/group. Returns undefined if the group does not exist or this process
+ * is not root.
+ */
 function groupId(name: string): number | undefined {
   if (process.getuid?.() !== 0) return undefined
   try {

@@ -1,9 +1,9 @@
-// Version: which versions of the Docker Engine API we speak, and how a version is passed on.
+// Negotiates the Docker Engine API version with clients, and translates the version for the engine.
 //
-//   client asks v1.47 -> our routes (1.24 .. newest) -> engine speaks 1.41 -> path becomes v1.41
+//   client requests v1.47 -> agent supports 1.24 .. newest -> engine supports 1.41 -> path becomes v1.41
 //
-// Clients take the version of `/_ping` and refuse servers that are too old for them (engine 29's
-// client wants 1.44), so we never offer less than that, whatever the engine behind us speaks.
+// Clients read the version from `/_ping` and reject servers that are too old. Docker 29's client
+// requires 1.44, so the agent never offers less than that, even if its engine is older.
 
 import { CodedError } from '../../../core/base/error.ts'
 import {
@@ -13,13 +13,15 @@ import {
   isOlder,
 } from '../../base/api-version.ts'
 
-/** The version we offer with an engine of that version behind us (undefined: none). */
+/**
+ * Returns the API version to offer to clients. `engineVersion` is undefined if there is no engine.
+ */
 export function offeredVersion(engineVersion: string | undefined): string {
   if (engineVersion === undefined || isOlder(engineVersion, apiVersionFloor)) return apiVersionFloor
   return isOlder(apiVersionNewest, engineVersion) ? apiVersionNewest : engineVersion
 }
 
-/** Throws bad-request, in Docker's words, for a version that we do not speak. */
+/** Throws bad-request with Docker's message if the requested version is not supported. */
 export function checkVersion(asked: string, offered: string): void {
   if (isOlder(asked, apiVersionMin)) {
     throw new CodedError(
@@ -35,7 +37,7 @@ export function checkVersion(asked: string, offered: string): void {
   }
 }
 
-/** `/v1.47/containers/json?all=1` -> version 1.47 and the rest; no version if there is none. */
+/** Splits a URL such as `/v1.47/containers/json?all=1` into its optional version and the rest. */
 export function splitVersion(url: string): { readonly version?: string; readonly rest: string } {
   const match = /^\/v(\d+(?:\.\d+)*)(?=\/)/.exec(url)
   const version = match?.[1]
@@ -43,19 +45,22 @@ export function splitVersion(url: string): { readonly version?: string; readonly
   return { version, rest: url.slice(match[0].length) }
 }
 
-/** A request's path without its query. */
+/** Returns a URL's path without the query. */
 export function pathOf(url: string): string {
   const at = url.indexOf('?')
   return at < 0 ? url : url.slice(0, at)
 }
 
-/** Parameters by the version that brought them: older engines ignore them. */
+/**
+ * Lists query parameters with the API version that introduced them. Older engines ignore these
+ * parameters.
+ */
 const parameterVersions = [
   { route: /^\/containers\/[^/]+\/(stop|restart)$/, name: 'signal', version: '1.42' },
   { route: /^\/images\/.+\/push$/, name: 'platform', version: '1.46' },
 ] as const
 
-/** Throws not-supported for a parameter that a client relies on and an engine of that version would ignore. */
+/** Throws not-supported if the request uses a parameter that the engine would silently ignore. */
 export function requireParameters(url: string, engineVersion: string): void {
   const { version: asked, rest } = splitVersion(url)
   const query = new URLSearchParams(rest.slice(pathOf(rest).length))
@@ -70,7 +75,7 @@ export function requireParameters(url: string, engineVersion: string): void {
   }
 }
 
-/** The same path in the nearest version that an engine of these limits speaks. */
+/** Replaces the version in a URL with the nearest version that the engine supports. */
 export function pathForEngine(
   url: string,
   engine: { readonly min: string; readonly max: string } | undefined,

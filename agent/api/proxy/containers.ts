@@ -1,6 +1,6 @@
-// Containers: the engine's, but for those that are made on a network of the cluster. The engine
-// knows nothing of these, so the network's name is replaced by its helper on this node, with the
-// address that the cluster has given; all else of the request goes on as it came.
+// Handles the container routes that need more than forwarding to the engine. The engine does not
+// know cluster networks, so a create request is rewritten to use the local helper network and the
+// address that the cluster has allocated. The rest of the request is forwarded unchanged.
 //
 //   {"NetworkMode": "uber-net"}  ->  {"NetworkMode": ID, "EndpointsConfig": {ID: {address}}}
 
@@ -19,23 +19,26 @@ import { type Passed, passBody, passThrough } from './pass-through.ts'
 
 type Json = Readonly<Record<string, unknown>>
 
-/** Sizes are counted file by file, where they are asked for. */
+/**
+ * The timeout is long because the engine visits every file when the client requests container
+ * sizes.
+ */
 const listTimeoutMs = 600_000
 
 const connectTimeoutMs = 60_000
 
-/** One network of the cluster that a request names, and what it has been given there. */
+/** A cluster network named in a request, and the endpoint allocated on it. */
 interface Given {
   readonly name: string
   readonly place: ConnectedEndpoint
 }
 
-/** Modes that name no network of anybody. */
+/** The network modes that never refer to a cluster network. */
 const modesOfEngine = new Set(['', 'default', 'bridge', 'host', 'none'])
 
 /**
- * GET /containers/json: the engine's list. But which of them are tasks it cannot tell, for it was no swarm of its
- * own that made them: `is-task` is answered here.
+ * GET /containers/json returns the engine's list. The `is-task` filter is applied here, because the
+ * engine recognizes only the tasks of its own Swarm mode.
  */
 export async function listContainers(call: ClusterRequestContext): Promise<void> {
   const { engine } = call.api
@@ -53,7 +56,7 @@ export async function listContainers(call: ClusterRequestContext): Promise<void>
     'filters',
     JSON.stringify(Object.fromEntries(others.map(([name, all]) => [name, [...all]]))),
   )
-  // So many of those that are shown, not of those that are looked at; it means stopped ones, too.
+  // Apply the limit after filtering. As in Docker, a limit also includes stopped containers.
   const limit = Number(query.get('limit') ?? 0)
   if (limit > 0) query.set('all', '1')
   query.delete('limit')
@@ -67,7 +70,9 @@ export async function listContainers(call: ClusterRequestContext): Promise<void>
   sendJson(call, 200, limit > 0 ? rows.slice(0, limit) : rows)
 }
 
-/** Throws bad-request, as Docker does, for what is neither true nor false. */
+/**
+ * Parses the `is-task` filter. Like Docker, throws bad-request unless the value is true or false.
+ */
 function readIsTask(values: readonly string[]): boolean {
   const [value = ''] = values
   if (values.length === 1 && /^(true|1)$/i.test(value)) return true
@@ -75,7 +80,10 @@ function readIsTask(values: readonly string[]): boolean {
   throw new CodedError('bad-request', `invalid filter 'is-task=[${values.join(' ')}]'`)
 }
 
-/** POST /containers/create: the engine's, unless it names a network of the cluster. */
+/**
+ * POST /containers/create forwards the request to the engine, after allocating endpoints on any
+ * cluster networks.
+ */
 export async function createContainer(call: ClusterRequestContext): Promise<void> {
   const body = await readBody(call)
   const spec = parseObject(body.toString('utf8')) ?? {}
@@ -106,7 +114,7 @@ export async function createContainer(call: ClusterRequestContext): Promise<void
   }
 }
 
-/** POST /containers/{id}/exec: as the engine answers it; whose the new id is, is remembered. */
+/** POST /containers/{id}/exec forwards the request, and records which node owns the new exec ID. */
 export async function createExec(call: ClusterRequestContext): Promise<void> {
   const { remote, engine } = call.api
   const owner = await remote.engineFor(`/containers/${call.params[0]}/exec`)
@@ -130,7 +138,7 @@ async function attach(
   }
 }
 
-/** Swarm's words, with the status of what went wrong. */
+/** An attachment failure with Swarm's message and the HTTP status of its cause. */
 class Refusal extends Error {
   readonly status: number
   constructor(network: string, cause: CodedError) {
@@ -146,11 +154,11 @@ async function settle(
   for (const { place } of given) await place.settle(container)
 }
 
-/** The networks that are named and may be the cluster's. */
+/** Returns the network names in the request that could refer to cluster networks. */
 function networkNames(spec: Json): readonly string[] {
   const mode = text(record(spec['HostConfig'])['NetworkMode'])
   const names = [mode, ...Object.keys(endpointsOf(spec))]
-  // container:ID is another container's.
+  // The mode container:ID refers to another container's network namespace.
   return [...new Set(names)].filter((name) => !modesOfEngine.has(name) && !name.includes(':'))
 }
 
@@ -159,8 +167,8 @@ function endpointsOf(spec: Json): Json {
 }
 
 /**
- * A client that was offered 1.44 writes the MAC with the network; an older engine behind us reads it of
- * the container alone, for its first network.
+ * Copies the first network's MAC address to the container's MacAddress field. Clients of API 1.44
+ * set the address per network, but older engines read only the container's field.
  */
 function withPlainMac(spec: Json): Json {
   const mode = text(record(spec['HostConfig'])['NetworkMode'])
@@ -174,8 +182,8 @@ interface OtherNetwork {
 }
 
 /**
- * A client that was offered 1.44 names all networks at once; an older engine behind us takes one, and is asked to
- * connect the container with the others.
+ * Splits a create request into a request with one network and a list of networks to connect
+ * afterwards. Clients of API 1.44 may name several networks, but older engines accept only one.
  */
 function onFirstNetwork(spec: Json): {
   readonly first: Json
@@ -195,7 +203,10 @@ function onFirstNetwork(spec: Json): {
   }
 }
 
-/** Throws the engine's refusal; the container is gone then. */
+/**
+ * Connects a new container to its remaining networks. On failure, removes the container and throws
+ * the engine's error.
+ */
 async function connectOthers(
   call: ClusterRequestContext,
   made: Passed,

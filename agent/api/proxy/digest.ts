@@ -1,5 +1,5 @@
-// Digest: pins an image to what its tag means now, so that all nodes run the same. Clients from API
-// 1.30 on do it themselves (GET /distribution, which is passed through); for older ones we ask.
+// Pins an image tag to its current digest, so that all nodes run the same image. From API 1.30 on,
+// clients do this themselves through GET /distribution. The agent does it for older clients.
 
 import { CodedError } from '../../../core/base/error.ts'
 import { record } from '../../../core/base/loose-json.ts'
@@ -7,17 +7,20 @@ import { padAuth } from '../../../core/spec/registry-login.ts'
 import type { EngineProxy } from './engine.ts'
 
 export interface Pinned {
-  /** `name:tag@sha256:...`, or the image as it came if its digest could not be learned. */
+  /** `name:tag@sha256:...`, or the original reference if the digest could not be resolved. */
   readonly image: string
   readonly warnings: readonly string[]
 }
 
-/** A registry that has not answered by then counts as one that cannot be reached. */
+/** A registry that does not respond within this time counts as unreachable. */
 const registryTimeoutMs = 10_000
-/** The engine looks on its own disk. */
+/** The timeout for a lookup in the engine's local image store. */
 const localTimeoutMs = 2_000
 
-/** Asks the registry, through the engine, what the image's tag stands for. Never throws. */
+/**
+ * Resolves the image's tag by querying the registry through the engine. A failure produces a
+ * warning, not an error.
+ */
 export async function pinImage(
   engine: EngineProxy,
   asked: {
@@ -60,7 +63,10 @@ async function askDigest(
   }
 }
 
-/** The id that the image has on this node; undefined if it is not here. Never throws. */
+/**
+ * Returns the ID of the image on this node, or undefined if the image is absent or the lookup
+ * fails.
+ */
 export async function findImageId(
   engine: EngineProxy,
   asked: { readonly image: string; readonly signal: AbortSignal },
@@ -82,12 +88,15 @@ export async function findImageId(
   }
 }
 
-/** The image with its tag spelt out: a colon behind the last slash is a tag, before it a port. */
+/**
+ * Appends ":latest" if the image has no tag. A colon before the last slash introduces a port, not a
+ * tag.
+ */
 function withTag(image: string): string {
   return image.slice(image.lastIndexOf('/') + 1).includes(':') ? image : `${image}:latest`
 }
 
-/** What Docker says when the digest could not be learned. */
+/** Returns Docker's warning for a digest that could not be resolved. */
 export function formatDigestWarning(image: string): string {
   return `image ${image} could not be accessed on a registry to record\nits digest. Each node will access ${image} independently,\npossibly leading to different nodes running different\nversions of the image.\n`
 }

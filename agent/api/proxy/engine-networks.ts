@@ -1,29 +1,31 @@
-// Networks of the engine, and which of them are bridges that we have made to carry a network of the
-// cluster on this node: those bear a label, and no client is to see them.
+// Lists and prunes the engine's networks. Bridges that the agent created to carry cluster networks
+// have a label, and must be hidden from clients.
 
 import { CodedError } from '../../../core/base/error.ts'
 import { record, text, texts } from '../../../core/base/loose-json.ts'
 import type { ClusterRequestContext } from '../cluster-context.ts'
 import { type EngineAnswer, refusalOf } from './engine.ts'
 
-/** Label of the engine's network below one of the cluster's; its value is that one's id. */
+/**
+ * The label of a bridge that carries a cluster network. Its value is the ID of the cluster network.
+ */
 export const helperLabel = 'skep.network'
 
 export interface EngineNetwork {
   readonly id: string
   readonly name: string
-  /** The network of the cluster that it carries; undefined: it is the user's own. */
+  /** The ID of the cluster network that this bridge carries, or undefined for a user's network. */
   readonly helps: string | undefined
   readonly json: Readonly<Record<string, unknown>>
 }
 
-/** Pruning waits for each network that goes. */
+/** The timeout is long because the engine responds only after it has removed every network. */
 const pruneTimeoutMs = 60_000
 
 /**
- * What the engine lists with these filters; nothing on a node without one. Networks of a Swarm that the
- * engine itself is in are no cluster's of ours: whoever deploys the same stack here must not find them.
- * Throws unavailable.
+ * Lists the engine's networks that match the filters, or nothing if there is no engine. Networks of
+ * the engine's own Swarm mode are omitted, so that a stack of the same name deployed with Skep does
+ * not use them. Throws unavailable.
  */
 export async function engineNetworks(
   call: ClusterRequestContext,
@@ -45,7 +47,10 @@ export async function engineNetworks(
   })
 }
 
-/** Lets the engine prune its networks, but for our bridges. Returns the names of those that went. */
+/**
+ * Prunes the engine's networks, except for overlay bridges. Returns the names of the removed
+ * networks.
+ */
 export async function pruneEngine(
   call: ClusterRequestContext,
   filters: string,
@@ -65,7 +70,7 @@ export async function pruneEngine(
   return checked(answer, isReport).NetworksDeleted ?? []
 }
 
-/** Filters in the form that all engines read: lists. */
+/** Converts filter values to lists, which is the form that all engine versions accept. */
 function listsOf(filters: Readonly<Record<string, unknown>>): Record<string, readonly string[]> {
   return Object.fromEntries(Object.entries(filters).map(([name, value]) => [name, listOf(value)]))
 }

@@ -1,13 +1,14 @@
-// Pass-through: what is the engine's goes to the engine, byte for byte, and comes back so.
+// Forwards requests to the container engine, and its responses to the client, without changing
+// their bodies.
 //
-//   client --request--> agent --request--> engine        ordinary: streamed both ways
-//          <--answer---        <--answer---
+//   client --request--> agent --request--> engine        Ordinary requests are streamed in both directions.
+//          <-response--        <-response--
 //
-//   client ==Upgrade==> agent ==Upgrade==> engine        attach, exec, build sessions: after the
-//          <===101====         <===101====               101 two sockets are joined, half-closes
-//          <---------- raw bytes ----------->            and all
+//   client ==Upgrade==> agent ==Upgrade==> engine        For attach, exec and build sessions, the two
+//          <===101====         <===101====               sockets are joined after the 101 response.
+//          <---------- raw bytes ----------->            Half-closes are forwarded too.
 //
-// Nothing is buffered beyond what the two sockets hold: a slow reader slows the writer.
+// Nothing is buffered outside the two sockets, so a slow reader slows down the writer.
 
 import type { IncomingMessage, ServerResponse } from 'node:http'
 import type { Duplex } from 'node:stream'
@@ -18,23 +19,26 @@ import { pathForEngine, requireParameters } from '../http/version.ts'
 import { type EngineProxy, noAnswer, readAnswer } from './engine.ts'
 
 /**
- * Headers of one hop (RFC 9110 section 7.6.1): ours to the client, ours to the engine. Trailers are not
- * passed on, and so are not announced.
+ * Hop-by-hop headers (RFC 9110 section 7.6.1), which are not forwarded. Trailers are dropped, so
+ * the Trailer header is dropped too.
  */
 const hopHeaders = [
   ...['connection', 'keep-alive', 'proxy-connection', 'transfer-encoding', 'trailer'],
 ]
 
-/** Logins for one registry, and for all that a build may ask. */
+/**
+ * The headers that carry credentials: for a single registry, and for all registries that a build
+ * may use.
+ */
 const loginHeaders = ['x-registry-auth', 'x-registry-config']
 
-/** How long a client may go on sending a body after the engine has answered without wanting it. */
+/** How long a client may keep sending its body after the engine has responded early. */
 const lingerMs = 500
 
 /**
- * Passes a request to the engine and its answer back. Resolves when the answer has been given to
- * the client or the client has gone. `bytes` is the request's body, if it has been read already.
- * Throws unavailable if the engine cannot be reached.
+ * Forwards a request to the engine and relays the response. Resolves when the response has been
+ * sent or the client has disconnected. Pass `bytes` if the request body has already been read.
+ * Throws unavailable if the engine is unreachable.
  */
 export async function passThrough(
   engine: EngineProxy,
@@ -50,11 +54,11 @@ export async function passThrough(
   let answered: IncomingMessage | undefined
   const unanswered = (error: Error): void => {
     if (answered === undefined) reject(engine.unreachable(error))
-    // After the answer began only its own stream counts: an engine that does not want the rest
-    // of the body closes that direction.
+    // Once the response has begun, request errors are ignored, because an engine that does not need
+    // the rest of the body closes that direction.
   }
   call.on('error', unanswered)
-  // It may end without a word and without an error: after a 101 that nobody has asked for.
+  // After an unsolicited 101, the request closes without a response or an error.
   call.on('close', () => unanswered(noAnswer()))
   call.on('continue', () => {
     if (!response.headersSent) response.writeContinue()
@@ -69,14 +73,15 @@ export async function passThrough(
     answered = answer
     engine.noteVersion(headerText(answer.headers['api-version']))
     if (isUnframed(answer)) {
-      // Raw bytes until the connection ends, as attach without an upgrade has them.
+      // Relay raw bytes until the connection closes, as attach without an upgrade requires.
       response.useChunkedEncodingByDefault = false
       response.shouldKeepAlive = false
     }
     response.writeHead(answer.statusCode ?? 502, reasonPhraseOf(answer), responseHeaders(answer))
     response.flushHeaders()
     answer.pipe(response)
-    // A broken answer must not look like a complete one.
+    // Destroy the connection so that the client does not mistake a truncated response for a
+    // complete one.
     answer.on('error', () => response.destroy())
     answer.on('aborted', () => response.destroy())
   })
@@ -91,26 +96,30 @@ export async function passThrough(
   request.on('error', () => call.destroy())
   if (bytes !== undefined) call.end(bytes)
   else if (hasBody(request)) {
-    // The head goes first: the engine may have to answer before the body begins.
+    // Send the headers first, because the engine may have to respond before the client sends the
+    // body.
     call.flushHeaders()
     request.pipe(call)
   } else {
-    // In one write: an engine that answers and closes at once would break a second one.
+    // Send the request in one write. A second write would fail if the engine responds and closes
+    // immediately.
     call.end()
   }
   return promise
 }
 
-/** What the engine has answered, and the client was given. */
+/** The engine's response, as relayed to the client. */
 export interface Passed {
   readonly status: number
   readonly body: string
 }
 
 /**
- * Passes a request with this body, which was read and perhaps changed, and gives the client the
- * answer, which has to be short, once `before` is done with it. Throws unavailable if the engine cannot be
- * reached, and what `before` throws; the client has nothing yet then.
+ * Forwards a request with a body that has already been read and possibly changed. The response must
+ * be short, because it is buffered and passed to `before` before the client receives it.
+ *
+ * Throws unavailable if the engine is unreachable, and rethrows errors of `before`. In both cases,
+ * nothing has been sent to the client.
  */
 export async function passBody(
   engine: EngineProxy,
@@ -138,13 +147,13 @@ export async function passBody(
   return passed
 }
 
-/** An engine that speaks HTTP, but none that can be passed on; undefined for a sound answer. */
+/** Returns an error if the engine's status code cannot be relayed, and undefined otherwise. */
 function faultOf({ statusCode }: Pick<IncomingMessage, 'statusCode'>): CodedError | undefined {
   if (statusCode !== undefined && statusCode >= 200) return undefined
   return new CodedError('engine', `the engine answers with the status ${statusCode}, which is none`)
 }
 
-/** The reason phrase of the status, without what no header may hold. */
+/** Returns the reason phrase, with characters that are illegal in headers replaced. */
 function reasonPhraseOf({ statusMessage = '' }: Pick<IncomingMessage, 'statusMessage'>): string {
   return statusMessage.replaceAll(/[^\t\x20-\x7e\x80-\xff]/g, '?')
 }
@@ -154,12 +163,15 @@ export function hasBody(request: IncomingMessage): boolean {
   return headers['transfer-encoding'] !== undefined || (headers['content-length'] ?? '0') !== '0'
 }
 
-/** True for an answer that is over when its connection ends. */
+/** Reports whether the response body is delimited only by the closing of the connection. */
 function isUnframed({ headers }: IncomingMessage): boolean {
   return headers['transfer-encoding'] === undefined && headers['content-length'] === undefined
 }
 
-/** Lets the client see the answer although it is still sending, then closes. */
+/**
+ * Closes the connection after a short delay, so that a client that is still sending can read the
+ * response.
+ */
 function closeAfterAnswer(request: IncomingMessage): void {
   request.unpipe()
   request.resume()
@@ -178,7 +190,10 @@ async function enginePath(engine: EngineProxy, request: IncomingMessage): Promis
   )
 }
 
-/** The request's headers for the engine: all but those of the hop; each call has a connection. */
+/**
+ * Returns the request headers to forward, without hop-by-hop headers. Each request uses its own
+ * connection.
+ */
 function requestHeaders(request: IncomingMessage): readonly string[] {
   const headers = headersForEngine(request)
   if (request.headers['transfer-encoding'] !== undefined) {
@@ -189,13 +204,16 @@ function requestHeaders(request: IncomingMessage): readonly string[] {
   return [...headers, 'Connection', 'close']
 }
 
-/** The headers for a body whose length is known by now. */
+/** Returns the request headers to forward with a buffered body. */
 function withBody(request: IncomingMessage, bytes: Buffer): readonly string[] {
   const headers = without(headersForEngine(request), 'content-length', 'expect')
   return [...headers, 'Content-Length', String(bytes.length), 'Connection', 'close']
 }
 
-/** Those of the client. Logins get their padding: without it the engine would drop them, and say nothing. */
+/**
+ * Returns the client's headers with base64 padding added to credentials, because the engine
+ * silently ignores unpadded credentials.
+ */
 function headersForEngine(request: IncomingMessage): string[] {
   const headers = withoutHopHeaders(request.rawHeaders)
   return headers.map((value, at) => {
@@ -208,7 +226,9 @@ function hasBodyByDefault(method: string | undefined): boolean {
   return method !== 'GET' && method !== 'HEAD' && method !== 'DELETE'
 }
 
-/** The answer's headers for the client; framing is made anew from what is known of the length. */
+/**
+ * Returns the response headers to relay. Node chooses the framing again, based on Content-Length.
+ */
 function responseHeaders(answer: IncomingMessage): string[] {
   return withoutHopHeaders(answer.rawHeaders)
 }
@@ -217,7 +237,7 @@ function withoutHopHeaders(rawHeaders: readonly string[]): string[] {
   return without(rawHeaders, ...hopHeaders)
 }
 
-/** Name, value, name, value, but for those of these names, in lower case. */
+/** Removes headers from a flat list of names and values. `names` must be in lower case. */
 function without(rawHeaders: readonly string[], ...names: readonly string[]): string[] {
   const headers: string[] = []
   for (let at = 0; at + 1 < rawHeaders.length; at += 2) {
@@ -232,9 +252,9 @@ function headerText(value: string | string[] | undefined): string | undefined {
 }
 
 /**
- * Passes a request that wants to leave HTTP (`Upgrade: tcp`, `h2c`, `websocket`) to the engine, and
- * joins the two sockets when the engine agrees. `head` is what came behind the request already.
- * Throws unavailable, before anything was written to the client.
+ * Forwards an upgrade request (`Upgrade: tcp`, `h2c` or `websocket`) to the engine, and joins the
+ * two sockets if the engine accepts. `head` contains the bytes already received after the request.
+ * Throws unavailable only before anything has been written to the client.
  */
 export async function passUpgrade(
   engine: EngineProxy,
@@ -267,8 +287,8 @@ export async function passUpgrade(
     if (!isAnswered) broken(noAnswer())
   })
   call.on('response', (answer) => {
-    // Not upgraded: an error, mostly. The connection ends with it, so that nothing sent later on
-    // it can be taken for more of this stream.
+    // The engine declined the upgrade, usually with an error. Close the connection after the
+    // response, so that later bytes cannot be mistaken for part of this stream.
     isAnswered = true
     socket.write(
       statusLines(answer, [...withoutHopHeaders(answer.rawHeaders), 'Connection', 'close']),
@@ -280,7 +300,10 @@ export async function passUpgrade(
   return promise
 }
 
-/** All of them, those that ask for the upgrade too: only the body's length is known anew. */
+/**
+ * Returns the request headers, including the upgrade headers, but without the headers that frame
+ * the body.
+ */
 function upgradeHeaders(request: IncomingMessage): readonly string[] {
   return without(request.rawHeaders, 'content-length', 'transfer-encoding', 'trailer')
 }
@@ -295,11 +318,11 @@ function statusLines(answer: IncomingMessage, rawHeaders: readonly string[]): st
 
 interface Peer {
   readonly socket: Duplex
-  /** Bytes of it that were read already. */
+  /** The bytes that have already been read from the socket. */
   readonly head: Buffer
 }
 
-/** Joins two sockets: each byte, and each end of input, goes over to the other side. */
+/** Joins two sockets by forwarding data and half-closes in both directions. */
 function joinSockets(client: Peer, engine: Peer): void {
   for (const [from, to] of [
     [client, engine],
@@ -309,13 +332,13 @@ function joinSockets(client: Peer, engine: Peer): void {
     from.socket.pipe(to.socket)
     from.socket.on('error', () => to.socket.destroy())
     from.socket.on('close', () => {
-      // A socket that died without an end leaves the other without one too.
+      // If one socket was aborted rather than closed cleanly, abort the other socket too.
       if (!from.socket.readableEnded) to.socket.destroy()
     })
   }
 }
 
-/** Writes an error to a socket whose request was taken out of HTTP, and ends it. */
+/** Writes an error response directly to the socket of an upgrade request, and closes the socket. */
 export function refuseUpgrade(
   socket: Duplex,
   answer: { readonly status: number; readonly message: string },

@@ -1,10 +1,11 @@
-// Containers of tasks on other nodes. What only looks at one container or talks to it
-// (inspect, logs, top, stats, attach, exec, cp) is asked of the node where it runs, so that a
-// manager's socket answers for the whole cluster. What changes a container is the service's affair.
+// Routes requests for a task's container to the node where the container runs, so that a manager's
+// socket works for the whole cluster. This covers inspect, logs, top, stats, attach, exec and cp.
+// Requests such as stop or remove are not routed, because the service controls the container's
+// lifecycle.
 //
-//   /containers/web.1.f3k9.../exec -> known to this engine? -> it answers
-//                                  -> a task of ours?       -> its node's agent answers
-//   /exec/ID/start                 -> who has made ID
+//   /containers/web.1.f3k9.../exec -> a local container?      -> the local engine
+//                                  -> a task on another node? -> that node's agent
+//   /exec/ID/start                 -> the engine that created the exec instance
 
 import { CodedError } from '../../../core/base/error.ts'
 import type { NodeId } from '../../../core/base/id.ts'
@@ -14,22 +15,30 @@ import type { ControlApi } from '../backend.ts'
 import { EngineProxy } from './engine.ts'
 
 export interface RemoteContainers {
-  /** Who answers a request for this path (without its version): this node's engine, or another's. */
+  /**
+   * Returns the local or remote engine that should handle this path. The path has no version
+   * prefix.
+   */
   readonly engineFor: (path: string) => Promise<EngineProxy>
-  /** The agent of another node. Throws unavailable where that is known to be down. */
+  /**
+   * Returns a proxy for another node's agent. Throws unavailable if the node is known to be down.
+   */
   readonly agentOf: (nodeId: NodeId) => EngineProxy
-  /** Remembers who has made an exec. */
+  /** Records which engine created an exec instance. */
   readonly noteExec: (id: string, engine: EngineProxy) => void
 }
 
 const containerPath =
   /^\/containers\/([^/]+)\/(json|logs|top|stats|exec|attach|resize|archive|changes|wait)$/
 const execPath = /^\/exec\/([0-9a-f]+)\/(start|resize|json)$/
-/** A program that was started that many others ago is no longer asked for. */
+/** The number of remote exec instances to remember. Clients are unlikely to refer to older ones. */
 const execsMax = 1_024
 const nodesMax = 256
 
-/** Finds containers by what this manager knows of tasks; on a worker all are the engine's. */
+/**
+ * Creates the router, which locates containers through the manager's task list. On a worker, every
+ * request goes to the local engine.
+ */
 export function createRemoteContainers(backend: ControlApi, local: EngineProxy): RemoteContainers {
   const engines = new Map<NodeId, EngineProxy>()
   const execs = new Map<string, EngineProxy>()
@@ -66,7 +75,7 @@ export function createRemoteContainers(backend: ControlApi, local: EngineProxy):
   }
 }
 
-/** Forgets the oldest, so that there is room for one more. */
+/** Evicts the oldest entries until there is space for one more. */
 function keep(map: Map<string, unknown>, countMax: number): void {
   for (const key of map.keys()) {
     if (map.size < countMax) return
@@ -74,7 +83,10 @@ function keep(map: Map<string, unknown>, countMax: number): void {
   }
 }
 
-/** The other node whose task has this container; undefined if none has, or this is no manager. */
+/**
+ * Returns the other node that runs this container as a task. Returns undefined if there is none or
+ * this node is not a manager.
+ */
 function nodeOf(backend: ControlApi, reference: string): NodeId | undefined {
   const { isManager, state, nodeId } = backend.state()
   if (!isManager || state !== 'active') return undefined
@@ -83,7 +95,10 @@ function nodeOf(backend: ControlApi, reference: string): NodeId | undefined {
   return task?.nodeId === nodeId ? undefined : task?.nodeId
 }
 
-/** Tools ask for one container after the other: they must not wait for each of a dead node. */
+/**
+ * Fails immediately if the node is down, so that a tool that inspects many containers does not wait
+ * for a timeout on each.
+ */
 function checkNode(backend: ControlApi, nodeId: NodeId): void {
   const node = backend.stale().view.get('node', nodeId)
   if (node === undefined || node.status.state === 'ready') return
@@ -95,9 +110,9 @@ function checkNode(backend: ControlApi, nodeId: NodeId): void {
 }
 
 /**
- * The task whose container this is: by its name, its id, or the start of its id if that fits one only.
- * Names are the managers' own; an id is a node's word, and one that two nodes have given leads to
- * neither: throws conflict.
+ * Finds a task by its container's name, ID or unique ID prefix. Managers assign the names, but
+ * nodes report the IDs, so two nodes could report the same ID. In that case the function throws
+ * conflict.
  */
 export function taskOfContainer(view: View, reference: string): Task | undefined {
   const similar: Task[] = []
@@ -115,7 +130,10 @@ export function taskOfContainer(view: View, reference: string): Task | undefined
   return exact[0] ?? (similar.length === 1 ? similar[0] : undefined)
 }
 
-/** What this node's engine has is its own, whatever else is called so. */
+/**
+ * Reports whether the local engine has the container. A local container takes precedence over a
+ * remote task of the same name.
+ */
 async function isKnown(engine: EngineProxy, reference: string): Promise<boolean> {
   if (engine.socketPath === undefined) return false
   const path = `/containers/${encodeURIComponent(reference)}/json`

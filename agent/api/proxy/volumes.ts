@@ -1,12 +1,13 @@
-// Volumes: the engine's. What is removed here is given up by a person, and the node is told so: else the tasks that
-// had it would wait for it. And one question is understood differently by two versions. Until API 1.41
-// `POST /volumes/prune` takes all volumes that no container has; from 1.42 on only those that nobody has
-// named, unless `all` says otherwise. A client that was offered 1.42 or more has told its user the
-// latter, and an older engine behind us would do the former: there we choose what goes.
+// Handles the removal and pruning of the engine's volumes. The node is notified of each volume that
+// the user removes, because tasks that used the volume would otherwise wait for it to come back.
 //
-//   client 1.41, any engine           all       passed on
-//   client 1.42, engine from 1.42 on  unnamed   passed on
-//   client 1.42, older engine         unnamed   listed, and removed one by one; `all`: passed on without
+// Up to API 1.41, `POST /volumes/prune` removes all unused volumes. From 1.42 on, it removes only
+// anonymous volumes unless `all` is set. A newer client promises its user the newer behavior, so
+// with an older engine the agent selects the volumes itself:
+//
+//   client 1.41, any engine      all volumes   forwarded
+//   client 1.42, engine >= 1.42  anonymous     forwarded
+//   client 1.42, older engine    anonymous     listed and removed one by one; with `all`, forwarded without that filter
 
 import { CodedError } from '../../../core/base/error.ts'
 import { list, number, record, text, texts } from '../../../core/base/loose-json.ts'
@@ -24,23 +25,25 @@ import { param, sendJson, sendJsonText, sendNothing } from '../http/request-cont
 import { type EngineAnswer, type EngineJsonRequest, engineTimeoutMs, isObject } from './engine.ts'
 import { passThrough } from './pass-through.ts'
 
-/** From here on names are spared. */
+/** From this API version on, pruning keeps named volumes by default. */
 const sparingVersion = '1.42'
-/** Pruning waits for all files that go, and sizes are counted file by file. */
+/**
+ * The timeout is long because the engine visits every file when it removes or measures a volume.
+ */
 export const volumeTimeoutMs = 600_000
 
-/** The mark that engines from 1.42 on give a volume that nobody has named. */
+/** The label that engines from API 1.42 on give to anonymous volumes. */
 const unnamedLabel = 'com.docker.volume.anonymous'
 
-/** What a request to prune volumes means. */
+/** A parsed request to prune volumes. */
 export interface VolumePrune {
-  /** Also those with a name. */
+  /** Whether named volumes are pruned too. */
   readonly isAll: boolean
-  /** By its labels. */
+  /** Reports whether a volume's labels match the filters. */
   readonly isMeant: (labels: Labels) => boolean
 }
 
-/** Throws bad-request, in Docker's words, for filters that it does not have. */
+/** Parses the prune filters. Throws bad-request with Docker's message for an unsupported filter. */
 export function readVolumePrune(filters: QueryFilters, version: string): VolumePrune {
   checkFilters(filters, ['all', 'label', 'label!'])
   const [all = 'false', ...more] = filters.get('all') ?? []
@@ -59,7 +62,7 @@ export function readVolumePrune(filters: QueryFilters, version: string): VolumeP
   }
 }
 
-/** Go's ParseBool. */
+/** Parses a boolean like Go's ParseBool. */
 function readBoolean(word: string): boolean {
   if (/^(1|t|T|true|TRUE|True)$/.test(word)) return true
   if (/^(0|f|F|false|FALSE|False)$/.test(word)) return false
@@ -67,11 +70,14 @@ function readBoolean(word: string): boolean {
   throw new CodedError('bad-request', text)
 }
 
-/** DELETE /volumes/{name}: with `force` also one that is gone already, or whose disk is. */
+/**
+ * DELETE /volumes/{name}. With `force`, the request succeeds even if the volume or its disk no
+ * longer exists.
+ */
 export async function removeVolume(call: ClusterRequestContext): Promise<void> {
   const { engine } = call.api
   const facts = await engine.facts()
-  // It says what is wrong with the engine.
+  // The engine is unreachable. Forwarding the request produces the appropriate error.
   if (facts === undefined) return passThrough(engine, call.request, call.response)
   const name = param(call)
   const path = `/volumes/${encodeURIComponent(name)}?${call.query}`
@@ -85,12 +91,13 @@ export async function removeVolume(call: ClusterRequestContext): Promise<void> {
 export async function pruneVolumes(call: ClusterRequestContext): Promise<void> {
   const { engine } = call.api
   const facts = await engine.facts()
-  // It says what is wrong with the engine.
+  // The engine is unreachable. Forwarding the request produces the appropriate error.
   if (facts === undefined) return passThrough(engine, call.request, call.response)
   const ask: Ask = (request) => engine.json(call, { timeoutMs: volumeTimeoutMs, ...request })
   const given = call.query.get('filters') ?? ''
   if (!isOlder(facts.apiVersion, sparingVersion) || isOlder(call.version, sparingVersion)) {
-    // Never without a version: what an engine makes of that is its own affair.
+    // The request always carries an API version, because engines differ in what an unversioned
+    // prune removes.
     return relayPruned(call, await ask({ method: 'POST', path: '/volumes/prune', filters: given }))
   }
   const filters = parseFilters(given)
@@ -124,10 +131,14 @@ export interface PrunedVolume {
   readonly labels: Labels
 }
 
-/** What our own runtime calls those of a container alone; Docker's pattern stands above. */
+/**
+ * Matches the names of the built-in runtime's anonymous volumes. `unnamedPattern` matches Docker's.
+ */
 const ownUnnamedPattern = /^[0-9a-f]{32}-(image-)?\d+$/
 
-/** A person has removed them from this node's engine: tasks may have new ones. */
+/**
+ * Records that the user has removed these local volumes, so that tasks may create new, empty ones.
+ */
 export async function giveUpVolumes(
   { api }: Pick<ClusterRequestContext, 'api'>,
   names: readonly string[],
@@ -136,14 +147,14 @@ export async function giveUpVolumes(
   if (named.length > 0) await api.backend.giveUpVolumes(named)
 }
 
-/** True for one that was made for a container alone. */
+/** Reports whether the volume is anonymous. */
 export function isUnnamed({ name, labels }: PrunedVolume): boolean {
   return unnamedPattern.test(name) || unnamedLabel in labels
 }
 
 /**
- * Removes those that no container has and that are to go, one by one. Those that are in use by now, or are gone,
- * are passed over.
+ * Removes the unused volumes that satisfy `isGoing`, one by one. A volume that has come into use or
+ * disappeared in the meantime is skipped.
  */
 export async function pruneEach(
   ask: Ask,
@@ -158,7 +169,7 @@ export async function pruneEach(
   }
   const going = list(answer['Volumes'])
     .map(record)
-    // As the engine: what has options is mounted from elsewhere.
+    // Like Docker, skip volumes with driver options, because their data is mounted from elsewhere.
     .filter((volume) => Object.keys(record(volume['Options'])).length === 0)
     .map((volume) => ({ name: text(volume['Name']), labels: texts(volume['Labels']) }))
     .filter(isGoing)
@@ -173,7 +184,7 @@ export async function pruneEach(
   return { VolumesDeleted: deleted, SpaceReclaimed }
 }
 
-/** Counted file by file. */
+/** Returns the size of each volume. This is slow because the engine visits every file. */
 export async function sizesOf(ask: Ask): Promise<ReadonlyMap<string, number>> {
   const { json } = await ask({ method: 'GET', path: '/system/df?type=volume' })
   return new Map(

@@ -1,4 +1,4 @@
-// The API server on a socket of its own, over a cluster in memory, and one request to it.
+// Starts the API server on a temporary socket with an in-memory cluster, and sends requests to it.
 
 import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
@@ -13,14 +13,14 @@ export interface TestApi {
   readonly socket: string
   readonly directory: string
   readonly ask: (method: string, path: string, body?: unknown, headers?: Headers) => Promise<Answer>
-  /** The same for answers in JSON. */
+  /** Works like `ask`, but returns the parsed JSON body. */
   readonly json: (method: string, path: string, body?: unknown) => Promise<Json>
   readonly close: () => Promise<void>
 }
 
 type Headers = Readonly<Record<string, string>>
 
-/** JSON as a test reads it: each step down is one that it expects to be there. */
+/** Untyped JSON, so that tests can access the fields that they expect directly. */
 // biome-ignore lint/suspicious/noExplicitAny: answers are compared, not used
 export type Json = any
 
@@ -50,14 +50,14 @@ export async function startApi(options: { engineSocket?: string } = {}): Promise
   }
 }
 
-/** The same with a cluster of one node. */
+/** Starts the API server with a single-node cluster. */
 export async function startCluster(options: { engineSocket?: string } = {}): Promise<TestApi> {
   const api = await startApi(options)
   await api.ask('POST', '/swarm/init', { ListenAddr: '0.0.0.0:2377' })
   return api
 }
 
-/** The cluster's node says that its agent knows this state level. */
+/** Makes the cluster's node report that it supports the given state level. */
 export async function learnLevel({ backend }: TestApi, stateLevel: number): Promise<NodeId> {
   const id = asId<NodeId>(backend.state().nodeId ?? '')
   const node = backend.stale().view.get('node', id)
@@ -67,7 +67,7 @@ export async function learnLevel({ backend }: TestApi, stateLevel: number): Prom
   return id
 }
 
-/** The body of a create request. */
+/** Returns the body of a request to create a service. */
 export function serviceBody(name: string, replicas = 1): Json {
   return {
     Name: name,

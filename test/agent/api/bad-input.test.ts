@@ -1,5 +1,5 @@
-// Bad input over HTTP: each is refused with the place, the value and the bound, and changes nothing;
-// and many clients at once get one right answer each.
+// Tests that invalid requests change nothing and are rejected with the field, the value and the
+// limit. It also tests that concurrent clients each get the correct response.
 
 import { connect } from 'node:net'
 import t from 'tap'
@@ -9,7 +9,7 @@ import { type Json, serviceBody, startCluster } from './api.ts'
 const api = await startCluster()
 t.teardown(api.close)
 
-/** The service body with something else in the place: "TaskTemplate.ContainerSpec.Env". */
+/** Returns a service body with `value` at a path such as "TaskTemplate.ContainerSpec.Env". */
 function withPart(path: string, value: unknown): Json {
   const body = serviceBody('bad')
   const keys = path.split('.')

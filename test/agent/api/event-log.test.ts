@@ -1,4 +1,4 @@
-// Event log: what a change is called, in the words of `docker events`.
+// Tests the conversion of cluster changes to `docker events` events.
 
 import t from 'tap'
 import { eventOf, formatEvent, isWanted } from '../../../agent/api/event-log.ts'

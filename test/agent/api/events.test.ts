@@ -1,4 +1,4 @@
-// GET /events: the engine's events and the cluster's in one stream.
+// Tests GET /events, which merges the engine's events and the cluster's events into one stream.
 
 import { mkdtempSync, rmSync } from 'node:fs'
 import { type IncomingMessage, request, type ServerResponse } from 'node:http'
@@ -14,7 +14,7 @@ const within = { timeoutMs: 20_000, everyMs: 5 }
 interface Started {
   readonly api: TestApi
   readonly upstream: Upstream
-  /** Streams of events that the engine has open. */
+  /** The event streams that are open on the fake engine. */
   readonly open: ServerResponse[]
 }
 
@@ -24,7 +24,7 @@ async function start(t: Test): Promise<Started> {
   const open: ServerResponse[] = []
   const upstream = await startUpstream(engineSocket, {
     answer: ({ url }, response) => {
-      // A service that is made asks for its image, which this engine does not have.
+      // Creating a service looks up its image, which this engine does not have.
       if (url?.includes('/events') !== true) return void response.writeHead(404).end('{}')
       response.flushHeaders()
       open.push(response)

@@ -1,5 +1,5 @@
-// A cluster in memory: the real store, commands and controllers, and a worker that only says it
-// runs what it is given. What the routes are tested against; nothing is kept, nothing is started.
+// Provides an in-memory cluster for route tests. It uses the real store, commands and controllers,
+// and a fake worker that reports tasks as running without starting them.
 
 import type { ControlApi, LocalState, TaskLogEntry } from '../../../agent/api/backend.ts'
 import { createRecentLog } from '../../../agent/base/recent-log.ts'
@@ -23,15 +23,15 @@ import { makeSigningKeys } from '../../../net/secure/crypto.ts'
 import { issuerOf, trustRootOf } from '../../../net/secure/trust-root.ts'
 
 export interface MemoryBackend extends ControlApi {
-  /** What tasks have logged. */
+  /** The log entries of all tasks. */
   readonly written: TaskLogEntry[]
-  /** Volumes that people have removed from this node. */
+  /** The volumes that the user has removed from this node. */
   readonly givenUp: string[]
-  /** Plain containers on networks: "NETWORK CONTAINER". */
+  /** The network connections of standalone containers, as "NETWORK CONTAINER". */
   readonly connected: Set<string>
-  /** True: each task that starts logs a line, `started`. */
+  /** Whether each task logs the line `started` when it starts. */
   isTalkative: boolean
-  /** Set to make reads and writes fail, as without a leader. */
+  /** The error with which reads and writes fail, for example to simulate a missing leader. */
   failure: CodedError | undefined
 }
 
@@ -64,7 +64,7 @@ export function createMemoryBackend(): MemoryBackend {
   const run = (command: Command): CommandAnswer =>
     commit((draft) => runCommand(draft, command, { random, hasQuorumWithout: () => true }))
 
-  /** The worker: each task goes where it is wanted, in one step. */
+  /** Simulates the worker by moving each task directly to its desired state. */
   const work = (): void => {
     for (;;) {
       const moved = store.committed.all('task').flatMap((task) => {
@@ -253,7 +253,7 @@ function nextState(state: TaskState, desired: string): TaskState | undefined {
   return 'shutdown'
 }
 
-/** A line that a task has logged. */
+/** Builds a log entry for a task. */
 export function logged(
   task: { readonly id: TaskId; readonly nodeId?: NodeId },
   line: { readonly stream: 'stdout' | 'stderr'; readonly time: string; readonly text: string },

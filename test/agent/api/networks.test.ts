@@ -1,4 +1,5 @@
-// Networks, asked over the socket: ours and the engine's as one list, in the words of Docker.
+// Tests the /networks routes, which present cluster networks and engine networks as one list with
+// Docker's messages.
 
 import { mkdtempSync, rmSync } from 'node:fs'
 import type { IncomingMessage, ServerResponse } from 'node:http'
@@ -18,9 +19,12 @@ const local = [
 
 interface Stage {
   readonly api: TestApi
-  /** "METHOD path body" of what has reached the engine, lists and looks at images apart. */
+  /**
+   * The requests that reached the engine as "METHOD path body", excluding network lists and image
+   * lookups.
+   */
   readonly reached: string[]
-  /** What the engine lists. */
+  /** The networks that the fake engine lists. */
   readonly engine: Json[]
 }
 
@@ -48,7 +52,7 @@ async function start(t: Test): Promise<Stage> {
   }
   const upstream = await startUpstream(engineSocket, { answer })
   const api = await startCluster({ engineSocket })
-  // What init has asked.
+  // Discard the requests that init sent.
   reached.length = 0
   t.teardown(async () => {
     await api.close()

@@ -1,4 +1,4 @@
-// The server's socket: who may use it, what it takes over, what it bears.
+// Tests the API server's socket permissions, stale socket handling and error handling.
 
 import { mkdtempSync, readFileSync, rmSync, statSync, writeFileSync } from 'node:fs'
 import { request } from 'node:http'
@@ -25,7 +25,7 @@ function serverAt(socketPath: string): ReturnType<typeof createApiServer> {
   return createApiServer({ backend, engineSocket: undefined, socketPath, log: () => {} })
 }
 
-/** Sends bytes and reads until the other side ends. */
+/** Sends bytes and reads until the server closes the connection. */
 async function exchange(t: Test, path: string, bytes: string | Buffer): Promise<string> {
   const socket = connect(path)
   t.teardown(() => socket.destroy())
@@ -50,7 +50,7 @@ t.test('the socket is for its owner and group alone', async (t) => {
 
 t.test('a socket that a dead daemon left is taken over', async (t) => {
   const path = join(directoryOf(t), 'agent.sock')
-  // A listener that is closed without its file being removed, as after kill -9.
+  // Occupy the path with another listener.
   const dead = createServer()
   await new Promise<void>((resolve) => dead.listen(path, resolve))
   const server = serverAt(path)
@@ -182,7 +182,7 @@ t.test('errors carry the status of the table, whatever their code', async (t) =>
   ] as const
   for (const { code, status } of rows) {
     api.backend.failure = new CodedError(code, 'why')
-    // Asked to change something: what is only read is had from a manager without a leader too.
+    // Use a modifying request, because reads succeed even without a leader.
     t.equal((await api.ask('DELETE', '/services/web')).status, status, code)
   }
 })

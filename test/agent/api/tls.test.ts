@@ -1,4 +1,4 @@
-// The root of trust that clients of the API are shown.
+// Tests the root of trust that the API shows to clients.
 
 import t from 'tap'
 import { clusterTls } from '../../../agent/api/tls.ts'

@@ -1,13 +1,12 @@
-// An HTTP server on a unix socket that stands where the engine stands, and does on the wire what an
-// engine does at its edges: early answers, streams without end, upgrades, sudden death. Tests with
-// a real engine are in test/e2e.
+// Provides a fake engine on a unix socket, with which tests simulate early responses, endless
+// streams, upgrades and crashes. Tests with a real engine are in test/e2e.
 
 import { createServer, type IncomingMessage, type Server, type ServerResponse } from 'node:http'
 import type { Duplex } from 'node:stream'
 
 export interface Upstream {
   readonly server: Server
-  /** Requests seen, newest last: line and raw headers. */
+  /** The request line and raw headers of each received request, newest last. */
   readonly seen: { readonly line: string; readonly rawHeaders: readonly string[] }[]
   readonly close: () => Promise<void>
 }
@@ -17,7 +16,7 @@ export interface UpstreamHandlers {
   readonly upgrade?: (request: IncomingMessage, socket: Duplex, head: Buffer) => void
 }
 
-/** Listens on the path; `/version` is answered as an engine of API 1.41 does. */
+/** Starts the fake engine. Its `/version` reports API 1.41. */
 export async function startUpstream(path: string, handlers: UpstreamHandlers): Promise<Upstream> {
   const seen: { line: string; rawHeaders: readonly string[] }[] = []
   const server = createServer((request, response) => {

@@ -1,4 +1,4 @@
-// Addresses as somebody types them: --listen-addr, --advertise-addr, host:port of a manager.
+// Tests the parsing of user-supplied addresses, such as --listen-addr and --advertise-addr.
 
 import t from 'tap'
 import { formatHostPort, leadsOutward, parseHostPort } from '../../../agent/base/addresses.ts'

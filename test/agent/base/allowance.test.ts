@@ -1,4 +1,4 @@
-// How often one node may have the managers do something: much at once, little for ever.
+// Tests the per-node rate limit, which allows a large burst and a low sustained rate.
 
 import t from 'tap'
 import { createAllowance, createLimit } from '../../../agent/base/allowance.ts'

@@ -1,4 +1,4 @@
-// Versions of the API are numbers, not text.
+// Tests the comparison of API versions.
 
 import t from 'tap'
 import { compareVersions, isOlder } from '../../../agent/base/api-version.ts'

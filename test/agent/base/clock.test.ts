@@ -1,4 +1,4 @@
-// The real clock: what it spares an agent at rest, and that it still notices sleep.
+// Tests that the system clock avoids needless work in an idle agent and still detects a suspend.
 
 import os from 'node:os'
 import t from 'tap'

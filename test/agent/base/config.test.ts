@@ -1,4 +1,4 @@
-// Flags of the daemon that take more than a word.
+// Tests the daemon flags that have structured values.
 
 import t from 'tap'
 import { parseDaemonConfig } from '../../../agent/base/config.ts'

@@ -1,4 +1,4 @@
-// What a crash leaves on the disk: nothing of the agent's own memory, which holds keys.
+// Tests that a crash does not write the agent's memory, which contains keys, to disk.
 
 import { spawnSync } from 'node:child_process'
 import { mkdtempSync, readFileSync, rmSync } from 'node:fs'
@@ -10,9 +10,9 @@ import { unitText } from '../../../agent/daemon/service-unit.ts'
 const forbid = `const { forbidCoreDumps } = await import("${join(import.meta.dirname, '../../../agent/base/core-dump.ts')}")
   forbidCoreDumps()`
 
-/** Runs the words under a shell with this limit; what the two say. */
+/** Runs a command in a shell with the given core size limit, and returns stdout and stderr. */
 function runLimited(t: Test, limit: string, words: readonly string[]): string {
-  // Where core_pattern is a plain name, dumps are made in the working folder.
+  // If core_pattern is a plain file name, dumps are written to the working directory.
   const cwd = mkdtempSync(join(tmpdir(), 'skep-core-'))
   t.teardown(() => rmSync(cwd, { recursive: true, force: true }))
   const line = `ulimit -c ${limit}; ${words.map((word) => `'${word}'`).join(' ')}; true`
@@ -26,7 +26,8 @@ function node(script: string): readonly string[] {
 }
 
 t.test('a process with keys leaves no core dump, whatever the limit', async (t) => {
-  // PR_GET_DUMPABLE: on some machines core_pattern or the hard limit keeps everybody from it.
+  // Check PR_GET_DUMPABLE too, because on some machines core_pattern or the hard limit prevents all
+  // dumps.
   const ask = `const { libc } = await import("${join(import.meta.dirname, '../../../net/native/ffi.ts')}")
     console.log("dumpable", libc().prctl(3, 0n, 0n, 0n, 0n))`
   t.match(runLimited(t, 'unlimited', node(ask)), 'dumpable 1', 'another one does')
@@ -36,7 +37,7 @@ t.test('a process with keys leaves no core dump, whatever the limit', async (t) 
   t.notMatch(said, 'core dumped')
 })
 
-/** CAP_SYS_RESOURCE. */
+/** Whether this process has CAP_SYS_RESOURCE. */
 const canRaise = (Number(capabilities() >> 24n) & 1) === 1
 
 function capabilities(): bigint {

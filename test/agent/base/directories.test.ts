@@ -1,4 +1,4 @@
-// Folders that a flag names: made, or refused at once with the flag's name.
+// Tests that a directory named by a flag is either created or rejected with the flag's name.
 
 import { spawnSync } from 'node:child_process'
 import { existsSync, mkdirSync, mkdtempSync, rmSync, statSync, writeFileSync } from 'node:fs'

@@ -1,4 +1,4 @@
-// Frames of the multiplexed stream, wherever it is cut.
+// Tests the encoding and decoding of Docker's multiplexed stream.
 
 import t from 'tap'
 import { encodeFrame, FrameDecoder } from '../../../agent/base/log-frames.ts'

@@ -1,4 +1,4 @@
-// Patterns of clients: they find what they found, and none takes the agent's time.
+// Tests that client patterns match correctly and cannot block the agent.
 
 import t from 'tap'
 import { clientPattern } from '../../../agent/base/pattern.ts'

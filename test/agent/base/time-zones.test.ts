@@ -1,4 +1,5 @@
-// Time zones: the executable's rules beside those of this system, and what cron lines mean by them.
+// Compares the built-in time zone rules with the system's, and tests cron schedules across clock
+// changes.
 
 import { execFileSync } from 'node:child_process'
 import { existsSync } from 'node:fs'
@@ -18,7 +19,7 @@ function at(text: string): number {
   return parseTime(text) ?? Number.NaN
 }
 
-/** The times that a line means in a span. */
+/** Returns the times at which a cron expression fires between `from` and `to`. */
 function timesOf(line: string, from: string, to: string): string[] {
   const cron = parseCron(line)
   const found: string[] = []
@@ -65,7 +66,7 @@ t.test('a time comes once a day, also where clocks are changed', async (t) => {
     to: string,
     want: readonly string[],
   ])[] = [
-    // Left out at one o'clock UTC, and there twice in October.
+    // Local 2:30 is skipped in March, at 1:00 UTC, and occurs twice in October.
     [
       ...(['TZ=Europe/Berlin 30 2 * * *', '2027-03-27T00:00:00Z', '2027-03-30T00:00:00Z'] as const),
       ['2027-03-27T01:30:00Z', '2027-03-28T01:30:00Z', '2027-03-29T00:30:00Z'],
@@ -78,13 +79,13 @@ t.test('a time comes once a day, also where clocks are changed', async (t) => {
       ...(['CRON_TZ=America/New_York 30 1 * * *', '2026-11-01T00:00:00Z'] as const),
       ...(['2026-11-03T00:00:00Z', ['2026-11-01T05:30:00Z', '2026-11-02T06:30:00Z']] as const),
     ],
-    // Every hour is every hour that passes.
+    // An hourly schedule fires in every elapsed hour, including the repeated hour.
     [
       ...(['TZ=America/New_York 0 * * * *', '2026-11-01T04:30:00Z'] as const),
       ...(['2026-11-01T07:30:00Z'] as const),
       ['2026-11-01T05:00:00Z', '2026-11-01T06:00:00Z', '2026-11-01T07:00:00Z'],
     ],
-    // Half an hour: from 2:00 to 2:30, and back from 2:00 to 1:30.
+    // This zone shifts by half an hour: from 2:00 to 2:30, and back from 2:00 to 1:30.
     [
       ...(['TZ=Australia/Lord_Howe 15 2 * * *', '2026-10-02T16:00:00Z'] as const),
       ...(['2026-10-05T00:00:00Z', ['2026-10-03T15:45:00Z', '2026-10-04T15:15:00Z']] as const),
@@ -97,7 +98,7 @@ t.test('a time comes once a day, also where clocks are changed', async (t) => {
       ...(['TZ=Asia/Kathmandu 0 0 * * *', '2026-01-01T00:00:00Z', '2026-01-02T00:00:00Z'] as const),
       ['2026-01-01T18:15:00Z'],
     ],
-    // Summer time but for Ramadan: back on 15 February, forward on 22 March.
+    // This zone suspends summer time for Ramadan, from 15 February to 22 March.
     [
       ...(['TZ=Africa/Casablanca 30 2 * * *', '2026-02-14T00:00:00Z'] as const),
       ...(['2026-02-17T00:00:00Z'] as const),
@@ -108,7 +109,7 @@ t.test('a time comes once a day, also where clocks are changed', async (t) => {
       ...(['2026-03-24T00:00:00Z'] as const),
       ['2026-03-21T02:30:00Z', '2026-03-22T02:30:00Z', '2026-03-23T01:30:00Z'],
     ],
-    // 30 December 2011 was left out: its time is that of the 31st.
+    // This zone skipped 30 December 2011, so that day's run happens on the 31st.
     [
       ...(['TZ=Pacific/Apia 0 3 * * *', '2011-12-29T00:00:00Z', '2012-01-01T00:00:00Z'] as const),
       ['2011-12-29T13:00:00Z', '2011-12-30T13:00:00Z', '2011-12-31T13:00:00Z'],
@@ -117,7 +118,7 @@ t.test('a time comes once a day, also where clocks are changed', async (t) => {
       ...(['TZ=Pacific/Apia 0 3 30 12 *', '2011-12-29T00:00:00Z', '2012-01-01T00:00:00Z'] as const),
       ['2011-12-30T13:00:00Z'],
     ],
-    // From 22:00 to 23:00: what is left out comes on the next day.
+    // Clocks move forward late in the evening, so the skipped run falls on the next UTC day.
     [
       ...(['TZ=America/Nuuk 59 22 * * *', '2026-03-28T00:00:00Z', '2026-03-30T03:00:00Z'] as const),
       ['2026-03-28T00:59:00Z', '2026-03-29T00:59:00Z', '2026-03-29T23:59:00Z'],

@@ -1,4 +1,4 @@
-// Who passes in which turn of the event loop.
+// Tests which callers proceed in each event loop iteration.
 
 import { setImmediate as settle } from 'node:timers/promises'
 import t from 'tap'
@@ -12,7 +12,7 @@ t.test('a crowd passes in turns, in its order, and who comes alone does not wait
   }
   const pass = createTurnstile({ after }, 2)
   let through: number[] = []
-  /** Who got through since the last time, and then the next turn. */
+  /** Returns the callers that proceeded since the last call, and starts the next iteration. */
   const turn = async (): Promise<readonly number[]> => {
     await settle()
     const seen = through

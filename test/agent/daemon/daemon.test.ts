@@ -1,6 +1,6 @@
-// The whole daemon in a folder of its own, without root: what its API answers on a machine without a
-// cluster, as the manager of one, after a restart, from a backup, and where the node's file cannot be
-// read. The engine is a server that has no containers.
+// Runs the whole daemon in a temporary directory, with a fake engine and without needing root. It
+// tests the API outside a cluster, as a manager, after a restart, after a restore, and with an
+// unreadable identity file.
 
 import { once } from 'node:events'
 import { mkdtempSync, rmSync, writeFileSync } from 'node:fs'
@@ -26,15 +26,16 @@ const stateDirectory = join(directory, 'state')
 const socket = join(directory, 'agent.sock')
 const engineSocket = join(directory, 'engine.sock')
 
-/** What an engine answers that runs nothing. */
+/** Responds like an engine that has no containers. */
 function answer({ url = '' }: IncomingMessage, response: ServerResponse): void {
   if (url.includes('/events')) response.flushHeaders()
   else response.end(url.includes('/info') ? '{"OSType":"linux","NCPU":1,"MemTotal":1}' : '[]')
 }
 
 /**
- * As root the daemon would change links and rules of this host, which an agent here may live by: it gets a
- * network of its own, until the function that this returns is called.
+ * Moves the test into its own network namespace, and returns a function that moves it back. As
+ * root, the daemon would otherwise change the host's links and rules, which a real agent may depend
+ * on.
  */
 function leaveHostNetwork(): () => void {
   if (process.getuid?.() !== 0) return () => undefined
@@ -69,7 +70,7 @@ async function start(flags: readonly string[]): Promise<Daemon> {
   })
 }
 
-/** Status and body. */
+/** Sends a request and returns the status and body as one string. */
 async function ask(method: string, path: string, body?: unknown): Promise<string> {
   const { status, body: text } = await request({ socket, method, path, body })
   return `${status} ${text}`.trim()

@@ -1,4 +1,4 @@
-// What sysvinit runs, with a small program in the place of the agent.
+// Tests the sysvinit script with a small shell program in place of the agent.
 
 import { existsSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
@@ -16,7 +16,7 @@ t.test('the script starts, keeps up and ends what it is for', async (t) => {
     join(directory, 's'),
   ]
   const [pidPath, markPath] = [join(directory, 'pid'), join(directory, 'mark')]
-  // It says which process it is, and at its end whether containers are to end, too.
+  // The program prints its process ID. When it stops, it prints whether the stop marker exists.
   const lines = [
     '#!/bin/sh',
     `trap '[ -e ${markPath} ] && echo all; echo "end of $1"; exit 0' TERM`,

@@ -1,4 +1,5 @@
-// The log of an agent in the background, written as its starter has opened it.
+// Tests the rotation of the log file that a background agent writes through an inherited
+// descriptor.
 
 import {
   closeSync,
@@ -32,7 +33,7 @@ t.test('a log takes twice its bound at most, and keeps the newest lines', async 
     closeSync(fd)
   }
   write(path, 60)
-  write(path, 60) // An agent that is started again goes on in it.
+  write(path, 60) // A restarted agent appends to the same file.
   t.equal(statSync(`${path}.1`).size, 101 * line.length)
   t.equal(readFileSync(path, 'utf8'), line.repeat(19))
   write(path, 1_000)

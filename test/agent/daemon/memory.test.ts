@@ -1,4 +1,4 @@
-// Giving memory back: what may be dropped, when, and that a process lives on without it.
+// Tests which memory is released and when, and that the process keeps working afterwards.
 
 import { spawnSync } from 'node:child_process'
 import { join } from 'node:path'
@@ -36,7 +36,10 @@ t.test('a mapping whose pages are not known is an error, not a guess', async (t)
   t.throws(() => cleanMappings(head + next, '/opt/agent'), { code: 'damaged-data' })
 })
 
-/** Runs the trimmer over intervals that used so much CPU; returns in which of them it gave back. */
+/**
+ * Simulates intervals with the given CPU usage, and returns the indexes of the intervals in which
+ * memory was released.
+ */
 function intervalsTrimmed(cpuMsOfIntervals: readonly number[]): number[] {
   const trimmed: number[] = []
   let cpuMs = 300

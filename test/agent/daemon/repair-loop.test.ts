@@ -1,10 +1,12 @@
-// When the agent looks after what it has in the kernel: soon after a change, and not for ever at once.
+// Tests when kernel settings are checked: soon after a change, but with backoff.
 
 import t from 'tap'
 import { type Repairer, startRepairLoop } from '../../../agent/daemon/repair-loop.ts'
 import { CodedError } from '../../../core/base/error.ts'
 
-/** A clock with one timer; `run` goes to its time. */
+/**
+ * Starts the loop with a fake clock that has one timer. `run` advances to that timer and fires it.
+ */
 function openWorld(...repairers: readonly Repairer[]) {
   let nowMs = 0
   let timer: { readonly atMs: number; readonly act: () => void } | undefined

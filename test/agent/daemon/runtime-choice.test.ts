@@ -1,4 +1,4 @@
-// Which runtime a node has: by its flag, by what it had, or by whether an engine answers.
+// Tests the choice of runtime by flag, by the previous choice, and by whether Docker is listening.
 
 import { once } from 'node:events'
 import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs'

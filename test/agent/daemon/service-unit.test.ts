@@ -1,4 +1,4 @@
-// How systemd is told to start the agent: the unit, and the file that it names.
+// Tests the systemd unit and the choice of the executable that it starts.
 
 import { mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
@@ -7,7 +7,7 @@ import t from 'tap'
 import { renewedUnit, unitText } from '../../../agent/daemon/service-unit.ts'
 import { startableProgram } from '../../../agent/local/selinux.ts'
 
-/** As the first release has written it. */
+/** The unit that the first release wrote. */
 const released = `[Unit]
 Description=Skep, container orchestrator for small clusters
 After=network-online.target docker.service
@@ -44,7 +44,7 @@ t.test('where SELinux is enforced, systemd is given a program that it may start'
   for (const directory of [home, bin]) mkdirSync(directory)
   const [program, place] = [join(home, 'agent'), join(bin, 'agent')]
   writeFileSync(program, 'the agent')
-  // New files have the label of their folder.
+  // New files inherit the label of their directory.
   const labelOf = (path: string): string =>
     `system_u:object_r:${path.startsWith(bin) ? 'bin_t' : 'admin_home_t'}:s0`
   const host = { isEnforcing: () => true, labelOf, place }
@@ -53,7 +53,7 @@ t.test('where SELinux is enforced, systemd is given a program that it may start'
   t.equal(readFileSync(place, 'utf8'), 'the agent')
   t.equal(startableProgram(program, host), place, 'a second time the copy is there')
   t.equal(startableProgram(place, host), place)
-  // Moved there from home, which keeps the label.
+  // A file that was moved from the home directory keeps its label.
   t.equal(startableProgram(place, { ...host, labelOf: () => 'u:r:user_home_t:s0' }), place)
   writeFileSync(place, 'something else')
   t.throws(() => startableProgram(program, host), {

@@ -1,4 +1,4 @@
-// What systemd hears of an agent that is well.
+// Tests the notifications that a healthy agent sends to systemd.
 
 import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'

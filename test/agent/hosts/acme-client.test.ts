@@ -1,5 +1,5 @@
-// The ACME client against the small authority: what Pebble 2.4 lacks, and answers that no good authority gives.
-// Against Pebble: test/e2e/hosts/acme-client.test.ts.
+// Tests the ACME client against a small fake CA, for features that Pebble 2.4 lacks and for invalid
+// responses. test/e2e/hosts/acme-client.test.ts tests against Pebble.
 
 import { createServer } from 'node:http'
 import { type AddressInfo, connect } from 'node:net'
@@ -29,7 +29,7 @@ async function open(t: Test) {
   t.teardown(() => authority.close())
   const trusted = { directoryUrl: authority.directoryUrl, root: authority.root.certificate }
   const { http } = openClient(t, trusted)
-  /** No time passes in them. */
+  /** The requested sleeps, which return immediately. */
   const waitsMs: number[] = []
   const clock = { nowMs: Date.now, sleep: async (ms: number) => void waitsMs.push(ms) }
   const client = new AcmeClient({ ...trusted, http, clock })

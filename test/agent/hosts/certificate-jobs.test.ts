@@ -1,4 +1,5 @@
-// A manager's work for certificates: the real controller and commands in virtual time, the small authority for real.
+// Tests a manager's certificate jobs with the real controller and commands in virtual time, against
+// a small fake CA over HTTPS.
 
 import { X509Certificate } from 'node:crypto'
 import t, { type Test } from 'tap'
@@ -28,14 +29,17 @@ t.setTimeout(300_000)
 
 const name = 'shop.example'
 
-/** The manager of a small cluster. Of its waits those below a second pass by themselves, the others by `pass`. */
+/**
+ * The manager of a simulated cluster. Waits below one second use real time, and longer waits are
+ * advanced with `pass`.
+ */
 class Manager {
   readonly cluster = new SmallCluster()
   readonly authority: SmallAuthority
   readonly lines: string[] = []
   readonly commands: string[] = []
   isDiskFull = false
-  /** Throws where the leader is not to take it. */
+  /** Called before each request to the leader. A test throws here to make the request fail. */
   gate: (what: string) => void = () => undefined
   readonly #timers = new Set<{ readonly atMs: number; readonly callback: () => void }>()
   readonly #directory: string
@@ -94,14 +98,17 @@ class Manager {
     this.#announce()
   }
 
-  /** No node answers for them, so that none is asked. */
+  /**
+   * Creates a service with these host names. No node serves the names, so the challenge check is
+   * skipped.
+   */
   serve(names: string, more: Record<string, string> = {}): void {
     const labels = { 'skep.host': names, 'skep.host.nodes': 'node.hostname==nobody', ...more }
     create(this.cluster, spec('good', {}, { name: `web${++this.#services}`, labels }))
     this.#announce()
   }
 
-  /** A jump of the clocks, the authority's too. */
+  /** Advances the cluster's clock and the CA's clock. */
   pass(ms: number): void {
     this.cluster.nowMs += ms
     this.cluster.changeLeader()
@@ -112,13 +119,13 @@ class Manager {
     this.#announce()
   }
 
-  /** Waits for a step of real time that must come. */
+  /** Waits in real time until the condition holds. */
   async until(what: string, isSo: () => boolean): Promise<void> {
     const describe = (): string => [...this.commands, ...this.lines].join('\n')
     await waitFor({ what, timeoutMs: 60_000, everyMs: 5, describe }, isSo)
   }
 
-  /** Until somebody waits for about that long. */
+  /** Waits until a timer of about `ms` is pending. */
   untilWaits(ms: number): Promise<void> {
     return this.until(`wait of ${ms} ms`, () =>
       [...this.#timers].some(({ atMs }) => Math.abs(atMs - this.cluster.nowMs - ms) <= ms / 10),

@@ -1,4 +1,4 @@
-// The wait for nodes before an authority looks, with a real web server in a node's place.
+// Tests the wait for nodes before an ACME validation, with a plain HTTP server in place of a node.
 
 import { createServer, type RequestListener } from 'node:http'
 import type { AddressInfo } from 'node:net'

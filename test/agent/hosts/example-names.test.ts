@@ -1,4 +1,4 @@
-// Which names the default authority is never asked for.
+// Tests which names are never requested from the default CA.
 
 import t from 'tap'
 import { isExampleForDefault } from '../../../agent/hosts/example-names.ts'

@@ -1,5 +1,5 @@
-// Rotation of a node's own keys in virtual time, on a disk that loses power, beside a log that is
-// the real one's commands: whenever the node dies, it is let in again.
+// Tests node key rotation in virtual time, with the real commands and a disk that simulates power
+// failures. The node must be accepted again no matter when it crashes.
 
 import t from 'tap'
 import type { KeyCertificates, KeyChange } from '../../../agent/keys/key-rotation.ts'
@@ -45,19 +45,19 @@ function openClock(startMs = 1_700_000_000_000, luck = 128) {
     ...manual,
     randomBytes: (count: number) => new Uint8Array(count).fill(luck),
     nowMs: () => shiftMs + manual.steadyMs(),
-    /** Somebody sets the clock of the machine. */
+    /** Sets the machine's wall clock. */
     set: (nowMs: number) => {
       shiftMs = nowMs - manual.steadyMs()
     },
   }
 }
 
-/** The cluster's side: a log with one node in it. */
+/** Simulates the cluster's record of one node. */
 class Registry {
   readonly #cluster = new SmallCluster()
   readonly id = makeId<NodeId>(random)
   readonly #role: 'worker' | 'manager'
-  /** Of the log; grows with each entry that matters here. */
+  /** The log index, which increases with each relevant entry. */
   index = 10
   records = 0
 
@@ -116,7 +116,7 @@ function certificateOf(of: {
   return encodeCertificate(body, clusterKey.privateKey)
 }
 
-/** Where the power goes: the so-many-th moment at which something could be lost. */
+/** Simulates a power failure at crash point number `dieAt`. */
 interface PowerCut {
   moments: number
   readonly dieAt: number
@@ -134,10 +134,13 @@ interface Started {
   readonly managerKeys: ManagerKeys | undefined
   readonly events: string[]
   readonly redials: () => number
-  /** Dials until it is let in; throws if that never is. Then the newest table comes. */
+  /**
+   * Connects and applies the newest member table. Returns the number of rejections, or throws if
+   * the node is never accepted.
+   */
   readonly connect: () => Promise<number>
   readonly held: () => { readonly worker: Uint8Array; readonly manager?: Uint8Array }
-  /** The table comes by another way. */
+  /** Applies the newest member table without connecting. */
   readonly followTable: () => Promise<void>
   readonly refuse: { with: CodedError | undefined }
 }
@@ -152,7 +155,7 @@ async function createNode(role: 'worker' | 'manager', clock: Clock): Promise<Pla
     ...(managerKeys === undefined ? {} : { manager: managerKeys.managerKey.publicKey }),
   }
   const registry = new Registry(role, keys)
-  // What it was given when it joined.
+  // Store the certificates that the node received when it joined.
   const value = registry.certify(keys)
   await saveState(disk, `${directory}/node.state`, { value })
   registry.index++
@@ -243,7 +246,7 @@ async function start(place: Place, clock: Clock, powerCut?: PowerCut): Promise<S
   }
 }
 
-/** Lets everything happen that waits for nothing but promises. */
+/** Lets all pending promise callbacks run. */
 async function drain(): Promise<void> {
   for (let turn = 0; turn < 200; turn++) await new Promise(setImmediate)
 }
@@ -316,7 +319,7 @@ t.test("a manager's key that lay open is changed once the keys are sealed", asyn
     t.notSame(place.registry.row()?.keys.manager, old.publicKey)
     rotation.close()
   }
-  // With the unlock key known to others, sealed keys are open ones.
+  // After the unlock key is rotated, keys encrypted with the old unlock key count as exposed.
   const { managerKeys } = await start(place, clock)
   await managerKeys?.unlock(unlockKey)
   t.ok(await managerKeys?.followLock(makeUnlockKey))
@@ -335,7 +338,7 @@ t.test(
     const place = await createNode('manager', clock)
     const first = await start(place, clock)
     await first.connect()
-    // The answer is lost on its way, and no table has come yet, when the keys are sealed.
+    // Autolock is enabled after the response was lost and before a new member table has arrived.
     const { registry } = place
     const before = registry.row()?.keys
     const record = registry.record.bind(registry)
@@ -372,7 +375,7 @@ t.test('the age of a key outlives a restart, and a clock that was set does no ha
   await drain()
   t.equal(place.registry.records, 1, 'made 10 h ago')
   first.rotation.close()
-  // A year back: the key counts as made now.
+  // After the clock is set back by a year, the key counts as created now.
   clock.set(clock.nowMs() - 365 * dayMs)
   const second = await start(place, clock)
   await second.connect()
@@ -383,7 +386,7 @@ t.test('the age of a key outlives a restart, and a clock that was set does no ha
   clock.advance(3 * hourMs)
   await drain()
   t.equal(place.registry.records, 2)
-  // Years ahead: one rotation, and no more than that.
+  // Setting the clock years ahead causes exactly one rotation.
   clock.set(clock.nowMs() + 3_000 * dayMs)
   clock.advance(2 * hourMs)
   await drain()

@@ -1,4 +1,4 @@
-// The certificates that a manager signs for itself.
+// Tests the certificates that a manager signs for itself.
 
 import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'

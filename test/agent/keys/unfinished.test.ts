@@ -1,4 +1,5 @@
-// A cluster that an agent was making when it was killed: the next one erases it, and nothing else.
+// Tests that the agent erases state left by an interrupted init, join or restore, and no other
+// state.
 
 import {
   existsSync,

@@ -1,5 +1,5 @@
-// What becomes of a node when the cluster says something else of it: a node with its keys, certificates
-// and manager on a disk, and a test that speaks as the managers do.
+// Tests how a node reacts to role changes and rejections. The node has real keys, certificates and
+// a manager on disk, and the test plays the other managers.
 
 import { existsSync, mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
@@ -27,7 +27,7 @@ import { makeClusterKeys, nodeIdOf } from '../../support/cluster-keys.ts'
 const ownId = nodeIdOf(9)
 const epoch = { counter: 1, id: 'e', parent: undefined }
 const unknown = new CodedError('not-a-member', 'who is that?')
-/** Nothing that still waits keeps the test from ending. */
+/** This clock's sleeps do not keep the test process alive. */
 const clock: Clock = {
   ...systemClock,
   sleep: (ms) => new Promise((resolve) => void systemClock.after(ms, resolve)),
@@ -38,14 +38,14 @@ interface Stage {
   readonly lifecycle: ManagerLifecycle
   readonly directory: string
   readonly identity: () => NodeIdentity
-  /** Sessions that were opened anew, and tasks that were dropped. */
+  /** How often the session was reopened and how often tasks were dropped. */
   readonly counts: { sessions: number; drops: number }
   readonly events: string[]
-  /** A newer member table comes; undefined: this node is not in it. */
+  /** Delivers a newer member table. Pass undefined to omit this node from the table. */
   readonly table: (own: Partial<MemberRow> | undefined) => Promise<void>
-  /** A session is open; with a certificate if the node is to be a manager. */
+  /** Delivers a session welcome, with a manager certificate if `isManager` is set. */
   readonly welcome: (options?: { readonly isManager: boolean }) => Promise<void>
-  /** Waits for all changes that are under way. */
+  /** Waits for all pending changes. */
   readonly settle: () => Promise<void>
 }
 
@@ -166,7 +166,7 @@ async function openStage(
   })
   if (lifecycle.keys?.isLocked === false) await lifecycle.open({ initialState: joinState(epoch) })
   const settle = async (): Promise<void> => {
-    // A change may bring others.
+    // One change may queue further changes.
     for (let turn = 0; turn < 5; turn++) await membership.change(async () => undefined)
   }
   let index = 1

@@ -1,4 +1,4 @@
-// What a node says of itself, also in a moment in which the kernel tells it nothing.
+// Tests the node description, including when the network configuration cannot be read.
 
 import { setImmediate as turn } from 'node:timers/promises'
 import t from 'tap'

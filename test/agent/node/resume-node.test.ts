@@ -1,4 +1,5 @@
-// The addresses of a node that goes on: what its machine has now, as far as nobody has asked for others.
+// Tests that a restarted node follows its machine's address, unless the user has requested a
+// specific address.
 
 import t from 'tap'
 import type { Addresses, NodeIdentity } from '../../../agent/keys/identity.ts'
@@ -9,7 +10,7 @@ const moved = { ...machine, advertise: '10.0.0.9:2377' }
 
 const cases: readonly {
   readonly name: string
-  /** As init or join have left them. */
+  /** The addresses that init or join stored. */
   readonly inUse: Addresses
   readonly now: Addresses
   readonly given?: readonly (keyof Addresses)[]

@@ -1,4 +1,4 @@
-// Managers keep the images without a registry that services name, and fetch those that they lack.
+// Tests that managers keep and fetch the images that services use and that are in no registry.
 
 import t from 'tap'
 import { createServiceImages } from '../../../agent/node/service-images.ts'
@@ -49,7 +49,7 @@ t.test('what services and their previous versions name is fetched and stays', as
       clock.advance(60_000)
       return kept !== undefined
     })
-    // What it does after that does not wait for anything real.
+    // The remaining work only awaits promises, so one event loop iteration is enough.
     await new Promise((resolve) => setImmediate(resolve))
   }
 

@@ -1,4 +1,5 @@
-// Whom a manager asks for a member table, and whose it takes. The whole of it: test/e2e/cluster/manager-behind.test.ts.
+// Tests when a manager requests and accepts a peer's member table.
+// test/e2e/cluster/manager-behind.test.ts covers the whole scenario.
 
 import t from 'tap'
 import { createTrust } from '../../../agent/keys/trust.ts'
@@ -11,7 +12,7 @@ const cluster = makeClusterKeys()
 
 interface Given {
   readonly hasLeader?: boolean
-  /** Of the other node. */
+  /** The role in the peer's certificate. */
   readonly certificate?: 'manager' | 'worker'
   readonly epochId?: string
   readonly signer?: ClusterKeys
@@ -28,7 +29,10 @@ function open(
   return { trust, ...createTableCatchUp({ ...options, trust, log: () => undefined, onFatal }) }
 }
 
-/** The index of the table that a manager has after it has asked a newcomer: 1 is its own, 2 the other's. */
+/**
+ * Returns the manager's table index after the request: 1 for its own table, or 2 for the peer's
+ * table.
+ */
 async function indexAfter(given: Given): Promise<number | undefined> {
   const { hasLeader = false, certificate = 'manager', epochId = 'one', signer = cluster } = given
   const peer = { nodeId: nodeIdOf(2), role: 'newcomer', certificate: { role: certificate } }

@@ -1,4 +1,4 @@
-// Starting a container whose note of that cannot be written.
+// Tests starting a container when its desired state cannot be saved.
 
 import t from 'tap'
 import { startContainer } from '../../../../agent/api/embedded/containers.ts'

@@ -1,5 +1,5 @@
-// The agent's own container engine on a socket of its own, over containers, volumes and images in a folder of
-// the test. Nothing is ever run.
+// Starts the built-in engine on a temporary socket, with its containers, volumes and images in a
+// temporary directory. No container is actually run.
 
 import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'

@@ -1,4 +1,5 @@
-// What files take is counted where they are, also when a folder becomes a link while we look.
+// Tests disk usage counting, including a directory that is replaced by a symbolic link during the
+// walk.
 
 import {
   mkdirSync,
@@ -30,7 +31,7 @@ t.test('files in folders count, and links do not lead away', async (t) => {
   const names = readdirSync(inside).filter((name) => name !== 'a')
   const last = join(inside, names.at(-1) ?? '')
   const counted = bytesUnder(inside)
-  // By then it has the list of folders, and is far from the last one.
+  // After this delay, the walk has listed the directories but has not reached the last one.
   for (let look = 0; look < 20; look++) await lstat(directory)
   rmdirSync(last)
   symlinkSync(outside, last)

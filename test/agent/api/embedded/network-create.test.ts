@@ -1,4 +1,4 @@
-// What the body of POST /networks/create asks for.
+// Tests the parsing of the body of POST /networks/create.
 
 import t from 'tap'
 import { readNetwork } from '../../../../agent/api/embedded/network-create.ts'

@@ -1,4 +1,4 @@
-// Restart policies of standalone containers, on a clock that the test turns.
+// Tests the restart policies of standalone containers with a manual clock.
 
 import t from 'tap'
 import { ContainerRestarts } from '../../../../agent/api/embedded/restarts.ts'
@@ -9,10 +9,10 @@ type Listener = (event: { type: string; container: object }) => void
 interface Fixture {
   readonly restarts: ContainerRestarts
   readonly started: string[]
-  /** Delays of the timers that were set, and how to let the last one fire. */
+  /** The delays of all timers that were set. `fire` runs the last timer. */
   readonly delays: number[]
   readonly fire: () => Promise<void>
-  /** The container ends after it has run for so long. */
+  /** Makes the container exit after it has run for `ranMs`. */
   readonly end: (exitCode: number, ranMs?: number) => void
 }
 

@@ -1,4 +1,4 @@
-// Routes of the agent's own container engine, over its socket: what is there, what is refused, and how.
+// Tests the routes and error responses of the built-in engine through its socket.
 
 import t from 'tap'
 import { startEngine } from './engine.ts'

@@ -1,4 +1,4 @@
-// The engine's side of HTTP, with a client as careful as the standard lets it be.
+// Tests the HTTP behavior and socket permissions of the built-in engine.
 
 import { statSync } from 'node:fs'
 import { type IncomingMessage, request } from 'node:http'

@@ -1,4 +1,4 @@
-// What is left of a request that was answered.
+// Tests that completed requests do not retain memory.
 
 import { IncomingMessage, ServerResponse } from 'node:http'
 import { Socket } from 'node:net'
@@ -32,10 +32,11 @@ async function answerOne(): Promise<number> {
   return response.statusCode
 }
 
-// By the bytes of its body: a WeakRef to the request outlives the young collections either way.
+// Retention is measured by the size of the bodies, because a WeakRef to a request survives minor
+// collections in any case.
 t.test('a request that was answered is young garbage', async (t) => {
   t.equal(await answerOne(), 200)
-  // The buffers that one collection finds are counted as free by the next.
+  // Collect twice, because buffers found by one collection count as free only after the next.
   for (const type of ['major', 'major'] as const) collectGarbage(type)
   const beforeBytes = process.memoryUsage().arrayBuffers
   for (let count = 0; count < requestsCount; count++) await answerOne()

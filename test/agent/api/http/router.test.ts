@@ -1,4 +1,4 @@
-// Which route a path leads to, and what stands for its open parts.
+// Tests route matching and the extraction of path parameters.
 
 import t from 'tap'
 import { createRouter } from '../../../../agent/api/http/router.ts'

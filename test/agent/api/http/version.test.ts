@@ -1,4 +1,4 @@
-// Versions of the API: which we speak, and what an engine gets to see.
+// Tests API version negotiation with clients and version translation for the engine.
 
 import t from 'tap'
 import {

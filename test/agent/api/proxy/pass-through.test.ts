@@ -1,4 +1,4 @@
-// Pass-through: what the engine and its clients say to each other arrives as it was said.
+// Tests that requests and responses pass between clients and the engine unchanged.
 
 import { mkdtempSync, rmSync } from 'node:fs'
 import { request as httpRequest, type IncomingMessage } from 'node:http'
@@ -27,7 +27,10 @@ async function start(
   return { api, upstream }
 }
 
-/** An engine that answers every request with the same bytes, and closes at once. */
+/**
+ * Starts a fake engine that responds to every request with the same bytes and then closes the
+ * connection.
+ */
 async function startRaw(t: Test, bytes: string): Promise<{ readonly api: TestApi }> {
   const directory = mkdtempSync(join(tmpdir(), 'skep-engine-'))
   const engineSocket = join(directory, 'engine.sock')
@@ -45,7 +48,7 @@ async function startRaw(t: Test, bytes: string): Promise<{ readonly api: TestApi
   return { api }
 }
 
-/** A connection on which a test writes bytes and sees what comes back. */
+/** Opens a raw connection and collects the bytes that it receives. */
 function dial(t: Test, path: string): { readonly socket: Socket; readonly text: () => string } {
   const socket = connect({ path, allowHalfOpen: true })
   let text = ''
@@ -241,7 +244,8 @@ t.test('an upgraded client that dies takes the engine side with it', async (t) =
       socket.write('HTTP/1.1 101 UPGRADED\r\nConnection: Upgrade\r\nUpgrade: tcp\r\n\r\n')
       socket.on('error', () => {})
       socket.on('close', () => gone.resolve())
-      // As a container that goes on printing: a byte that nobody takes ends the stream.
+      // Simulate a container that keeps printing. The first write without a reader closes the
+      // stream.
       socket.on('end', () => {
         const timer = setInterval(() => socket.write('more'), 5)
         socket.on('close', () => clearInterval(timer))
@@ -371,7 +375,7 @@ t.test('a client that asks for an upgrade and leaves is refused without harm', a
     `POST ${path} HTTP/1.1\r\nHost: x\r\nConnection: Upgrade\r\nUpgrade: tcp\r\n\r\n`
   for (const path of ['/v9.9/containers/c/attach', '/containers/c/attach', '/session']) {
     const socket = connect({ path: api.socket, allowHalfOpen: true })
-    // What is not read when a unix socket is closed comes back as a reset.
+    // Closing a unix socket with unread data causes a reset on the other side.
     socket.pause()
     await new Promise<void>((resolve) => socket.write(ask(path), () => resolve()))
     await new Promise((resolve) => setTimeout(resolve, 20))

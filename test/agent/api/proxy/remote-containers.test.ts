@@ -1,5 +1,5 @@
-// Whose a container is that somebody names on a manager: what he types there must not reach a node that
-// only says it has it.
+// Tests how a manager finds the node of a container. A user's request must not reach a node that
+// falsely claims to have the container.
 
 import t from 'tap'
 import { taskOfContainer } from '../../../../agent/api/proxy/remote-containers.ts'
@@ -9,7 +9,10 @@ import { Store } from '../../../../core/store/store.ts'
 import type { View } from '../../../../core/store/view.ts'
 import { nodeIdOf } from '../../../support/cluster-keys.ts'
 
-/** A task for each of these container ids, as the log has them; the first is of node 1. */
+/**
+ * Returns a view with one task for each container ID. The first task is on node 1, the second on
+ * node 2.
+ */
 function viewOf(...containers: readonly string[]): View {
   const draft = new Store().draft({ index: 1, nowMs: 1_000 })
   containers.forEach((id, at) => {
