@@ -3,6 +3,7 @@
 
 import type { Level, Log, LogFields } from '../../core/base/log-record.ts'
 import { formatTime } from '../../core/base/time.ts'
+import { standardEventNames } from './log-event-names.ts'
 
 export const logLevels = ['error', 'warn', 'info', 'debug'] as const satisfies readonly Level[]
 
@@ -26,10 +27,12 @@ export function createLog(options: LoggerOptions): Log {
     if (logLevels.indexOf(level) > most) return
     const atMs = options.nowMs()
     const time = formatTime(atMs)
+    // In JSON, the key `event` already holds the released name, so the standard name needs its own key.
+    const standardEvent = standardEventNames.get(event)
     const text =
       options.format === 'json'
-        ? `${JSON.stringify({ time, level, event, ...fields })}\n`
-        : `${time} ${level.toUpperCase().padEnd(5)} ${event}${formatFields(fields)}\n`
+        ? `${JSON.stringify({ time, level, event, ...fields, standardEvent })}\n`
+        : `${time} ${level.toUpperCase().padEnd(5)} ${event}${formatFields(fields)}${formatFields({ event: standardEvent })}\n`
     options.write({ atMs, text })
   }
 }
