@@ -2,6 +2,7 @@
 
 import { defined } from '../../core/base/defined.ts'
 import { hasCode } from '../../core/base/error.ts'
+import { record } from '../../core/base/loose-json.ts'
 import type { Command, CommandAnswer } from '../../core/command/command.ts'
 import type { Node } from '../../core/object/node.ts'
 import { formatNode, parseNodeSpec } from '../../core/spec/node-json.ts'
@@ -48,10 +49,13 @@ function format(call: ClusterRequestContext, view: View, node: Node): unknown {
   const { backend } = call.api
   const manager = backend.managerStatus(node.id)
   const cluster = view.cluster()
-  return formatNode(node, {
+  const document = formatNode(node, {
     ...defined({ manager }),
     ...(cluster === undefined ? {} : { tls: nodeTls(backend, cluster, node) }),
   })
+  // UnavailablePorts is the standard name. DeafPorts stays because released clients read it.
+  const fields = record(document)
+  return { ...fields, ...defined({ UnavailablePorts: fields['DeafPorts'] }) }
 }
 
 /** POST /nodes/{id}/update?version=N. */
