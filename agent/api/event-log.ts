@@ -126,7 +126,7 @@ function toldEvents({ before, after }: Applied): readonly ClusterEvent[] {
     const earlier = before.told?.targets.find((each) => each.id === id)?.last
     if (last === undefined || last.id === earlier?.id) return []
     const { secretName: name, title } = last
-    const attributes = { name, message: `${name} was told: ${title}` }
+    const attributes = { name, message: `Alert sent to ${name}: ${title}` }
     return { type: 'alert', action: 'tell', id, attributes, atMs: after.updatedAtMs }
   })
 }

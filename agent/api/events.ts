@@ -193,7 +193,8 @@ function pause(ms: number): Promise<void> {
 }
 
 async function copyLines(body: AsyncIterable<Uint8Array>, merge: Merge): Promise<void> {
-  const error = (): Error => new CodedError('too-large', 'an event of the engine is too long')
+  const error = (): Error =>
+    new CodedError('too-large', 'an event from the container engine is too long')
   for await (const line of readLines(body, { sizeMax: lineBytesMax, error })) merge.line(line)
 }
 

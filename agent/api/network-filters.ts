@@ -103,5 +103,8 @@ function readUntil(text: string, nowMs: number): number {
   if (/^\d+(\.\d+)?$/.test(text)) return Number(text) * 1_000
   const atMs = parseTime(text) ?? Date.parse(text)
   if (Number.isFinite(atMs)) return atMs
-  throw new CodedError('bad-request', `invalid value for until: ${text}: use a time, or 24h`)
+  throw new CodedError(
+    'bad-request',
+    `invalid value for until: ${text}: use a timestamp or a duration such as 24h`,
+  )
 }

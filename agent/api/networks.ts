@@ -119,7 +119,7 @@ export async function removeNetwork(call: ClusterRequestContext): Promise<void> 
   if (found.network.json['Ingress'] === true) {
     throw new CodedError(
       'forbidden',
-      'network ingress stands for the published ports of all services: it cannot be removed',
+      'network ingress represents the published ports of all services and cannot be removed',
     )
   }
   await call.api.backend.read()

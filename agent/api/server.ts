@@ -191,8 +191,11 @@ function refuseBroken(error: Error & { readonly code?: string }, socket: Duplex)
     return
   }
   const known: Readonly<Record<string, readonly [number, string]>> = {
-    HPE_HEADER_OVERFLOW: [431, `the head of the request is over ${headBytesMax} bytes`],
-    ERR_HTTP_REQUEST_TIMEOUT: [408, `the head of the request took over ${headTimeoutMs} ms`],
+    HPE_HEADER_OVERFLOW: [431, `the request headers exceed ${headBytesMax} bytes`],
+    ERR_HTTP_REQUEST_TIMEOUT: [
+      408,
+      `the request headers did not arrive within ${headTimeoutMs} ms`,
+    ],
   }
   const [status, message] = known[error.code ?? ''] ?? [400, `malformed request: ${error.message}`]
   refuseUpgrade(socket, { status, message })

@@ -158,8 +158,8 @@ function keyLacks(backend: ControlApi): readonly string[] {
   const names = more.length === 0 ? first : `${first} and ${more.length} more`
   return [
     backend.state().state === 'locked'
-      ? `This manager is locked, and serves no HTTPS for ${names}: "agent unlock" gives it the keys`
-      : `This node serves no HTTPS for ${names}: it gets the keys once it reaches a manager`,
+      ? `This manager is locked, so it cannot serve HTTPS for ${names}. Run "agent unlock" to make the keys available.`
+      : `This node cannot serve HTTPS for ${names} until it reaches a manager and receives the keys.`,
   ]
 }
 
@@ -225,7 +225,7 @@ function engineWarning(call: ClusterRequestContext): string {
   const { socketPath } = call.api.engine
   return socketPath === undefined
     ? 'WARNING: No container engine on this node: the agent runs containers itself'
-    : `WARNING: The container engine at unix://${socketPath} does not answer`
+    : `WARNING: The container engine at unix://${socketPath} is not responding`
 }
 
 /**
@@ -286,7 +286,7 @@ function hasOwnTicks({ spec: { raft } }: Cluster): boolean {
 }
 
 const ownTicks =
-  'WARNING: ElectionTick and HeartbeatTick have no effect: managers choose them by the network. For a thin line there is "agent swarm update --link metered".'
+  'WARNING: ElectionTick and HeartbeatTick have no effect, because managers adapt their timing to the network. On a metered link, use "agent swarm update --link metered".'
 
 const twoManagers =
-  'WARNING: Two managers tolerate no failure: without either of them the cluster cannot be changed. Add a third, or demote one.'
+  'WARNING: A cluster with two managers cannot tolerate a manager failure. If either fails, you cannot make changes. Add a third manager, or demote one.'

@@ -41,7 +41,7 @@ export function createLimit(
   const isAllowed = createAllowance(clock, rate)
   return (nodeId) => {
     if (isAllowed(nodeId)) return
-    const text = `node ${nodeId} ${what} too often: ${rate.most} times at once, then ${rate.perMinute} times a minute are allowed`
+    const text = `node ${nodeId} ${what} too often: the limit is a burst of ${rate.most}, then ${rate.perMinute} per minute`
     throw new CodedError('resource-exhausted', text)
   }
 }

@@ -12,7 +12,7 @@ import { Duplex } from 'node:stream'
 export function connectProgram(
   words: readonly [string, ...string[]],
   explain: (reason: number | null | Error) => Error = (reason) =>
-    reason instanceof Error ? reason : new Error(`${words[0]} ended with code ${reason}`),
+    reason instanceof Error ? reason : new Error(`${words[0]} exited with code ${reason}`),
 ): Duplex {
   const [program, ...args] = words
   const child = spawn(program, args, { stdio: ['pipe', 'pipe', 'inherit'] })
@@ -83,12 +83,12 @@ export function runProgram(
     child.stdout.destroy()
   }
   AbortSignal.timeout(timeoutMs).addEventListener('abort', () =>
-    giveUp(`has not answered within ${timeoutMs / 1000} s`),
+    giveUp(`did not respond within ${timeoutMs / 1000} seconds`),
   )
   child.stdout.on('data', (bytes: Buffer) => {
     chunks.push(bytes)
     size += bytes.length
-    if (size > outputBytesMax) giveUp(`writes over ${outputBytesMax} bytes`)
+    if (size > outputBytesMax) giveUp(`wrote more than ${outputBytesMax} bytes`)
   })
   // A program need not read its input. Its exit code shows whether it failed.
   child.stdin.on('error', () => undefined)
@@ -97,7 +97,7 @@ export function runProgram(
   })
   child.on('close', (code, signal) => {
     if (code === 0) end()
-    else end(code === null ? `was ended by ${signal}` : `ends with code ${code}`)
+    else end(code === null ? `was terminated by ${signal}` : `exited with code ${code}`)
   })
   child.stdin.end(input)
   return promise

@@ -129,7 +129,11 @@ function parseMark(value: string): number {
   const mark = /^(0x[0-9a-fA-F]{1,8}|\d{1,10})$/.test(value) ? Number(value) : 0
   const isSingleBit = mark > 0 && mark < 2 ** 32 && Number.isInteger(Math.log2(mark))
   if (isSingleBit) return mark
-  throw invalid('ingress-mark', value, 'must be a single bit of 32, as 0x2000')
+  throw invalid(
+    'ingress-mark',
+    value,
+    'must be a 32-bit value with exactly one bit set, such as 0x2000',
+  )
 }
 
 /** Parses --metrics-addr. `taken` holds the socket and port that the agent already uses. */
@@ -141,16 +145,20 @@ function parseMetricsAddress(
   if (/^(unix:|\/)/.test(value)) {
     const path = unixPath(value, flag)
     if (resolve(path) !== resolve(taken.socketPath)) return path
-    throw invalid(flag, value, "that is the API's socket: choose another path")
+    throw invalid(flag, value, 'the API socket uses this path: choose another path')
   }
-  const form = 'must be IP:PORT, as 127.0.0.1:9323, or unix:///PATH'
+  const form = 'must be IP:PORT, such as 127.0.0.1:9323, or unix:///PATH'
   if (!/^(\[.*\]|[^:]*):\d+$/.test(value)) throw invalid(flag, value, form)
   const { host: named, port } = read({ [flag]: value }, flag, parseHostPort)
   // Like dockerd, accept an empty host and "localhost".
   const host = named === '' ? '0.0.0.0' : named === 'localhost' ? '127.0.0.1' : named
   if (parseIp(host) === undefined) throw invalid(flag, value, form)
   if (port !== taken.port) return { host, port }
-  throw invalid(flag, value, 'that is the port for other nodes: choose another, as 9323')
+  throw invalid(
+    flag,
+    value,
+    'this port is used for connections between nodes: choose another port, such as 9323',
+  )
 }
 
 function oneOf<T extends string>(flag: DaemonFlag, value: string, all: readonly T[]): T {

@@ -18,7 +18,7 @@ export function forbidCoreDumps(): void {
   checked('prctl PR_SET_DUMPABLE', prctl(PR_SET_DUMPABLE, 0n, 0n, 0n, 0n))
   // A struct rlimit64 holds the soft limit and then the hard limit.
   const limits = Buffer.alloc(16)
-  checked('limit of core dumps', prlimit(0, RLIMIT_CORE, null, limits))
+  checked('reading the core dump limit', prlimit(0, RLIMIT_CORE, null, limits))
   if (limits.readBigUInt64LE(8) === unlimited) return
   limits.fill(0xff)
   // Ignore errors. Without the privilege to raise the limit, it stays unchanged.

@@ -40,7 +40,7 @@ function isDirectory(path: string, directory: NamedDirectory): boolean {
   } catch (error) {
     throw refused(path, directory, error)
   }
-  throw refused(path, directory, 'it is no folder')
+  throw refused(path, directory, 'not a directory')
 }
 
 function makeOne(path: string, directory: NamedDirectory): void {
@@ -55,7 +55,7 @@ function makeOne(path: string, directory: NamedDirectory): void {
 function refused(path: string, { path: wanted, flag }: NamedDirectory, why: unknown): CodedError {
   const reason = reasonOf(why)
   const isDenied = why instanceof Error && 'code' in why && why.code === 'EACCES'
-  const remedy = `${isDenied ? 'run the agent as root, or ' : ''}choose another for --${flag} ${wanted}`
-  const text = `cannot make or write the folder ${path} (${reason}): ${remedy}`
+  const remedy = `${isDenied ? 'run the agent as root, or ' : ''}choose another directory for --${flag} ${wanted}`
+  const text = `cannot create or write to the directory ${path} (${reason}): ${remedy}`
   return new CodedError('invalid-argument', text, { cause: why })
 }

@@ -17,7 +17,7 @@ const amountMax = 2 ** 53 - 1
 export function parseEngineLabels(text: string): NodeTraits['labels'] {
   return Object.fromEntries(
     pairsOf(text).map(({ name, value }) => {
-      if (name === '') throw new Error('must be KEY=VALUE, several with commas')
+      if (name === '') throw new Error('must be a comma-separated list of KEY=VALUE')
       return [name, value ?? '']
     }),
   )
@@ -31,7 +31,7 @@ export function parseNodeResources(text: string): NodeTraits['generic'] {
   const found = new Map<string, GenericResource[]>()
   for (const { name: kind, value } of pairsOf(text)) {
     if (kind === '' || value === undefined || value === '') {
-      throw new Error('must be NAME=VALUE, several with commas')
+      throw new Error('must be a comma-separated list of NAME=VALUE')
     }
     const resource: GenericResource = /^\d+$/.test(value)
       ? { type: 'discrete', kind, value: Number(value) }
@@ -41,10 +41,10 @@ export function parseNodeResources(text: string): NodeTraits['generic'] {
     }
     const others = found.get(kind) ?? []
     if (others.some(({ type }) => type !== resource.type)) {
-      throw new Error(`${kind} is either a number or names, not both`)
+      throw new Error(`${kind} must have either a count or names, not both`)
     }
     if (others.some((other) => other.type === 'discrete' || other.value === value)) {
-      throw new Error(`${kind} says the same thing twice`)
+      throw new Error(`${kind} has a duplicate count or name`)
     }
     found.set(kind, [...others, resource])
   }

@@ -19,7 +19,7 @@ export function parseInsecureRegistry(text: string): string {
   const subnet = parseCidr(plain)
   if (subnet !== undefined) return formatCidr(subnetOf(subnet))
   if (/^(\[[0-9a-f:]+\]|[\w.-]+)(:\d{1,5})?$/.test(plain)) return plain
-  throw invalid('must be HOST, HOST:PORT or a subnet as 10.0.0.0/8')
+  throw invalid('must be HOST, HOST:PORT or a subnet such as 10.0.0.0/8')
 }
 
 /** Parses a mirror URL by dockerd's rules. Throws invalid-argument for an invalid URL. */
@@ -27,9 +27,11 @@ export function parseMirror(text: string): string {
   const url = /^https?:\/\//i.test(text) ? URL.parse(text) : null
   if (url === null) throw invalid('must be a URL: https://HOST or http://HOST')
   if (url.username !== '' || url.password !== '') {
-    throw invalid('must have no user and password in it: a mirror is asked without a login')
+    throw invalid(
+      'must not contain a user name or password: mirrors are accessed without credentials',
+    )
   }
-  if (url.search !== '' || url.hash !== '') throw invalid('must end with its path')
+  if (url.search !== '' || url.hash !== '') throw invalid('must not contain a query or a fragment')
   return url.href.replace(/\/*$/, '/')
 }
 

@@ -184,7 +184,7 @@ function refuseTraits({ traits }: DaemonConfig): void {
   const flag = Object.keys(traits.labels).length > 0 ? 'engine-label' : 'node-generic-resource'
   if (flag !== 'engine-label' && traits.generic.length === 0) return
   const own = flag === 'engine-label' ? 'label' : flag
-  const remedy = `this node runs Docker: give dockerd --${own} instead`
+  const remedy = `this node runs Docker, so pass --${own} to dockerd instead`
   throw new CodedError('invalid-argument', `--${flag} is for nodes without Docker; ${remedy}`)
 }
 

@@ -90,7 +90,7 @@ export class LocalNode {
     } catch (error) {
       if (!isUnreadable(error)) throw error
       const remedy =
-        'put the file back from a backup of the state folder and restart the agent, or run "agent leave --force" here and join again'
+        'restore the file from a backup of the state directory and restart the agent; if there is no backup, run "agent leave --force" here, which erases the cluster state on this node (on the only manager, all services, secrets and configs are lost), and join again'
       damages.report({ path: stateDirectory, reason: reasonOf(error), remedy })
       this.#failure = `${reasonOf(error)}; ${remedy}`
     }
@@ -217,7 +217,10 @@ export class LocalNode {
 
   async #change<T>(run: () => Promise<T>): Promise<T> {
     if (this.#isChanging) {
-      throw new CodedError('conflict', 'another init or leave is under way on this node')
+      throw new CodedError(
+        'conflict',
+        'another init, join, leave or similar operation is in progress on this node',
+      )
     }
     this.#isChanging = true
     try {

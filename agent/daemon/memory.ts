@@ -135,7 +135,7 @@ export function cleanMappings(smaps: string, path: string): CleanMapping[] {
 
 function noAnonymousLine(mapping: CleanMapping): CodedError {
   const where = `0x${mapping.address.toString(16)}`
-  return new CodedError('damaged-data', `smaps has no line Anonymous for the mapping at ${where}`)
+  return new CodedError('damaged-data', `smaps has no Anonymous line for the mapping at ${where}`)
 }
 
 /** Returns the CPU time that this process has used. */

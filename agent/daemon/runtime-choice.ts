@@ -27,13 +27,15 @@ export async function chooseRuntime(
   const path = join(config.stateDirectory, fileName)
   const known = files.read(path, {
     parse: parseKind,
-    remedy: 'what the state folder has says which runtime it was; --runtime decides otherwise',
+    remedy:
+      'the runtime is inferred from the contents of the state directory; use --runtime to override it',
   })
   const before = known.type === 'value' ? known.value : guess(config.stateDirectory, files)
   const kind = config.runtime ?? (isMember ? before : await found(config.engineSocket))
   const isByMemory = config.runtime === undefined && isMember
   if (isByMemory && kind === 'embedded' && (await found(config.engineSocket)) === 'docker') {
-    const remedy = 'to use Docker from now on, drain this node and start with --runtime docker'
+    const remedy =
+      'to switch to Docker, drain this node and restart the agent with --runtime docker'
     log('warn', 'runtime.docker-unused', { engine: config.engineSocket, remedy })
   }
   if (known.type !== 'value' || known.value !== kind) await files.write(path, `${kind}\n`)
@@ -43,7 +45,7 @@ export async function chooseRuntime(
 function parseKind(text: string): RuntimeKind {
   const kind = text.trim()
   if (kind === 'docker' || kind === 'embedded') return kind
-  throw new Error(`it reads ${JSON.stringify(kind)}`)
+  throw new Error(`unexpected content ${JSON.stringify(kind)}`)
 }
 
 /**

@@ -39,7 +39,7 @@ export interface StopOptions {
 export async function stopWithContainers(options: StopOptions): Promise<void> {
   const { stateDirectory, socketPath, clock, say } = options
   const pid = visiblePid(stateDirectory)
-  if (pid === undefined) return say('No agent runs here.')
+  if (pid === undefined) return say('No agent is running on this machine.')
   const found = bootService()
   const service = found?.owns(pid) === true ? found : undefined
   const startLine = service?.startLine ?? startLineOf(pid)
@@ -78,8 +78,8 @@ export async function socketOfAgent(
   if (named === undefined) return present ?? defaultSocket
   if (present === named || (present === undefined && !(await isListening(named)))) return named
   const found =
-    present === undefined ? 'no agent runs' : `the agent that runs answers at ${present}, and not`
-  const text = `with state folder ${stateDirectory} ${found} at ${named}: name the folder of that one with --state-dir`
+    present === undefined ? 'no agent is running' : `the agent listens at ${present}, not`
+  const text = `with state directory ${stateDirectory}, ${found} at ${named}: use --state-dir to specify the state directory of the agent on that socket`
   throw new CodedError('invalid-argument', text)
 }
 
@@ -123,7 +123,7 @@ export async function stopDaemon(
   const deadlineMs = clock.steadyMs() + msMax
   while (daemonPid(stateDirectory) === pid) {
     if (clock.steadyMs() > deadlineMs) {
-      const text = `the agent (process ${pid}) did not end within ${msMax / 1000} s; end it and run this again`
+      const text = `the agent (process ${pid}) did not stop within ${msMax / 1000} seconds; kill it and run this command again`
       throw new CodedError('timeout', text)
     }
     await clock.sleep(50)
@@ -138,7 +138,7 @@ export async function stopDaemon(
 function visiblePid(stateDirectory: string): number | undefined {
   const pid = daemonPid(stateDirectory)
   if (pid !== 0) return pid
-  const text = `the agent of ${stateDirectory} runs in another container or namespace: end it there, and run this again`
+  const text = `the agent that uses ${stateDirectory} runs in another container or namespace: stop it there, and run this command again`
   throw new CodedError('failed-precondition', text)
 }
 

@@ -102,7 +102,7 @@ export function readWindow(answer: AuthorityAnswer): Validity {
   const window = record(fieldsOf(answer)['suggestedWindow'])
   const [startMs, endMs] = [window['start'], window['end']].map((each) => parseTime(text(each)))
   if (startMs !== undefined && endMs !== undefined && startMs < endMs) return { startMs, endMs }
-  throw notAcme('no window for the renewal')
+  throw notAcme('no valid renewal window')
 }
 
 /** Converts an error response to an OrderFailure. */
@@ -111,8 +111,9 @@ export function readRefusal(answer: AuthorityAnswer): OrderFailure {
   const said = problemIn(fieldsOf(answer))
   // A load balancer in front of the ACME server may send 429 without a problem document.
   const problem = said ?? (status === 429 ? makeProblem(tooMany) : undefined)
-  if (problem === undefined) return unanswered(`it answers ${status}`, { status })
-  if (status >= 500) return unanswered(`it answers ${status}: ${problem.detail}`, { status })
+  if (problem === undefined) return unanswered(`it responded with status ${status}`, { status })
+  if (status >= 500)
+    return unanswered(`it responded with status ${status}: ${problem.detail}`, { status })
   const retryAfterMs = readRetryAfterMs(answer)
   const wait = retryAfterMs === undefined ? {} : { retryAfterMs }
   return new OrderFailure({ ...problem, ...wait }, { status })
@@ -153,7 +154,7 @@ export function readUrl(value: unknown, what: string): string {
 }
 
 export function notAcme(what: string): OrderFailure {
-  return unanswered(`its answer is not ACME: ${what}`)
+  return unanswered(`its response is not valid ACME: ${what}`)
 }
 
 function fieldsOf({ body }: AuthorityAnswer): JsonRecord {

@@ -106,7 +106,7 @@ async function authorize(url: string, work: Completion): Promise<void> {
       throw challengeFailure({ status, challenge }) ?? new OrderFailure({ type: 'order-lost' })
     }
     if (challenge === undefined) {
-      const detail = 'it offers no http-01 challenge for this name'
+      const detail = 'the CA offers no http-01 challenge for this name'
       throw new OrderFailure(makeProblem({ problem: 'unsupportedIdentifier', detail }))
     }
     if (challenge.status === 'pending' && !isAnswered) {
@@ -174,12 +174,14 @@ function endedBy(error: Problem | undefined, seen: { isOfChallenge: boolean }): 
 
 function checkChain({ body }: AuthorityAnswer, { order, name }: Completion): Chain {
   const refuse = (what: string): OrderFailure =>
-    new OrderFailure(makeProblem({ problem: 'badCertificate', detail: `what it has sent ${what}` }))
+    new OrderFailure(
+      makeProblem({ problem: 'badCertificate', detail: `the issued certificate ${what}` }),
+    )
   try {
     const chain = readChain(body)
     if (!fitsKey({ chain: chain.chain, key: order.key })) throw refuse('is for another key')
     if (!chain.names.includes(name)) throw refuse('is for another name')
-    if (chain.notAfterMs <= chain.notBeforeMs) throw refuse('ends before it begins')
+    if (chain.notAfterMs <= chain.notBeforeMs) throw refuse('expires before it becomes valid')
     return chain
   } catch (error) {
     throw hasCode(error, 'invalid-argument') ? refuse(error.message) : error

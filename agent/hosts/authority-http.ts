@@ -38,7 +38,7 @@ export class AuthorityHttp {
    */
   async send(url: URL, asked: AuthorityRequest): Promise<AuthorityAnswer> {
     // RFC 8555, 6.1 requires HTTPS.
-    if (url.protocol !== 'https:') throw unanswered('it names a URL without HTTPS')
+    if (url.protocol !== 'https:') throw unanswered('it returned a URL that does not use HTTPS')
     const headers = asked.body === undefined ? {} : { 'Content-Type': 'application/jose+json' }
     try {
       return await this.#http.send(url, { ...asked, headers })

@@ -74,7 +74,7 @@ export class AuthorityJobs {
         const signal = AbortSignal.any([stopped, deadline])
         try {
           if (isExampleForDefault(job)) {
-            const detail = `${name} is kept for examples; use a name of your own, or skep.host.https=local`
+            const detail = `${name} is reserved for documentation; use your own domain name, or skep.host.https=local`
             throw new OrderFailure(makeProblem({ problem: 'rejectedIdentifier', detail }))
           }
           return await this.#withClient(job.directoryUrl, (client) =>

@@ -174,7 +174,8 @@ export class CertificateJobs {
   async #confirm(signal: AbortSignal): Promise<void> {
     const { leaderClient, isDiskFull } = this.#options
     await this.#persist(async () => {
-      if (isDiskFull()) throw new CodedError('disk-full', 'no job is begun on a full disk')
+      if (isDiskFull())
+        throw new CodedError('disk-full', 'certificate jobs cannot start while the disk is full')
       await leaderClient.read()
     }, signal)
     this.#follow()

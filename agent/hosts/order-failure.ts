@@ -49,10 +49,10 @@ function describe(fault: OrderFault): string {
     case 'unreachable':
       return fault.reason
     case 'clock':
-      return `this clock is ${Math.round(fault.aheadMs / 1000)} s ahead of the authority's`
+      return `the local clock is ${Math.round(fault.aheadMs / 1000)} seconds ahead of the ACME server's clock`
     case 'problem':
       return `${fault.problem}: ${fault.detail}`
     case 'order-lost':
-      return 'the order is gone'
+      return 'the order no longer exists'
   }
 }

@@ -90,7 +90,7 @@ export async function loadIdentity(directory: string): Promise<NodeIdentity | un
   try {
     return readIdentity(file.type === 'value' ? file.value : undefined)
   } catch (error) {
-    const text = `${pathOf(directory)} does not say which node this is: restore it from a backup of the state folder, or uninstall and join again`
+    const text = `${pathOf(directory)} does not contain a valid node identity: restore it from a backup of the state directory; if there is no backup, uninstall the agent, which erases its state, and join again`
     throw new CodedError('damaged-data', text, { cause: error })
   }
 }
@@ -114,7 +114,7 @@ const workerFiles = ['assignments', 'files', 'overlay', 'mesh', 'volumes.json'].
  * remain, because they can no longer be identified.
  */
 export async function giveUpState(directory: string, damages: Damages): Promise<void> {
-  const remedy = 'this node was given up by agent leave: remove it when nothing of it is needed'
+  const remedy = 'this file was set aside by "agent leave": delete it when you no longer need it'
   const readers = {
     [pathOf(directory)]: () => loadIdentity(directory),
     [`${directory}/node.key`]: () => loadNodeKeys({ disk: realDisk, directory }),

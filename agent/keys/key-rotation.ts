@@ -230,7 +230,7 @@ export class KeyRotation {
     const certificates = await service.certify(keys)
     if (this.#isClosed) return
     if (this.#managerKeys !== managerKeys) {
-      throw new CodedError('conflict', 'the role of this node has changed meanwhile')
+      throw new CodedError('conflict', 'the role of this node changed during key rotation')
     }
     if (manager !== undefined && certificates.manager !== undefined) {
       await managerKeys?.saveNext({ keys: manager, certificate: certificates.manager })

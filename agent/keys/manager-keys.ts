@@ -68,7 +68,7 @@ export class ManagerKeys {
     if (found.type === 'absent') {
       throw new CodedError(
         'damaged-data',
-        `${place.directory}/manager.key is gone: restore it from a backup of the state folder, or uninstall and join again`,
+        `${place.directory}/manager.key is missing: restore it from a backup of the state directory; if there is no backup, uninstall the agent, which erases its state, and join again`,
       )
     }
     return new ManagerKeys(place, found.type === 'open' ? found.keys : undefined)

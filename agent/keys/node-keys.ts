@@ -42,7 +42,7 @@ export class NodeKeys {
     if (stored !== undefined) return new NodeKeys(place, stored)
     throw new CodedError(
       'damaged-data',
-      `${place.directory}/node.key is gone: restore it from a backup of the state folder, or uninstall and join again`,
+      `${place.directory}/node.key is missing: restore it from a backup of the state directory; if there is no backup, uninstall the agent, which erases its state, and join again`,
     )
   }
 

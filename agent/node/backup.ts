@@ -97,7 +97,7 @@ export async function restoreBackup(
   if (existsSync(log) && readdirSync(log).length > 0) {
     throw new CodedError(
       'conflict',
-      `${log} has a log already: move that folder away, and restore again`,
+      `${log} already contains a Raft log: move that directory elsewhere, and restore again`,
     )
   }
   try {
@@ -172,6 +172,6 @@ function checkHead(value: unknown): BackupHead {
   if (head.format >= 1 && head.format <= stateLevel) return head
   throw new CodedError(
     'not-supported',
-    `the backup has format ${head.format}, made by agent ${head.agentVersion}; this agent (${version}) reads up to ${stateLevel}: use that version`,
+    `the backup has format ${head.format} and was created by agent ${head.agentVersion}, but this agent (${version}) supports formats up to ${stateLevel}: restore it with agent ${head.agentVersion} or later`,
   )
 }

@@ -126,7 +126,10 @@ function createJoiningPeers({ clock, log, onFatal }: NodeOptions): Peers {
     },
     trust: { roleOf: () => undefined, clusterKeys: () => [] },
     admitGuest: () => {
-      throw new CodedError('unavailable', 'a joining node lets nobody in')
+      throw new CodedError(
+        'unavailable',
+        'this node is still joining and does not accept connections',
+      )
     },
     handlers: { messages: {}, requests: {}, streams: {}, guests: {} },
     agentVersion: version,

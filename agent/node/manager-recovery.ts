@@ -7,7 +7,7 @@ import { makeId } from '../../core/base/id.ts'
 import type { Log } from '../../core/base/log-record.ts'
 import { seededRandom } from '../../core/base/random.ts'
 import type { ManagerMachine } from '../../core/machine/manager.ts'
-import { nodeOfMember } from '../../core/object/node.ts'
+import { nodeName, nodeOfMember } from '../../core/object/node.ts'
 import type { Restored } from '../../core/raft/types.ts'
 import type { Clock } from '../base/clock.ts'
 import type { KeyRotation } from '../keys/key-rotation.ts'
@@ -132,9 +132,11 @@ function planRecovery(
 ): RecoveryPlan {
   const others = raft.membership.members.filter(({ id }) => id !== raft.id)
   if (raft.leaderId !== undefined && others.length > 0 && !isForced) {
+    const leader = view.get('node', nodeOfMember(raft.leaderId))
+    const name = leader === undefined ? raft.leaderId : nodeName(leader)
     throw new CodedError(
       'failed-precondition',
-      `the managers have a leader (${raft.leaderId}): no quorum is lost, and there is nothing to recover. If the others are gone for good all the same, say --yes-the-others-are-gone`,
+      `the managers have a leader (${name}), so quorum is not lost and there is nothing to recover; if the other managers are permanently lost anyway, use --yes-the-others-are-gone, which removes them from the managers and loses any changes that only they have`,
     )
   }
   return {

@@ -144,7 +144,7 @@ export class Membership {
     // Do not create new keys for a manager whose keys are unreadable, because it would forget the
     // votes in its old log.
     const hasKeys = lifecycle.keys !== undefined || manager !== undefined
-    if (member === undefined) this.#expel(`node ${nodeId} was removed from the cluster`)
+    if (member === undefined) this.#expel(`this node (${nodeId}) was removed from the cluster`)
     else if (member.role === 'manager' && !hasKeys) this.change(() => this.#prepareManager())
     else if ((member.role === 'worker' || isOver) && hasKeys && !lifecycle.isLocked) {
       this.change(() => this.#stepDown())
@@ -252,7 +252,7 @@ export class Membership {
    */
   #expel(why: string): void {
     if (this.#expelled !== undefined) return
-    this.#expelled = `${why}: run "agent leave --force" here, and join again`
+    this.#expelled = `${why}; this node no longer runs tasks; to rejoin, run "agent leave --force" here, which erases the keys and cluster state on this node, and join again`
     this.#options.log('error', 'node.expelled', { why: this.#expelled })
     this.#options.dropTasks()
   }
@@ -281,11 +281,11 @@ export class Membership {
 
 function explainStop({ type }: StopReason, member: string): string {
   const remedy =
-    'demote the node and promote it again, or run "agent leave --force" here and join again'
+    'demote the node and promote it again; if that fails, run "agent leave --force" here, which removes the task containers and erases the cluster state on this node, and join again'
   return {
-    removed: `member ${member} was removed from the managers: ${remedy}`,
-    outdated: `another start of member ${member} is known to the managers: its state folder was copied, or put back from an older copy, and it may have forgotten a vote; ${remedy}`,
+    removed: `this manager (Raft member ${member}) was removed from the managers: ${remedy}`,
+    outdated: `the managers know of another start of this manager (Raft member ${member}): its state directory was copied or restored from an older copy, so it may have forgotten a vote; ${remedy}`,
     superseded:
-      'the cluster was recovered without this manager: run "agent leave --force" here and join again',
+      'the cluster was recovered without this manager, so changes that only this manager knows are not in the cluster; to rejoin, run "agent leave --force" here, which erases those changes and removes the task containers on this node, and join again',
   }[type]
 }

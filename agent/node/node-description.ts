@@ -138,7 +138,7 @@ export class DescriptionKeeper {
   engineLost(reason: string): void {
     const { clock, onChange } = this.#options
     this.#cancelFault ??= clock.after(engineMsMax, () => {
-      this.#fault = `the container engine does not answer: ${reason}`
+      this.#fault = `the container engine is not responding: ${reason}`
       onChange()
     })
   }

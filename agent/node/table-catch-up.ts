@@ -76,7 +76,7 @@ export function createTableCatchUp(options: TableCatchUpOptions): TableCatchUp {
             const epochId = readEpochId(body)
             const table = trust.signedTable()
             if (table !== undefined && raft()?.epochId === epochId) return { table }
-            throw new CodedError('conflict', `this node is no manager of epoch ${epochId}`)
+            throw new CodedError('conflict', `this node is not a manager in epoch ${epochId}`)
           },
         },
       },

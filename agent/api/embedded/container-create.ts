@@ -229,7 +229,10 @@ function appArmorOf(options: readonly string[]): string | undefined {
   // The profile name must not contain whitespace, because the kernel reads the name up to the end
   // of the line.
   if (name === undefined || /^[^\s]+$/.test(name)) return name
-  throw new CodedError('bad-request', `invalid --security-opt apparmor=${name}: a profile's name`)
+  throw new CodedError(
+    'bad-request',
+    `invalid --security-opt apparmor=${name}: expected a profile name without whitespace`,
+  )
 }
 
 // Mounts
@@ -307,7 +310,8 @@ function portOf(port: string, place: JsonRecord): PublishedHostPort {
   if (!isAnywhere && version === 0) {
     throw new CodedError('bad-request', `invalid IP address: ${ip}`)
   }
-  if (version === 6 && !isAnywhere) throw notOffered(`publishing a port on ${ip} alone`)
+  if (version === 6 && !isAnywhere)
+    throw notOffered(`publishing a port on the specific IPv6 address ${ip}`)
   const [first, last] = portRange(published)
   return {
     protocol: protocol === 'udp' || protocol === 'sctp' ? protocol : 'tcp',
@@ -423,6 +427,6 @@ function isEmpty(value: unknown): boolean {
 function notOffered(what: string): CodedError {
   return new CodedError(
     'not-supported',
-    `${what} is not offered by the agent's own runtime: use a node with Docker`,
+    `${what} is not supported by the built-in runtime: use a node with Docker`,
   )
 }

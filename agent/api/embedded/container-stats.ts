@@ -15,7 +15,7 @@ export async function topContainer(call: EngineRequestContext): Promise<void> {
   const { config } = presentContainer(call, param(call))
   const asked = call.query.get('ps_args') ?? '-ef'
   if (!['', '-ef', 'ef', 'aux'].includes(asked)) {
-    throw new CodedError('not-supported', `top ${asked}: only -ef is offered here`)
+    throw new CodedError('not-supported', `top ${asked}: the built-in runtime supports only -ef`)
   }
   const processes = call.parts.runtime.containers.processes(config.id)
   const clock = (seconds: number): string => new Date(seconds * 1000).toISOString().slice(11, 19)

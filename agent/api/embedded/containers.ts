@@ -87,7 +87,7 @@ function endpointWarnings(networking: unknown): readonly string[] {
   const endpoints = Object.values(record(record(networking)['EndpointsConfig']))
   return [...new Set(endpoints.flatMap(discardedSettings))].map(
     (name) =>
-      `An endpoint's ${name} is discarded, as the agent's own runtime does not offer it: use a node with Docker`,
+      `The endpoint setting ${name} is ignored because the built-in runtime does not support it. Use a node with Docker if you need it.`,
   )
 }
 

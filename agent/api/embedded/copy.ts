@@ -159,7 +159,10 @@ function replacementRule(
   return (path, there, by) => {
     const shown = `/${partsOf(path).join('/')}`
     if (mounts.has(shown)) {
-      throw new CodedError('conflict', `${shown} is a mount of the container: write to its source`)
+      throw new CodedError(
+        'conflict',
+        `${shown} is a mount point in the container: write to the source of the mount instead`,
+      )
     }
     const isDirectory = there.isDirectory()
     if (isDirectory === (by === 'directory') || !isOn(call, 'noOverwriteDirNonDir')) return

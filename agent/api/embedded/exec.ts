@@ -52,7 +52,7 @@ export async function startExec(call: EngineRequestContext): Promise<void> {
   const exec = call.parts.executions.find(param(call))
   const { container, program } = exec
   if (exec.isStarted === true) {
-    throw new CodedError('conflict', `exec ${exec.id} has been started already`)
+    throw new CodedError('conflict', `exec ${exec.id} has already been started`)
   }
   exec.isStarted = true
   const isFramed = program.isTty !== true
@@ -181,7 +181,7 @@ export function readSize({ query }: EngineRequestContext): {
   const [rows, columns] = ['h', 'w'].map((name) => Number(query.get(name) ?? Number.NaN))
   const size = { rows: rows ?? -1, columns: columns ?? -1 }
   if (isSize(size)) return size
-  const text = `h and w must be numbers of rows and columns, each of 0 to ${cellsMax}`
+  const text = `h (rows) and w (columns) must be integers from 0 to ${cellsMax}`
   throw new CodedError('bad-request', text)
 }
 

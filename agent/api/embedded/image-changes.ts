@@ -45,7 +45,7 @@ export function applyChanges(lines: readonly string[]): Config {
     if (change === undefined) {
       throw new CodedError(
         'bad-request',
-        `${word} is not a valid change command: ${Object.keys(changes).join(', ')} are`,
+        `${word} is not a valid change command: use one of ${Object.keys(changes).join(', ')}`,
       )
     }
     config = change(config, line.slice(word.length).trim())
@@ -69,7 +69,7 @@ function readPort(word: string): string {
   if (/^\d{1,5}(\/(tcp|udp|sctp))?$/i.test(word)) {
     return word.includes('/') ? word.toLowerCase() : `${word}/tcp`
   }
-  throw new CodedError('bad-request', `EXPOSE ${word}: must be a port, as 80 or 53/udp`)
+  throw new CodedError('bad-request', `EXPOSE ${word}: must be a port, such as 80 or 53/udp`)
 }
 
 /** Parses `KEY=value KEY="a value"`, or the legacy form `KEY a value`. */

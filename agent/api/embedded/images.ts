@@ -105,7 +105,7 @@ export async function createImage(call: EngineRequestContext): Promise<void> {
   else {
     throw new CodedError(
       'not-supported',
-      `an archive at ${source} is not fetched by this engine: fetch it, and import the file`,
+      `the built-in runtime cannot import from ${source}: download the archive and import the file`,
     )
   }
 }
@@ -190,7 +190,7 @@ export async function loadImages(call: EngineRequestContext): Promise<void> {
 /** GET /images/get and /images/{name}/get */
 export async function saveImages(call: EngineRequestContext): Promise<void> {
   const names = call.params.length > 0 ? call.params : call.query.getAll('names')
-  if (names.length === 0) throw new CodedError('bad-request', 'no images named')
+  if (names.length === 0) throw new CodedError('bad-request', 'no image names were specified')
   const archive = call.parts.images.save(names)
   const { response } = call
   response.writeHead(200, { 'Content-Type': 'application/x-tar' })
@@ -278,7 +278,7 @@ function expressionOf(pattern: string): RegExp {
   const source = escaped.replaceAll('*', '[^/]*').replaceAll('?', '[^/]')
   const expression = clientPattern(`^${source}$`)
   if (expression !== undefined) return expression
-  throw new CodedError('bad-request', `invalid filter 'reference=${pattern}': no pattern`)
+  throw new CodedError('bad-request', `invalid filter 'reference=${pattern}': not a valid pattern`)
 }
 
 /** Parses a duration before now ("24h"), an RFC 3339 time, or a Unix time in seconds. */

@@ -57,33 +57,34 @@ export function readNetwork(
 function checkOffered(body: JsonRecord): void {
   const driver = text(body['Driver'])
   if (!['', 'bridge'].includes(driver)) {
-    throw notOffered(`network driver ${driver}`, 'use bridge, or overlay on a cluster')
+    throw notOffered(`network driver ${driver}`, 'use bridge, or overlay in a cluster')
   }
   if (body['EnableIPv6'] === true) {
-    throw notOffered('IPv6 on a network of one node', 'make one of the cluster: --driver overlay')
+    throw notOffered('IPv6 on a local network', 'create a cluster network with --driver overlay')
   }
   const options = texts(body['Options'])
   const unknown = Object.keys(options).find((name) => name !== mtuOption && name !== nameOption)
-  if (unknown !== undefined) throw notOffered(`network option ${unknown}`, 'leave it out')
+  if (unknown !== undefined) throw notOffered(`network option ${unknown}`, 'omit the option')
   const mtu = options[mtuOption]
   if (mtu !== undefined && !(Number(mtu) >= 68 && Number(mtu) <= 65_535)) {
-    throw new CodedError('bad-request', `${mtuOption} ${mtu}: give 68 to 65535`)
+    throw new CodedError('bad-request', `${mtuOption} ${mtu}: must be from 68 to 65535`)
   }
   const bridge = options[nameOption]
   if (bridge !== undefined && !new RegExp(`^[\\w.-]{1,${bridgeNameLengthMax}}$`).test(bridge)) {
-    const message = `${nameOption} ${bridge}: give up to ${bridgeNameLengthMax} letters, digits, . _ -`
+    const message = `${nameOption} ${bridge}: must be at most ${bridgeNameLengthMax} letters, digits, periods, underscores or hyphens`
     throw new CodedError('bad-request', message)
   }
 }
 
 function notOffered(what: string, remedy: string): CodedError {
-  const message = `${what} is not offered by the agent's own runtime: ${remedy}`
+  const message = `${what} is not supported by the built-in runtime: ${remedy}`
   return new CodedError('not-supported', message)
 }
 
 function ipamOf(body: JsonRecord): JsonRecord {
   const configs = list(record(body['IPAM'])['Config']).map(record)
-  if (configs.length > 1) throw notOffered('more than one subnet of a network', 'give one')
+  if (configs.length > 1)
+    throw notOffered('more than one subnet per network', 'specify only one subnet')
   return configs[0] ?? {}
 }
 
@@ -102,11 +103,11 @@ function readSubnet(
   )
   if (asked === '') {
     if (gateway + range === '') return { subnets: [chooseSubnet(others)] }
-    throw new CodedError('bad-request', 'a gateway or a range of addresses needs a subnet')
+    throw new CodedError('bad-request', 'a gateway or an IP range requires a subnet')
   }
   const subnet = parseCidr(asked)
   if (subnet?.ip.version !== 4 || subnet.prefix > prefixMax) {
-    const message = `invalid subnet ${asked}: give one of IPv4, as 10.5.0.0/24, up to /${prefixMax}`
+    const message = `invalid subnet ${asked}: must be an IPv4 subnet such as 10.5.0.0/24, with a prefix of at most /${prefixMax}`
     throw new CodedError('bad-request', message)
   }
   const whole = formatCidr(subnetOf(subnet))

@@ -106,7 +106,7 @@ export async function connectNetwork(call: EngineRequestContext): Promise<void> 
   const term = param(call)
   const network = term === 'bridge' ? undefined : present(call, term)
   if (config.network !== 'own') {
-    const message = `container ${config.name} is on network ${config.network}: it can be on no other`
+    const message = `container ${config.name} uses network mode ${config.network}, so it cannot be connected to another network`
     throw new CodedError('forbidden', message)
   }
   if (config.endpoints.some(({ networkId }) => networkId === network?.id)) {

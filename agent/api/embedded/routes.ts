@@ -53,7 +53,7 @@ import type { EngineParts, EngineRequestContext } from './request-context.ts'
 import { info, ping, streamEvents, version } from './system.ts'
 import { createVolume, inspectVolume, listVolumes, pruneVolumes, removeVolume } from './volumes.ts'
 
-const loadInstead = 'do it on a machine with Docker, and bring the image here with save and load'
+const loadInstead = 'use a machine with Docker, and transfer the image with save and load'
 
 type Shared = { readonly parts: EngineParts }
 
@@ -135,7 +135,11 @@ export const engineRoutes: readonly Route<Shared>[] = [
   { method: 'POST', path: '/build', handle: missing('building images', loadInstead) },
   { method: 'POST', path: '/build/prune', handle: pruneBuilds },
   { method: 'POST', path: '/session', handle: missing('building images', loadInstead) },
-  { method: 'POST', path: '/commit', handle: missing('making images of containers', loadInstead) },
+  {
+    method: 'POST',
+    path: '/commit',
+    handle: missing('creating an image from a container', loadInstead),
+  },
 ]
 
 /** Finds the route for a request. `path` must not include the version prefix or the query. */
@@ -149,14 +153,11 @@ async function inspectPlugin(call: EngineRequestContext): Promise<void> {
   throw new CodedError('not-found', `plugin "${param(call)}" not found`)
 }
 
-function missing(
-  what: string,
-  instead = 'do it on a machine with Docker',
-): Route<Shared>['handle'] {
+function missing(what: string, instead = 'use a machine with Docker'): Route<Shared>['handle'] {
   return async () => {
     throw new CodedError(
       'not-supported',
-      `${what} is not offered by the agent's own runtime: ${instead}`,
+      `${what} is not supported by the built-in runtime: ${instead}`,
     )
   }
 }

@@ -100,7 +100,7 @@ function httpApi(parts: EngineParts): HttpApi<{ readonly parts: EngineParts }> {
     negotiate: async (asked) => asked ?? ownEngineVersion,
     answerUnrouted: async ({ method, url = '/' }) => {
       const what = `${method} ${pathOf(splitVersion(url).rest)}`
-      throw new CodedError('not-supported', `${what} is not offered by the agent's own runtime`)
+      throw new CodedError('not-supported', `${what} is not offered by the built-in runtime`)
     },
     setHeaders: (response) => response.setHeader('Api-Version', ownEngineVersion),
     formatError: reasonOf,

@@ -45,7 +45,7 @@ export async function createVolume(call: EngineRequestContext): Promise<void> {
   if (!['', 'local'].includes(driver) || Object.keys(options).length > 0) {
     throw new CodedError(
       'not-supported',
-      "volumes with a driver or options are not offered by the agent's own runtime: mount the device on the host, and bind it",
+      'volume drivers and driver options are not supported by the built-in runtime: mount the device on the host and use a bind mount',
     )
   }
   const { clock, runtime } = call.parts

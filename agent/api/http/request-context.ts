@@ -141,7 +141,9 @@ export function readBody(
       return await untilAborted(readBytes(chunks, { sizeMax: bytesMax, error: tooLarge }), deadline)
     } catch (error) {
       if (hasCode(error, 'too-large')) throw error
-      const problem = deadline.aborted ? `did not arrive within ${bodyTimeoutMs} ms` : 'broke off'
+      const problem = deadline.aborted
+        ? `did not arrive within ${bodyTimeoutMs} ms`
+        : 'was truncated'
       throw new CodedError('bad-request', `the request body ${problem}`)
     }
   })

@@ -110,7 +110,7 @@ function signalOf({ response, socket }: HttpExchange): AbortSignal {
   const connection = socket ?? response
   const closed = (): void => {
     if (socket === undefined && response.writableFinished) return
-    gone.abort(new CodedError('unavailable', 'the client has gone'))
+    gone.abort(new CodedError('unavailable', 'the client has disconnected'))
   }
   if (connection.closed) closed()
   else connection.on('close', closed)

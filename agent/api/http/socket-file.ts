@@ -13,7 +13,7 @@ export function checkPath(path: string): void {
   if (Buffer.byteLength(path) <= pathBytesMax) return
   throw new CodedError(
     'invalid-argument',
-    `--socket ${path}: a unix socket's path has at most ${pathBytesMax} bytes, this has ${Buffer.byteLength(path)}`,
+    `--socket ${path}: the path has ${Buffer.byteLength(path)} bytes, but a unix socket allows at most ${pathBytesMax} bytes`,
   )
 }
 
@@ -25,12 +25,15 @@ export async function removeStale(path: string, flag = 'socket'): Promise<void> 
   const stat = lstatSync(path, { throwIfNoEntry: false })
   if (stat === undefined) return
   if (!stat.isSocket()) {
-    throw new CodedError('conflict', `${path} exists and is no socket: remove it, or use --${flag}`)
+    throw new CodedError(
+      'conflict',
+      `${path} exists and is not a socket: choose another path with --${flag}, or move the file`,
+    )
   }
   if (await isListening(path)) {
     throw new CodedError(
       'conflict',
-      `another daemon listens on ${path}: stop it, or use another --${flag}`,
+      `another daemon is listening on ${path}: stop it, or use another --${flag}`,
     )
   }
   unlinkSync(path)

@@ -70,7 +70,7 @@ export function requireParameters(url: string, engineVersion: string): void {
     if (!route.test(pathOf(rest))) continue
     throw new CodedError(
       'not-supported',
-      `${name} needs API ${version}; this node's engine speaks ${engineVersion}: upgrade it, or leave ${name} out`,
+      `${name} requires API ${version}, but this node's engine supports only ${engineVersion}: upgrade the engine, or omit ${name}`,
     )
   }
 }

@@ -84,7 +84,10 @@ function listOf(value: unknown): readonly string[] {
 function checked<T>(answer: EngineAnswer, isExpected: (value: unknown) => value is T): T {
   const { status, body, json } = answer
   if (json === undefined) {
-    throw new CodedError('engine', `the engine's answer is no JSON: ${body.slice(0, 200)}`)
+    throw new CodedError(
+      'engine',
+      `the container engine's response is not JSON: ${body.slice(0, 200)}`,
+    )
   }
   if (status >= 200 && status < 300 && isExpected(json)) return json
   throw refusalOf(answer)

@@ -71,7 +71,8 @@ export const engineTimeoutMs = 5_000
 const answerBytesMax = 8 * 1024 * 1024
 const answerLimit: SizeLimit = {
   sizeMax: answerBytesMax,
-  error: () => new CodedError('too-large', `the engine's answer is over ${answerBytesMax} bytes`),
+  error: () =>
+    new CodedError('too-large', `the container engine's response exceeds ${answerBytesMax} bytes`),
 }
 
 /** The agent of another node, which offers the same API but has no local socket. */
@@ -123,7 +124,7 @@ export class EngineProxy {
   async requireFacts(): Promise<EngineFacts> {
     const facts = await this.facts()
     if (facts !== undefined) return facts
-    throw this.unreachable(this.#failure ?? new Error('it names no version of its API'))
+    throw this.unreachable(this.#failure ?? new Error('it did not report an API version'))
   }
 
   /** Replaces the version prefix of a URL with the nearest version that the engine supports. */
@@ -143,7 +144,7 @@ export class EngineProxy {
     if (target === undefined) {
       throw new CodedError(
         'unavailable',
-        'This node has no container engine: the agent runs containers itself and answers only for nodes, services, tasks and the cluster.',
+        'This node has no container engine. The agent runs containers itself and serves only the API for nodes, services, tasks and the cluster.',
       )
     }
     const headers = [...options.headers]
@@ -223,7 +224,7 @@ function stopReason(timeout: AbortSignal, requestLine: string, timeoutMs: number
   return timeout.aborted
     ? new CodedError(
         'timeout',
-        `the container engine did not answer ${requestLine} within ${timeoutMs} ms`,
+        `the container engine did not respond to ${requestLine} within ${timeoutMs} ms`,
       )
     : new CodedError('unavailable', `${requestLine} was cancelled by its caller`)
 }
@@ -263,7 +264,7 @@ export function readAnswer(
 
 /** Returns the error for a connection that was closed cleanly before the response. */
 export function noAnswer(): Error {
-  return new Error('it closes the connection without an answer')
+  return new Error('it closed the connection without a response')
 }
 
 /** The versions are validated because the agent copies them into its response headers. */

@@ -150,7 +150,10 @@ export async function passBody(
 /** Returns an error if the engine's status code cannot be relayed, and undefined otherwise. */
 function faultOf({ statusCode }: Pick<IncomingMessage, 'statusCode'>): CodedError | undefined {
   if (statusCode !== undefined && statusCode >= 200) return undefined
-  return new CodedError('engine', `the engine answers with the status ${statusCode}, which is none`)
+  return new CodedError(
+    'engine',
+    `the container engine responded with the invalid status ${statusCode}`,
+  )
 }
 
 /** Returns the reason phrase, with characters that are illegal in headers replaced. */

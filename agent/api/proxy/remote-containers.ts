@@ -45,8 +45,9 @@ export function createRemoteContainers(backend: ControlApi, local: EngineProxy):
   const remote = (nodeId: NodeId): EngineProxy => {
     const known = engines.get(nodeId)
     if (known !== undefined) return known
+    const node = backend.stale().view.get('node', nodeId)
     const engine = new EngineProxy({
-      name: `node ${nodeId}`,
+      name: `node ${node?.description?.hostname ?? nodeId}`,
       connect: (signal) => backend.openApi(nodeId, signal),
     })
     keep(engines, nodesMax)
@@ -105,7 +106,7 @@ function checkNode(backend: ControlApi, nodeId: NodeId): void {
   const name = node.description?.hostname ?? nodeId
   throw new CodedError(
     'unavailable',
-    `node ${name} is ${node.status.state}: nothing on it can be asked for`,
+    `node ${name} is ${node.status.state}, so its containers and volumes cannot be accessed`,
   )
 }
 
@@ -125,7 +126,10 @@ export function taskOfContainer(view: View, reference: string): Task | undefined
   const exact = similar.filter(({ status }) => status.container?.id === reference)
   if (exact.length > 1) {
     const names = exact.map(taskName).join(' and ')
-    throw new CodedError('conflict', `container ${reference} is said to be of ${names}: name one`)
+    throw new CodedError(
+      'conflict',
+      `container ID ${reference} is reported by both ${names}: use the task name instead`,
+    )
   }
   return exact[0] ?? (similar.length === 1 ? similar[0] : undefined)
 }

@@ -165,7 +165,10 @@ export async function pruneEach(
   const listed = await ask({ method: 'GET', path: '/volumes', filters, timeoutMs })
   const answer = listed.json
   if (listed.status !== 200 || !isObject(answer)) {
-    throw new CodedError('engine', `the engine does not list its volumes: ${listed.body.trim()}`)
+    throw new CodedError(
+      'engine',
+      `the container engine failed to list its volumes: ${listed.body.trim()}`,
+    )
   }
   const going = list(answer['Volumes'])
     .map(record)

@@ -22,7 +22,7 @@ function withPart(path: string, value: unknown): Json {
 
 const container = 'TaskTemplate.ContainerSpec'
 
-t.test('what is wrong in a service is refused with its place', async (t) => {
+t.test('an invalid service is rejected with the path of the invalid field', async (t) => {
   const rows: readonly { readonly at: string; readonly value: unknown; readonly want: RegExp }[] = [
     { at: 'Name', value: 'a'.repeat(64), want: /63/ },
     { at: 'Name', value: 7, want: /Spec\.Name: must be a string, is a number/ },
@@ -51,20 +51,20 @@ t.test('what is wrong in a service is refused with its place', async (t) => {
   t.same(await api.json('GET', '/services'), [])
 })
 
-t.test('half of a surrogate pair is read as Docker reads it', async (t) => {
+t.test('an unpaired surrogate is replaced, as in Docker', async (t) => {
   const body = JSON.stringify(serviceBody('half')).replace('"team":"half"', '"a\\ud800":"\\udc00b"')
   t.equal((await api.ask('POST', '/services/create', body)).status, 201)
   t.same((await api.json('GET', '/services/half')).Spec.Labels, { 'a\ufffd': '\ufffdb' })
   t.equal((await api.ask('DELETE', '/services/half')).status, 200)
 })
 
-t.test('a field that nobody knows is passed over, as Docker does', async (t) => {
+t.test('an unknown field is ignored, as in Docker', async (t) => {
   const answer = await api.ask('POST', '/services/create', withPart('Colour', 'red'))
   t.equal(answer.status, 201)
   t.equal((await api.ask('DELETE', '/services/bad')).status, 200)
 })
 
-t.test('a body that is too large is refused before it has all come', async (t) => {
+t.test('an oversized body is rejected before it has been fully sent', async (t) => {
   const socket = connect(api.socket).setMaxListeners(0)
   const head = 'POST /services/create HTTP/1.1\r\nHost: a\r\nContent-Type: application/json\r\n'
   socket.write(`${head}Transfer-Encoding: chunked\r\n\r\n`)
@@ -88,7 +88,7 @@ t.test('a body that is too large is refused before it has all come', async (t) =
   t.ok(sent < 4 * bodyBytesMax, `${sent} bytes were sent`)
 })
 
-t.test('of many updates of one version one wins, and a name stays', async (t) => {
+t.test('only one concurrent update of a version succeeds, and renaming is rejected', async (t) => {
   const { ID: id } = await api.json('POST', '/services/create', serviceBody('one'))
   const { Version } = await api.json('GET', `/services/${id}`)
   const path = `/services/${id}/update?version=${Version.Index}`
@@ -109,7 +109,7 @@ t.test('of many updates of one version one wins, and a name stays', async (t) =>
   await api.ask('DELETE', `/services/${id}`)
 })
 
-t.test('hundreds of services are made by many at once, listed and found', async (t) => {
+t.test('hundreds of services can be created concurrently, listed and inspected', async (t) => {
   const names = Array.from({ length: 300 }, (_, at) => `s${at}`)
   const statuses = new Set<number>()
   const waiting = [...names, ...names.slice(0, 50)]

@@ -36,7 +36,7 @@ const node: Node = {
   status: { state: 'ready' },
 }
 
-t.test('an event has the form of the engine, nanoseconds and all', async (t) => {
+t.test("an event has Docker's format, including nanoseconds", async (t) => {
   const event = eventOf({ index: 1, before: undefined, after: web }, 0)
   t.equal(
     event && formatEvent(event),
@@ -44,7 +44,7 @@ t.test('an event has the form of the engine, nanoseconds and all', async (t) => 
   )
 })
 
-t.test('an update tells what has changed', async (t) => {
+t.test('an update event lists the changed attributes', async (t) => {
   const task = { ...web.spec.task, container: { image: 'web:2.0' } }
   const mode = { type: 'replicated', replicas: 5 } as const
   const rows: readonly { name: string; after: Service | Node; want: object }[] = [
@@ -61,7 +61,7 @@ t.test('an update tells what has changed', async (t) => {
       },
     },
     {
-      name: 'state of the update',
+      name: 'update state',
       after: { ...web, updateStatus: { state: 'updating', message: '' } },
       want: { name: 'api', 'updatestate.new': 'updating' },
     },
@@ -87,17 +87,17 @@ t.test('an update tells what has changed', async (t) => {
   }
 })
 
-t.test('a certificate, which holds keys, is no event', async (t) => {
+t.test('a certificate, which contains keys, produces no event', async (t) => {
   const after = { kind: 'certificate', id: 'shop.example', name: 'shop.example' } as Certificate
   t.equal(eventOf({ index: 1, before: undefined, after }, 0), undefined)
 })
 
-t.test('a removal is told at its own time', async (t) => {
+t.test('a remove event has the time of the removal', async (t) => {
   const event = eventOf({ index: 3, before: web, after: undefined }, 77)
   t.match(event, { action: 'remove', atMs: 77, attributes: { name: 'api' } })
 })
 
-t.test('filters let through by type, action, scope, and start of id or name', async (t) => {
+t.test('filters match by type, action, scope, and ID or name prefix', async (t) => {
   const event = eventOf({ index: 1, before: undefined, after: web }, 0)
   if (event === undefined) throw new Error('no event')
   const rows = [

@@ -72,7 +72,7 @@ function brief(line: string): string {
   return `${event.Type} ${event.Action}`
 }
 
-t.test('lines of both arrive whole, however the engine cuts its own', async (t) => {
+t.test('lines from both sources arrive intact, even if the engine splits a line', async (t) => {
   const { api, open } = await start(t)
   const stream = await listen(t, api)
   await waitFor({ what: 'stream of the engine', ...within }, () => open.length === 1)
@@ -87,44 +87,47 @@ t.test('lines of both arrive whole, however the engine cuts its own', async (t) 
   t.ok(stream.lines().some((each) => brief(each) === 'container die'))
 })
 
-t.test('past events of both are replayed in the order of time, and the stream ends', async (t) => {
-  const { api, open } = await start(t)
-  await api.ask('POST', '/services/create', serviceBody('web', 1))
-  await api.ask('DELETE', '/services/web')
-  const now = Date.now()
-  const stream = await listen(t, api, `since=1&until=${(now / 1000).toFixed(3)}&filters={}`)
-  await waitFor({ what: 'stream of the engine', ...within }, () => open.length === 1)
-  open[0]?.write(`${engineLine('old', 1_000)}\n${engineLine('new', now + 1_000)}\n`)
-  open[0]?.end()
-  await waitFor({ what: 'end of the stream', ...within }, stream.isEnded)
-  const briefs = stream.lines().map(brief)
-  t.equal(briefs[0], 'container old')
-  t.equal(briefs.at(-1), 'container new')
-  const own = briefs.filter((each) => each.startsWith('service'))
-  t.equal(own[0], 'service create')
-  t.equal(own.at(-1), 'service remove')
-})
+t.test(
+  'past events from both sources are replayed in time order, and the stream closes',
+  async (t) => {
+    const { api, open } = await start(t)
+    await api.ask('POST', '/services/create', serviceBody('web', 1))
+    await api.ask('DELETE', '/services/web')
+    const now = Date.now()
+    const stream = await listen(t, api, `since=1&until=${(now / 1000).toFixed(3)}&filters={}`)
+    await waitFor({ what: 'stream of the engine', ...within }, () => open.length === 1)
+    open[0]?.write(`${engineLine('old', 1_000)}\n${engineLine('new', now + 1_000)}\n`)
+    open[0]?.end()
+    await waitFor({ what: 'end of the stream', ...within }, stream.isEnded)
+    const briefs = stream.lines().map(brief)
+    t.equal(briefs[0], 'container old')
+    t.equal(briefs.at(-1), 'container new')
+    const own = briefs.filter((each) => each.startsWith('service'))
+    t.equal(own[0], 'service create')
+    t.equal(own.at(-1), 'service remove')
+  },
+)
 
-t.test('a stream with until ends when the time has come', async (t) => {
+t.test('a stream with until closes at that time', async (t) => {
   const { api, open } = await start(t)
   const until = (Date.now() + 300) / 1000
   const stream = await listen(t, api, `until=${until.toFixed(3)}`)
   await waitFor({ what: 'stream of the engine', ...within }, () => open.length === 1)
   open[0]?.end()
   await waitFor({ what: 'end of the stream', ...within }, stream.isEnded)
-  t.ok(Date.now() >= until * 1000, 'not before')
+  t.ok(Date.now() >= until * 1000, 'the stream does not close early')
 })
 
-t.test('the stream ends with the engine that it carries', async (t) => {
+t.test("the stream closes when the engine's stream closes", async (t) => {
   const { api, open } = await start(t)
   const stream = await listen(t, api)
   await waitFor({ what: 'stream of the engine', ...within }, () => open.length === 1)
   open[0]?.end()
   await waitFor({ what: 'end of the stream', ...within }, stream.isEnded)
-  t.pass('clients connect anew, as with Docker')
+  t.pass('clients must reconnect, as with Docker')
 })
 
-t.test('a client that leaves is gone for the engine too', async (t) => {
+t.test("the engine's stream is closed when the client disconnects", async (t) => {
   const { api, open } = await start(t)
   const gone = new AbortController()
   const call = request({ socketPath: api.socket, path: '/events', signal: gone.signal })
@@ -133,10 +136,10 @@ t.test('a client that leaves is gone for the engine too', async (t) => {
   await waitFor({ what: 'stream of the engine', ...within }, () => open.length === 1)
   gone.abort()
   await waitFor({ what: 'end on the engine side', ...within }, () => open[0]?.destroyed === true)
-  t.pass('its stream is closed')
+  t.pass("the engine's stream is closed")
 })
 
-t.test('an engine that starts later joins the stream', async (t) => {
+t.test('events from an engine that starts later are added to the stream', async (t) => {
   const directory = mkdtempSync(join(tmpdir(), 'skep-events-'))
   const engineSocket = join(directory, 'engine.sock')
   const api = await startCluster({ engineSocket })
@@ -153,10 +156,10 @@ t.test('an engine that starts later joins the stream', async (t) => {
     rmSync(directory, { recursive: true, force: true })
   })
   await waitFor({ what: 'event of the engine', ...within }, () => stream.lines().includes(line))
-  t.pass('its events are there')
+  t.pass("the engine's events arrive")
 })
 
-t.test('filters hold for the cluster too, and odd times are refused', async (t) => {
+t.test('filters also apply to cluster events, and invalid times are rejected', async (t) => {
   const { api } = await start(t)
   const filters = encodeURIComponent('{"type":["service"],"event":["remove"]}')
   const stream = await listen(t, api, `filters=${filters}`)

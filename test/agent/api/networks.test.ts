@@ -70,7 +70,7 @@ async function refusal(api: TestApi, method: string, path: string, body?: Json):
 }
 
 t.test(
-  'networks are made, shown beside the engine, and removed when nobody uses them',
+  "cluster networks can be created, listed with the engine's networks, and removed when unused",
   async (t) => {
     const { api, reached } = await start(t)
     const made = await api.ask('POST', '/networks/create', overlay('uber-net'))
@@ -128,42 +128,45 @@ t.test(
     await api.ask('DELETE', `/services/${ID}`)
     t.equal((await api.ask('DELETE', '/networks/uber-net')).status, 204)
     t.equal(await refusal(api, 'GET', '/networks/uber-net'), '404 network uber-net not found')
-    t.same(reached, [], 'nothing of it was for the engine')
+    t.same(reached, [], 'no request was forwarded to the engine')
   },
 )
 
-t.test('a network that this node is on shows its containers, peers and services', async (t) => {
-  const { api, engine } = await start(t)
-  const { Id } = await api.json('POST', '/networks/create', overlay('uber-net'))
-  const body = serviceBody('web')
-  body.TaskTemplate.Networks = [{ Target: Id }]
-  await api.json('POST', '/services/create', body)
-  const container = { Name: 'web.1.x', IPv4Address: '10.0.1.3/24' }
-  engine.push({
-    Name: 'below',
-    Id: 'd'.repeat(64),
-    Scope: 'local',
-    Driver: 'bridge',
-    Labels: { 'skep.network': Id },
-    Containers: { abc: container },
-  })
-  const names = (await api.json('GET', '/networks')).map(({ Name }: Json) => Name)
-  t.same(names, ['uber-net', 'ingress', 'bridge', 'mine'], 'the bridge below it is hidden')
-  t.equal(await refusal(api, 'GET', '/networks/below'), '404 network below not found')
-  t.equal(await refusal(api, 'DELETE', '/networks/below'), '404 network below not found')
-  const shown = await api.json('GET', '/networks/uber-net?verbose=true')
-  const { NodeID } = (await api.json('GET', '/info')).Swarm
-  t.match(shown, {
-    Containers: { abc: container },
-    Labels: {},
-    Peers: [{ Name: NodeID.slice(0, 12), IP: '127.0.0.1' }],
-    Services: { web: { VIP: '10.0.1.2', Tasks: [{ EndpointIP: '10.0.1.3' }] } },
-  })
-  t.notOk('Services' in (await api.json('GET', '/networks/uber-net')))
-})
+t.test(
+  'a network that this node is attached to shows its containers, peers and services',
+  async (t) => {
+    const { api, engine } = await start(t)
+    const { Id } = await api.json('POST', '/networks/create', overlay('uber-net'))
+    const body = serviceBody('web')
+    body.TaskTemplate.Networks = [{ Target: Id }]
+    await api.json('POST', '/services/create', body)
+    const container = { Name: 'web.1.x', IPv4Address: '10.0.1.3/24' }
+    engine.push({
+      Name: 'below',
+      Id: 'd'.repeat(64),
+      Scope: 'local',
+      Driver: 'bridge',
+      Labels: { 'skep.network': Id },
+      Containers: { abc: container },
+    })
+    const names = (await api.json('GET', '/networks')).map(({ Name }: Json) => Name)
+    t.same(names, ['uber-net', 'ingress', 'bridge', 'mine'], 'the underlying bridge is hidden')
+    t.equal(await refusal(api, 'GET', '/networks/below'), '404 network below not found')
+    t.equal(await refusal(api, 'DELETE', '/networks/below'), '404 network below not found')
+    const shown = await api.json('GET', '/networks/uber-net?verbose=true')
+    const { NodeID } = (await api.json('GET', '/info')).Swarm
+    t.match(shown, {
+      Containers: { abc: container },
+      Labels: {},
+      Peers: [{ Name: NodeID.slice(0, 12), IP: '127.0.0.1' }],
+      Services: { web: { VIP: '10.0.1.2', Tasks: [{ EndpointIP: '10.0.1.3' }] } },
+    })
+    t.notOk('Services' in (await api.json('GET', '/networks/uber-net')))
+  },
+)
 
 t.test(
-  'a service without a virtual address has an empty one, which strict clients read',
+  'a service without a virtual IP has an empty VIP field, which strict clients require',
   async (t) => {
     const { api } = await start(t)
     const { Id } = await api.json('POST', '/networks/create', overlay('uber-net'))
@@ -174,7 +177,7 @@ t.test(
   },
 )
 
-t.test("networks of a Swarm that the engine is in are not ours, and in nobody's way", async (t) => {
+t.test("networks of the engine's own swarm are hidden and cause no name conflicts", async (t) => {
   const { api, engine } = await start(t)
   engine.push({ Name: 'shop_front', Id: 'e'.repeat(25), Scope: 'swarm', Driver: 'overlay' })
   const names = async (): Promise<Json> =>
@@ -187,7 +190,7 @@ t.test("networks of a Swarm that the engine is in are not ours, and in nobody's 
   t.equal((await api.ask('POST', '/services/create', body)).status, 201)
 })
 
-t.test("what is the engine's reaches it whole", async (t) => {
+t.test("requests for the engine's networks are forwarded with their bodies", async (t) => {
   const { api, reached, engine } = await start(t)
   await api.json('POST', '/networks/create', overlay('uber-net', { Attachable: true }))
   await api.ask('POST', '/networks/create', { Name: 'own', Driver: 'bridge' })
@@ -205,7 +208,7 @@ t.test("what is the engine's reaches it whole", async (t) => {
   t.equal(
     await refusal(api, 'POST', '/networks/create', { Name: 'uber-net', Driver: 'bridge' }),
     '409 network with name uber-net already exists',
-    'a name is taken whoever has it',
+    'names are unique across cluster and engine networks',
   )
   t.equal(
     await refusal(api, 'POST', '/networks/create', overlay('mine')),
@@ -219,7 +222,7 @@ t.test("what is the engine's reaches it whole", async (t) => {
   t.equal((await api.json('GET', '/networks/uber-net?scope=swarm')).Scope, 'swarm')
 })
 
-t.test('pruning takes what nobody uses, and spares the bridges below networks', async (t) => {
+t.test('pruning removes unused networks and keeps overlay bridges', async (t) => {
   const { api, reached } = await start(t)
   await api.json('POST', '/networks/create', overlay('used'))
   await api.json('POST', '/networks/create', overlay('idle'))
@@ -233,7 +236,7 @@ t.test('pruning takes what nobody uses, and spares the bridges below networks', 
   t.same(reached, ['POST /networks/prune?filters={"label!":["keep","skep.network"]}'])
 })
 
-t.test('plain containers come to attachable networks alone', async (t) => {
+t.test('standalone containers can connect only to attachable networks', async (t) => {
   const { api } = await start(t)
   const { Id } = await api.json('POST', '/networks/create', overlay('open', { Attachable: true }))
   await api.json('POST', '/networks/create', overlay('closed'))
@@ -247,7 +250,7 @@ t.test('plain containers come to attachable networks alone', async (t) => {
   t.same([...api.backend.connected], [])
 })
 
-t.test('networks are refused with what is wrong', async (t) => {
+t.test('an invalid network is rejected with the reason', async (t) => {
   const { api } = await start(t)
   await api.json('POST', '/networks/create', overlay('first'))
   const config = (Subnet: string, more: object = {}) => ({
@@ -316,7 +319,7 @@ t.test('networks are refused with what is wrong', async (t) => {
   )
 })
 
-t.test('without a leader nobody is refused by what was true before', async (t) => {
+t.test('without a leader, changes are not rejected on the basis of stale state', async (t) => {
   const { api, reached } = await start(t)
   await api.json('POST', '/networks/create', overlay('made', { Attachable: true }))
   api.backend.failure = noLeader()
@@ -343,7 +346,7 @@ t.test('without a leader nobody is refused by what was true before', async (t) =
   )
 })
 
-t.test("filters mean the same for ours as for the engine's", async (t) => {
+t.test('filters apply to cluster networks by the same rules as to engine networks', async (t) => {
   const { api } = await start(t)
   await api.json('POST', '/networks/create', overlay('uber-net', { Labels: { a: '1' } }))
   await api.json('POST', '/networks/create', overlay('other'))
@@ -365,7 +368,7 @@ t.test("filters mean the same for ours as for the engine's", async (t) => {
   t.match(await refusal(api, 'GET', `/networks?filters=${bad}`), /^400 invalid value for filter/)
 })
 
-t.test('networks of the cluster are there while the engine is not', async (t) => {
+t.test('cluster networks are available while the engine is unreachable', async (t) => {
   const api = await startCluster({ engineSocket: '/nonexistent/engine.sock' })
   t.teardown(api.close)
   t.equal((await api.ask('POST', '/networks/create', overlay('uber-net'))).status, 201)
@@ -376,7 +379,7 @@ t.test('networks of the cluster are there while the engine is not', async (t) =>
   t.match(await refusal(api, 'GET', '/networks'), /^503 Cannot reach the container engine/)
 })
 
-t.test("without a cluster the engine's networks are there, and no others", async (t) => {
+t.test('outside a cluster, no cluster networks are listed or created', async (t) => {
   const api = await startApi()
   t.teardown(api.close)
   t.same(await api.json('GET', '/networks'), [])
@@ -395,7 +398,7 @@ t.test('a worker shows the ingress network as managers do', async (t) => {
   t.match(await api.json('GET', '/networks/ingress'), { Id: shown.Id, Ingress: true })
 })
 
-t.test('a worker makes no network of the cluster, and says where to', async (t) => {
+t.test('a worker refuses to create a cluster network and refers to a manager', async (t) => {
   const { api } = await start(t)
   api.backend.failure = new CodedError('not-a-manager', swarmTexts.isWorker)
   t.equal(

@@ -39,7 +39,7 @@ async function exchange(t: Test, path: string, bytes: string | Buffer): Promise<
   return text
 }
 
-t.test('the socket is for its owner and group alone', async (t) => {
+t.test('only the owner and the group can access the socket', async (t) => {
   const api = await startApi()
   t.teardown(api.close)
   const stat = statSync(api.socket)
@@ -48,27 +48,33 @@ t.test('the socket is for its owner and group alone', async (t) => {
   if (process.getuid?.() === 0 && docker !== undefined) t.equal(stat.gid, Number(docker))
 })
 
-t.test('a socket that a dead daemon left is taken over', async (t) => {
-  const path = join(directoryOf(t), 'agent.sock')
-  // Occupy the path with another listener.
-  const dead = createServer()
-  await new Promise<void>((resolve) => dead.listen(path, resolve))
-  const server = serverAt(path)
-  await t.rejects(server.listen(), { code: 'conflict', message: /another daemon listens on/ })
-  rmSync(path)
-  await new Promise((resolve) => dead.close(resolve))
-  writeFileSync(path, '')
-  await t.rejects(server.listen(), { code: 'conflict', message: /exists and is no socket/ })
-  rmSync(path)
-  await server.listen()
-  await server.close()
-  t.throws(() => statSync(path), 'closing removes the file')
-})
+t.test(
+  'the server listens only once its path is free, and removes the socket on close',
+  async (t) => {
+    const path = join(directoryOf(t), 'agent.sock')
+    // Occupy the path with another listener.
+    const dead = createServer()
+    await new Promise<void>((resolve) => dead.listen(path, resolve))
+    const server = serverAt(path)
+    await t.rejects(server.listen(), {
+      code: 'conflict',
+      message: /another daemon is listening on/,
+    })
+    rmSync(path)
+    await new Promise((resolve) => dead.close(resolve))
+    writeFileSync(path, '')
+    await t.rejects(server.listen(), { code: 'conflict', message: /exists and is not a socket/ })
+    rmSync(path)
+    await server.listen()
+    await server.close()
+    t.throws(() => statSync(path), 'closing removes the file')
+  },
+)
 
-t.test('a path that no socket can have is refused by name', async (t) => {
+t.test('an unusable socket path is rejected with the reason', async (t) => {
   await t.rejects(serverAt(`/${'x'.repeat(110)}`).listen(), {
     code: 'invalid-argument',
-    message: /has at most 107 bytes, this has 111/,
+    message: /has 111 bytes, but a unix socket allows at most 107 bytes/,
   })
   const path = join(directoryOf(t), 'nowhere', 'agent.sock')
   await t.rejects(serverAt(path).listen(), {
@@ -77,7 +83,7 @@ t.test('a path that no socket can have is refused by name', async (t) => {
   })
 })
 
-t.test('closing ends streams that would never end', async (t) => {
+t.test('closing the server also closes endless streams', async (t) => {
   const path = join(directoryOf(t), 'agent.sock')
   const server = serverAt(path)
   await server.listen()
@@ -91,10 +97,10 @@ t.test('closing ends streams that would never end', async (t) => {
   call.on('error', () => ended.resolve())
   call.end()
   await ended.promise
-  t.pass('its client was let go')
+  t.pass('the client was disconnected')
 })
 
-t.test('what is no HTTP, or too long, gets an error in JSON', async (t) => {
+t.test('a malformed or oversized request gets a JSON error', async (t) => {
   const api = await startApi()
   t.teardown(api.close)
   t.match(
@@ -102,10 +108,10 @@ t.test('what is no HTTP, or too long, gets an error in JSON', async (t) => {
     /^HTTP\/1\.1 400 [\s\S]*"malformed request/,
   )
   const long = `GET /_ping HTTP/1.1\r\nHost: x\r\nX-Long: ${'x'.repeat(70_000)}\r\n\r\n`
-  t.match(await exchange(t, api.socket, long), /^HTTP\/1\.1 431 [\s\S]*over 65536 bytes/)
+  t.match(await exchange(t, api.socket, long), /^HTTP\/1\.1 431 [\s\S]*exceed 65536 bytes/)
 })
 
-t.test('a body that breaks off ends its own request alone', async (t) => {
+t.test('a truncated body affects only its own request', async (t) => {
   const api = await startCluster()
   t.teardown(api.close)
   const socket = connect(api.socket)
@@ -145,7 +151,7 @@ t.test('Expect: 100-continue is answered before the body', async (t) => {
   t.equal(status, 201)
 })
 
-t.test('an error that nobody foresaw is a 500 with its text, and is logged', async (t) => {
+t.test('an unexpected error is logged and returned as a 500 with its message', async (t) => {
   const path = join(directoryOf(t), 'agent.sock')
   const lines: string[] = []
   const backend = createMemoryBackend()
@@ -171,7 +177,7 @@ t.test('an error that nobody foresaw is a 500 with its text, and is logged', asy
   t.same(lines, ['error http.failed'])
 })
 
-t.test('errors carry the status of the table, whatever their code', async (t) => {
+t.test('each error code maps to its HTTP status', async (t) => {
   const api = await startCluster()
   t.teardown(api.close)
   const rows = [
@@ -187,7 +193,7 @@ t.test('errors carry the status of the table, whatever their code', async (t) =>
   }
 })
 
-t.test('a short body that is refused leaves the connection open for the next', async (t) => {
+t.test('the connection stays open after a short body is rejected', async (t) => {
   const api = await startApi()
   t.teardown(api.close)
   const head = 'HTTP/1.1\r\nHost: docker\r\nContent-Type: application/json\r\n'

@@ -6,18 +6,15 @@ import type { Cluster } from '../../../core/object/cluster.ts'
 import { makeSigningKeys } from '../../../net/secure/crypto.ts'
 import { trustRootOf } from '../../../net/secure/trust-root.ts'
 
-t.test(
-  'it is signed once for each key of the cluster, however many nodes are listed',
-  async (t) => {
-    let signed = 0
-    const trustRoot = ({ key }: Cluster) => {
-      signed++
-      return trustRootOf(key)
-    }
-    const [one, other] = [{ key: makeSigningKeys() }, { key: makeSigningKeys() }]
-    const roots = [one, one, other, other].map(
-      (cluster) => clusterTls({ trustRoot }, cluster as Cluster).trustRoot,
-    )
-    t.same([signed, new Set(roots).size], [2, 2])
-  },
-)
+t.test('the root certificate is signed only once per cluster key', async (t) => {
+  let signed = 0
+  const trustRoot = ({ key }: Cluster) => {
+    signed++
+    return trustRootOf(key)
+  }
+  const [one, other] = [{ key: makeSigningKeys() }, { key: makeSigningKeys() }]
+  const roots = [one, one, other, other].map(
+    (cluster) => clusterTls({ trustRoot }, cluster as Cluster).trustRoot,
+  )
+  t.same([signed, new Set(roots).size], [2, 2])
+})

@@ -3,7 +3,7 @@
 import t from 'tap'
 import { formatHostPort, leadsOutward, parseHostPort } from '../../../agent/base/addresses.ts'
 
-t.test('an address with or without port, of either version', async (t) => {
+t.test('IPv4 and IPv6 addresses are parsed with or without a port', async (t) => {
   for (const [typed, want] of [
     ['10.0.0.7:5000', '10.0.0.7:5000'],
     ['10.0.0.7', '10.0.0.7:2377'],
@@ -16,10 +16,10 @@ t.test('an address with or without port, of either version', async (t) => {
   ] as const) {
     t.equal(formatHostPort(parseHostPort(typed)), want, typed)
   }
-  t.equal(parseHostPort('10.0.0.7', 4000).port, 4000, 'the port of another flag')
+  t.equal(parseHostPort('10.0.0.7', 4000).port, 4000, 'the default port can be overridden')
 })
 
-t.test('what is no address is refused with its text', async (t) => {
+t.test('an invalid address is rejected with an error that quotes it', async (t) => {
   for (const typed of ['10.0.0.7:0', '10.0.0.7:65536', '10.0.0.7:http', 'x:y:z', '[fd00::7']) {
     t.throws(
       () => parseHostPort(typed),
@@ -32,7 +32,7 @@ t.test('what is no address is refused with its text', async (t) => {
   }
 })
 
-t.test('no bridge or link of containers is taken for the way to other machines', async (t) => {
+t.test('container interfaces are not treated as external interfaces', async (t) => {
   const inward = ['lo', 'docker0', 'skep0', 'sk-x1', 'st-x1', 'sv28b40dd66260', 'br-0123456789ab']
   t.same(inward.filter(leadsOutward), [])
   const outward = ['eth0', 'enp3s0', 'wlan0', 'bond0', 'br0', 'wg0', 'sva0']

@@ -3,7 +3,7 @@
 import t from 'tap'
 import { parseDaemonConfig } from '../../../agent/base/config.ts'
 
-t.test('the mark of published ports is a single bit', async (t) => {
+t.test('--ingress-mark must have exactly one bit set', async (t) => {
   const parse = (value: string): number | undefined =>
     parseDaemonConfig(['--advertise-addr', '10.0.0.1', '--ingress-mark', value]).markBit
   t.equal(parse('0x2000'), 0x2000)
@@ -13,7 +13,7 @@ t.test('the mark of published ports is a single bit', async (t) => {
   }
 })
 
-t.test('what a node without Docker has', async (t) => {
+t.test('engine labels and generic resources are parsed and validated', async (t) => {
   const parse = (...args: readonly string[]): unknown =>
     parseDaemonConfig(['--advertise-addr', '10.0.0.1', ...args]).traits
   t.same(parse(), { labels: {}, generic: [] })
@@ -30,17 +30,19 @@ t.test('what a node without Docker has', async (t) => {
     ],
   })
   for (const [value, why] of [
-    ['ssd', /"ssd" for --node-generic-resource: must be NAME=VALUE/],
+    ['ssd', /"ssd" for --node-generic-resource: must be a comma-separated list of NAME=VALUE/],
     ['ssd=0', /ssd must be between 1 and 9007199254740991/],
-    ['ssd=3,ssd=a', /ssd is either a number or names, not both/],
-    ['gpu=a,gpu=a', /gpu says the same thing twice/],
+    ['ssd=3,ssd=a', /ssd must have either a count or names, not both/],
+    ['gpu=a,gpu=a', /gpu has a duplicate count or name/],
   ] as const) {
     t.throws(() => parse('--node-generic-resource', value), { message: why })
   }
-  t.throws(() => parse('--engine-label', '=x'), { message: /engine-label: must be KEY=VALUE/ })
+  t.throws(() => parse('--engine-label', '=x'), {
+    message: /engine-label: must be a comma-separated list of KEY=VALUE/,
+  })
 })
 
-t.test('registries are listed as dockerd lists them', async (t) => {
+t.test("registry flags use dockerd's syntax", async (t) => {
   const parse = (...args: readonly string[]): unknown =>
     parseDaemonConfig(['--advertise-addr', '10.0.0.1', ...args]).registries
   t.same(parse(), { insecure: [], mirrors: [] })
@@ -55,13 +57,17 @@ t.test('registries are listed as dockerd lists them', async (t) => {
   for (const [flag, value, why] of [
     ['insecure-registry', 'a,b/c', /"b\/c" for --insecure-registry: must be HOST, HOST:PORT or a/],
     ['registry-mirror', 'm.example', /"m.example" for --registry-mirror: must be a URL/],
-    ['registry-mirror', 'https://a:b@m', /"https:\/\/...@m" .* must have no user and password/],
+    [
+      'registry-mirror',
+      'https://a:b@m',
+      /"https:\/\/...@m" .* must not contain a user name or password/,
+    ],
   ] as const) {
     t.throws(() => parse(`--${flag}`, value), { code: 'invalid-argument', message: why })
   }
 })
 
-t.test('--metrics-addr is an address with a port, as dockerd has it, or a socket', async (t) => {
+t.test('--metrics-addr accepts an address with a port, as in dockerd, or a socket', async (t) => {
   const parse = (value: string): unknown =>
     parseDaemonConfig(['--advertise-addr', '10.0.0.1', '--metrics-addr', value]).metricsAddress
   t.same(parse('10.0.0.1:9323'), { host: '10.0.0.1', port: 9323 })
@@ -71,12 +77,12 @@ t.test('--metrics-addr is an address with a port, as dockerd has it, or a socket
   t.equal(parse('unix:///run/metrics.sock'), '/run/metrics.sock')
   for (const [value, why] of [
     ...['', '9323', '10.0.0.1', '::1', 'shop.example:9323', 'http://10.0.0.1:9323'].map(
-      (text) => [text, /for --metrics-addr: must be IP:PORT, as 127.0.0.1:9323/] as const,
+      (text) => [text, /for --metrics-addr: must be IP:PORT, such as 127.0.0.1:9323/] as const,
     ),
     ['10.0.0.1:0', /port must be 1 to 65535/],
-    ['10.0.0.1:2377', /the port for other nodes/],
+    ['10.0.0.1:2377', /this port is used for connections between nodes/],
     ['unix://metrics.sock', /must be unix:\/\/\/PATH/],
-    ['unix:///run/skep//agent.sock', /the API's socket/],
+    ['unix:///run/skep//agent.sock', /the API socket uses this path/],
   ] as const) {
     t.throws(() => parse(value), { code: 'invalid-argument', message: why }, value)
   }

@@ -30,7 +30,7 @@ t.test('a process with keys leaves no core dump, whatever the limit', async (t) 
   // dumps.
   const ask = `const { libc } = await import("${join(import.meta.dirname, '../../../net/native/ffi.ts')}")
     console.log("dumpable", libc().prctl(3, 0n, 0n, 0n, 0n))`
-  t.match(runLimited(t, 'unlimited', node(ask)), 'dumpable 1', 'another one does')
+  t.match(runLimited(t, 'unlimited', node(ask)), 'dumpable 1', 'an ordinary process is dumpable')
   t.match(runLimited(t, 'unlimited', node(`${forbid}; ${ask}`)), 'dumpable 0')
   const said = runLimited(t, 'unlimited', node(`${forbid}; process.abort()`))
   t.match(said, 'Aborted')
@@ -46,11 +46,14 @@ function capabilities(): bigint {
   return BigInt(`0x${digits}`)
 }
 
-t.test('the unit allows none, and what the agent starts has the usual limits', async (t) => {
-  t.match(unitText(['/usr/bin/agent', 'daemon']), /^LimitCORE=0$/m)
-  const show = `import { execFileSync } from "node:child_process"
+t.test(
+  'the unit disables core dumps, but child processes of the agent get the usual limit',
+  async (t) => {
+    t.match(unitText(['/usr/bin/agent', 'daemon']), /^LimitCORE=0$/m)
+    const show = `import { execFileSync } from "node:child_process"
     console.log(execFileSync("cat", ["/proc/self/limits"], { encoding: "utf8" }))`
-  const limit = canRaise ? 'unlimited' : '0'
-  const line = new RegExp(`^Max core file size +${limit} +${limit} `, 'm')
-  t.match(runLimited(t, '0', node(`${forbid}; ${show}`)), line)
-})
+    const limit = canRaise ? 'unlimited' : '0'
+    const line = new RegExp(`^Max core file size +${limit} +${limit} `, 'm')
+    t.match(runLimited(t, '0', node(`${forbid}; ${show}`)), line)
+  },
+)

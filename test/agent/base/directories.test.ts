@@ -13,7 +13,7 @@ t.teardown(() => rmSync(place, { recursive: true }))
 
 const directory = (path: string) => ({ path, flag: 'state-dir', mode: 0o700 })
 
-t.test('all that is missing is made, and what is there stays', async (t) => {
+t.test('missing directories are created, and existing contents are kept', async (t) => {
   const path = join(place, 'a/b/c')
   makeDirectory(directory(path))
   t.equal(statSync(path).mode & 0o777, 0o700)
@@ -22,7 +22,7 @@ t.test('all that is missing is made, and what is there stays', async (t) => {
   t.ok(existsSync(join(path, 'kept')))
 })
 
-t.test('what cannot be a folder is refused by path and flag', async (t) => {
+t.test('a path that cannot be a directory is rejected with the path and the flag', async (t) => {
   const file = join(place, 'file')
   writeFileSync(file, '')
   for (const path of [file, join(file, 'below'), '/proc/x', '/proc/x/y', '/proc/self/fd/x/y']) {
@@ -31,7 +31,7 @@ t.test('what cannot be a folder is refused by path and flag', async (t) => {
   }
 })
 
-t.test('a daemon whose state or socket would lie in /proc refuses to start', async (t) => {
+t.test('the daemon refuses to start with its state or socket in /proc', async (t) => {
   const wheres = [
     ['--state-dir', '/proc/x', '--socket', join(place, 'agent.sock')],
     ['--state-dir', join(place, 'state'), '--socket', '/proc/x/agent.sock'],

@@ -5,7 +5,7 @@ import { encodeFrame, FrameDecoder } from '../../../agent/base/log-frames.ts'
 
 const text = (bytes: Uint8Array): string => Buffer.from(bytes).toString()
 
-t.test('what is encoded is decoded, wherever the stream is cut', async (t) => {
+t.test('frames are decoded correctly regardless of chunk boundaries', async (t) => {
   const bytes = Buffer.concat([
     encodeFrame('stdout', Buffer.from('time '), Buffer.from('one\n')),
     encodeFrame('stderr'),
@@ -25,13 +25,13 @@ t.test('what is encoded is decoded, wherever the stream is cut', async (t) => {
   }
 })
 
-t.test('a frame that has not come in full is pending', async (t) => {
+t.test('an incomplete frame stays buffered', async (t) => {
   const decoder = new FrameDecoder()
   t.strictSame([...decoder.push(encodeFrame('stdout', Buffer.from('abc')).subarray(0, 10))], [])
   t.equal(decoder.pendingBytes, 10)
 })
 
-t.test('what is no frame is refused', async (t) => {
+t.test('an invalid frame header is rejected', async (t) => {
   const wrong = { code: 'damaged-data' }
   t.throws(() => [...new FrameDecoder().push(Buffer.from('HTTP/1.1 200 OK'))], wrong)
   const long = encodeFrame('stdout')

@@ -3,7 +3,7 @@
 import t from 'tap'
 import { clientPattern } from '../../../agent/base/pattern.ts'
 
-t.test('a pattern finds what it says', async (t) => {
+t.test('supported patterns match, and unsupported patterns are rejected', async (t) => {
   const rows: readonly [source: string, text: string, want: boolean | undefined][] = [
     ['web', 'my-web-1', true],
     ['^/?web$', '/web', true],
@@ -16,7 +16,7 @@ t.test('a pattern finds what it says', async (t) => {
   for (const [source, text, want] of rows) t.equal(clientPattern(source)?.test(text), want, source)
 })
 
-t.test('time does not grow with the ways to read a text', async (t) => {
+t.test('pathological patterns do not take exponential time', async (t) => {
   const startMs = performance.now()
   for (const source of ['(a+)+$', '(a|a)*$', 'a*a*a*a*a*a*a*a*a*a*b', '(a{0,30}){0,30}$']) {
     clientPattern(source)?.test(`${'a'.repeat(60)}c`)

@@ -33,7 +33,7 @@ function timesOf(line: string, from: string, to: string): string[] {
 
 const lack = existsSync('/usr/share/zoneinfo/Europe/Berlin') ? false : 'no tzdata here'
 
-t.test('clocks are as the system has them, whenever it is', { skip: lack }, async (t) => {
+t.test("zone offsets match the system's from 2007 to 2025", { skip: lack }, async (t) => {
   const times: number[] = []
   for (let ms = at('2007-01-01T00:59:59Z'); ms < at('2026-01-01T00:00:00Z'); ms += 7 * 3_600_000) {
     times.push(ms)
@@ -53,13 +53,13 @@ t.test('clocks are as the system has them, whenever it is', { skip: lack }, asyn
   }
 })
 
-t.test('a name in any case is known, and what is none is not', async (t) => {
+t.test('zone names are case-insensitive, and an unknown zone has no offset', async (t) => {
   t.equal(zoneOffset('europe/berlin', 0), 3_600_000)
   t.equal(zoneOffset('Africa/Monrovia', 0), -2_670_000)
   t.equal(zoneOffset('Europe/Berln', 0), undefined)
 })
 
-t.test('a time comes once a day, also where clocks are changed', async (t) => {
+t.test('a daily schedule fires once a day, even across clock changes', async (t) => {
   const rows: readonly (readonly [
     line: string,
     from: string,
@@ -128,20 +128,23 @@ t.test('a time comes once a day, also where clocks are changed', async (t) => {
     t.same(timesOf(line, from, to), want, `${line}, ${from}`)
 })
 
-t.test('in all zones: as many times as days, at the hour where the clocks show it', async (t) => {
-  for (const zone of zones) {
-    for (const [hour, minute] of [
-      [0, 0],
-      [2, 30],
-    ] as const) {
-      const line = `TZ=${zone} ${minute} ${hour} * * *`
-      const times = timesOf(line, '2026-01-01T12:00:01Z', '2027-01-01T12:00:01Z')
-      t.equal(times.length, 365, line)
-      const odd = times.filter((text) => {
-        const localMs = at(text) + (zoneOffset(zone, at(text)) ?? 0)
-        return localMs % dayMs !== (hour * 60 + minute) * 60_000
-      })
-      t.ok(odd.length <= 2, `${line}: ${odd}`)
+t.test(
+  'in every tested zone, a daily schedule fires 365 times a year at its local time',
+  async (t) => {
+    for (const zone of zones) {
+      for (const [hour, minute] of [
+        [0, 0],
+        [2, 30],
+      ] as const) {
+        const line = `TZ=${zone} ${minute} ${hour} * * *`
+        const times = timesOf(line, '2026-01-01T12:00:01Z', '2027-01-01T12:00:01Z')
+        t.equal(times.length, 365, line)
+        const odd = times.filter((text) => {
+          const localMs = at(text) + (zoneOffset(zone, at(text)) ?? 0)
+          return localMs % dayMs !== (hour * 60 + minute) * 60_000
+        })
+        t.ok(odd.length <= 2, `${line}: ${odd}`)
+      }
     }
-  }
-})
+  },
+)

@@ -109,7 +109,7 @@ async function restore({ bytes, key }: Backup): Promise<{ status: number; text: 
   return { status: answer.status, text: answer.body }
 }
 
-t.test('a machine and its cluster', async (t) => {
+t.test('the daemon creates, resumes, leaves and restores a cluster', async (t) => {
   const engine = await startUpstream(engineSocket, { answer })
   const returnToHost = leaveHostNetwork()
   const address = `127.0.0.1:${await freePort()}`
@@ -124,14 +124,14 @@ t.test('a machine and its cluster', async (t) => {
     rmSync(directory, { recursive: true })
   })
 
-  await t.test('without a cluster all that needs one is refused', async (t) => {
+  await t.test('outside a cluster, cluster requests are rejected', async (t) => {
     t.equal(await localState(), 'inactive')
     t.match(await ask('GET', '/services'), /^503 .*not a swarm manager/)
     t.match(await ask('POST', '/swarm/leave'), /^503 .*not part of a swarm/)
     t.match(await ask('POST', '/swarm/unlock', { UnlockKey: 'SWMKEY-1-x' }), /^503 /)
   })
 
-  await t.test('an init that names no address of this machine leaves it free', async (t) => {
+  await t.test('an init with an invalid address does not create a cluster', async (t) => {
     const wrong = { ListenAddr: 'no-interface:2377' }
     t.match(await ask('POST', '/swarm/init', wrong), /^400 .*no-interface/)
     t.match(await ask('POST', '/swarm/init', { AdvertiseAddr: '0.0.0.0' }), /^400 .*0\.0\.0\.0/)
@@ -142,11 +142,11 @@ t.test('a machine and its cluster', async (t) => {
     t.equal(await localState(), 'inactive')
   })
 
-  await t.test('after init it is a manager, also when it starts again', async (t) => {
+  await t.test('after init the node is a manager, even after a restart', async (t) => {
     const init = (): Promise<string> => ask('POST', '/swarm/init', {})
     const [first = '', second] = (await Promise.all([init(), init()])).sort()
     t.match(first, /^200 "\w{25}"$/)
-    t.match(second, /^409 .*under way/)
+    t.match(second, /^409 .*in progress/)
     t.match(await ask('POST', '/swarm/init', {}), /^503 .*already part of a swarm/)
     t.equal(await ask('GET', '/services'), '200 []')
     await daemon.close()
@@ -157,13 +157,13 @@ t.test('a machine and its cluster', async (t) => {
     nodeId = node?.ID ?? ''
   })
 
-  await t.test('a backup of it has a key of its own', async (t) => {
+  await t.test('a backup gets a newly generated key', async (t) => {
     t.match(await ask('POST', '/configs/create', { Name: 'motd', Data: 'aGk=' }), /^201 /)
     backup = await save()
     t.match(backup.key, /^SWMKEY-1-/)
   })
 
-  await t.test('a node that cannot be read is given up only by force', async (t) => {
+  await t.test('a node with unreadable state can leave only with force', async (t) => {
     await daemon.close()
     writeFileSync(join(stateDirectory, 'node.state'), 'no state file')
     daemon = await start(flags)
@@ -174,7 +174,7 @@ t.test('a machine and its cluster', async (t) => {
     t.equal(await localState(), 'inactive')
   })
 
-  await t.test('a machine without a cluster becomes the manager of a backup', async (t) => {
+  await t.test('restoring a backup recreates the saved manager', async (t) => {
     const wrongKey = `SWMKEY-1-${'A'.repeat(43)}`
     t.equal((await restore({ ...backup, key: wrongKey })).status, 400)
     t.equal(await localState(), 'inactive')

@@ -8,7 +8,7 @@ import { scriptText } from '../../../agent/daemon/init-script.ts'
 import { type Ended, run } from '../../../scripts/process.ts'
 import { waitFor } from '../../support/wait.ts'
 
-t.test('the script starts, keeps up and ends what it is for', async (t) => {
+t.test('the script starts the program, restarts it after a crash, and stops it', async (t) => {
   const directory = mkdtempSync(join(tmpdir(), 'skep-init-'))
   const [script, program, state] = [
     join(directory, 'skep'),
@@ -45,11 +45,11 @@ t.test('the script starts, keeps up and ends what it is for', async (t) => {
   t.equal((await call('status')).code, 3)
   t.equal((await call('start')).code, 0)
   const first = await started(1)
-  t.equal((await call('start')).code, 0, 'a second time')
+  t.equal((await call('start')).code, 0, 'starting twice succeeds')
   t.equal((await call('status')).code, 0)
   process.kill(Number(first), 'SIGKILL')
   const second = await started(2)
-  t.not(second, first, 'after a crash there is another one')
+  t.not(second, first, 'a new process starts after a crash')
   t.equal((await call('restart')).code, 0)
   await started(3)
   t.equal((await call('stop', '6')).code, 0)

@@ -18,7 +18,7 @@ import { boundLogFile } from '../../../agent/daemon/log-file.ts'
 
 const line = 'a line of the log\n'
 
-t.test('a log takes twice its bound at most, and keeps the newest lines', async (t) => {
+t.test('the log files use at most twice the limit and keep the newest lines', async (t) => {
   const directory = mkdtempSync(join(tmpdir(), 'skep-log-'))
   t.teardown(() => rmSync(directory, { recursive: true }))
   const [path, other] = [join(directory, 'agent.log'), join(directory, 'other.log')]
@@ -39,6 +39,6 @@ t.test('a log takes twice its bound at most, and keeps the newest lines', async 
   write(path, 1_000)
   t.ok(statSync(path).size + statSync(`${path}.1`).size <= 202 * line.length)
   write(other, 1_000)
-  t.equal(statSync(other).size, 1_000 * line.length, "a file of somebody else's is theirs")
+  t.equal(statSync(other).size, 1_000 * line.length, 'a file other than agent.log is not rotated')
   t.notOk(existsSync(`${other}.1`))
 })

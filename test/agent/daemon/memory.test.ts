@@ -29,7 +29,7 @@ t.test('only clean, read-only, private mappings of the executable are dropped', 
   ])
 })
 
-t.test('a mapping whose pages are not known is an error, not a guess', async (t) => {
+t.test('a mapping without an Anonymous line is an error', async (t) => {
   const head = '00400000-00402000 r-xp 00000000 08:01 17    /opt/agent\nSize: 8 kB\n'
   t.throws(() => cleanMappings(head, '/opt/agent'), { code: 'damaged-data' })
   const next = mapping('00500000-00501000 r--p 00000000 00:00 0 ', 0)
@@ -68,15 +68,23 @@ function intervalsTrimmed(cpuMsOfIntervals: readonly number[]): number[] {
   return trimmed
 }
 
-t.test('memory is given back after the start and after a burst, once each', async (t) => {
+t.test('memory is released once after startup and once after each burst', async (t) => {
   t.same(intervalsTrimmed([10, 10, 10, 10]), [0], 'a quiet start')
   t.same(intervalsTrimmed([500, 10, 10]), [1], 'a busy start')
   t.same(intervalsTrimmed([10, 3_000, 3_000, 10, 10]), [0, 3], 'a burst later')
-  t.same(intervalsTrimmed([10, 390, 10, 10]), [0], 'a little work is not worth it')
-  t.same(intervalsTrimmed([10, ...Array(25).fill(300)]), [0, 10, 20], 'little by little it is')
+  t.same(
+    intervalsTrimmed([10, 390, 10, 10]),
+    [0],
+    'a small amount of work does not trigger a release',
+  )
+  t.same(
+    intervalsTrimmed([10, ...Array(25).fill(300)]),
+    [0, 10, 20],
+    'accumulated work triggers a release',
+  )
 })
 
-t.test('without descriptors memory is kept, and given back later', async (t) => {
+t.test('a release that fails for lack of descriptors is retried', async (t) => {
   const clock = manualClock()
   let tries = 0
   const stop = startTrimming({
@@ -92,7 +100,7 @@ t.test('without descriptors memory is kept, and given back later', async (t) => 
   t.equal(tries, 2)
 })
 
-t.test('the resident memory falls, and the process goes on working', async (t) => {
+t.test('resident memory shrinks, and the process keeps working', async (t) => {
   const script = `
     import { createHash } from 'node:crypto'
     import { createServer, get } from 'node:http'
@@ -118,5 +126,5 @@ t.test('the resident memory falls, and the process goes on working', async (t) =
   const [first, second] = JSON.parse(ended.stdout.toString())
   const megabytes = (first.rssBytesBefore - first.rssBytesAfter) / 1e6
   t.ok(megabytes > 10, `${megabytes} MB given back`)
-  t.ok(second.rssBytesAfter < first.rssBytesBefore, 'and again')
+  t.ok(second.rssBytesAfter < first.rssBytesBefore, 'the second release works too')
 })

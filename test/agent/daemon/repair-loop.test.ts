@@ -43,12 +43,12 @@ function openWorld(...repairers: readonly Repairer[]) {
   return { run, spend, stop, logged, change: () => change() }
 }
 
-t.test('it looks soon after a change, and once a minute', async (t) => {
+t.test('a check runs soon after a change, and once a minute', async (t) => {
   const { run, stop, logged, change } = openWorld(() => [])
   t.equal(run(), 60_000)
   change()
   change()
-  t.equal(run(), 1_000, 'not again at once')
+  t.equal(run(), 1_000, 'checks are at least a second apart')
   t.equal(run(), 60_000)
   t.same(logged, [])
   stop()
@@ -56,7 +56,7 @@ t.test('it looks soon after a change, and once a minute', async (t) => {
   t.equal(run(), Infinity)
 })
 
-t.test('changes of its own keep a large node looking for a fiftieth of the time', async (t) => {
+t.test('a node with slow checks spends at most 2% of its time checking', async (t) => {
   let lookMs = 100
   const { run, spend, change } = openWorld(() => {
     spend(lookMs)
@@ -68,10 +68,10 @@ t.test('changes of its own keep a large node looking for a fiftieth of the time'
   lookMs = 1_000
   run()
   change()
-  t.equal(run(), 10_000, 'but not for less than every ten seconds')
+  t.equal(run(), 10_000, 'the pause is capped at ten seconds')
 })
 
-t.test('who takes it away again and again is answered less and less often', async (t) => {
+t.test('repairs back off if another program keeps undoing them', async (t) => {
   const { run, logged, change } = openWorld(() => ['table'])
   const waits = Array.from({ length: 8 }, () => {
     change()
@@ -81,7 +81,7 @@ t.test('who takes it away again and again is answered less and less often', asyn
   t.equal(logged[0], 'upkeep.mended table')
 })
 
-t.test('what the kernel refuses is said once, and tried again', async (t) => {
+t.test('a kernel error is logged once, and the repair is retried', async (t) => {
   const readOnly = Object.assign(new Error('EROFS: read-only file system'), { errno: -30 })
   for (const error of [new CodedError('unavailable', 'no memory'), readOnly]) {
     const { run, logged } = openWorld(() => {
@@ -92,7 +92,7 @@ t.test('what the kernel refuses is said once, and tried again', async (t) => {
   }
 })
 
-t.test('what cannot be mended holds up nothing else', async (t) => {
+t.test('a failing repairer does not block the other repairers', async (t) => {
   const fails: Repairer = () => {
     throw new CodedError('unavailable', 'no memory')
   }

@@ -30,14 +30,14 @@ OOMScoreAdjust=-500
 WantedBy=multi-user.target
 `
 
-t.test('an upgraded agent renews its unit, but none that somebody has changed', async (t) => {
+t.test('an upgraded agent updates its unit unless the user has edited it', async (t) => {
   const present = unitText(['/opt/agent', 'daemon', '--state-dir', '/srv/my state'])
   t.equal(renewedUnit(released), present, 'with the same command line')
   t.equal(renewedUnit(present), undefined)
   t.equal(renewedUnit(released.replace('RestartSec=1', 'RestartSec=9')), undefined)
 })
 
-t.test('where SELinux is enforced, systemd is given a program that it may start', async (t) => {
+t.test('with SELinux enforcing, the unit uses an executable that systemd may start', async (t) => {
   const root = mkdtempSync(join(tmpdir(), 'skep-selinux-'))
   t.teardown(() => rmSync(root, { recursive: true }))
   const [home, bin] = [join(root, 'home'), join(root, 'bin')]
@@ -51,7 +51,7 @@ t.test('where SELinux is enforced, systemd is given a program that it may start'
   t.equal(startableProgram(program, { ...host, isEnforcing: () => false }), program)
   t.equal(startableProgram(program, host), place)
   t.equal(readFileSync(place, 'utf8'), 'the agent')
-  t.equal(startableProgram(program, host), place, 'a second time the copy is there')
+  t.equal(startableProgram(program, host), place, 'the existing copy is reused')
   t.equal(startableProgram(place, host), place)
   // A file that was moved from the home directory keeps its label.
   t.equal(startableProgram(place, { ...host, labelOf: () => 'u:r:user_home_t:s0' }), place)

@@ -9,7 +9,7 @@ import { startWatchdog } from '../../../agent/daemon/watchdog.ts'
 import { AF_UNIX, MSG_DONTWAIT, SOCK_DGRAM } from '../../../net/linux/constants.ts'
 import { checked, closeFd, libc } from '../../../net/native/ffi.ts'
 
-t.test('an agent that runs says so, often enough', async (t) => {
+t.test('a running agent notifies the watchdog often enough', async (t) => {
   const directory = mkdtempSync(join(tmpdir(), 'skep-notify-'))
   t.teardown(() => rmSync(directory, { recursive: true }))
   for (const socketPath of [join(directory, 'notify'), `@${directory}`]) {
@@ -49,12 +49,12 @@ t.test('an agent that runs says so, often enough', async (t) => {
     closeFd(fd)
     rmSync(socketPath, { force: true })
     next()
-    t.same(logged, ['watchdog.not-told'], 'and nothing else happens where nobody hears it')
+    t.same(logged, ['watchdog.not-told'], 'a failed notification is only logged')
   }
   t.match(unitText(['/usr/bin/agent', 'daemon']), /^WatchdogSec=300$/m)
 })
 
-t.test('without a watchdog nobody is told', async (t) => {
+t.test('no notifications are sent if the watchdog is disabled', async (t) => {
   const clock = { after: () => t.fail('no timer') as never }
   const log = (): void => undefined
   startWatchdog({ socketPath: undefined, watchdogUsec: undefined, startCpuMs: 0, clock, log })()

@@ -47,7 +47,7 @@ const withFields = (fields: object) => (reply: Reply) => ({
   body: { ...(reply.body as object), ...fields },
 })
 
-t.test('a profile is asked for only where the directory lists it', async (t) => {
+t.test('a profile is requested only if the directory lists it', async (t) => {
   const { authority, get } = await open(t)
   const short = await get('2001:db8::9', { identifier: 'ip', profile: 'shortlived' })
   t.same([short.names, short.notAfterMs - short.notBeforeMs], [['2001:db8::9'], 160 * hourMs])
@@ -55,39 +55,45 @@ t.test('a profile is asked for only where the directory lists it', async (t) => 
   t.equal(authority.orders.at(-1)?.profile, undefined)
 })
 
-t.test('a certificate is replaced once, in the window that the authority says', async (t) => {
-  const { authority, client, customer, get, spoil } = await open(t)
-  const { renewalId: replaces = '' } = await get()
-  const window = { startMs: Date.UTC(2027, 0, 2), endMs: Date.UTC(2027, 0, 3) }
-  authority.windows.set(replaces, window)
-  t.same(await client.renewalWindow(replaces, never), window)
-  await get(name, { replaces })
-  t.equal(authority.orders.at(-1)?.replaces, replaces)
-  await t.rejects(customer.order(name, { replaces }), { fault: { problem: 'alreadyReplaced' } })
-  const backwards = { start: '2027-01-03T00:00:00Z', end: '2027-01-02T00:00:00Z' }
-  spoil('renewal', withFields({ suggestedWindow: backwards }))
-  await t.rejects(client.renewalWindow(replaces, never), /no window/)
-})
+t.test(
+  "the CA's renewal window is read, and a certificate can be replaced only once",
+  async (t) => {
+    const { authority, client, customer, get, spoil } = await open(t)
+    const { renewalId: replaces = '' } = await get()
+    const window = { startMs: Date.UTC(2027, 0, 2), endMs: Date.UTC(2027, 0, 3) }
+    authority.windows.set(replaces, window)
+    t.same(await client.renewalWindow(replaces, never), window)
+    await get(name, { replaces })
+    t.equal(authority.orders.at(-1)?.replaces, replaces)
+    await t.rejects(customer.order(name, { replaces }), { fault: { problem: 'alreadyReplaced' } })
+    const backwards = { start: '2027-01-03T00:00:00Z', end: '2027-01-02T00:00:00Z' }
+    spoil('renewal', withFields({ suggestedWindow: backwards }))
+    await t.rejects(client.renewalWindow(replaces, never), /no valid renewal window/)
+  },
+)
 
-t.test('a long Retry-After is told, in seconds or as a date, and not waited for', async (t) => {
-  const { authority, customer, get, spoil } = await open(t)
-  authority.certificatesMax = 1
-  await get()
-  await t.rejects(customer.order(name), {
-    fault: { problem: 'rateLimited', detail: /too many/, retryAfterMs: 34 * hourMs },
-  })
-  t.equal(authority.count('new-order'), 2)
-  const headers = { date: 'Fri, 01 Jan 2027 00:00:00 GMT' }
-  for (const [after, retryAfterMs] of [
-    ['Fri, 01 Jan 2027 03:00:00 GMT', 3 * hourMs],
-    ['9'.repeat(400), 8 * 24 * hourMs],
-  ] as const) {
-    spoil('new-order', () => ({ status: 429, headers: { ...headers, 'retry-after': after } }))
-    await t.rejects(customer.order(name), { fault: { problem: 'rateLimited', retryAfterMs } })
-  }
-})
+t.test(
+  'a long Retry-After, in seconds or as a date, is reported instead of waited for',
+  async (t) => {
+    const { authority, customer, get, spoil } = await open(t)
+    authority.certificatesMax = 1
+    await get()
+    await t.rejects(customer.order(name), {
+      fault: { problem: 'rateLimited', detail: /too many/, retryAfterMs: 34 * hourMs },
+    })
+    t.equal(authority.count('new-order'), 2)
+    const headers = { date: 'Fri, 01 Jan 2027 00:00:00 GMT' }
+    for (const [after, retryAfterMs] of [
+      ['Fri, 01 Jan 2027 03:00:00 GMT', 3 * hourMs],
+      ['9'.repeat(400), 8 * 24 * hourMs],
+    ] as const) {
+      spoil('new-order', () => ({ status: 429, headers: { ...headers, 'retry-after': after } }))
+      await t.rejects(customer.order(name), { fault: { problem: 'rateLimited', retryAfterMs } })
+    }
+  },
+)
 
-t.test('a short one is waited for, a few times, and so is that of a poll', async (t) => {
+t.test('a short Retry-After is honored a few times, and also while polling', async (t) => {
   const { authority, customer, get, spoil, waitsMs } = await open(t)
   const busy = { ...problem(503, 'rateLimited', 'Service busy'), headers: { 'retry-after': '2' } }
   authority.intercept = ({ step }, answer) =>
@@ -95,21 +101,21 @@ t.test('a short one is waited for, a few times, and so is that of a poll', async
   await customer.order(name)
   t.same(waitsMs, [2_000, 2_000])
   await t.rejects(customer.order(name), {
-    fault: { type: 'unreachable', reason: 'it answers 503: Service busy' },
+    fault: { type: 'unreachable', reason: 'it responded with status 503: Service busy' },
   })
   spoil('finalize', (reply) => ({ ...reply, headers: { 'retry-after': '7' } }))
   await get()
   t.equal(waitsMs.at(-1), 7_000)
 })
 
-t.test('an authority that refuses every nonce is not asked for ever', async (t) => {
+t.test('the client gives up if the CA rejects every nonce', async (t) => {
   const { authority, customer, spoil } = await open(t)
   spoil('new-order', () => problem(400, 'badNonce', 'no'))
   await t.rejects(customer.order(name), { fault: { problem: 'badNonce' } })
   t.same([authority.count('new-order'), authority.count('nonce')], [20, 1])
 })
 
-t.test("with a clock more than a day off the authority's nothing is ordered", async (t) => {
+t.test("nothing is ordered if the clock differs from the CA's by more than a day", async (t) => {
   const { authority, customer } = await open(t)
   for (const hours of [25, -25]) {
     authority.aheadMs = hours * hourMs
@@ -121,7 +127,7 @@ t.test("with a clock more than a day off the authority's nothing is ordered", as
   await t.resolves(customer.order(name))
 })
 
-t.test("an authority's words become one short line", async (t) => {
+t.test('error text from the CA is reduced to one short line', async (t) => {
   const { customer, spoil } = await open(t)
   const words = `no\x1b[2J\r\n\u202e\ud800${'x'.repeat(5_000)}`
   for (const status of [403, 500]) {
@@ -136,7 +142,7 @@ t.test("an authority's words become one short line", async (t) => {
   await t.rejects(customer.order(name), { fault: { problem: 'caa', detail: 'CAA forbids it' } })
 })
 
-t.test('what is not ACME ends the step, and is named', async (t) => {
+t.test('an invalid ACME response fails the step with a specific message', async (t) => {
   const { authority, get, spoil } = await open(t)
   const body = (value: unknown) => () => ({ status: 200, body: value })
   const challenge = (fields: object) =>
@@ -145,17 +151,25 @@ t.test('what is not ACME ends the step, and is named', async (t) => {
   const ended = (type: string) =>
     withFields({ status: 'invalid', error: problem(500, type, 'x').body })
   const cases: readonly (readonly [Step, (reply: Reply) => Reply, RegExp])[] = [
-    ['directory', body('<html>Log in to this Wi-Fi</html>'), /not ACME: no https URL for newNonce/],
+    [
+      'directory',
+      body('<html>Log in to this Wi-Fi</html>'),
+      /not valid ACME: no https URL for newNonce/,
+    ],
     ['directory', withFields({ newOrder: 'http://127.0.0.1:1/' }), /no https URL for newOrder/],
-    ['directory', () => ({ status: 301, headers: { location: '/x' } }), /it answers 301/],
+    [
+      'directory',
+      () => ({ status: 301, headers: { location: '/x' } }),
+      /it responded with status 301/,
+    ],
     ['directory', body('x'.repeat(100_000)), /answers with over 64 kB/],
     ['new-order', (reply) => ({ ...reply, headers: {} }), /no https URL for the order/],
     ['order', body(null), /an order without a known status/],
     ['order', withFields({ authorizations: Array(5).fill('') }), /5 authorizations for one name/],
-    ['order', withFields({ status: 'invalid' }), /the order is gone/],
+    ['order', withFields({ status: 'invalid' }), /the order no longer exists/],
     ['order', ended('caa'), /caa: x/],
-    ['order', ended('serverInternal'), /the order is gone/],
-    ['authorization', withFields({ status: 'expired' }), /the order is gone/],
+    ['order', ended('serverInternal'), /the order no longer exists/],
+    ['authorization', withFields({ status: 'expired' }), /the order no longer exists/],
     ['authorization', withFields({ challenges: [{ type: 'dns-01' }] }), /offers no http-01/],
     ['authorization', challenge({ token: '../\r\nx' }), /a token that is not base64url/],
     [
@@ -167,7 +181,7 @@ t.test('what is not ACME ends the step, and is named', async (t) => {
       }),
       /dns: tried again/,
     ],
-    ['certificate', body('nothing'), /what it has sent has no certificate/],
+    ['certificate', body('nothing'), /the issued certificate has no certificate/],
     ['certificate', body(foreign), /is for another key/],
   ]
   for (const [step, change, message] of cases) {
@@ -176,7 +190,7 @@ t.test('what is not ACME ends the step, and is named', async (t) => {
   }
 })
 
-t.test('an authority that is not trusted, silent or away is called so', async (t) => {
+t.test('an untrusted, unresponsive or unreachable CA is reported with the reason', async (t) => {
   const { authority, trusted } = await open(t)
   const reason = (text: RegExp | string) => ({ fault: { type: 'unreachable', reason: text } })
   const wary = openClient(t, { ...trusted, root: makeRoot('Another').certificate }).client
@@ -199,7 +213,7 @@ t.test('an authority that is not trusted, silent or away is called so', async (t
   await t.rejects(openClient(t, trusted).client.directory(never), reason('connection refused'))
 })
 
-t.test('a proxy is used as for images, and the name is checked through it', async (t) => {
+t.test("the registry proxy is used, and the CA's certificate is still verified", async (t) => {
   const { authority } = await open(t)
   const { port } = authority.server.address() as AddressInfo
   const wanted: string[] = []

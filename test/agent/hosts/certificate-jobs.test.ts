@@ -176,22 +176,25 @@ async function open(t: Test): Promise<Manager> {
   return manager
 }
 
-t.test('a private name gets a certificate of the own root, and nobody is asked', async (t) => {
-  const manager = await open(t)
-  manager.serve('panel.lan,192.168.1.20')
-  const { view } = manager.cluster
-  for (const each of ['panel.lan', '192.168.1.20']) {
-    const { summary, served } = await manager.status(each)
-    t.match(summary, /^of this cluster, until/)
-    const made = new X509Certificate(served?.chain ?? '')
-    t.ok(made.verify(new X509Certificate(view.cluster()?.hostRoot?.certificate ?? '').publicKey))
-    t.equal(made.validToDate.getTime(), served?.endMs)
-    t.ok(fitsKey(certificateFor(view, each) ?? { chain: '', key: '' }))
-  }
-  t.same(manager.authority.asked, [])
-})
+t.test(
+  'a private name gets a certificate from the internal CA without any ACME request',
+  async (t) => {
+    const manager = await open(t)
+    manager.serve('panel.lan,192.168.1.20')
+    const { view } = manager.cluster
+    for (const each of ['panel.lan', '192.168.1.20']) {
+      const { summary, served } = await manager.status(each)
+      t.match(summary, /^of this cluster, until/)
+      const made = new X509Certificate(served?.chain ?? '')
+      t.ok(made.verify(new X509Certificate(view.cluster()?.hostRoot?.certificate ?? '').publicKey))
+      t.equal(made.validToDate.getTime(), served?.endMs)
+      t.ok(fitsKey(certificateFor(view, each) ?? { chain: '', key: '' }))
+    }
+    t.same(manager.authority.asked, [])
+  },
+)
 
-t.test('a secret is served, or said to be of no use', async (t) => {
+t.test('a certificate in a secret is served, or reported as unusable', async (t) => {
   const manager = await open(t)
   const { chain, key } = makeSite({ ...manager.authority, names: [name], nowMs: Date.now() })
   const secrets = { good: `\xe9\n${key}${chain}`, half: chain }
@@ -205,7 +208,7 @@ t.test('a secret is served, or said to be of no use', async (t) => {
   t.match((await manager.status('other.example')).trouble, /^secret half has no private key/)
 })
 
-t.test('each step is committed before the authority hears of the next', async (t) => {
+t.test('each step is committed before the next request is sent to the CA', async (t) => {
   const manager = await open(t)
   const { authority, cluster } = manager
   const known = new Map<string, boolean>()
@@ -222,7 +225,7 @@ t.test('each step is committed before the authority hears of the next', async (t
   t.notMatch(manager.lines.join(), /PRIVATE|error /)
 })
 
-t.test('twenty names at once have one account, and one order each', async (t) => {
+t.test('twenty concurrent names share one account and get one order each', async (t) => {
   const manager = await open(t)
   const names = Array.from({ length: 20 }, (_, at) => `n${at}.example`)
   manager.serve(names.join())
@@ -231,7 +234,7 @@ t.test('twenty names at once have one account, and one order each', async (t) =>
   t.equal(new Set(manager.authority.orders.map(({ account }) => account)).size, 1)
 })
 
-t.test('an order that no leader has taken is sent again, not made again', async (t) => {
+t.test('if the leader is unavailable, the command is retried without a second order', async (t) => {
   const manager = await open(t)
   let refusals = 0
   manager.gate = (what) => {
@@ -246,7 +249,7 @@ t.test('an order that no leader has taken is sent again, not made again', async 
   t.equal(manager.authority.count('new-order'), 1)
 })
 
-t.test('without a leader, and on a full disk, nothing is begun', async (t) => {
+t.test('no job starts without a leader or on a full disk', async (t) => {
   for (const fault of ['no leader', 'full disk']) {
     const manager = await open(t)
     manager.isDiskFull = fault === 'full disk'
@@ -263,29 +266,32 @@ t.test('without a leader, and on a full disk, nothing is begun', async (t) => {
   }
 })
 
-t.test('a manager that is closed leaves nothing behind, and goes on after its start', async (t) => {
-  const manager = await open(t)
-  const { authority } = manager
-  authority.intercept = ({ step }, answer) => {
-    const reply = answer()
-    return step === 'finalize' ? new Promise(() => manager.stop()) : reply
-  }
-  manager.serve(name)
-  await manager.until('finalize', () => authority.count('finalize') === 1)
-  let connections = 1
-  await manager.until('end of all connections and timers', () => {
-    authority.server.getConnections((_, count) => {
-      connections = count
+t.test(
+  'a closed manager leaves no connections or timers, and resumes after a restart',
+  async (t) => {
+    const manager = await open(t)
+    const { authority } = manager
+    authority.intercept = ({ step }, answer) => {
+      const reply = answer()
+      return step === 'finalize' ? new Promise(() => manager.stop()) : reply
+    }
+    manager.serve(name)
+    await manager.until('finalize', () => authority.count('finalize') === 1)
+    let connections = 1
+    await manager.until('end of all connections and timers', () => {
+      authority.server.getConnections((_, count) => {
+        connections = count
+      })
+      return connections === 0 && manager.timerCount === 0
     })
-    return connections === 0 && manager.timerCount === 0
-  })
-  t.notMatch(manager.commands.join(), 'failed')
-  manager.start()
-  t.match((await manager.status()).summary, /^until /)
-  t.same([authority.count('new-order'), authority.count('finalize')], [1, 1])
-})
+    t.notMatch(manager.commands.join(), 'failed')
+    manager.start()
+    t.match((await manager.status()).summary, /^until /)
+    t.same([authority.count('new-order'), authority.count('finalize')], [1, 1])
+  },
+)
 
-t.test('a step that does not end is given up, and its order is kept', async (t) => {
+t.test('a step that hangs times out, and its order is reused', async (t) => {
   const manager = await open(t)
   const { authority } = manager
   authority.intercept = ({ step }, answer) =>
@@ -303,7 +309,7 @@ t.test('a step that does not end is given up, and its order is kept', async (t) 
   t.equal(authority.count('new-order'), 1)
 })
 
-t.test('what the leader does not take of an answer counts as a failure', async (t) => {
+t.test('CA data that the leader rejects is recorded as a failure', async (t) => {
   const manager = await open(t)
   manager.gate = (what) => {
     if (what === 'certificate.ordered') throw new CodedError('invalid-argument', 'no such URL')
@@ -312,33 +318,36 @@ t.test('what the leader does not take of an answer counts as a failure', async (
   t.match((await manager.status()).trouble, /refuses shop.example: no such URL/)
 })
 
-t.test('renewal information is asked for twice a day, and followed with replaces', async (t) => {
-  const manager = await open(t)
-  const { authority, cluster } = manager
-  manager.serve(name)
-  await manager.untilWaits(12 * hourMs)
-  await manager.until('advice', () => manager.commands.includes('certificate.advised'))
-  const { renewalId = '', chain } = cluster.view.get('certificate', name)?.issued ?? {}
-  manager.pass(11 * hourMs)
-  await manager.untilWaits(hourMs)
-  t.equal(authority.count('renewal'), 1, 'a new window is no reason to ask again')
+t.test(
+  'renewal information is fetched twice a day, and the renewal order sets replaces',
+  async (t) => {
+    const manager = await open(t)
+    const { authority, cluster } = manager
+    manager.serve(name)
+    await manager.untilWaits(12 * hourMs)
+    await manager.until('advice', () => manager.commands.includes('certificate.advised'))
+    const { renewalId = '', chain } = cluster.view.get('certificate', name)?.issued ?? {}
+    manager.pass(11 * hourMs)
+    await manager.untilWaits(hourMs)
+    t.equal(authority.count('renewal'), 1, 'a new window does not trigger another request')
 
-  authority.intercept = () => problem(500, 'serverInternal', 'later')
-  manager.pass(hourMs)
-  await manager.until('failure', () => manager.lines.join().includes('acme.no-advice'))
-  t.equal((await manager.status()).trouble, undefined)
+    authority.intercept = () => problem(500, 'serverInternal', 'later')
+    manager.pass(hourMs)
+    await manager.until('failure', () => manager.lines.join().includes('acme.no-advice'))
+    t.equal((await manager.status()).trouble, undefined)
 
-  authority.intercept = (_, answer) => answer()
-  authority.windows.set(renewalId, { startMs: cluster.nowMs - hourMs, endMs: cluster.nowMs })
-  manager.pass(hourMs)
-  await manager.until('renewal', () => certificateFor(cluster.view, name)?.chain !== chain)
-  t.same(
-    authority.orders.map(({ replaces }) => replaces),
-    [undefined, renewalId],
-  )
-})
+    authority.intercept = (_, answer) => answer()
+    authority.windows.set(renewalId, { startMs: cluster.nowMs - hourMs, endMs: cluster.nowMs })
+    manager.pass(hourMs)
+    await manager.until('renewal', () => certificateFor(cluster.view, name)?.chain !== chain)
+    t.same(
+      authority.orders.map(({ replaces }) => replaces),
+      [undefined, renewalId],
+    )
+  },
+)
 
-t.test('a replacement that is lost, or a forgotten account, does not block renewals', async (t) => {
+t.test('a lost replacement order or a deleted account does not block renewal', async (t) => {
   for (const loss of ['order', 'account']) {
     const manager = await open(t)
     const { authority, cluster } = manager
@@ -354,7 +363,7 @@ t.test('a replacement that is lost, or a forgotten account, does not block renew
   }
 })
 
-t.test('a public address is ordered short-lived', async (t) => {
+t.test('a public IP address gets a short-lived certificate', async (t) => {
   const manager = await open(t)
   manager.serve('203.0.113.7')
   const { startMs = 0, endMs = 0 } = (await manager.status('203.0.113.7')).served ?? {}

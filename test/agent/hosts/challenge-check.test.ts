@@ -32,7 +32,7 @@ async function startNode(t: Test, answer: RequestListener) {
   return { server, check }
 }
 
-t.test('a node is asked until it listens, knows the name, and knows the account', async (t) => {
+t.test('a node is polled until it listens and knows the name and the account', async (t) => {
   const asked: string[] = []
   const answers = ['no such host', 'abc.old', 'abc.xyz']
   const { server, check } = await startNode(t, ({ headers, url }, response) => {
@@ -47,25 +47,25 @@ t.test('a node is asked until it listens, knows the name, and knows the account'
   t.same(asked, Array(3).fill('[2001:db8::9]/.well-known/acme-challenge/abc'))
 })
 
-t.test('one that never answers so is named after a while', async (t) => {
+t.test('a node that never serves the challenge is reported after the timeout', async (t) => {
   const { check } = await startNode(t, (_, response) => response.write('x'.repeat(10_000)))
   t.same(await awaitNodes(check), ['127.0.0.1'])
 })
 
-t.test('one that is called down meanwhile is waited for no longer', async (t) => {
+t.test('the check stops waiting for a node that goes down', async (t) => {
   const ready = ['127.0.0.1']
   const { check } = await startNode(t, (_, response) => response.end(ready.pop()))
   t.same(await awaitNodes({ ...check, addresses: () => [...ready] }), [])
   t.equal(check.clock.steadyMs(), 0)
 })
 
-t.test('the wait ends with its job', async (t) => {
+t.test('the check stops when its job is aborted', async (t) => {
   const job = new AbortController()
   const { check } = await startNode(t, () => job.abort(new Error('over')))
   await t.rejects(awaitNodes({ ...check, clock: systemClock, signal: job.signal }), /over/)
 })
 
-t.test('only nodes that are to answer for the name are asked', (t) => {
+t.test('only nodes that should serve the name are checked', (t) => {
   const cluster = open('n2')
   const addressOf = (id: string) => cluster.view.get('node', id)?.status.address
   const labels = { 'skep.host': 'shop.lan', 'skep.host.nodes': 'node.hostname==n2' }

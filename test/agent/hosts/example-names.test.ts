@@ -6,7 +6,7 @@ import { defaultAcme } from '../../../core/object/cluster.ts'
 
 const { directoryUrl = '' } = defaultAcme
 
-t.test('names and addresses of examples are kept from the default authority alone', (t) => {
+t.test('reserved example names and addresses are blocked only for the default CA', (t) => {
   const examples = ['shop.example', 'example.com', 'a.b.example.org', '203.0.113.7', '2001:db8::9']
   for (const name of examples) {
     t.ok(isExampleForDefault({ name, directoryUrl }), name)

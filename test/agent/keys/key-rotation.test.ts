@@ -251,7 +251,7 @@ async function drain(): Promise<void> {
   for (let turn = 0; turn < 200; turn++) await new Promise(setImmediate)
 }
 
-t.test('keys are changed once between half and four fifths of their time', async (t) => {
+t.test('keys are rotated between 50% and 80% of their maximum age', async (t) => {
   for (const [luck, earliestMs, latestMs] of [
     [0, 5 * hourMs, 5.1 * hourMs],
     [128, 6.4 * hourMs, 6.6 * hourMs],
@@ -274,12 +274,12 @@ t.test('keys are changed once between half and four fifths of their time', async
     t.notSame(nodeKeys.inUse, before)
     t.ok(isEqual(place.registry.row()?.keys.worker ?? before.publicKey, nodeKeys.inUse.publicKey))
     clock.advance(2_000)
-    t.equal(redials(), times.length, 'connections are made anew')
+    t.equal(redials(), times.length, 'connections are reopened')
     rotation.close()
   }
 })
 
-t.test('90 days are waited for, though no timer can', async (t) => {
+t.test('a maximum age of 90 days works although it exceeds the timer limit', async (t) => {
   const clock = openClock()
   const place = await createNode('manager', clock)
   const { rotation, connect, managerKeys } = await start(place, clock)
@@ -292,80 +292,88 @@ t.test('90 days are waited for, though no timer can', async (t) => {
   clock.advance(dayMs)
   await drain()
   t.equal(place.registry.records, 1)
-  t.notSame(managerKeys?.managerKey, before, "the manager's key is another too")
+  t.notSame(managerKeys?.managerKey, before, 'the manager key is rotated too')
   t.match(place.registry.row(), {
     keys: { manager: managerKeys?.managerKey.publicKey },
     rotation: 1,
   })
 })
 
-t.test("a manager's key that lay open is changed once the keys are sealed", async (t) => {
-  const clock = openClock()
-  const place = await createNode('manager', clock)
-  const [at, unlockKey] = [{ disk: place.disk, directory }, makeUnlockKey()]
-  const open = await loadManagerKeys(at)
-  if (open.type !== 'open') throw new Error('no keys')
-  const old = open.keys.managerKey
-  await saveManagerKeys(at, { keys: open.keys, unlockKey })
-  for (const changes of [1, 0]) {
-    const { rotation, connect, managerKeys } = await start(place, clock)
-    await managerKeys?.unlock(unlockKey)
-    await connect()
-    const before = place.registry.records
-    rotation.setMaxAge(90 * dayMs)
-    await drain()
-    t.equal(place.registry.records - before, changes, 'at once, and once')
-    t.notOk(managerKeys?.isExposed)
-    t.notSame(place.registry.row()?.keys.manager, old.publicKey)
-    rotation.close()
-  }
-  // After the unlock key is rotated, keys encrypted with the old unlock key count as exposed.
-  const { managerKeys } = await start(place, clock)
-  await managerKeys?.unlock(unlockKey)
-  t.ok(await managerKeys?.followLock(makeUnlockKey))
-  t.ok(managerKeys?.isExposed)
-  t.equal(managerKeys?.dataKeys.length, 2)
-  await managerKeys?.sealData({ changeKey: async () => undefined, stats: () => ({ keyIds: [] }) })
-  t.equal(managerKeys?.dataKeys.length, 1)
-  await managerKeys?.followLock(() => undefined)
-  t.notOk(managerKeys?.isExposed, 'and where nothing is locked nothing helps')
-})
-
 t.test(
-  'a key that the cluster may know already is not given up for having lain open',
+  'a manager key that was stored unencrypted is rotated when autolock is enabled',
   async (t) => {
     const clock = openClock()
     const place = await createNode('manager', clock)
-    const first = await start(place, clock)
-    await first.connect()
-    // Autolock is enabled after the response was lost and before a new member table has arrived.
-    const { registry } = place
-    const before = registry.row()?.keys
-    const record = registry.record.bind(registry)
-    registry.record = (change) => {
-      record(change)
-      throw new CodedError('timeout', 'no answer')
+    const [at, unlockKey] = [{ disk: place.disk, directory }, makeUnlockKey()]
+    const open = await loadManagerKeys(at)
+    if (open.type !== 'open') throw new Error('no keys')
+    const old = open.keys.managerKey
+    await saveManagerKeys(at, { keys: open.keys, unlockKey })
+    for (const changes of [1, 0]) {
+      const { rotation, connect, managerKeys } = await start(place, clock)
+      await managerKeys?.unlock(unlockKey)
+      await connect()
+      const before = place.registry.records
+      rotation.setMaxAge(90 * dayMs)
+      await drain()
+      t.equal(
+        place.registry.records - before,
+        changes,
+        'the key is rotated immediately, and only once',
+      )
+      t.notOk(managerKeys?.isExposed)
+      t.notSame(place.registry.row()?.keys.manager, old.publicKey)
+      rotation.close()
     }
-    first.rotation.setMaxAge(90 * dayMs)
-    clock.advance(60 * dayMs)
-    await drain()
-    const known = registry.row()?.keys.manager
-    t.notSame(known, before?.manager)
-    await first.managerKeys?.followLock(makeUnlockKey)
-    registry.record = record
-    clock.advance(10_000)
-    await drain()
-    t.same(registry.row()?.keys.manager, first.managerKeys?.managerKey.publicKey, 'it is let in')
-    clock.advance(3_600_000)
-    await drain()
-    t.notOk(first.managerKeys?.isExposed, 'and has another key in the end')
-    t.notSame(registry.row()?.keys.manager, known)
-    t.same(registry.row()?.keys.manager, first.managerKeys?.managerKey.publicKey)
-    first.rotation.close()
+    // After the unlock key is rotated, keys encrypted with the old unlock key count as exposed.
+    const { managerKeys } = await start(place, clock)
+    await managerKeys?.unlock(unlockKey)
+    t.ok(await managerKeys?.followLock(makeUnlockKey))
+    t.ok(managerKeys?.isExposed)
+    t.equal(managerKeys?.dataKeys.length, 2)
+    await managerKeys?.sealData({ changeKey: async () => undefined, stats: () => ({ keyIds: [] }) })
+    t.equal(managerKeys?.dataKeys.length, 1)
+    await managerKeys?.followLock(() => undefined)
+    t.notOk(managerKeys?.isExposed, 'without autolock, the key does not count as exposed')
   },
 )
 
-t.test('the age of a key outlives a restart, and a clock that was set does no harm', async (t) => {
+t.test('an exposed next key is kept if the cluster may already have recorded it', async (t) => {
+  const clock = openClock()
+  const place = await createNode('manager', clock)
+  const first = await start(place, clock)
+  await first.connect()
+  // Autolock is enabled after the response was lost and before a new member table has arrived.
+  const { registry } = place
+  const before = registry.row()?.keys
+  const record = registry.record.bind(registry)
+  registry.record = (change) => {
+    record(change)
+    throw new CodedError('timeout', 'no answer')
+  }
+  first.rotation.setMaxAge(90 * dayMs)
+  clock.advance(60 * dayMs)
+  await drain()
+  const known = registry.row()?.keys.manager
+  t.notSame(known, before?.manager)
+  await first.managerKeys?.followLock(makeUnlockKey)
+  registry.record = record
+  clock.advance(10_000)
+  await drain()
+  t.same(
+    registry.row()?.keys.manager,
+    first.managerKeys?.managerKey.publicKey,
+    'the node is still accepted',
+  )
+  clock.advance(3_600_000)
+  await drain()
+  t.notOk(first.managerKeys?.isExposed, 'the exposed key is eventually replaced')
+  t.notSame(registry.row()?.keys.manager, known)
+  t.same(registry.row()?.keys.manager, first.managerKeys?.managerKey.publicKey)
+  first.rotation.close()
+})
+
+t.test("a key's age survives a restart, and setting the clock is harmless", async (t) => {
   const clock = openClock()
   const place = await createNode('worker', clock)
   clock.advance(10 * hourMs)
@@ -394,35 +402,32 @@ t.test('the age of a key outlives a restart, and a clock that was set does no ha
   second.rotation.close()
 })
 
-t.test(
-  'who cannot be heard tries later and later, and an old agent asks for nothing',
-  async (t) => {
-    const clock = openClock()
-    const place = await createNode('worker', clock)
-    const { rotation, connect, refuse, events } = await start(place, clock)
-    await connect()
-    rotation.setMaxAge(undefined)
-    clock.advance(400 * dayMs)
+t.test('failed rotations back off, and nothing is rotated without a maximum age', async (t) => {
+  const clock = openClock()
+  const place = await createNode('worker', clock)
+  const { rotation, connect, refuse, events } = await start(place, clock)
+  await connect()
+  rotation.setMaxAge(undefined)
+  clock.advance(400 * dayMs)
+  await drain()
+  t.same(events, [])
+  refuse.with = new CodedError('unavailable', 'no leader')
+  rotation.setMaxAge(hourMs)
+  for (let minute = 0; minute < 6 * 60; minute++) {
+    clock.advance(60_000)
     await drain()
-    t.same(events, [])
-    refuse.with = new CodedError('unavailable', 'no leader')
-    rotation.setMaxAge(hourMs)
-    for (let minute = 0; minute < 6 * 60; minute++) {
-      clock.advance(60_000)
-      await drain()
-    }
-    t.ok(events.length >= 10 && events.length <= 16, `${events.length} tries in 6 h`)
-    t.same([...new Set(events)], ['key.not-rotated'])
-    refuse.with = undefined
-    clock.advance(hourMs)
-    await drain()
-    t.equal(place.registry.records, 1)
-    rotation.close()
-  },
-)
+  }
+  t.ok(events.length >= 10 && events.length <= 16, `${events.length} tries in 6 h`)
+  t.same([...new Set(events)], ['key.not-rotated'])
+  refuse.with = undefined
+  clock.advance(hourMs)
+  await drain()
+  t.equal(place.registry.records, 1)
+  rotation.close()
+})
 
 for (const role of ['worker', 'manager'] as const) {
-  t.test(`a ${role} that dies at any moment of it is let in again`, async (t) => {
+  t.test(`a ${role} that crashes at any point of a rotation is accepted again`, async (t) => {
     let deaths = 0
     let changed = 0
     for (let dieAt = 0; dieAt < 100; dieAt++) {
@@ -441,27 +446,27 @@ for (const role of ['worker', 'manager'] as const) {
       if (place.registry.records > 0) changed++
       const again = { ...place, disk: place.disk.cut(numberedRandom(dieAt)) }
       const second = await start(again, clock)
-      t.ok((await second.connect()) <= 1, `moment ${dieAt}: refused once at most`)
+      t.ok((await second.connect()) <= 1, `crash point ${dieAt}: rejected at most once`)
       clock.advance(120_000)
       second.rotation.setMaxAge(hourMs)
       await drain()
       await second.followTable()
-      t.notOk(second.rotation.hasNext(), 'what was begun has been brought to its end')
+      t.notOk(second.rotation.hasNext(), 'the interrupted rotation has been completed')
       t.equal(second.nodeKeys.next, undefined)
       const { keys } = again.registry.row() ?? {}
       t.same(keys?.worker, second.nodeKeys.inUse.publicKey)
       if (role === 'manager') t.same(keys?.manager, second.managerKeys?.managerKey.publicKey)
-      t.same(second.nodeKeys.storageKey, storageKey, 'what was sealed can be opened')
+      t.same(second.nodeKeys.storageKey, storageKey, 'the storage key is unchanged')
       t.ok(await second.connect().then((refusals) => refusals === 0))
       second.rotation.close()
     }
-    t.ok(deaths >= (role === 'worker' ? 9 : 13), `${deaths} moments`)
-    t.ok(changed >= 5, `${changed} of them after the log had the new keys`)
+    t.ok(deaths >= (role === 'worker' ? 9 : 13), `${deaths} crash points`)
+    t.ok(changed >= 5, `${changed} crashes happened after the new keys were recorded`)
   })
 }
 
 t.test(
-  'a manager that comes back locked goes on as a worker, and opens with its next key',
+  'a manager that restarts locked runs as a worker, and uses its next key once unlocked',
   async (t) => {
     let late = 0
     for (let dieAt = 0; dieAt < 100; dieAt++) {
@@ -493,8 +498,12 @@ t.test(
       const before = again.registry.row()?.keys.manager
       await second.managerKeys?.unlock(unlockKey)
       await second.followTable()
-      t.equal(await second.connect(), 0, `moment ${dieAt}`)
-      t.same(before, again.registry.row()?.keys.manager, 'nobody but the manager changes its key')
+      t.equal(await second.connect(), 0, `crash point ${dieAt}`)
+      t.same(
+        before,
+        again.registry.row()?.keys.manager,
+        'the manager key does not change while the manager is locked',
+      )
       clock.advance(120_000)
       second.rotation.setMaxAge(hourMs)
       await drain()
@@ -503,6 +512,6 @@ t.test(
       t.same(again.registry.row()?.keys.manager, second.managerKeys?.managerKey.publicKey)
       second.rotation.close()
     }
-    t.ok(late > 0, 'some changed their worker alone')
+    t.ok(late > 0, 'some locked managers rotated only their worker key')
   },
 )

@@ -14,7 +14,7 @@ import { encodeTable } from '../../../net/secure/signed-table.ts'
 import { makeClusterKeys } from '../../support/cluster-keys.ts'
 
 t.test(
-  'a key that a table has brought before the log is let in by all who are behind',
+  'a key that reaches the member table before the local log is accepted by outdated peers',
   async (t) => {
     const directory = mkdtempSync(`${tmpdir()}/skep-certificates-`)
     t.teardown(() => rmSync(directory, { recursive: true, force: true }))

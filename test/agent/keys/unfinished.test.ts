@@ -25,21 +25,21 @@ async function begin(): Promise<void> {
   writeFileSync(log, 'entries')
 }
 
-t.test('what is half made goes', async (t) => {
+t.test('partially created state is erased', async (t) => {
   await begin()
   t.equal(await eraseUnfinished(directory), true)
   t.notOk(existsSync(log))
   t.equal(await eraseUnfinished(directory), false)
 })
 
-t.test('what is finished stays', async (t) => {
+t.test('completed state is kept', async (t) => {
   await begin()
   await markFinished(directory)
   t.equal(await eraseUnfinished(directory), false)
   t.ok(existsSync(log))
 })
 
-t.test('what a released agent has gone on with stays', async (t) => {
+t.test('state that an older agent has continued to use is kept', async (t) => {
   await begin()
   const later = new Date(statSync(join(directory, 'unfinished')).mtimeMs + 3_600_000)
   utimesSync(log, later, later)
@@ -48,7 +48,7 @@ t.test('what a released agent has gone on with stays', async (t) => {
   t.equal(await eraseUnfinished(directory), false)
 })
 
-t.test('a worker that a released agent has joined with stays', async (t) => {
+t.test('a worker that an older agent has joined to a cluster is kept', async (t) => {
   await begin()
   const identity = join(directory, 'node.state')
   const later = new Date(statSync(join(directory, 'unfinished')).mtimeMs + 3_600_000)

@@ -212,24 +212,27 @@ async function openStage(
   }
 }
 
-t.test('a promoted worker makes keys first, and is a manager with a certificate', async (t) => {
-  const { table, welcome, lifecycle, identity, counts, events, directory } = await openStage(t)
-  await table({ role: 'worker' })
-  t.equal(lifecycle.keys, undefined)
-  await table({ role: 'manager' })
-  t.equal(lifecycle.keys?.isLocked, false)
-  t.equal(lifecycle.manager, undefined, 'nobody has certified the keys')
-  t.equal(counts.sessions, 1, 'the next session says which keys')
-  await welcome()
-  t.equal(lifecycle.manager, undefined)
-  await welcome({ isManager: true })
-  t.ok(lifecycle.manager)
-  t.equal(identity().manager?.memberId, ownId)
-  t.ok(existsSync(`${directory}/raft`))
-  t.ok(events.includes('manager.opened'))
-})
+t.test(
+  'a promoted worker creates keys, and becomes a manager when it gets a certificate',
+  async (t) => {
+    const { table, welcome, lifecycle, identity, counts, events, directory } = await openStage(t)
+    await table({ role: 'worker' })
+    t.equal(lifecycle.keys, undefined)
+    await table({ role: 'manager' })
+    t.equal(lifecycle.keys?.isLocked, false)
+    t.equal(lifecycle.manager, undefined, 'the keys are not certified yet')
+    t.equal(counts.sessions, 1, 'the session is reopened to send the new keys')
+    await welcome()
+    t.equal(lifecycle.manager, undefined)
+    await welcome({ isManager: true })
+    t.ok(lifecycle.manager)
+    t.equal(identity().manager?.memberId, ownId)
+    t.ok(existsSync(`${directory}/raft`))
+    t.ok(events.includes('manager.opened'))
+  },
+)
 
-t.test('a certificate that comes after a demotion makes no manager', async (t) => {
+t.test('a manager certificate that arrives after a demotion is ignored', async (t) => {
   const { table, welcome, lifecycle, identity } = await openStage(t)
   await table({ role: 'manager' })
   await table({ role: 'worker' })
@@ -238,7 +241,7 @@ t.test('a certificate that comes after a demotion makes no manager', async (t) =
   t.equal(identity().manager, undefined)
 })
 
-t.test('a demoted manager is a worker, and has no log and no keys of a manager', async (t) => {
+t.test('a demoted manager becomes a worker and removes its log and manager keys', async (t) => {
   const { table, lifecycle, identity, directory, events } = await openStage(t, { isManager: true })
   await table({ role: 'manager' })
   t.ok(lifecycle.manager)
@@ -251,17 +254,20 @@ t.test('a demoted manager is a worker, and has no log and no keys of a manager',
   t.same(events.slice(-1), ['manager.closed'])
 })
 
-t.test('one that was demoted and promoted while it was away is another member', async (t) => {
-  const { table, welcome, lifecycle, identity } = await openStage(t, { isManager: true })
-  const before = lifecycle.keys?.managerKey.publicKey
-  await table({ role: 'manager', generation: 2 })
-  t.equal(identity().manager, undefined, 'what the earlier member has promised is over')
-  t.notSame(lifecycle.keys?.managerKey.publicKey, before)
-  await welcome({ isManager: true })
-  t.equal(identity().manager?.memberId, `${ownId}.2`)
-})
+t.test(
+  'a manager that was demoted and promoted while offline becomes a new Raft member',
+  async (t) => {
+    const { table, welcome, lifecycle, identity } = await openStage(t, { isManager: true })
+    const before = lifecycle.keys?.managerKey.publicKey
+    await table({ role: 'manager', generation: 2 })
+    t.equal(identity().manager, undefined, 'the earlier Raft membership is discarded')
+    t.notSame(lifecycle.keys?.managerKey.publicKey, before)
+    await welcome({ isManager: true })
+    t.equal(identity().manager?.memberId, `${ownId}.2`)
+  },
+)
 
-t.test('a locked manager that is demoted stays one until it is unlocked', async (t) => {
+t.test('a locked manager is demoted only after it is unlocked', async (t) => {
   const unlockKey = makeUnlockKey()
   const stage = await openStage(t, { isManager: true, unlockKey })
   const { table, lifecycle, identity, membership, settle } = stage
@@ -274,40 +280,49 @@ t.test('a locked manager that is demoted stays one until it is unlocked', async 
   t.equal(identity().manager, undefined)
 })
 
-t.test('a node that is not in the table drops its tasks, until a manager takes it', async (t) => {
-  const { table, welcome, membership, counts, events } = await openStage(t)
-  await table(undefined)
-  await table(undefined)
-  t.equal(counts.drops, 1)
-  t.match(membership.trouble, /was removed from the cluster: run "agent leave --force" here/)
-  await welcome()
-  t.equal(membership.trouble, undefined)
-  t.ok(events.includes('node.taken-back'))
-})
+t.test(
+  'a node that is missing from the table drops its tasks until a manager accepts it',
+  async (t) => {
+    const { table, welcome, membership, counts, events } = await openStage(t)
+    await table(undefined)
+    await table(undefined)
+    t.equal(counts.drops, 1)
+    t.match(
+      membership.trouble,
+      /was removed from the cluster; .* run "agent leave --force" here, which erases/,
+    )
+    await welcome()
+    t.equal(membership.trouble, undefined)
+    t.ok(events.includes('node.taken-back'))
+  },
+)
 
-t.test('one manager that does not know the node may be wrong, two of three are not', async (t) => {
-  const { table, welcome, membership, counts } = await openStage(t)
-  await table({})
-  membership.refused(nodeIdOf(1), unknown, false)
-  membership.refused(nodeIdOf(1), unknown, false)
-  t.equal(membership.trouble, 'who is that?')
-  t.equal(counts.drops, 0)
-  await welcome()
-  t.equal(membership.trouble, undefined)
-  membership.refused(nodeIdOf(2), unknown, false)
-  t.equal(counts.drops, 0, 'it was welcome since')
-  membership.refused(nodeIdOf(3), unknown, false)
-  t.equal(counts.drops, 1)
-})
+t.test(
+  'a node is expelled when two of three managers reject it, but not when one does',
+  async (t) => {
+    const { table, welcome, membership, counts } = await openStage(t)
+    await table({})
+    membership.refused(nodeIdOf(1), unknown, false)
+    membership.refused(nodeIdOf(1), unknown, false)
+    t.equal(membership.trouble, 'who is that?')
+    t.equal(counts.drops, 0)
+    await welcome()
+    t.equal(membership.trouble, undefined)
+    membership.refused(nodeIdOf(2), unknown, false)
+    t.equal(counts.drops, 0, 'a welcome clears earlier rejections')
+    membership.refused(nodeIdOf(3), unknown, false)
+    t.equal(counts.drops, 1)
+  },
+)
 
-t.test('the word of the leader that a node is out needs no other', async (t) => {
+t.test('a rejection by the leader expels the node immediately', async (t) => {
   const { table, membership, counts } = await openStage(t)
   await table({})
   membership.refused(nodeIdOf(1), unknown, true)
   t.equal(counts.drops, 1)
 })
 
-t.test('a manager that is refused comes as a worker, until it is known again', async (t) => {
+t.test('a rejected manager connects as a worker until it is recognized again', async (t) => {
   const { table, welcome, membership, lifecycle, counts } = await openStage(t, { isManager: true })
   await table({ role: 'manager' })
   membership.refused(nodeIdOf(1), unknown, false)
@@ -315,20 +330,20 @@ t.test('a manager that is refused comes as a worker, until it is known again', a
   t.equal(membership.trouble, undefined)
   t.equal(counts.sessions, 1)
   await welcome()
-  t.equal(membership.isDoubted, false, 'the table has it as a manager still')
+  t.equal(membership.isDoubted, false, 'the table still lists the node as a manager')
   t.ok(lifecycle.manager)
 })
 
-t.test('a copy of a manager stops, and says why', async (t) => {
+t.test('a manager that runs from copied state stops and reports the reason', async (t) => {
   const { table, membership, lifecycle, settle } = await openStage(t, { isManager: true })
   await table({ role: 'manager' })
   membership.managerStopped({ type: 'outdated' })
   await settle()
   t.equal(lifecycle.manager, undefined)
-  t.match(membership.trouble, /its state folder was copied/)
+  t.match(membership.trouble, /its state directory was copied/)
 })
 
-t.test('a node that leaves does not heed the table any more', async (t) => {
+t.test('a node that is leaving ignores the member table', async (t) => {
   const { table, membership, counts } = await openStage(t)
   membership.leave()
   await table(undefined)

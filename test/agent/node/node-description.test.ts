@@ -11,7 +11,7 @@ import type {
 import { systemError } from '../../../net/native/ffi.ts'
 import { manualClock } from '../../support/memory-net.ts'
 
-t.test('without descriptors the network is said to be as it was', async (t) => {
+t.test('the previous network is reported while descriptors are exhausted', async (t) => {
   const clock = manualClock()
   const logged: string[] = []
   let network: NetworkDescription | undefined
@@ -58,11 +58,11 @@ t.test('without descriptors the network is said to be as it was', async (t) => {
   t.equal(news, 0)
   network = { ...first, addresses: ['10.0.0.2'] }
   clock.advance(30_000)
-  t.equal(news, 1, 'what has changed is said when it can be read')
-  t.same(logged, ['node.network-unread', 'node.network-unread'], 'once for each time')
+  t.equal(news, 1, 'the change is reported once it can be read')
+  t.same(logged, ['node.network-unread', 'node.network-unread'], 'each outage is logged once')
   self.describe()
   clock.advance(30_000)
-  t.equal(news, 1, 'a machine that is as it was is no news')
+  t.equal(news, 1, 'an unchanged machine causes no update')
   machine = { fullDisk: { percent: 93, freeBytes: 1e9 } }
   clock.advance(30_000)
   t.equal(news, 2)

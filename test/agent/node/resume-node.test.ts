@@ -16,28 +16,28 @@ const cases: readonly {
   readonly given?: readonly (keyof Addresses)[]
   readonly want: Addresses
 }[] = [
-  { name: 'nothing has changed', inUse: machine, now: machine, want: machine },
-  { name: 'a new lease', inUse: machine, now: moved, want: moved },
+  { name: 'unchanged addresses are kept', inUse: machine, now: machine, want: machine },
+  { name: 'the node follows a new DHCP address', inUse: machine, now: moved, want: moved },
   {
-    name: 'a new lease, with a port of its own',
+    name: 'a custom port is kept with a new DHCP address',
     inUse: { listen: '0.0.0.0:2378', advertise: '10.0.0.5:2378' },
     now: moved,
     want: { listen: '0.0.0.0:2378', advertise: '10.0.0.9:2378' },
   },
   {
-    name: 'an address that was asked for',
+    name: 'an explicitly requested address is kept',
     inUse: { ...machine, advertise: '192.0.2.1:2377' },
     now: moved,
     want: { ...machine, advertise: '192.0.2.1:2377' },
   },
   {
-    name: 'no network at present',
+    name: 'the address is kept while the machine has no network',
     inUse: machine,
     now: { ...machine, advertise: '127.0.0.1:2377' },
     want: machine,
   },
   {
-    name: 'a flag',
+    name: 'a changed flag takes effect',
     inUse: { listen: '0.0.0.0:2378', advertise: '10.0.0.5:2378' },
     now: { ...machine, advertise: '192.0.2.1:2377' },
     given: ['advertise'],

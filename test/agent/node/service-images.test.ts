@@ -8,7 +8,7 @@ import { waitFor } from '../../support/wait.ts'
 
 const idOf = (digit: string): string => `sha256:${digit.repeat(64)}`
 
-t.test('what services and their previous versions name is fetched and stays', async (t) => {
+t.test('images that services and their previous specs use are fetched and kept', async (t) => {
   const clock = manualClock()
   let services: readonly { readonly imageIds?: Readonly<Record<string, string>> }[] = []
   let labels: Readonly<Record<string, string>> = {}
@@ -56,24 +56,28 @@ t.test('what services and their previous versions name is fetched and stays', as
   services = [{ imageIds: { 'web:1': idOf('1'), 'web:2': idOf('2') } }, {}]
   await look()
   t.strictSame([...(kept ?? [])], [idOf('1'), idOf('2')])
-  t.strictSame(asked, ['library/web:2'], 'what is here is not asked for')
+  t.strictSame(asked, ['library/web:2'], 'an image that is present is not fetched')
 
   services = [{ imageIds: { 'web:2': idOf('2'), 'gone:1': idOf('3') } }]
   await look()
   await look()
-  t.strictSame(asked, ['library/web:2', 'library/gone:1'], 'not each minute what nobody has')
+  t.strictSame(
+    asked,
+    ['library/web:2', 'library/gone:1'],
+    'an unavailable image is not requested every minute',
+  )
 
   labels = { 'skep.link': 'metered' }
   services = [{ imageIds: { 'web:4': idOf('4') } }]
   await look()
   t.strictSame([...(kept ?? [])], [idOf('4')])
-  t.equal(asked.length, 2, 'nothing over a line that costs')
+  t.equal(asked.length, 2, 'nothing is fetched on a metered link')
 
   isOpen = false
   kept = undefined
   clock.advance(60_000)
   await new Promise((resolve) => setImmediate(resolve))
-  t.equal(kept, undefined, 'a locked manager knows of no services, and lets none of them down')
+  t.equal(kept, undefined, 'a locked manager cannot see services, so it releases no images')
   isManager = false
   await look()
   t.equal(kept?.size, 0)

@@ -53,10 +53,13 @@ async function indexAfter(given: Given): Promise<number | undefined> {
   return behind.trust.table()?.index
 }
 
-t.test('only without a leader, and only from a manager of its own cluster and epoch', async (t) => {
-  t.equal(await indexAfter({}), 2)
-  t.equal(await indexAfter({ hasLeader: true }), 1, 'the leader brings it')
-  t.equal(await indexAfter({ certificate: 'worker' }), 1, 'a worker is not asked')
-  t.equal(await indexAfter({ epochId: 'two' }), 1, 'recovered without this manager')
-  t.equal(await indexAfter({ signer: makeClusterKeys() }), 1, 'signed by another key')
-})
+t.test(
+  'a table is fetched only without a leader, from a manager of the same cluster and epoch',
+  async (t) => {
+    t.equal(await indexAfter({}), 2)
+    t.equal(await indexAfter({ hasLeader: true }), 1, 'the leader delivers the table instead')
+    t.equal(await indexAfter({ certificate: 'worker' }), 1, 'a worker is not asked')
+    t.equal(await indexAfter({ epochId: 'two' }), 1, 'the peer is in another epoch')
+    t.equal(await indexAfter({ signer: makeClusterKeys() }), 1, 'signed by another key')
+  },
+)

@@ -5,7 +5,7 @@ import { startContainer } from '../../../../agent/api/embedded/containers.ts'
 import type { EngineRequestContext } from '../../../../agent/api/embedded/request-context.ts'
 import { containerOf } from '../../containers/runtime/stored.ts'
 
-t.test('its input stays open until the start is done with it', async (t) => {
+t.test('stdin stays open until the start has finished', async (t) => {
   const order: string[] = []
   const container = { config: containerOf(1), state: { status: 'created' } }
   const start = async (): Promise<void> => {

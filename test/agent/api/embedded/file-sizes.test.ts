@@ -22,7 +22,7 @@ const [inside, outside] = [join(directory, 'inside'), join(directory, 'outside')
 for (const path of [inside, outside]) mkdirSync(path)
 writeFileSync(join(outside, 'large'), Buffer.alloc(1024 * 1024))
 
-t.test('files in folders count, and links do not lead away', async (t) => {
+t.test('nested files are counted, and symbolic links are not followed', async (t) => {
   mkdirSync(join(inside, 'a/b'), { recursive: true })
   writeFileSync(join(inside, 'a/b/file'), Buffer.alloc(8192))
   t.equal(await bytesUnder(inside), 8192)

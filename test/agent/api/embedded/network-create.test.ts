@@ -21,7 +21,7 @@ function withSubnet(config: object): object {
   return { IPAM: { Config: [config] } }
 }
 
-t.test('a network without settings has a free subnet and a bridge of its own', async (t) => {
+t.test('a network without settings gets a free subnet and its own bridge', async (t) => {
   const network = read({ Labels: { a: 'b' } })
   t.match(network, { name: 'db', bridge: 'br-0123456789ab', mtu: 1500, isInternal: false })
   t.match(network.local, { createdAtMs: 7, labels: { a: 'b' } })
@@ -29,19 +29,23 @@ t.test('a network without settings has a free subnet and a bridge of its own', a
   t.not(network.subnets[0]?.subnet, '10.5.0.0/24')
 })
 
-t.test('a subnet is taken as a whole, its first address as the gateway', async (t) => {
+t.test('a subnet is normalized, and its first address becomes the gateway', async (t) => {
   const { subnets } = read(withSubnet({ Subnet: '10.6.0.9/24' }))
   t.same(subnets, [{ subnet: '10.6.0.0/24', gateway: '10.6.0.1' }])
 })
 
-t.test('what cannot be had is refused by its name', async (t) => {
+t.test('an unsupported or invalid setting is rejected with an error that names it', async (t) => {
   const rows = [
     { given: { Driver: 'macvlan' }, code: 'not-supported', message: /network driver macvlan/ },
     { given: { EnableIPv6: true }, code: 'not-supported', message: /IPv6/ },
     { given: { Options: { x: 'y' } }, code: 'not-supported', message: /network option x/ },
     { given: withSubnet({ Subnet: '10.5.0.0/16' }), code: 'forbidden', message: /Pool overlaps/ },
     { given: withSubnet({ Subnet: 'fd00::/64' }), code: 'bad-request', message: /invalid subnet/ },
-    { given: withSubnet({ Gateway: '10.6.0.1' }), code: 'bad-request', message: /needs a subnet/ },
+    {
+      given: withSubnet({ Gateway: '10.6.0.1' }),
+      code: 'bad-request',
+      message: /requires a subnet/,
+    },
     {
       given: withSubnet({ Subnet: '10.6.0.0/24', Gateway: '10.7.0.1' }),
       code: 'bad-request',

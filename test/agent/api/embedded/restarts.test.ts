@@ -70,7 +70,7 @@ function fixture(policy: object, isWanted = true): Fixture {
   }
 }
 
-t.test('a container that ends soon is started again after longer and longer delays', async (t) => {
+t.test('a container that keeps exiting quickly is restarted with increasing delays', async (t) => {
   const { restarts, started, delays, fire, end } = fixture({ Name: 'always' })
   for (let count = 0; count < 3; count++) {
     end(0)
@@ -81,10 +81,10 @@ t.test('a container that ends soon is started again after longer and longer dela
   t.equal(started.length, 3)
   t.equal(restarts.countOf('c1'), 3)
   end(0, 10_000)
-  t.equal(delays.at(-1), 100, 'one that has run for long begins anew')
+  t.equal(delays.at(-1), 100, 'the delay is reset after a long run')
 })
 
-t.test('on-failure ends with success, or after its count', async (t) => {
+t.test('on-failure stops restarting after a success or after the maximum count', async (t) => {
   const success = fixture({ Name: 'on-failure' })
   success.end(0)
   t.same(success.delays, [])
@@ -95,7 +95,7 @@ t.test('on-failure ends with success, or after its count', async (t) => {
   t.equal(failure.started.length, 1)
 })
 
-t.test('what a person has stopped is not started again', async (t) => {
+t.test('a container that the user has stopped is not restarted', async (t) => {
   const { restarts, started, fire, end } = fixture({ Name: 'always' })
   end(0)
   await restarts.want('c1', false)

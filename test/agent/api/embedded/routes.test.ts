@@ -3,7 +3,7 @@
 import t from 'tap'
 import { startEngine } from './engine.ts'
 
-t.test('the engine names its version in each answer', async (t) => {
+t.test('the engine includes its API version in every response', async (t) => {
   const { ask } = await startEngine(t)
   const ping = await ask('GET', '/_ping')
   t.match(ping, { status: 200, body: 'OK', headers: { 'api-version': '1.46' } })
@@ -12,7 +12,7 @@ t.test('the engine names its version in each answer', async (t) => {
   t.match(JSON.parse(body), { ApiVersion: '1.46', MinAPIVersion: '1.24' })
 })
 
-t.test('a new engine has nothing, and lists it', async (t) => {
+t.test('a new engine returns empty lists', async (t) => {
   const { ask } = await startEngine(t)
   for (const path of ['/containers/json?all=1', '/v1.44/images/json', '/plugins']) {
     const { status, body } = await ask('GET', path)
@@ -20,7 +20,7 @@ t.test('a new engine has nothing, and lists it', async (t) => {
   }
 })
 
-t.test('volumes are made, shown and removed', async (t) => {
+t.test('volumes can be created, inspected and removed', async (t) => {
   const { ask, volumes } = await startEngine(t)
   t.equal((await ask('POST', '/volumes/create', { Name: 'db', Labels: { a: 'b' } })).status, 201)
   const shown = await ask('GET', '/volumes/db')
@@ -32,7 +32,7 @@ t.test('volumes are made, shown and removed', async (t) => {
 const filtered = (path: string, filter: string): string =>
   `/${path}?filters=${encodeURIComponent(JSON.stringify({ [filter]: ['x'] }))}`
 
-t.test('what cannot be done is refused with its status and in words', async (t) => {
+t.test('a failed request gets the correct status and message', async (t) => {
   const { ask } = await startEngine(t)
   const rows = [
     {
@@ -64,7 +64,7 @@ t.test('what cannot be done is refused with its status and in words', async (t) 
       status: 400,
       message: "invalid filter 'dangling=[x]'",
     })),
-    { method: 'POST', path: '/build', status: 501, message: /building images is not offered/ },
+    { method: 'POST', path: '/build', status: 501, message: /building images is not supported/ },
     { method: 'GET', path: '/nowhere', status: 501, message: /GET \/nowhere is not offered/ },
   ]
   for (const { method, path, body, status, message } of rows) {
@@ -73,7 +73,7 @@ t.test('what cannot be done is refused with its status and in words', async (t) 
   }
 })
 
-t.test('info says by which rules registries are asked, without passwords', async (t) => {
+t.test('info shows the registry settings without passwords', async (t) => {
   const engine = await startEngine(t, {
     registries: {
       insecure: ['10.0.0.0/8', 'reg:80'],

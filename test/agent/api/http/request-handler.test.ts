@@ -34,7 +34,7 @@ async function answerOne(): Promise<number> {
 
 // Retention is measured by the size of the bodies, because a WeakRef to a request survives minor
 // collections in any case.
-t.test('a request that was answered is young garbage', async (t) => {
+t.test('a completed request is freed by a minor garbage collection', async (t) => {
   t.equal(await answerOne(), 200)
   // Collect twice, because buffers found by one collection count as free only after the next.
   for (const type of ['major', 'major'] as const) collectGarbage(type)

@@ -24,7 +24,7 @@ const rows = [
   { given: 'GET /node', want: undefined },
 ]
 
-t.test('a path leads to its route', async (t) => {
+t.test('each path matches the expected route and parameters', async (t) => {
   for (const { given, want } of rows) {
     const [method = '', path = ''] = given.split(' ')
     const found = find(method, path)

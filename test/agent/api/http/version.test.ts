@@ -8,14 +8,14 @@ import {
   requireParameters,
 } from '../../../../agent/api/http/version.ts'
 
-t.test('an old engine does not make us too old for new clients', async (t) => {
+t.test('the agent offers a version that new clients accept, even with an old engine', async (t) => {
   t.equal(offeredVersion(undefined), '1.46')
   t.equal(offeredVersion('1.41'), '1.46')
   t.equal(offeredVersion('1.47'), '1.47')
   t.equal(offeredVersion('1.90'), '1.52')
 })
 
-t.test('versions outside of ours are refused in the words of Docker', async (t) => {
+t.test("unsupported versions are rejected with Docker's messages", async (t) => {
   t.throws(() => checkVersion('1.23', '1.44'), {
     message:
       'client version 1.23 is too old. Minimum supported API version is 1.24, please upgrade your client to a newer version',
@@ -26,7 +26,7 @@ t.test('versions outside of ours are refused in the words of Docker', async (t) 
   t.doesNotThrow(() => checkVersion('1.24', '1.44'))
 })
 
-t.test('a path goes to the engine in the nearest version that it speaks', async (t) => {
+t.test("a forwarded path uses the engine's nearest supported version", async (t) => {
   const limits = { min: '1.25', max: '1.41' }
   const rows = [
     { given: '/v1.44/containers/json?all=1', want: '/v1.41/containers/json?all=1' },
@@ -39,11 +39,11 @@ t.test('a path goes to the engine in the nearest version that it speaks', async 
   t.equal(pathForEngine('/v1.44/info', undefined), '/v1.44/info', 'unknown limits change nothing')
 })
 
-t.test('a parameter that an older engine would ignore is refused', async (t) => {
+t.test('a parameter that an older engine would ignore is rejected', async (t) => {
   const stop = '/v1.44/containers/web/stop?signal=SIGINT&t=5'
   t.throws(() => requireParameters(stop, '1.41'), {
     message:
-      "signal needs API 1.42; this node's engine speaks 1.41: upgrade it, or leave signal out",
+      "signal requires API 1.42, but this node's engine supports only 1.41: upgrade the engine, or omit signal",
   })
   for (const [url, engine] of [
     [stop, '1.42'],

@@ -62,24 +62,32 @@ function dial(t: Test, path: string): { readonly socket: Socket; readonly text: 
 
 const within = { timeoutMs: 20_000, everyMs: 5 }
 
-t.test('method, path, query and headers arrive as sent, the version lowered', async (t) => {
-  const { api, upstream } = await start(t, {
-    answer: (_, response) => {
-      response.writeHead(418, 'Odd', ['X-Twice', 'a', 'X-Twice', 'b', 'Content-Length', '3'])
-      response.end('abc')
-    },
-  })
-  const headers = { 'X-Registry-Auth': 'e30=', 'X-Mixed-Case': 'kept' }
-  const answer = await api.ask('DELETE', '/v1.44/images/a%2Fb:1?force=1&x=%20', undefined, headers)
-  t.equal(answer.status, 418)
-  t.equal(answer.body, 'abc')
-  t.equal(answer.headers['x-twice'], 'a, b')
-  t.match(upstream.seen[0]?.line, 'DELETE /v1.41/images/a%2Fb:1?force=1&x=%20')
-  t.ok(upstream.seen[0]?.rawHeaders.includes('X-Mixed-Case'))
-  t.ok(upstream.seen[0]?.rawHeaders.includes('e30='))
-})
+t.test(
+  'method, path, query and headers are forwarded unchanged, with a lower API version',
+  async (t) => {
+    const { api, upstream } = await start(t, {
+      answer: (_, response) => {
+        response.writeHead(418, 'Odd', ['X-Twice', 'a', 'X-Twice', 'b', 'Content-Length', '3'])
+        response.end('abc')
+      },
+    })
+    const headers = { 'X-Registry-Auth': 'e30=', 'X-Mixed-Case': 'kept' }
+    const answer = await api.ask(
+      'DELETE',
+      '/v1.44/images/a%2Fb:1?force=1&x=%20',
+      undefined,
+      headers,
+    )
+    t.equal(answer.status, 418)
+    t.equal(answer.body, 'abc')
+    t.equal(answer.headers['x-twice'], 'a, b')
+    t.match(upstream.seen[0]?.line, 'DELETE /v1.41/images/a%2Fb:1?force=1&x=%20')
+    t.ok(upstream.seen[0]?.rawHeaders.includes('X-Mixed-Case'))
+    t.ok(upstream.seen[0]?.rawHeaders.includes('e30='))
+  },
+)
 
-t.test('a login without its padding gets it, for the engine would drop it', async (t) => {
+t.test('unpadded credentials are padded, because the engine would ignore them', async (t) => {
   const { api, upstream } = await start(t, { answer: (_, response) => response.end('{}') })
   const login = Buffer.from('{"username":"ann","password":"a?>"}')
   const want = login.toString('base64').replaceAll('+', '-').replaceAll('/', '_')
@@ -91,7 +99,7 @@ t.test('a login without its padding gets it, for the engine would drop it', asyn
   }
 })
 
-t.test('a body in chunks and one of known length both arrive whole', async (t) => {
+t.test('chunked and fixed-length bodies are both forwarded completely', async (t) => {
   const { api } = await start(t, {
     answer: (request, response) => {
       response.setHeader('X-Framing', request.headers['transfer-encoding'] ?? 'length')
@@ -111,7 +119,7 @@ t.test('a body in chunks and one of known length both arrive whole', async (t) =
   t.equal((await chunked.toArray()).join(''), 'onetwo')
 })
 
-t.test('HEAD keeps the length of the body that it does not send', async (t) => {
+t.test('a HEAD response keeps its Content-Length', async (t) => {
   const { api } = await start(t, {
     answer: (_, response) => {
       response.setHeader('Content-Length', 1234)
@@ -122,7 +130,7 @@ t.test('HEAD keeps the length of the body that it does not send', async (t) => {
   t.equal(answer.headers['content-length'], '1234')
 })
 
-t.test('the head of a stream arrives before its first byte, and bytes as they come', async (t) => {
+t.test("a stream's headers are relayed before its first byte is available", async (t) => {
   const go = Promise.withResolvers<void>()
   const { api } = await start(t, {
     answer: (_, response) => {
@@ -138,7 +146,7 @@ t.test('the head of a stream arrives before its first byte, and bytes as they co
   t.equal((await answer.toArray()).join(''), 'late')
 })
 
-t.test('a client that leaves is gone for the engine too', async (t) => {
+t.test("the engine's connection is closed when the client disconnects", async (t) => {
   const gone = Promise.withResolvers<void>()
   const { api } = await start(t, {
     answer: (_, response) => {
@@ -157,7 +165,7 @@ t.test('a client that leaves is gone for the engine too', async (t) => {
   t.pass('the engine saw its connection close')
 })
 
-t.test('an answer that breaks off does not look complete', async (t) => {
+t.test('a truncated response does not look complete', async (t) => {
   const { api } = await start(t, {
     answer: (_, response) => {
       response.write('half')
@@ -167,22 +175,25 @@ t.test('an answer that breaks off does not look complete', async (t) => {
   await t.rejects(api.ask('GET', '/containers/c/export'))
 })
 
-t.test('an engine that answers early is heard although the body still comes', async (t) => {
-  const { api } = await start(t, {
-    answer: (_, response) => {
-      response.writeHead(400, { Connection: 'close' })
-      response.end('{"message":"no"}')
-    },
-  })
-  const { socket, text } = dial(t, api.socket)
-  socket.write('POST /images/load HTTP/1.1\r\nHost: x\r\nContent-Length: 99999999\r\n\r\n')
-  for (let sent = 0; sent < 64; sent++) socket.write(Buffer.alloc(65_536))
-  await waitFor({ what: 'early answer', ...within }, () => text().includes('{"message":"no"}'))
-  t.match(text(), /^HTTP\/1\.1 400 /)
-  await waitFor({ what: 'end of the connection', ...within }, () => socket.readableEnded)
-})
+t.test(
+  'an early response from the engine is relayed while the client is still sending',
+  async (t) => {
+    const { api } = await start(t, {
+      answer: (_, response) => {
+        response.writeHead(400, { Connection: 'close' })
+        response.end('{"message":"no"}')
+      },
+    })
+    const { socket, text } = dial(t, api.socket)
+    socket.write('POST /images/load HTTP/1.1\r\nHost: x\r\nContent-Length: 99999999\r\n\r\n')
+    for (let sent = 0; sent < 64; sent++) socket.write(Buffer.alloc(65_536))
+    await waitFor({ what: 'early answer', ...within }, () => text().includes('{"message":"no"}'))
+    t.match(text(), /^HTTP\/1\.1 400 /)
+    await waitFor({ what: 'end of the connection', ...within }, () => socket.readableEnded)
+  },
+)
 
-t.test('an upgrade joins two sockets, with what was sent ahead and half-closes', async (t) => {
+t.test('an upgrade joins the two sockets and forwards early bytes and half-closes', async (t) => {
   const { api, upstream } = await start(t, {
     upgrade: (request, socket, head) => {
       const body: Buffer[] = []
@@ -217,7 +228,7 @@ t.test('an upgrade joins two sockets, with what was sent ahead and half-closes',
   await waitFor({ what: 'end of the stream', ...within }, () => socket.readableEnded)
 })
 
-t.test('an upgrade that the engine refuses ends with its words', async (t) => {
+t.test("an upgrade that the engine rejects returns the engine's error and closes", async (t) => {
   const { api } = await start(t, {
     upgrade: (request, socket) => {
       request.resume()
@@ -236,7 +247,7 @@ t.test('an upgrade that the engine refuses ends with its words', async (t) => {
   t.match(text(), /\{"message":"No such container: c"\}$/)
 })
 
-t.test('an upgraded client that dies takes the engine side with it', async (t) => {
+t.test("the engine's connection is closed when an upgraded client is aborted", async (t) => {
   const gone = Promise.withResolvers<void>()
   const { api } = await start(t, {
     upgrade: (request, socket) => {
@@ -263,7 +274,7 @@ t.test('an upgraded client that dies takes the engine side with it', async (t) =
   t.pass('the engine saw its connection close')
 })
 
-t.test('routes of ours are not upgraded', async (t) => {
+t.test("the agent's own routes ignore upgrade requests", async (t) => {
   const { api } = await start(t, {})
   const answer = await api.ask('GET', '/_ping', undefined, {
     Connection: 'Upgrade, HTTP2-Settings',
@@ -273,17 +284,20 @@ t.test('routes of ours are not upgraded', async (t) => {
   t.equal(answer.body, 'OK')
 })
 
-t.test('raw bytes without an upgrade stay raw, and end with the connection', async (t) => {
-  const type = 'Content-Type: application/vnd.docker.raw-stream'
-  const { api } = await startRaw(t, `HTTP/1.1 200 OK\r\n${type}\r\n\r\nraw`)
-  const { socket, text } = dial(t, api.socket)
-  socket.write('POST /containers/c/attach HTTP/1.1\r\nHost: x\r\nContent-Length: 0\r\n\r\n')
-  await waitFor({ what: 'end of the stream', ...within }, () => socket.readableEnded)
-  t.match(text(), /\r\n\r\nraw$/)
-  t.notMatch(text(), /chunked/i)
-})
+t.test(
+  'a raw response without an upgrade is relayed unframed until the connection closes',
+  async (t) => {
+    const type = 'Content-Type: application/vnd.docker.raw-stream'
+    const { api } = await startRaw(t, `HTTP/1.1 200 OK\r\n${type}\r\n\r\nraw`)
+    const { socket, text } = dial(t, api.socket)
+    socket.write('POST /containers/c/attach HTTP/1.1\r\nHost: x\r\nContent-Length: 0\r\n\r\n')
+    await waitFor({ what: 'end of the stream', ...within }, () => socket.readableEnded)
+    t.match(text(), /\r\n\r\nraw$/)
+    t.notMatch(text(), /chunked/i)
+  },
+)
 
-t.test('an engine that is not there is named', async (t) => {
+t.test('the error for an unreachable engine names its socket', async (t) => {
   const api = await startApi({ engineSocket: '/nowhere/docker.sock' })
   t.teardown(api.close)
   const answer = await api.ask('GET', '/v1.44/containers/json')
@@ -300,7 +314,7 @@ t.test('an engine that is not there is named', async (t) => {
   t.match(text(), /^HTTP\/1\.1 503 /)
 })
 
-t.test('many requests at once do not wait for each other', async (t) => {
+t.test('concurrent requests do not block each other', async (t) => {
   const held: (() => void)[] = []
   const { api } = await start(t, {
     answer: (request, response) => {
@@ -316,31 +330,31 @@ t.test('many requests at once do not wait for each other', async (t) => {
   t.equal((await Promise.all(waits)).length, 50)
 })
 
-t.test('an engine that answers nonsense ends the request alone', async (t) => {
+t.test('an invalid response from the engine affects only its own request', async (t) => {
   const sized = 'Content-Length: 2\r\n'
   const rows: readonly { name: string; bytes: string; status: number; want: RegExp }[] = [
     { name: 'nothing', bytes: '', status: 503, want: /Cannot reach the container engine/ },
-    { name: 'no HTTP', bytes: 'hello\r\n\r\n', status: 503, want: /Cannot reach/ },
+    { name: 'not HTTP', bytes: 'hello\r\n\r\n', status: 503, want: /Cannot reach/ },
     {
-      name: 'an upgrade that nobody has asked for',
+      name: 'an unsolicited upgrade',
       bytes: 'HTTP/1.1 101 Go\r\nConnection: Upgrade\r\nUpgrade: tcp\r\n\r\n',
       status: 503,
-      want: /closes the connection without an answer/,
+      want: /closed the connection without a response/,
     },
     {
-      name: 'a status that is none',
+      name: 'an invalid status',
       bytes: `HTTP/1.1 099 Low\r\n${sized}\r\n{}`,
       status: 500,
-      want: /status 99, which is none/,
+      want: /responded with the invalid status 99/,
     },
     {
-      name: 'words that no header may hold',
+      name: 'illegal characters in the reason phrase',
       bytes: `HTTP/1.1 200 O\x01\x07K\r\n${sized}\r\n{}`,
       status: 200,
       want: /^\{\}$/,
     },
     {
-      name: 'trailers behind a body of known length',
+      name: 'trailers announced for a fixed-length body',
       bytes: `HTTP/1.1 200 OK\r\nTrailer: X-Sum\r\n${sized}\r\n{}`,
       status: 200,
       want: /^\{\}$/,
@@ -359,7 +373,7 @@ t.test('an engine that answers nonsense ends the request alone', async (t) => {
   }
 })
 
-t.test('an engine whose version is no text for a header is none', async (t) => {
+t.test('an engine version that is not a valid header value is ignored', async (t) => {
   const { api } = await start(t, {
     answer: (_, response) => response.end('{"Version":"1\\n💥","ApiVersion":"1.44\\n"}'),
   })
@@ -368,21 +382,24 @@ t.test('an engine whose version is no text for a header is none', async (t) => {
   t.match(answer.headers['server'], /^Docker\/\S+ \(linux\)$/)
 })
 
-t.test('a client that asks for an upgrade and leaves is refused without harm', async (t) => {
-  const api = await startApi({ engineSocket: '/nowhere/docker.sock' })
-  t.teardown(api.close)
-  const ask = (path: string): string =>
-    `POST ${path} HTTP/1.1\r\nHost: x\r\nConnection: Upgrade\r\nUpgrade: tcp\r\n\r\n`
-  for (const path of ['/v9.9/containers/c/attach', '/containers/c/attach', '/session']) {
-    const socket = connect({ path: api.socket, allowHalfOpen: true })
-    // Closing a unix socket with unread data causes a reset on the other side.
-    socket.pause()
-    await new Promise<void>((resolve) => socket.write(ask(path), () => resolve()))
-    await new Promise((resolve) => setTimeout(resolve, 20))
-    socket.destroy()
-  }
-  t.equal((await api.ask('GET', '/_ping')).status, 200)
-})
+t.test(
+  'a client that requests an upgrade and then disconnects does not harm the server',
+  async (t) => {
+    const api = await startApi({ engineSocket: '/nowhere/docker.sock' })
+    t.teardown(api.close)
+    const ask = (path: string): string =>
+      `POST ${path} HTTP/1.1\r\nHost: x\r\nConnection: Upgrade\r\nUpgrade: tcp\r\n\r\n`
+    for (const path of ['/v9.9/containers/c/attach', '/containers/c/attach', '/session']) {
+      const socket = connect({ path: api.socket, allowHalfOpen: true })
+      // Closing a unix socket with unread data causes a reset on the other side.
+      socket.pause()
+      await new Promise<void>((resolve) => socket.write(ask(path), () => resolve()))
+      await new Promise((resolve) => setTimeout(resolve, 20))
+      socket.destroy()
+    }
+    t.equal((await api.ask('GET', '/_ping')).status, 200)
+  },
+)
 
 t.test('a client that announces trailers is served, with and without an upgrade', async (t) => {
   const { api } = await start(t, {
@@ -399,7 +416,7 @@ t.test('a client that announces trailers is served, with and without an upgrade'
 })
 
 t.test(
-  'which containers are tasks is said by their labels, for the engine does not know',
+  'the is-task filter uses labels, because the engine does not know which containers are tasks',
   async (t) => {
     const task = (Id: string) => ({ Id, Labels: { 'com.docker.swarm.task.id': 'x' } })
     const rows = [task('a'), { Id: 'b', Labels: {} }, task('c')]

@@ -44,7 +44,7 @@ const taskId = (number: number): TaskId => asId<TaskId>(nodeIdOf(number))
 const found = (view: View, reference: string): NodeId | undefined =>
   taskOfContainer(view, reference)?.nodeId
 
-t.test('a container is found by its name, its id, and the start of that', async (t) => {
+t.test('a container is found by name, ID or ID prefix', async (t) => {
   const view = viewOf('abc'.padEnd(64, '0'), 'abd'.padEnd(64, '0'))
   t.equal(found(view, 'abc'.padEnd(64, '0')), nodeIdOf(1))
   t.equal(found(view, 'abd'), nodeIdOf(2))
@@ -52,17 +52,17 @@ t.test('a container is found by its name, its id, and the start of that', async 
   t.equal(found(view, `web.2.${taskId(2)}`), nodeIdOf(2))
 })
 
-t.test("a node that gives another's name for an id is not asked", async (t) => {
+t.test("a node that reports another task's name as its container ID is not selected", async (t) => {
   t.equal(
     found(viewOf(`web.2.${taskId(2)}`, 'abd'.padEnd(64, '0')), `web.2.${taskId(2)}`),
     nodeIdOf(2),
   )
 })
 
-t.test('an id that two nodes have given leads to neither', async (t) => {
+t.test('a container ID that two nodes report is rejected as a conflict', async (t) => {
   const view = viewOf('abc'.padEnd(64, '0'), 'abc'.padEnd(64, '0'))
   t.throws(() => found(view, 'abc'.padEnd(64, '0')), {
     code: 'conflict',
-    message: /is said to be of web\.1\.\d+ and web\.2\.\d+: name one/,
+    message: /is reported by both web\.1\.\d+ and web\.2\.\d+: use the task name instead/,
   })
 })
