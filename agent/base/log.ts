@@ -1,12 +1,13 @@
-// Log: one line an event: time, level, constant event name, fields. Text for people, JSON for
-// collectors. Never a secret: whoever logs names what it logs, field by field.
+// Writes the agent's log, in text or JSON format. Each event is one line with a time, a level, a
+// constant event name and fields. Callers pass each field explicitly and must never log a secret.
 
 import type { Level, Log, LogFields } from '../../core/base/log-record.ts'
 import { formatTime } from '../../core/base/time.ts'
+import { standardEventNames } from './log-event-names.ts'
 
 export const logLevels = ['error', 'warn', 'info', 'debug'] as const satisfies readonly Level[]
 
-/** A line of the log with its line end. */
+/** A log line, including its line ending. */
 export interface TimedLine {
   readonly atMs: number
   readonly text: string
@@ -19,17 +20,19 @@ export interface LoggerOptions {
   readonly nowMs: () => number
 }
 
-/** A Log that writes lines of the chosen format, of the chosen level and above. */
+/** Creates a logger that writes events of the given level and more severe levels. */
 export function createLog(options: LoggerOptions): Log {
   const most = logLevels.indexOf(options.level)
   return (level, event, fields = {}) => {
     if (logLevels.indexOf(level) > most) return
     const atMs = options.nowMs()
     const time = formatTime(atMs)
+    // In JSON, the key `event` already holds the released name, so the standard name needs its own key.
+    const standardEvent = standardEventNames.get(event)
     const text =
       options.format === 'json'
-        ? `${JSON.stringify({ time, level, event, ...fields })}\n`
-        : `${time} ${level.toUpperCase().padEnd(5)} ${event}${formatFields(fields)}\n`
+        ? `${JSON.stringify({ time, level, event, ...fields, standardEvent })}\n`
+        : `${time} ${level.toUpperCase().padEnd(5)} ${event}${formatFields(fields)}${formatFields({ event: standardEvent })}\n`
     options.write({ atMs, text })
   }
 }

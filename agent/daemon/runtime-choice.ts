@@ -1,6 +1,7 @@
-// Which runtime this node has: Docker where its socket answers, else the agent's own. A flag decides
-// by hand. A member of a cluster stays with what it has, for its containers are there: an engine that
-// starts later than the agent must not find its node gone over to another runtime.
+// Chooses the container runtime. Unless a flag says otherwise, Docker is used if its socket is
+// listening, and the built-in runtime if not. A cluster member keeps its previous runtime, because
+// its containers are there. This also keeps a node from switching runtimes when Docker starts later
+// than the agent.
 
 import { join } from 'node:path'
 import type { Log } from '../../core/base/log-record.ts'
@@ -13,7 +14,7 @@ export type RuntimeKind = 'docker' | 'embedded'
 const fileName = 'runtime-kind'
 
 export interface ChoiceOptions {
-  /** The state folder holds a node of a cluster. */
+  /** Whether the state directory contains a cluster node. */
   readonly isMember: boolean
   readonly files: DurableFiles
   readonly log: Log
@@ -26,13 +27,15 @@ export async function chooseRuntime(
   const path = join(config.stateDirectory, fileName)
   const known = files.read(path, {
     parse: parseKind,
-    remedy: 'what the state folder has says which runtime it was; --runtime decides otherwise',
+    remedy:
+      'the runtime is inferred from the contents of the state directory; use --runtime to override it',
   })
   const before = known.type === 'value' ? known.value : guess(config.stateDirectory, files)
   const kind = config.runtime ?? (isMember ? before : await found(config.engineSocket))
   const isByMemory = config.runtime === undefined && isMember
   if (isByMemory && kind === 'embedded' && (await found(config.engineSocket)) === 'docker') {
-    const remedy = 'to use Docker from now on, drain this node and start with --runtime docker'
+    const remedy =
+      'to switch to Docker, drain this node and restart the agent with --runtime docker'
     log('warn', 'runtime.docker-unused', { engine: config.engineSocket, remedy })
   }
   if (known.type !== 'value' || known.value !== kind) await files.write(path, `${kind}\n`)
@@ -42,15 +45,18 @@ export async function chooseRuntime(
 function parseKind(text: string): RuntimeKind {
   const kind = text.trim()
   if (kind === 'docker' || kind === 'embedded') return kind
-  throw new Error(`it reads ${JSON.stringify(kind)}`)
+  throw new Error(`unexpected content ${JSON.stringify(kind)}`)
 }
 
-/** Containers and images are here only without Docker; nodes that are older than this choice have it. */
+/**
+ * Infers the previous runtime if none is recorded, as on older nodes. Only the built-in runtime
+ * stores containers and images in the state directory.
+ */
 function guess(stateDirectory: string, files: DurableFiles): RuntimeKind {
   return files.list(join(stateDirectory, 'runtime'))?.length === 0 ? 'docker' : 'embedded'
 }
 
-/** An engine that systemd starts at the first connection counts as one that is there. */
+/** Detects Docker by connecting to its socket, so a socket-activated Docker counts as present. */
 async function found(socketPath: string): Promise<RuntimeKind> {
   return (await isListening(socketPath)) ? 'docker' : 'embedded'
 }

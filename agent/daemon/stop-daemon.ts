@@ -1,4 +1,4 @@
-// Stop daemon: how a command ends the agent that runs on this machine.
+// Finds and stops the daemon that runs on this machine, on behalf of CLI commands.
 
 import {
   closeSync,
@@ -22,7 +22,7 @@ import { lockPathOf } from '../storage/lock.ts'
 import { bootService } from './boot-service.ts'
 
 const stopMsMax = 30_000
-/** Containers have their own grace first (daemon.ts), and the agent's end comes after that. */
+/** The stop timeout is longer than the time that daemon.ts allows for stopping containers. */
 const stopAllMsMax = 100_000
 
 export interface StopOptions {
@@ -33,13 +33,13 @@ export interface StopOptions {
 }
 
 /**
- * Ends the agent with all its containers, as if the machine went down: other nodes take over, and the state
- * stays for the next start. Throws timeout.
+ * Stops the agent and all its containers, as a machine shutdown would. Other nodes take over the
+ * tasks, and the node's state is kept for the next start. Throws timeout.
  */
 export async function stopWithContainers(options: StopOptions): Promise<void> {
   const { stateDirectory, socketPath, clock, say } = options
   const pid = visiblePid(stateDirectory)
-  if (pid === undefined) return say('No agent runs here.')
+  if (pid === undefined) return say('No agent is running on this machine.')
   const found = bootService()
   const service = found?.owns(pid) === true ? found : undefined
   const startLine = service?.startLine ?? startLineOf(pid)
@@ -54,7 +54,10 @@ export async function stopWithContainers(options: StopOptions): Promise<void> {
   say(`To start it again: ${startLine}`)
 }
 
-/** As it runs now: in the background with a file for its log, or in front of whoever has started it. */
+/**
+ * Returns a shell command that starts the daemon as it runs now, either in the background with a
+ * log file or in the foreground.
+ */
 function startLineOf(pid: number): string {
   const line = formatShellWords(commandLine(pid).split('\0').slice(0, -1))
   const output = readlinkSync(`/proc/${pid}/fd/2`)
@@ -63,8 +66,8 @@ function startLineOf(pid: number): string {
 }
 
 /**
- * The socket of the one agent that a state folder and a socket name, either of them perhaps by default. Throws
- * invalid-argument if they are those of two: who ends one must not end, or remove, the other.
+ * Returns the socket of the agent that uses the state directory. Throws invalid-argument if `named`
+ * belongs to a different agent, so that a command never stops or removes the wrong agent.
  */
 export async function socketOfAgent(
   stateDirectory: string,
@@ -75,12 +78,12 @@ export async function socketOfAgent(
   if (named === undefined) return present ?? defaultSocket
   if (present === named || (present === undefined && !(await isListening(named)))) return named
   const found =
-    present === undefined ? 'no agent runs' : `the agent that runs answers at ${present}, and not`
-  const text = `with state folder ${stateDirectory} ${found} at ${named}: name the folder of that one with --state-dir`
+    present === undefined ? 'no agent is running' : `the agent listens at ${present}, not`
+  const text = `with state directory ${stateDirectory}, ${found} at ${named}: use --state-dir to specify the state directory of the agent on that socket`
   throw new CodedError('invalid-argument', text)
 }
 
-/** As its command line has it. */
+/** Returns the socket path from the process's command line. */
 function socketOfProcess(pid: number): string {
   const [, path = defaultSocket] = /\0--socket[=\0]([^\0]+)/.exec(commandLine(pid)) ?? []
   return path.replace(/^unix:\/\//, '')
@@ -90,17 +93,25 @@ function commandLine(pid: number): string {
   return readFileSync(`/proc/${pid}/cmdline`, 'utf8')
 }
 
-/** True if whoever ends this agent wants its containers to end, too. */
+/**
+ * Reports whether the command that is stopping the agent has requested that containers stop too.
+ */
 export function hasStopMark(socketPath: string): boolean {
   return existsSync(stopMarkOf(socketPath))
 }
 
-/** A daemon that ends while this file is there ends its containers first. */
+/**
+ * Returns the path of the stop marker. If this file exists when the daemon stops, the daemon stops
+ * its containers first.
+ */
 export function stopMarkOf(socketPath: string): string {
   return `${socketPath}.stop`
 }
 
-/** Ends the agent of a state folder; false if none runs. Throws timeout if it does not end. */
+/**
+ * Stops the agent that uses the state directory. Returns false if none is running. Throws timeout
+ * if the agent does not exit.
+ */
 export async function stopDaemon(
   stateDirectory: string,
   clock: Clock,
@@ -112,7 +123,7 @@ export async function stopDaemon(
   const deadlineMs = clock.steadyMs() + msMax
   while (daemonPid(stateDirectory) === pid) {
     if (clock.steadyMs() > deadlineMs) {
-      const text = `the agent (process ${pid}) did not end within ${msMax / 1000} s; end it and run this again`
+      const text = `the agent (process ${pid}) did not stop within ${msMax / 1000} seconds; kill it and run this command again`
       throw new CodedError('timeout', text)
     }
     await clock.sleep(50)
@@ -120,17 +131,20 @@ export async function stopDaemon(
   return true
 }
 
-/** The process of a state folder's agent; undefined if none runs. Throws if it is not for us to end. */
+/**
+ * Returns the process ID of the agent that uses the state directory, if any. Throws if the agent is
+ * in another PID namespace.
+ */
 function visiblePid(stateDirectory: string): number | undefined {
   const pid = daemonPid(stateDirectory)
   if (pid !== 0) return pid
-  const text = `the agent of ${stateDirectory} runs in another container or namespace: end it there, and run this again`
+  const text = `the agent that uses ${stateDirectory} runs in another container or namespace: stop it there, and run this command again`
   throw new CodedError('failed-precondition', text)
 }
 
 /**
- * The process that holds the lock of this state folder, as the kernel has it: a number in a file may be
- * another program's by now. 0: it cannot be seen from here.
+ * Returns the process that holds the state directory's lock, or 0 if that process is in another PID
+ * namespace. The kernel is queried because the number in a PID file may have been reused.
  */
 function daemonPid(stateDirectory: string): number | undefined {
   const fd = openLock(stateDirectory)
@@ -142,7 +156,10 @@ function daemonPid(stateDirectory: string): number | undefined {
   }
 }
 
-/** Undefined if no agent was ever there. Without rights nobody can tell. */
+/**
+ * Opens the lock file. Returns undefined if no agent has ever used the directory, and throws
+ * forbidden if access is denied.
+ */
 function openLock(stateDirectory: string): number | undefined {
   try {
     return openSync(lockPathOf(stateDirectory), 'r')

@@ -1,5 +1,5 @@
-// Routes of the agent's own engine: the part of Docker's API that is about containers and images, for
-// nodes where no Docker is. What is not offered is named here too, and answers 501.
+// Lists the routes of the built-in engine, which serves the container and image part of Docker's
+// API on nodes without Docker. Unsupported routes are listed too, and respond with 501.
 
 import { CodedError } from '../../../core/base/error.ts'
 import { param, sendJson } from '../http/request-context.ts'
@@ -53,11 +53,14 @@ import type { EngineParts, EngineRequestContext } from './request-context.ts'
 import { info, ping, streamEvents, version } from './system.ts'
 import { createVolume, inspectVolume, listVolumes, pruneVolumes, removeVolume } from './volumes.ts'
 
-const loadInstead = 'do it on a machine with Docker, and bring the image here with save and load'
+const loadInstead = 'use a machine with Docker, and transfer the image with save and load'
 
 type Shared = { readonly parts: EngineParts }
 
-/** In the order in which they are tried. `docker inspect` asks each kind for a name, also for one with slashes. */
+/**
+ * The routes in matching order. Inspect routes accept slashes in names, because `docker inspect`
+ * tries a name on every object type.
+ */
 export const engineRoutes: readonly Route<Shared>[] = [
   { method: 'GET', path: '/_ping', handle: ping },
   { method: 'HEAD', path: '/_ping', handle: ping },
@@ -132,25 +135,29 @@ export const engineRoutes: readonly Route<Shared>[] = [
   { method: 'POST', path: '/build', handle: missing('building images', loadInstead) },
   { method: 'POST', path: '/build/prune', handle: pruneBuilds },
   { method: 'POST', path: '/session', handle: missing('building images', loadInstead) },
-  { method: 'POST', path: '/commit', handle: missing('making images of containers', loadInstead) },
+  {
+    method: 'POST',
+    path: '/commit',
+    handle: missing('creating an image from a container', loadInstead),
+  },
 ]
 
-/** Looks a request up. `path` is without version and query. */
+/** Finds the route for a request. `path` must not include the version prefix or the query. */
 export const findEngineRoute: Router<Shared> = createRouter(engineRoutes)
 
-/** There are none; `docker inspect` looks here too for a name that nothing else has. */
+/**
+ * Always throws not-found, because there are no plugins. `docker inspect` tries this route for
+ * names that match nothing else.
+ */
 async function inspectPlugin(call: EngineRequestContext): Promise<void> {
   throw new CodedError('not-found', `plugin "${param(call)}" not found`)
 }
 
-function missing(
-  what: string,
-  instead = 'do it on a machine with Docker',
-): Route<Shared>['handle'] {
+function missing(what: string, instead = 'use a machine with Docker'): Route<Shared>['handle'] {
   return async () => {
     throw new CodedError(
       'not-supported',
-      `${what} is not offered by the agent's own runtime: ${instead}`,
+      `${what} is not supported by the built-in runtime: ${instead}`,
     )
   }
 }

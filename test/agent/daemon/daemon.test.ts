@@ -1,6 +1,6 @@
-// The whole daemon in a folder of its own, without root: what its API answers on a machine without a
-// cluster, as the manager of one, after a restart, from a backup, and where the node's file cannot be
-// read. The engine is a server that has no containers.
+// Runs the whole daemon in a temporary directory, with a fake engine and without needing root. It
+// tests the API outside a cluster, as a manager, after a restart, after a restore, and with an
+// unreadable identity file.
 
 import { once } from 'node:events'
 import { mkdtempSync, rmSync, writeFileSync } from 'node:fs'
@@ -26,15 +26,16 @@ const stateDirectory = join(directory, 'state')
 const socket = join(directory, 'agent.sock')
 const engineSocket = join(directory, 'engine.sock')
 
-/** What an engine answers that runs nothing. */
+/** Responds like an engine that has no containers. */
 function answer({ url = '' }: IncomingMessage, response: ServerResponse): void {
   if (url.includes('/events')) response.flushHeaders()
   else response.end(url.includes('/info') ? '{"OSType":"linux","NCPU":1,"MemTotal":1}' : '[]')
 }
 
 /**
- * As root the daemon would change links and rules of this host, which an agent here may live by: it gets a
- * network of its own, until the function that this returns is called.
+ * Moves the test into its own network namespace, and returns a function that moves it back. As
+ * root, the daemon would otherwise change the host's links and rules, which a real agent may depend
+ * on.
  */
 function leaveHostNetwork(): () => void {
   if (process.getuid?.() !== 0) return () => undefined
@@ -69,7 +70,7 @@ async function start(flags: readonly string[]): Promise<Daemon> {
   })
 }
 
-/** Status and body. */
+/** Sends a request and returns the status and body as one string. */
 async function ask(method: string, path: string, body?: unknown): Promise<string> {
   const { status, body: text } = await request({ socket, method, path, body })
   return `${status} ${text}`.trim()
@@ -108,7 +109,7 @@ async function restore({ bytes, key }: Backup): Promise<{ status: number; text: 
   return { status: answer.status, text: answer.body }
 }
 
-t.test('a machine and its cluster', async (t) => {
+t.test('the daemon creates, resumes, leaves and restores a cluster', async (t) => {
   const engine = await startUpstream(engineSocket, { answer })
   const returnToHost = leaveHostNetwork()
   const address = `127.0.0.1:${await freePort()}`
@@ -123,14 +124,14 @@ t.test('a machine and its cluster', async (t) => {
     rmSync(directory, { recursive: true })
   })
 
-  await t.test('without a cluster all that needs one is refused', async (t) => {
+  await t.test('outside a cluster, cluster requests are rejected', async (t) => {
     t.equal(await localState(), 'inactive')
     t.match(await ask('GET', '/services'), /^503 .*not a swarm manager/)
     t.match(await ask('POST', '/swarm/leave'), /^503 .*not part of a swarm/)
     t.match(await ask('POST', '/swarm/unlock', { UnlockKey: 'SWMKEY-1-x' }), /^503 /)
   })
 
-  await t.test('an init that names no address of this machine leaves it free', async (t) => {
+  await t.test('an init with an invalid address does not create a cluster', async (t) => {
     const wrong = { ListenAddr: 'no-interface:2377' }
     t.match(await ask('POST', '/swarm/init', wrong), /^400 .*no-interface/)
     t.match(await ask('POST', '/swarm/init', { AdvertiseAddr: '0.0.0.0' }), /^400 .*0\.0\.0\.0/)
@@ -141,11 +142,11 @@ t.test('a machine and its cluster', async (t) => {
     t.equal(await localState(), 'inactive')
   })
 
-  await t.test('after init it is a manager, also when it starts again', async (t) => {
+  await t.test('after init the node is a manager, even after a restart', async (t) => {
     const init = (): Promise<string> => ask('POST', '/swarm/init', {})
     const [first = '', second] = (await Promise.all([init(), init()])).sort()
     t.match(first, /^200 "\w{25}"$/)
-    t.match(second, /^409 .*under way/)
+    t.match(second, /^409 .*in progress/)
     t.match(await ask('POST', '/swarm/init', {}), /^503 .*already part of a swarm/)
     t.equal(await ask('GET', '/services'), '200 []')
     await daemon.close()
@@ -156,13 +157,13 @@ t.test('a machine and its cluster', async (t) => {
     nodeId = node?.ID ?? ''
   })
 
-  await t.test('a backup of it has a key of its own', async (t) => {
+  await t.test('a backup gets a newly generated key', async (t) => {
     t.match(await ask('POST', '/configs/create', { Name: 'motd', Data: 'aGk=' }), /^201 /)
     backup = await save()
     t.match(backup.key, /^SWMKEY-1-/)
   })
 
-  await t.test('a node that cannot be read is given up only by force', async (t) => {
+  await t.test('a node with unreadable state can leave only with force', async (t) => {
     await daemon.close()
     writeFileSync(join(stateDirectory, 'node.state'), 'no state file')
     daemon = await start(flags)
@@ -173,7 +174,7 @@ t.test('a machine and its cluster', async (t) => {
     t.equal(await localState(), 'inactive')
   })
 
-  await t.test('a machine without a cluster becomes the manager of a backup', async (t) => {
+  await t.test('restoring a backup recreates the saved manager', async (t) => {
     const wrongKey = `SWMKEY-1-${'A'.repeat(43)}`
     t.equal((await restore({ ...backup, key: wrongKey })).status, 400)
     t.equal(await localState(), 'inactive')

@@ -1,4 +1,4 @@
-// What sysvinit runs, with a small program in the place of the agent.
+// Tests the sysvinit script with a small shell program in place of the agent.
 
 import { existsSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
@@ -8,7 +8,7 @@ import { scriptText } from '../../../agent/daemon/init-script.ts'
 import { type Ended, run } from '../../../scripts/process.ts'
 import { waitFor } from '../../support/wait.ts'
 
-t.test('the script starts, keeps up and ends what it is for', async (t) => {
+t.test('the script starts the program, restarts it after a crash, and stops it', async (t) => {
   const directory = mkdtempSync(join(tmpdir(), 'skep-init-'))
   const [script, program, state] = [
     join(directory, 'skep'),
@@ -16,7 +16,7 @@ t.test('the script starts, keeps up and ends what it is for', async (t) => {
     join(directory, 's'),
   ]
   const [pidPath, markPath] = [join(directory, 'pid'), join(directory, 'mark')]
-  // It says which process it is, and at its end whether containers are to end, too.
+  // The program prints its process ID. When it stops, it prints whether the stop marker exists.
   const lines = [
     '#!/bin/sh',
     `trap '[ -e ${markPath} ] && echo all; echo "end of $1"; exit 0' TERM`,
@@ -45,11 +45,11 @@ t.test('the script starts, keeps up and ends what it is for', async (t) => {
   t.equal((await call('status')).code, 3)
   t.equal((await call('start')).code, 0)
   const first = await started(1)
-  t.equal((await call('start')).code, 0, 'a second time')
+  t.equal((await call('start')).code, 0, 'starting twice succeeds')
   t.equal((await call('status')).code, 0)
   process.kill(Number(first), 'SIGKILL')
   const second = await started(2)
-  t.not(second, first, 'after a crash there is another one')
+  t.not(second, first, 'a new process starts after a crash')
   t.equal((await call('restart')).code, 0)
   await started(3)
   t.equal((await call('stop', '6')).code, 0)

@@ -1,4 +1,5 @@
-// The log of an agent in the background, written as its starter has opened it.
+// Tests the rotation of the log file that a background agent writes through an inherited
+// descriptor.
 
 import {
   closeSync,
@@ -17,7 +18,7 @@ import { boundLogFile } from '../../../agent/daemon/log-file.ts'
 
 const line = 'a line of the log\n'
 
-t.test('a log takes twice its bound at most, and keeps the newest lines', async (t) => {
+t.test('the log files use at most twice the limit and keep the newest lines', async (t) => {
   const directory = mkdtempSync(join(tmpdir(), 'skep-log-'))
   t.teardown(() => rmSync(directory, { recursive: true }))
   const [path, other] = [join(directory, 'agent.log'), join(directory, 'other.log')]
@@ -32,12 +33,12 @@ t.test('a log takes twice its bound at most, and keeps the newest lines', async 
     closeSync(fd)
   }
   write(path, 60)
-  write(path, 60) // An agent that is started again goes on in it.
+  write(path, 60) // A restarted agent appends to the same file.
   t.equal(statSync(`${path}.1`).size, 101 * line.length)
   t.equal(readFileSync(path, 'utf8'), line.repeat(19))
   write(path, 1_000)
   t.ok(statSync(path).size + statSync(`${path}.1`).size <= 202 * line.length)
   write(other, 1_000)
-  t.equal(statSync(other).size, 1_000 * line.length, "a file of somebody else's is theirs")
+  t.equal(statSync(other).size, 1_000 * line.length, 'a file other than agent.log is not rotated')
   t.notOk(existsSync(`${other}.1`))
 })

@@ -1,4 +1,5 @@
-// What files take is counted where they are, also when a folder becomes a link while we look.
+// Tests disk usage counting, including a directory that is replaced by a symbolic link during the
+// walk.
 
 import {
   mkdirSync,
@@ -21,7 +22,7 @@ const [inside, outside] = [join(directory, 'inside'), join(directory, 'outside')
 for (const path of [inside, outside]) mkdirSync(path)
 writeFileSync(join(outside, 'large'), Buffer.alloc(1024 * 1024))
 
-t.test('files in folders count, and links do not lead away', async (t) => {
+t.test('nested files are counted, and symbolic links are not followed', async (t) => {
   mkdirSync(join(inside, 'a/b'), { recursive: true })
   writeFileSync(join(inside, 'a/b/file'), Buffer.alloc(8192))
   t.equal(await bytesUnder(inside), 8192)
@@ -30,7 +31,7 @@ t.test('files in folders count, and links do not lead away', async (t) => {
   const names = readdirSync(inside).filter((name) => name !== 'a')
   const last = join(inside, names.at(-1) ?? '')
   const counted = bytesUnder(inside)
-  // By then it has the list of folders, and is far from the last one.
+  // After this delay, the walk has listed the directories but has not reached the last one.
   for (let look = 0; look < 20; look++) await lstat(directory)
   rmdirSync(last)
   symlinkSync(outside, last)

@@ -1,5 +1,5 @@
-// Whose a container is that somebody names on a manager: what he types there must not reach a node that
-// only says it has it.
+// Tests how a manager finds the node of a container. A user's request must not reach a node that
+// falsely claims to have the container.
 
 import t from 'tap'
 import { taskOfContainer } from '../../../../agent/api/proxy/remote-containers.ts'
@@ -9,7 +9,10 @@ import { Store } from '../../../../core/store/store.ts'
 import type { View } from '../../../../core/store/view.ts'
 import { nodeIdOf } from '../../../support/cluster-keys.ts'
 
-/** A task for each of these container ids, as the log has them; the first is of node 1. */
+/**
+ * Returns a view with one task for each container ID. The first task is on node 1, the second on
+ * node 2.
+ */
 function viewOf(...containers: readonly string[]): View {
   const draft = new Store().draft({ index: 1, nowMs: 1_000 })
   containers.forEach((id, at) => {
@@ -41,7 +44,7 @@ const taskId = (number: number): TaskId => asId<TaskId>(nodeIdOf(number))
 const found = (view: View, reference: string): NodeId | undefined =>
   taskOfContainer(view, reference)?.nodeId
 
-t.test('a container is found by its name, its id, and the start of that', async (t) => {
+t.test('a container is found by name, ID or ID prefix', async (t) => {
   const view = viewOf('abc'.padEnd(64, '0'), 'abd'.padEnd(64, '0'))
   t.equal(found(view, 'abc'.padEnd(64, '0')), nodeIdOf(1))
   t.equal(found(view, 'abd'), nodeIdOf(2))
@@ -49,17 +52,17 @@ t.test('a container is found by its name, its id, and the start of that', async 
   t.equal(found(view, `web.2.${taskId(2)}`), nodeIdOf(2))
 })
 
-t.test("a node that gives another's name for an id is not asked", async (t) => {
+t.test("a node that reports another task's name as its container ID is not selected", async (t) => {
   t.equal(
     found(viewOf(`web.2.${taskId(2)}`, 'abd'.padEnd(64, '0')), `web.2.${taskId(2)}`),
     nodeIdOf(2),
   )
 })
 
-t.test('an id that two nodes have given leads to neither', async (t) => {
+t.test('a container ID that two nodes report is rejected as a conflict', async (t) => {
   const view = viewOf('abc'.padEnd(64, '0'), 'abc'.padEnd(64, '0'))
   t.throws(() => found(view, 'abc'.padEnd(64, '0')), {
     code: 'conflict',
-    message: /is said to be of web\.1\.\d+ and web\.2\.\d+: name one/,
+    message: /is reported by both web\.1\.\d+ and web\.2\.\d+: use the task name instead/,
   })
 })
