@@ -1,13 +1,15 @@
-// Addresses: what tasks, services and attached containers get on a network, each once. Which are
-// taken is read from the objects, so that any leader knows it; where the last one was given is
-// kept in the network, so that one that was given back rests while there are others.
+// Allocates unique network addresses to tasks, services and attached containers. The set of used
+// addresses is derived from the stored objects, so any leader can compute it. Each network
+// remembers the address that was allocated last, so that a released address is not reused while
+// other addresses are free.
 //
 //   10.0.1.0/24   .1 gateway   .2 VIP   .3 task   .4 task   .5 ...
-//                                                      ^ last given: the next is looked for behind
+//                                                      ^ allocated last: the search continues after it
 //
-// An address is taken until nobody can use it any more: a task of a node that is not heard of keeps
-// its own, whatever the managers call it, for its container may well run. Only what runs on a node that
-// was removed reaches nobody, for the others do not know that node.
+// An address stays allocated until no container can be using it. A task on an unreachable node
+// keeps its address in every task state, because its container may still be running. Tasks on a
+// removed node release their addresses, because the other nodes no longer accept traffic from that
+// node.
 
 import {
   type Cidr,
@@ -32,30 +34,36 @@ import { isEnded, type Task } from '../object/task.ts'
 import type { Draft } from '../store/draft.ts'
 import type { View } from '../store/view.ts'
 
-/** True while a container of the task may be using its addresses. */
+/** Reports whether a container of the task may still be using the task's addresses. */
 export function holdsAddresses(view: View, task: Task): boolean {
   const { state } = task.status
   if (task.nodeId === undefined) return !isEnded(state)
   const node = view.get('node', task.nodeId)
   if (node === undefined) return false
-  // Stopped when asked, its node has seen it end and will not start it again by itself.
+  // In the state `shutdown`, the node has confirmed that the container stopped and will not restart
+  // it.
   return !isEnded(state) || (state !== 'shutdown' && node.status.state !== 'ready')
 }
 
-/** Hands out addresses over one draft; it is to be used only while the draft is. */
+/**
+ * Allocates addresses in one draft. Do not use the address book after the draft has been proposed
+ * or discarded.
+ */
 export interface AddressBook {
-  /** One address of each subnet, as CIDR, IPv4 first; or the sentence that says why not. */
+  /**
+   * Allocates one address from each subnet, in CIDR notation with IPv4 first. Returns an error
+   * message on failure.
+   */
   readonly take: (networkId: NetworkId, options?: TakeOptions) => readonly string[] | string
-  /** What a task gets on all its networks, or why it cannot have it. */
+  /** Allocates the task's addresses on all of its networks. Returns an error message on failure. */
   readonly attach: (task: Task) => readonly NetworkAttachment[] | string
 }
 
 export interface TakeOptions {
-  /** Plain addresses that are asked for by the user. */
+  /** The specific addresses that the user requested, without prefix lengths. */
   readonly wanted?: readonly string[]
 }
 
-/** An address book over the draft. */
 export function createAddressBook(draft: Draft): AddressBook {
   const taken = new Map<NetworkId, Set<string>>()
   const exhausted = new Map<NetworkId, string>()
@@ -132,7 +140,10 @@ function askedFor(options: {
   return { type: 'refused', why: 'Address already in use' }
 }
 
-/** The next free address behind the last one, around to the first; undefined if all are taken. */
+/**
+ * Returns the first free address after the last allocated one, wrapping around. Returns undefined
+ * if none is free.
+ */
 function next(options: {
   readonly subnet: Cidr
   readonly config: IpamConfig
@@ -146,7 +157,7 @@ function next(options: {
   const before = last === undefined ? undefined : parseCidr(last)?.ip
   const isInside = before !== undefined && before.value >= first && before.value < final
   const start = isInside ? before.value + 1n : first
-  // One that is not in the set comes up after at most so many steps.
+  // A free address must turn up within one more step than there are used addresses.
   const tries = BigInt(set.size) + 1n
   const size = final - first + 1n
   for (let step = 0n; step < (tries < size ? tries : size); step++) {
@@ -157,7 +168,10 @@ function next(options: {
   return undefined
 }
 
-/** The addresses that may be given: of the range if there is one; never network and broadcast. */
+/**
+ * Returns the first and last allocatable address, within the IP range if one is set. Excludes the
+ * network and broadcast addresses.
+ */
 function boundsOf(subnet: Cidr, { range }: IpamConfig): { first: bigint; final: bigint } {
   const part = range === undefined ? subnet : (parseCidr(range) ?? subnet)
   const lowest = firstIp(subnet).value + 1n
@@ -183,7 +197,7 @@ function isOnNetwork({ ipam }: Network, text: string): boolean {
   })
 }
 
-/** All addresses of the network that somebody has, or may have, as CIDR. */
+/** Returns every address of the network that is or may be in use, in CIDR notation. */
 function readTaken(view: View, id: NetworkId): Set<string> {
   const set = new Set<string>()
   for (const { subnet = '', gateway, reserved } of view.get('network', id)?.ipam ?? []) {
@@ -223,8 +237,9 @@ function exhaustedText(
 }
 
 /**
- * The VIPs of a service: it keeps those that it has on networks it is still on, or still has tasks
- * on, and gets those that it lacks. One that cannot be had is left out, and asked for again later.
+ * Returns the virtual IPs (VIPs) of a service. The service keeps its VIPs on networks that its spec
+ * or its tasks still use, and gets new VIPs on the other networks in its spec. A VIP that cannot be
+ * allocated is omitted and retried later.
  */
 export function allocateVips(
   draft: Draft,
@@ -248,7 +263,7 @@ export function allocateVips(
     if (typeof addresses === 'string') return []
     return addresses.map((address) => ({ networkId, address }))
   })
-  // In the order of the spec, as Swarm lists them.
+  // Swarm lists VIPs in the order of the networks in the spec.
   const all = [...kept, ...fresh]
   const inSpec = own.flatMap((target) => all.filter(({ networkId }) => networkId === target))
   return [...inSpec, ...all.filter(({ networkId }) => !own.includes(networkId))]

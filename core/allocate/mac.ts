@@ -1,8 +1,9 @@
-// MACs of endpoints: made of the IPv4 address, as Docker makes them, unless the node names another.
-// A node may name what it likes for its own endpoints, but nobody else's: frames follow the MAC.
+// Decides the MAC addresses of network endpoints. As in Docker, a MAC is derived from the IPv4
+// address, unless the node reports a different MAC. Frames are delivered by MAC, so a node must not
+// claim a MAC that belongs to another endpoint.
 //
-//   02:42 + 10.0.1.5  ->  02:42:0a:00:01:05     belongs to whoever has 10.0.1.5 on that network
-//   any other                                   belongs to the endpoint that it was named for first
+//   02:42 + 10.0.1.5  ->  02:42:0a:00:01:05     belongs to the endpoint with 10.0.1.5 on that network
+//   any other MAC                               belongs to the endpoint that reported it first
 
 import {
   containsIp,
@@ -18,14 +19,15 @@ import { isEnded } from '../object/task.ts'
 import type { View } from '../store/view.ts'
 
 /**
- * The MAC of an endpoint with these addresses: the one that its node has named, unless it is none that a
- * host can have or is made of another address of the network; else the one made of its own.
+ * Returns the MAC of an endpoint. The MAC that the node reported is used if it is a valid unicast
+ * MAC and is not derived from another address of the network. Otherwise the MAC is derived from the
+ * endpoint's own address.
  */
 export function endpointMac(
   endpoint: {
-    /** Plain ones. */
+    /** The endpoint's IP addresses, without prefix lengths. */
     readonly addresses: readonly string[]
-    /** CIDR of the network. */
+    /** The subnets of the network, in CIDR notation. */
     readonly subnets: readonly string[]
   },
   named: string | undefined,
@@ -45,15 +47,18 @@ function isOfSubnet(mac: string, subnets: readonly string[]): boolean {
   })
 }
 
-/** Whose a MAC is to be: a task or an attachment, and what it has on the network. */
+/** The task or attachment that claims a MAC, with its addresses on the network. */
 export interface MacUser {
   readonly id: string
   readonly networkId: NetworkId
-  /** CIDR. */
+  /** The addresses in CIDR notation. */
   readonly addresses: readonly string[]
 }
 
-/** True if the node may name the MAC for its endpoint: nobody else on the network has it. */
+/**
+ * Reports whether the endpoint may use the MAC, which is the case if no other endpoint on the
+ * network owns it.
+ */
 export function mayHaveMac(view: View, user: MacUser, mac: string): boolean {
   const addresses = user.addresses.map(plainAddress)
   if (mac === (derivedMac(addresses) ?? '')) return true
@@ -61,7 +66,7 @@ export function mayHaveMac(view: View, user: MacUser, mac: string): boolean {
   return isFree && !isNamed(view, user, mac)
 }
 
-/** True if the MAC was named for another endpoint before. */
+/** Reports whether another endpoint has already reported this MAC. */
 function isNamed(view: View, { id, networkId }: MacUser, mac: string): boolean {
   return (
     view

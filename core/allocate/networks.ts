@@ -1,14 +1,15 @@
-// Networks: the subnets, gateways and the number that a new network gets. What the user names is
-// checked against all other networks and the managers' routes; what is left open is taken from the
-// cluster's pools, where nobody is in the way.
+// Allocates the subnets, gateways and virtual network identifier (VNI) of a new network. Subnets
+// that the user specifies are checked against all other networks and the managers' routes.
+// Otherwise a free subnet is taken from the cluster's address pools.
 //
-// A worker may say that it has a route to anywhere. So its routes are kept off where there is room
-// elsewhere, and where there is none they keep the network off that worker alone (routeInWay).
+// Workers are not trusted and could report a route to any address. Their routes are therefore
+// avoided only while other subnets are free. If a worker's route does overlap a network, only that
+// worker is excluded from the network (see routeInWay).
 //
 //   pool      10.0.0.0/8
 //             |-- other networks, routes of nodes --|  free  |-- ...
-//                                                   ^ the first free subnet behind the newest one,
-//                                                     so that one that was given up rests
+//                                                   ^ the first free subnet after the newest network,
+//                                                     so that a released subnet is not reused soon
 
 import {
   type Cidr,
@@ -40,23 +41,23 @@ import type { View } from '../store/view.ts'
 import { holdsAddresses } from './addresses.ts'
 import { routesOf, subnetsOf } from './routes.ts'
 
-/** The first number that is given: 4096 is Swarm's ingress network, of which we have none. */
+/** The first VNI to allocate. Swarm uses 4096 for its ingress network, which Skep does not have. */
 const vniFirst = 4_097
 const builtinPool = '10.0.0.0/8'
-/** IPv6 networks are of this size, whoever has asked for them. */
+/** The prefix length of every automatically allocated IPv6 subnet. */
 const prefix6 = 64
 
-/** Addresses that are not free, and whose they are: "network web (10.0.1.0/24)". */
+/** A subnet that is already in use, with a description of its owner for error messages. */
 interface Obstacle {
   readonly subnet: Cidr
   readonly text: string
-  /** A worker's word: it is gone round, not minded. */
+  /** True for a worker's route, which is avoided if possible but never blocks an allocation. */
   readonly isAvoidable?: boolean
 }
 
 /**
- * What the network gets. Throws invalid-argument for what it asks and cannot have, and
- * resource-exhausted when the pools have nothing left.
+ * Allocates the subnets and the VNI of a network. Throws invalid-argument if a requested value is
+ * unavailable, and resource-exhausted if the pools have no free subnet.
  */
 export function allocateNetwork(view: View, spec: NetworkSpec): Pick<Network, 'ipam' | 'vni'> {
   const obstacles = obstaclesOf(view)
@@ -98,7 +99,10 @@ function obstaclesOf(view: View): readonly Obstacle[] {
   ]
 }
 
-/** A network may be removed while its last tasks are ending: until they have, its subnet is theirs. */
+/**
+ * Returns the subnets of removed networks. Such a subnet stays reserved until its last task has
+ * stopped.
+ */
 function heldByTasks(view: View): readonly Obstacle[] {
   return view.all('task').flatMap((task) =>
     task.networks
@@ -121,7 +125,7 @@ function checkFree(spec: NetworkSpec, subnet: Cidr, obstacles: readonly Obstacle
   )
 }
 
-/** A free subnet of the cluster's pools; undefined: there is none. */
+/** Returns a free subnet from the cluster's pools, or undefined if there is none. */
 function pick(
   view: View,
   version: Ip['version'],
@@ -132,7 +136,7 @@ function pick(
   const newest = newestNetwork(view)
   const last = newest && subnetsOf(newest).find(({ ip }) => ip.version === version)
   const from = pools.findIndex((pool) => last !== undefined && overlaps(pool, last))
-  // From the newest network's pool on, around to the part of it that lies before.
+  // The search starts in the newest network's pool and wraps around.
   const turns = pools.map((_, at) => pools[(Math.max(0, from) + at) % pools.length] as Cidr)
   const first = turns[0]
   const start = last !== undefined && from >= 0 ? lastIp(last).value + 1n : undefined
@@ -142,7 +146,8 @@ function pick(
     const found = firstFree(pool, {
       prefix,
       obstacles,
-      // The first of a pool is left for last: Swarm has its ingress network there, many a LAN too.
+      // The first subnet of a pool is used last, because Swarm's ingress network and many LANs use
+      // it.
       fromValue: isFirst && start !== undefined ? start : skipped,
     })
     if (found !== undefined) return found
@@ -181,8 +186,8 @@ function poolsOf(view: View, version: Ip['version']): readonly Cidr[] {
 }
 
 /**
- * The cluster's own part of fd00::/8 (RFC 4193): 40 bits that are as good as random, since they are
- * made of its id, so that two clusters that are joined one day have different ones.
+ * Returns the cluster's unique local prefix within fd00::/8 (RFC 4193). Its 40 bits are derived
+ * from the random cluster ID, so two clusters that are connected later have different prefixes.
  */
 function localPool(id: ClusterId | undefined): Cidr {
   let bits = 0n
@@ -190,7 +195,7 @@ function localPool(id: ClusterId | undefined): Cidr {
   return { ip: { version: 6, value: (0xfdn << 120n) | (bits << 80n) }, prefix: 48 }
 }
 
-/** The first subnet of a pool, from there on, that nothing is in the way of. */
+/** Returns the first subnet of the pool, at or after `fromValue`, that overlaps no obstacle. */
 function firstFree(
   pool: Cidr,
   options: {
@@ -217,7 +222,10 @@ function firstFree(
   return { ip: { version: pool.ip.version, value: at }, prefix }
 }
 
-/** Numbers only grow, until they are all used up: the highest is the newest network's. */
+/**
+ * Returns the network with the highest VNI. That network is the newest, because VNIs increase until
+ * they run out.
+ */
 function newestNetwork(view: View): Network | undefined {
   return view.all('network').reduce<Network | undefined>((newest, network) => {
     return (network.vni ?? 0) > (newest?.vni ?? 0) ? network : newest
@@ -242,7 +250,10 @@ function allocateVni(view: View, spec: NetworkSpec): number {
   throw new CodedError('resource-exhausted', 'all 16 million numbers of networks are taken')
 }
 
-/** The subnet as it is allocated: with the gateway that was asked for, else its first address. */
+/**
+ * Returns the subnet's configuration with the requested gateway, or with the first host address as
+ * the gateway.
+ */
 function withGateway(subnet: Cidr, { range, gateway, reserved }: IpamConfig): IpamConfig {
   const asked = gateway === undefined ? undefined : parseIp(gateway)
   const ip = asked ?? offsetIp(firstIp(subnet), 1) ?? firstIp(subnet)

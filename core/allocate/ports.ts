@@ -1,19 +1,21 @@
-// Published ports of services: those asked for are checked against all other services, those left
-// open are chosen from the dynamic range. An ingress port is the whole cluster's; a host-mode port
-// is a node's, so it only clashes with an ingress port here and with tasks in the scheduler.
+// Allocates the published ports of services. A requested port is checked against all other
+// services, and an unspecified port is chosen from the dynamic range. An ingress port is reserved
+// on the whole cluster. A host-mode port is reserved on one node, so here it conflicts only with
+// ingress ports; the scheduler handles conflicts between tasks.
 
 import { CodedError } from '../base/error.ts'
 import type { ServiceId } from '../base/id.ts'
 import { type PortConfig, portKey, type Service } from '../object/service.ts'
 import type { View } from '../store/view.ts'
 
-/** Where the cluster chooses published ports from (swarmkit allocator: 30000 to 32767). */
+/** The dynamic range of published ports, which is the same as in swarmkit's allocator. */
 const dynamicPortMin = 30_000
 const dynamicPortMax = 32_767
 
 /**
- * The ports a service gets. A port whose number was left open keeps the number it `had`, else it
- * takes the lowest free one. Throws invalid-argument in Swarm's words if one is taken.
+ * Returns the published ports of a service. A port without a number keeps its previous number from
+ * `had`, or gets the lowest free number. Throws invalid-argument with Swarm's message if a port is
+ * in use.
  */
 export function allocatePorts(
   view: View,

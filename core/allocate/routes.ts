@@ -1,5 +1,6 @@
-// Routes of nodes: what stands in the way of an overlay network. A node whose own networks share
-// addresses with it must not get it: its containers, or its neighbours, would become unreachable.
+// Finds the node routes that conflict with an overlay network. A node must not join an overlay
+// network that overlaps one of its local networks, because its containers or its neighbours would
+// become unreachable.
 
 import { type Cidr, overlaps, parseCidr } from '../base/address.ts'
 import { limits } from '../base/limits.ts'
@@ -8,22 +9,28 @@ import type { NetworkDescription, Node } from '../object/node.ts'
 
 export interface OccupiedSubnet {
   readonly subnet: Cidr
-  /** "10.0.1.0/24 on eth0". */
+  /** A description for messages, such as "10.0.1.0/24 on eth0". */
   readonly text: string
 }
 
-/** Interfaces of ours: the bridges of overlay networks themselves. */
+/** Matches Skep's own interfaces, which are the bridges of overlay networks. */
 const ownInterface = /^s[kt]-/
-/** A wider route is a way out (0.0.0.0/0, or its halves as a VPN sets them), not a network. */
+/**
+ * A route with a shorter prefix is a default route (0.0.0.0/0, or the two halves that a VPN sets),
+ * not a local network.
+ */
 const prefixMin = 8
 const unroutable = ['127.0.0.0/8', '169.254.0.0/16', '224.0.0.0/4', '::1/128', 'fe80::/10']
   .concat('ff00::/8')
   .flatMap((text) => parseCidr(text) ?? [])
 
-/** A description is never changed, and read for each network that is placed or made. */
+/**
+ * Caches the parsed routes, because descriptions are immutable and are read whenever a network is
+ * created or placed.
+ */
 const known = new WeakMap<NetworkDescription, readonly OccupiedSubnet[]>()
 
-/** The routes of a node that an overlay network must keep off. */
+/** Returns the routes of a node that an overlay network must not overlap. */
 export function routesOf(node: Node): readonly OccupiedSubnet[] {
   const network = node.description?.network
   if (network === undefined) return []
@@ -42,9 +49,9 @@ function readRoutes(network: NetworkDescription): readonly OccupiedSubnet[] {
 }
 
 /**
- * What the managers keep of a node's routes: those that matter here, without those that lie in
- * another one, the widest first. A router with a table of the whole internet has no more than the
- * widest of it.
+ * Reduces a node's routes to those that the managers store. Irrelevant routes and routes contained
+ * in other routes are dropped. The widest routes come first, so a router with a full internet table
+ * is cut down to its widest routes.
  */
 export function condensedRoutes(network: NetworkDescription): NetworkDescription {
   const sorted = [...readRoutes(network)].sort(
@@ -64,14 +71,14 @@ export function condensedRoutes(network: NetworkDescription): NetworkDescription
 
 const subnets = new WeakMap<Network['ipam'], readonly Cidr[]>()
 
-/** The allocated subnets of a network. */
+/** Returns the allocated subnets of a network. */
 export function subnetsOf({ ipam }: Network): readonly Cidr[] {
   const found = subnets.get(ipam) ?? ipam.flatMap(({ subnet = '' }) => parseCidr(subnet) ?? [])
   subnets.set(ipam, found)
   return found
 }
 
-/** The route of the node that keeps it from having the network; undefined: none does. */
+/** Returns the node's route that overlaps the network, or undefined if there is no conflict. */
 export function routeInWay(node: Node, network: Network): OccupiedSubnet | undefined {
   const own = subnetsOf(network)
   return routesOf(node).find((route) => own.some((subnet) => overlaps(subnet, route.subnet)))

@@ -1,27 +1,28 @@
-// Addresses: IPv4 and IPv6 as one number with its width, subnets, MACs. All pure arithmetic.
+// Parses, formats and compares IP addresses, subnets and MAC addresses. An IP address is
+// represented by its version and one integer.
 //
 //   10.0.1.7/24   ->  { ip: { version: 4, value: 0x0a000107n }, prefix: 24 }
 //
-// IPv6 texts of the form ::ffff:1.2.3.4 mean the IPv4 address, as everywhere in Go.
+// As in Go, an IPv4-mapped IPv6 address such as ::ffff:1.2.3.4 is treated as the IPv4 address.
 
-/** An address. `value` is the address as a number, the first byte the highest. */
+/** An IP address. `value` is the address as a big-endian integer. */
 export interface Ip {
   readonly version: 4 | 6
   readonly value: bigint
 }
 
-/** An address and how many of its leading bits name the network. */
+/** An IP address with a prefix length. */
 export interface Cidr {
   readonly ip: Ip
   readonly prefix: number
 }
 
-/** Bits of an address. */
+/** Returns the number of bits in an address of this IP version. */
 export function ipBits(version: Ip['version']): number {
   return version === 4 ? 32 : 128
 }
 
-/** Parses an address without port or zone; undefined for any other text. */
+/** Parses an IP address that has no port or zone. Returns undefined if the text is invalid. */
 export function parseIp(text: string): Ip | undefined {
   return text.includes(':') ? parseIp6(text) : parseIp4(text)
 }
@@ -51,7 +52,10 @@ function parseIp6(text: string): Ip | undefined {
   return isMapped ? { version: 4, value: value & 0xffffffffn } : { version: 6, value }
 }
 
-/** Groups of four hex digits; the last may be an IPv4 address, which makes two. */
+/**
+ * Parses the 16-bit groups of an IPv6 address. The last part may be an IPv4 address, which counts
+ * as two groups.
+ */
 function groups(
   parts: readonly string[],
   options: { readonly mayEndInIp4: boolean },
@@ -70,7 +74,9 @@ function groups(
   return result
 }
 
-/** The usual text: dotted, or RFC 5952 (lower case, the longest run of zeros as "::"). */
+/**
+ * Formats an IPv4 address in dotted notation, or an IPv6 address in the canonical form of RFC 5952.
+ */
 export function formatIp(ip: Ip): string {
   if (ip.version === 4) {
     const value = Number(ip.value)
@@ -101,7 +107,7 @@ function bytesOf(ip: Ip, count: number): readonly number[] {
   )
 }
 
-/** Parses "address/prefix"; undefined for any other text. Host bits are kept. */
+/** Parses "address/prefix" and keeps the host bits. Returns undefined if the text is invalid. */
 export function parseCidr(text: string): Cidr | undefined {
   const [address, length, ...rest] = text.split('/')
   if (address === undefined || length === undefined || rest.length > 0) return undefined
@@ -116,36 +122,36 @@ export function formatCidr(cidr: Cidr): string {
   return `${formatIp(cidr.ip)}/${cidr.prefix}`
 }
 
-/** The subnet with its host bits zero: its first address. */
+/** Returns the subnet with its host bits cleared. */
 export function subnetOf(cidr: Cidr): Cidr {
   return { ...cidr, ip: firstIp(cidr) }
 }
 
-/** The first address of a subnet. */
+/** Returns the first address of a subnet. */
 export function firstIp({ ip, prefix }: Cidr): Ip {
   const hostBits = BigInt(ipBits(ip.version) - prefix)
   return { ...ip, value: (ip.value >> hostBits) << hostBits }
 }
 
-/** The last address of a subnet (the broadcast address in IPv4). */
+/** Returns the last address of a subnet, which in IPv4 is the broadcast address. */
 export function lastIp(cidr: Cidr): Ip {
   const first = firstIp(cidr)
   return { ...first, value: first.value + subnetSize(cidr) - 1n }
 }
 
-/** How many addresses a subnet has, first and last included. */
+/** Returns the number of addresses in a subnet, including the first and the last. */
 export function subnetSize({ ip, prefix }: Cidr): bigint {
   return 1n << BigInt(ipBits(ip.version) - prefix)
 }
 
-/** True if the address lies in the subnet. */
+/** Reports whether the subnet contains the address. */
 export function containsIp(subnet: Cidr, ip: Ip): boolean {
   if (subnet.ip.version !== ip.version) return false
   const hostBits = BigInt(ipBits(ip.version) - subnet.prefix)
   return subnet.ip.value >> hostBits === ip.value >> hostBits
 }
 
-/** True if the two subnets share an address. */
+/** Reports whether the two subnets have an address in common. */
 export function overlaps(a: Cidr, b: Cidr): boolean {
   return a.prefix <= b.prefix ? containsIp(a, b.ip) : containsIp(b, a.ip)
 }
@@ -154,7 +160,7 @@ export function sameIp(a: Ip, b: Ip): boolean {
   return a.version === b.version && a.value === b.value
 }
 
-/** The address `count` further on; undefined beyond either end of all addresses. */
+/** Adds `count` to an address. Returns undefined if the result is outside the address space. */
 export function offsetIp(ip: Ip, count: number | bigint): Ip | undefined {
   const value = ip.value + BigInt(count)
   return value < 0n || value >> BigInt(ipBits(ip.version)) !== 0n ? undefined : { ...ip, value }
@@ -163,7 +169,10 @@ export function offsetIp(ip: Ip, count: number | bigint): Ip | undefined {
 const isNobodys = within('0.0.0.0/8', '224.0.0.0/4', '255.255.255.255/32', '::/128', 'ff00::/8')
 const isOfLoopback = within('127.0.0.0/8', '::1/128')
 
-/** They are parsed when first asked: every command loads this file, and would pay half a millisecond. */
+/**
+ * Returns a membership test for the subnets. They are parsed on first use, which saves every CLI
+ * command half a millisecond.
+ */
 function within(...texts: readonly string[]): (ip: Ip) => boolean {
   let subnets: readonly Cidr[] | undefined
   return (ip) => {
@@ -172,31 +181,33 @@ function within(...texts: readonly string[]): (ip: Ip) => boolean {
   }
 }
 
-/** True for an address that one machine can have: no group's, not "any". */
+/**
+ * Reports whether the address is a unicast address, rather than a multicast, broadcast or
+ * unspecified address.
+ */
 export function isUnicast(ip: Ip): boolean {
   return !isNobodys(ip)
 }
 
-/** True for one of this machine alone. */
 export function isLoopback(ip: Ip): boolean {
   return isOfLoopback(ip)
 }
 
-/** True for one that another machine can be called at. */
+/** Reports whether another machine could be reached at this address. */
 export function isCallable(ip: Ip): boolean {
   return isUnicast(ip) && !isLoopback(ip)
 }
 
-/** A place in the network, as nodes tell each other of it. */
+/** The host and port of a node, as nodes advertise them to each other. */
 export interface HostPort {
-  /** An IP address without brackets, or a name. */
+  /** An IP address without brackets, or a host name. */
   readonly host: string
   readonly port: number
 }
 
 /**
- * Parses "host:port" or "[v6]:port"; undefined for any other text. A link-local v6 has a zone
- * (RFC 4007): fe80::1%eth0.
+ * Parses "host:port" or "[v6]:port". A link-local IPv6 address may have a zone (RFC 4007), as in
+ * fe80::1%eth0. Returns undefined if the text is invalid.
  */
 export function parseNodeAddress(text: string): HostPort | undefined {
   const [, host6, ip6 = '', name, digits = ''] =
@@ -209,34 +220,40 @@ export function parseNodeAddress(text: string): HostPort | undefined {
   return host6 !== undefined && parseIp(ip6) === undefined ? undefined : { host, port }
 }
 
-/** Parses six bytes of hex with ":" or "-" between; undefined for any other text. */
+/**
+ * Parses six hexadecimal bytes separated by ":" or "-". Returns undefined if the text is invalid.
+ */
 export function parseMac(text: string): Uint8Array | undefined {
   if (!/^[0-9a-f]{2}([:-])[0-9a-f]{2}(\1[0-9a-f]{2}){4}$/i.test(text)) return undefined
   return Uint8Array.from(text.split(/[:-]/), (part) => Number.parseInt(part, 16))
 }
 
-/** The MAC as `formatMac` writes it, if one host can have it; undefined for groups, zeros, other texts. */
+/**
+ * Returns a unicast MAC in canonical form. Returns undefined for a multicast MAC, an all-zero MAC
+ * or invalid text.
+ */
 export function hostMac(text: string): string | undefined {
   const mac = parseMac(text)
   const isHosts = mac !== undefined && ((mac[0] ?? 1) & 1) === 0 && mac.some((byte) => byte !== 0)
   return isHosts ? formatMac(mac) : undefined
 }
 
-/** "02:42:0a:00:01:07". */
+/** Formats a MAC as in "02:42:0a:00:01:07". */
 export function formatMac(mac: Uint8Array): string {
   return Array.from(mac, (byte) => byte.toString(16).padStart(2, '0')).join(':')
 }
 
 /**
- * The MAC that Docker gives an endpoint with these addresses (plain ones): 02:42 and the four bytes of the
- * first IPv4 address; undefined without one.
+ * Returns the MAC that Docker derives from an endpoint's addresses: 02:42 followed by the first
+ * IPv4 address. The addresses must not have prefix lengths. Returns undefined if there is no IPv4
+ * address.
  */
 export function derivedMac(addresses: readonly string[]): string | undefined {
   const ip = addresses.map((text) => parseIp(text)).find((each) => each?.version === 4)
   return ip === undefined ? undefined : formatMac(Uint8Array.of(0x02, 0x42, ...bytesOf(ip, 4)))
 }
 
-/** "10.0.1.5/24" without its prefix. */
+/** Removes the prefix length from an address such as "10.0.1.5/24". */
 export function plainAddress(cidr: string): string {
   return cidr.split('/', 1)[0] ?? cidr
 }

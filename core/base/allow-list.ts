@@ -1,6 +1,6 @@
-// Allow-list: of a value as deep as it is, the parts that were said to be harmless. What nobody has said
-// anything of is left out, a field that a newer agent knows too; and a new field of a type does not compile
-// before somebody has decided.
+// Filters a nested value down to the fields that are explicitly marked as safe to reveal. A field
+// without a rule is omitted, including a field written by a newer agent. Adding a field to a type
+// causes a compile error until the field has a rule.
 //
 //   rules  { image: clear, env: hidden('environment'), mounts: { target: clear, ... } }
 //   value  { image: 'web', env: ['WORD=horse'], mounts: [...] }
@@ -8,23 +8,26 @@
 
 import { defined } from './defined.ts'
 
-/** The whole of it may be seen. */
+/** The rule that keeps the whole field. */
 export const clear = { type: 'clear' } as const
 
-/** It is left out; the name says to people what is missing. */
+/** Returns a rule that omits the field. `name` tells the user what was omitted. */
 export function hidden(name: string): HiddenRule {
   return { type: 'hidden', name }
 }
 
-/** The same of a field that must be there: this takes its place. */
+/** Returns a rule that hides a required field by replacing its value with `empty`. */
 export function emptied<Empty>(name: string, empty: Empty): EmptiedRule<Empty> {
   return { type: 'hidden', name, empty }
 }
 
-/** It is left out, and nobody misses it. */
+/** The rule that omits a field without reporting the omission. */
 export const dropped = { type: 'dropped' } as const
 
-/** Of a record with keys of people's own: those that match are clear; `name` says what the others are. */
+/**
+ * Returns a rule for a record with user-defined keys. Matching keys are kept, and `name` describes
+ * the omitted keys.
+ */
 export function clearKeys(pattern: RegExp, name?: string): KeysRule {
   return { type: 'keys', pattern, ...defined({ name }) }
 }
@@ -46,7 +49,7 @@ type LeafRule = typeof clear | typeof dropped | HiddenRule | EmptiedRule<unknown
 type IsOptional<T, Field extends keyof T> =
   Partial<Pick<T, Field>> extends Pick<T, Field> ? true : false
 
-/** What may be said of a field: one that must be there is not just left out. */
+/** The rules that are allowed for a field. A required field can be emptied but not omitted. */
 type RuleOf<T, IsLeftOut> =
   | typeof clear
   | (IsLeftOut extends true ? typeof dropped | HiddenRule : EmptiedRule<T>)
@@ -60,21 +63,21 @@ type RuleOf<T, IsLeftOut> =
           ? Rules<T>
           : never)
 
-/** A word for each field, also for those that are mostly absent. */
+/** A rule for every field of T, including the optional fields. */
 export type Rules<T> = {
   readonly [Field in keyof T]-?: RuleOf<NonNullable<T[Field]>, IsOptional<T, Field>>
 }
 
 export interface Allowed<T> {
   readonly value: T
-  /** Names of what is missing, each once. */
+  /** The names of the omitted parts, without duplicates. */
   readonly missing: readonly string[]
 }
 
-/** The value without what the rules do not allow. */
+/** Returns a copy of the value that contains only the parts that the rules allow. */
 export function allowed<T extends object>(value: T, rules: Rules<T>): Allowed<T> {
   const missing = new Set<string>()
-  // The rules have the shape of the type, and leave out only what may be absent.
+  // The cast is safe because the rules mirror the type and omit only optional fields.
   const left = partOf(value, rules as AnyRule, missing) as T
   return { value: left, missing: [...missing] }
 }
@@ -115,7 +118,10 @@ function leafOf(value: unknown, rule: LeafRule, missing: Set<string>): unknown {
   }
 }
 
-/** A leaf's `type` is a word; a field of that name has a rule. */
+/**
+ * Reports whether this is a leaf rule. In nested rules, a field named `type` holds a rule instead
+ * of a string.
+ */
 function isLeaf(rule: AnyRule): rule is LeafRule {
   return typeof rule['type'] === 'string'
 }

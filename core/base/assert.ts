@@ -1,22 +1,28 @@
-// Assertions: what only a bug can break. A failed one ends the process, because a manager that
-// is wrong does more harm than one that is dead. What the world can do to us is a CodedError.
+// Assertions guard against bugs. A failed assertion terminates the process, because a manager with
+// corrupt state does more harm than a stopped manager. Failures caused by the outside world use
+// CodedError instead.
 
-/** Thrown by a failed assertion. Nobody catches it but the process's last handler. */
+/** The error that a failed assertion throws. Only the process's top-level handler catches it. */
 export class AssertionError extends Error {
   override readonly name = 'AssertionError'
 }
 
-/** Throws AssertionError unless the condition holds; `what` says what should have been true. */
+/** Throws AssertionError unless the condition holds. `what` describes the expected condition. */
 export function assert(condition: boolean, what: string): asserts condition {
   if (!condition) throw new AssertionError(what)
 }
 
-/** The default of every switch over a union: a new member then fails to compile here. */
+/**
+ * Use this as the default case of a switch over a union, so that an unhandled member causes a
+ * compile error.
+ */
 export function unreachable(value: never): never {
   throw new AssertionError(`unreachable: ${JSON.stringify(value)}`)
 }
 
-/** Returns the value, which is known to be there; `what` names it for the day it is not. */
+/**
+ * Asserts that the value is defined and returns it. `what` names the value in the error message.
+ */
 export function present<T>(value: T | undefined | null, what: string): T {
   assert(value !== undefined && value !== null, `${what} is missing`)
   return value

@@ -1,6 +1,6 @@
-// Bytes put together.
+// Helpers for byte arrays.
 
-/** All parts, one behind the other, in an array of their own. */
+/** Concatenates the parts into a new array. */
 export function concatBytes(parts: readonly Uint8Array[]): Uint8Array {
   const whole = new Uint8Array(parts.reduce((sum, part) => sum + part.length, 0))
   let at = 0

@@ -1,15 +1,16 @@
-// Cron: lines of crontab(5), five fields and the times that they mean.
+// Parses cron expressions as described in crontab(5), and computes when they fire.
 //
 //   15 3 * * mon-fri     minute  hour  day of the month  month  day of the week
 //   */10 8-17 1,15 * *   each field: *, a value, a range, a list, and steps
 //   @daily               and @hourly, @weekly, @monthly, @yearly
 //
-// Days are as cron has them: when both kinds of day are narrowed, one that fits either is enough.
-// Times are UTC unless a zone stands in front: `TZ=Europe/Berlin 15 3 * * *`, or an offset, `TZ=+02:00`.
+// As in cron, if both the day of the month and the day of the week are restricted, a day only needs
+// to match one of them. Times are in UTC unless the expression starts with a time zone
+// (`TZ=Europe/Berlin 15 3 * * *`) or an offset (`TZ=+02:00`).
 //
-// Where clocks are put forward or back, a time still comes once a day: one that is left out comes as much
-// later as the clocks were moved, of one that comes twice the first counts. But what is meant for every hour
-// (`*/10 * * * *`) is also meant for the one that comes again.
+// A daily time still fires exactly once when daylight saving time starts or stops. A skipped time
+// is delayed by the length of the clock change, and a repeated time fires on its first occurrence.
+// An expression for every hour (`*/10 * * * *`) also fires during the repeated hour.
 
 import { CodedError } from './error.ts'
 import { civil } from './time.ts'
@@ -20,11 +21,11 @@ export interface Cron {
   readonly hours: ReadonlySet<number>
   readonly days: ReadonlySet<number>
   readonly months: ReadonlySet<number>
-  /** 0 is Sunday. */
+  /** The days of the week, where 0 is Sunday. */
   readonly weekdays: ReadonlySet<number>
-  /** A day need only fit one of the two kinds. */
+  /** True if a day only needs to match either `days` or `weekdays`. */
   readonly isEitherDay: boolean
-  /** Its clock: a zone's, or so many minutes ahead of UTC. */
+  /** The name of a time zone, or a fixed offset in minutes ahead of UTC. */
   readonly zone: string | number
 }
 
@@ -32,7 +33,7 @@ interface CronField {
   readonly name: string
   readonly least: number
   readonly most: number
-  /** Words for the values, from `least` on. */
+  /** The names of the values, starting with the name for `least`. */
   readonly words?: readonly string[]
 }
 
@@ -57,15 +58,19 @@ const nicknames: Readonly<Record<string, string>> = {
   '@hourly': '0 * * * *',
 }
 
-/** What helps who wrote a zone that is none. */
+/** The hint that is shown for an invalid time zone. */
 export const zoneExamples =
   'write a name such as TZ=Europe/Berlin, or an offset from UTC such as TZ=+02:00'
 
 const dayMs = 86_400_000
-/** 29 February is at most eight years away. */
+/**
+ * Limits the search for the next run. The rarest date, 29 February, is at most eight years away.
+ */
 const daysSearched = 8 * 366 + 1
 
-/** Parses a line. Throws invalid-argument, which names the field and what may stand there. */
+/**
+ * Parses a cron expression. Throws invalid-argument with the invalid field and its allowed values.
+ */
 export function parseCron(text: string): Cron {
   const [, zone, line = ''] = /^\s*(?:(?:CRON_)?TZ=(\S+)\s+)?(.*?)\s*$/s.exec(text) ?? []
   const plain = nicknames[line.toLowerCase()] ?? line
@@ -90,7 +95,7 @@ export function parseCron(text: string): Cron {
   }
 }
 
-/** Whether there is such a zone is not looked at here. */
+/** Parses a time zone name or offset. Does not check that a named zone exists. */
 function parseZone(text: string, zone: string): string | number {
   if (/^(utc|gmt|z)$/i.test(zone)) return 0
   if (/^[a-z][\w+-]*(\/[\w+-]+)*$/i.test(zone)) return zone
@@ -120,7 +125,7 @@ function parseField(text: string, field: CronField, part: string): Set<number> {
       /^(\*|([^-/]+)(?:-([^-/]+))?)(?:\/(\d{1,2}))?$/.exec(item) ?? []
     if (range === '' || step === '0' || step === '00') throw refuse()
     const first = range === '*' ? least : read(from)
-    // "5/15" is from 5 on.
+    // A value with a step, such as "5/15", runs from 5 to the field's maximum.
     const last = to !== undefined ? read(to) : range !== '*' && step === undefined ? first : most
     if (last < first) throw refuse()
     for (let value = first; value <= last; value += Number(step ?? 1)) values.add(value)
@@ -133,8 +138,8 @@ function wrong(text: string, why: string): CodedError {
 }
 
 /**
- * The first time after `afterMs` that the line means; undefined if it means none (30 February), or if
- * `zoneOffset` does not know its zone.
+ * Returns the first time after `afterMs` at which the expression fires. Returns undefined if it
+ * never fires (30 February), or if `zoneOffset` does not know its time zone.
  */
 export function nextTime(
   cron: Cron,
@@ -146,17 +151,20 @@ export function nextTime(
   if (offsetMs === undefined) return undefined
   const offsetAt = (atMs: number): number =>
     typeof zone === 'number' ? offsetMs : (zoneOffset(zone, atMs) ?? offsetMs)
-  // A time that the day before has left out may still come.
+  // Start one day early, because a time skipped by yesterday's clock change may still be due.
   const firstDay = Math.floor((afterMs + offsetMs) / dayMs) - 1
   for (let day = firstDay; day <= firstDay + daysSearched; day++) {
     const found = firstOf(cron, { day, afterMs, offsetAt })
-    // It may be one that was left out, and the next day begins before it.
+    // A time that was delayed by a clock change may fall after the first time of the next day.
     if (found < Infinity) return Math.min(found, firstOf(cron, { day: day + 1, afterMs, offsetAt }))
   }
   return undefined
 }
 
-/** The first time after `afterMs` that the line means on a local day; Infinity: none. */
+/**
+ * Returns the first time after `afterMs` at which the expression fires on a local day, or Infinity
+ * if there is none.
+ */
 function firstOf(
   cron: Cron,
   at: {

@@ -1,8 +1,8 @@
-// Equality of plain data: two specs that say the same are the same.
+// Deep equality for plain data, such as service specs.
 
 /**
- * True if both are the same plain data. A key that is absent equals one that is undefined; bytes
- * are compared as bytes.
+ * Reports whether two plain values are deeply equal. An absent key equals a key whose value is
+ * undefined. Byte arrays are compared by content.
  */
 export function equal(a: unknown, b: unknown): boolean {
   if (Object.is(a, b)) return true

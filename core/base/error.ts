@@ -1,8 +1,9 @@
-// Errors of the world: one class, one table. Callers branch on `code`, never on text.
+// Defines CodedError, the class for all failures that are not bugs, and the table of its codes.
+// Callers branch on `code`, never on the message.
 //
-// `rpc` is the gRPC code name that Docker Swarm shows in front of messages of its control API
-// ("rpc error: code = AlreadyExists desc = ..."). Users and scripts know these texts, so we keep
-// them: http shows `rpc error: code = RPC desc = MESSAGE` where `rpc` is given, else MESSAGE.
+// `rpc` is the name of the gRPC code that Docker Swarm puts in front of its control API errors.
+// Users and scripts rely on these texts, so the HTTP API returns `rpc error: code = RPC desc =
+// MESSAGE` for codes that have `rpc`, and MESSAGE for the other codes.
 
 import { codeOf, describeFault, systemWords } from './system-faults.ts'
 
@@ -12,7 +13,7 @@ interface CodeRow {
   readonly meaning: string
 }
 
-/** Code -> HTTP status, gRPC name shown in front of the message, meaning. */
+/** Maps each error code to its HTTP status, its gRPC code name and its meaning. */
 export const errorCodes = {
   'bad-request': { status: 400, meaning: 'the request cannot be read' },
   'invalid-argument': { status: 400, rpc: 'InvalidArgument', meaning: 'a field breaks a rule' },
@@ -56,7 +57,10 @@ export const errorCodes = {
 
 export type ErrorCode = keyof typeof errorCodes
 
-/** An error with a code of the table. `detail` is for programs (logs, JSON), never a secret. */
+/**
+ * An error with a code from `errorCodes`. `detail` holds data for logs and JSON, and must never
+ * contain a secret.
+ */
 export class CodedError extends Error {
   override readonly name = 'CodedError'
   readonly code: ErrorCode
@@ -66,7 +70,8 @@ export class CodedError extends Error {
     message: string,
     options: { detail?: Record<string, unknown>; cause?: unknown } = {},
   ) {
-    // It may quote what others have written, and is sent on: half a surrogate pair would be refused.
+    // The message may quote external text and is sent to other nodes, whose decoder rejects lone
+    // surrogates.
     const text = message.toWellFormed()
     super(text, options.cause === undefined ? undefined : { cause: options.cause })
     this.code = code
@@ -74,12 +79,12 @@ export class CodedError extends Error {
   }
 }
 
-/** True for a CodedError with one of the codes. */
+/** Reports whether the error is a CodedError with one of the given codes. */
 export function hasCode(error: unknown, ...codes: readonly ErrorCode[]): error is CodedError {
   return error instanceof CodedError && codes.includes(error.code)
 }
 
-/** The text a client of the Docker API sees. */
+/** Returns the error message that a client of the Docker API sees. */
 export function formatError(error: CodedError): string {
   const row: CodeRow = errorCodes[error.code]
   return row.rpc === undefined
@@ -87,13 +92,18 @@ export function formatError(error: CodedError): string {
     : `rpc error: code = ${row.rpc} desc = ${error.message}`
 }
 
-/** What went wrong, in words that can be sent on: whatever was thrown. Names for programmers are none of them. */
+/**
+ * Returns a readable, well-formed message for any thrown value. Error names such as ENOENT are
+ * replaced by descriptions.
+ */
 export function reasonOf(error: unknown): string {
   if (!(error instanceof Error)) return String(error).toWellFormed()
   return (error instanceof CodedError ? error.message : describeFault(error)).toWellFormed()
 }
 
-/** The same for a sentence that has named the file or the address already. */
+/**
+ * Works like `reasonOf`, but omits the path or address, for callers whose message already names it.
+ */
 export function shortReasonOf(error: unknown): string {
   return systemWords(codeOf(error)) ?? reasonOf(error)
 }

@@ -1,11 +1,11 @@
-// Fair share: a bounded table that many fill. When it is full, whoever holds most of it loses the
-// oldest of his, so that a thousand things of one owner take nothing from the others.
+// A bounded table that is shared fairly between owners. When the table is full, the owner with the
+// most items loses its oldest item, so one owner cannot crowd out the others.
 //
 //   group --+-- owner --+-- item, item, ...      the oldest first
 //           +-- owner --+-- item
 //
-// Some can have as many names as they like, as a host with an IPv6 network has addresses. So owners
-// belong to groups: the largest group is looked for first, and in it the largest owner.
+// One party may control many owner names, as a host with an IPv6 subnet controls many addresses.
+// Owners therefore belong to groups, and eviction picks the largest owner within the largest group.
 
 import { assert } from './assert.ts'
 
@@ -20,7 +20,7 @@ interface Owner<Item> {
   readonly items: Set<Item>
 }
 
-/** A table of at most so many items; none may be in it twice. */
+/** A table of at most `max` items. An item must not be added twice. */
 export class FairShare<Item> {
   readonly #max: number
   readonly #owners = new Map<string, Owner<Item>>()
@@ -40,22 +40,22 @@ export class FairShare<Item> {
     return [...this.#owners.values()].flatMap(({ items }) => [...items])
   }
 
-  /** How many of the items are the owner's. */
+  /** Returns the number of items that belong to the owner. */
   countOf(owner: string): number {
     return this.#owners.get(owner)?.items.size ?? 0
   }
 
-  /** Returns the item that had to make room, which is out of the table then. */
+  /** Adds an item. If the table was full, returns the item that was evicted. */
   add(owner: string, item: Item, group = owner): Item | undefined {
     const row = this.#owners.get(owner) ?? this.#enlist(owner, group)
     assert(!row.items.has(item), 'an item is in the table once')
     row.items.add(item)
     row.group.count++
-    // Counted with the new one: who comes with one too many is not spared.
+    // The new item is counted first, so the owner that adds it may be the one that loses an item.
     return ++this.#size > this.#max ? this.#removeOldest() : undefined
   }
 
-  /** False if it is not there, or not any more. */
+  /** Removes an item. Returns false if the item is not in the table. */
   delete(owner: string, item: Item): boolean {
     const row = this.#owners.get(owner)
     if (row?.items.delete(item) !== true) return false

@@ -1,4 +1,5 @@
-// Ids: 25 characters of base36, as Swarm's, branded so that a task's id cannot pass for a node's.
+// Object IDs consist of 25 base36 characters, as in Swarm. Their types are branded, so that the
+// compiler rejects a task ID where a node ID is expected.
 
 import { below, type Random } from './random.ts'
 
@@ -19,22 +20,25 @@ export type CertificateId = Branded<'certificate'>
 
 const digits = '0123456789abcdefghijklmnopqrstuvwxyz'
 
-/** Characters of an id. 36^25 is a little over 2^129. */
+/** The number of characters in an ID. 36^25 is a little over 2^129. */
 export const idLength = 25
 
-/** A new id. The caller names the kind: `makeId<TaskId>(random)`. */
+/** Returns a new random ID. The caller chooses its type, as in `makeId<TaskId>(random)`. */
 export function makeId<Id extends string>(random: Random): Id {
   let text = ''
   for (let at = 0; at < idLength; at++) text += digits[below(random, 36)]
   return text as Id
 }
 
-/** True for the form of an id: 25 characters of 0-9 and a-z. */
+/** Reports whether the text has the format of an ID. */
 export function isId(text: string): boolean {
   return /^[0-9a-z]{25}$/.test(text)
 }
 
-/** Brands a text from outside (wire, disk, HTTP) that has been checked or looked up. */
+/**
+ * Casts external text (from the network, the disk or HTTP) to an ID type, after the caller has
+ * validated it.
+ */
 export function asId<Id extends string>(text: string): Id {
   return text as Id
 }

@@ -1,8 +1,9 @@
-// JSON from outside, read by the rules of Go's encoding/json where ours differ in what a text may hold.
+// Parses external JSON. Where JavaScript and Go's encoding/json treat strings differently, this
+// follows Go.
 
 /**
- * The value. Half of a surrogate pair, which JSON can spell and UTF-8 cannot, is read as U+FFFD: no log
- * and no message could carry it. Throws SyntaxError with what is wrong.
+ * Parses JSON and replaces each lone surrogate with U+FFFD, because a lone surrogate cannot be
+ * encoded as UTF-8 in the Raft log or in a message. Throws SyntaxError for invalid JSON.
  */
 export function readJson(source: string): unknown {
   return JSON.parse(
@@ -13,7 +14,10 @@ export function readJson(source: string): unknown {
 }
 
 const halfPair = /\\u[dD][89a-fA-F]/
-/** A whole pair, one of a pair, or any other: a backslash may itself stand behind one. */
+/**
+ * Matches a surrogate pair, a lone surrogate, or any other escape, so that an escaped backslash is
+ * skipped correctly.
+ */
 const escapes =
   /\\u[dD][89abAB][\da-fA-F]{2}\\u[dD][c-fC-F][\da-fA-F]{2}|\\u[dD][89a-fA-F][\da-fA-F]{2}|\\./gs
 const loneLength = '\\ud800'.length

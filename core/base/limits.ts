@@ -1,150 +1,231 @@
-// Limits: every bound that someone outside can run into, with its unit in the name and its reason.
-// The first group is the API's own (clients rely on it); the second is ours, so far out that nobody
-// sane meets them, and there so that one request cannot fill the log, the memory or the disk.
+// Lists every limit that a user or a client can reach, with its unit in the name and its reason in
+// the comment. The first group comes from the Docker API, and clients rely on it. The remaining
+// limits are Skep's own. They are far above normal use, and prevent a single request from filling
+// the log, the memory or the disk.
 
 import { assert } from './assert.ts'
 
 export const limits = {
-  /** A service's name is a DNS label (RFC 1035), and so is a network's. */
+  /** The name of a service or network must be a DNS label (RFC 1035). */
   nameCharactersMax: 63,
-  /** Names of secrets and configs, as the API has them. */
+  /** The Docker API's limit for the names of secrets and configs. */
   secretNameCharactersMax: 64,
-  /** A secret is smaller than this: it travels in one log entry and lies on tmpfs. */
+  /**
+   * A secret must be smaller than this, because it is replicated in one log entry and stored on
+   * tmpfs.
+   */
   secretBytesMax: 500 * 1024,
-  /** A config is smaller than this. */
+  /** A config must be smaller than this. */
   configBytesMax: 1000 * 1024,
-  /** Less memory than this and no container starts (the engine's own bound). */
+  /** The Docker engine does not start a container with less memory than this. */
   memoryBytesMin: 4 * 1024 * 1024,
-  /** A thousandth of a CPU, the least share that the kernel can tell from nothing. */
+  /** A thousandth of a CPU is the smallest share that the kernel can enforce. */
   nanoCpusMin: 1_000_000,
-  /** Shorter health intervals than a millisecond would only run the check. */
+  /**
+   * With an interval below a millisecond, a container would do nothing but run its health check.
+   */
   healthDurationNsMin: 1_000_000,
-  /** Certificates that live less than an hour would be renewed all the time. */
+  /** Certificates that are valid for less than an hour would be renewed constantly. */
   certificateExpiryNsMin: 3_600_000_000_000,
   portMax: 65_535,
-  /** The largest id of a user or group; the one above it means "nobody was named". */
+  /** The largest user or group ID. The next value is reserved to mean "no ID". */
   userIdMax: 0xff_ff_ff_fe,
-  /** The bits that chmod(2) knows: read, write, execute, and the three above them. */
+  /** The mode bits of chmod(2): the permissions, plus setuid, setgid and sticky. */
   fileModeMax: 0o7777,
-  /** The data path port is one of IANA's registered ports. */
+  /** The data path port must be in IANA's range of registered ports. */
   dataPathPortMin: 1_024,
   dataPathPortMax: 49_151,
-  /** A /29 has 8 addresses: fewer leave none for tasks. */
+  /** A /29 has 8 addresses. A smaller subnet would have none left for tasks. */
   subnetSizeMax: 29,
-  /** Routes of a node that the managers remember: a host has a handful. */
+  /** The number of routes that the managers store for one node. A typical host has only a few. */
   nodeRoutesMax: 500,
-  /** The least that every IPv4 host takes, and every IPv6 link (RFC 791, RFC 8200). */
+  /** The smallest MTUs that IPv4 hosts and IPv6 links must support (RFC 791, RFC 8200). */
   mtuMin: 576,
   mtu6Min: 1_280,
-  /** The longest IP packet. */
+  /** The maximum size of an IP packet. */
   mtuMax: 65_535,
 
-  /** The JSON of one service spec: it is copied into each of its tasks. */
+  /** The size of one service spec, which is copied into each task of the service. */
   serviceSpecBytesMax: 1024 * 1024,
-  /** Tasks of one service: each is an object of some kB in every manager's memory. */
+  /** The number of tasks in one service. Each task takes a few kB of memory on every manager. */
   replicasMax: 10_000,
-  /** Nodes of a cluster: each has the table of all, and reads no longer one. */
+  /**
+   * The number of nodes in a cluster. Every node holds the full member table and rejects a longer
+   * table.
+   */
   nodesMax: 20_000,
-  /** Labels of one object. */
+  /** The number of labels on one object. */
   labelsMax: 1_000,
-  /** A label's key; DNS-like names end at 253, and some people put paths there. */
+  /**
+   * The length of a label key. DNS-style keys have at most 253 characters, but some users put paths
+   * in keys.
+   */
   labelKeyCharactersMax: 1_024,
-  /** A label's value: proxies are configured by labels, a page of text is allowed. */
+  /** The length of a label value. Proxies are configured through labels, so values can be long. */
   labelValueCharactersMax: 64 * 1024,
-  /** Items of any list in a spec: mounts, ports, variables, constraints. */
+  /** The number of items in any list of a spec, such as mounts, ports, variables or constraints. */
   listItemsMax: 10_000,
-  /** Services that one may wait for: each is looked at while its tasks wait. */
+  /**
+   * The number of services that one service may depend on. Each dependency is checked while tasks
+   * are waiting.
+   */
   dependenciesMax: 100,
-  /** Published ports of one service: each is a socket on every node. */
+  /** The number of published ports of one service. Each port needs a socket on every node. */
   portsMax: 1_000,
-  /** Host names of a cluster: every node has each one's certificate and key. */
+  /**
+   * The number of host names in a cluster. Every node holds the certificate and key of every name.
+   */
   hostNamesMax: 1_000,
-  /** Names with their paths, of a cluster: every node has them all. */
+  /** The number of routes (host name plus path) in a cluster. Every node holds all routes. */
   hostRoutesMax: 4_000,
-  /** Ports of a container that its node tells of: with two, people must choose anyway. */
+  /**
+   * The number of listening ports that a node reports for a container. With two or more, the user
+   * must choose one anyway.
+   */
   listeningPortsMax: 16,
-  /** The path of a route. */
+  /** The length of a route's path. */
   hostPathCharactersMax: 255,
-  /** Raft entries between snapshots, at least: fewer would write nothing but snapshots. */
+  /**
+   * The minimum number of Raft entries between snapshots. With fewer, a manager would write only
+   * snapshots.
+   */
   snapshotIntervalMin: 1,
-  /** Plain containers of one node on networks of the cluster: each takes an address from all others. */
+  /**
+   * The number of standalone containers that one node may attach to cluster networks. Each uses up
+   * a shared address.
+   */
   attachmentsPerNodeMax: 1_000,
-  /** Named volumes of one node that the managers are told of. */
+  /** The number of named volumes that one node reports to the managers. */
   volumesPerNodeMax: 1_000,
-  /** A volume's name is that of a folder. */
+  /** A volume's name is used as a directory name, which has this length limit. */
   volumeNameCharactersMax: 255,
-  /** Slots whose place a volume is remembered as: services come and go, and each leaves its name. */
+  /**
+   * The number of slot names that a volume remembers. Names of removed services would otherwise
+   * accumulate.
+   */
   volumeSlotsMax: 1_000,
-  /** Registries that the cluster has a login for. */
+  /** The number of registries for which the cluster stores credentials. */
   loginsMax: 1_000,
-  /** A login in base64: the tokens of some clouds have thousands of characters, and it has to fit a header. */
+  /**
+   * The length of credentials in base64. Some cloud tokens have thousands of characters, but they
+   * must fit in a header.
+   */
   loginCharactersMax: 32 * 1024,
-  /** Names times paths of one rule of Traefik. */
+  /** The number of name and path combinations in one Traefik rule. */
   ruleMatchesMax: 100,
-  /** Routers and paths that others' labels have for one name: each is compared with each. */
+  /**
+   * The number of Traefik or Caddy routers and paths for one host name. They are compared pairwise.
+   */
   claimsPerNameMax: 200,
-  /** Users of one route: every node has their hashes, and looks through them for each request. */
+  /**
+   * The number of basic auth users of one route. Every node holds their hashes and searches them
+   * for each request.
+   */
   basicAuthUsersMax: 200,
-  /** The most that htpasswd makes. Each step doubles the time: this one takes about ten seconds. */
+  /**
+   * The highest bcrypt cost that htpasswd generates. Each step doubles the time, and this cost
+   * takes about ten seconds.
+   */
   bcryptCostMax: 17,
-  /** Certificates that are being ordered at one time: Let's Encrypt takes 20 requests a second from an address. */
+  /**
+   * The number of concurrent certificate orders. Let's Encrypt accepts 20 requests per second from
+   * one address.
+   */
   ordersAtOnceMax: 10,
-  /** `host retry` for one name: Let's Encrypt bars a name after five failures in an hour. */
+  /**
+   * How often `host retry` may be used for one name. Let's Encrypt blocks a name after five
+   * failures in an hour.
+   */
   retriesPerHourMax: 3,
-  /** Certificates that are kept for names which no service has any more. */
+  /** The number of certificates that are kept for names that no service uses any more. */
   unusedCertificatesMax: 1_000,
-  /** A chain, or a key: three certificates with RSA keys of 4096 bits have 6 kB. */
+  /**
+   * The length of a certificate chain or a key. Three certificates with 4096-bit RSA keys take 6
+   * kB.
+   */
   pemCharactersMax: 64 * 1024,
-  /** An authority's directory, an order or an account; also an external account's id and key. */
+  /**
+   * The length of an ACME directory, order or account URL, and of an external account's ID and key.
+   */
   acmeUrlCharactersMax: 2_048,
-  /** Secrets that alerts are sent to: each is a request for every message. */
+  /** The number of alert targets. Every alert causes one request to each target. */
   alertTargetsMax: 16,
-  /** Alerts that the cluster remembers: all are written anew with each change. */
+  /** The number of alerts that the cluster stores. The whole list is rewritten on every change. */
   alertsMax: 200,
-  /** The URL of a target: those of Teams and Power Automate have some hundreds. */
+  /**
+   * The length of an alert target's URL. Teams and Power Automate URLs have several hundred
+   * characters.
+   */
   alertUrlCharactersMax: 2_048,
-  /** The template of a target, and what it makes of a message. */
+  /** The length of an alert target's template, and of the request body that it produces. */
   alertTemplateCharactersMax: 4_096,
   alertBodyCharactersMax: 32 * 1024,
-  /** The text of a message: Discord takes 2,000 characters, and ntfy makes a file of more than 4,096 bytes. */
+  /**
+   * The size of an alert's text. Discord accepts 2,000 characters, and ntfy turns more than 4,096
+   * bytes into an attachment.
+   */
   alertTextBytesMax: 1_800,
-  /** Ended tasks kept per slot; each is some kB. */
+  /** The number of finished tasks that are kept per slot. Each task takes a few kB. */
   taskHistoryMax: 1_000,
-  /** The longest heartbeat period: a lost node must be noticed within the hour. */
+  /** The longest heartbeat period, chosen so that a lost node is noticed within about an hour. */
   heartbeatPeriodNsMax: 3_600_000_000_000,
-  /** Earlier keys of the cluster that are kept, for nodes that were away: each was a deed. */
+  /**
+   * The number of previous cluster keys that are kept for nodes that were offline. Each comes from
+   * a manual key rotation.
+   */
   formerKeysMax: 16,
-  /** Compose files that one may include or extend behind another, and in all: people have a handful. */
+  /**
+   * The nesting depth and total number of included or extended Compose files. Typical projects have
+   * only a few.
+   */
   composeDepthMax: 20,
   composeFilesMax: 200,
-  /** Browsers that have a key of one `agent ui`, and links that wait for one. */
+  /**
+   * The number of browsers that are logged in to one `agent ui`, and the number of unused login
+   * links.
+   */
   uiBrowsersMax: 8,
-  /** A link holds so long: time to open a tunnel, not to be found in the terminal the next day. */
+  /**
+   * How long a login link is valid. This is enough to open a tunnel, but a link left in a terminal
+   * soon expires.
+   */
   uiLinkMs: 10 * 60_000,
-  /** `agent ui` ends when no page has been visible for so long. */
+  /** `agent ui` exits when no browser tab has been visible for this long. */
   uiUnseenMs: 60 * 60_000,
-  /** Visible tabs: each holds up to five connections to the agent. */
+  /** The number of visible browser tabs. Each tab holds up to five connections to the agent. */
   uiStreamsMax: 16,
-  /** Commands of pages at one time, and how long each waits for its service. */
+  /**
+   * The number of concurrent commands from the web UI, and how long each command waits for its
+   * service.
+   */
   uiCommandsMax: 8,
   uiCommandMs: 30 * 60_000,
-  /** Other requests of one kind at one time, and connections: a browser makes six. */
+  /**
+   * The number of other concurrent web UI requests of one kind, and of connections. A browser opens
+   * six connections.
+   */
   uiRequestsMax: 48,
   uiConnectionsMax: 128,
-  /** Tasks of one node that are measured, and slots that it tells of: each is five files to read. */
+  /**
+   * The number of tasks and slots for which one node reports resource usage. Measuring a task reads
+   * five files.
+   */
   measuredTasksMax: 4_000,
-  /** Services in the history of one node, 4 to 5 kB each. */
+  /** The number of services in one node's usage history. Each service takes 4 to 5 kB. */
   historyServicesMax: 64,
-  /** Things that are wrong, and what follows from each, that are told; more are counted. */
+  /**
+   * The number of problems, and of consequences per problem, that are listed. Further ones are only
+   * counted.
+   */
   conditionsMax: 100,
   consequencesMax: 10,
-  /** Of a task's error in such a sentence. */
+  /** The length of a task's error when it is quoted in a problem description. */
   reasonCharactersMax: 500,
-  /** What the doctor's rules find on one machine: there are about a dozen. */
+  /** The number of `agent doctor` findings for one machine. There are about a dozen checks. */
   findingsMax: 16,
-  /** Connections to --metrics-addr: a few servers of Prometheus have one each. */
+  /** The number of connections to --metrics-addr. Each Prometheus server needs one. */
   scrapersMax: 32,
-  /** Problems that one error lists; more are counted. */
+  /** The number of validation problems that one error lists. Further problems are only counted. */
   problemsMax: 20,
 } as const
 

@@ -1,16 +1,22 @@
-// Log records: what core would log if it did I/O. A machine returns them with its effects; the host writes
-// one line each, and tests read them as data.
+// Core performs no I/O, so its state machines return log records together with their effects. The
+// agent writes one log line per record, and tests inspect the records as data.
 
 export type Level = 'error' | 'warn' | 'info' | 'debug'
 export type LogFields = Readonly<Record<string, string | number | boolean | undefined>>
 
-/** error: someone must act; warn: may have to; info: something changed; debug: the rest. */
+/**
+ * A log record. An error needs the operator's action, a warning may need it, info reports a change,
+ * and debug covers the rest.
+ */
 export interface LogRecord {
   readonly level: Level
-  /** A constant name of dotted words, e.g. `task.state`. */
+  /** A constant, dot-separated event name, such as `task.state`. */
   readonly event: string
   readonly fields: LogFields
 }
 
-/** How net and agent log: the same three parts, written at once. */
+/**
+ * The logging function of net and agent. It takes the parts of a LogRecord and writes them
+ * immediately.
+ */
 export type Log = (level: Level, event: string, fields?: LogFields) => void

@@ -7,29 +7,29 @@ export type JsonRecord = Readonly<Record<string, unknown>>
 
 const empty: JsonRecord = {}
 
-/** The object, or an empty one. */
+/** Returns the value if it is an object, or else an empty object. */
 export function record(value: unknown): JsonRecord {
   return typeof value === 'object' && value !== null && !Array.isArray(value)
     ? (value as JsonRecord)
     : empty
 }
 
-/** The array, or an empty one. */
+/** Returns the value if it is an array, or else an empty array. */
 export function list(value: unknown): readonly unknown[] {
   return Array.isArray(value) ? value : []
 }
 
-/** The text, or ''. */
+/** Returns the value if it is a string, or else ''. */
 export function text(value: unknown): string {
   return typeof value === 'string' ? value : ''
 }
 
-/** The number, or 0. */
+/** Returns the value if it is a finite number, or else 0. */
 export function number(value: unknown): number {
   return typeof value === 'number' && Number.isFinite(value) ? value : 0
 }
 
-/** The texts of a record: its other fields are left out. */
+/** Returns the string fields of an object and omits all other fields. */
 export function texts(value: unknown): Readonly<Record<string, string>> {
   const found: Record<string, string> = {}
   for (const [key, item] of Object.entries(record(value))) {
@@ -38,7 +38,7 @@ export function texts(value: unknown): Readonly<Record<string, string>> {
   return found
 }
 
-/** Parses JSON; undefined when it is none. */
+/** Parses JSON. Returns undefined if the text is invalid. */
 export function parseJson(source: string): unknown {
   try {
     return readJson(source)

@@ -1,8 +1,12 @@
-// Maps of many things of which few change: what finds the few, so that work is done for them alone.
+// Helpers for large maps in which few entries change. They let callers do work only for the changed
+// entries.
 
 import { equal } from './equal.ts'
 
-/** Keys that one of the two lacks, or whose values are not the very same object. */
+/**
+ * Returns the keys that were added, removed, or mapped to a different object (compared by
+ * identity).
+ */
 export function changedKeys<Key, Value>(
   before: ReadonlyMap<Key, Value>,
   after: ReadonlyMap<Key, Value>,
@@ -20,7 +24,10 @@ export function changedKeys<Key, Value>(
   return changed
 }
 
-/** The function with its result kept for as long as the object that it was made of, which must never change. */
+/**
+ * Memoizes a function of one immutable object. A result is cached for as long as its argument is
+ * alive.
+ */
 export function memoized<Of extends object, Result extends object | boolean>(
   make: (of: Of) => Result,
 ): (of: Of) => Result {
@@ -34,7 +41,7 @@ export function memoized<Of extends object, Result extends object | boolean>(
   }
 }
 
-/** A multimap: under each key members with their values, in the order in which they came. */
+/** A multimap in which each key has members with values, in insertion order. */
 export class Groups<Key, Member, Value> {
   readonly #groups = new Map<Key, Map<Member, Value>>()
 
@@ -42,7 +49,7 @@ export class Groups<Key, Member, Value> {
     return [...(this.#groups.get(key)?.values() ?? [])]
   }
 
-  /** Undefined takes the member away. */
+  /** Sets the member's value, or removes the member if the value is undefined. */
   set(key: Key, member: Member, value: Value | undefined): void {
     const group = this.#groups.get(key) ?? new Map<Member, Value>()
     if (value === undefined) group.delete(member)
@@ -52,19 +59,19 @@ export class Groups<Key, Member, Value> {
   }
 }
 
-/** Rows of plain data in the order of their keys. One that says what it said stays the same object. */
+/** Rows of plain data, sorted by key. Setting a row to an equal value keeps the existing object. */
 export class SortedRows<Key extends string | number, Row> {
   readonly #keys: Key[] = []
   readonly #rows: Row[] = []
   #list: readonly Row[] | undefined = []
 
-  /** The same list for as long as no row has changed. */
+  /** Returns the rows. The same array is returned until a row changes. */
   get list(): readonly Row[] {
     this.#list ??= this.#rows.slice()
     return this.#list
   }
 
-  /** Undefined takes the row away. */
+  /** Sets the row, or removes it if `row` is undefined. */
   set(key: Key, row: Row | undefined): void {
     const at = this.#placeOf(key)
     const count = this.#keys[at] === key ? 1 : 0
@@ -74,7 +81,7 @@ export class SortedRows<Key extends string | number, Row> {
     this.#list = undefined
   }
 
-  /** Where it stands, or would. */
+  /** Returns the index of the key, or the index at which the key would be inserted. */
   #placeOf(key: Key): number {
     let [from, to] = [0, this.#keys.length]
     while (from < to) {

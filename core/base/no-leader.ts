@@ -1,8 +1,12 @@
-// The refusal of a cluster without a leader, in Swarm's words: users and scripts know them.
+// Creates the error for a cluster without a leader. It uses Swarm's message, because users and
+// scripts rely on it.
 
 import { CodedError } from './error.ts'
 
-/** `isUntried`: certainly nothing was done, and it may be tried again. */
+/**
+ * Returns the no-leader error. `isUntried` means that the command certainly had no effect and can
+ * be retried.
+ */
 export function noLeader(detail: { readonly isUntried?: true } = {}): CodedError {
   return new CodedError(
     'no-leader',

@@ -1,6 +1,7 @@
-// Punycode (RFC 3492): a label of a DNS name in any script, written with letters, digits and hyphens.
+// Implements Punycode (RFC 3492), which encodes a Unicode DNS label with ASCII letters, digits and
+// hyphens.
 //
-//   "bücher"  ->  "bcher-kva"     its ASCII characters, then where which other one is to be put in
+//   "bücher"  ->  "bcher-kva"     the ASCII characters, then the other characters and their positions
 
 const base = 36
 const thresholdMin = 1
@@ -10,7 +11,10 @@ const damp = 700
 const firstBias = 72
 const firstCodePoint = 0x80
 
-/** Without the prefix "xn--" (RFC 3492, 6.3). The work grows with the square of the length. */
+/**
+ * Encodes a label, without the prefix "xn--" (RFC 3492, 6.3). The running time is quadratic in the
+ * label's length.
+ */
 export function encodePunycode(label: string): string {
   const points = Array.from(label, (character) => character.codePointAt(0) ?? 0)
   const ascii = String.fromCodePoint(...points.filter((point) => point < firstCodePoint))
@@ -33,7 +37,7 @@ export function encodePunycode(label: string): string {
   return text
 }
 
-/** A number of variable length (3.3). */
+/** Encodes a variable-length integer (RFC 3492, 3.3). */
 function encodeDelta({ delta, bias }: { readonly delta: number; readonly bias: number }): string {
   let text = ''
   let rest = delta
@@ -49,7 +53,7 @@ function digit(value: number): string {
   return 'abcdefghijklmnopqrstuvwxyz0123456789'.charAt(value)
 }
 
-/** 6.1 */
+/** Implements the bias adaptation function (RFC 3492, 6.1). */
 function adaptBias(step: {
   readonly delta: number
   readonly count: number

@@ -1,10 +1,13 @@
-// Amounts as people write them, in flags and compose files: "512m" of memory, "0.5" CPUs.
+// Parses resource amounts from flags and Compose files, such as "512m" of memory or "0.5" CPUs.
 
 import { CodedError } from './error.ts'
 
 const powers: Readonly<Record<string, number>> = { k: 1, m: 2, g: 3, t: 4, p: 5 }
 
-/** Reads "64m", "1.5GiB", "1024" as bytes, in units of 1024. Throws invalid-argument. */
+/**
+ * Parses a size such as "64m", "1.5GiB" or "1024" into bytes, using powers of 1024. Throws
+ * invalid-argument.
+ */
 export function parseMemoryBytes(text: string): number {
   const invalid = (what: string): CodedError => new CodedError('invalid-argument', what)
   const at = Math.max(...[...'01234567890. '].map((digit) => text.lastIndexOf(digit)))
@@ -23,7 +26,10 @@ export function parseMemoryBytes(text: string): number {
   return Math.trunc(size * 1024 ** power)
 }
 
-/** Reads a decimal or fraction of CPUs ("0.5", "1/3" is too precise) as 10^-9 CPUs. */
+/**
+ * Parses a decimal or a fraction into units of 10^-9 CPUs. Rejects values that are too precise,
+ * such as "1/3".
+ */
 export function parseNanoCpus(text: string): number {
   const parts = /^([-+]?)(\d*)(?:\.(\d*))?(?:[eE]([-+]?\d+))?(?:\/(\d+))?$/.exec(text)
   const [, sign = '', whole = '', decimals = '', exponent = '0', divisor = '1'] = parts ?? []

@@ -1,18 +1,19 @@
-// Randomness as data. core never asks the world for random bytes: a machine gets a seed in its
-// first event and draws from this generator, so that the same events give the same bytes.
-// Keys and token secrets never come from here; they arrive as bytes inside the command.
+// A seeded pseudorandom generator. Core has no access to system randomness. Each state machine
+// receives a seed in its first event, so the same events always produce the same output. Keys and
+// token secrets never come from this generator; they are passed in as part of a command.
 
 import { assert } from './assert.ts'
 
 /** A source of random 32-bit numbers. */
 export interface Random {
-  /** A number of 0 to 2^32 - 1. */
+  /** Returns an integer from 0 to 2^32 - 1. */
   readonly uint32: () => number
 }
 
 /**
- * sfc32 (Chris Doty-Humphrey, PractRand): 128 bits of state, passes BigCrush, good enough for ids
- * and jitter. `seed` is at least 16 bytes; later bytes are ignored.
+ * Returns an sfc32 generator (Chris Doty-Humphrey, PractRand). It has 128 bits of state, passes
+ * BigCrush, and is good enough for IDs and jitter. `seed` must have at least 16 bytes, and further
+ * bytes are ignored.
  */
 export function seededRandom(seed: Uint8Array): Random {
   assert(seed.length >= 16, 'a seed has at least 16 bytes')
@@ -35,7 +36,7 @@ export function seededRandom(seed: Uint8Array): Random {
   return { uint32 }
 }
 
-/** The generator of a plain number, for tests and simulations. */
+/** Returns a generator that is seeded with a number, for tests and simulations. */
 export function numberedRandom(seed: number): Random {
   const bytes = new Uint8Array(16)
   const view = new DataView(bytes.buffer)
@@ -46,7 +47,7 @@ export function numberedRandom(seed: number): Random {
   return seededRandom(bytes)
 }
 
-/** A whole number of 0 to `bound` - 1, without bias. */
+/** Returns a uniformly distributed integer from 0 to `bound` - 1. */
 export function below(random: Random, bound: number): number {
   assert(bound >= 1 && bound <= 2 ** 32, 'a bound is 1 to 2^32')
   const limit = Math.floor(2 ** 32 / bound) * bound

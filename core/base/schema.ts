@@ -1,55 +1,61 @@
-// Schema: codecs between foreign JSON and our data, put together from small ones. A codec reads a
-// value of any type into ours, or says where and why not, and writes ours back.
+// Composable codecs that convert between external JSON and Skep's data types. A codec parses an
+// unknown value or reports where and why it is invalid, and it formats a typed value as JSON.
 //
-// An object's codec is a table of our keys: each says its JSON name, how its value is read, and what
-// absence means. The compiler refuses a table that misses a key of the interface, so that a field
-// added to an object cannot be forgotten on the wire.
+// An object's codec is a table with one entry per field, which gives the JSON name, the value's
+// codec and the meaning of an absent value. The compiler rejects a table that omits a field of the
+// interface, so a new field cannot be forgotten in the JSON.
 //
 //   { "Env": ["A=b"], "TTY": false }  --parse-->  { env: ['A=b'] }  --format-->  { "Env": ["A=b"] }
 //
-// The rules of reading are those of Go's encoding/json, which all clients of Docker are used to:
-// names match without regard to case, null is absence, later keys win, unknown keys are passed over
-// (and collected, if the caller wants to know). Keys are written in the order of the table.
+// Parsing follows Go's encoding/json, which Docker clients expect. Names are case-insensitive, null
+// means absent, later keys win, and unknown keys are ignored (the caller can collect them). Keys
+// are written in the order of the table.
 
 import { decodeBase64, encodeBase64 } from './base64.ts'
 import { CodedError } from './error.ts'
 
-/** Where in a document we are: "Spec.TaskTemplate.Env[2]". */
+/** A position in a JSON document, such as "Spec.TaskTemplate.Env[2]". */
 export interface Path {
   readonly text: string
-  /** Paths of fields that no table knows are put here. */
+  /** If set, the paths of unknown fields are appended to this array. */
   readonly unknown?: string[]
 }
 
-/** Reads and writes one type. `parse` throws bad-request (or what a rule says) with the path. */
+/**
+ * Parses and formats one type. `parse` throws an error that names the path, usually with the code
+ * bad-request.
+ */
 export interface Codec<T> {
   readonly parse: (value: unknown, path: Path) => T
   readonly format: (value: T) => unknown
 }
 
-/** One key of an object's table. `Absent` is undefined where our key may be absent. */
+/** One entry of an object's field table. `Absent` is undefined for an optional field. */
 export interface Field<V, Absent = undefined> {
-  /** The JSON name. */
+  /** The field's name in JSON. */
   readonly name: string
-  /** `value` is undefined where the JSON has no such key, or null. */
+  /** Parses the field. `value` is undefined if the key is missing or null. */
   readonly parse: (value: unknown, path: Path) => V | Absent
-  /** undefined: the key is not written. */
+  /** Formats the field. If the result is undefined, the key is omitted. */
   readonly format: (value: V | undefined) => unknown
 }
 
-/** A field for every key of T; only keys that T lets be absent may be read as absent. */
+/** A Field for every key of T. Only the optional keys of T may be parsed as absent. */
 export type FieldMap<T> = {
   readonly [K in keyof T]-?: Record<never, never> extends Pick<T, K>
     ? Field<Exclude<T[K], undefined>, undefined>
     : Field<T[K], never>
 }
 
-/** The start of a path. With `unknown`, paths of fields nobody knows are collected there. */
+/**
+ * Returns the path of a document's root. If `unknown` is given, it collects the paths of unknown
+ * fields.
+ */
 export function rootPath(text: string, unknown?: string[]): Path {
   return unknown === undefined ? { text } : { text, unknown }
 }
 
-/** The path of a named part. */
+/** Returns the path of an object's field. */
 function childPath(path: Path, key: string): Path {
   const text = path.text === '' ? key : `${path.text}.${key}`
   return path.unknown === undefined ? { text } : { text, unknown: path.unknown }
@@ -59,7 +65,7 @@ function itemPath(path: Path, index: number | string): Path {
   return { ...path, text: `${path.text}[${index}]` }
 }
 
-/** A bad-request that names the place: "PATH: WHAT". */
+/** Returns a bad-request error with the message "PATH: WHAT". */
 export function badField(path: Path, what: string): CodedError {
   return new CodedError('bad-request', path.text === '' ? what : `${path.text}: ${what}`, {
     detail: { path: path.text },
@@ -77,7 +83,6 @@ function describe(value: unknown): string {
   return `a ${typeof value}`
 }
 
-/** Any text. */
 export const string: Codec<string> = {
   parse(value, path) {
     if (typeof value !== 'string') throw wrongType(path, 'a string', value)
@@ -86,7 +91,9 @@ export const string: Codec<string> = {
   format: (value) => value,
 }
 
-/** A text that is an id of ours; whether it names anything is checked where it is looked up. */
+/**
+ * Returns a codec for an ID. Whether the object exists is checked later, when the ID is looked up.
+ */
 export function idText<Id extends string>(): Codec<Id> {
   return { parse: (value, path) => string.parse(value, path) as Id, format: (value) => value }
 }
@@ -99,7 +106,7 @@ export const boolean: Codec<boolean> = {
   format: (value) => value,
 }
 
-/** A finite number. */
+/** Accepts any finite number. */
 export const number: Codec<number> = {
   parse(value, path) {
     if (typeof value !== 'number' || !Number.isFinite(value)) {
@@ -110,7 +117,7 @@ export const number: Codec<number> = {
   format: (value) => value,
 }
 
-/** A whole number within bounds, both included. */
+/** Returns a codec for an integer within the inclusive bounds. */
 export function int(bounds: { readonly min: number; readonly max: number }): Codec<number> {
   const want = `a whole number of ${bounds.min} to ${bounds.max}`
   return {
@@ -127,14 +134,16 @@ export function int(bounds: { readonly min: number; readonly max: number }): Cod
 
 export const uint32: Codec<number> = int({ min: 0, max: 2 ** 32 - 1 })
 
-/** Go's int64 and uint64. Beyond 2^53 the nearest double is taken, as JSON.parse gives it. */
+/**
+ * Codecs for Go's int64 and uint64. Above 2^53, JSON.parse rounds a value to the nearest double.
+ */
 export const int64: Codec<number> = int({ min: -(2 ** 63), max: 2 ** 63 })
 export const uint64: Codec<number> = int({ min: 0, max: 2 ** 64 })
 
-/** Nanoseconds, Go's time.Duration. */
+/** A duration in nanoseconds, like Go's time.Duration. */
 export const durationNs: Codec<number> = int64
 
-/** Bytes as base64 with padding (RFC 4648 section 4), as Go writes []byte. */
+/** Encodes bytes as padded base64 (RFC 4648 section 4), as Go does for []byte. */
 export const bytes: Codec<Uint8Array> = {
   parse(value, path) {
     const decoded = decodeBase64(string.parse(value, path))
@@ -144,10 +153,10 @@ export const bytes: Codec<Uint8Array> = {
   format: encodeBase64,
 }
 
-/** The value as it is, unread. */
+/** Passes any value through without checking it. */
 export const anything: Codec<unknown> = { parse: (value) => value, format: (value) => value }
 
-/** An array; null among its items is refused. */
+/** Returns a codec for an array. Null items are rejected. */
 export function array<T>(item: Codec<T>): Codec<readonly T[]> {
   return {
     parse(value, path) {
@@ -158,7 +167,10 @@ export function array<T>(item: Codec<T>): Codec<readonly T[]> {
   }
 }
 
-/** A map with free keys, written in their order. `__proto__` is refused: it cannot be a key everywhere data travels. */
+/**
+ * Returns a codec for a map with arbitrary keys, which are written in sorted order. The key
+ * `__proto__` is rejected, because not every encoding can carry it.
+ */
 export function record<T>(item: Codec<T>): Codec<Readonly<Record<string, T>>> {
   return {
     parse(value, path) {
@@ -178,7 +190,7 @@ export function record<T>(item: Codec<T>): Codec<Readonly<Record<string, T>>> {
   }
 }
 
-/** A map of texts; null is the empty text, as in Go. */
+/** A codec for a map of strings. As in Go, null is parsed as the empty string. */
 export const labels: Codec<Readonly<Record<string, string>>> = record({
   parse: (value, path) => (value === null ? '' : string.parse(value, path)),
   format: (value) => value,
@@ -186,15 +198,17 @@ export const labels: Codec<Readonly<Record<string, string>>> = record({
 
 export const strings: Codec<readonly string[]> = array(string)
 
-/** One of some words. */
+/** Returns a codec for a string that must be one of `values`. */
 export function word<const T extends string>(
   values: readonly T[],
   options: {
-    /** What the empty text means; without it the empty text is refused. */
+    /**
+     * The value that an empty string stands for. Without this option, an empty string is rejected.
+     */
     readonly empty?: NoInfer<T>
-    /** The words are known in any case. */
+    /** If true, the values are matched case-insensitively. */
     readonly isFolded?: boolean
-    /** The sentence for any other text. */
+    /** Returns the error message for an invalid string. */
     readonly refuse: (text: string) => string
   },
 ): Codec<T> {
@@ -213,7 +227,7 @@ export function word<const T extends string>(
   }
 }
 
-/** A codec seen through a pair of functions. */
+/** Wraps a codec with a conversion in each direction. */
 export function mapped<From, To>(
   codec: Codec<From>,
   functions: {
@@ -227,7 +241,7 @@ export function mapped<From, To>(
   }
 }
 
-/** An object by its table of fields. */
+/** Returns the codec for an object with the given field table. */
 export function object<T extends object>(fields: FieldMap<T>): Codec<T> {
   const rows = Object.entries(fields) as [string, Field<unknown>][]
   const indexOf = new Map(rows.map(([, field], index) => [field.name.toLowerCase(), index]))
@@ -253,7 +267,10 @@ export function object<T extends object>(fields: FieldMap<T>): Codec<T> {
   }
 }
 
-/** The values of the known names, by their place in the table; null counts as not given. */
+/**
+ * Returns the values of the known keys, indexed by their position in the field table. Null counts
+ * as absent.
+ */
 function pick(
   source: Readonly<Record<string, unknown>>,
   indexOf: ReadonlyMap<string, number>,
@@ -275,7 +292,10 @@ function objectOf(value: unknown, path: Path): Readonly<Record<string, unknown>>
   return value as Readonly<Record<string, unknown>>
 }
 
-/** A field that is there if it was given, however empty: Go's pointers. */
+/**
+ * Returns an optional field that distinguishes an empty value from an absent value, like a pointer
+ * in Go.
+ */
 export function given<V>(name: string, codec: Codec<V>): Field<V> {
   return {
     name,
@@ -284,7 +304,10 @@ export function given<V>(name: string, codec: Codec<V>): Field<V> {
   }
 }
 
-/** A field whose zero ('', 0, false, [], {}) is the same as its absence: Go's omitempty. */
+/**
+ * Returns an optional field whose zero value ('', 0, false, [], {}) counts as absent, like
+ * omitempty in Go.
+ */
 export function unlessZero<V>(name: string, codec: Codec<V>): Field<V> {
   return {
     name,
@@ -297,7 +320,9 @@ export function unlessZero<V>(name: string, codec: Codec<V>): Field<V> {
   }
 }
 
-/** A field that we always have and that is not written when it is zero. */
+/**
+ * Returns a required field that defaults to `zero` and is omitted from the JSON when it is zero.
+ */
 export function omitZero<V>(name: string, codec: Codec<V>, zero: V): Field<V, never> {
   return {
     name,
@@ -306,7 +331,7 @@ export function omitZero<V>(name: string, codec: Codec<V>, zero: V): Field<V, ne
   }
 }
 
-/** A field that is always read and always written; absence means the fallback. */
+/** Returns a required field that defaults to `fallback` and is always written. */
 export function always<V>(name: string, codec: Codec<V>, fallback: V): Field<V, never> {
   return {
     name,
@@ -315,7 +340,7 @@ export function always<V>(name: string, codec: Codec<V>, fallback: V): Field<V, 
   }
 }
 
-/** A field whose absence is written as null. */
+/** Returns an optional field that is written as null when it is absent. */
 export function orNull<V>(name: string, codec: Codec<V>): Field<V> {
   const field = given(name, codec)
   return { ...field, format: (value) => field.format(value) ?? null }
@@ -327,7 +352,7 @@ function isZero(value: unknown): boolean {
   return Object.keys(value).length === 0
 }
 
-/** How one member of a union stands in JSON: under a key of its own. */
+/** Maps each member of a union to its JSON key and its codec. */
 type CaseMap<T extends { readonly type: string }> = {
   readonly [Type in T['type']]: {
     readonly name: string
@@ -336,15 +361,16 @@ type CaseMap<T extends { readonly type: string }> = {
 }
 
 /**
- * A union told apart by `type` here, and by which key is there in JSON:
- * { type: 'replicated', replicas: 3 } <-> { "Replicated": { "Replicas": 3 } }.
+ * Returns a codec for a union that is discriminated by `type` in Skep, and by the key that is
+ * present in JSON. For example, { type: 'replicated', replicas: 3 } corresponds to { "Replicated":
+ * { "Replicas": 3 } }.
  */
 export function choice<T extends { readonly type: string }>(
   cases: CaseMap<T>,
   options: {
-    /** What none of the keys means; may throw. */
+    /** Returns the value to use when none of the keys is present. It may throw instead. */
     readonly none: (path: Path) => T
-    /** The sentence when there are several. */
+    /** The error message for JSON that contains more than one of the keys. */
     readonly several: string
   },
 ): Codec<T> {
@@ -371,12 +397,12 @@ export function choice<T extends { readonly type: string }>(
   }
 }
 
-/** A text in double quotes, as Go's %q shows plain ones. */
+/** Puts a value in double quotes, as Go's %q does for plain text. */
 export function quote(value: unknown): string {
   return JSON.stringify(String(value))
 }
 
-/** Parses a whole JSON document of one type; `name` begins every path. */
+/** Parses a whole JSON document. `name` is the first component of every path in error messages. */
 export function parseAs<T>(
   codec: Codec<T>,
   value: unknown,

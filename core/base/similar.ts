@@ -1,16 +1,16 @@
-// "Did you mean ...?": names near to one that does not exist.
+// Finds names that are similar to a misspelled name, for "did you mean ...?" hints.
 
-/** Names that a typing error or an unfinished word may stand for. */
+/** Returns the names of which `word` may be a misspelling or a prefix. */
 export function similarNames(word: string, names: readonly string[]): readonly string[] {
   const lower = word.toLowerCase()
-  // One slip in a short word, two in a long one.
+  // Allow one typo in a short word and two typos in a long word.
   const slipsMax = lower.length < 5 ? 1 : 2
   return names
     .filter((name) => distance(lower, name) <= slipsMax || name.startsWith(lower))
     .toSorted()
 }
 
-/** Letters to add, take out or replace to make one word of another (Levenshtein). */
+/** Returns the Levenshtein distance between two words. */
 function distance(one: string, other: string): number {
   let row = Array.from({ length: other.length + 1 }, (_, at) => at)
   for (let at = 0; at < one.length; at++) {

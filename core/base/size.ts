@@ -1,7 +1,9 @@
-// Size of plain data: about what it takes as MessagePack. For budgets of queues and logs, which
-// must not cost an encoding.
+// Estimates the MessagePack size of plain data, so that queues and logs can enforce size limits
+// without encoding the data.
 
-/** About how many bytes the value takes when encoded; within a quarter for our objects. */
+/**
+ * Returns the approximate encoded size in bytes. For cluster objects, the estimate is within 25%.
+ */
 export function estimateSize(value: unknown): number {
   switch (typeof value) {
     case 'string':

@@ -1,5 +1,5 @@
-// Faults of the system in words: the kernel's, and those that Node has names of its own for. Everywhere else an
-// error is read by its code and told by these words, so that nobody has to know what ECONNREFUSED is.
+// Translates the error codes of the kernel and of Node into readable descriptions, so that users do
+// not need to know names such as ECONNREFUSED.
 
 const system: Readonly<Record<string, string>> = {
   ENOTFOUND: 'no name server knows it',
@@ -38,7 +38,10 @@ const system: Readonly<Record<string, string>> = {
   EINVAL: 'the kernel does not take these values',
 }
 
-/** Of a host that was not reached, with what helps. */
+/**
+ * Descriptions of connection failures, each with a suggested fix. The host name is put in front of
+ * the text.
+ */
 const unreached: Readonly<Record<string, string>> = {
   ENOTFOUND: 'is not found: no name server knows it; check the name, and /etc/resolv.conf',
   EAI_AGAIN: 'is not found: no name server answers; check /etc/resolv.conf',
@@ -50,8 +53,9 @@ const unreached: Readonly<Record<string, string>> = {
 }
 
 /**
- * A sentence about a host that was not reached, or the proxy on the way there; undefined for a code that says
- * something else. Who is to blame stands first: lists show thirty characters.
+ * Describes a failure to reach a host or the proxy in front of it. Returns undefined if the code is
+ * not a connection error. The failing host comes first, because lists show only the first thirty
+ * characters.
  */
 export function describeUnreached(
   code: string,
@@ -62,18 +66,23 @@ export function describeUnreached(
   return `proxy ${proxy} ${unreached[code]} (on the way to ${host})`
 }
 
-/** What a code means ("ENOSPC"); undefined for one without words here. */
+/**
+ * Returns the description of an error code such as "ENOSPC", or undefined if the code is unknown.
+ */
 export function systemWords(code: string): string | undefined {
   return Object.hasOwn(system, code) ? system[code] : undefined
 }
 
-/** The code of an error that Node or the kernel has thrown; '' for another one. */
+/** Returns the code of a Node or kernel error, or '' for any other error. */
 export function codeOf(error: unknown): string {
   const { code } = (error ?? {}) as { readonly code?: unknown }
   return typeof code === 'string' ? code : ''
 }
 
-/** An error in words, with what it is about: "no space left on the disk (/var/lib/skep/images)". */
+/**
+ * Describes an error and the path or address that it concerns, as in "no space left on the disk
+ * (/var/lib/skep/images)".
+ */
 export function describeFault(error: Error): string {
   const { path, hostname, address, port } = error as {
     readonly [Field in 'path' | 'hostname' | 'address' | 'port']?: unknown
@@ -85,7 +94,10 @@ export function describeFault(error: Error): string {
   return typeof place === 'string' ? `${words} (${place})` : words
 }
 
-/** "E2BIG: argument list too long" and "connect E2BIG 10.0.0.1" have a name for programmers in them. */
+/**
+ * Removes the error code from a message such as "E2BIG: argument list too long" or "connect E2BIG
+ * 10.0.0.1".
+ */
 function withoutCode(message: string, code: string): string {
   const [before = '', ...rest] = message.split(code)
   if (rest.length === 0) return message

@@ -1,21 +1,23 @@
-// The bytes of a text file that people bring, as text. Editors, PowerShell and spreadsheets save in
-// several encodings; a wrong guess would garble passwords silently, so what is not certain is refused.
+// Decodes text files that users supply. Editors, PowerShell and spreadsheets use different
+// encodings. A wrong guess would silently corrupt passwords, so a file with an uncertain encoding
+// is rejected.
 //
-//   UTF-8, with or without a byte order mark    read
-//   UTF-16, both byte orders                    read: `>` of Windows PowerShell writes it
-//   Latin-1, Windows-1252, anything else        refused, with line and byte
+//   UTF-8, with or without a byte order mark    accepted
+//   UTF-16, both byte orders                    accepted, because `>` in Windows PowerShell writes it
+//   Latin-1, Windows-1252, anything else        rejected, with the line and the invalid byte
 
 import { CodedError } from './error.ts'
 import { encodeText } from './text.ts'
 
-/** Reads a text file. Throws invalid-argument, whose `detail.line` is where it stops being text. */
+/** Decodes a text file. Throws invalid-argument, with the first invalid line in `detail.line`. */
 export function decodeTextFile(bytes: Uint8Array): string {
   const [encoding, text] = decode(bytes)
   const nul = text.indexOf('\0')
   if (nul >= 0) {
     throw invalid(text.slice(0, nul), `a NUL byte: this is no text file in ${encoding}`)
   }
-  // The line ends of old Macs: elsewhere a return is part of its line.
+  // Classic Mac OS ends lines with a carriage return. In a file that has line feeds, carriage
+  // returns are left alone.
   return text.includes('\n') ? text : text.replaceAll('\r', '\n')
 }
 
@@ -24,7 +26,8 @@ function decode(bytes: Uint8Array): readonly [string, string] {
   if (first + second === 0 || (third + fourth === 0 && (second === 0 || second === 0xfe))) {
     throw invalid('', 'UTF-32 is not read: save the file as UTF-8')
   }
-  // Without a mark, the letters of the first key have a zero each.
+  // Without a byte order mark, UTF-16 is recognized by the zero bytes in the first two ASCII
+  // characters.
   const isLittle = (first === 0xff && second === 0xfe) || (second === 0 && fourth === 0)
   if (isLittle) return ['UTF-16', decodeAs('utf-16le', bytes)]
   const isBig = (first === 0xfe && second === 0xff) || (first === 0 && third === 0)
@@ -46,7 +49,10 @@ function decodeAs(encoding: string, bytes: Uint8Array): string {
   }
 }
 
-/** Names the first byte that became U+FFFD; one that stands in the file itself is none. */
+/**
+ * Returns an error that names the first invalid byte. A U+FFFD that is correctly encoded in the
+ * file is skipped.
+ */
 function notUtf8(bytes: Uint8Array, text: string): CodedError {
   let [from, offset] = [0, 0]
   for (;;) {

@@ -1,11 +1,11 @@
-// Texts: their bytes, and what of them may be shown.
+// Converts between strings and UTF-8, and sanitizes untrusted text for display.
 
-/** The text's bytes. */
+/** Encodes the text as UTF-8. */
 export function encodeText(text: string): Uint8Array {
   return new TextEncoder().encode(text)
 }
 
-/** The bytes' text; undefined if they are not UTF-8. */
+/** Decodes UTF-8. Returns undefined if the bytes are invalid. */
 export function decodeText(data: Uint8Array): string | undefined {
   try {
     return new TextDecoder('utf-8', { fatal: true, ignoreBOM: true }).decode(data)
@@ -14,14 +14,17 @@ export function decodeText(data: Uint8Array): string | undefined {
   }
 }
 
-/** The text as one line that a terminal shows as it is, of at most so many characters. */
+/**
+ * Truncates the text to `charactersMax` characters and turns it into one line that is safe to print
+ * in a terminal.
+ */
 export function shownText(text: string, charactersMax: number): string {
-  // What a terminal obeys instead of showing it, and what turns the direction of writing.
+  // Matches control characters, line separators and characters that change the writing direction.
   const unshown = /[\p{Cc}\p{Bidi_Control}\u2028\u2029]/gu
   return text.slice(0, charactersMax).toWellFormed().replace(unshown, ' ')
 }
 
-/** The same for many lines. */
+/** Sanitizes each line like `shownText`, and keeps the line breaks. */
 export function shownLines(text: string): string {
   return text
     .split('\n')

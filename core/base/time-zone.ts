@@ -1,30 +1,33 @@
-// Time zones: what a clock on a wall somewhere shows, and when. Their rules are tables that change, so they are no
-// part of core: who runs it hands in one function, and what was decided by it is stored as a time.
+// Converts between local time and UTC. Time zone rules change, so they are not part of core. The
+// caller supplies a ZoneOffset function, and results are stored as absolute times.
 
 /**
- * How far the clocks of a zone ("Europe/Berlin") are ahead of UTC at a time, in milliseconds; undefined: nobody
- * here knows that zone.
+ * Returns how many milliseconds a time zone such as "Europe/Berlin" is ahead of UTC at a given
+ * time. Returns undefined if the zone is unknown.
  */
 export type ZoneOffset = (zone: string, atMs: number) => number | undefined
 
-/** Knows no zone. */
+/** A ZoneOffset for which every zone is unknown. */
 export const noZones: ZoneOffset = () => undefined
 
-/** Clocks on a wall around one local day: they may be changed once. */
+/** The UTC offsets around one local day, during which the offset may change once. */
 export interface WallClock {
-  /** How far ahead of UTC they are, before and after the change. */
+  /** The offsets from UTC before and after the change. */
   readonly beforeMs: number
   readonly afterMs: number
-  /** When they are changed; Infinity: not then. */
+  /** The time of the change, or Infinity if the offset does not change on that day. */
   readonly changeAtMs: number
 }
 
 const hourMs = 3_600_000
 const dayMs = 24 * hourMs
 
-/** The clocks that show a day, counted from 1 January 1970. `offsetAt` says how far ahead they are at a time. */
+/**
+ * Returns the UTC offsets around a local day, counted from 1 January 1970. `offsetAt` gives the
+ * offset at any time.
+ */
 export function wallClock(day: number, offsetAt: (atMs: number) => number): WallClock {
-  // UTC-12 to UTC+14, and an hour more.
+  // The interval covers the day in every zone from UTC-12 to UTC+14, with a margin of one hour.
   let [from, to] = [day * dayMs - 15 * hourMs, (day + 1) * dayMs + 13 * hourMs]
   const [beforeMs, afterMs] = [offsetAt(from), offsetAt(to)]
   if (beforeMs === afterMs) return { beforeMs, afterMs, changeAtMs: Infinity }
@@ -37,8 +40,9 @@ export function wallClock(day: number, offsetAt: (atMs: number) => number): Wall
 }
 
 /**
- * When the clocks show a local time (milliseconds since 1970, as if it were UTC): once, or twice where they were
- * put back. What they leave out is counted by the clock as it was before (RFC 5545, 3.3.5).
+ * Converts a local time (milliseconds since 1970, as if it were UTC) to absolute times. There are
+ * two results if the clocks were set back. A skipped local time is interpreted with the offset from
+ * before the change (RFC 5545, 3.3.5).
  */
 export function whenShown(clock: WallClock, localMs: number): readonly [number, ...number[]] {
   const [first, second] = [localMs - clock.beforeMs, localMs - clock.afterMs]

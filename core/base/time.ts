@@ -1,4 +1,5 @@
-// Time as data: milliseconds since 1970 inside, Go's duration texts and RFC 3339 outside.
+// Parses and formats times and durations. Internally, times are milliseconds since 1970.
+// Externally, they use RFC 3339, and durations use Go's syntax.
 
 import { CodedError } from './error.ts'
 
@@ -20,8 +21,8 @@ const unitNs: Readonly<Record<string, number>> = {
 }
 
 /**
- * Parses a duration of Go's time.ParseDuration ("1m30s", "1.5h", "-2ms", "0") to nanoseconds.
- * Throws invalid-argument with Go's own words.
+ * Parses a duration ("1m30s", "1.5h", "-2ms", "0") into nanoseconds, like Go's time.ParseDuration.
+ * Throws invalid-argument with Go's message.
  */
 export function parseDuration(text: string): number {
   const invalid = (why: string): CodedError =>
@@ -63,12 +64,15 @@ function unit(name: 'h' | 'm'): number {
   return unitNs[name] ?? 0
 }
 
-/** The years 1 to 9999: RFC 3339 has four digits for them, and no client reads more. */
+/**
+ * The bounds of the years 1 to 9999. RFC 3339 allows only four digits for the year, and clients
+ * cannot parse more.
+ */
 const [timeMsMin, timeMsMax] = [-62_135_596_800_000, 253_402_300_799_999]
 
 /**
- * Milliseconds to RFC 3339 in UTC with up to nine decimals, as Go prints times. One that RFC 3339 has no
- * text for becomes the nearest that it has.
+ * Formats milliseconds as an RFC 3339 time in UTC, as Go does. A time outside the years 1 to 9999
+ * is clamped.
  */
 export function formatTime(ms: number): string {
   const shownMs = Math.min(timeMsMax, Math.max(timeMsMin, ms))
@@ -82,12 +86,12 @@ export function formatTime(ms: number): string {
   return `${String(year).padStart(4, '0')}-${two(month)}-${two(day)}T${clock}${decimals}Z`
 }
 
-/** The day in UTC: "2027-03-20". */
+/** Formats the UTC date, as in "2027-03-20". */
 export function formatDay(ms: number): string {
   return formatTime(ms).slice(0, 10)
 }
 
-/** Days since 1970-01-01 to a date of the Gregorian calendar (Howard Hinnant, civil_from_days). */
+/** Converts days since 1970-01-01 to a Gregorian date (Howard Hinnant's civil_from_days). */
 export function civil(days: number): { year: number; month: number; day: number } {
   const shifted = days + 719_468
   const era = Math.floor(shifted / 146_097)
@@ -107,7 +111,10 @@ export function civil(days: number): { year: number; month: number; day: number 
   return { year: yearOfEra + era * 400 + (month <= 2 ? 1 : 0), month, day }
 }
 
-/** RFC 3339 to milliseconds since 1970 (finer digits are cut); undefined for any other text. */
+/**
+ * Parses an RFC 3339 time into whole milliseconds since 1970. Returns undefined if the text is
+ * invalid.
+ */
 export function parseTime(text: string): number | undefined {
   const parts =
     /^(\d{4})-(\d\d)-(\d\d)[Tt](\d\d):(\d\d):(\d\d)(?:\.(\d+))?(?:[Zz]|([+-])(\d\d):(\d\d))$/.exec(
@@ -126,7 +133,7 @@ export function parseTime(text: string): number | undefined {
   return days * 86_400_000 + (hour * 60 + minute - zone) * 60_000 + second * 1_000 + fraction
 }
 
-/** A date of the Gregorian calendar to days since 1970-01-01 (Hinnant, days_from_civil). */
+/** Converts a Gregorian date to days since 1970-01-01 (Howard Hinnant's days_from_civil). */
 function daysOf(date: { year: number; month: number; day: number }): number {
   const year = date.month <= 2 ? date.year - 1 : date.year
   const era = Math.floor(year / 400)
@@ -137,7 +144,10 @@ function daysOf(date: { year: number; month: number; day: number }): number {
   return era * 146_097 + dayOfEra + dayOfYear - 719_468
 }
 
-/** An approximate duration: "Less than a second", "5 seconds", "About an hour", "3 weeks". */
+/**
+ * Formats an approximate duration, such as "Less than a second", "5 seconds", "About an hour" or "3
+ * weeks".
+ */
 export function formatHumanDuration(ms: number): string {
   const seconds = Math.trunc(ms / 1000)
   if (seconds < 1) return 'Less than a second'

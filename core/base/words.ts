@@ -1,8 +1,8 @@
-// Command lines as texts: "sh -c 'a b'" is three words.
+// Splits a command line into arguments. For example, "sh -c 'a b'" has three arguments.
 
 import { CodedError } from './error.ts'
 
-/** Splits a line into words as a shell would: quotes, backslashes and comments. */
+/** Splits a line into words as a shell would, honouring quotes, backslashes and comments. */
 export function splitWords(text: string): readonly string[] {
   const words: string[] = []
   const word =

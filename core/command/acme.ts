@@ -1,4 +1,5 @@
-// Commands on what all host names share: the authority, the account with it, and the cluster's own root.
+// Implements the commands for the settings that all host names share: the ACME server, the ACME
+// account and the internal CA.
 
 import { equal } from '../base/equal.ts'
 import { CodedError } from '../base/error.ts'
@@ -10,7 +11,10 @@ import type { Draft } from '../store/draft.ts'
 import { requireLevel } from '../store/level.ts'
 import type { Command, CommandAnswer } from './command.ts'
 
-/** Throws invalid-argument; failed-precondition while not all managers know of certificates. */
+/**
+ * Changes the ACME settings. Throws invalid-argument, or failed-precondition if a manager is too
+ * old to store certificates.
+ */
 export function setAcme(
   draft: Draft,
   { settings }: Extract<Command, { type: 'acme.set' }>,
@@ -26,14 +30,15 @@ export function setAcme(
   const account = isSameAccount && acmeAccount !== undefined ? { acmeAccount } : {}
   draft.put<Cluster>({ ...cluster, acme: settings, ...account })
   if (isSameAccount) return answer
-  // Orders are an account's, and troubles an authority's.
+  // Pending orders and recorded failures belong to the previous account or ACME server, so they are
+  // discarded.
   for (const { attempt, order, trouble, ...rest } of draft.all('certificate')) {
     if ((attempt ?? order ?? trouble) !== undefined) draft.put<Certificate>(rest)
   }
   return answer
 }
 
-/** The first counts. */
+/** Stores the internal CA, unless the cluster already has one. */
 export function keepRoot(
   draft: Draft,
   { root }: Extract<Command, { type: 'root.made' }>,
@@ -46,13 +51,13 @@ export function keepRoot(
   return { id: cluster.id, warnings: [] }
 }
 
-/** The first counts. */
+/** Stores the ACME account key, unless the cluster already has one. */
 export function keepAccountKey(
   draft: Draft,
   { key, thumbprint }: Extract<Command, { type: 'account.keyed' }>,
 ): CommandAnswer {
   checkPem({ key })
-  // Nodes write it into their answers.
+  // The thumbprint is validated because nodes include it in their responses to ACME challenges.
   if (!/^[\w-]{43}$/.test(thumbprint)) {
     throw new CodedError(
       'invalid-argument',
@@ -65,7 +70,10 @@ export function keepAccountKey(
   return { id: cluster.id, warnings: [] }
 }
 
-/** Throws conflict if the cluster has another account by now. */
+/**
+ * Stores the URL of the ACME account. Throws conflict if the account has been replaced in the
+ * meantime.
+ */
 export function keepAccountUrl(
   draft: Draft,
   { thumbprint, url }: Extract<Command, { type: 'account.registered' }>,
@@ -81,7 +89,10 @@ export function keepAccountUrl(
   return { id: cluster.id, warnings: [] }
 }
 
-/** The cluster, at the level at which no manager drops these fields. */
+/**
+ * Returns the cluster, after raising its state level so that no manager drops the certificate
+ * fields.
+ */
 function clusterOf(draft: Draft): Cluster {
   if (draft.cluster() !== undefined) requireLevel(draft, levelOfKind.certificate)
   const cluster = draft.cluster()

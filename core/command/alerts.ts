@@ -1,4 +1,5 @@
-// Alerts in commands: how many targets there may be, and what the leader writes down of what it has told.
+// Implements the alert-related parts of commands. It limits the number of alert targets, and stores
+// which alerts the leader has sent.
 
 import { CodedError } from '../base/error.ts'
 import { limits } from '../base/limits.ts'
@@ -9,7 +10,7 @@ import type { Draft } from '../store/draft.ts'
 import type { View } from '../store/view.ts'
 import type { Command, CommandAnswer } from './command.ts'
 
-/** Throws failed-precondition if this secret would be one target too many. */
+/** Throws failed-precondition if this secret would exceed the limit on alert targets. */
 export function checkTargetCount(view: View, spec: SecretSpec): void {
   if (!isAlertTarget(spec)) return
   const others = view
@@ -20,7 +21,7 @@ export function checkTargetCount(view: View, spec: SecretSpec): void {
   throw new CodedError('failed-precondition', text)
 }
 
-/** In place of what was there; without targets nothing is kept. */
+/** Replaces the stored notification state. If there are no alert targets, the state is deleted. */
 export function keepTold(
   draft: Draft,
   { told }: Extract<Command, { type: 'cluster.told' }>,
@@ -33,7 +34,10 @@ export function keepTold(
   return { id: cluster.id, warnings: [] }
 }
 
-/** The oldest version of the cluster that differs from this one in `told` alone. */
+/**
+ * Returns the oldest version of the cluster object that differs from the current version only in
+ * `told`.
+ */
 export function settingsVersionOf({ told, version }: Cluster): number {
   return told?.versions.to === version ? told.versions.from : version
 }

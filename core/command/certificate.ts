@@ -1,5 +1,6 @@
-// Commands on the certificate of one name: what the agents of managers have done for it, and `host retry`.
-// They write down what has happened; what is to happen next, core/control/certificates.ts decides.
+// Implements the commands for the certificate of one host name: the results that managers report,
+// and `host retry`. These commands only record what happened. core/control/certificates.ts decides
+// what happens next.
 
 import { parseIp } from '../base/address.ts'
 import { defined } from '../base/defined.ts'
@@ -30,11 +31,17 @@ import type { CommandContext } from './context.ts'
 type Of<Step extends string> = Extract<Command, { type: `certificate.${Step}` }>
 type Attempted = Certificate & Required<Pick<Certificate, 'manager'>>
 
-/** A change of DNS is followed at once so often, then at this distance: authorities count failures, five an hour. */
+/**
+ * The first `promptTries` retries follow a DNS change immediately, and later retries wait
+ * `dnsPauseMs`. CAs allow only five failures per hour.
+ */
 const promptTries = 3
 const dnsPauseMs = 15 * minuteMs
 
-/** The attempt goes on under a new turn: nothing that is late of this step can touch the order. Throws conflict. */
+/**
+ * Stores a new ACME order and advances the attempt's turn, so that late results of this step are
+ * rejected. Throws conflict.
+ */
 export function keepOrder(
   draft: Draft,
   command: Of<'ordered'>,
@@ -49,7 +56,8 @@ export function keepOrder(
   const wallMs = wallMsOf(draft, context)
   const aheadMs = wallMs - (authorityMs ?? wallMs)
   if (Math.abs(aheadMs) > clockSkewMsMax) {
-    // It is the leader's clock that has called it due, and would call the next one so too.
+    // The leader's clock decided that the certificate was due, and it would consider the next
+    // certificate due as well.
     const managerId = context.leader?.id ?? certificate.manager.id
     return fail(draft, certificate, { fault: { type: 'clock', aheadMs }, managerId, wallMs })
   }
@@ -64,7 +72,10 @@ function nextTurn({ index }: Draft, certificate: Attempted, wallMs: number): Cer
   }
 }
 
-/** Throws conflict if the attempt is over, or has no order. */
+/**
+ * Stores an issued certificate. Throws conflict if the attempt is no longer current or has no
+ * order.
+ */
 export function keepIssued(
   draft: Draft,
   command: Of<'issued'>,
@@ -100,7 +111,7 @@ export function keepIssued(
   return put(draft, { ...rest, issued })
 }
 
-/** Throws conflict if the attempt is over. */
+/** Records a failed attempt. Throws conflict if the attempt is no longer current. */
 export function keepFailure(
   draft: Draft,
   command: Of<'failed'>,
@@ -114,7 +125,8 @@ export function keepFailure(
   const problem = fault.type === 'problem' ? fault.problem : ''
   const wasReplacing =
     order === undefined && issued?.renewalId !== undefined && issued.isReplaced !== true
-  // RFC 9773, 5: also one of another account, or that the authority has forgotten, cannot be replaced.
+  // Retry without `replaces`. A CA also rejects it if the old certificate is unknown or belongs to
+  // another account (RFC 9773, 5).
   if (
     wasReplacing &&
     ['alreadyReplaced', 'conflict', 'malformed', 'unauthorized'].includes(problem)
@@ -139,8 +151,8 @@ function fail(draft: Draft, certificate: Certificate, failure: Failure): Command
 }
 
 /**
- * False if the order leads to nothing. An authority that is busy says the same to a request as in the `error` of an
- * order that is dead for it: that one is looked at once more, and no longer.
+ * Reports whether the order may still succeed. A busy CA returns the same error for a rejected
+ * request as for a permanently failed order, so such an order is checked exactly once more.
  */
 function mayLive(fault: OrderFault, { kind, tries }: Trouble): boolean {
   if (fault.type !== 'problem') return fault.type !== 'order-lost'
@@ -151,7 +163,10 @@ function mayLive(fault: OrderFault, { kind, tries }: Trouble): boolean {
   )
 }
 
-/** Nothing if it is no news, or nobody waits for it. */
+/**
+ * Schedules an earlier retry after a DNS change. Does nothing if the addresses are unchanged or no
+ * retry is waiting for DNS.
+ */
 export function keepAddresses(
   draft: Draft,
   command: Of<'resolved'>,
@@ -170,7 +185,10 @@ export function keepAddresses(
   })
 }
 
-/** Draws a time in the window (RFC 9773, 4.2). Throws conflict if the name has another certificate by now. */
+/**
+ * Picks a random renewal time in the CA's suggested window (RFC 9773, 4.2). Throws conflict if the
+ * certificate has been replaced.
+ */
 export function keepWindow(
   draft: Draft,
   command: Of<'advised'>,
@@ -185,7 +203,7 @@ export function keepWindow(
     throw new CodedError('conflict', `${name} has another certificate by now`)
   if (equal(issued.window, window)) return { id: certificate.id, warnings: [] }
   const drawnMs = startMs + Math.floor(((endMs - startMs) * below(random, 1_000)) / 1_000)
-  // Whatever is advised, there is time left to try again.
+  // Whatever the CA suggests, a tenth of the certificate's lifetime is reserved for retries.
   const latestMs = issued.endMs - Math.ceil((issued.endMs - issued.startMs) / 10)
   return put(draft, {
     ...certificate,
@@ -193,7 +211,10 @@ export function keepWindow(
   })
 }
 
-/** Throws conflict unless one with these dates is wanted. */
+/**
+ * Stores a certificate from the internal CA. Throws conflict unless a certificate with these dates
+ * was requested.
+ */
 export function keepSigned(draft: Draft, command: Of<'signed'>): CommandAnswer {
   const { name, chain, key, startMs, endMs } = command
   checkPem({ chain, key })
@@ -203,7 +224,10 @@ export function keepSigned(draft: Draft, command: Of<'signed'>): CommandAnswer {
   return put(draft, { ...rest, signed: { chain, key, startMs, endMs } })
 }
 
-/** A secret that is of no use leaves the name what it had. Throws conflict unless that secret waits to be read. */
+/**
+ * Records the result of inspecting a certificate secret. If the secret is unusable, the name keeps
+ * its current certificate. Throws conflict unless this secret is awaiting inspection.
+ */
 export function keepFinding(
   draft: Draft,
   command: Of<'inspected'>,
@@ -246,8 +270,8 @@ function faultOf(
 }
 
 /**
- * Asks the authority now, also for one that is good; has a secret read again. Throws not-found, failed-precondition,
- * resource-exhausted.
+ * Orders a certificate immediately, even if the current certificate is valid, or reads the
+ * certificate secret again. Throws not-found, failed-precondition or resource-exhausted.
  */
 export function retryCertificate(
   draft: Draft,
@@ -288,7 +312,9 @@ export function retryCertificate(
   })
 }
 
-/** The certificate, if that attempt is its present one. */
+/**
+ * Returns the certificate if the given attempt is its current attempt. Otherwise throws conflict.
+ */
 function attempted(draft: Draft, { name, turn }: AttemptRef): Attempted {
   const { manager, ...certificate } = certificateOf(draft, name)
   if (manager !== undefined && certificate.attempt?.turn === turn)

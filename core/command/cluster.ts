@@ -1,4 +1,4 @@
-// Commands on the cluster itself: its creation, its settings, its join tokens.
+// Implements the commands that create the cluster and change its settings and join tokens.
 
 import { defined } from '../base/defined.ts'
 import { CodedError } from '../base/error.ts'
@@ -13,7 +13,10 @@ import type { Command, CommandAnswer } from './command.ts'
 import { demoted } from './node.ts'
 import { checkVersion } from './version.ts'
 
-/** Makes the cluster object and its first node, a manager. Only the host of a new cluster asks. */
+/**
+ * Creates the cluster object and its first manager node. Only the agent that creates the cluster
+ * submits this command.
+ */
 export function initCluster(
   draft: Draft,
   command: Extract<Command, { type: 'cluster.init' }>,
@@ -46,7 +49,7 @@ export function initCluster(
   return { id: command.node.id, warnings: [] }
 }
 
-/** New settings, new secrets for tokens that are to be rotated, or both. */
+/** Updates the cluster's settings, rotates its join tokens or keys, or both. */
 export function updateCluster(
   draft: Draft,
   command: Extract<Command, { type: 'cluster.update' }>,
@@ -68,10 +71,13 @@ export function updateCluster(
   return { id: cluster.id, warnings: [] }
 }
 
-/** The first state level whose agents know the label. */
+/** The first state level at which agents support the cluster's name label. */
 const nameLevel = 3
 
-/** An older leader would refuse each change of the cluster's settings, new tokens too, for the label that they carry. */
+/**
+ * Rejects a new cluster name while any manager is too old. An older leader would reject every later
+ * settings change, including token rotation, because of the unknown label.
+ */
 function checkNameIsKnown(draft: Draft, name: string | undefined): void {
   if (name === undefined || name === draft.cluster()?.spec.labels[nameLabel]) return
   if (isKnownToAll(draft, nameLevel)) return
@@ -79,7 +85,10 @@ function checkNameIsKnown(draft: Draft, name: string | undefined): void {
   throw new CodedError('failed-precondition', text)
 }
 
-/** The next key, and the present one among those before it. The version says that it is present. */
+/**
+ * Returns the key fields after a rotation, with the current key added to the former keys. The
+ * caller's version check ensures that the signed key is still current.
+ */
 function rotatedKey(
   { key, formerKeys = [] }: Cluster,
   next: Extract<Command, { type: 'cluster.update' }>['nextKey'],
@@ -90,7 +99,7 @@ function rotatedKey(
   return { key: next.key, formerKeys: [...formerKeys, present].slice(-limits.formerKeysMax) }
 }
 
-/** Notes the time, by which an old backup is told. */
+/** Records the time of a backup, so that the cluster can warn when the last backup is old. */
 export function noteBackup(draft: Draft): CommandAnswer {
   const cluster = draft.cluster()
   if (cluster === undefined) throw new CodedError('not-found', 'cluster not found')
@@ -98,7 +107,10 @@ export function noteBackup(draft: Draft): CommandAnswer {
   return { id: cluster.id, warnings: [] }
 }
 
-/** One manager goes on alone: the others are workers from here on, until they join anew. */
+/**
+ * Makes one manager the only manager after quorum was lost. All other managers become workers until
+ * they rejoin.
+ */
 export function recoverCluster(
   draft: Draft,
   command: Extract<Command, { type: 'cluster.recover' }>,
@@ -113,7 +125,10 @@ export function recoverCluster(
   return { id: cluster.id, warnings: [] }
 }
 
-/** The key that managers lock with from now on: none, the one they have, or the fresh one. */
+/**
+ * Returns the unlock key to use from now on: none without autolock, otherwise the existing key or
+ * the new key.
+ */
 function unlockKeyOf(
   cluster: Cluster,
   command: Extract<Command, { type: 'cluster.update' }>,

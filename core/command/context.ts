@@ -1,13 +1,16 @@
-// What running a command needs besides the draft: randomness for ids, and what Raft knows of the
-// managers. Time and index are the draft's.
+// Defines what a command needs in addition to the draft: randomness for IDs, and Raft's knowledge
+// of the managers. The time and the log index come from the draft.
 
 import type { NodeId } from '../base/id.ts'
 import type { Random } from '../base/random.ts'
 
 export interface CommandContext {
   readonly random: Random
-  /** True if the cluster still has a quorum of reachable managers without this one. */
+  /** Reports whether the reachable managers would still form a quorum without this manager. */
   readonly hasQuorumWithout: (id: NodeId) => boolean
-  /** Who runs the command, and its wall clock, by which certificates are dated. Absent: the draft's time does. */
+  /**
+   * The leader and its wall clock time, which is used to date certificates. If absent, the draft's
+   * time is used.
+   */
   readonly leader?: { readonly id: NodeId; readonly wallMs: number }
 }

@@ -1,5 +1,6 @@
-// Whether the labels of Traefik or Caddy are read. That, and a service on port 80 or 443, exclude each other: names of
-// ours come first there, so such a proxy would be passed by, and with it all that stands in no label.
+// Implements the setting that makes Skep read Traefik or Caddy labels. The setting cannot be
+// combined with a service that publishes port 80 or 443. Skep's own routes take precedence on those
+// ports, so requests would bypass the proxy and any of its configuration that is not in labels.
 
 import { CodedError } from '../base/error.ts'
 import type { Cluster, HostLabels } from '../object/cluster.ts'
@@ -11,14 +12,17 @@ import { requireLevel } from '../store/level.ts'
 import type { View } from '../store/view.ts'
 import type { Command, CommandAnswer } from './command.ts'
 
-/** Throws invalid-argument for any other value. */
+/** Validates the value of the setting. Throws invalid-argument if it is unknown. */
 export function readHostLabels(value: unknown): HostLabels | 'none' {
   if (value === 'traefik' || value === 'caddy' || value === 'none') return value
   const text = `host labels are those of traefik, caddy or none, not ${JSON.stringify(value)?.slice(0, 80)}`
   throw new CodedError('invalid-argument', text)
 }
 
-/** Throws failed-precondition while a service publishes port 80 or 443, or a manager knows no host names. */
+/**
+ * Changes the setting. Throws failed-precondition if a service publishes port 80 or 443, or if a
+ * manager is too old for host names.
+ */
 export function setHostLabels(
   draft: Draft,
   command: Extract<Command, { type: 'host-labels.set' }>,
@@ -37,7 +41,10 @@ export function setHostLabels(
   return { id: cluster.id, warnings: [] }
 }
 
-/** Throws failed-precondition for a spec that publishes port 80 or 443 while others' labels are read. */
+/**
+ * Throws failed-precondition if the spec publishes port 80 or 443 while Traefik or Caddy labels are
+ * enabled.
+ */
 export function checkWebPorts(view: View, spec: ServiceSpec): void {
   const port = webPortOf(spec.endpoint?.ports ?? [])
   const proxy = port === undefined ? undefined : view.cluster()?.hostLabels

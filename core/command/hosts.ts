@@ -1,5 +1,6 @@
-// What commands make sure of for host names: a route has one service, the first in the log; the cluster has room for
-// it; the secret with its certificate is there, and stays.
+// Checks the host names of a service against the rest of the cluster. A route belongs to the first
+// service that claims it, the number of routes is limited, and a certificate secret must exist for
+// as long as it is used.
 
 import { CodedError } from '../base/error.ts'
 import type { ServiceId } from '../base/id.ts'
@@ -17,12 +18,14 @@ import type { View } from '../store/view.ts'
 import { checkWebPorts } from './host-labels.ts'
 
 /**
- * Before the service of this id, or a new one, takes on the spec. Throws already-exists for a route of another,
- * invalid-argument for too many and for a secret that is not there, failed-precondition while a manager is too old.
+ * Checks the host names of a spec before a service adopts it. `id` is undefined for a new service.
+ * Throws already-exists if another service has a route, invalid-argument for too many routes or a
+ * missing secret, and failed-precondition if a manager is too old.
  */
 export function checkHosts(draft: Draft, spec: ServiceSpec, id: ServiceId | undefined): void {
   checkWebPorts(draft, spec)
-  // What is wrong with others' labels refuses nothing: it is told by a sentence.
+  // Invalid Traefik or Caddy labels never reject a spec. They are reported as status messages
+  // instead.
   const routes = hostRoutesOf(spec.labels)
   if (routes.length === 0) return
   const taken = findTakenRoute(draft, spec, id)
@@ -54,7 +57,7 @@ function checkRoom(view: View, wanted: readonly HostRoute[], id: ServiceId | und
   }
 }
 
-/** What the user may not expect of the spec's names. */
+/** Returns warnings about host name labels that will not work as the user expects. */
 export function hostWarnings(view: View, spec: ServiceSpec): readonly string[] {
   if (hostRoutesOf(spec.labels).length === 0) {
     if (spec.task.container.labels?.[hostLabel] === undefined) return []
@@ -70,7 +73,10 @@ export function hostWarnings(view: View, spec: ServiceSpec): readonly string[] {
   ]
 }
 
-/** Names of the services whose certificate is in this secret, or would be after a rollback that may come. */
+/**
+ * Returns the names of the services that take their certificate from this secret, now or after a
+ * possible rollback.
+ */
 export function hostSecretUsers(view: View, secret: Secret): readonly string[] {
   const usesIt = (spec: ServiceSpec): boolean => {
     const name = secretNameOf(spec)

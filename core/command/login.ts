@@ -1,4 +1,5 @@
-// Logins of registries: one for each, changed in this one place.
+// Implements the commands that store and remove registry credentials. The cluster has at most one
+// set of credentials per registry.
 
 import { CodedError } from '../base/error.ts'
 import { asId, type LoginId } from '../base/id.ts'
@@ -8,7 +9,10 @@ import { isRegistry, noRegistry } from '../spec/image.ts'
 import type { Draft } from '../store/draft.ts'
 import type { Command, CommandAnswer } from './command.ts'
 
-/** Keeps a login in place of the one that the registry had. Throws invalid-argument, too-large, resource-exhausted. */
+/**
+ * Sets or replaces a registry's credentials. Throws invalid-argument, too-large or
+ * resource-exhausted.
+ */
 export function setLogin(
   draft: Draft,
   command: Extract<Command, { type: 'login.set' }>,
@@ -28,7 +32,7 @@ export function setLogin(
   return { id, warnings: [] }
 }
 
-/** Throws not-found. */
+/** Removes a registry's credentials. Throws not-found. */
 export function removeLogin(
   draft: Draft,
   { registry }: Extract<Command, { type: 'login.remove' }>,

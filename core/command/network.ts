@@ -1,6 +1,6 @@
-// Commands on networks of the cluster: made once, with all that is allocated for them, never
-// changed, and not removed while something uses them. And on attachments: addresses that nodes ask
-// for on behalf of plain containers.
+// Implements the commands for cluster networks and attachments. A network gets all of its
+// allocations when it is created, never changes, and cannot be removed while it is in use. An
+// attachment is an address that a node requests for a standalone container.
 
 import { createAddressBook } from '../allocate/addresses.ts'
 import { mayHaveMac } from '../allocate/mac.ts'
@@ -20,10 +20,12 @@ import type { Draft } from '../store/draft.ts'
 import type { Command, CommandAnswer } from './command.ts'
 import type { CommandContext } from './context.ts'
 
-/** Nodes that a remark names. */
+/** The maximum number of nodes that a warning lists. */
 const namedMax = 3
 
-/** Throws what validateNetwork throws, conflict for a name that is taken, and allocation errors. */
+/**
+ * Creates a network. Throws validation and allocation errors, and conflict if the name is taken.
+ */
 export function createNetwork(
   draft: Draft,
   command: Extract<Command, { type: 'network.create' }>,
@@ -43,7 +45,10 @@ export function createNetwork(
   return { id: network.id, warnings: nodesWithout(draft, network) }
 }
 
-/** Names some of the nodes that cannot have the network, for a route of theirs is in its way. */
+/**
+ * Returns a warning that lists the nodes that cannot use the network because one of their routes
+ * overlaps it.
+ */
 function nodesWithout(draft: Draft, network: Network): readonly string[] {
   const without = draft.all('node').flatMap((node) => {
     const route = routeInWay(node, network)
@@ -57,7 +62,7 @@ function nodesWithout(draft: Draft, network: Network): readonly string[] {
   ]
 }
 
-/** Throws failed-precondition in Swarm's words while a service, task or container uses it. */
+/** Removes a network. Throws failed-precondition if a service, task or container still uses it. */
 export function removeNetwork(
   draft: Draft,
   command: Extract<Command, { type: 'network.remove' }>,
@@ -89,8 +94,9 @@ function inUse(id: NetworkId, user: string): CodedError {
 }
 
 /**
- * Gives a container of a node an address. Asked again for the same container it answers the same.
- * Throws not-found, permission-denied (not attachable), resource-exhausted, conflict.
+ * Allocates an address for a standalone container. Repeating the request returns the same
+ * attachment. Throws not-found, permission-denied (the network is not attachable),
+ * resource-exhausted or conflict.
  */
 export function createAttachment(
   draft: Draft,
@@ -138,8 +144,8 @@ export function createAttachment(
 }
 
 /**
- * What has become of a container: its id once it has one, its name, the MAC that it really has, unless
- * that is another's.
+ * Updates an attachment with the container's ID, name and actual MAC. A MAC that belongs to another
+ * endpoint is ignored.
  */
 export function updateAttachment(
   draft: Draft,
@@ -152,12 +158,16 @@ export function updateAttachment(
   const { containerId = attachment.containerId, name = attachment.name, mac } = command
   const isOwn = mac !== undefined && mayHaveMac(draft, attachment, mac)
   const updated = { ...attachment, containerId, name, ...(isOwn ? { mac } : {}) }
-  // A node says it again as long as it is told of another MAC.
+  // A node repeats this command for as long as its MAC is not accepted, so unchanged attachments
+  // are not rewritten.
   if (!equal(updated, attachment)) draft.put<Attachment>(updated)
   return { id: attachment.id, warnings: [] }
 }
 
-/** Takes the addresses back; one that is gone already is no error. */
+/**
+ * Releases the attachment's addresses. Removing an attachment that no longer exists is not an
+ * error.
+ */
 export function removeAttachment(
   draft: Draft,
   command: Extract<Command, { type: 'attachment.remove' }>,

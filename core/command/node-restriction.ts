@@ -1,11 +1,11 @@
-// Node restriction: what a worker may say of itself and of its tasks, field by field, and what of it
-// counts. A worker may be in wrong hands, so its word is good for itself alone.
+// Restricts, field by field, what a worker may report about itself and its tasks. A worker may be
+// compromised, so its reports must not affect other nodes.
 //
-//   net/wire/session-messages.ts   is each field what it should be: a number in bounds, a MAC, one line
-//   here                           does it concern this node, and take nothing from another one
+//   net/wire/session-messages.ts   checks the format of each field: a bounded number, a MAC, one line
+//   this file                      checks that the field concerns this node and takes nothing from another
 //
-// There is a rule for every field of TaskStatus and NodeDescription: one without does not compile. A
-// rule gives back what is kept; where only a bad worker says such a thing, less than it has said.
+// Every field of TaskStatus and NodeDescription needs a rule, or this file does not compile. A rule
+// returns the value to store, and drops the parts that only a malicious worker would report.
 
 import { mayHaveMac } from '../allocate/mac.ts'
 import { condensedRoutes } from '../allocate/routes.ts'
@@ -30,24 +30,29 @@ type Rules<Report, Subject> = {
   ) => Report[Field]
 }
 
-/** For what is nobody's affair but the worker's own: other nodes are not told, or take it for its word. */
+/**
+ * Accepts a field unchanged. Use it for fields that other nodes never see, or treat only as this
+ * worker's claim.
+ */
 const own = <T>(report: T): T => report
 
 interface TaskContext {
   readonly draft: Draft
-  /** The task as it was known before. */
+  /** The task as it was stored before the report. */
   readonly task: Task
 }
 
 const statusRules: Rules<TaskStatus, TaskContext> = {
-  // Who has stopped it although nobody wished so is to blame for that: the restart policy counts it.
+  // A task that was stopped without being asked to stop counts as failed, so that the restart
+  // policy applies.
   state: (state, { task }) =>
     state === 'shutdown' && isWanted(task) && !isLeased(task) ? 'failed' : state,
   atMs: sinceCreation,
   runningSinceMs: sinceCreation,
   message: own,
   error: own,
-  // Whoever asks for a container by its id is led to the node that has named it first.
+  // Requests for a container ID are routed to the node that reported the ID first, so duplicates
+  // are dropped.
   container: (container, { draft, task }) =>
     draft.tasksOfContainer(container.id).some(({ id }) => id !== task.id) ? undefined : container,
   ports: (ports, { task }) =>
@@ -60,14 +65,16 @@ const statusRules: Rules<TaskStatus, TaskContext> = {
       ),
     ),
   addresses: own,
-  // Other nodes send it their clients with that port, and it chooses the address itself.
+  // Other nodes forward clients with this port, but the worker itself chooses the destination
+  // address.
   listening: own,
   endpoints: (endpoints, { draft, task }) =>
     endpoints.flatMap((endpoint) => ownEndpoint(draft, task, endpoint)),
 }
 
 const descriptionRules: Rules<NodeDescription, Draft> = {
-  // These decide which tasks the node may get, and so they do if it lies: docs/security.md says so.
+  // These fields decide which tasks the node gets, even if the node lies. docs/security.md
+  // documents this risk.
   hostname: own,
   platform: own,
   resources: own,
@@ -75,13 +82,14 @@ const descriptionRules: Rules<NodeDescription, Draft> = {
   runtime: own,
   agentVersion: own,
   agentCommit: own,
-  // Counted of managers only (core/store/level.ts).
+  // The state level matters only for managers (core/store/level.ts).
   stateLevel: own,
-  // Where others call it: a handshake tells whether the node is there (core/dispatch/node-hosts.ts).
+  // Other nodes connect to this port, and the handshake verifies the node's identity
+  // (core/dispatch/node-hosts.ts).
   listenPort: own,
-  // Routes keep networks off this node, and off no other (core/allocate/networks.ts).
+  // A node's routes can exclude only that node from a network (core/allocate/networks.ts).
   network: condensedRoutes,
-  // Shown as this node's word.
+  // These fields are only displayed as the node's own report.
   fullDisk: own,
   findings: own,
   deafPorts: (ports, draft) => {
@@ -91,8 +99,8 @@ const descriptionRules: Rules<NodeDescription, Draft> = {
 }
 
 /**
- * What counts of a worker's word on one of its tasks; undefined: nothing, for only managers move a task
- * to such a state, or from the one that it is in.
+ * Returns the accepted part of a worker's task status. Returns undefined if only managers may make
+ * this state transition.
  */
 export function countedStatus(
   draft: Draft,
@@ -106,7 +114,7 @@ export function countedStatus(
   return isPlaced && isItsOwn ? restrict(report, statusRules, { draft, task }) : undefined
 }
 
-/** What counts of a node's description of itself. */
+/** Returns the accepted part of a node's description of itself. */
 export function countedDescription(draft: Draft, report: NodeDescription): NodeDescription {
   return restrict(report, descriptionRules, draft)
 }
@@ -125,7 +133,9 @@ function restrict<Report extends object, Subject>(
   return counted as Report
 }
 
-/** By the leader's clock: nothing happens to a task before it is made, nor after it is told. */
+/**
+ * Clamps a reported time between the task's creation and the current time on the leader's clock.
+ */
 function sinceCreation(atMs: number, { draft, task }: TaskContext): number {
   return Math.min(draft.nowMs, Math.max(task.createdAtMs, atMs))
 }
@@ -140,7 +150,10 @@ function ownEndpoint(draft: Draft, task: Task, report: TaskEndpoint): readonly T
   ]
 }
 
-/** Host names publish ports 80 and 443. */
+/**
+ * Reports whether the service publishes the port. A service with host names implicitly publishes
+ * ports 80 and 443.
+ */
 function isPublished(draft: Draft, { port, protocol, service: name }: UnavailablePort): boolean {
   const service = draft.named('service', name)
   if (service === undefined) return false

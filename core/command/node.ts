@@ -1,4 +1,5 @@
-// Commands on nodes: what an administrator sets, and what a node's session says of it.
+// Implements the commands for nodes. They apply an administrator's changes and the reports from a
+// node's session.
 
 import { parseNodeAddress } from '../base/address.ts'
 import { defined } from '../base/defined.ts'
@@ -16,7 +17,7 @@ import type { CommandContext } from './context.ts'
 import { countedDescription } from './node-restriction.ts'
 import { checkVersion } from './version.ts'
 
-/** The node of a pending join; it becomes ready when its session opens. */
+/** Creates the node object for a pending join. The node becomes ready when its session opens. */
 export function joinNode(
   draft: Draft,
   command: Extract<Command, { type: 'node.join' }>,
@@ -28,7 +29,8 @@ export function joinNode(
   }
   const known = draft.get('node', id)
   if (known !== undefined) {
-    // Its answer was lost on the way, and it asks again, perhaps after it was started anew.
+    // The node is repeating its request, possibly after a restart, because the first response was
+    // lost.
     if (equal(known.keys.worker, keys.worker) && known.spec.role === role) {
       const place = managerAddress === undefined ? {} : { managerAddress }
       draft.put<Node>({ ...known, keys, ...place })
@@ -57,7 +59,7 @@ export function joinNode(
   return { id, warnings: role === 'manager' ? managerWarnings(draft) : [] }
 }
 
-/** Labels, availability, role. */
+/** Updates a node's labels, availability and role. */
 export function updateNode(
   draft: Draft,
   command: Extract<Command, { type: 'node.update' }>,
@@ -78,8 +80,8 @@ export function updateNode(
 }
 
 /**
- * The node changes its keys. Said twice, it is done once. Throws conflict if it goes by others than
- * those that it says it has.
+ * Replaces a node's keys. The command is idempotent. Throws conflict if `from` does not match the
+ * node's current keys.
  */
 export function rekeyNode(
   draft: Draft,
@@ -105,7 +107,10 @@ export function rekeyNode(
   return { id, warnings: [] }
 }
 
-/** Raft has let a member go: the node is no manager any more, whatever it is to be next. */
+/**
+ * Clears a node's manager state after Raft has removed its member, regardless of the role in the
+ * node's spec.
+ */
 export function retireManager(
   draft: Draft,
   command: Extract<Command, { type: 'node.retire' }>,
@@ -116,15 +121,16 @@ export function retireManager(
 }
 
 /**
- * Its key as a manager and its place in Raft are void; promoted again it gets new ones. Not before
- * Raft has let it go: until then it must be heard, to hand over and to learn that it may stop.
+ * Returns the node without its manager key and Raft member ID. A later promotion creates new ones.
+ * Call this only after Raft has removed the member, because until then the node must stay connected
+ * to hand over leadership and learn that it may stop.
  */
 export function demoted(node: Node): Node {
   const { managerAddress: _address, memberId: _member, ...rest } = node
   return { ...rest, keys: { worker: node.keys.worker }, generation: node.generation + 1 }
 }
 
-/** Swarm's refusals to lose the last manager or the quorum. */
+/** Rejects a demotion that would lose the last manager or the quorum, with Swarm's messages. */
 function checkDemotion(draft: Draft, node: Node, context: CommandContext): void {
   if (managersOf(draft).length === 1) {
     throw new CodedError(
@@ -140,7 +146,7 @@ function checkDemotion(draft: Draft, node: Node, context: CommandContext): void 
   }
 }
 
-/** Forgets a node that is down, or with force any other than a manager. */
+/** Removes a worker that is down, or any worker if `force` is set. Managers cannot be removed. */
 export function removeNode(
   draft: Draft,
   command: Extract<Command, { type: 'node.remove' }>,
@@ -163,7 +169,7 @@ export function removeNode(
   return { id: node.id, warnings: [] }
 }
 
-/** Takes back a join whose node has never described itself. */
+/** Undoes the join of a node that never sent its description. */
 export function forgetNode(
   draft: Draft,
   command: Extract<Command, { type: 'node.forget' }>,
@@ -177,7 +183,10 @@ function managersOf(draft: Draft): readonly Node[] {
   return draft.all('node').filter((node) => node.spec.role === 'manager')
 }
 
-/** An even number of managers survives no more than one less; more than 7 only slow each other. */
+/**
+ * Warns about an even number of managers, which adds no fault tolerance, and about more than 7,
+ * which slows down every change.
+ */
 function managerWarnings(draft: Draft): readonly string[] {
   const count = managersOf(draft).length
   const even = `${count} managers survive the loss of ${Math.ceil(count / 2) - 1}, as ${count - 1} would: prefer an odd number`
@@ -185,7 +194,10 @@ function managerWarnings(draft: Draft): readonly string[] {
   return [...(count % 2 === 0 && count > 0 ? [even] : []), ...(count > 7 ? [many] : [])]
 }
 
-/** The node's session is open and says what it is: the node is ready, or says why not. */
+/**
+ * Stores the description that a node sends over its session. The node becomes ready unless it
+ * reports a fault.
+ */
 export function describeNode(
   draft: Draft,
   command: Extract<Command, { type: 'node.describe' }>,
@@ -212,12 +224,16 @@ export function describeNode(
         : { state: 'down', address, message: fault },
     ...managerPart(node, behind === undefined ? command.manager : undefined),
   }
-  // With a new leader all sessions open again, and most nodes are what they were.
+  // All sessions reconnect after a leader change, so avoid rewriting the many nodes that are
+  // unchanged.
   if (!equal(described, node)) draft.put<Node>(described)
   return { id: node.id, warnings: [] }
 }
 
-/** A node's own clock may be anywhere, and its agent forgets at each start. */
+/**
+ * Records when each of the node's problems began. The leader tracks this because the node's clock
+ * may be wrong and its agent forgets on restart.
+ */
 function troubleTimes(
   { troublesSinceMs: known }: Node,
   { fullDisk, deafPorts = [], findings = [] }: NodeDescription,
@@ -232,7 +248,10 @@ function troubleTimes(
   return { troublesSinceMs: Object.fromEntries(keys.map((key) => [key, known?.[key] ?? nowMs])) }
 }
 
-/** A node that is to be a manager says its key and address once it has them. */
+/**
+ * Returns the manager fields for a node that is becoming a manager and has reported its key and
+ * address.
+ */
 function managerPart(
   node: Node,
   manager: { readonly key: Uint8Array; readonly address: string } | undefined,
@@ -240,15 +259,16 @@ function managerPart(
   if (manager === undefined || node.spec.role !== 'manager') return undefined
   if (parseNodeAddress(manager.address) === undefined) return undefined
   return {
-    // One that has a key changes it by that key only (node.rekey): whoever has the disk of a locked
-    // manager has its worker's key, and must not become the manager by it.
+    // An existing manager key can be changed only with that key (node.rekey). An attacker with the
+    // disk of an autolocked manager has its worker key, and must not be able to become the manager
+    // with it.
     keys: { ...node.keys, manager: node.keys.manager ?? manager.key },
     managerAddress: manager.address,
     memberId: node.memberId ?? memberIdOf(node),
   }
 }
 
-/** The manager's verdict on a node whose session ended or is late. */
+/** Sets the state of a node whose session has closed or whose heartbeat is late. */
 export function setNodeState(
   draft: Draft,
   command: Extract<Command, { type: 'node.state' }>,

@@ -1,5 +1,5 @@
-// Commands on secrets and configs: made once, never changed but for their labels, and not removed
-// while a service refers to them. Both kinds have the same life, so that one table serves both.
+// Implements the commands for secrets and configs, which have the same life cycle. Only their
+// labels can change after creation, and they cannot be removed while a service refers to them.
 
 import { CodedError } from '../base/error.ts'
 import { type ConfigId, makeId, type SecretId } from '../base/id.ts'
@@ -64,7 +64,8 @@ export function updateSecret(
   validateSecretChange('secret', secret.spec, command.spec)
   checkVersion(secret, command.version)
   checkTargetCount(draft, command.spec)
-  // Host names find a version of a stack's secret by this label.
+  // Host names use this label to find the current version of a stack's secret, so it must not
+  // change while in use.
   const versionOf = secret.spec.labels[versionLabel]
   if (versionOf !== undefined && versionOf !== command.spec.labels[versionLabel]) {
     refuseInUse(secret, hostSecretUsers(draft, secret))
@@ -84,7 +85,7 @@ export function updateConfig(
   return { id: config.id, warnings: [] }
 }
 
-/** Forgets a secret that no service refers to. Throws in-use, which names those that do. */
+/** Removes a secret. Throws in-use, with the names of the services, if any service refers to it. */
 export function removeSecret(
   draft: Draft,
   command: Extract<Command, { type: 'secret.remove' }>,
@@ -92,7 +93,7 @@ export function removeSecret(
   return remove(draft, 'secret', command.id)
 }
 
-/** Forgets a config that no service refers to. Throws in-use, which names those that do. */
+/** Removes a config. Throws in-use, with the names of the services, if any service refers to it. */
 export function removeConfig(
   draft: Draft,
   command: Extract<Command, { type: 'config.remove' }>,

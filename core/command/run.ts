@@ -1,5 +1,5 @@
-// The table of commands: which function runs which. Each checks everything first and then writes
-// to the draft; one that throws has changed nothing that anybody will see.
+// Maps each command type to the function that implements it. Each function validates its input and
+// then writes to the draft. If the function throws, the draft is discarded and nothing changes.
 
 import { CodedError } from '../base/error.ts'
 import type { Draft } from '../store/draft.ts'
@@ -105,9 +105,9 @@ const runners: { readonly [Type in CommandType]: Runner<Type> } = {
   'certificate.inspected': keepFinding,
 }
 
-/** Runs one command on the draft. Throws CodedError; the draft is then to be dropped. */
+/** Runs one command on the draft. If it throws CodedError, the caller must discard the draft. */
 export function runCommand(draft: Draft, command: Command, context: CommandContext): CommandAnswer {
-  // A manager of a newer version may ask for what this one does not know.
+  // A manager that runs a newer version may forward a command that this version does not have.
   if (!Object.hasOwn(runners, command.type)) {
     const text = `the leading manager does not know the command ${command.type}: upgrade its agent`
     throw new CodedError('unimplemented', text)

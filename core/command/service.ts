@@ -1,5 +1,5 @@
-// Commands on services: create, update, roll back, remove. They only write the service; making and
-// ending tasks is the controllers' business, in the same step.
+// Implements the commands that create, update, roll back and remove services. The commands write
+// the service object, and the controllers create and stop its tasks in the same step.
 
 import { allocateVips } from '../allocate/addresses.ts'
 import { allocatePorts } from '../allocate/ports.ts'
@@ -28,7 +28,10 @@ import type { CommandContext } from './context.ts'
 import { checkHosts, hostWarnings } from './hosts.ts'
 import { checkVersion } from './version.ts'
 
-/** Agents that know less take the label of a schedule with a named time zone for damage. */
+/**
+ * The state level that introduced named time zones. Older agents treat a schedule with a named zone
+ * as corrupt.
+ */
 const timeZonesLevel = 2
 
 export function createService(
@@ -59,7 +62,7 @@ export function createService(
   return { id, warnings: warningsOf(draft, spec, job) }
 }
 
-/** What the user may not expect of a spec that is right. */
+/** Returns warnings about a valid spec that may not behave as the user expects. */
 function warningsOf(draft: Draft, spec: ServiceSpec, job?: JobStatus): readonly string[] {
   const next = job?.nextRunMs
   const preferences = spec.task.placement?.preferences ?? []
@@ -124,8 +127,8 @@ export function updateService(
 }
 
 /**
- * Docker's clients do not know the size of /dev/shm, and send a changed spec without it: then it stays as it
- * was. A size of 0 takes it away.
+ * Keeps the previous size of /dev/shm if the spec omits it, because Docker's clients drop this
+ * field when they update a service. A size of 0 removes the setting.
  */
 function withShmSize(spec: ServiceSpec, before?: ServiceSpec): ServiceSpec {
   const { shmBytes = before?.task.container.shmBytes, ...rest } = spec.task.container
@@ -133,7 +136,7 @@ function withShmSize(spec: ServiceSpec, before?: ServiceSpec): ServiceSpec {
   return { ...spec, task: { ...spec.task, container } }
 }
 
-/** Ids of the images that these specs name, as far as they are known. */
+/** Returns the known IDs of the images that these specs use. */
 function imageIdsOf(
   specs: readonly ServiceSpec[],
   known: Readonly<Record<string, string | undefined>>,
@@ -146,7 +149,10 @@ function imageIdsOf(
   return found.length === 0 ? {} : { imageIds: Object.fromEntries(found) }
 }
 
-/** `service rollback`: the previous spec and the present one change places, so the next one undoes it. */
+/**
+ * Implements `service rollback` by swapping the current and previous specs. A second rollback
+ * therefore undoes the first.
+ */
 function rollBack(draft: Draft, service: Service): CommandAnswer {
   if (service.previousSpec === undefined) {
     throw new CodedError(
@@ -165,7 +171,7 @@ function rollBack(draft: Draft, service: Service): CommandAnswer {
     spec: previousSpec,
     previousSpec: service.spec,
   })
-  // A job just runs anew with it.
+  // A job has no rolling update. It simply runs again with the restored spec.
   if (rolled.job !== undefined) return { id: service.id, warnings: [] }
   draft.put<Service>({
     ...rolled,
@@ -178,7 +184,7 @@ function rollBack(draft: Draft, service: Service): CommandAnswer {
   return { id: service.id, warnings: [] }
 }
 
-/** Forgets the service; its tasks are told to stop and to vanish. */
+/** Removes the service and marks its tasks to be stopped and deleted. */
 export function removeService(
   draft: Draft,
   command: Extract<Command, { type: 'service.remove' }>,
@@ -191,7 +197,10 @@ export function removeService(
   return { id: service.id, warnings: [] }
 }
 
-/** Throws invalid-argument for a service whose tasks have their nodes anyway, or end soon. */
+/**
+ * Requests one rebalancing pass. Throws invalid-argument for global services, jobs and services
+ * with volumes.
+ */
 export function rebalanceService(
   draft: Draft,
   command: Extract<Command, { type: 'service.rebalance' }>,
@@ -210,14 +219,17 @@ export function rebalanceService(
   return { id: service.id, warnings: [] }
 }
 
-/** The spec with a name made for it, if the user gave none. */
+/** Returns the spec with a generated name if the user did not choose a name. */
 function named(draft: Draft, spec: ServiceSpec, context: CommandContext): ServiceSpec {
   if (spec.name !== '') return spec
   const isTaken = (name: string): boolean => draft.named('service', name) !== undefined
   return { ...spec, name: makeServiceName(context.random, isTaken) }
 }
 
-/** Throws for secrets, configs, networks and time zones that are not there (any more), and for a circle of services. */
+/**
+ * Throws if the spec refers to a missing secret, config, network or time zone, or if it creates a
+ * dependency cycle.
+ */
 function checkReferences(draft: Draft, spec: ServiceSpec): void {
   checkTimeZone(draft, spec)
   checkOrder(draft, spec)
@@ -242,7 +254,7 @@ function serviceOf(draft: Draft, id: ServiceId): Service {
   return service
 }
 
-/** A service that this one waits for may come later, but never wait for it. */
+/** Rejects dependency cycles. A dependency on a service that does not exist yet is allowed. */
 function checkOrder(draft: Draft, { name, labels }: ServiceSpec): void {
   const circle = findCircle(draft, name, dependenciesOf(labels))
   if (circle === undefined) return

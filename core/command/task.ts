@@ -1,4 +1,4 @@
-// What workers report of their tasks.
+// Applies the task status reports that workers send.
 
 import { equal } from '../base/equal.ts'
 import type { Task, TaskStatus } from '../object/task.ts'
@@ -8,9 +8,9 @@ import type { Command, CommandAnswer } from './command.ts'
 import { countedStatus } from './node-restriction.ts'
 
 /**
- * Takes over reported states. A report of a task that is gone, or is another node's, is passed
- * over: the node will be told by its assignments. So is the word of a node that was removed. A state
- * never goes back.
+ * Stores the reported task states. A task's state never moves backwards. Reports from removed
+ * nodes, and reports about deleted tasks or other nodes' tasks, are ignored; the node's assignments
+ * will correct it.
  */
 export function reportTasks(
   draft: Draft,
@@ -27,7 +27,10 @@ export function reportTasks(
   return { id: command.nodeId, warnings: [] }
 }
 
-/** An agent whose machine was switched off has forgotten since when its container had run. */
+/**
+ * Keeps the stored start time if the report lacks it, because an agent forgets the start time when
+ * its machine is powered off.
+ */
 function withStart(had: TaskStatus, said: TaskStatus): TaskStatus {
   const { runningSinceMs, container } = had
   const isSame = said.container === undefined || said.container.id === container?.id
@@ -35,14 +38,17 @@ function withStart(had: TaskStatus, said: TaskStatus): TaskStatus {
   return { ...said, runningSinceMs }
 }
 
-/** True if the second status says more than the first, and nothing that lies behind it. */
+/**
+ * Reports whether the reported status adds information to the stored status without moving the
+ * state backwards.
+ */
 function isNewer(had: TaskStatus, said: TaskStatus): boolean {
-  // Given up for lost, and back: its word counts again.
+  // The task was considered lost, but its node is back, so the node's report is accepted again.
   if (had.state === 'orphaned') return true
   if (isEnded(had.state)) return false
   if (stateRank(said.state) > stateRank(had.state)) return true
   if (said.state !== had.state) return false
-  // Another container: the node has restarted it while it was cut off.
+  // A different container ID means that the node restarted the task while it was disconnected.
   const isOther = said.container !== undefined && said.container.id !== had.container?.id
   const isListeningNews = said.listening !== undefined && !equal(said.listening, had.listening)
   return isOther || isListeningNews || said.message !== had.message || said.error !== had.error

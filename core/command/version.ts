@@ -1,10 +1,11 @@
-// The optimistic lock of the API: who updates an object says which version was read.
+// Implements the API's optimistic locking, in which an update states the version of the object that
+// the client read.
 
 import { CodedError } from '../base/error.ts'
 
 /**
- * Throws out-of-sequence, in Swarm's words, unless the object still has that version. Of a service only the
- * spec is the user's: what an update writes to it as it goes on is no conflict.
+ * Throws out-of-sequence, with Swarm's message, if the object has changed since that version. For a
+ * service, only spec changes count, so the progress of a rolling update causes no conflict.
  */
 export function checkVersion(
   object: { readonly version: number; readonly specVersion?: number },

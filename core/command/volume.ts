@@ -1,4 +1,5 @@
-// Volumes: what nodes say of those that they have, and what a person gives up.
+// Implements the commands that track where volumes are stored. Nodes report their volumes, and
+// users remove them.
 
 import { CodedError } from '../base/error.ts'
 import { asId, type NodeId, type VolumeId } from '../base/id.ts'
@@ -17,16 +18,19 @@ import type { Draft } from '../store/draft.ts'
 import type { View } from '../store/view.ts'
 import type { Command, CommandAnswer } from './command.ts'
 
-/** From now on what nodes say of their volumes is written down. */
+/** Starts recording the volumes that nodes report. */
 export function beginWithVolumes(draft: Draft): CommandAnswer {
   trackVolumes(draft)
   return { id: '', warnings: [] }
 }
 
 /**
- * What is there has been made. What was to be made, is not there, and no task can be making any more, is nowhere:
- * its tasks would else wait for what never was. One that was there stays on the books: its disk may be back. One that no
- * task has had is there as long as its node says so.
+ * Updates the stored volume locations from a node's report.
+ *
+ * A reported volume is marked as created. A planned volume that is absent, and that no task can
+ * still create, is forgotten, because its tasks would otherwise wait forever. A volume that existed
+ * and is now absent stays recorded, because its disk may return. A volume that no task has used is
+ * recorded only while the node reports it.
  */
 export function reportVolumes(
   draft: Draft,
@@ -44,7 +48,10 @@ export function reportVolumes(
   return answer
 }
 
-/** What the node says of the volumes that it is known to have. Returns how many there are. */
+/**
+ * Reconciles the volumes that are recorded for the node with its report. Returns the number of
+ * recorded volumes.
+ */
 function reviewPlaces(
   draft: Draft,
   { nodeId, ...told }: Extract<Command, { type: 'volumes.report' }>,
@@ -72,7 +79,7 @@ function reviewPlaces(
   return count
 }
 
-/** Writes down that the node has it, unless that is known. True if it has a place there that it did not have. */
+/** Records that the volume is present on the node. Returns true if this location is new. */
 function putPresent(
   draft: Draft,
   nodeId: NodeId,
@@ -96,8 +103,8 @@ function putPresent(
     return false
   }
   if (!hasRoom) return false
-  // The machine has left the cluster and joined anew, or its disk is in another one now. Where machines are copies of
-  // each other, name and time say nothing.
+  // The same name and creation time on a departed node mean that the machine rejoined or its disk
+  // was moved. If a ready node has them too, the machines are clones and the match means nothing.
   const same = places.filter((each) => isSameDisk(each, time))
   const isCopy = same.some(({ nodeId: id }) => draft.get('node', id)?.status.state === 'ready')
   const before = isCopy ? undefined : same.find((each) => isGone(draft, each.nodeId))
@@ -111,13 +118,16 @@ function putPresent(
   return true
 }
 
-/** True for a node that will never be back under this id. */
+/** Reports whether the node has left or was removed, and so will never return under this ID. */
 function isGone(view: View, nodeId: NodeId): boolean {
   const node = view.get('node', nodeId)
   return node === undefined || hasLeft(node)
 }
 
-/** Also one that was given up for lost: nobody knows how far it has come. */
+/**
+ * Reports whether the task may still create its volumes. This includes orphaned tasks, whose
+ * progress is unknown.
+ */
 function mayMakeVolumes({ status: { state } }: Task): boolean {
   return !isEnded(state) || state === 'orphaned'
 }
@@ -127,8 +137,8 @@ function volumeNames({ volumes = [] }: Task): readonly string[] {
 }
 
 /**
- * Forgets where it is. The node itself forgets that it had it when its own volume is removed (docker volume rm on the
- * agent's socket). Throws not-found, conflict.
+ * Removes the managers' record of where a volume is stored. The node clears its own record when the
+ * volume is removed through its agent's socket. Throws not-found or conflict.
  */
 export function removeVolume(
   draft: Draft,
@@ -150,7 +160,7 @@ export function removeVolume(
     const text = `remove ${name}: volume is in use by ${slotName(user)} on ${where === undefined ? user.nodeId : nodeName(where)}: remove the service, or scale it to 0, first`
     throw new CodedError('conflict', text)
   }
-  // Who waits for it on a node that is there may make it there.
+  // Tasks that are waiting for the volume on a reachable node may now create an empty volume there.
   const waiting = tasks.filter((task) => isWanted(task) && !isAway(draft, task.nodeId))
   for (const task of waiting) draft.put<Task>({ ...task, volumes: withLeave(task, name) })
   const places = volume.places.flatMap((place) => {

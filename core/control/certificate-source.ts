@@ -1,4 +1,5 @@
-// Certificate source: where the certificate of a name is to come from, by its labels and the cluster's settings.
+// Decides where the certificate of a host name comes from, based on the service's labels and the
+// cluster's settings.
 
 import { acmeOf } from '../object/cluster.ts'
 import { isPrivateName } from '../object/host-labels.ts'
@@ -9,10 +10,13 @@ import type { View } from '../store/view.ts'
 export type CertificateSource =
   | { readonly type: 'off' }
   | { readonly type: 'authority' }
-  /** `isUnprovable`: a public one was wanted, but it is a wildcard, and http-01 proves none (RFC 8555, 8.3). */
+  /**
+   * The internal CA. `isUnprovable` is set for a public wildcard, which http-01 cannot validate
+   * (RFC 8555, 8.3).
+   */
   | { readonly type: 'root'; readonly isUnprovable: boolean }
   | { readonly type: 'secret'; readonly name: string }
-  /** It has none of its own: that of the wildcard of this name does. */
+  /** The host name shares the certificate of the wildcard `name`. */
   | { readonly type: 'wildcard'; readonly name: string }
 
 export function sourceOf(view: View, host: Host): CertificateSource {
@@ -38,7 +42,10 @@ function ownSource(view: View, { name, https }: Host): CertificateSource {
   return { type: 'root', isUnprovable: isPublic }
 }
 
-/** While the wildcard's secret is being read, a new name waits for it, and one that has a certificate keeps that. */
+/**
+ * Reports whether the wildcard's secret provides the host's certificate. While the secret is being
+ * read, a new name waits for it and an existing name keeps its own certificate.
+ */
 function isSupplied(view: View, { wildcard, host }: { wildcard: Host; host: Host }): boolean {
   const { supplied, secret } = view.get('certificate', wildcard.name) ?? {}
   if (supplied !== undefined) return true

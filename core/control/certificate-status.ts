@@ -1,4 +1,5 @@
-// Certificate status: what people are told of the certificate of a name. It holds no key.
+// Describes the state of a host name's certificate for users. The status never contains a private
+// key.
 
 import { unreachable } from '../base/assert.ts'
 import { defined } from '../base/defined.ts'
@@ -14,32 +15,44 @@ import { dueAtMs, resignAtMs } from './certificates.ts'
 
 export interface CertificateStatus {
   /**
-   * The column CERTIFICATE of `host ls`: "until 2027-03-20", "of this cluster, until 2027-12-20", "off",
-   * "none yet: new.example has no address in DNS".
+   * The CERTIFICATE column of `host ls`, such as "until 2027-03-20", "internal CA, until
+   * 2027-12-20", "off" or "none yet: new.example has no address in DNS".
    */
   readonly summary: string
-  /** The whole sentence, with its remedy, of what keeps the certificate away; absent if nothing does. */
+  /**
+   * The full description and suggested fix of the problem that blocks the certificate. Absent if
+   * there is no problem.
+   */
   readonly trouble?: string
-  /** Work is under way that will bring a certificate or a trouble within moments: `service create` waits for it. */
+  /**
+   * True while a certificate or a failure is expected within moments. `service create` waits for
+   * the result.
+   */
   readonly isPending: boolean
-  /** Where it is to come from; under a wildcard, where that one's is. */
+  /**
+   * The configured source of the certificate. For a name that shares a wildcard's certificate, this
+   * is the wildcard's source.
+   */
   readonly source: 'authority' | 'root' | 'secret' | 'off'
-  /** The wildcard whose certificate it shares. */
+  /** The wildcard name whose certificate this name shares. */
   readonly wildcard?: string
-  /** What nodes serve now. `chain` is PEM. */
+  /** The certificate that nodes currently serve. `chain` is in PEM format. */
   readonly served?: Validity & { readonly chain: string; readonly isStandIn: boolean }
-  /** When it is renewed by itself. */
+  /** The time of the next automatic renewal. */
   readonly renewAtMs?: number
-  /** Name of the node that does the work. */
+  /** The name of the manager that obtains and renews the certificate. */
   readonly manager?: string
   readonly orderUrl?: string
-  /** Of the last attempt that failed. `detail`: the authority's own words, or ''. */
+  /** The last failed attempt. `detail` is the CA's error message, or ''. */
   readonly failure?: Pick<Trouble, 'kind' | 'detail' | 'tries' | 'atMs' | 'nextTryAtMs'>
 }
 
 type Words = Pick<CertificateStatus, 'summary' | 'trouble' | 'isPending'>
 
-/** `nowMs`: by the wall clock. A name that no service has is `off`. */
+/**
+ * Returns the certificate status of a name at the wall clock time `nowMs`. A name that no service
+ * uses is `off`.
+ */
 export function certificateStatus(view: View, name: string, nowMs: number): CertificateStatus {
   const host = hostsOf(view).get(name)
   const source = host === undefined ? ({ type: 'off' } as const) : sourceOf(view, host)
@@ -47,7 +60,7 @@ export function certificateStatus(view: View, name: string, nowMs: number): Cert
   if (source.type === 'wildcard')
     return { ...certificateStatus(view, source.name, nowMs), wildcard: source.name }
   const certificate = view.get('certificate', name)
-  // The controller follows in the next entry.
+  // The controller has not caught up yet and will update the certificate in the next log entry.
   if (certificate?.source !== source.type) return { ...pending('being made'), source: source.type }
   return {
     ...wordsOf(view, certificate, { source, nowMs }),
@@ -90,7 +103,7 @@ function wordsOfOrdered(view: View, certificate: Certificate, nowMs: number): Wo
     return { summary: `none yet: ${gist(trouble.sentence)}`, trouble: trouble.sentence, isPending }
   }
   const day = formatDay(issued.endMs)
-  // Whose clock is wrong cannot tell.
+  // If the clock is known to be wrong, it cannot show that the certificate has expired.
   const isEnded = issued.endMs <= nowMs && trouble?.kind !== 'clock'
   const summary = `${isEnded ? 'ended' : 'until'} ${day}`
   if (trouble === undefined) return { summary, isPending: isEnded }
@@ -132,7 +145,7 @@ function pending(what: string): Words {
   return { summary: `none yet: ${what}`, isPending: true }
 }
 
-/** A sentence without its remedy. */
+/** Returns the first clause of a problem description, without the suggested fix. */
 function gist(sentence: string): string {
   return /^(?:\([^)]*\)|[^(])*?(?=[:;] |$)/.exec(sentence)?.[0] ?? sentence
 }

@@ -1,13 +1,14 @@
-// Certificate trouble: what a failed attempt means, in one sentence, and when it is tried again.
+// Explains a failed certificate attempt in one sentence, and decides when to retry.
 //
-//   no-dns                           when DNS has changed, and daily
-//   wrong-record, old-aaaa           when DNS has changed, and as the next row: a forwarded port changes no record
+//   no-dns                           when DNS changes, and daily
+//   wrong-record, old-aaaa           when DNS changes, and as in the next row, because port forwarding may fix it
 //   port-closed, refused             after 1, 10, 100 minutes, then daily
-//   rate-limit                       when the authority says
-//   authority-away, clock            after 1 minute, twice as long each time up to an hour, by another manager
+//   rate-limit                       at the time that the CA specifies
+//   authority-away, clock            after 1 minute, doubling up to an hour, on another manager
 //
-// DNS is looked at only after the authority has said no, and only to explain that: behind NAT no node knows the
-// address that the name rightly leads to. The authority's words are read as Boulder and Pebble write them.
+// DNS is checked only to explain a failure that the CA has reported, because nodes behind NAT do
+// not know their correct public address. The CA's error messages are parsed in the formats of
+// Boulder and Pebble.
 
 import { formatIp, parseIp } from '../base/address.ts'
 import { unreachable } from '../base/assert.ts'
@@ -29,7 +30,7 @@ import type { View } from '../store/view.ts'
 
 export interface Failure {
   readonly fault: OrderFault
-  /** Who has seen it. */
+  /** The manager that observed the failure. */
   readonly managerId: NodeId
   readonly wallMs: number
 }
@@ -37,23 +38,26 @@ export interface Failure {
 type Problem = Extract<OrderFault, { type: 'problem' }>
 
 interface Diagnosis extends Pick<Trouble, 'kind' | 'sentence' | 'addresses' | 'managers'> {
-  /** How long to wait after so many tries. */
+  /** Returns the delay before the next attempt, given the number of failed attempts. */
   readonly delayMs: (tries: number) => number
 }
 
 const detailCharactersMax = 1_000
 const reasonCharactersMax = 200
-/** Of nodes, in a sentence. */
+/** The maximum number of node addresses that a message lists. */
 const addressesShownMax = 3
-/** Let's Encrypt counts over a week at most: who says more is asked again all the same. */
+/**
+ * The longest wait for a rate limit, even if the CA asks for more. Let's Encrypt's limits span at
+ * most a week.
+ */
 const rateLimitMsMax = 8 * dayMs
 
 const tenfold = (tries: number): number => (tries > 3 ? dayMs : 10 ** (tries - 1) * minuteMs)
 const doubling = (tries: number): number => Math.min(hourMs, 2 ** (tries - 1) * minuteMs)
-/** For what a new order mends by itself. */
+/** Retries immediately the first time. This suits failures that a new order usually fixes. */
 const atOnceFirst = (tries: number): number => (tries === 1 ? 0 : tenfold(tries - 1))
 
-/** The certificate's trouble after this failure. */
+/** Returns the problem record to store on the certificate after this failure. */
 export function troubleAfter(view: View, certificate: Certificate, failure: Failure): Trouble {
   const { fault, wallMs } = failure
   const { delayMs, ...diagnosis } = diagnose(view, certificate, failure)
@@ -69,7 +73,7 @@ export function troubleAfter(view: View, certificate: Certificate, failure: Fail
   }
 }
 
-/** What sentences call the authority. */
+/** Returns the name of the CA as it appears in messages. */
 export function authorityName(view: Pick<View, 'cluster'>): string {
   const host = authorityHost(view)
   return host.endsWith('.letsencrypt.org') ? 'letsencrypt.org' : host
@@ -130,7 +134,10 @@ function managerName(view: View, id: NodeId): string {
   return nodeName(view.get('node', id) ?? { id })
 }
 
-/** "too many certificates (5) already issued for ... in the last 168h0m0s, retry after 2026-12-22 04:10:00 UTC: ..." */
+/**
+ * Diagnoses a rate limit from a message such as "too many certificates (5) already issued for ...
+ * in the last 168h0m0s, retry after 2026-12-22 04:10:00 UTC: ...".
+ */
 function rateLimit(
   { detail, retryAfterMs }: Problem,
   { authority, name, wallMs }: { authority: string; name: string; wallMs: number },
@@ -153,7 +160,10 @@ function formatHours(hours: number): string {
   return hours > 24 && hours % 24 === 0 ? `${hours / 24} days` : `${hours} hours`
 }
 
-/** Undefined if the problem is not of a challenge, or DNS and the nodes' addresses do not explain it. */
+/**
+ * Diagnoses a failed ACME challenge. Returns undefined for other problems, or if DNS and the node
+ * addresses do not explain the failure.
+ */
 function failedChallenge(view: View, name: string, fault: Problem): Diagnosis | undefined {
   const { problem, detail } = fault
   const isAddress = parseIp(name) !== undefined
@@ -203,7 +213,7 @@ function failedChallenge(view: View, name: string, fault: Problem): Diagnosis | 
   return diagnosis('wrong-record', sentence)
 }
 
-/** In one spelling and order, each once: what is compared to know whether DNS has changed. */
+/** Normalizes, deduplicates and sorts addresses, so that two DNS results can be compared. */
 export function sortedAddresses(texts: readonly string[]): readonly string[] {
   const ips = texts.flatMap((text) => parseIp(text) ?? [])
   return [...new Set(ips.map(formatIp))].sort()
@@ -220,7 +230,7 @@ function nodeAddresses(view: View): readonly string[] {
   )
 }
 
-/** The public ones, if there are any. */
+/** Formats a few node addresses for a message, preferring public addresses. */
 function formatChoice(addresses: readonly string[]): string {
   const open = addresses.filter((address) => !isPrivateName(address))
   const shown = (open.length > 0 ? open : addresses).toSorted(
@@ -233,7 +243,10 @@ function isV6(address: string): boolean {
   return address.includes(':')
 }
 
-/** The address that the authority has asked. Boulder: "ADDRESS: Fetching ...". Pebble: "... dial tcp ADDRESS:80: ...". */
+/**
+ * Extracts the address that the CA connected to. Boulder writes "ADDRESS: Fetching ...", and Pebble
+ * writes "... dial tcp ADDRESS:80: ...".
+ */
 function addressIn(detail: string): string | undefined {
   const text =
     /^(?:During secondary validation: )?([\da-f.:]+): /.exec(detail) ??

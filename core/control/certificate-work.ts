@@ -1,13 +1,14 @@
-// Certificate work: what the agent of one manager is to do for host names now, as a list of jobs. Core makes no keys
-// and speaks to nobody; a job is one step of that kind, and ends with one command (CertificateCommand).
+// Lists the certificate jobs that one manager's agent must run. Core cannot generate keys or use
+// the network, so each such step is a job that the agent completes by submitting one
+// CertificateCommand.
 //
-// How an agent goes about it:
-//   - It asks after each committed change of a `certificate` or the `cluster`, and at `wakeAtMs`.
-//   - It starts each job whose `id` it is not running, and aborts those that are listed no more.
-//   - A job that has submitted its command leaves the list as soon as that is applied here. One that is still listed some
-//     seconds later (there was no leader) is run again: all may be repeated.
-//   - A job with `everyMs` stays listed. It is run at that interval, and submits only what is news.
-//   - A refusal `conflict` says that the job is over, or another manager's. It is no fault.
+// The agent follows these rules:
+//   - It requests the list after each committed change of a `certificate` or the `cluster`, and at `wakeAtMs`.
+//   - It starts each job whose `id` is not yet running, and aborts jobs that are no longer listed.
+//   - A job leaves the list when its command has been applied on this manager. A job that is still listed a few
+//     seconds later (because there was no leader) is run again. Every job is safe to repeat.
+//   - A job with `everyMs` stays listed. It runs at that interval and submits a command only for a change.
+//   - The error `conflict` means that the job is obsolete or has moved to another manager. It is not a failure.
 //
 //   make-account-key -> register -> order -> complete        make-root -> sign        inspect-secret
 
@@ -28,57 +29,81 @@ import type { View } from '../store/view.ts'
 
 export interface CertificateWork {
   readonly jobs: readonly CertificateJob[]
-  /** When the list will be another although nothing has changed; undefined: never. */
+  /**
+   * The time at which the list changes even if the store does not. Undefined if there is no such
+   * time.
+   */
   readonly wakeAtMs: number | undefined
 }
 
-/** `id` is the same for as long as the job is. Jobs hold keys: never log one whole. */
+/**
+ * A job, whose `id` is stable for as long as the job is listed. Jobs contain private keys, so never
+ * log a whole job.
+ */
 export type CertificateJob = { readonly id: string } & (
-  | /** A P-256 key and a CA certificate for it that is valid whatever the clock says. Ends with `root.made`. */
+  | /** Generates a P-256 key and a CA certificate that is valid regardless of the clock. Submits `root.made`. */
   { readonly type: 'make-root'; readonly clusterId: string }
-  /** A fresh key, and a certificate of the root for the name with just these dates. Ends with `certificate.signed`. */
+  /**
+   * Generates a key, and signs a certificate with exactly these dates using the internal CA.
+   * Submits `certificate.signed`.
+   */
   | ({ readonly type: 'sign'; readonly name: string; readonly root: HostRoot } & Validity)
-  /** Ends with `certificate.inspected`. Whether it covers the name, and its dates, are judged by core. */
+  /**
+   * Parses a certificate secret and submits `certificate.inspected`. Core then checks the names and
+   * dates.
+   */
   | {
       readonly type: 'inspect-secret'
       readonly name: string
       readonly secretId: SecretId
       readonly data: Uint8Array
     }
-  /** Ends with `account.keyed`. */
+  /** Generates the ACME account key and submits `account.keyed`. */
   | { readonly type: 'make-account-key' }
-  /** newAccount, agreeing to the terms. Ends with `account.registered`, or `certificate.failed`. */
+  /**
+   * Calls ACME's newAccount and accepts the terms of service. Submits `account.registered` or
+   * `certificate.failed`.
+   */
   | ({
       readonly type: 'register'
       readonly account: AcmeAccount
       readonly binding?: NonNullable<AcmeSettings['binding']>
     } & AttemptJob)
-  /** newOrder, and no more. Ends with `certificate.ordered`, or `certificate.failed`. */
+  /**
+   * Calls ACME's newOrder without starting validation. Submits `certificate.ordered` or
+   * `certificate.failed`.
+   */
   | ({
       readonly type: 'order'
       readonly account: Required<AcmeAccount>
-      /** To be asked for if the directory lists it. */
+      /** The certificate profile to request if the ACME directory offers it. */
       readonly profile?: 'shortlived'
-      /** RFC 9773, 5. */
+      /** The ID of the certificate that this order replaces (RFC 9773, 5). */
       readonly replaces?: string
     } & AttemptJob)
   /**
-   * Takes the order from whatever state it is in: challenge, finalize with its key, download. Ends with
-   * `certificate.issued`, or `certificate.failed`.
+   * Continues the order from its current state through the challenge, finalization and download.
+   * Submits `certificate.issued` or `certificate.failed`.
    */
   | ({
       readonly type: 'complete'
       readonly account: Required<AcmeAccount>
       readonly order: Order
     } & AttemptJob)
-  /** Looks up A and AAAA. If DNS answers, and with another set than `addresses`: `certificate.resolved`. */
+  /**
+   * Looks up the A and AAAA records. Submits `certificate.resolved` if the result differs from
+   * `addresses`.
+   */
   | {
       readonly type: 'watch-dns'
       readonly name: string
       readonly addresses: readonly string[]
       readonly everyMs: number
     }
-  /** Asks for renewal information. If it is another window than `window`: `certificate.advised`. Failures are not reported. */
+  /**
+   * Polls the CA's renewal information. Submits `certificate.advised` if the result differs from
+   * `window`. Failures are ignored.
+   */
   | {
       readonly type: 'watch-renewal'
       readonly name: string
@@ -89,24 +114,36 @@ export type CertificateJob = { readonly id: string } & (
     }
 )
 
-/** A step of an attempt. `name` and `turn` go into its command. */
+/** One step of a certificate attempt. The resulting command must repeat `name` and `turn`. */
 export interface AttemptJob {
   readonly name: string
   readonly turn: number
   readonly directoryUrl: string
-  /** The type of the name as an identifier (RFC 8555, 9.7.7; RFC 8738). */
+  /** The ACME identifier type of the name (RFC 8555, 9.7.7; RFC 8738). */
   readonly identifier: 'dns' | 'ip'
 }
 
-/** A step that is not done by then is to fail as `unreachable`, "timeout". Soon after, another manager is named. */
+/**
+ * A step that takes longer must fail as `unreachable` with the reason "timeout". Another manager
+ * takes over soon afterwards.
+ */
 export const stepTimeoutMs = 90_000
-/** An agent whose clock is further from the `Date` of the directory fails its step with the fault `clock`. */
+/**
+ * If the agent's clock differs from the ACME directory's `Date` header by more than this, the step
+ * fails with the fault `clock`.
+ */
 export const clockSkewMsMax = dayMs
 
-/** Jobs for the processor alone that are listed at once: a stack may bring a thousand names. */
+/**
+ * The maximum number of CPU-bound jobs that are listed at a time, because one stack may add a
+ * thousand names.
+ */
 const localJobsMax = 16
 
-/** The jobs of this manager. Without certificates there are none, and no time to wake. */
+/**
+ * Returns the current jobs of one manager. Without certificates, there are no jobs and no wake-up
+ * time.
+ */
 export function certificateWork(view: View, managerId: NodeId, nowMs: number): CertificateWork {
   const cluster = view.cluster()
   const own = view

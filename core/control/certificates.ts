@@ -1,8 +1,10 @@
-// Certificates: the controller that gives each host name its object `certificate`, names the manager that works for it,
-// and says when an attempt begins. What that manager then does is in certificate-work.ts.
+// The certificate controller creates a `certificate` object for each host name, assigns a manager
+// to it, and decides when an attempt begins. certificate-work.ts lists the jobs that the assigned
+// manager then runs.
 //
-// Only the leader's clock says what is due, and only here: agents do what the objects say. An order that is
-// committed stays in its object whoever is named next, so that a name never has two.
+// Only this controller decides what is due, using the leader's clock. Agents just act on the stored
+// objects. A committed order stays in its object when another manager takes over, so a name never
+// has two orders.
 
 import { parseIp } from '../base/address.ts'
 import { asId, type CertificateId, type NodeId } from '../base/id.ts'
@@ -19,36 +21,50 @@ import { sourceOf } from './certificate-source.ts'
 import { stepTimeoutMs } from './certificate-work.ts'
 
 export interface CertificateContext {
-  /** By the leader's wall clock. */
+  /** The current time on the leader's wall clock. */
   readonly wallMs: number
   readonly leaderId: NodeId
-  /** The managers that answer the leader, itself among them. */
+  /** The managers that the leader can reach, including the leader itself. */
   readonly managers: readonly NodeId[]
-  /** True if that manager has the entry of this index in its log. Absent: all have. */
+  /**
+   * Reports whether the manager has the log entry with this index. If absent, all managers are
+   * assumed to have it.
+   */
   readonly hasEntry?: (manager: NodeId, index: number) => boolean
-  /** Only these may need anything, and none is a wildcard. Absent: all may. */
+  /**
+   * Restricts the pass to these names, none of which is a wildcard. If absent, all names are
+   * checked.
+   */
   readonly names?: ReadonlySet<string> | undefined
 }
 
 interface Pass extends CertificateContext {
   readonly draft: Draft
-  /** Look again then, by the wall clock. */
+  /** Requests another pass at this wall clock time. */
   readonly wake: (atMs: number) => void
 }
 
-/** A manager that answers Raft and makes no step for so long loses its work. */
+/**
+ * A manager that responds to Raft but makes no progress on a certificate for this long is replaced.
+ */
 export const silenceMs = stepTimeoutMs + 30_000
-/** So does one that has not taken the entry with its attempt by then: its disk is full, or hangs. */
+/**
+ * A manager is also replaced if it has not stored the attempt's log entry after this long, because
+ * its disk may be full or stuck.
+ */
 const lagMs = 5_000
 const rootLifeMs = 365 * dayMs
-/** For devices whose clocks are late. */
+/** Certificates are backdated by this much, for clients whose clocks are behind. */
 const backdatedMs = dayMs
-/** 2026-01-01: a clock that shows less has not been set. */
+/** A clock that shows a time before 2026-01-01 has not been set. */
 const plausibleMsMin = 1_767_225_600_000
-/** Let's Encrypt forgets an order after a week. */
+/** Let's Encrypt discards an order after a week. */
 const orderLifeMs = 7 * dayMs
 
-/** One pass over the names. Returns when to look at them again, by the wall clock; Infinity: not by time. */
+/**
+ * Runs one pass over the host names. Returns the wall clock time of the next pass, or Infinity if
+ * no timer is needed.
+ */
 export function keepCertificates(draft: Draft, context: CertificateContext): number {
   const level = levelOfKind.certificate
   if (levelInUse(draft) < level && !isKnownToAll(draft, level)) return Infinity
@@ -59,7 +75,8 @@ export function keepCertificates(draft: Draft, context: CertificateContext): num
   const pass: Pass = { ...context, draft, wake }
   const [hosts, { names }] = [hostsOf(draft), context]
   const needed = new Set<string>()
-  // Wildcards come first by their names: those under them depend on what they have.
+  // Wildcards sort first, which matters because the names below a wildcard depend on its
+  // certificate.
   for (const name of names ?? hosts.keys()) {
     const host = hosts.get(name)
     if (host !== undefined && followHost(pass, host)) needed.add(name)
@@ -71,7 +88,10 @@ export function keepCertificates(draft: Draft, context: CertificateContext): num
   return wakeAtMs
 }
 
-/** False if the name needs no certificate of its own. */
+/**
+ * Updates the certificate object of a host name. Returns false if the name needs no certificate of
+ * its own.
+ */
 function followHost(pass: Pass, host: Host): boolean {
   const { draft } = pass
   const source = sourceOf(draft, host)
@@ -95,7 +115,10 @@ function followHost(pass: Pass, host: Host): boolean {
   return true
 }
 
-/** What outlasts a change of the source: what an authority has given or has in hand, and its limit. */
+/**
+ * Clears the state that belongs to the previous source. The CA's certificate, open order and rate
+ * limit are kept.
+ */
 function withoutWork(certificate: Certificate): Certificate {
   const {
     source: _,
@@ -115,7 +138,10 @@ function followSecret(pass: Pass, certificate: Certificate, secretName: string):
   return id === undefined ? rest : { ...withNewWork(pass, rest), secret: { id } }
 }
 
-/** A renewal that has failed is no trouble once it is not due: a clock was wrong, or the authority has put it off. */
+/**
+ * Clears a renewal failure once the renewal is no longer due, because a clock was corrected or the
+ * CA postponed the renewal.
+ */
 function followTrouble({ draft, wallMs }: Pass, certificate: Certificate): Certificate {
   if (certificate.trouble === undefined || certificate.attempt !== undefined) return certificate
   const { trouble: _, ...rest } = certificate
@@ -123,8 +149,9 @@ function followTrouble({ draft, wallMs }: Pass, certificate: Certificate): Certi
 }
 
 /**
- * The certificate of an address lasts six days, so a site that is offline outlives it. It is given up only when a
- * renewal has failed too, and is served again if the clock was wrong.
+ * Marks an expired IP address certificate. These certificates last six days, so they can expire
+ * while a site is offline. The certificate is withdrawn only after a renewal has also failed, and
+ * it is served again if the clock was wrong.
  */
 function followEnd({ wallMs, wake }: Pass, certificate: Certificate): Certificate {
   const { name, issued, trouble } = certificate
@@ -137,7 +164,10 @@ function followEnd({ wallMs, wake }: Pass, certificate: Certificate): Certificat
   return { ...certificate, issued: isEnded ? { ...rest, isEnded } : rest }
 }
 
-/** Has the root sign one where it is the source, or nothing else is there. */
+/**
+ * Requests a certificate from the internal CA if that is the configured source, or if no other
+ * certificate is available.
+ */
 function followRoot(pass: Pass, certificate: Certificate): Certificate {
   const { wallMs, wake } = pass
   const { source, issued, supplied, signed, signing } = certificate
@@ -159,17 +189,23 @@ function followRoot(pass: Pass, certificate: Certificate): Certificate {
   return { ...withNewWork(pass, certificate), signing: dates }
 }
 
-/** When a certificate of the root is made anew: at half of its life. */
+/**
+ * Returns the time at which a certificate from the internal CA is renewed, which is halfway through
+ * its lifetime.
+ */
 export function resignAtMs({ startMs, endMs }: Validity): number {
   return Math.floor((startMs + endMs) / 2)
 }
 
-/** X.509 knows no less, and nothing before 1950. */
+/**
+ * Rounds down to whole seconds and clamps to 1970, because X.509 supports neither fractions nor
+ * dates before 1950.
+ */
 function wholeSeconds(ms: number): number {
   return Math.max(0, Math.floor(ms / 1000) * 1000)
 }
 
-/** Its manager has time from now on. */
+/** Restarts the assigned manager's progress timeout, because the manager has new work. */
 function withNewWork({ wallMs }: Pass, certificate: Certificate): Certificate {
   const { manager } = certificate
   return manager === undefined
@@ -177,7 +213,11 @@ function withNewWork({ wallMs }: Pass, certificate: Certificate): Certificate {
     : { ...certificate, manager: { id: manager.id, sinceMs: wallMs } }
 }
 
-/** The leader takes the place of one that is gone, for it is known to work; the next in turn that of a silent one. */
+/**
+ * Reassigns the certificate if necessary. The leader replaces an unreachable or lagging manager,
+ * because the leader is known to work. The next manager in order replaces a manager that makes no
+ * progress.
+ */
 function followManager(pass: Pass, certificate: Certificate): Certificate {
   const { wallMs, leaderId, managers, hasEntry = () => true, wake } = pass
   const { manager, attempt, signing, secret } = certificate
@@ -195,20 +235,26 @@ function followManager(pass: Pass, certificate: Certificate): Certificate {
   return certificate
 }
 
-/** An attempt gets a new turn: what the one before still says of it is refused. */
+/**
+ * Assigns the certificate to a manager. A running attempt gets a new turn, so late results from the
+ * previous manager are rejected.
+ */
 function handTo({ draft, wallMs, wake }: Pass, certificate: Certificate, id: NodeId): Certificate {
   wake(wallMs + lagMs)
   const turn = certificate.attempt === undefined ? {} : { attempt: { turn: draft.index } }
   return { ...certificate, manager: { id, sinceMs: wallMs }, ...turn }
 }
 
-/** Round robin. */
+/** Returns the next manager in round-robin order. */
 function managerAfter({ managers, leaderId }: Pass, id: NodeId): NodeId {
   const ring = managers.toSorted()
   return ring.find((each) => each > id) ?? ring[0] ?? leaderId
 }
 
-/** Names without a certificate first, then by how long they are due. */
+/**
+ * Starts the attempts that are due. Names without a certificate come first, followed by the most
+ * overdue names.
+ */
 function beginAttempts(pass: Pass): void {
   const { draft, wallMs, leaderId, wake } = pass
   const ordered = draft.all('certificate').filter(({ source }) => source === 'authority')
@@ -237,7 +283,10 @@ function beginAttempts(pass: Pass): void {
   }
 }
 
-/** When the next attempt is to begin. A wait that was set by a clock far ahead of this one does not count. */
+/**
+ * Returns the time at which the next attempt is due. Delays that were set by a clock far in the
+ * future are ignored.
+ */
 export function dueAtMs(
   view: Pick<View, 'cluster'>,
   { issued, trouble, order }: Certificate,
@@ -250,7 +299,10 @@ export function dueAtMs(
   return restUntilMs > wallMs + 2 * hourMs ? renewAtMs : Math.max(renewAtMs, restUntilMs)
 }
 
-/** Keeps of those that no service needs what a service that comes back would have to ask an authority for. */
+/**
+ * Cleans up certificates that no service uses. Data from the CA is kept until it expires, in case
+ * the service returns.
+ */
 function retire({ draft, wallMs, wake }: Pass, certificates: readonly Certificate[]): void {
   const byEnd = certificates
     .map((certificate) => ({ certificate, endMs: keptUntilMs(certificate) }))

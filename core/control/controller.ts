@@ -1,7 +1,9 @@
-// Controllers: functions that look at one service and write down what is missing to its desired
-// state. How to write one: read the draft, write to the draft, remember nothing. What must be
-// remembered stands in an object, so that a new leader just carries on; when it is to be looked at
-// again without anybody changing anything, ask for it with `wake`.
+// Defines the interface of controllers. A controller is a function that examines one service and
+// writes the changes that bring it closer to its desired state.
+//
+// A controller reads and writes only the draft, and keeps no state between calls. Anything that it
+// must remember is stored in an object, so that a new leader can continue. To run again at a later
+// time, a controller calls `wake`.
 
 import type { NodeId } from '../base/id.ts'
 import type { Random } from '../base/random.ts'
@@ -9,20 +11,27 @@ import type { Draft } from '../store/draft.ts'
 
 export interface ControlContext {
   readonly random: Random
-  /** Look at this service again at that time. The earliest of several calls counts. */
+  /**
+   * Requests another pass for this service at the given time. If it is called several times, the
+   * earliest time wins.
+   */
   readonly wake: (atMs: number) => void
-  /** False for a node of which this leader has not heard: what is known of its tasks may be old. */
+  /**
+   * Reports whether this leader has heard from the node. If not, the stored status of the node's
+   * tasks may be stale.
+   */
   readonly isHeard: (node: NodeId) => boolean
 }
 
-/** The draft and what else a controller needs, for one service. */
+/** The draft and the context for one controller pass over one service. */
 export interface ControlPass extends ControlContext {
   readonly draft: Draft
 }
 
 /**
- * Memoization for what each task of a service would ask anew: an answer is found once for a key, and forgotten with
- * the pass. The key holds all that a controller may change of the question.
+ * Returns a cache that computes a value once per key and pass, for queries that every task of a
+ * service would repeat. The key must include every input that a controller can change during the
+ * pass.
  */
 export function oncePerPass<T>(): (pass: ControlPass, key: string, find: () => T) => T {
   const passes = new WeakMap<ControlPass, Map<string, { readonly value: T }>>()

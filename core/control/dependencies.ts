@@ -1,10 +1,12 @@
-// Dependencies: whether what a service depends on is there (label skep.depends-on), and for what its tasks
-// wait. Who asks: slots.ts for a new task, handover.ts for one that waits, order.ts for a roll-out.
+// Decides whether a service's dependencies (label skep.depends-on) are satisfied, and what its
+// tasks are waiting for. slots.ts uses this for new tasks, handover.ts for waiting tasks, and
+// order.ts for rolling updates.
 //
-// A version that has never run waits until all is there, however long that takes. Anything else is only an order among
-// those that are on their way: tasks that are started again, all of them after a power cut; what is optional; and
-// what need only have started, as a plain list of a compose file has it. There it counts as reached when nobody is
-// about to bring it. A service that has run is not to stay down because another one does.
+// A service version that has never run waits for its required dependencies indefinitely. In all
+// other cases, a dependency only orders the start, and counts as satisfied unless it is about to
+// become ready. This applies to restarted tasks (for example after a power failure), to optional
+// dependencies, and to the condition `started`, which a plain depends_on list in a Compose file
+// produces. A service that has run before must not stay down just because another service is down.
 
 import { equal } from '../base/equal.ts'
 import { formatTime } from '../base/time.ts'
@@ -18,36 +20,46 @@ import { isEnded, isWanted, type RestartHistory, slotKey, type Task } from '../o
 import type { View } from '../store/view.ts'
 import { type ControlPass, oncePerPass } from './controller.ts'
 
-/** For what a task waits. */
+/** Describes what a task is waiting for. */
 export interface Wait {
-  /** "waits for db to be healthy": what `service ps` and progress lines show. */
+  /** The text for `service ps` and progress lines, such as "waits for db to be healthy". */
   readonly text: string
-  /** It has failed, so that nobody knows whether it will ever be there. */
+  /** True if the dependency has failed and may never become ready. */
   readonly isFailing: boolean
 }
 
-/** Where a service stands that is not there yet. */
+/** The state of a dependency that is not yet satisfied. */
 interface DependencyState {
-  /** Somebody is about to bring it. */
+  /** True if a task is expected to satisfy the dependency soon. */
   readonly isComing: boolean
   readonly isFailing: boolean
-  /** What there is to say of it besides. */
+  /** An additional explanation for the wait message. */
   readonly reason?: string
 }
 
-/** How long others wait for a task that has yet to be placed, pulled or prepared. */
+/**
+ * How long dependent services wait for a task that is still being scheduled, pulled or prepared.
+ */
 const patienceMs = 60_000
-/** The same for one that is starting, or waits itself: its own health check, or what it waits for, ends that. */
+/**
+ * How long they wait for a task that is starting or has its own dependencies. Its health check or
+ * dependencies normally finish sooner.
+ */
 const longPatienceMs = 600_000
-/** So many failures in a row, and it is no longer expected. */
+/** After this many consecutive failures, a task is no longer expected to start. */
 const failuresMax = 3
-/** How soon to look again where another controller, or a node, has yet to say what became of a task. */
+/**
+ * The polling interval while another controller or a node has not yet reported a task's outcome.
+ */
 const lookMs = 200
 
-/** A pass changes no other service than its own. */
+/** The state of a dependency can be cached, because a pass changes only its own service. */
 const dependencyStateOnce = oncePerPass<DependencyState | undefined>()
 
-/** What its service has to wait for; `isAgain` for a version that has run. Undefined: for nothing. */
+/**
+ * Returns what the service must wait for, or undefined if it can start. `isAgain` is true if this
+ * version has run before.
+ */
 export function findWait(
   pass: ControlPass,
   { spec }: Pick<Service, 'spec'>,
@@ -55,7 +67,7 @@ export function findWait(
 ): Wait | undefined {
   const waits = knownDependencies(spec.labels).flatMap((dependency) => {
     const { condition, isOptional } = dependency
-    // What its job was to prepare is there since it ran first.
+    // The job already did its preparation before this version first ran.
     if (isAgain && condition === 'completed') return []
     const isOrder = isAgain || isOptional
     const key = `${dependency.service} ${condition} ${isOrder}`
@@ -71,7 +83,10 @@ export function findWait(
   return waits.find(({ isFailing }) => isFailing) ?? waits[0]
 }
 
-/** "waits for db to be healthy" */
+/**
+ * Returns a text such as "waits for db to be healthy". Other code and older agents match on the
+ * prefix "waits for".
+ */
 export function waitText({ service, condition }: Dependency): string {
   return `waits for ${service} to ${goals[condition]}`
 }
@@ -82,13 +97,16 @@ const goals: Readonly<Record<DependencyCondition, string>> = {
   completed: 'complete',
 }
 
-/** Services that would wait for each other, the named one first and last; undefined: there are none. */
+/**
+ * Returns a dependency cycle that starts and finishes with the named service, or undefined if there
+ * is no cycle.
+ */
 export function findCircle(
   view: Pick<View, 'named'>,
   name: string,
   dependencies: readonly Dependency[],
 ): readonly string[] | undefined {
-  // Not recursive: there may be thousands in a row.
+  // The search is iterative, because a chain of dependencies may have thousands of services.
   const namedBy = new Map<string, string>()
   const found = [{ by: name, dependencies }]
   for (const each of found) {
@@ -116,7 +134,10 @@ function trailTo(
   return trail.reverse()
 }
 
-/** Undefined: it is there. For an order, who serves while a newer version is on its way will do. */
+/**
+ * Returns the state of a dependency, or undefined if it is satisfied. If `isOrder` is set, a task
+ * that is about to be replaced also satisfies it.
+ */
 function dependencyStateOf(
   pass: ControlPass,
   { service: name, condition }: Dependency,
@@ -132,14 +153,14 @@ function dependencyStateOf(
   )
   if (condition === 'completed' ? isComplete(service, tasks, reached) : reached.length > 0) {
     if (condition === 'completed' || reached.some((task) => isCertain(pass, task))) return undefined
-    // Its node has been started anew, perhaps, and has not said so yet.
+    // The task's node may have rebooted without having reported it yet.
     pass.wake(pass.draft.nowMs + lookMs)
     return { isComing: true, isFailing: false }
   }
   return progressOf(pass, service, tasks)
 }
 
-/** Of a job only its present run counts. */
+/** Returns the service's tasks. For a job, only the tasks of the current run are returned. */
 function tasksOfNow({ draft }: ControlPass, { id, job }: Service): readonly Task[] {
   const tasks = draft.tasksOfService(id)
   return job === undefined ? tasks : tasks.filter((task) => task.jobIteration === job.iteration)
@@ -149,14 +170,17 @@ function hasReached(service: Service, task: Task, condition: DependencyCondition
   const { state } = task.status
   const isDone = state === 'complete' && equal(task.spec, service.spec.task)
   if (condition === 'completed') return isDone
-  // A job that is through has been there.
+  // A completed job also satisfies the conditions `started` and `healthy`.
   if (service.job !== undefined && isDone) return true
   return (
     isWanted(task) && (state === 'running' || (condition === 'started' && state === 'starting'))
   )
 }
 
-/** A migration is not to begin in a database that is being replaced. */
+/**
+ * Reports whether an update is about to replace the task. For example, a migration must not start
+ * against such a database task.
+ */
 function isAboutToGo({ spec, updateStatus }: Service, task: Task): boolean {
   return updateStatus?.state === 'updating' && !equal(task.spec, spec.task)
 }
@@ -164,7 +188,8 @@ function isAboutToGo({ spec, updateStatus }: Service, task: Task): boolean {
 function isComplete({ spec: { mode } }: Service, tasks: readonly Task[], done: readonly Task[]) {
   const slots = new Set(done.map(slotKey))
   if (mode.type === 'replicated-job') return slots.size >= mode.totalCompletions
-  // Nodes that are away, or drained, run a global job when they are back.
+  // Nodes that are down or drained do not block completion, because they run the global job when
+  // they return.
   const isPutOff = ({ status: { state }, desiredState }: Task): boolean =>
     state === 'orphaned' || (state === 'shutdown' && desiredState === 'shutdown')
   const isOpen = (task: Task): boolean =>
@@ -172,7 +197,10 @@ function isComplete({ spec: { mode } }: Service, tasks: readonly Task[], done: r
   return slots.size > 0 && (mode.type !== 'global-job' || !tasks.some(isOpen))
 }
 
-/** False for a task that is said to run by who has not been heard since this leader leads. */
+/**
+ * Reports whether the task's status is reliable. It is not if the task is running on a node that
+ * this leader has not yet heard from.
+ */
 function isCertain({ isHeard }: ControlPass, { nodeId, status }: Task): boolean {
   return isEnded(status.state) || nodeId === undefined || isHeard(nodeId)
 }
@@ -192,7 +220,7 @@ function progressOf(pass: ControlPass, service: Service, tasks: readonly Task[])
     return { isComing: false, isFailing: false, reason: `which runs at ${formatTime(nextRunMs)}` }
   }
   if (tasks.length === 0) return until(service.updatedAtMs + patienceMs)
-  // Its own controllers have yet to see that it has ended.
+  // The dependency's own controllers have not yet handled the finished task.
   if (tasks.some(isUndecided) || isBetweenTasks(service, tasks)) return until(nowMs + lookMs)
   const active = tasks.filter((task) => isWanted(task) && !isEnded(task.status.state))
   const untilMs = Math.max(0, ...active.map(activeUntilMs))
@@ -213,7 +241,7 @@ function isUndecided(task: Task): boolean {
   return isWanted(task) && isEnded(state) && !isDone && state !== 'orphaned'
 }
 
-/** True for a job that has completed all that it has begun, and has more to do. */
+/** Reports whether a job has completed all of its started tasks but still needs to start more. */
 function isBetweenTasks({ spec: { mode } }: Service, tasks: readonly Task[]): boolean {
   if (mode.type !== 'replicated-job') return false
   const done = new Set(tasks.filter(({ status }) => status.state === 'complete').map(slotKey))
@@ -225,7 +253,10 @@ function activeUntilMs({ createdAtMs, status: { state }, hold, restarts }: Task)
   return expectedUntilMs({ sinceMs: createdAtMs, isUnderWay, restarts })
 }
 
-/** Until when others wait for a task, if it need not have come first; 0 for one that keeps failing. */
+/**
+ * Returns the time until which optional dependents wait for a task. Returns 0 for a task that keeps
+ * failing.
+ */
 export function expectedUntilMs(task: {
   readonly sinceMs: number
   readonly isUnderWay: boolean

@@ -1,9 +1,9 @@
-// Enforce: takes tasks off nodes where they may no longer be, because the node is drained or does
-// not meet their constraints any more, and gives up those of nodes that are down.
+// This controller evicts tasks from nodes that are drained or no longer satisfy their constraints.
+// It also marks the tasks of down nodes as orphaned.
 //
-// A task of a lost node is an orphan, not stopped: nobody knows what it does. Its slot gets a new
-// task; the old one is told to end only when the new one runs, so that a node that comes back
-// with a working copy has not lost it for nothing.
+// An orphaned task may still be running. Its slot gets a new task, and the orphan is told to stop
+// only when the new task runs. A node that returns in the meantime therefore does not lose a
+// working copy needlessly.
 
 import { defined } from '../base/defined.ts'
 import { isLeased, replaceableAtMs } from '../object/lease.ts'
@@ -15,7 +15,7 @@ import type { ControlPass } from './controller.ts'
 import { isWithoutPlace, putShutdown, putTask, slotsOf, type TaskSlot } from './slots.ts'
 import { nextStateOf, retryAtMs, servingOf } from './update-settings.ts'
 
-/** Moves the active tasks of a service away from nodes that may not have them. */
+/** Moves a service's active tasks off the nodes where they are no longer allowed to run. */
 export function evictTasks(pass: ControlPass, service: Service): void {
   orphanLost(pass, service)
   for (const slot of slotsOf(pass.draft.tasksOfService(service.id))) {
@@ -24,22 +24,28 @@ export function evictTasks(pass: ControlPass, service: Service): void {
   }
 }
 
-/** Replacements that may fail elsewhere (no such image there) before a node that is drained loses its task. */
+/**
+ * How many replacements may fail on other nodes (for example, for a missing image) before the
+ * evicted task is stopped anyway.
+ */
 const triesMax = 3
 
 /**
- * A task that works goes by the service's own order, as in an update: the handover ends it for one that has a
- * better place. Without any other place it ends all the same, for so it was ordered.
+ * Evicts a slot's tasks. A working task is replaced in the service's update order, and the handover
+ * controller stops it. If no other node can take the replacement, the task is stopped anyway, as
+ * the operator requested.
  */
 function evict(
   pass: ControlPass,
   { service, slot, unwelcome }: { service: Service; slot: TaskSlot; unwelcome: readonly Task[] },
 ): void {
   const last = unwelcome.findLast((task) => !isYetToCome(task)) ?? unwelcome.at(-1)
-  // The slot of a global service is the node itself.
+  // A global service's slot is tied to its node, so its task is never kept while waiting for a
+  // replacement.
   const working = slot.number === 0 ? undefined : servingOf(service, unwelcome, pass.draft.nowMs)
   const welcome = slot.active.filter((task) => !unwelcome.includes(task) && !isYetToCome(task))
-  // A newer version that finds no node either, say for a mistake, takes nobody's place.
+  // A newer version that cannot be scheduled either, perhaps because of a mistake in its spec, does
+  // not count as a replacement.
   const next =
     welcome.findLast((task) => !isWithoutPlace(pass, task)) ??
     welcome.findLast((task) => working === undefined || task.specVersion === last?.specVersion)
@@ -68,7 +74,7 @@ function isNewer({ tasks }: TaskSlot, task: Task, other: Task | undefined): bool
   return other === undefined || tasks.indexOf(task) > tasks.indexOf(other)
 }
 
-/** Tasks of nodes that are down, or gone from the cluster, count as ended from here on. */
+/** Marks the tasks of down or removed nodes as orphaned, which counts as a terminal state. */
 function orphanLost(pass: ControlPass, service: Service): void {
   for (const task of pass.draft.tasksOfService(service.id)) {
     if (task.nodeId === undefined || isEnded(task.status.state)) continue
@@ -76,7 +82,8 @@ function orphanLost(pass: ControlPass, service: Service): void {
     const node = pass.draft.get('node', task.nodeId)
     if (node !== undefined && node.status.state !== 'down') continue
     if (node !== undefined && isLeased(task)) {
-      // A node that is heard of and cannot stop anything keeps it: nobody knows what it runs.
+      // A node that is connected but cannot stop containers keeps its leased task, because the task
+      // may still be running.
       if (node.status.downAtMs === undefined) continue
       const dueMs = replaceableAtMs(task, node.status.downAtMs)
       if (pass.draft.nowMs < dueMs) {
@@ -98,15 +105,16 @@ function orphanLost(pass: ControlPass, service: Service): void {
   }
 }
 
-/** True if the task may stay where it is. */
+/** Reports whether the task may stay on its current node. */
 export function isWelcome(pass: ControlPass, service: Service, task: Task): boolean {
   const node = task.nodeId === undefined ? undefined : pass.draft.get('node', task.nodeId)
   if (node === undefined) return true
   if (node.spec.availability === 'drain') return false
-  // What has no place yet is the scheduler's: it waits there, and says why.
+  // The scheduler handles network problems of pending tasks and reports why they are waiting.
   const isPlaced = task.status.state !== 'pending'
   if (isPlaced && networkFault(pass.draft, node, task) !== undefined) return false
-  // A global service has a slot on the nodes that its newest spec names, whatever its task was made from.
+  // A global service follows the constraints of its newest spec, regardless of the spec from which
+  // the task was created.
   const { placement } = task.slot === 0 ? service.spec.task : task.spec
   return matchesNode(parseConstraints(placement?.constraints ?? []), node)
 }

@@ -1,4 +1,5 @@
-// Global: one task on every node that may have one, also on nodes that join later.
+// This controller runs one task of a global service on every eligible node, including nodes that
+// join later.
 
 import type { Node } from '../object/node.ts'
 import type { Service } from '../object/service.ts'
@@ -8,7 +9,10 @@ import type { ControlPass } from './controller.ts'
 import { decideRestart } from './restart.ts'
 import { isDirty, putTask, slotsOf, type TaskSlot, takenSlots } from './slots.ts'
 
-/** One pass for a service of mode global; others are left alone. Leaving nodes is enforce's part. */
+/**
+ * Creates the missing tasks of a global service. enforce.ts removes tasks from nodes that are no
+ * longer eligible.
+ */
 export function coverNodes(pass: ControlPass, service: Service): void {
   if (service.spec.mode.type !== 'global') return
   const tasks = pass.draft.tasksOfService(service.id)
@@ -25,12 +29,12 @@ export function coverNodes(pass: ControlPass, service: Service): void {
   }
 }
 
-/** True for a node that may be given tasks now. */
+/** Reports whether the node can currently accept new tasks. */
 export function takesNewTasks(node: Node): boolean {
   return node.status.state === 'ready' && node.spec.availability === 'active'
 }
 
-/** True for a slot whose last task ended and whose policy wants no other. */
+/** Reports whether the slot's last task has exited and its restart policy forbids a replacement. */
 function isDone(pass: ControlPass, service: Service, slot: TaskSlot): boolean {
   const last = slot.tasks.at(-1)
   if (last === undefined || isDirty(service, last)) return false

@@ -1,17 +1,19 @@
-// Handover: how a slot passes from one task to the next, whatever has brought the next one: an update, a
-// rollback, a drain, a rebalance, a lost node.
+// Decides how a slot passes from one task to its successor, whether the cause is an update, a
+// rollback, a drain, rebalancing or a lost node.
 //
 //   stop-first:  old running ---------------> shutdown ... ended
 //                new          ready(prepared)              running
 //   start-first: old running -------------------------------------> shutdown
 //                new  running (and healthy) --monitoring time-->
 //
-// A task that waits (desired ready) has its image and its container made; it is let go when nothing else
-// lives in the slot and its time has come. Only when it is ready is the one before it told to end: an image
-// that does not exist never costs a task that works. With start-first the one before serves on until the new
-// one has proved itself: it has run, healthy, for the monitoring time, or its version has in another slot.
+// A waiting task (desired state `ready`) has its image pulled and its container created. It is
+// started when no other task is alive in the slot and its start time has come. The predecessor is
+// stopped only when the successor is ready, so a missing image never takes down a working task.
+// With start-first, the predecessor keeps serving until the successor, or a task of the same
+// version in another slot, has been healthy for the monitoring period.
 //
-// One whose service depends on others that are not there yet waits for them first (dependencies.ts).
+// If the service has unsatisfied dependencies, the task waits for those first (see
+// dependencies.ts).
 
 import { defined } from '../base/defined.ts'
 import type { Service } from '../object/service.ts'
@@ -33,10 +35,13 @@ import {
 } from './slots.ts'
 import { nextStateOf, provedAtMs, servingOf, updateConfigOf } from './update-settings.ts'
 
-/** How long a task waits for others: to leave it room, or to serve while its slot changes. */
+/**
+ * How long a task waits for other tasks to free resources, or to start serving before its own slot
+ * is interrupted.
+ */
 const roomMsMax = 15_000
 
-/** One slot, with the newest of those that should live there. */
+/** One slot, with its newest active task. */
 interface Handover {
   readonly service: Service
   readonly slot: TaskSlot
@@ -44,7 +49,7 @@ interface Handover {
   readonly summary: SlotSummary
 }
 
-/** Moves the tasks of each slot on: ends those that are replaced, lets go those that wait. */
+/** Advances every slot of the service by stopping replaced tasks and starting waiting tasks. */
 export function handOver(pass: ControlPass, service: Service): void {
   const tasks = pass.draft.tasksOfService(service.id)
   const leaving = takenSlots(tasks.filter(({ desiredState }) => desiredState === 'remove'))
@@ -68,7 +73,10 @@ export function handOver(pass: ControlPass, service: Service): void {
   }
 }
 
-/** True for one that runs or is about to. Until then the one before it may. */
+/**
+ * Reports whether the task is running or about to start. Until then, its predecessor may still be
+ * started.
+ */
 function isComing(task: Task): boolean {
   const { state } = task.status
   return (state === 'ready' || state === 'running') && !isYetToCome(task)
@@ -95,7 +103,10 @@ function letGo(
   pass.draft.put<Task>({ ...rest, desiredState: goalOf(service) })
 }
 
-/** True while the task waits for other services; it says for what. Then it goes on as it was to. */
+/**
+ * Reports whether the task is held for its dependencies, and records what it waits for. Releases
+ * the hold when they are satisfied.
+ */
 function isHeld(
   pass: ControlPass,
   { service, slot, task }: Omit<Handover, 'newest' | 'summary'> & { readonly task: Task },
@@ -104,11 +115,11 @@ function isHeld(
   const wait = findWait(pass, service, task.hold.isAgain)
   const { hold, status, ...rest } = task
   if (wait !== undefined) {
-    // Before that it shows what it is doing.
+    // Until the task is ready, its status shows its own progress instead of the wait.
     if (status.state === 'ready' && status.error !== wait.text) {
       pass.draft.put<Task>({ ...task, status: { ...status, error: wait.text } })
     }
-    // One that could not be prepared is tried again meanwhile.
+    // A task whose predecessor could not be prepared is retried during the wait.
     const { isHeldBack, startAtMs = 0, ...due } = task
     if (isHeldBack === true && startAtMs > pass.draft.nowMs) pass.wake(startAtMs)
     else if (isHeldBack === true) pass.draft.put<Task>(due)
@@ -116,7 +127,8 @@ function isHeld(
   }
   pass.wake(pass.draft.nowMs)
   if (hold.next !== 'ready' && slot.active.length > 1) {
-    // It was to run beside the other one, and has been given the place of that.
+    // The task should run alongside its predecessor, but was scheduled as its replacement, so it
+    // must be scheduled again.
     pass.draft.put<Task>({ ...task, desiredState: 'remove' })
     putTask(pass, service, { slot: task, desiredState: 'running', from: task })
     return true
@@ -128,8 +140,9 @@ function isHeld(
 }
 
 /**
- * True while the one before it serves alone, of a service that is not to stop first: another slot, which has made room,
- * comes back sooner. But not for ever: that one may fail.
+ * Reports whether a start-first task should wait because its predecessor is the service's last
+ * running task. Another slot that had to stop first gets time to come back. The wait is limited,
+ * because that slot may fail.
  */
 function isAwaited(
   pass: ControlPass,
@@ -146,20 +159,29 @@ function isAwaited(
   return false
 }
 
-/** True for a successor that does not run yet, or may run beside the task. */
+/**
+ * Reports whether `other` is a successor of the task that is not running yet, or that may run
+ * alongside the task.
+ */
 function isAhead(service: Service, { tasks }: TaskSlot, other: Task, task: Task): boolean {
   const isLater = tasks.findIndex(({ id }) => id === other.id) > tasks.indexOf(task)
   const isWaiting = other.desiredState === 'ready' || other.status.state === 'pending'
   return isLater && (isWaiting || nextStateOf(service) === 'running')
 }
 
-/** Also those of lost nodes: from now on they are to end when they are seen again. */
+/**
+ * Stops the slot's older tasks. This includes tasks on lost nodes, which stop when their node
+ * returns.
+ */
 function endOlder(pass: ControlPass, slot: TaskSlot, task: Task): void {
   for (const other of slot.tasks.slice(0, slot.tasks.indexOf(task)))
     if (isWanted(other)) putShutdown(pass, other)
 }
 
-/** One that serves is not given up for one that has only begun. */
+/**
+ * Stops the tasks that `latest` replaces. A running task is kept until its successor has passed the
+ * monitoring period.
+ */
 function endReplaced(
   pass: ControlPass,
   { service, slot, latest, summary }: Omit<Handover, 'newest'> & { readonly latest: Task },
@@ -174,7 +196,10 @@ function endReplaced(
   }
 }
 
-/** A version that has waited for other services until a newer one came never runs. */
+/**
+ * Stops tasks that were still waiting for dependencies when a newer version arrived. Returns true
+ * if there were any.
+ */
 function dropOutdated(pass: ControlPass, { active }: TaskSlot, newest: Task): boolean {
   const outdated = active.filter((task) => task !== newest && isYetToCome(task))
   for (const task of outdated) putShutdown(pass, task)
@@ -182,7 +207,7 @@ function dropOutdated(pass: ControlPass, { active }: TaskSlot, newest: Task): bo
   return outdated.length > 0
 }
 
-/** What found no node for a version that is no longer wanted need not wait any longer. */
+/** Stops unschedulable tasks of superseded versions. Returns true if there were any. */
 function dropPlaceless(pass: ControlPass, { active }: TaskSlot, newest: Task): boolean {
   const needless = active.filter(
     (task) =>
@@ -194,7 +219,10 @@ function dropPlaceless(pass: ControlPass, { active }: TaskSlot, newest: Task): b
   return needless.length > 0
 }
 
-/** A replacement without a place is not needed when the task it was to replace is back, or coming. */
+/**
+ * Removes an unschedulable replacement if the task that it should replace is running or starting
+ * again.
+ */
 function dropNeedless(pass: ControlPass, slot: TaskSlot, newest: Task): boolean {
   const { specVersion } = newest
   const isBack = (other: Task): boolean =>
@@ -205,15 +233,16 @@ function dropNeedless(pass: ControlPass, slot: TaskSlot, newest: Task): boolean 
 }
 
 /**
- * Updates that follow each other soon leave several tasks that have not proved themselves: none of them is
- * needed beside the one that serves and the newest. True if their room may do for the newest.
+ * Stops the intermediate tasks that rapid successive updates leave behind, and keeps only the
+ * serving task and the newest task. Returns true if this may have freed resources for the newest
+ * task.
  */
 function dropBetween(
   pass: ControlPass,
   { service, slot, newest }: { service: Service; slot: TaskSlot; newest: Task },
 ): boolean {
   const others = slot.active.filter((other) => other !== newest)
-  // Who is to leave its node does so for the one that has come for it.
+  // A task that is being evicted must wait for its own replacement, so such slots are skipped.
   if (others.length < 2 || others.some((task) => !isWelcome(pass, service, task))) return false
   const serving = servingOf(service, others, pass.draft.nowMs)
   if (serving === undefined) return false
@@ -223,8 +252,9 @@ function dropBetween(
 }
 
 /**
- * Start-first needs room for two. Where there is none, but what the one before holds (a port of the node, the
- * only copy that a node may have, memory) would do for the new one, that follows it.
+ * Falls back from start-first to stop-first when there is no capacity for both tasks. This applies
+ * if the new task could use what its predecessor holds, such as a host port, a per-node replica
+ * limit or memory.
  */
 function makeRoom(pass: ControlPass, { service, slot, newest, summary }: Handover): boolean {
   const others = slot.active.filter((other) => other !== newest)

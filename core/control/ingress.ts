@@ -1,5 +1,5 @@
-// Ingress ports of tasks: they belong to the node's proxy, not to the container, so they change
-// under a living task without a restart.
+// This controller keeps the ingress ports of tasks up to date. The ports belong to the node's proxy
+// rather than the container, so they can change without restarting the task.
 
 import { equal } from '../base/equal.ts'
 import type { Service } from '../object/service.ts'
@@ -7,7 +7,7 @@ import type { Task } from '../object/task.ts'
 import type { ControlPass } from './controller.ts'
 import { hostPorts, isActive } from './slots.ts'
 
-/** Gives the active tasks of a service its present ingress ports. */
+/** Copies the service's current ingress ports to its active tasks. */
 export function followIngress(pass: ControlPass, service: Service): void {
   const ingress = service.endpoint.ports.filter((port) => port.publishMode === 'ingress')
   for (const task of pass.draft.tasksOfService(service.id)) {

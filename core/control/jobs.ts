@@ -1,11 +1,12 @@
-// Jobs: services whose tasks are to end. A job runs in iterations, each of which has all of its tasks
-// anew: one when it is made, one for each update, and one whenever its schedule says so.
+// These controllers run jobs, which are services whose tasks run to completion. Each run of a job
+// is an iteration with its own tasks. An iteration starts when the job is created, when it is
+// updated, and when its schedule fires.
 //
-//   replicated-job  slots 1 to the total of completions, at most maxConcurrent of them at a time
-//   global-job      one task on every node that may have one
+//   replicated-job  slots 1 to totalCompletions, at most maxConcurrent of them at a time
+//   global-job      one task on every eligible node
 //
-// A slot is done with when a task in it has completed, or has failed and may not be restarted. What
-// still runs of an earlier iteration is told to end, and its slot is taken once it has.
+// A slot is finished when its task has completed, or has failed and may not be restarted. Tasks of
+// an earlier iteration are stopped before their slots are reused.
 
 import { defined } from '../base/defined.ts'
 import { equal } from '../base/equal.ts'
@@ -18,7 +19,7 @@ import type { ControlPass } from './controller.ts'
 import { takesNewTasks } from './global.ts'
 import { hasCompleted, isActive, putShutdown, putTask, slotsOf } from './slots.ts'
 
-/** The job status of a new service; undefined if it is no job. */
+/** Returns the initial job status of a new service, or undefined if the service is not a job. */
 export function newJob(spec: ServiceSpec, draft: Draft): JobStatus | undefined {
   if (!isJob(spec.mode)) return undefined
   const next = nextRunMs(spec.labels, draft)
@@ -27,8 +28,9 @@ export function newJob(spec: ServiceSpec, draft: Draft): JobStatus | undefined {
 }
 
 /**
- * The job status with a new spec. As in Swarm any update runs the job anew, but for one of labels
- * alone. One with a schedule keeps to it unless it is forced (`--force`).
+ * Returns the job status after a spec change. As in Swarm, every update runs the job again, unless
+ * only labels changed. A scheduled job keeps to its schedule unless the update is forced with
+ * `--force`.
  */
 export function changedJob(service: Service, spec: ServiceSpec, draft: Draft): JobStatus {
   const { iteration, lastExecutionMs } = service.job ?? { iteration: 0 }
@@ -49,7 +51,7 @@ function isLabelChange(from: ServiceSpec, to: ServiceSpec): boolean {
   return !equal(from.labels, to.labels) && equal({ ...from, labels: {} }, { ...to, labels: {} })
 }
 
-/** Begins the next iteration of a job whose time has come. */
+/** Starts the next iteration of a scheduled job when it is due. */
 export function keepSchedule(pass: ControlPass, service: Service): void {
   const { job, spec } = service
   if (job?.nextRunMs === undefined) return
@@ -58,10 +60,11 @@ export function keepSchedule(pass: ControlPass, service: Service): void {
     pass.wake(job.nextRunMs)
     return
   }
-  // It is looked at again when a task has ended.
+  // The previous run is still active. This controller runs again when one of its tasks finishes.
   if (pass.draft.tasksOfService(service.id).some(isActive)) return
   const next = nextRunMs(spec.labels, pass.draft)
-  // A manager with newer rules has stored a time zone that this one does not know: that one is to go on.
+  // This leader does not know the job's time zone, so the job is left to a manager with newer time
+  // zone data.
   if (next === undefined) return
   pass.draft.put<Service>({
     ...service,
@@ -74,7 +77,7 @@ export function keepSchedule(pass: ControlPass, service: Service): void {
   pass.wake(next)
 }
 
-/** Makes the tasks that the present iteration of a job may have now. */
+/** Creates as many tasks for the job's current iteration as its limits allow. */
 export function runJob(pass: ControlPass, service: Service): void {
   const { job, spec } = service
   if (job?.lastExecutionMs === undefined) return
@@ -83,10 +86,11 @@ export function runJob(pass: ControlPass, service: Service): void {
   for (const task of all) if (!isOfNow(task)) endFormer(pass, service, task)
   const slots = slotsOf(all.filter(isOfNow))
   for (const slot of slots) {
-    // One that was given up for lost has completed after all.
+    // If a task that was considered lost has completed after all, its replacement is stopped.
     if (slot.tasks.some(hasCompleted)) for (const task of slot.active) putShutdown(pass, task)
   }
-  // A task that was told to end (its node was drained) has not done its part.
+  // A task that was stopped, for example by a drain, has not done its work, so its slot is open
+  // again.
   const begun = slots.filter(({ tasks }) => tasks.some(({ status }) => status.state !== 'shutdown'))
   if (spec.mode.type === 'global-job') {
     coverNodes(pass, service, new Set(begun.map(({ tasks }) => tasks[0]?.nodeId)))
@@ -103,7 +107,10 @@ export function runJob(pass: ControlPass, service: Service): void {
   putJobTasks(pass, service, open)
 }
 
-/** What ended stays as the slot's history, unless the job has no such slot any more. */
+/**
+ * Stops a task of an earlier iteration. A finished task is kept as history, unless the job no
+ * longer has its slot.
+ */
 function endFormer(pass: ControlPass, { spec }: Service, task: Task): void {
   if (isActive(task)) putShutdown(pass, task)
   const total = spec.mode.type === 'replicated-job' ? spec.mode.totalCompletions : Infinity
@@ -121,7 +128,10 @@ function coverNodes(pass: ControlPass, service: Service, begun: ReadonlySet<Task
   putJobTasks(pass, service, open)
 }
 
-/** While a task of an earlier iteration still ends in the slot, the new one waits for it. */
+/**
+ * Creates tasks for the slots. A new task waits while a task of an earlier iteration is still
+ * stopping in its slot.
+ */
 function putJobTasks(
   pass: ControlPass,
   service: Service,

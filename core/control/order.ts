@@ -1,9 +1,11 @@
-// Order: stops a roll-out that waits for a service which has failed, say for the job that was to prepare its database,
-// and lets it go on by itself once that is tried again. What served before serves on.
+// This controller halts a rolling update whose dependency has failed, such as a database migration
+// job. A paused update resumes automatically when the dependency is retried. The old tasks keep
+// serving in the meantime.
 //
 //   updating (new tasks wait) --job failed--> paused, or rolled back --job runs again--> updating
 //
-// So it is with the first tasks of a service: whoever waits for them is told, and not kept waiting.
+// The first deployment of a service is paused in the same way, so that a waiting client learns
+// about the failure.
 
 import type { Service } from '../object/service.ts'
 import { isYetToCome } from '../object/task.ts'
@@ -12,7 +14,10 @@ import { findWait } from './dependencies.ts'
 import { isActive, isDirty } from './slots.ts'
 import { isUnderWay, pauseUpdate, stopUpdate } from './update.ts'
 
-/** One pass for a service; most depend on nothing, and have no task that waits. */
+/**
+ * Runs one pass for a service. It does nothing for the many services that have no tasks waiting for
+ * dependencies.
+ */
 export function keepOrder(pass: ControlPass, service: Service): void {
   const { updateStatus: status, ...rest } = service
   const tasks = pass.draft.tasksOfService(service.id).filter(isActive)
@@ -31,7 +36,7 @@ export function keepOrder(pass: ControlPass, service: Service): void {
   if (!isOpen || !tasks.some((task) => isYetToCome(task) && !isDirty(service, task))) return
   const wait = findWait(pass, service, false)
   if (wait?.isFailing !== true) return
-  // One that is only scaled up has no update to take back.
+  // A service that is only being scaled up has no update to roll back, so it is paused.
   const stop = isUnderWay(status) || hasOlderTasks() ? stopUpdate : pauseUpdate
   stop(pass, service, { cause: `because it ${wait.text}`, isWaiting: true })
 }

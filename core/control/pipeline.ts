@@ -1,5 +1,5 @@
-// Pipeline: the controllers in the order in which they run over one draft. Each sees what the one
-// before it has written, so one pass goes from a command to tasks that have nodes.
+// Runs the controllers in order on one draft. Each controller sees the changes of the earlier
+// controllers, so a single pass turns a command into scheduled tasks.
 
 import type { NodeId, ServiceId } from '../base/id.ts'
 import type { Random } from '../base/random.ts'
@@ -38,14 +38,20 @@ const controllers: readonly ((pass: ControlPass, service: Service) => void)[] = 
   followNetworks,
 ]
 
-/** Runs all controllers on the services, then the scheduler; says when to look again at which. */
+/**
+ * Runs all controllers on the given services, and then the scheduler. Calls `wake` for services
+ * that need a later pass.
+ */
 export function runControllers(
   draft: Draft,
   options: {
     readonly services: Iterable<ServiceId>
     readonly random: Random
     readonly wake: (service: ServiceId, atMs: number) => void
-    /** Absent: all nodes have been heard of. */
+    /**
+     * Reports whether this leader has heard from the node. By default, every node counts as heard
+     * from.
+     */
     readonly isHeard?: (node: NodeId) => boolean
   },
 ): void {

@@ -1,5 +1,6 @@
-// Reap: takes ended tasks out of the store. Those that were to vanish go as soon as their node has
-// said that they ended; of the rest each slot keeps a history.
+// This controller deletes finished tasks from the store. A task with the desired state `remove` is
+// deleted as soon as its node reports that it has stopped. Other tasks are kept as the slot's
+// history, up to the history limit.
 
 import { holdsAddresses } from '../allocate/addresses.ts'
 import type { ServiceId } from '../base/id.ts'
@@ -10,7 +11,7 @@ import type { ControlPass } from './controller.ts'
 import { hasCompleted, isActive, slotsOf, type TaskSlot } from './slots.ts'
 import { isUnderWay } from './update.ts'
 
-/** One pass for a service, also for one that is gone and whose tasks are still ending. */
+/** Runs one pass for a service. It also handles removed services whose tasks are still stopping. */
 export function reapTasks(pass: ControlPass, serviceId: ServiceId): void {
   const service = pass.draft.get('service', serviceId)
   const tasks: Task[] = []
@@ -31,30 +32,42 @@ export function reapTasks(pass: ControlPass, serviceId: ServiceId): void {
   }
 }
 
-/** The slot of a global service is a node, and goes with it: no later task would push this one out. */
+/**
+ * Reports whether a global task's node was removed. No later task would ever push such a task out
+ * of the history.
+ */
 function hasLostSlot(view: View, service: Service | undefined, task: Task): boolean {
   if (task.slot !== 0 || task.nodeId === undefined || isCounted(service, task)) return false
   return view.get('node', task.nodeId) === undefined
 }
 
-/** How many a slot keeps, whatever the limit, for as long as what failed there decides what comes next. */
+/**
+ * The number of tasks that a slot keeps, regardless of the history limit, while its failures still
+ * affect decisions.
+ */
 const triesKept = 5
 
-/** True while an update goes on, or somebody is tried out beside a task that works. */
+/**
+ * Reports whether an update is in progress, or a replacement is being tried alongside a working
+ * task.
+ */
 function isInTrial(service: Service | undefined, { tasks, active }: TaskSlot): boolean {
   const [first] = active
   return isUnderWay(service?.updateStatus) || (first !== undefined && tasks.at(-1) !== first)
 }
 
-/** What a job has completed in its present run is no history yet: without it, it would run again. */
+/**
+ * Reports whether the task completed in the job's current run. Deleting such a task would make the
+ * job run it again.
+ */
 function isCounted(service: Service | undefined, task: Task): boolean {
   return hasCompleted(task) && task.jobIteration === service?.job?.iteration
 }
 
 /**
- * True if no node runs it: it ended, or never had a node, or that was removed and will not say what
- * became of it. While a node that is not heard of may run it, the addresses that it has on networks are
- * remembered by it.
+ * Reports whether no node can be running the task, because it has finished, was never scheduled, or
+ * its node was removed. A task that may still run on an unreachable node is kept, so that its
+ * network addresses stay reserved.
  */
 function isGone(view: View, task: Task): boolean {
   if (task.networks.length > 0 && holdsAddresses(view, task)) return false

@@ -1,10 +1,11 @@
-// Rebalance: moves tasks of a service to nodes that have fewer of them, when a node is back or new. For
-// services with the label skep.rebalance=true always, for others once, when somebody asks for it.
+// This controller moves a service's tasks to nodes that have fewer of them, after a node has joined
+// or returned. It runs continuously for services with the label skep.rebalance=true, and once on
+// request for other services.
 //
 //   n1: 1 2 3 4   n2: -      ->   n1: 1 2 3   n2: 4   ->   n1: 1 2   n2: 3 4
 //
-// A move is an update of one task that changes nothing, in the same order and with the same delay: a
-// task that works ends only when the new one is ready. They go one by one.
+// Tasks move one at a time, with the order and delay of a rolling update. A working task stops only
+// when its replacement is ready.
 
 import { fullUpdate } from '../object/defaults.ts'
 import type { Node } from '../object/node.ts'
@@ -16,10 +17,13 @@ import { putTask, slotsOf } from './slots.ts'
 import { isUnderWay, isUnsettled } from './update.ts'
 import { nextStateOf } from './update-settings.ts'
 
-/** A node that comes and goes gets nothing moved to it. */
+/**
+ * A node must be unchanged for this long before it receives tasks, so that flapping nodes are
+ * avoided.
+ */
 const settledMs = 30_000
 
-/** One pass for a replicated service that wants it. */
+/** Runs one pass for a replicated service that has rebalancing enabled or requested. */
 export function rebalanceTasks(pass: ControlPass, service: Service): void {
   if (service.spec.mode.type !== 'replicated' || !isRebalanced(service)) return
   if (isUnderWay(service.updateStatus)) return

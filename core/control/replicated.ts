@@ -1,4 +1,5 @@
-// Replicated: makes and drops slots until there are as many as replicas are wanted.
+// This controller adds and removes slots until a replicated service has the desired number of
+// replicas.
 
 import type { NodeId } from '../base/id.ts'
 import type { Service } from '../object/service.ts'
@@ -6,7 +7,7 @@ import { slotKey, type Task } from '../object/task.ts'
 import type { ControlPass } from './controller.ts'
 import { putTask, slotsOf, type TaskSlot, takenSlots } from './slots.ts'
 
-/** One pass for a service of mode replicated; others are left alone. */
+/** Runs one pass for a replicated service, and ignores services in other modes. */
 export function scaleReplicas(pass: ControlPass, service: Service): void {
   if (service.spec.mode.type !== 'replicated') return
   const { replicas } = service.spec.mode
@@ -29,8 +30,8 @@ function dropSlot(pass: ControlPass, slot: TaskSlot): void {
 }
 
 /**
- * Which slots go: those that do not run, then those on the nodes with most tasks of the service
- * (so that the rest stays spread), then the highest numbers.
+ * Chooses the slots to remove. It prefers slots that are not running, then slots on the nodes with
+ * the most tasks of the service (to keep the rest spread out), and then the highest slot numbers.
  */
 function excess(slots: readonly TaskSlot[], count: number): readonly TaskSlot[] {
   if (count <= 0) return []

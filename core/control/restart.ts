@@ -1,6 +1,5 @@
-// Restart: what becomes of a slot whose task has ended by itself. The ended task is told to stay
-// ended; a new one takes its slot if the policy allows, at once for a first failure, and later and
-// later while it keeps failing.
+// This controller replaces tasks that exited on their own, if the restart policy allows it. The
+// first failure is handled immediately, and repeated failures are retried with exponential backoff.
 
 import { formatDuration, nsPerMs, nsPerSecond } from '../base/time.ts'
 import { fullRestart } from '../object/defaults.ts'
@@ -10,24 +9,26 @@ import type { ControlPass } from './controller.ts'
 import { findWait } from './dependencies.ts'
 import { hasCompleted, isActive, putShutdown, putTask, slotsOf } from './slots.ts'
 
-/** A task that ran for so long counts as sound: its failure is a first one again. */
+/** A task that ran for this long counts as stable, and its failure resets the backoff. */
 export const stableMs = 30_000
-/** The delay does not grow beyond this (a policy's own delay may be longer). */
+/** The maximum backoff delay. A restart policy may still specify a longer delay. */
 export const delayMsMax = 60_000
 
-/** Ends tasks that ended by themselves, and refills their slots by the restart policy. */
+/** Marks exited tasks as shut down, and creates replacements according to the restart policy. */
 export function restartTasks(pass: ControlPass, service: Service): void {
   for (const slot of slotsOf(pass.draft.tasksOfService(service.id))) {
-    // Several may have ended at once, with their node: the oldest version is the one that served.
+    // If a node failure took down several tasks of the slot, only the oldest version is replaced,
+    // because that version was serving.
     let isReplaced = false
     for (const task of slot.tasks) {
       if (!isWanted(task) || !isEnded(task.status.state) || hasCompleted(task)) continue
-      // A lost task is told to end by the handover, once another one runs in its place.
+      // The handover controller stops an orphaned task later, when its replacement is running.
       if (task.status.state !== 'orphaned') putShutdown(pass, task)
       const others = slot.tasks.filter((other) => other !== task && isActive(other))
       if (isReplaced || others.some((other) => canFollow(other, task))) continue
       if (task.slot === 0) {
-        // A global service follows its nodes: while this one is away there is nothing to restart.
+        // A global task can only run on its own node, so it is not restarted while that node is
+        // unavailable.
         const node = task.nodeId === undefined ? undefined : pass.draft.get('node', task.nodeId)
         if (node?.status.state !== 'ready') continue
       }
@@ -40,21 +41,27 @@ export function restartTasks(pass: ControlPass, service: Service): void {
 }
 
 /**
- * True if nobody else is needed where the task has ended: the other one serves, or is about to. One that served is
- * started again while a newer version is still on its way, for that may never come.
+ * Reports whether `other` makes a restart of the exited task unnecessary, because it is serving or
+ * about to serve. A task that was serving is restarted even while a newer version is pending,
+ * because that version may never start.
  */
 function canFollow(other: Task, task: Task): boolean {
   const { state } = other.status
   const hasServed = task.status.runningSinceMs !== undefined
-  // A lost task is looked at until its replacement runs, which may be of a newer version.
+  // An orphaned task is examined on every pass until its replacement runs, and that replacement may
+  // have a newer version.
   const isReplacement =
     other.specVersion <= task.specVersion || other.createdAtMs >= task.status.atMs
-  // It may never come, and this one was to serve meanwhile.
+  // A version that waits for dependencies may never start, so the exited task must keep serving in
+  // the meantime.
   if (isYetToCome(other)) return isYetToCome(task)
   return !hasServed || isReplacement || state === 'ready' || state === 'running'
 }
 
-/** Puts a new task into the slot of one that ended, if its policy says so: true if it does. */
+/**
+ * Creates a replacement for an exited task if its restart policy allows it. Returns true if a task
+ * was created.
+ */
 function replaceTask(
   pass: ControlPass,
   service: Service,
@@ -79,7 +86,10 @@ function replaceTask(
   return true
 }
 
-/** Why the next one waits: first what ended the last one, for lists show the beginning. */
+/**
+ * Explains why the replacement is delayed. The last error comes first, because lists truncate the
+ * text.
+ */
 function delayText(
   { status: { error } }: Task,
   { failures, delayMs }: { readonly failures: number; readonly delayMs: number },
@@ -89,8 +99,8 @@ function delayText(
 }
 
 /**
- * While an update is under way or paused, or waits for others, a crash is no way to get the new spec: the slot waits
- * its turn with what it had.
+ * Reports whether a crashed task must restart with its old spec. While an update is running, paused
+ * or waiting for dependencies, a crash must not let a slot skip ahead.
  */
 function keepsSpec(pass: ControlPass, service: Service): boolean {
   switch (service.updateStatus?.state) {
@@ -110,12 +120,16 @@ export interface RestartDecision {
   readonly restarts: RestartHistory
 }
 
-/** Reads the policy of an ended task (Docker API RestartPolicy) against what its slot has seen. */
+/**
+ * Applies an exited task's restart policy (RestartPolicy in the Docker API) to its slot's restart
+ * history.
+ */
 export function decideRestart(task: Task, nowMs: number): RestartDecision {
   const policy = fullRestart(task.spec.restart)
   const before = task.restarts ?? { count: 0, failures: 0 }
   const ranMs = task.status.atMs - (task.status.runningSinceMs ?? task.status.atMs)
-  // Losing its node is no fault of the task; nor is its being stopped there when its lease was over.
+  // Losing the node, or being stopped because the lease expired, does not count as a failure of the
+  // task.
   const isLost = task.status.state === 'orphaned' || task.status.state === 'shutdown'
   const inARow = ranMs >= stableMs ? 0 : before.failures
   const failures = isLost ? 0 : inARow
@@ -124,7 +138,7 @@ export function decideRestart(task: Task, nowMs: number): RestartDecision {
   const used = windowMs > 0 ? timesMs.length : before.count
   const isWantedByCondition =
     policy.condition !== 'none' &&
-    // To do again what a job has completed makes no sense, whatever the condition.
+    // A completed job task is never restarted, regardless of the restart condition.
     (task.status.state !== 'complete' ||
       (policy.condition === 'any' && task.jobIteration === undefined))
   const delayMs = delayOf(policy.delayNs, failures)
@@ -138,7 +152,8 @@ export function decideRestart(task: Task, nowMs: number): RestartDecision {
       failingSinceMs: (inARow > 0 ? task.restarts?.failingSinceMs : undefined) ?? task.status.atMs,
       ...(windowMs > 0 && policy.maxAttempts > 0
         ? {
-            // The window is one of tries: waiting for the next one does not count.
+            // The recorded times are shifted by the delay, so that time spent in backoff does not
+            // count towards the window.
             timesMs: [...timesMs, nowMs].slice(-policy.maxAttempts).map((atMs) => atMs + delayMs),
           }
         : {}),
@@ -147,8 +162,9 @@ export function decideRestart(task: Task, nowMs: number): RestartDecision {
 }
 
 /**
- * The wait before a restart, in milliseconds: none the first time, then the policy's delay, then
- * twice that, and so on up to `delayMsMax`. A policy without delay waits from the fourth time on.
+ * Returns the restart delay in milliseconds. The first failure has no delay, and later failures
+ * double the delay up to `delayMsMax`. If the policy has no delay, backoff starts with the fourth
+ * failure.
  */
 function delayOf(delayNs: number, failures: number): number {
   if (failures === 0) return 0

@@ -1,5 +1,6 @@
-// Outlook: what a slot that is handed over must know of the others, and of the nodes. It is found out once a pass and
-// only when somebody asks: a service may have thousands of slots that all change places at a time.
+// Summarizes what the handover of one slot needs to know about the other slots and the nodes. Each
+// fact is computed lazily and at most once per pass, because thousands of slots may be changing at
+// the same time.
 
 import type { Service } from '../object/service.ts'
 import type { Task } from '../object/task.ts'
@@ -11,27 +12,28 @@ import { provedAtMs } from './update-settings.ts'
 
 export interface SlotSummary {
   /**
-   * True if the same version has proved itself in another slot, and serves there. Were each slot to wait for its own
-   * proof, ten replicas would take ten times as long, or twice their memory. A global service has one slot a node,
-   * which nobody else can stand in for.
+   * Reports whether a task of the same version has passed the monitoring period in another slot and
+   * is still serving. If every slot waited separately, ten replicas would need ten times as long or
+   * twice the memory. This never applies to global services, whose slots cannot substitute for each
+   * other.
    */
   readonly isProvedElsewhere: (task: Task) => boolean
   /**
-   * True if this slot serves, or is about to, and of the others of the service none does that stays: those that make
-   * room come back first.
+   * Reports whether this slot is serving or starting while no other slot will keep serving. The
+   * other slots must then come back first.
    */
   readonly isLastToStay: (slot: TaskSlot) => boolean
-  /** The slot's task is to end before the next one starts. */
+  /** Records that the slot's task will stop before its successor starts. */
   readonly noteLeaving: (slot: TaskSlot) => void
-  /** True if no other slot serves now, and one is about to. */
+  /** Reports whether no other slot is serving yet, although another slot is about to. */
   readonly isLastToServe: (slot: TaskSlot) => boolean
-  /** The slot's task has been told to end, and the next one does not run yet. */
+  /** Records that the slot's task was told to stop and its successor is not running yet. */
   readonly noteGone: (slot: TaskSlot) => void
-  /** True if an update elsewhere is about to leave room for the task. */
+  /** Reports whether another update is about to free enough resources for the task. */
   readonly isRoomSoon: (task: Task) => boolean
 }
 
-/** For one pass over these slots, all that the service has. */
+/** Creates the summary for one pass. `slots` must contain all slots of the service. */
 export function createSlotSummary(
   pass: ControlPass,
   service: Service,
@@ -80,7 +82,7 @@ function isServing({ status }: Task): boolean {
   return status.state === 'running'
 }
 
-/** True if somebody serves there who need not end for the next one. */
+/** Reports whether the slot has a running task that does not have to stop for its successor. */
 function stays(pass: ControlPass, { active }: TaskSlot): boolean {
   const next = active.at(-1)
   const isLeaving = next?.desiredState === 'ready' && !isWithoutPlace(pass, next)

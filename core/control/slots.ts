@@ -1,6 +1,6 @@
-// Slots: a service's tasks grouped by the place they fill. A slot is one of n replicas, or a node
-// for a global service. At most times it has one task that should live and a few that have ended;
-// during a restart or an update it has two.
+// Groups a service's tasks by slot, and provides helpers to create and stop tasks. A slot is one
+// replica of a replicated service, or one node of a global service. A slot usually has one active
+// task and a few finished tasks. During a restart or an update, it has two active tasks.
 
 import { defined } from '../base/defined.ts'
 import { equal } from '../base/equal.ts'
@@ -22,15 +22,21 @@ import { findWait } from './dependencies.ts'
 
 export interface TaskSlot {
   readonly key: string
-  /** 1 and up; 0 for a slot that is a node. */
+  /** The replica number, starting at 1. It is 0 for the slots of a global service. */
   readonly number: number
-  /** Oldest version first, and of one version the oldest: also one that was started again is before its successor. */
+  /**
+   * The slot's tasks, sorted by spec version and then by age. A restarted task of an old version
+   * therefore precedes its successor.
+   */
   readonly tasks: readonly Task[]
-  /** Those that should live and have not ended, in the same order. */
+  /** The tasks that should be alive and have not finished, in the same order. */
   readonly active: readonly Task[]
 }
 
-/** The slots of these tasks, by number; tasks that are to vanish are not counted. */
+/**
+ * Groups tasks into slots, sorted by slot number. Tasks with the desired state `remove` are left
+ * out.
+ */
 export function slotsOf(tasks: readonly Task[]): readonly TaskSlot[] {
   const byKey = new Map<string, Task[]>()
   for (const task of tasks) {
@@ -48,7 +54,10 @@ export function slotsOf(tasks: readonly Task[]): readonly TaskSlot[] {
     .sort((a, b) => a.number - b.number || (a.key < b.key ? -1 : 1))
 }
 
-/** Keys of the slots in which one of these tasks has yet to end, also one that is to vanish. */
+/**
+ * Returns the keys of the slots in which one of these tasks is still on a node, including tasks
+ * that are being removed.
+ */
 export function takenSlots(tasks: readonly Task[]): ReadonlySet<string> {
   const isThere = ({ status: { state } }: Task): boolean => state !== 'pending' && !isEnded(state)
   return new Set(tasks.filter(isThere).map(slotKey))
@@ -58,22 +67,22 @@ function byAge(a: Task, b: Task): number {
   return a.specVersion - b.specVersion || a.createdAtMs - b.createdAtMs || (a.id < b.id ? -1 : 1)
 }
 
-/** True for a task that should live and has not ended. */
+/** Reports whether the task should be alive and has not finished. */
 export function isActive(task: Task): boolean {
   return isWanted(task) && !isEnded(task.status.state)
 }
 
-/** On its way to run on a node, or running. */
+/** Reports whether the task is assigned to a node and has not finished. */
 export function isPlaced({ status: { state } }: Task): boolean {
   return state !== 'new' && state !== 'pending' && !isEnded(state)
 }
 
-/** True for a task that has done what its job is for. */
+/** Reports whether the task belongs to a job and has completed successfully. */
 export function hasCompleted(task: Task): boolean {
   return task.jobIteration !== undefined && task.status.state === 'complete'
 }
 
-/** True if the task is not what the service's spec would make today. */
+/** Reports whether the task differs from what the service's current spec would create. */
 export function isDirty(service: Service, task: Task): boolean {
   if (task.specVersion === service.specVersion) return false
   return (
@@ -83,7 +92,7 @@ export function isDirty(service: Service, task: Task): boolean {
   )
 }
 
-/** True if going from one spec to the other means new tasks. */
+/** Reports whether changing from one spec to the other requires new tasks. */
 export function isTaskChange(from: ServiceSpec, to: ServiceSpec): boolean {
   return (
     !equal(hostLabels(from.labels), hostLabels(to.labels)) ||
@@ -92,25 +101,34 @@ export function isTaskChange(from: ServiceSpec, to: ServiceSpec): boolean {
   )
 }
 
-/** Ports that are bound with the container; ingress ports are the node's and may change under it. */
+/**
+ * Returns the host-mode ports, which are bound together with the container. Ingress ports can
+ * change without a restart.
+ */
 export function hostPorts(ports: readonly PortConfig[]): readonly PortConfig[] {
   return ports.filter((port) => port.publishMode === 'host')
 }
 
-/** What a task of the service is for: to run, or, if the service is a job, to complete. */
+/**
+ * Returns the desired state of the service's started tasks: `complete` for a job, and otherwise
+ * `running`.
+ */
 export function goalOf(service: Service): 'running' | 'complete' {
   return service.job === undefined ? 'running' : 'complete'
 }
 
-/** Writes a new task for a slot. It has no node yet, and waits for what its service depends on. */
+/**
+ * Creates an unscheduled task for a slot. The task is held if the service's dependencies are not
+ * satisfied.
+ */
 export function putTask(
   pass: ControlPass,
   service: Service,
   options: {
     readonly slot: Pick<Task, 'slot' | 'nodeId'>
-    /** `running` is `complete` for a job. */
+    /** The desired state. For a job, `running` is converted to `complete`. */
     readonly desiredState: 'ready' | 'running'
-    /** The spec to run instead of the service's own, with its version. */
+    /** The spec and version to use instead of the service's current spec. */
     readonly from?: Pick<Task, 'spec' | 'specVersion'>
     readonly restarts?: RestartHistory
     readonly startAtMs?: number
@@ -150,10 +168,13 @@ export function putTask(
   })
 }
 
-/** Nothing begins to run during a pass. */
+/** Whether a version has run can be cached, because no task starts during a pass. */
 const hasRunOnce = oncePerPass<boolean>()
 
-/** Undefined for a task that need not wait for other services. */
+/**
+ * Returns the hold for a new task, or undefined if the task does not need to wait for other
+ * services.
+ */
 function holdOf(
   pass: ControlPass,
   service: Service,
@@ -163,7 +184,8 @@ function holdOf(
   const isBack = /^rollback/.test(service.updateStatus?.state ?? '')
   const isSame = (task: Task): boolean =>
     specVersion === undefined ? !isDirty(service, task) : task.specVersion === specVersion
-  // Once started it has taken the place of the version before, healthy or not.
+  // A task whose container has started has replaced the previous version, even if it never became
+  // healthy.
   const hasRun = ({ status, hold }: Task): boolean =>
     status.container !== undefined || hold?.isAgain === true
   const iteration = service.job?.iteration
@@ -178,14 +200,15 @@ function holdOf(
 }
 
 /**
- * Tells a task to end. One that has completed its job is as it should be; one that no node has been given has
- * ended with that, for nobody else will say so.
+ * Sets a task's desired state to `shutdown`, unless it is a completed job task. An unscheduled task
+ * is also marked as stopped, because no node will ever report on it.
  */
 export function putShutdown(pass: ControlPass, task: Task): void {
   if (!isWanted(task) || hasCompleted(task)) return
   const { state } = task.status
   const isWithNode = state !== 'new' && state !== 'pending'
-  // A node's word that a task has ended brings the next look; here there is none.
+  // A node's report normally triggers the next pass. This task has no node, so the pass is
+  // requested here.
   if (!isWithNode) pass.wake(pass.draft.nowMs)
   pass.draft.put<Task>({
     ...task,
@@ -203,14 +226,14 @@ export function putShutdown(pass: ControlPass, task: Task): void {
   })
 }
 
-/** True if one of these holds what would do for the task that is to follow it. */
+/** Reports whether stopping one of the `before` tasks would free enough resources for the task. */
 export function isRoomBehind(pass: ControlPass, before: readonly Task[], task: Task): boolean {
   return before.some(({ nodeId }) => nodeId !== undefined && fitsBehind(pass.draft, nodeId, task))
 }
 
 /**
- * True for a task that the scheduler could give no node. One that was made in this pass is still to be placed: it
- * is looked at again at once.
+ * Reports whether the scheduler found no node for the task. A task created in this pass has not
+ * been scheduled yet, so another pass is requested immediately.
  */
 export function isWithoutPlace(pass: ControlPass, task: Task): boolean {
   if (task.status.state !== 'pending') return false

@@ -1,5 +1,4 @@
-// Spec change: how a service takes on a new spec, whoever asks: a user, or a failed update that
-// goes back.
+// Applies a new spec to a service. Both user commands and automatic rollbacks use this code.
 
 import { allocateVips } from '../allocate/addresses.ts'
 import { allocatePorts } from '../allocate/ports.ts'
@@ -15,7 +14,7 @@ import { findTakenRoute } from '../store/hosts.ts'
 import { changedJob } from './jobs.ts'
 import { isDirty, isTaskChange, slotsOf } from './slots.ts'
 
-/** Writes a new spec; the update controller sees by `specVersion` that there is work. */
+/** Stores a new spec. The update controller notices the change through `specVersion`. */
 export function putSpec(
   draft: Draft,
   change: {
@@ -44,9 +43,10 @@ export function putSpec(
       }),
     },
     ...defined({ previousSpec }),
-    // A change that touches no task (labels, replicas) leaves an update alone that is not over. One that
-    // is over is forgotten: clients that wait for the change would take its end for that of the change. So is
-    // one that is paused, if nothing changes at all: that is how docker's users have it go on.
+    // A change that affects no task (labels, replicas) keeps the status of an unfinished update.
+    // The status of a finished update is cleared, because waiting clients would mistake it for the
+    // result of this change. A paused update is also cleared if the spec is identical, because that
+    // is how Docker users resume it.
     ...(!isTaskChange(service.spec, spec) &&
     isOpen(service.updateStatus) &&
     !(/paused$/.test(service.updateStatus.state) && equal(service.spec, spec))
@@ -56,8 +56,9 @@ export function putSpec(
 }
 
 /**
- * The spec that a failed update goes back to. Where another service has one of its host names by now, the service
- * keeps those that it has: nobody would hear a refusal, and the tasks must go back all the same.
+ * Returns the spec for an automatic rollback. If another service has since taken one of the old
+ * host names, the service keeps its current host labels. The tasks must still be rolled back, and
+ * no client is there to receive an error.
  */
 export function withoutTakenHosts(
   draft: Draft,
@@ -72,12 +73,15 @@ export function withoutTakenHosts(
   return { ...target, labels }
 }
 
-/** True for an update that runs, or is paused. */
+/** Reports whether an update is running or paused. */
 function isOpen(status: UpdateStatus | undefined): status is UpdateStatus {
   return status !== undefined && !/completed$/.test(status.state)
 }
 
-/** True if every slot has run its newest spec for the monitoring time: fit to roll back to. */
+/**
+ * Reports whether every slot has run the current spec for the monitoring period, which makes the
+ * spec a safe rollback target.
+ */
 export function isHealthy(service: Service, tasks: readonly Task[], nowMs: number): boolean {
   const { monitorNs } = fullUpdate(service.spec.update)
   const slots = slotsOf(tasks)

@@ -1,4 +1,4 @@
-// Update settings: by which order and how long the tasks of a service are replaced and watched.
+// Derives the order and timing with which a service's tasks are replaced and monitored.
 
 import { nsPerMs } from '../base/time.ts'
 import { fullUpdate } from '../object/defaults.ts'
@@ -7,26 +7,32 @@ import type { Service, UpdateConfig } from '../object/service.ts'
 import { isEnded, type Task } from '../object/task.ts'
 import { isSoleWriter } from '../object/volume.ts'
 
-/** Those of the rollback while one is under way, or paused. */
+/**
+ * Returns the rollback settings while a rollback is running or paused, and otherwise the update
+ * settings.
+ */
 export function updateConfigOf(service: Service): Required<UpdateConfig> {
   const isRollback = /^rollback_(started|paused)$/.test(service.updateStatus?.state ?? '')
   return fullUpdate(isRollback ? service.spec.rollback : service.spec.update)
 }
 
 /**
- * How long a new task is watched, in milliseconds. Not less than the delay: what fails between two steps of an
- * update would else be nobody's failure.
+ * Returns the monitoring period in milliseconds. It is at least the update delay, so that a failure
+ * between two update steps is still counted.
  */
 export function monitorMsOf(config: Required<UpdateConfig>): number {
   return Math.max(config.monitorNs, config.delayNs) / nsPerMs
 }
 
-/** When a task that runs will have run for the monitoring time. */
+/** Returns the time at which a running task will have passed the monitoring period. */
 export function provedAtMs(service: Service, { status }: Task): number {
   return (status.runningSinceMs ?? status.atMs) + monitorMsOf(updateConfigOf(service))
 }
 
-/** Who serves, of tasks of one slot: the last that has proved itself, else the first that runs. */
+/**
+ * Returns the slot's serving task: the newest task that has passed the monitoring period, or else
+ * the oldest running task.
+ */
 export function servingOf(
   service: Service,
   tasks: readonly Task[],
@@ -37,8 +43,9 @@ export function servingOf(
 }
 
 /**
- * How a new task takes the place of one that works: it may run beside it, or waits for its end. One that must have
- * no second copy always waits, and so does one that writes to the same volumes.
+ * Returns the desired state for a replacement task: `running` to start it alongside its
+ * predecessor, or `ready` to make it wait. Leased tasks and tasks that write to volumes always
+ * wait.
  */
 export function nextStateOf(service: Service): 'running' | 'ready' {
   const { labels: serviceLabels, task: spec } = service.spec
@@ -49,7 +56,10 @@ export function nextStateOf(service: Service): 'running' | 'ready' {
 const retryMs = 5_000
 const retryMsMax = 60_000
 
-/** When a slot whose last tries have failed may be tried again: later and later. 0: at once. */
+/**
+ * Returns the time at which a slot may be retried after failed attempts, with exponential backoff.
+ * 0 means immediately.
+ */
 export function retryAtMs(tries: readonly Task[]): number {
   const last = tries.at(-1)
   if (last === undefined || !isEnded(last.status.state)) return 0

@@ -1,6 +1,6 @@
-// Update: brings the tasks of a service to its newest spec, a few at a time, and stops, goes on or
-// goes back when they fail. All it knows stands in the service and its tasks, so a new leader
-// carries on in the middle.
+// This controller performs rolling updates. It replaces a service's tasks a few at a time, and
+// pauses, continues or rolls back when new tasks fail. All of its state is stored in the service
+// and its tasks, so a new leader can continue an update.
 //
 //   (spec changed) -> updating -> completed
 //                        |-> paused (failure action pause)
@@ -34,33 +34,45 @@ import {
 } from './update-settings.ts'
 
 interface Progress {
-  /** Slots whose task is of an older spec and that no new one has taken yet. */
+  /** The slots that still have an outdated task and no replacement. */
   readonly waiting: readonly TaskSlot[]
-  /** Slots that are changing hands, or whose new task has not run for the delay. */
+  /**
+   * The slots whose task is being replaced, or whose new task has not yet run for the update delay.
+   */
   readonly moving: readonly TaskSlot[]
-  /** A task of the newest spec that ended within the monitoring time, per slot. */
+  /** For each slot, a task of the newest spec that exited within the monitoring period. */
   readonly failed: readonly Task[]
-  /** Tasks of slots of which nobody knows yet whether the newest spec works there. */
+  /** The tasks of slots in which the newest spec is still being monitored. */
   readonly watched: readonly Task[]
-  /** Tasks of the newest spec that find no node, and replace nobody who works: they hold nothing up. */
+  /**
+   * Unschedulable tasks of the newest spec whose slot has no running task. They do not block the
+   * update.
+   */
   readonly placeless: readonly Task[]
   readonly slotCount: number
 }
 
-/** How long a new task may look for a node beside one that works: others may just be leaving, or coming back. */
+/**
+ * How long a replacement for a working task may stay unschedulable. Other tasks may be stopping, or
+ * nodes may be returning.
+ */
 const placeMsMax = 30_000
-/** The same where the one that works will make room for it, when it is its turn. */
+/** The longer limit for a replacement that will fit once its predecessor gets its turn to stop. */
 const turnMsMax = 300_000
 
-/** One pass of the roll-out. Reads the service from the draft: a controller before may have written. */
+/**
+ * Runs one pass of the rolling update. `service` must come from the draft, because an earlier
+ * controller may have changed it.
+ */
 export function updateTasks(pass: ControlPass, service: Service): void {
-  // A job is not rolled out: it runs anew.
+  // Jobs have no rolling updates. They simply run again.
   if (service.job !== undefined) return
   const status = service.updateStatus
   if (status?.state === 'paused' || status?.state === 'rollback_paused') return
   const config = updateConfigOf(service)
   const slots = keepFitting(pass, service).filter((slot) => isThere(pass, service, slot))
-  // Mostly so. To ask further would bring a second look at each new task.
+  // This is the common case. Computing the progress here would trigger a second pass for every new
+  // task.
   if (!isUnderWay(status) && !slots.some((slot) => isWaiting(service, slot))) return
   const progress = progressOf(pass, { service, slots, config })
   if (isUnderWay(status) && config.failureAction !== 'continue' && isOverRatio(progress, config)) {
@@ -72,7 +84,8 @@ export function updateTasks(pass: ControlPass, service: Service): void {
     return
   }
   if (progress.waiting.length === 0) return
-  // What is left over when an update is done (a node that was away, a slot that failed) is made up for quietly.
+  // Slots left over from a finished update (a node was down, or a task failed) are updated without
+  // changing the update status.
   const current = status === undefined ? startUpdate(pass, service) : service
   const room = config.parallelism === 0 ? Infinity : config.parallelism - progress.moving.length
   let begun = 0
@@ -85,8 +98,8 @@ export function updateTasks(pass: ControlPass, service: Service): void {
 }
 
 /**
- * Back to a spec that still serves, by a rollback or a correction: what was to replace it is not needed. Returns the
- * slots without it.
+ * Stops replacements that became unnecessary because a rollback or correction restored a spec that
+ * is still running. Returns the updated slots.
  */
 function keepFitting(pass: ControlPass, service: Service): readonly TaskSlot[] {
   const slots = slotsOf(pass.draft.tasksOfService(service.id))
@@ -101,7 +114,7 @@ function keepFitting(pass: ControlPass, service: Service): readonly TaskSlot[] {
   return slotsOf(pass.draft.tasksOfService(service.id))
 }
 
-/** True while tasks are being brought to a new spec, or back to an old one. */
+/** Reports whether an update or a rollback is in progress. */
 export function isUnderWay(status: UpdateStatus | undefined): boolean {
   return status?.state === 'updating' || status?.state === 'rollback_started'
 }
@@ -110,7 +123,7 @@ function newestOf({ active, tasks }: TaskSlot): Task | undefined {
   return active.at(-1) ?? tasks.at(-1)
 }
 
-/** True for a slot that the newest spec has not come to. */
+/** Reports whether the slot's newest task has an outdated spec. */
 function isWaiting(service: Service, slot: TaskSlot): boolean {
   const newest = newestOf(slot)
   return newest !== undefined && isDirty(service, newest)
@@ -145,7 +158,8 @@ function progressOf(
     )
     if (failure !== undefined) {
       failed.push(failure)
-      // It was tried, and the failure is allowed for: the update goes on to the others.
+      // The slot has been tried and its failure is recorded, so the update moves on to the other
+      // slots.
       if (isUnderWay(service.updateStatus)) continue
     }
     if (isDirty(service, newest)) waiting.push(slot)
@@ -161,7 +175,8 @@ function progressOf(
         moving.push(slot)
       }
     } else if (slot.active.length > 1) moving.push(slot)
-    // What ends later than that is started again by its policy, which may go on for ever.
+    // A task that exits after the monitoring period is left to the restart policy, which may
+    // restart it indefinitely.
     else if (
       slot.tasks.some((task) => task.createdAtMs >= sinceMs && hasProved(pass, task, config))
     )
@@ -172,12 +187,18 @@ function progressOf(
   return { waiting, moving, failed, watched, placeless, slotCount: slots.length }
 }
 
-/** One that is held back has a node to come; it only waits for its time. */
+/**
+ * Reports whether the task is unschedulable. A task that is held back is only waiting for its
+ * restart delay.
+ */
 function isPlaceless(pass: ControlPass, task: Task): boolean {
   return task.isHeldBack !== true && !isEnded(task.status.state) && isWithoutPlace(pass, task)
 }
 
-/** A global service's slot is its node: one that takes no tasks now gets the new version when it does. */
+/**
+ * Reports whether the slot can be updated now. A global slot is skipped until its node accepts
+ * tasks again.
+ */
 function isThere(pass: ControlPass, { spec }: Service, { number, tasks }: TaskSlot): boolean {
   if (number > 0) return true
   const nodeId = tasks.at(-1)?.nodeId
@@ -186,7 +207,10 @@ function isThere(pass: ControlPass, { spec }: Service, { number, tasks }: TaskSl
   return node !== undefined && takesNewTasks(node) && matchesNode(constraints, node)
 }
 
-/** True for a task of this update that does not run yet, or not yet for as long as the delay. */
+/**
+ * Reports whether a task of this update has not started yet, or has run for less than the update
+ * delay.
+ */
 export function isUnsettled(
   pass: ControlPass,
   task: Task,
@@ -201,14 +225,16 @@ export function isUnsettled(
   return true
 }
 
-/** True if the task has run, or had when it ended, for longer than the monitoring time. */
+/**
+ * Reports whether the task ran for longer than the monitoring period, even if it has since exited.
+ */
 function hasProved(pass: ControlPass, { status }: Task, config: Required<UpdateConfig>): boolean {
   const { state, atMs, runningSinceMs } = status
   const untilMs = isEnded(state) ? atMs : pass.draft.nowMs
   return runningSinceMs !== undefined && untilMs - runningSinceMs > monitorMsOf(config)
 }
 
-/** True if the task ended, not at our wish, before it had run for the monitoring time. */
+/** Reports whether the task exited unexpectedly within the monitoring period. */
 function hasFailed(task: Task, config: Required<UpdateConfig>): boolean {
   const { state, atMs, runningSinceMs } = task.status
   const isFailure =
@@ -234,7 +260,7 @@ function startUpdate(pass: ControlPass, service: Service): Service {
   })
 }
 
-/** A slot whose new task failed is tried again, later and later. */
+/** Reports whether the slot is in backoff after its new task failed. */
 function isResting(pass: ControlPass, service: Service, slot: TaskSlot): boolean {
   const sinceMs = service.updateStatus?.startedAtMs ?? 0
   const tries = slot.tasks.filter((task) => task.createdAtMs >= sinceMs && !isDirty(service, task))
@@ -250,11 +276,12 @@ function beginSlot(pass: ControlPass, service: Service, slot: TaskSlot): void {
     slot: { slot: slot.number, ...(last?.nodeId === undefined ? {} : { nodeId: last.nodeId }) },
     desiredState: nextStateOf(service),
   })
-  // One that finds no node says nothing that would bring the next look.
+  // An unschedulable task sends no report that would trigger the next pass, so the pass is
+  // requested here.
   pass.wake(pass.draft.nowMs)
 }
 
-/** Completes the update once the last new task has been watched for the monitoring time. */
+/** Completes the update once the last new task has passed the monitoring period. */
 function completeUpdate(pass: ControlPass, service: Service, progress: Progress): void {
   const { failed, watched, placeless } = progress
   const sinceMs = service.updateStatus?.startedAtMs ?? 0
@@ -291,11 +318,11 @@ function causeOf({ failed: [first] }: Progress): string {
 
 interface StopReason {
   readonly cause: string
-  /** For another service. */
+  /** True if the update stopped because it is waiting for another service. */
   readonly isWaiting?: boolean
 }
 
-/** Pauses, or goes back to the last spec that was healthy. */
+/** Pauses the update or rolls it back to the last healthy spec, depending on the failure action. */
 export function stopUpdate(pass: ControlPass, service: Service, reason: StopReason): void {
   const isRollback = service.updateStatus?.state === 'rollback_started'
   const target = rollbackTarget(service)
@@ -318,7 +345,7 @@ export function stopUpdate(pass: ControlPass, service: Service, reason: StopReas
   pass.wake(pass.draft.nowMs)
 }
 
-/** Pauses, whatever the failure action is. */
+/** Pauses the update, regardless of the failure action. */
 export function pauseUpdate(
   pass: ControlPass,
   service: Service,
@@ -338,8 +365,8 @@ export function pauseUpdate(
 }
 
 /**
- * Ends what has failed elsewhere, where somebody else still serves. At once: by the rollback's own monitoring time it
- * may count as proved.
+ * Stops tasks of the failed version in slots where an older task is still serving. This must happen
+ * immediately, because the rollback's own monitoring period might count them as healthy.
  */
 function endTrials(pass: ControlPass, service: Service): void {
   for (const { active } of slotsOf(pass.draft.tasksOfService(service.id))) {
@@ -349,7 +376,10 @@ function endTrials(pass: ControlPass, service: Service): void {
   }
 }
 
-/** The last spec that was healthy, else the previous one; never the one that is failing. */
+/**
+ * Returns the last healthy spec, or else the previous spec. It never returns a spec that creates
+ * the same tasks as the failing spec.
+ */
 function rollbackTarget(service: Service): Service['spec'] | undefined {
   return [service.healthySpec, service.previousSpec].find(
     (spec) => spec !== undefined && isTaskChange(service.spec, spec),

@@ -1,13 +1,13 @@
-// VIPs: the service's own addresses, one on each network that it is on. Most are given with the spec
-// (core/control/spec-change); this one gives those that could not be had then, and takes back those
-// of networks that the service has left, once its last task there has ended.
+// This controller maintains a service's virtual IPs (VIPs), one on each of its networks. Most VIPs
+// are allocated when the spec is stored (spec-change.ts). The controller retries failed
+// allocations, and releases the VIP on a network that the service has left when its last task there
+// has stopped.
 
 import { allocateVips } from '../allocate/addresses.ts'
 import { equal } from '../base/equal.ts'
 import type { Service } from '../object/service.ts'
 import type { ControlPass } from './controller.ts'
 
-/** One pass for a service. */
 export function followNetworks(pass: ControlPass, service: Service): void {
   const { id, spec, endpoint } = service
   if (spec.task.networks.length === 0 && endpoint.virtualIps.length === 0) return

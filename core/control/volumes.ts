@@ -1,4 +1,5 @@
-// Volumes: from when on the managers keep where they are. Tasks are placed freely before all managers know of them.
+// Maintains the managers' record of where volumes are stored. Until all managers support this
+// record, tasks are scheduled without regard to their volumes.
 
 import { limits } from '../base/limits.ts'
 import type { Node } from '../object/node.ts'
@@ -13,14 +14,14 @@ import type { View } from '../store/view.ts'
 import type { ControlPass } from './controller.ts'
 import { putShutdown, slotsOf } from './slots.ts'
 
-/** True if nothing is in the way of keeping where volumes are. */
+/** Reports whether all managers support tracking volume locations. */
 export function mayTrackVolumes(view: Pick<View, 'all' | 'cluster'>): boolean {
   return levelInUse(view) >= levelOfKind.volume || isKnownToAll(view, levelOfKind.volume)
 }
 
 /**
- * True if the cluster keeps where volumes are: it begins to when all managers know of them, once in its life, with what
- * tasks have by then.
+ * Enables volume tracking if possible, and reports whether it is enabled. Tracking is enabled once
+ * in the life of a cluster, starting from the volumes that the existing tasks use.
  */
 export function trackVolumes(draft: Draft): boolean {
   if (!mayTrackVolumes(draft)) return false
@@ -30,7 +31,10 @@ export function trackVolumes(draft: Draft): boolean {
   return true
 }
 
-/** Before its tasks are placed. */
+/**
+ * Enables volume tracking before the service's tasks are scheduled, and records the volumes of its
+ * running tasks.
+ */
 export function followVolumes({ draft }: ControlPass, { id, spec }: Service): void {
   if (!hasVolumes(spec.task) || !trackVolumes(draft)) return
   for (const { active } of slotsOf(draft.tasksOfService(id))) {
@@ -39,7 +43,10 @@ export function followVolumes({ draft }: ControlPass, { id, spec }: Service): vo
   }
 }
 
-/** A node starts no task beside another one of its slot that writes to the same volumes: the newest is to go on. */
+/**
+ * Stops older tasks that block a slot's newest task, because a node never starts two tasks of a
+ * slot that write to the same volumes.
+ */
 export function endOtherWriters(pass: ControlPass, service: Service): void {
   const tasks = pass.draft.tasksOfService(service.id)
   const ready = tasks.filter(
@@ -55,9 +62,10 @@ export function endOtherWriters(pass: ControlPass, service: Service): void {
 }
 
 /**
- * The node is removed. What tasks have had there stays on the books, for that is no word about data. If it had fallen
- * silent and joined anew, its volumes are with its successor. What only global services had there is forgotten: their
- * slots go with the node, and nobody would ever ask for it.
+ * Updates volume locations when a node is removed. Volumes that tasks used stay recorded, because
+ * removing a node does not abandon its data. If the machine has rejoined as a new node, its volumes
+ * move to that node. Volumes used only by global services are forgotten, because their slots
+ * disappear with the node.
  */
 export function leaveVolumes(draft: Draft, node: Node): void {
   const isOnlyGlobal = globalPlacesOn(draft, node)
@@ -82,12 +90,13 @@ export function leaveVolumes(draft: Draft, node: Node): void {
   }
 }
 
-/** Tells the places on that node at which no other task than one of a global service has been, or wants to be. */
+/** Returns a predicate for the node's volumes that only global services use or wait for. */
 function globalPlacesOn(view: View, node: Node): (name: string, place: VolumePlace) => boolean {
   const namesOf = (tasks: readonly Task[]): ReadonlySet<string> =>
     new Set(tasks.flatMap((task) => volumesOn(node, task).map(({ name }) => name)))
   const ofGlobal = namesOf(view.tasksOfNode(node.id).filter(({ slot }) => slot === 0))
-  // Those that only read stand in no place's slots.
+  // Tasks that only read a volume are not listed in its `slots`, so the tasks themselves are
+  // checked.
   const ofReplicas = namesOf(view.all('task').filter(({ slot }) => slot !== 0))
   const ownSlot = `.${slotKey({ slot: 0, nodeId: node.id })}`
   return (name, { slots }) =>
@@ -95,7 +104,7 @@ function globalPlacesOn(view: View, node: Node): (name: string, place: VolumePla
     (slots.length === 0 ? ofGlobal.has(name) : slots.every((slot) => slot.endsWith(ownSlot)))
 }
 
-/** Nobody keeps a volume that is nowhere. */
+/** Stores a volume's locations, or deletes the volume object if no location is left. */
 export function putPlaces(draft: Draft, volume: Volume, places: Volume['places']): void {
   if (places.length === 0) draft.remove('volume', volume.id)
   else draft.put<Volume>({ ...volume, places })

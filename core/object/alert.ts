@@ -1,9 +1,10 @@
-// Alert: a condition that people are told of, and what the cluster remembers of that (`Cluster.told`). Whom it is told
-// stands in secrets with the label `skep.alert`: the targets.
+// Defines alerts and the notification state that the cluster stores in `Cluster.told`. An alert is
+// a problem that is reported to the alert targets, which are the secrets with the label
+// `skep.alert`.
 //
-//              lasts its delay          5 quiet minutes          an hour
+//              outlasts its delay       5 quiet minutes          an hour
 //   (nothing) ----------------> begun -----------------> over ----------> (nothing)
-//                                ^ | <----- again ------ | ^
+//                                ^ | <----- recurs ----- | ^
 //                an hour without | | the third time      | | a quiet hour
 //                a change        | v in an hour          v |
 //                                '------- flapping --------'
@@ -11,7 +12,10 @@
 import type { NodeId, SecretId, ServiceId } from '../base/id.ts'
 import type { SecretSpec } from './secret.ts'
 
-/** Label of a secret that holds a URL: `ntfy`, `webhook`, `alive`, or a template of what is posted there. */
+/**
+ * The label that marks a secret with a URL as an alert target. Its value is `ntfy`, `webhook`,
+ * `alive` or a request body template.
+ */
 export const alertLabel = 'skep.alert'
 
 export function isAlertTarget({ labels }: Pick<SecretSpec, 'labels'>): boolean {
@@ -24,12 +28,15 @@ export interface Told {
 }
 
 export interface StoredTold extends Told {
-  /** From one to the other of these versions of the cluster nothing but this has changed: that is no conflict. */
+  /**
+   * Between these two versions of the cluster object only this field changed, so they do not
+   * conflict for optimistic locking.
+   */
   readonly versions: { readonly from: number; readonly to: number }
 }
 
 export interface Alert {
-  /** These are the condition's, as it was when it began. */
+  /** This field and the next seven are copied from the condition when the alert begins. */
   readonly id: string
   readonly kind: string
   readonly subject: string
@@ -38,55 +45,66 @@ export interface Alert {
   readonly sinceMs: number
   readonly nodeId?: NodeId
   readonly serviceId?: ServiceId
-  /** Its message, what follows from it, and the command that helps. */
+  /** The condition's message, its consequences and the suggested command. */
   readonly text: string
 
   readonly state: 'begun' | 'flapping' | 'over'
-  /** When it came into that state, and the number of the message that says so: no two messages have the same. */
+  /**
+   * The time at which the alert entered this state. It is unique, and also identifies the message
+   * that reports the state.
+   */
   readonly turnMs: number
-  /** When it has begun within the last hour. */
+  /** The times within the last hour at which the alert began. */
   readonly startsMs: readonly number[]
-  /** Since when the condition is not there. */
+  /** The time at which the condition disappeared. */
   readonly goneAtMs?: number
-  /** Since when it is there again, before it was over. */
+  /** The time at which the condition reappeared before the alert was resolved. */
   readonly againAtMs?: number
-  /** Targets that have yet to be told of this state. */
+  /** The targets that have not yet been notified of this state. */
   readonly owed: readonly SecretId[]
-  /** Those of them that were not told that it began. */
+  /** The targets in `owed` that were never notified that the alert began. */
   readonly missed: readonly SecretId[]
 }
 
 export interface TargetStatus {
   readonly id: SecretId
-  /** The last try has failed. */
+  /** Present if the last delivery attempt failed. */
   readonly fault?: TargetFault & { readonly sinceMs: number }
-  /** Why messages have waited; it stays until the last of them is out. */
+  /**
+   * The reason why messages were delayed. It is kept until the last delayed message has been sent.
+   */
   readonly lateReason?: string
-  /** The last message that it has taken, for events. */
+  /** The last message that the target accepted, which is shown in the event stream. */
   readonly last?: Pick<AlertMessage, 'id' | 'title'> & { readonly secretName: string }
 }
 
 export interface TargetFault {
-  /** A few words without the URL or a part of it: "it answers 404". */
+  /**
+   * A short description of the failure, such as an HTTP status. It never contains any part of the
+   * URL.
+   */
   readonly reason: string
-  /** It was reached and says no: waiting will not help. */
+  /** True if the target was reached and rejected the message, so that retrying will not help. */
   readonly isRefusal: boolean
 }
 
-/** What a target is sent. */
+/** The message that is sent to an alert target. */
 export interface AlertMessage {
-  /** The same when it comes twice. */
+  /** The message's ID, which stays the same if the message is delivered twice. */
   readonly id: string
   readonly state: 'begun' | 'over'
   /** The cluster's name. */
   readonly cluster: string
-  /** Of the first condition, which is the cause. */
+  /** The subject of the first condition, which is the root cause. */
   readonly subject: string
   readonly sinceMs: number
   readonly title: string
-  /** A line or two for each condition. */
+  /** One or two lines for each condition. */
   readonly text: string
   readonly isUrgent: boolean
-  /** The ids of its conditions: the same when they begin and when they are over. */
+  /**
+   * The IDs of the conditions. They are the same in the opening message and in the message that
+   * resolves it.
+   */
   readonly conditions: readonly string[]
 }

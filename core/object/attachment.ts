@@ -1,6 +1,6 @@
-// Attachment: a plain container of some node (docker run, not a task) on a network of the cluster.
-// It stands for the address that the container has, from when the node asks for it until the node
-// says that the container has left, or the node is gone from the cluster.
+// An attachment connects a standalone container (from docker run, not a task) to a cluster network.
+// It reserves the container's address until the node reports that the container has left, or until
+// the node is removed.
 
 import type { AttachmentId, NetworkId, NodeId } from '../base/id.ts'
 import type { Meta } from './meta.ts'
@@ -9,13 +9,19 @@ export interface Attachment extends Meta<AttachmentId> {
   readonly kind: 'attachment'
   readonly networkId: NetworkId
   readonly nodeId: NodeId
-  /** As the engine of its node knows it; a name of the node's own until there is a container. */
+  /**
+   * The container's ID in the node's engine. Until the container exists, this is a placeholder
+   * chosen by the node.
+   */
   readonly containerId: string
-  /** Name of the container: others find it by that. */
+  /** The container's name, which other containers can resolve through DNS. */
   readonly name: string
   readonly aliases: readonly string[]
-  /** CIDR, IPv4 first. */
+  /** The addresses in CIDR notation, with IPv4 first. */
   readonly addresses: readonly string[]
-  /** "02:42:0a:00:01:05", once the node has reported another than the address makes. */
+  /**
+   * The MAC, such as "02:42:0a:00:01:05", if the node has reported one that is not derived from the
+   * address.
+   */
   readonly mac?: string
 }

@@ -1,81 +1,102 @@
-// Certificate: all that the cluster has, and is doing, for HTTPS under one host name. It has up to three
-// certificates in the sense of X.509, one from each source, and says which source counts.
+// A Certificate object holds the HTTPS state of one host name. It contains up to three X.509
+// certificates, one from each source, and records which source is in effect.
 //
-//   source      nodes serve                        until that is there
-//   authority   `issued`, by ACME (RFC 8555)       `signed`, as a stand-in
-//   root        `signed`, by the cluster's root    `issued`, if the name had one
-//   secret      `supplied`, by a person            `issued` if the name had one, else `signed`
+//   source      nodes serve                        fallback until then
+//   authority   `issued`, by ACME (RFC 8555)       `signed`, as a temporary certificate
+//   root        `signed`, by the internal CA       `issued`, if the name has one
+//   secret      `supplied`, by the user            `issued` if the name has one, else `signed`
 //
-// An order:   idle --due--> attempt --ordered--> attempt with `order` --issued--> idle
-//                              '-------------failed-----------'--> idle with `trouble`, and `order` if it lives
+// An ACME order goes through these states:
 //
-// Times here are by the wall clock, as those in certificates are, not by the cluster's, which never goes back.
+//   idle --due--> attempt --ordered--> attempt with `order` --issued--> idle
+//                    '-------------failed-----------'--> idle with `trouble`, and `order` if still usable
+//
+// Like the dates in certificates, all times in this object use the wall clock, not the monotonic
+// cluster clock.
 
 import type { CertificateId, NodeId, SecretId } from '../base/id.ts'
 import type { Meta } from './meta.ts'
 
 export interface Certificate extends Meta<CertificateId> {
   readonly kind: 'certificate'
-  /** As HostRoute has it. Unique, and also its id. */
+  /** The host name, normalized as in HostRoute. It is unique and is also the object's ID. */
   readonly name: string
-  /** Absent: no service needs it now. What an authority has issued is kept until it ends. */
+  /**
+   * The source in effect. Absent if no service uses the name; a CA-issued certificate is then kept
+   * until it expires.
+   */
   readonly source?: 'authority' | 'root' | 'secret'
-  /** Whose agent does what is to be done for this name, and since when it has made no step. */
+  /** The manager that runs the jobs for this name, and the time of its last progress. */
   readonly manager?: { readonly id: NodeId; readonly sinceMs: number }
 
   readonly issued?: IssuedCertificate
-  /** The manager is to get a certificate now. `turn`, an index of the log, is a fencing token: its next command must bear it. */
+  /**
+   * Present while the manager should obtain a certificate. `turn` is a log index that its next
+   * command must carry as a fencing token.
+   */
   readonly attempt?: { readonly turn: number }
   readonly order?: Order
-  /** Why the last attempt has failed; gone with the next certificate. */
+  /** The reason why the last attempt failed. It is cleared when a certificate is issued. */
   readonly trouble?: Trouble
-  /** When `host retry` was last said, the oldest first. */
+  /** The recent times at which `host retry` was run, oldest first. */
   readonly retriesAtMs?: readonly number[]
 
   readonly signed?: KeyedChain
-  /** The manager is to make `signed` anew, with these dates. */
+  /** Present while the manager should create a new `signed` certificate with these dates. */
   readonly signing?: Validity
 
-  /** From the last secret that was good for this name. */
+  /** The certificate from the most recent secret that was valid for this name. */
   readonly supplied?: KeyedChain
-  /** The secret that the label means now. `verdict` is absent until the manager has read it. */
+  /**
+   * The secret that the label currently refers to. `verdict` is absent until the manager has
+   * inspected the secret.
+   */
   readonly secret?: { readonly id: SecretId; readonly verdict?: SecretVerdict }
 }
 
-/** notBefore and notAfter. */
+/** The validity period of a certificate (notBefore and notAfter in X.509). */
 export interface Validity {
   readonly startMs: number
   readonly endMs: number
 }
 
 export interface KeyedChain extends Validity {
-  /** PEM, the name's own certificate first. */
+  /** The certificate chain in PEM format, with the leaf certificate first. */
   readonly chain: string
-  /** PEM. */
+  /** The private key in PEM format. */
   readonly key: string
 }
 
 export interface IssuedCertificate extends KeyedChain {
-  /** Of the authority that it is from. */
+  /** The directory URL of the ACME server that issued the certificate. */
   readonly directoryUrl: string
   readonly receivedAtMs: number
   readonly renewAtMs: number
-  /** It came within an hour of the one before: whatever is advised, the next is not ordered before then. */
+  /**
+   * The earliest time for the next order. It is set if this certificate arrived within an hour of
+   * the previous certificate.
+   */
   readonly restUntilMs?: number
-  /** Its id in RFC 9773, 4.1; absent if the authority gives no renewal information. */
+  /** The certificate's ID (RFC 9773, 4.1). Absent if the CA offers no renewal information. */
   readonly renewalId?: string
-  /** The authority's last word on when to renew. */
+  /** The renewal window that the CA last suggested. */
   readonly window?: Validity
-  /** The authority has refused an order that named this one in `replaces`. */
+  /** Set if the CA rejected an order that named this certificate in `replaces`. */
   readonly isReplaced?: true
-  /** Of an address, and not renewed in time: the root's is served. */
+  /**
+   * Set if this IP address certificate expired without renewal. The internal CA's certificate is
+   * served instead.
+   */
   readonly isEnded?: true
 }
 
-/** An order that the authority has taken. Nobody lets it validate one that is not committed. */
+/**
+ * An order that the ACME server has accepted. Validation starts only after the order is committed
+ * to the Raft log.
+ */
 export interface Order {
   readonly url: string
-  /** PEM, P-256, fresh: the key of the certificate to come. */
+  /** A new P-256 key in PEM format for the ordered certificate. */
   readonly key: string
   readonly atMs: number
 }
@@ -88,54 +109,82 @@ export type TroubleKind =
   | 'rate-limit'
   | 'authority-away'
   | 'clock'
-  /** Whatever else the authority says no with. */
+  /** Any other rejection by the CA. */
   | 'refused'
 
 export interface Trouble {
   readonly kind: TroubleKind
   readonly sentence: string
-  /** The authority's own words, in one line; '' if it has said nothing. */
+  /** The CA's error message as one line, or '' if there was none. */
   readonly detail: string
-  /** Attempts that have failed in a row in this way. */
+  /** The number of consecutive attempts that failed with this kind of problem. */
   readonly tries: number
-  /** When the first of them failed, and the last. */
+  /** The time of the first of these failures. `atMs` is the time of the last failure. */
   readonly sinceMs: number
   readonly atMs: number
   readonly nextTryAtMs: number
-  /** Of troubles with DNS: what the name led to, sorted. */
+  /** For DNS problems, the sorted addresses that the name resolved to. */
   readonly addresses?: readonly string[]
-  /** The managers that have failed for a reason of their own, and why; the last one last. */
+  /**
+   * The managers that failed because of a local problem, with their reasons. The most recent
+   * failure is last.
+   */
   readonly managers?: readonly { readonly id: NodeId; readonly reason: string }[]
 }
 
 export type SecretVerdict =
   | { readonly type: 'good' }
-  /** `reason` goes on from "secret NAME ". */
+  /** `reason` completes a sentence that starts with "secret NAME ". */
   | { readonly type: 'bad'; readonly reason: string }
 
-/** What an agent has seen when an attempt failed. What it means, core decides (core/control/certificate-trouble.ts). */
+/**
+ * What an agent observed when an attempt failed. core/control/certificate-trouble.ts interprets it.
+ */
 export type OrderFault =
-  /** No answer, a 5xx, or one that is not ACME. `reason`: a few words, as "timeout" or "connection refused". */
+  /**
+   * There was no response, a 5xx status, or a non-ACME response. `reason` is short, such as
+   * "timeout" or "connection refused".
+   */
   | { readonly type: 'unreachable'; readonly reason: string }
-  /** This manager's clock is so far ahead of the authority's `Date`; behind it if negative. */
+  /**
+   * The manager's clock is ahead of the ACME server's `Date` header by `aheadMs`, or behind it if
+   * the value is negative.
+   */
   | { readonly type: 'clock'; readonly aheadMs: number }
-  /** A problem document (RFC 8555, 6.7): the answer to a request, or the `error` of a challenge or an order. */
+  /**
+   * A problem document (RFC 8555, 6.7) from a response, or from the `error` field of a challenge or
+   * an order.
+   */
   | {
       readonly type: 'problem'
-      /** Its type without "urn:ietf:params:acme:error:": "rateLimited", "connection", "alreadyReplaced". */
+      /**
+       * The problem type without the prefix "urn:ietf:params:acme:error:", such as "rateLimited" or
+       * "connection".
+       */
       readonly problem: string
       readonly detail: string
-      /** From Retry-After. */
+      /** The value of the Retry-After header. */
       readonly retryAfterMs?: number
-      /** Given if a challenge has failed: A and AAAA of the name, [] if it has none. Absent if DNS did not answer. */
+      /**
+       * After a failed challenge, the name's A and AAAA records, or [] if it has none. Absent if
+       * DNS did not respond.
+       */
       readonly addresses?: readonly string[]
     }
-  /** The order that was to be taken up has expired, is unknown to the authority, or is invalid without an `error`. */
+  /**
+   * The stored order has expired, is unknown to the ACME server, or is invalid without an `error`.
+   */
   | { readonly type: 'order-lost' }
 
-/** What an agent has found in a secret. */
+/** The result of inspecting a certificate secret. */
 export type SecretFinding =
-  /** A chain, and the key of its first certificate. `names`: that one's DNS names and addresses (as formatIp has them). */
+  /**
+   * The secret contains a chain and the key of its leaf certificate. `names` lists the leaf's DNS
+   * names and normalized IP addresses.
+   */
   | ({ readonly type: 'found'; readonly names: readonly string[] } & KeyedChain)
-  /** `reason` goes on from "secret NAME ": "holds no private key". Never a part of the secret. */
+  /**
+   * `reason` completes a sentence that starts with "secret NAME ". It never contains any part of
+   * the secret.
+   */
   | { readonly type: 'unusable'; readonly reason: string }

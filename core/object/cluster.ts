@@ -1,11 +1,12 @@
-// Cluster: the one object that holds what all nodes share: settings, join secrets, root keys.
+// Defines the single Cluster object, which holds the settings, join secrets and keys that all nodes
+// share.
 
 import { equal } from '../base/equal.ts'
 import type { ClusterId } from '../base/id.ts'
 import type { StoredTold } from './alert.ts'
 import type { Annotations, Meta } from './meta.ts'
 
-/** Label of the cluster: what it is called in titles and messages. */
+/** The cluster label that sets the name shown in titles and messages. */
 export const nameLabel = 'skep.name'
 
 export interface ClusterSpec extends Annotations {
@@ -20,7 +21,7 @@ export interface ClusterSpec extends Annotations {
   readonly dispatcher: { readonly heartbeatPeriodNs: number }
   readonly ca: {
     readonly nodeCertExpiryNs: number
-    /** Grows with each `swarm ca --rotate`. */
+    /** A counter that each `swarm ca --rotate` increments. */
     readonly forceRotate?: number
   }
   readonly taskDefaults: {
@@ -32,39 +33,45 @@ export interface ClusterSpec extends Annotations {
   readonly encryption: { readonly autoLockManagers: boolean }
 }
 
-/** Secrets of the two join tokens: 25 characters of base36 each. */
+/** The secrets of the two join tokens. Each consists of 25 base36 characters. */
 export interface JoinSecrets {
   readonly worker: string
   readonly manager: string
 }
 
-/** The Ed25519 key pair that signs the table of members. Lives only in the sealed store. */
+/** The Ed25519 key pair that signs the member table. It is kept only in the encrypted store. */
 export interface ClusterKey {
-  /** 32 bytes. */
+  /** The 32-byte public key. */
   readonly publicKey: Uint8Array
-  /** 32-byte seed (RFC 8032). */
+  /** The 32-byte private seed (RFC 8032). */
   readonly privateKey: Uint8Array
 }
 
-/** A key that was in use before, and its word for the one that followed it. */
+/** A previous cluster key, with its signature over the key that replaced it. */
 export interface FormerKey {
   readonly publicKey: Uint8Array
-  /** Ed25519, 64 bytes, over the public key that came next. */
+  /** The 64-byte Ed25519 signature over the next public key. */
   readonly signature: Uint8Array
 }
 
-/** The line of descent that the cluster's state is in; see core/raft's epochs. */
+/**
+ * Identifies a branch of the cluster's history. Recovery starts a new epoch; see
+ * core/raft/README.md.
+ */
 export interface ClusterEpoch {
   readonly counter: number
-  /** Nodes may follow it also from an epoch that is not its parent. */
+  /** True if nodes may switch to this epoch even from an epoch that is not its parent. */
   readonly isForced: boolean
 }
 
-/** Whom the cluster asks for the certificates of public names. */
+/** The ACME server from which the cluster obtains certificates for public host names. */
 export interface AcmeSettings {
-  /** Of the authority (RFC 8555, 7.1.1). Absent: off, all names get certificates of the cluster's own root. */
+  /**
+   * The ACME directory URL (RFC 8555, 7.1.1). If absent, ACME is off and all names get certificates
+   * from the internal CA.
+   */
   readonly directoryUrl?: string
-  /** External account binding (RFC 8555, 7.3.4). `key` is base64url, and secret. */
+  /** The external account binding (RFC 8555, 7.3.4). `key` is a secret in base64url. */
   readonly binding?: { readonly keyId: string; readonly key: string }
 }
 
@@ -72,30 +79,36 @@ export const defaultAcme: AcmeSettings = {
   directoryUrl: 'https://acme-v02.api.letsencrypt.org/directory',
 }
 
-/** The settings in force. */
+/** Returns the cluster's effective ACME settings. */
 export function acmeOf(cluster: Pick<Cluster, 'acme'> | undefined): AcmeSettings {
   return cluster?.acme ?? defaultAcme
 }
 
-/** The cluster's account with the authority in force. Its key is committed before the authority hears of it. */
+/**
+ * The cluster's account on the current ACME server. Its key is committed before the account is
+ * registered.
+ */
 export interface AcmeAccount {
-  /** PEM, P-256. */
+  /** The P-256 account key in PEM format. */
   readonly key: string
-  /** Of that key (RFC 7638), base64url. */
+  /** The base64url thumbprint of the key (RFC 7638). */
   readonly thumbprint: string
-  /** Absent until it is registered. */
+  /** The account's URL. Absent until the account is registered. */
   readonly url?: string
 }
 
-/** The cluster's own certificate authority for host names. Made once: devices are told to trust it. */
+/**
+ * The cluster's internal certificate authority for host names. It is never replaced, because
+ * clients are configured to trust it.
+ */
 export interface HostRoot {
-  /** PEM. */
+  /** The CA certificate in PEM format. */
   readonly certificate: string
-  /** PEM. */
+  /** The CA's private key in PEM format. */
   readonly key: string
 }
 
-/** The proxy whose labels name hosts too. */
+/** The reverse proxy whose labels are read as host names, in addition to Skep's own labels. */
 export type HostLabels = 'traefik' | 'caddy'
 
 export interface Cluster extends Meta<ClusterId> {
@@ -103,34 +116,43 @@ export interface Cluster extends Meta<ClusterId> {
   readonly spec: ClusterSpec
   readonly joinSecrets: JoinSecrets
   readonly key: ClusterKey
-  /** The keys before it, the oldest first; absent while there was no other. */
+  /** The previous cluster keys, oldest first. Absent if the key has never been rotated. */
   readonly formerKeys?: readonly FormerKey[]
-  /** 32 bytes under which managers seal their keys; absent while they do not lock. */
+  /** The 32-byte key with which managers encrypt their own keys. Absent while autolock is off. */
   readonly unlockKey?: Uint8Array
-  /** CIDRs that networks are cut from. */
+  /** The address ranges, in CIDR notation, from which network subnets are allocated. */
   readonly defaultAddressPool: readonly string[]
-  /** Prefix length of a network cut from the pool. */
+  /** The prefix length of a subnet allocated from the pool. */
   readonly subnetSize: number
   readonly dataPathPort: number
-  /** Absent in the first epoch. */
+  /** The current epoch. Absent until the cluster is recovered for the first time. */
   readonly epoch?: ClusterEpoch
-  /** What an agent must know to be a manager (core/store/level.ts); absent: 1. */
+  /**
+   * The state level that an agent must support to be a manager (core/store/level.ts). The default
+   * is 1.
+   */
   readonly stateLevel?: number
-  /** When a manager has last made a backup. Absent: none has, or none whose leader noted it. */
+  /** The time of the last backup. Absent if no backup has been recorded. */
   readonly lastBackupMs?: number
-  // What concerns host names stands beside the spec, and has commands of its own: a client that does not
-  // know it sends a whole spec without it.
-  /** Absent: `defaultAcme`. */
+  // The host name settings are outside the spec and have their own commands, because a client that
+  // does not know them would erase them when it sends a whole spec.
+  /** The ACME settings. The default is `defaultAcme`. */
   readonly acme?: AcmeSettings
   readonly acmeAccount?: AcmeAccount
   readonly hostRoot?: HostRoot
-  /** Absent: only ours are read. */
+  /** The proxy whose labels are read. If absent, only Skep's own labels are read. */
   readonly hostLabels?: HostLabels
-  /** Absent without targets of alerts. An older leader tells nobody, and keeps this as it is. */
+  /**
+   * The state of alert notifications. Absent if there are no targets. An older leader sends no
+   * alerts and leaves this field unchanged.
+   */
   readonly told?: StoredTold
 }
 
-/** True if nothing but `told` differs: no controller and no node needs to hear of it. */
+/**
+ * Reports whether only `told` changed, in which case controllers and nodes do not need to be
+ * notified.
+ */
 export function isOnlyTold(before: Cluster | undefined, after: Cluster): boolean {
   if (before === undefined || equal(before.told?.versions, after.told?.versions)) return false
   const blank = { told: undefined, version: 0, updatedAtMs: 0 }

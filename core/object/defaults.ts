@@ -1,5 +1,6 @@
-// What an absent field means: as in Swarm (swarmkit api/defaults), but for a heartbeat of a second. Read by
-// controllers, by inspect (`insertDefaults=true`) and by tests.
+// Defines the default values of absent spec fields. They match Swarm (swarmkit api/defaults),
+// except that the heartbeat period is one second. Controllers, inspect (`insertDefaults=true`) and
+// tests use them.
 
 import { nsPerSecond } from '../base/time.ts'
 import type { ClusterSpec } from './cluster.ts'
@@ -40,12 +41,12 @@ export const defaultClusterSpec: ClusterSpec = {
   encryption: { autoLockManagers: false },
 }
 
-/** The update configuration with every field set. */
+/** Returns the update configuration with defaults filled in. */
 export function fullUpdate(config: UpdateConfig | undefined): Required<UpdateConfig> {
   return { ...defaultUpdate, ...config }
 }
 
-/** The restart policy with every field set. */
+/** Returns the restart policy with defaults filled in. */
 export function fullRestart(policy: RestartPolicy | undefined): Required<RestartPolicy> {
   return { ...defaultRestart, ...policy }
 }

@@ -1,5 +1,5 @@
-// Dependencies: which services are to be there before a service's tasks start (label skep.depends-on).
-// What that means for tasks stands in core/control/dependencies.ts.
+// Parses the label skep.depends-on, which lists the services that must be ready before a service's
+// tasks start. core/control/dependencies.ts implements the waiting.
 //
 //   skep.depends-on   db:healthy,migrate:completed,cache     SERVICE[:CONDITION[:optional]], ...
 
@@ -8,26 +8,29 @@ import { limits } from '../base/limits.ts'
 import { similarNames } from '../base/similar.ts'
 import { isDnsName, type Labels } from './meta.ts'
 
-/** Label of a service: the services that are to be there before its tasks start. */
+/** The service label that lists the service's dependencies. */
 export const dependsOnLabel = 'skep.depends-on'
 
 /**
- * `started`: a task has begun to run. `healthy`: one runs, and its health check succeeds if it has one.
- * `completed`: the job has, in its last run.
+ * `started` means that a task has started. `healthy` means that a task is running and passes its
+ * health check, if it has one. `completed` means that the job's latest run has completed.
  */
 export type DependencyCondition = 'started' | 'healthy' | 'completed'
 
 const conditions: readonly DependencyCondition[] = ['started', 'healthy', 'completed']
 
 export interface Dependency {
-  /** Name of the service, which may come later. */
+  /** The name of the service, which does not have to exist yet. */
   readonly service: string
   readonly condition: DependencyCondition
-  /** Waited for only as long as it is on its way. So is everything that need only have started. */
+  /**
+   * True if tasks wait only while the dependency is about to become ready. The condition `started`
+   * is always optional.
+   */
   readonly isOptional: boolean
 }
 
-/** Reads the label. Throws invalid-argument for what can mean nothing. */
+/** Parses the label. Throws invalid-argument if it is invalid. */
 export function dependenciesOf(labels: Labels): readonly Dependency[] {
   const text = labels[dependsOnLabel] ?? ''
   if (text === '') return []
@@ -41,13 +44,16 @@ export function dependenciesOf(labels: Labels): readonly Dependency[] {
   return all
 }
 
-/** The same for who cannot refuse it: what a newer release has stored, and this one does not know, is left out. */
+/**
+ * Parses the label without throwing. Items that this version does not understand, such as those
+ * from a newer release, are skipped.
+ */
 export function knownDependencies(labels: Labels): readonly Dependency[] {
   const items = labels[dependsOnLabel]?.split(',') ?? []
   return items.flatMap((item) => readDependency(item.trim()) ?? [])
 }
 
-/** The label's value. */
+/** Formats dependencies as a value for the label. */
 export function formatDependencies(dependencies: readonly Dependency[]): string {
   return dependencies
     .map(({ service, condition, isOptional }) => {

@@ -1,5 +1,5 @@
-// Host access: what a service's containers may do with their node beyond what Swarm can say. It stands
-// in labels of the service, so that docker's CLI and stack files can ask for it:
+// Parses the labels that give a service's containers more access to their node than Swarm's spec
+// can express. Labels are used so that Docker's CLI and stack files can set them.
 //
 //   skep.devices     /dev/ttyUSB0,/dev/snd:/dev/snd:rw     PATH[:PATH IN CONTAINER[:rwm]], ...
 //   skep.privileged  true                                  all devices and capabilities
@@ -10,11 +10,11 @@ import type { Labels } from './meta.ts'
 export const devicesLabel = 'skep.devices'
 export const privilegedLabel = 'skep.privileged'
 
-/** A device, or a folder of devices, of the node. */
+/** A device on the node, or a directory of devices. */
 export interface Device {
   readonly path: string
   readonly target: string
-  /** Some of r, w and m (mknod). */
+  /** Any combination of r (read), w (write) and m (mknod). */
   readonly permissions: string
 }
 
@@ -23,7 +23,7 @@ export interface HostAccess {
   readonly isPrivileged: boolean
 }
 
-/** Reads the labels. Throws invalid-argument for what can mean nothing. */
+/** Parses the host access labels. Throws invalid-argument if a value is invalid. */
 export function hostAccessOf(labels: Labels): HostAccess {
   const text = labels[devicesLabel] ?? ''
   const privileged = labels[privilegedLabel] ?? ''
@@ -38,7 +38,7 @@ export function hostAccessOf(labels: Labels): HostAccess {
 
 function parseDevice(text: string): Device {
   const [path = '', second, third, ...rest] = text.split(':')
-  // As docker run has it, the second part may be the permissions already.
+  // As in docker run, the second part may be the permissions instead of a path.
   const isShort = second !== undefined && third === undefined && /^[rwm]{1,3}$/.test(second)
   const target = (isShort ? undefined : second) ?? path
   const permissions = (isShort ? second : third) ?? 'rwm'
@@ -50,7 +50,10 @@ function parseDevice(text: string): Device {
   )
 }
 
-/** The labels that containers are made from: when these change, there must be new ones. */
+/**
+ * Returns the values of the service labels that affect containers. Changing one of them requires
+ * new tasks.
+ */
 export function hostLabels(labels: Labels): readonly string[] {
   return [labels[devicesLabel] ?? '', labels[privilegedLabel] ?? '']
 }

@@ -1,5 +1,5 @@
-// Host labels: the texts of `skep.host*` in a service's labels, and the routes that they make. One table is
-// the rule for reading and for refusing. An empty value says nothing.
+// Parses a service's `skep.host*` labels into routes. The same table is used for parsing and for
+// validation. A label with an empty value is treated as absent.
 //
 //   skep.host           NAME[:PORT][/PATH], ...
 //   skep.host.https     auto | local | off | secret:NAME
@@ -31,7 +31,10 @@ const defaults: Options = {
   nodes: [],
 }
 
-/** Label -> what its value says of each route of the service. Each throws invalid-argument. */
+/**
+ * Maps each option label to a parser whose result applies to all routes of the service. The parsers
+ * throw invalid-argument.
+ */
 export const hostOptionReaders: Readonly<Record<string, (text: string) => Partial<Options>>> = {
   [hostHttpsLabel]: (text) => ({ https: readHttps(text) }),
   'skep.host.http': (text) => ({ http: readWord(text, ['redirect', 'serve']) }),
@@ -45,7 +48,10 @@ export const hostOptionReaders: Readonly<Record<string, (text: string) => Partia
 const noRoutes: readonly HostRoute[] = []
 const routesOfLabels = new WeakMap<Labels, readonly HostRoute[]>()
 
-/** The routes that our labels ask for, the same list for the same labels. None if one of them is not understood. */
+/**
+ * Returns the routes that the `skep.host*` labels define, cached per labels object. Returns no
+ * routes if any label is invalid.
+ */
 export function hostRoutesOf(labels: Labels): readonly HostRoute[] {
   if (!hasHostLabel(labels)) return noRoutes
   const routes = routesOfLabels.get(labels) ?? unlessInvalid(() => readRoutes(labels)) ?? noRoutes
@@ -57,17 +63,23 @@ export function hasHostLabel(labels: Labels): boolean {
   return (labels[hostLabel] ?? '') !== ''
 }
 
-/** True for `skep.host` and those below it. */
+/** Reports whether the label is `skep.host` or starts with `skep.host.`. */
 export function isHostLabel(label: string): boolean {
   return label === hostLabel || label.startsWith(`${hostLabel}.`)
 }
 
-/** A name, wildcard or address in the spelling of `HostRoute.name`; undefined for any other text. */
+/**
+ * Normalizes a host name, wildcard or IP address as in `HostRoute.name`. Returns undefined if the
+ * text is invalid.
+ */
 export function parseHostName(text: string): string | undefined {
   return unlessInvalid(() => readHostName(text))
 }
 
-/** "shop.example/", "shop.example/api": what only one service can have. */
+/**
+ * Formats a route's name and path, such as "shop.example/api". Only one service can own this
+ * combination.
+ */
 export function formatRoute({ name, path }: Pick<HostRoute, 'name' | 'path'>): string {
   return (name.includes(':') ? `[${name}]` : name) + path
 }
@@ -81,7 +93,7 @@ function readRoutes(labels: Labels): readonly HostRoute[] {
   return readHostTargets(labels[hostLabel] ?? '').map((target) => ({ ...target, ...options }))
 }
 
-/** Reads the value of `skep.host`. Throws invalid-argument, naming the item that is wrong. */
+/** Parses the value of `skep.host`. Throws invalid-argument with the invalid item. */
 export function readHostTargets(text: string): readonly Target[] {
   const items = text.split(',').map((item) => item.trim())
   if (items.length > limits.hostRoutesMax) {

@@ -1,5 +1,5 @@
-// Host names and paths: from what people type to the one spelling by which routes are told apart, which is
-// the one that clients send.
+// Normalizes the host names and paths that users type into the form that HTTP clients send. Routes
+// are compared in this form.
 //
 //   Bücher.Example.   ->  xn--bcher-kva.example        /api//v1/   ->  /api/v1
 //   [2001:DB8:0::1]   ->  2001:db8::1                  /%7euser/ü  ->  /~user/%C3%BC
@@ -9,11 +9,14 @@ import { CodedError } from '../base/error.ts'
 import { limits } from '../base/limits.ts'
 import { encodePunycode } from '../base/punycode.ts'
 
-/** RFC 1035, 2.3.4, without the final dot. */
+/** The maximum length of a name without the trailing dot (RFC 1035, 2.3.4). */
 const nameCharactersMax = 253
 const wildcard = '*.'
 
-/** A name, a wildcard or an address as `HostRoute.name` has it. Throws invalid-argument, saying why it is none. */
+/**
+ * Normalizes a host name, wildcard or IP address as in `HostRoute.name`. Throws invalid-argument
+ * with the reason if it is invalid.
+ */
 export function readHostName(text: string): string {
   const ip = parseIp(/^\[(.*:.*)\]$/.exec(text)?.[1] ?? text)
   if (ip !== undefined) {
@@ -26,14 +29,17 @@ export function readHostName(text: string): string {
   const plain = fold(text).replace(/\.$/, '')
   const prefix = plain.startsWith(wildcard) ? wildcard : ''
   const labels = plain.slice(prefix.length).split('.').map(readLabel)
-  // Browsers take such a name for an address (WHATWG URL, "ends in a number").
+  // Browsers treat such a name as an IPv4 address (WHATWG URL, "ends in a number").
   if (/^(\d+|0x[0-9a-f]*)$/.test(labels.at(-1) ?? '')) throw invalid(`${text} is no IPv4 address`)
   const name = prefix + labels.join('.')
   if (name.length > nameCharactersMax) throw tooLong(name.length)
   return name
 }
 
-/** As browsers map names (UTS 46). Each character by itself, for a final sigma must not become another letter. */
+/**
+ * Maps a name as browsers do (UTS 46). Characters are lowercased one by one, so that a final sigma
+ * is not changed to another letter.
+ */
 function fold(text: string): string {
   const lowered = Array.from(text.normalize('NFKC'), (character) => character.toLowerCase())
   return lowered.join('').normalize('NFC').replaceAll('\u3002', '.')
@@ -63,7 +69,10 @@ function tooLong(count: number): CodedError {
   return invalid(`the name has ${count} characters, and ${nameCharactersMax} may be`)
 }
 
-/** A path as `HostRoute.path` has it (RFC 3986, 6.2.2). Throws invalid-argument, saying why it is none. */
+/**
+ * Normalizes a path as in `HostRoute.path` (RFC 3986, 6.2.2). Throws invalid-argument with the
+ * reason if it is invalid.
+ */
 export function readHostPath(text: string): string {
   if (text.includes('*')) throw invalid('a path has all that lies below it: leave * out')
   const [odd] = /[?#\\\s\p{C}]|%(?![0-9a-f]{2})/iu.exec(text) ?? []
@@ -89,33 +98,47 @@ function normalEscape(text: string): string {
   return /[\w.~-]/.test(character) ? character : text.toUpperCase()
 }
 
-/** True if they are the same, or the pattern is a wildcard for it: that stands for one label (RFC 9525, 6.3). */
+/**
+ * Reports whether the pattern equals the name or is a wildcard for it. A wildcard matches exactly
+ * one label (RFC 9525, 6.3).
+ */
 export function coversName(pattern: string, name: string): boolean {
   if (pattern === name) return true
   const dot = name.indexOf('.')
   return pattern.startsWith(wildcard) && dot > 0 && name.slice(dot) === pattern.slice(1)
 }
 
-/** Kept for special use (RFC 6761, 6762, 7686, 8375, 9476), or in wide private use and never to be sold. */
+/**
+ * Top-level domains that are reserved (RFC 6761, 6762, 7686, 8375, 9476), or widely used privately
+ * and not for sale.
+ */
 const privateEndings: ReadonlySet<string> = new Set([
   ...['local', 'localhost', 'test', 'invalid', 'onion', 'arpa', 'alt', 'internal'],
   ...['lan', 'home', 'corp', 'mail', 'intranet', 'private', 'localdomain'],
 ])
 
-/** RFC 6890, but for those of documentation: like `.example` they stand for public ones. */
+/**
+ * The special-purpose ranges of RFC 6890. Documentation ranges are omitted because, like
+ * `.example`, they stand for public addresses.
+ */
 const privateNetworks = [
   ...['10.0.0.0/8', '100.64.0.0/10', '127.0.0.0/8', '169.254.0.0/16', '172.16.0.0/12'],
   ...['192.0.0.0/24', '192.168.0.0/16', '198.18.0.0/15', '240.0.0.0/4'],
   ...['::/3', '4000::/2', '8000::/1'],
 ].flatMap((text) => parseCidr(text) ?? [])
 
-/** The one wildcard that can cover the name (RFC 6125, 6.4.3); '' for a name of one label. */
+/**
+ * Returns the only wildcard that can cover the name (RFC 6125, 6.4.3), or '' for a single-label
+ * name.
+ */
 export function wildcardOver(name: string): string {
   const dot = name.indexOf('.')
   return dot < 0 ? '' : `*${name.slice(dot)}`
 }
 
-/** True if no public authority gives a certificate for it. */
+/**
+ * Reports whether the name or address is private, so that no public CA issues certificates for it.
+ */
 export function isPrivateName(name: string): boolean {
   const ip = parseIp(name)
   if (ip !== undefined) return privateNetworks.some((network) => containsIp(network, ip))

@@ -1,56 +1,69 @@
-// Host route: a name, or a path below one, under which a service answers on ports 80 and 443. It stands in the
-// service's labels, ours (`skep.host*`) or, where the cluster is told to read them, those of Traefik or Caddy.
+// A host route is a host name, optionally with a path, under which a service is reachable on ports
+// 80 and 443. Routes are defined by the service's `skep.host*` labels, or by Traefik or Caddy
+// labels if the cluster is configured to read them.
 
-/** Where the certificate of a name comes from. */
+/** The source of a host name's certificate. */
 export type HttpsMode =
-  /** A public authority; for private names and addresses the cluster's own root. */
+  /** Uses a public CA, or the internal CA for private names and addresses. */
   | { readonly type: 'auto' }
-  /** Always the cluster's own root. */
+  /** Always uses the internal CA. */
   | { readonly type: 'local' }
   | { readonly type: 'off' }
-  /** Chain and key stand in the secret of this name. */
+  /** Uses the chain and key in the secret with this name. */
   | { readonly type: 'secret'; readonly name: string }
 
 export type TaskProtocol = 'http' | 'h2c' | 'https'
 
-/** HTTP Basic authentication (RFC 7617) in front of a route. */
+/** HTTP Basic authentication (RFC 7617) for a route. */
 export interface BasicAuth {
   readonly realm: string
-  /** As lines of an htpasswd file: "name:hash". */
+  /** The users as htpasswd lines of the form "name:hash". */
   readonly users: readonly string[]
-  /** The task does not see the Authorization field. */
+  /** True if the Authorization header is removed before the request reaches the task. */
   readonly isRemoved: boolean
 }
 
-/** Paths as Traefik and Caddy match them: all that begin with the text, so "/admin" has /admin.php too. */
+/**
+ * A plain string prefix, as Traefik and Caddy match paths. For example, "/admin" also matches
+ * /admin.php.
+ */
 export interface PlainPrefix {
-  /** A route's `path`, with or without a slash behind it. */
+  /** The route's `path`, with or without a trailing slash. */
   readonly text: string
-  /** It is in lower case, and so must a request's path be made. */
+  /** True if `text` is in lower case and request paths must be lowercased before matching. */
   readonly isCaseless: boolean
 }
 
 export interface HostRoute {
-  /** Lower case and punycode, without a final dot: "shop.example", "*.shop.example", or an address as formatIp has it. */
+  /**
+   * The name in lower case and punycode without a trailing dot ("shop.example", "*.shop.example"),
+   * or a normalized IP address.
+   */
   readonly name: string
-  /** "/", or a prefix of whole segments without a final slash: "/api" has /api and /api/x, not /apix. */
+  /**
+   * Either "/" or a prefix of whole segments without a trailing slash. For example, "/api" matches
+   * /api and /api/x, but not /apix.
+   */
   readonly path: string
-  /** Which requests it takes, in place of the whole segments of `path`: a password guards exactly these. */
+  /**
+   * If present, requests are matched by this prefix instead of `path`, so that a password protects
+   * the same requests as in Traefik or Caddy.
+   */
   readonly prefix?: PlainPrefix
-  /** The container's. Absent: the one that it listens on. */
+  /** The container's port. If absent, the port on which the container listens is used. */
   readonly port?: number
   readonly https: HttpsMode
-  /** What port 80 does once there is a certificate. */
+  /** What happens to requests on port 80 once the name has a certificate. */
   readonly http: 'redirect' | 'serve'
-  /** The task does not see `path`. */
+  /** True if `path` is removed from the request before it reaches the task. */
   readonly isStripped: boolean
   readonly protocol: TaskProtocol
-  /** Constraints, as those of a placement: only nodes that meet all answer. */
+  /** Placement constraints. Only nodes that satisfy all of them serve the route. */
   readonly nodes: readonly string[]
   readonly basicAuth?: BasicAuth
 }
 
-/** True for the two ports on which nodes answer for names. */
+/** Reports whether this is TCP port 80 or 443, on which nodes serve host names. */
 export function isHostPort(at: { readonly port: number; readonly protocol: string }): boolean {
   return at.protocol === 'tcp' && (at.port === 80 || at.port === 443)
 }

@@ -1,5 +1,5 @@
-// Ingress labels: the texts of `skep.ingress.*` in a service's labels, and the policy that they make.
-// One table is the rule for both: what an update refuses is what no node would understand.
+// Parses a service's `skep.ingress.*` labels into an ingress policy. The same table is used for
+// parsing and for validation, so an update is rejected exactly when nodes would not understand it.
 
 import { formatCidr, ipBits, parseCidr, parseIp, subnetOf } from '../base/address.ts'
 import { nsPerMs, parseDuration } from '../base/time.ts'
@@ -11,9 +11,9 @@ const trustedProxiesMax = 64
 const clientConnectionsMax = 1_000_000
 
 interface Rule {
-  /** What the label may say, as an error names it. */
+  /** A description of the allowed values, for error messages. */
   readonly allowed: string
-  /** undefined for any other text. */
+  /** Parses the label's value. Returns undefined if the value is invalid. */
   readonly parse: (text: string) => Partial<IngressPolicy> | undefined
 }
 
@@ -58,7 +58,10 @@ const rules: Readonly<Record<string, Rule>> = {
   },
 }
 
-/** What the labels say beyond the defaults. What is not understood says nothing: see `labelFaults`. */
+/**
+ * Returns the policy fields that the labels set. Invalid labels are ignored here and reported by
+ * `ingressLabelFaults`.
+ */
 export function ingressOverrides(labels: Labels): Partial<IngressPolicy> {
   let overrides: Partial<IngressPolicy> = {}
   for (const [name, text] of Object.entries(labels)) {
@@ -68,17 +71,20 @@ export function ingressOverrides(labels: Labels): Partial<IngressPolicy> {
   return overrides
 }
 
-/** The policy of a service with these labels, in full. */
+/** Returns the complete ingress policy for these labels, including defaults. */
 export function ingressPolicyOf(labels: Labels): IngressPolicy {
   return { ...defaultIngressPolicy, ...ingressOverrides(labels) }
 }
 
-/** All that there are. */
+/** Returns the names of all ingress labels. */
 export function ingressLabels(): readonly string[] {
   return Object.keys(rules).map((each) => ingressPrefix + each)
 }
 
-/** One sentence for each `skep.ingress.*` label that says nothing: label, value, what is allowed. */
+/**
+ * Returns an error message for each invalid `skep.ingress.*` label, with its value and the allowed
+ * values.
+ */
 export function ingressLabelFaults(labels: Labels): readonly string[] {
   return Object.entries(labels).flatMap(([name, text]) => {
     if (!name.startsWith(ingressPrefix)) return []

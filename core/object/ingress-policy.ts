@@ -1,23 +1,24 @@
-// Ingress policy: what a service asks of its published ports beyond Swarm, as every node's routing mesh
-// knows it. It stands in the service's labels, so that docker's CLI and stack files can say it:
+// The ingress policy holds the options for a service's published ports that Swarm does not have.
+// The routing mesh on every node applies it. It is stored in service labels, so that Docker's CLI
+// and stack files can set it.
 //
-//   skep.ingress.prefer          even | local        tasks of the client's node first
-//   skep.ingress.affinity        none | client       one client's address stays with one task
-//   skep.ingress.proxy-protocol  none | v1 | v2      a header in front of what the task reads
-//   skep.ingress.trusted-proxies 10.1.0.0/16,...     balancers whose own such header is believed
-//   skep.ingress.connect-timeout 3s                  for a task to take the connection
-//   skep.ingress.idle-timeout    1h                  silence after which a connection is ended
-//   skep.ingress.client-connections-max  0           at once from one address; 0: no bound of its own
+//   skep.ingress.prefer          even | local        prefer tasks on the node that the client reached
+//   skep.ingress.affinity        none | client       send each client address to the same task
+//   skep.ingress.proxy-protocol  none | v1 | v2      send a PROXY protocol header to the task
+//   skep.ingress.trusted-proxies 10.1.0.0/16,...     load balancers whose PROXY header is trusted
+//   skep.ingress.connect-timeout 3s                  time for a task to accept a connection
+//   skep.ingress.idle-timeout    1h                  idle time after which a connection is closed
+//   skep.ingress.client-connections-max  0           concurrent connections per address; 0 means no limit
 
 export interface IngressPolicy {
   readonly prefer: 'even' | 'local'
   readonly affinity: 'none' | 'client'
   readonly proxyProtocol: 'none' | 'v1' | 'v2'
-  /** Networks in CIDR form. */
+  /** The trusted networks in CIDR notation. */
   readonly trustedProxies: readonly string[]
   readonly connectTimeoutMs: number
   readonly idleTimeoutMs: number
-  /** 0: only the port's own bound holds. */
+  /** The connection limit per client address. With 0, only the port's overall limit applies. */
   readonly clientConnectionsMax: number
 }
 

@@ -1,41 +1,44 @@
-// Lease: how a service that wants no second copy anywhere (label skep.on-disconnect=stop) is kept to that
-// while a node is cut off. Each heartbeat that is answered renews the lease; a node whose lease is over stops
-// such tasks itself, and only then do the managers replace them.
+// Leases ensure that a service with the label skep.on-disconnect=stop never runs two copies of a
+// task while a node is disconnected. Each acknowledged heartbeat renews the node's lease. When the
+// lease expires, the node stops these tasks itself, and only afterwards do the managers replace
+// them.
 //
-//   worker    last heartbeat that was answered     stops              kills
+//   worker    last acknowledged heartbeat          stops              kills
 //               |sent --------- grace ------------->|-- stop grace --->|
-//   manager       |heard --------- grace ------------->|Down -- stop grace + slack -->|replaces
+//   manager       |received ------ grace ------------->|Down -- stop grace + slack -->|replaces
 //
-// The worker counts from the sending, the manager from the hearing, which is later. Only a leader
-// that has itself just heard of a quorum answers for a lease, so that none is given by one which
-// has a successor already. What this cannot do: an agent that is dead, or stands still for longer
-// than grace and stop grace, stops nothing.
+// The worker counts from when it sent the heartbeat, and the manager counts from the later time at
+// which it was received. A leader renews a lease only if it has just heard from a quorum, so a
+// deposed leader cannot grant leases. The guarantee has one limit: an agent that has crashed, or is
+// frozen for longer than both grace periods, cannot stop its tasks.
 
 import { nsPerMs } from '../base/time.ts'
 import { defaultStopGraceNs } from './defaults.ts'
 import type { Labels } from './meta.ts'
 import type { Task } from './task.ts'
 
-/** Label of a service: `stop` wants no copy to run where no manager is reached. */
+/** The service label whose value `stop` stops tasks on a node that cannot reach any manager. */
 export const onDisconnectLabel = 'skep.on-disconnect'
 
-/** Missed heartbeats that make the grace. */
+/** The length of the grace period, in missed heartbeats. */
 export const graceHeartbeats = 3
 
-/** For the kill itself, and for clocks that do not run alike. */
+/** Extra time for the kill to take effect and for clock drift. */
 const slackMs = 1_000
 
-/** True for what may run only on a lease. */
+/** Reports whether the task or service may run only while its node holds a lease. */
 export function isLeased(of: { readonly serviceLabels: Labels }): boolean {
   return of.serviceLabels[onDisconnectLabel] === 'stop'
 }
 
-/** How long the task's container may take to end, in milliseconds. */
+/** Returns how long the task's container may take to stop, in milliseconds. */
 export function stopGraceMsOf({ spec }: Pick<Task, 'spec'>): number {
   return (spec.container.stopGraceNs ?? defaultStopGraceNs) / nsPerMs
 }
 
-/** When a leased task of a node that was called down may be replaced. */
+/**
+ * Returns the earliest time at which a leased task may be replaced after its node was marked down.
+ */
 export function replaceableAtMs(task: Pick<Task, 'spec'>, downAtMs: number): number {
   return downAtMs + stopGraceMsOf(task) + slackMs
 }

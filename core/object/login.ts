@@ -1,15 +1,19 @@
-// Login: what a registry takes from all nodes, for the images of every service that has brought none of its own.
-// Its password never leaves the managers but to a node that has a task with an image from there.
+// A Login holds the cluster-wide credentials for one registry. They are used for services that have
+// no credentials of their own. The managers send the password only to nodes that have a task with
+// an image from that registry.
 
 import type { LoginId } from '../base/id.ts'
 import type { Meta } from './meta.ts'
 
 export interface Login extends Meta<LoginId> {
   readonly kind: 'login'
-  /** As images name it: "docker.io", "reg.example:5000". Unique, and also its id. */
+  /**
+   * The registry as it appears in image names, such as "docker.io" or "reg.example:5000". It is
+   * also the object's ID.
+   */
   readonly registry: string
-  /** For people; '' for a token, which has none. */
+  /** The user name, for display. It is '' if the credentials are a token. */
   readonly user: string
-  /** X-Registry-Auth: what engines are sent with a pull. */
+  /** The X-Registry-Auth header that is sent to the engine with a pull. */
   readonly auth: string
 }

@@ -1,15 +1,18 @@
-// Meta: what objects of every kind have in common: id, version and times, name and labels.
+// Defines the fields that all kinds of objects share: ID, version, timestamps, name and labels.
 
-/** What every object carries. */
+/** The metadata of every object. */
 export interface Meta<Id extends string> {
   readonly id: Id
-  /** Raft index of the last change: the API's optimistic lock ("update out of sequence"). */
+  /**
+   * The Raft index of the last change. The API uses it for optimistic locking ("update out of
+   * sequence").
+   */
   readonly version: number
   readonly createdAtMs: number
   readonly updatedAtMs: number
 }
 
-/** Name and labels, as the API's Annotations. */
+/** A name and labels, like Annotations in the Docker API. */
 export interface Annotations {
   readonly name: string
   readonly labels: Labels
@@ -17,7 +20,10 @@ export interface Annotations {
 
 export type Labels = Readonly<Record<string, string>>
 
-/** What services and networks may be called: letters, digits, "-" and "_", the last two only inside. */
+/**
+ * Reports whether this is a valid service or network name: letters and digits, with "-" and "_"
+ * allowed only in the middle.
+ */
 export function isDnsName(name: string): boolean {
   return /^[a-zA-Z0-9](?:[-_a-zA-Z0-9]*[a-zA-Z0-9])?$/.test(name)
 }

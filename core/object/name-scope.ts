@@ -1,16 +1,17 @@
-// Name scope: which tasks a service's own names lead to (label skep.dns).
+// Defines the label skep.dns, which selects the tasks that a service's DNS names resolve to.
 
 import type { Labels } from './meta.ts'
 
 /**
- * Label of a service: with "all" its names also mean the tasks that are starting. Members of a database that
- * become healthy by finding each other need it, where they cannot be told to ask for all.SERVICE.
+ * The service label whose value "all" makes the service's DNS names include tasks that are still
+ * starting. Clustered databases need this if their members must find each other to become healthy
+ * and cannot be configured to use all.SERVICE.
  */
 export const nameScopeLabel = 'skep.dns'
 
 export const nameScopes = ['healthy', 'all'] as const
 
-/** True if the names of a service with these labels mean all of its tasks. */
+/** Reports whether the DNS names of a service with these labels include its starting tasks. */
 export function isNamingAll(labels: Labels): boolean {
   return labels[nameScopeLabel] === 'all'
 }

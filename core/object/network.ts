@@ -1,19 +1,23 @@
-// Network: an overlay (or a node-local network that services name), its addresses and its number.
+// Defines cluster networks, with their subnets and their virtual network identifier (VNI), and the
+// node-local networks that services can use.
 
 import type { NetworkId } from '../base/id.ts'
 import type { Annotations, Meta } from './meta.ts'
 import type { SecretDriver } from './secret.ts'
 
-/** Option in which Docker shows, and takes, a network's number. */
+/** The driver option in which Docker shows and accepts a network's VNI. */
 export const vniOption = 'com.docker.network.driver.overlay.vxlanid_list'
-/** Option for the MTU of containers. */
+/** The driver option that sets the MTU of containers. */
 export const mtuOption = 'com.docker.network.driver.mtu'
-/** Option that asks for what is always so: frames between nodes are encrypted. */
+/**
+ * The driver option that requests encryption. It changes nothing, because traffic between nodes is
+ * always encrypted.
+ */
 export const encryptedOption = 'encrypted'
 
 /**
- * What every node has of its own. A service may name one of these instead of networks of the cluster;
- * its tasks have no address there that others know.
+ * The local networks that exist on every node. A service may use one of them instead of cluster
+ * networks, and its tasks then have no cluster-wide address.
  */
 export type PerNodeNetwork = 'host' | 'none' | 'bridge'
 
@@ -21,21 +25,23 @@ export function isNodeNetwork(name: string): name is PerNodeNetwork {
   return name === 'host' || name === 'none' || name === 'bridge'
 }
 
-/** The one where the tasks are that name these networks; the bridge unless they say otherwise. */
+/**
+ * Returns the node-local network for tasks with these network attachments. The default is `bridge`.
+ */
 export function nodeNetworkOf(networks: readonly { readonly target: string }[]): PerNodeNetwork {
   return networks.map(({ target }) => target).find(isNodeNetwork) ?? 'bridge'
 }
 
-/** The number of a network in frames has 24 bits; below 4096 is Swarm's reserve. */
+/** The range of VNIs. A VNI has 24 bits, and Swarm reserves the values below 4096. */
 export const vniMin = 4_096
 export const vniMax = 2 ** 24 - 1
 
 export interface IpamConfig {
-  /** CIDR. */
+  /** The subnet in CIDR notation. */
   readonly subnet?: string
   readonly range?: string
   readonly gateway?: string
-  /** Addresses of other things there (--aux-address), by name: they are not given. */
+  /** Named addresses that are used by other devices (--aux-address) and are never allocated. */
   readonly reserved?: Readonly<Record<string, string>>
 }
 
@@ -51,22 +57,22 @@ export interface NetworkSpec extends Annotations {
 export interface Network extends Meta<NetworkId> {
   readonly kind: 'network'
   readonly spec: NetworkSpec
-  /** What was allocated: subnets with their gateways, and the number in frames. */
+  /** The allocated subnets with their gateways. */
   readonly ipam: readonly IpamConfig[]
   readonly vni?: number
   /**
-   * The address given last, one a subnet: the next is looked for behind it, so that one that was
-   * given back rests for as long as there are others.
+   * The most recently allocated address of each subnet. Allocation continues after it, so that a
+   * released address is not reused while others are free.
    */
   readonly lastGiven?: readonly string[]
 }
 
-/** A task's place on a network. */
+/** A task's addresses and aliases on one network. */
 export interface NetworkAttachment {
   readonly networkId: NetworkId
-  /** CIDR, IPv4 first. */
+  /** The addresses in CIDR notation, with IPv4 first. */
   readonly addresses: readonly string[]
   readonly aliases: readonly string[]
-  /** The network's number: not given again while a task has it, though the network is gone. */
+  /** The network's VNI. It is not reused while a task has it, even if the network was removed. */
   readonly vni?: number
 }

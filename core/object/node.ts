@@ -1,5 +1,5 @@
-// Node: a machine of the cluster, as its administrator wants it (spec), as it describes itself
-// (description) and as the manager sees it (status).
+// A Node is a machine in the cluster. The administrator sets its spec, the node reports its
+// description, and the managers maintain its status.
 
 import type { NodeId } from '../base/id.ts'
 import type { Labels, Meta } from './meta.ts'
@@ -8,14 +8,14 @@ export type NodeRole = 'worker' | 'manager'
 export type NodeAvailability = 'active' | 'pause' | 'drain'
 
 /**
- *   (created) -> unknown -> ready <-> down (silent, or left in good order)
+ * The state of a node. `disconnected` exists only because Swarm's clients know it.
  *
- * `disconnected` is a word of Swarm's that clients know.
+ *   (created) -> unknown -> ready <-> down (unreachable, or left the cluster)
  */
 export type NodeState = 'unknown' | 'down' | 'ready' | 'disconnected'
 
 export interface NodeSpec {
-  /** Mostly empty; a node is known by its hostname. */
+  /** This is usually empty, because a node is identified by its hostname. */
   readonly name?: string
   readonly labels: Labels
   readonly role: NodeRole
@@ -23,12 +23,12 @@ export interface NodeSpec {
 }
 
 export interface Platform {
-  /** As uname prints it: x86_64, aarch64. */
+  /** The architecture as uname prints it, such as x86_64 or aarch64. */
   readonly architecture: string
   readonly os: string
 }
 
-/** A countable or named resource beyond CPU and memory. */
+/** A countable or named resource other than CPU and memory. */
 export type GenericResource =
   | { readonly type: 'discrete'; readonly kind: string; readonly value: number }
   | { readonly type: 'named'; readonly kind: string; readonly value: string }
@@ -44,58 +44,66 @@ export interface EnginePlugin {
   readonly name: string
 }
 
-/** What a node says of its place in the networks around it, and of what it can do there. */
+/** A node's report of its addresses, routes and networking capabilities. */
 export interface NetworkDescription {
-  /** Hosts where other nodes may reach it, the advertised one first. */
+  /** The addresses at which other nodes may reach this node, with the advertised address first. */
   readonly addresses: readonly string[]
-  /** Where overlay traffic is to reach it (--data-path-addr); absent: any of its addresses. */
+  /**
+   * The address for overlay traffic (--data-path-addr). If absent, any of the node's addresses may
+   * be used.
+   */
   readonly dataPathAddress?: string
-  /** What its own networks are: the allocator keeps off them. */
+  /** The node's local routes, which the subnet allocator avoids. */
   readonly routes: readonly NodeRoute[]
-  /** Data path port, UDP and TCP. */
+  /** The data path port, for both UDP and TCP. */
   readonly port: number
-  /** Its CPU has instructions for AES. */
+  /** True if the node's CPU has AES instructions. */
   readonly hasAes: boolean
-  /** Why it can have no overlay networks, a sentence each: "no /dev/net/tun: ...". */
+  /** The reasons why the node cannot use overlay networks, such as "no /dev/net/tun: ...". */
   readonly missing: readonly string[]
 }
 
 export interface NodeRoute {
-  /** CIDR. */
+  /** The destination in CIDR notation. */
   readonly destination: string
-  /** Name of the interface. */
   readonly interface: string
 }
 
-/** A published port that the node cannot listen on; the other nodes serve it. */
+/** A published port on which this node cannot listen. The other nodes still serve the port. */
 export interface UnavailablePort {
   readonly port: number
   readonly protocol: 'tcp' | 'udp' | 'sctp'
-  /** Name of the service. */
+  /** The name of the service that publishes the port. */
   readonly service: string
-  /** A sentence: who has it perhaps, and what to do. */
+  /** A message that gives the likely cause and a suggested fix. */
   readonly reason: string
 }
 
-/** So many are reported. */
+/** The maximum number of unavailable ports that a node reports. */
 export const unavailablePortsMax = 32
 
-/** The fullest disk that a node's state and images lie on, as of when it last said so. */
+/** The last reported usage of the fullest disk that holds the node's state or images. */
 export interface FullDisk {
-  /** As df has it. */
+  /** The percentage in use, computed as df does. */
   readonly percent: number
   readonly freeBytes: number
 }
 
-/** What a machine lacks, or has in the way of an agent. */
+/**
+ * A problem with the machine that affects the agent, such as a missing feature or a conflicting
+ * program.
+ */
 export interface Finding {
-  /** A fault keeps the agent, or containers, from working; a limit takes something from them. */
+  /** A `fault` prevents the agent or containers from working. A `limit` only disables a feature. */
   readonly level: 'fault' | 'limit'
   readonly text: string
   readonly remedy: string
 }
 
-/** What each trouble of a description is known by while it lasts, whatever its numbers are. */
+/**
+ * Stable keys for the problems in a node's description. A key stays the same when the numbers in
+ * the problem's text change.
+ */
 export const troubleKeyOf = {
   disk: (): string => 'disk',
   port: ({ port, protocol }: UnavailablePort): string => `port:${port}/${protocol}`,
@@ -105,7 +113,9 @@ export const troubleKeyOf = {
 
 export type MachineState = Pick<NodeDescription, 'fullDisk' | 'findings'>
 
-/** What a node says of itself when its session opens, and again when it changes. */
+/**
+ * The description that a node sends when its session opens and whenever the description changes.
+ */
 export interface NodeDescription {
   readonly hostname: string
   readonly platform: Platform
@@ -115,40 +125,51 @@ export interface NodeDescription {
     readonly labels: Labels
     readonly plugins: readonly EnginePlugin[]
   }
-  /** Which executor runs its containers. */
+  /** The container runtime that the node uses. */
   readonly runtime: 'docker' | 'embedded'
-  /** Version of the agent. */
   readonly agentVersion: string
-  /** Git commit that it was built from; absent: an agent of before, or none is known. */
+  /**
+   * The Git commit from which the agent was built. Absent if it is unknown or the agent is too old
+   * to report it.
+   */
   readonly agentCommit?: string
-  /** The highest state level that the agent knows (core/store/level.ts); absent: 1. */
+  /** The highest state level that the agent supports (core/store/level.ts). The default is 1. */
   readonly stateLevel?: number
-  /** TCP port where it takes connections of other nodes; absent where it takes none. */
+  /**
+   * The TCP port on which the node accepts connections from other nodes. Absent if it does not
+   * listen.
+   */
   readonly listenPort?: number
-  /** Absent on a node that has not looked. */
+  /** Absent if the node has not inspected its networks. */
   readonly network?: NetworkDescription
-  /** Absent: none. */
+  /** The published ports on which the node cannot listen. Absent if there are none. */
   readonly deafPorts?: readonly UnavailablePort[]
-  /** Absent: it has room, or is an agent of before. */
+  /** Absent if the disks have enough space, or if the agent is too old to report it. */
   readonly fullDisk?: FullDisk
-  /** The worst first. Absent: none, or an agent of before. */
+  /**
+   * The machine's problems, most severe first. Absent if there are none, or if the agent is too old
+   * to report them.
+   */
   readonly findings?: readonly Finding[]
 }
 
 export interface NodeStatus {
   readonly state: NodeState
   readonly message?: string
-  /** Address without port, as the session saw it. */
+  /** The IP address from which the node's session connected. */
   readonly address?: string
-  /** While it is down: since when it has been called so, by the clock of the leader. */
+  /**
+   * The time on the leader's clock at which the node was marked down. Present only while the node
+   * is down.
+   */
   readonly downAtMs?: number
 }
 
-/** Message of a node that is not heard any more. */
+/** The status message of a node whose heartbeats have stopped. */
 export const silentMessage = 'heartbeat failure'
-/** Of one that has said good-bye itself, for good. */
+/** The status message of a node that has permanently left the cluster. */
 export const leftMessage = 'node left'
-/** Of one whose machine is switched off, or started anew. */
+/** The status message of a node whose machine is powering off or rebooting. */
 export const shutDownMessage = 'machine was shut down'
 
 export function hasLeft({ status }: Pick<Node, 'status'>): boolean {
@@ -158,14 +179,17 @@ export function hasLeft({ status }: Pick<Node, 'status'>): boolean {
 export interface ManagerStatus {
   readonly isLeader: boolean
   readonly reachability: 'unknown' | 'unreachable' | 'reachable'
-  /** host:port for other nodes. */
+  /** The host:port at which other nodes reach this manager. */
   readonly address: string
 }
 
-/** X25519 public keys, 32 bytes each: what a node is known by, whatever its address. */
+/** The 32-byte X25519 public keys that identify a node, regardless of its address. */
 export interface NodePublicKeys {
   readonly worker: Uint8Array
-  /** Its key as a manager, once it is to be one; sealed on its disk when managers lock. */
+  /**
+   * The node's manager key, present once it becomes a manager. With autolock, the private key is
+   * encrypted on disk.
+   */
   readonly manager?: Uint8Array
 }
 
@@ -173,33 +197,44 @@ export interface Node extends Meta<NodeId> {
   readonly kind: 'node'
   readonly spec: NodeSpec
   readonly keys: NodePublicKeys
-  /** Grows with every demotion: older keys and members of this node count no more. */
+  /**
+   * A counter that every demotion increments, which invalidates the node's earlier manager keys and
+   * Raft member IDs.
+   */
   readonly generation: number
-  /** Grows each time that the node changes its keys; absent: it has those that it joined with. */
+  /**
+   * A counter that every key rotation increments. Absent if the node still has the keys that it
+   * joined with.
+   */
   readonly rotation?: number
   readonly description?: NodeDescription
   readonly status: NodeStatus
-  /** Since when its description has had each trouble (`troubleKeyOf`), by the clock of the leader. Absent: none. */
+  /**
+   * The time on the leader's clock at which each current problem began, keyed by `troubleKeyOf`.
+   * Absent if there are no problems.
+   */
   readonly troublesSinceMs?: Readonly<Record<string, number>>
-  /** The cluster's public key that its certificate is signed with, as its session has reported. */
+  /** The cluster public key that signed the node's certificate, as reported by its session. */
   readonly trustedKey?: Uint8Array
-  /** host:port where this manager is reached; absent on workers. */
+  /** The host:port at which this manager is reached. Absent on workers. */
   readonly managerAddress?: string
-  /** Its id in Raft. A node that is demoted and promoted again comes back as another member. */
+  /** The node's Raft member ID. A node that is demoted and promoted again gets a new member ID. */
   readonly memberId?: string
 }
 
-/** What people call the node. */
+/** Returns the name to show for a node, which is its hostname or else its ID. */
 export function nodeName(node: Pick<Node, 'id' | 'description'>): string {
   return node.description?.hostname ?? node.id
 }
 
-/** A node's id in Raft: another one each time that it becomes a manager again. */
+/**
+ * Returns a node's Raft member ID, which is different each time that the node becomes a manager.
+ */
 export function memberIdOf(node: Pick<Node, 'id' | 'generation'>): string {
   return node.generation === 1 ? node.id : `${node.id}.${node.generation}`
 }
 
-/** The node that a member of Raft is. */
+/** Returns the ID of the node that a Raft member ID belongs to. */
 export function nodeOfMember(memberId: string): NodeId {
   const at = memberId.indexOf('.')
   return (at < 0 ? memberId : memberId.slice(0, at)) as NodeId

@@ -1,8 +1,9 @@
-// Cluster objects: what the store holds and Raft replicates. Every object is plain readonly data,
-// made of strings, numbers, booleans, arrays, records and bytes; a change is a new object.
+// Lists the kinds of objects that the store holds and Raft replicates. Every object is immutable
+// plain data that consists of strings, numbers, booleans, arrays, records and bytes.
 //
-// Absence is an absent key (never null), so that an object means the same after a round trip
-// through msgpack. Times are milliseconds since 1970, durations say their unit in the name.
+// A missing value is always an absent key and never null, so that an object is unchanged by a
+// MessagePack round trip. Times are milliseconds since 1970, and durations have their unit in the
+// field name.
 
 import type { Attachment } from './attachment.ts'
 import type { Certificate } from './certificate.ts'
@@ -29,12 +30,12 @@ export type ClusterObject =
   | Certificate
 export type ObjectKind = ClusterObject['kind']
 
-/** The object type of a kind. */
+/** The object type that belongs to a kind. */
 export type ObjectOf<Kind extends ObjectKind> = Extract<ClusterObject, { readonly kind: Kind }>
 
 /**
- * The state level that each kind came with: it is written only when all managers know that. In the
- * order of snapshots: those that others refer to come first.
+ * The state level that introduced each kind. A kind is written only when all managers support its
+ * level. The kinds are listed in snapshot order, with referenced kinds first.
  */
 export const levelOfKind: { readonly [Kind in ObjectKind]: number } = {
   cluster: 1,
@@ -50,5 +51,5 @@ export const levelOfKind: { readonly [Kind in ObjectKind]: number } = {
   task: 1,
 }
 
-/** All kinds, in that order. */
+/** All kinds, in snapshot order. */
 export const objectKinds = Object.keys(levelOfKind) as readonly ObjectKind[]

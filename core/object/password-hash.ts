@@ -1,10 +1,11 @@
-// Password hashes as lines of an htpasswd file have them, "name:hash": the kinds that Traefik and Caddy take.
+// Parses the htpasswd password hashes that Traefik and Caddy accept.
 //
-//   $2y$05$ + 22 of salt + 31    bcrypt, also $2a$ and $2b$. Caddy takes the whole of it in base64, too
+//   $2y$05$ + 22 of salt + 31    bcrypt, also $2a$ and $2b$. Caddy also accepts the whole hash in base64
 //   $apr1$SALT$ + 22             MD5 crypt, htpasswd's default; also $1$
 //   {SHA} + 28                   SHA-1 in base64, without a salt
 //
-// Source: httpd.apache.org/docs/2.4/misc/password_encryptions.html. net/web/password-match.ts does the hashing.
+// The formats are described at httpd.apache.org/docs/2.4/misc/password_encryptions.html.
+// net/web/password-match.ts verifies passwords.
 
 import { decodeBase64 } from '../base/base64.ts'
 import { limits } from '../base/limits.ts'
@@ -15,12 +16,15 @@ export type PasswordHash =
   | {
       readonly type: 'md5'
       readonly text: string
-      /** "$apr1$" or "$1$". */
+      /** The hash's prefix, which is "$apr1$" or "$1$". */
       readonly magic: string
       readonly salt: string
     }
 
-/** Undefined for any other kind, for a damaged one, and for a bcrypt that costs more than bcryptCostMax. */
+/**
+ * Parses a hash. Returns undefined for an unsupported or malformed hash, and for a bcrypt cost
+ * above bcryptCostMax.
+ */
 export function parsePasswordHash(text: string): PasswordHash | undefined {
   if (/^\{SHA\}[A-Za-z0-9+/]{27}=$/.test(text)) return { type: 'sha1', text }
   const [, magic, salt] = /^(\$(?:apr)?1\$)([^$]{0,8})\$[./A-Za-z0-9]{22}$/.exec(text) ?? []

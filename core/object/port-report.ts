@@ -1,8 +1,9 @@
-// Port report: what one node says of the ports that it publishes: whether it listens, who came in
-// there, and where they were sent. Counted since the agent's start, or since the port was published.
+// Defines the statistics that a node reports for each published port: whether it listens, how many
+// clients connected, and which tasks served them. Counting starts when the agent starts or the port
+// is published.
 //
-// A connection that crosses nodes is counted at both: where the client came in, with the task
-// elsewhere; and at the task's node, with the task here, as `carried`.
+// A connection that crosses nodes is counted on both nodes. The entry node counts it for a remote
+// task, and the task's node counts it as `carried`.
 
 import type { NodeId, TaskId } from '../base/id.ts'
 import type { PortProtocol } from './service.ts'
@@ -12,36 +13,42 @@ export interface PortReport {
   readonly protocol: PortProtocol
   readonly serviceName: string
   readonly state: 'starting' | 'listening' | 'failed'
-  /** Why it failed, and what to do. */
+  /** The reason why listening failed, with a suggested fix. */
   readonly reason?: string
-  /** Clients now, with those that wait for a task. */
+  /** The number of current connections, including those that are waiting for a task. */
   readonly connections?: number
-  /** Clients that were sent away: too many, or no task in time. */
+  /**
+   * The number of connections that were rejected, because of a limit or because no task became
+   * available in time.
+   */
   readonly refused?: number
   readonly totals: PortTotals
   readonly backends: readonly BackendReport[]
 }
 
-/** Of all tasks that there have been. */
+/** The totals over all current and former tasks. */
 export interface PortTotals {
   readonly connections: number
-  /** Of these, for clients of other nodes. */
+  /** The number of those connections that other nodes forwarded to this node. */
   readonly carried: number
   readonly bytesIn: number
   readonly bytesOut: number
-  /** Of these, with tasks of this node: so each byte of the cluster is counted once. */
+  /**
+   * The part of the traffic that tasks on this node handled. Summing it over all nodes counts each
+   * byte once.
+   */
   readonly servedBytesIn: number
   readonly servedBytesOut: number
-  /** Connections that a task did not take, or broke off before it had answered. */
+  /** The number of connections that a task did not accept, or closed before it responded. */
   readonly failures: number
-  /** Connections that another task was tried for after one had failed. */
+  /** The number of connections that were retried on another task after a failure. */
   readonly retries: number
 }
 
-/** A task behind the port. */
+/** The statistics of one task that serves the port. */
 export interface BackendReport {
   readonly taskId: TaskId
-  /** The container's address, or the id of the node that it runs on. */
+  /** The container's address, or the ID of the node on which it runs. */
   readonly place: string
   readonly isHere: boolean
   readonly connections: number
@@ -50,13 +57,16 @@ export interface BackendReport {
   readonly bytesIn: number
   readonly bytesOut: number
   readonly failures: number
-  /** Connections for which it saw a node's address instead of its client's: reason -> count. */
+  /**
+   * Counts, by reason, the connections for which the task saw a node's address instead of the
+   * client's address.
+   */
   readonly hidden?: Readonly<Record<string, number>>
-  /** True for one that gets no new connections. */
+  /** True if the task receives no new connections. */
   readonly isLeaving: boolean
 }
 
-/** A node and what it says; or why it said nothing. */
+/** A node's port reports, or the reason why the node did not respond. */
 export type NodePorts =
   | { readonly nodeId: NodeId; readonly reports: readonly PortReport[] }
   | { readonly nodeId: NodeId; readonly missed: string }

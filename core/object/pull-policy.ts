@@ -1,17 +1,18 @@
-// Pull policy: whether a registry is asked for the image of a service's tasks (label skep.pull).
+// Defines the label skep.pull, which controls when a service's image is pulled from its registry.
 
 import type { Labels } from './meta.ts'
 
 /**
- * Label of a service. "always" is what is done without it: the registry is asked, and what is here will do when it
- * does not answer. With "missing" it is asked only for an image that is not here, with "never" not at all.
+ * The service label for the pull policy. The default, "always", contacts the registry and falls
+ * back to the local image if the registry does not respond. "missing" pulls only images that the
+ * node lacks, and "never" does not pull at all.
  */
 export const pullPolicyLabel = 'skep.pull'
 
 export const pullPolicies = ['always', 'missing', 'never'] as const
 export type PullPolicy = (typeof pullPolicies)[number]
 
-/** The policy of a service with these labels; one that nobody knows is the usual one. */
+/** Returns the pull policy for these labels. An unknown value is treated as "always". */
 export function pullPolicyOf(labels: Labels): PullPolicy {
   return pullPolicies.find((policy) => policy === labels[pullPolicyLabel]) ?? 'always'
 }

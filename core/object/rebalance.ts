@@ -1,11 +1,12 @@
-// Rebalance: which services want their tasks evened out (core/control/rebalance.ts does it).
+// Determines which services want their tasks spread evenly over the nodes.
+// core/control/rebalance.ts moves the tasks.
 
 import type { Service } from './service.ts'
 
-/** Label of a service whose tasks are to be evened out whenever nodes come. */
+/** The service label that enables automatic rebalancing whenever nodes join or return. */
 export const rebalanceLabel = 'skep.rebalance'
 
-/** True for a service whose tasks are to be evened out, always or this once. */
+/** Reports whether the service should be rebalanced, because of its label or a one-time request. */
 export function isRebalanced({ spec, isRebalancing }: Service): boolean {
   return isRebalancing === true || spec.labels[rebalanceLabel] === 'true'
 }

@@ -1,25 +1,31 @@
-// Schedule: when a job runs by itself (label skep.schedule, a cron line). Such a job does not run when
-// it is made, but at its times; `service update --force` runs it at once.
+// Defines the label skep.schedule, a cron expression that runs a job automatically. A scheduled job
+// does not run when it is created, but `service update --force` runs it immediately.
 //
-// It never runs beside itself: a time that comes while its last run goes on is made up for when that
-// has ended. So are times at which nobody led the cluster: once, however many they were.
+// Runs never overlap. A run that is due while the previous run is active starts when that run
+// finishes. Runs that were missed while the cluster had no leader are made up by a single run.
 
 import { type Cron, nextTime, parseCron } from '../base/cron.ts'
 import type { ZoneOffset } from '../base/time-zone.ts'
 import type { Labels } from './meta.ts'
 
-/** Label of a job: a cron line in UTC, or with a time zone in front (core/base/cron.ts). */
+/**
+ * The job label that holds a cron expression, in UTC or with a leading time zone
+ * (core/base/cron.ts).
+ */
 export const scheduleLabel = 'skep.schedule'
 
-/** The schedule that the labels name. Throws invalid-argument for one that is no cron line. */
+/**
+ * Returns the schedule in the labels, if any. Throws invalid-argument if the cron expression is
+ * invalid.
+ */
 export function scheduleOf(labels: Labels): Cron | undefined {
   const text = labels[scheduleLabel]
   return text === undefined || text === '' ? undefined : parseCron(text)
 }
 
 /**
- * When a job with these labels runs next; undefined: not by itself, or in a time zone that this leader does
- * not know.
+ * Returns the time of the job's next run. Returns undefined if there is no schedule or this leader
+ * does not know its time zone.
  */
 export function nextRunMs(
   labels: Labels,

@@ -1,14 +1,17 @@
-// Secret and Config: bytes that tasks get as files. A secret's bytes never leave the managers but
-// to a node that runs a task which needs them; a config's bytes may be read back by the API.
+// Secrets and configs hold data that tasks receive as files. The managers send a secret's data only
+// to nodes with a task that needs it. A config's data can also be read through the API.
 
 import type { ConfigId, SecretId } from '../base/id.ts'
 import type { Annotations, Meta } from './meta.ts'
 
-/** Label of a secret: `false` wants no copy of it on any disk of a worker. */
+/** The secret label whose value `false` forbids storing the secret on a worker's disk. */
 export const offlineLabel = 'skep.offline'
-/** Label of the cluster: `false` wants that for all secrets. */
+/** The cluster label whose value `false` forbids storing any secret on a worker's disk. */
 export const offlineSecretsLabel = 'skep.offline-secrets'
-/** Label of one version of a stack's secret or config: the name that the stack has for it. */
+/**
+ * The label on each version of a stack's secret or config. Its value is the unversioned name that
+ * the stack uses.
+ */
 export const versionLabel = 'skep.version-of'
 
 export interface SecretDriver {

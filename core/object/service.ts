@@ -1,8 +1,8 @@
-// Service: what the user wants to run, and what the cluster says of it. The shapes follow the
-// Docker Engine API (ServiceSpec, TaskSpec, ContainerSpec) in our names, so that any spec that
-// Docker accepts can be kept and given back unchanged, also fields that no executor honours yet.
+// A Service holds what the user wants to run and the cluster's status for it. The types mirror the
+// Docker Engine API (ServiceSpec, TaskSpec, ContainerSpec), so that any spec that Docker accepts
+// can be stored and returned unchanged, including fields that no runtime supports yet.
 //
-// A field that the user did not give is absent; core/object/defaults.ts says what absence means.
+// Fields that the user did not set are absent. core/object/defaults.ts defines their defaults.
 
 import type { ConfigId, NetworkId, SecretId, ServiceId } from '../base/id.ts'
 import type { Annotations, Labels, Meta } from './meta.ts'
@@ -11,7 +11,10 @@ import type { SecretDriver } from './secret.ts'
 
 export interface ServiceSpec extends Annotations {
   readonly task: TaskSpec
-  /** Its networks were named beside the task, where they once stood: clients who do so look for them there. */
+  /**
+   * Set if the client used the deprecated top-level Networks field. Such clients expect the
+   * networks to be returned there.
+   */
   readonly hasOwnNetworks?: true
   readonly mode: ServiceMode
   readonly update?: UpdateConfig
@@ -29,18 +32,18 @@ export type ServiceMode =
     }
   | { readonly type: 'global-job' }
 
-/** True for a service whose tasks are to end. */
+/** Reports whether the mode is a job, whose tasks run to completion. */
 export function isJob({ type }: ServiceMode): boolean {
   return type === 'replicated-job' || type === 'global-job'
 }
 
 export interface UpdateConfig {
-  /** Tasks at a time; 0 is all at once. */
+  /** The number of tasks to update at a time. 0 means all tasks. */
   readonly parallelism: number
   readonly delayNs?: number
   readonly failureAction?: 'pause' | 'continue' | 'rollback'
   readonly monitorNs?: number
-  /** 0 to 1. */
+  /** The fraction of tasks that may fail, from 0 to 1. */
   readonly maxFailureRatio?: number
   readonly order?: 'stop-first' | 'start-first'
 }
@@ -56,7 +59,7 @@ export interface PortConfig {
   readonly name?: string
   readonly protocol: PortProtocol
   readonly targetPort: number
-  /** 0 or absent: the cluster chooses one of 30000-32767. */
+  /** If this is 0 or absent, the cluster chooses a port from 30000 to 32767. */
   readonly publishedPort?: number
   readonly publishMode: 'ingress' | 'host'
 }
@@ -73,7 +76,10 @@ export interface TaskSpec {
   readonly placement?: Placement
   readonly networks: readonly NetworkAttachmentSpec[]
   readonly logDriver?: SecretDriver
-  /** Grows by one with `service update --force`: a new spec that says nothing new. */
+  /**
+   * A counter that `service update --force` increments, so that tasks are replaced although nothing
+   * else changed.
+   */
   readonly forceUpdate: number
   readonly runtime?: string
 }
@@ -93,7 +99,7 @@ export interface ResourceReservations {
 export interface RestartPolicy {
   readonly condition?: 'none' | 'on-failure' | 'any'
   readonly delayNs?: number
-  /** 0 or absent: without end. */
+  /** The maximum number of restarts. 0 or absent means no limit. */
   readonly maxAttempts?: number
   readonly windowNs?: number
 }
@@ -101,13 +107,13 @@ export interface RestartPolicy {
 export interface Placement {
   readonly constraints?: readonly string[]
   readonly preferences?: readonly { readonly spread: string }[]
-  /** Tasks of the service on one node at the most; 0 or absent: no limit. */
+  /** The maximum number of the service's tasks on one node. 0 or absent means no limit. */
   readonly maxReplicas?: number
   readonly platforms?: readonly Partial<Platform>[]
 }
 
 export interface NetworkAttachmentSpec {
-  /** Id (names are resolved when the spec is accepted). */
+  /** The network's ID. Names are resolved to IDs when the spec is accepted. */
   readonly target: NetworkId
   readonly aliases?: readonly string[]
   readonly driverOptions?: Readonly<Record<string, string>>
@@ -121,7 +127,7 @@ export interface ContainerSpec {
   /** Replaces the image's command. */
   readonly args?: readonly string[]
   readonly hostname?: string
-  /** "KEY=value", or "KEY" to remove one of the image. */
+  /** Each item is "KEY=value", or just "KEY" to unset a variable from the image. */
   readonly env?: readonly string[]
   readonly dir?: string
   readonly user?: string
@@ -131,12 +137,12 @@ export interface ContainerSpec {
   readonly openStdin?: boolean
   readonly readOnly?: boolean
   readonly mounts?: readonly Mount[]
-  /** Of /dev/shm; Docker's own clients do not know it. */
+  /** The size of /dev/shm. Docker's own clients do not know this field. */
   readonly shmBytes?: number
   readonly stopSignal?: string
   readonly stopGraceNs?: number
   readonly health?: HealthConfig
-  /** "IP canonical alias...": lines of /etc/hosts. */
+  /** Extra lines for /etc/hosts, in the form "IP canonical alias...". */
   readonly hosts?: readonly string[]
   readonly dns?: {
     readonly nameservers?: readonly string[]
@@ -160,7 +166,10 @@ export interface Ulimit {
   readonly hard: number
 }
 
-/** Security settings; kept as given, each honoured by the executor or refused by name. */
+/**
+ * Security settings. They are stored unchanged, and the runtime either applies each setting or
+ * rejects it by name.
+ */
 export interface Privileges {
   readonly credentialSpec?: Readonly<Record<string, string>>
   readonly seLinux?: {
@@ -198,14 +207,17 @@ export interface Mount {
   readonly tmpfs?: {
     readonly sizeBytes?: number
     readonly mode?: number
-    /** Options of mount(8), each a key or a key and its value. */
+    /** Options for mount(8). Each option is either [key] or [key, value]. */
     readonly options?: readonly (readonly string[])[]
   }
   readonly image?: { readonly subpath?: string }
 }
 
 export interface HealthConfig {
-  /** [] inherits, ["NONE"] disables, ["CMD", args...], ["CMD-SHELL", command]. */
+  /**
+   * The check to run: [] inherits the image's check, ["NONE"] disables it, and ["CMD", args...] or
+   * ["CMD-SHELL", command] replaces it.
+   */
   readonly test?: readonly string[]
   readonly intervalNs?: number
   readonly timeoutNs?: number
@@ -231,7 +243,7 @@ export interface ConfigReference {
   readonly configId: ConfigId
   readonly configName: string
   readonly file?: FileTarget
-  /** Used as the credential spec of the container (Windows); refused on Linux. */
+  /** True if the config is the container's Windows credential spec. This is rejected on Linux. */
   readonly isRuntime?: boolean
 }
 
@@ -248,11 +260,14 @@ export interface UpdateStatus {
   readonly startedAtMs?: number
   readonly completedAtMs?: number
   readonly message: string
-  /** Paused for another service: it goes on by itself once that is there, or is tried again. */
+  /**
+   * True if the update is paused for a dependency. It resumes automatically when the dependency is
+   * ready or is retried.
+   */
   readonly isWaiting?: boolean
 }
 
-/** What was allocated for a service's endpoint. */
+/** The ports and virtual IPs that were allocated to a service. */
 export interface ServiceEndpoint {
   readonly ports: readonly PortConfig[]
   readonly virtualIps: readonly { readonly networkId: NetworkId; readonly address: string }[]
@@ -260,37 +275,49 @@ export interface ServiceEndpoint {
 
 export interface JobStatus {
   readonly iteration: number
-  /** When this iteration began; absent for a scheduled job whose first time has not come. */
+  /** The time at which this iteration began. Absent for a scheduled job that has not run yet. */
   readonly lastExecutionMs?: number
-  /** When its schedule has it run next; past while its last run goes on. */
+  /**
+   * The time of the next scheduled run. It can be in the past while the previous run is still
+   * active.
+   */
   readonly nextRunMs?: number
 }
 
 export interface Service extends Meta<ServiceId> {
   readonly kind: 'service'
   readonly spec: ServiceSpec
-  /** Raft index of the last change of `spec`: tasks made from it carry the same number. */
+  /**
+   * The Raft index of the last change to `spec`. Tasks created from that spec carry the same
+   * number.
+   */
   readonly specVersion: number
   readonly previousSpec?: ServiceSpec
-  /** The last spec whose tasks were all seen healthy: where an automatic rollback goes. */
+  /** The last spec whose tasks were all healthy. An automatic rollback returns to this spec. */
   readonly healthySpec?: ServiceSpec
   readonly endpoint: ServiceEndpoint
   readonly updateStatus?: UpdateStatus
   readonly job?: JobStatus
-  /** Somebody has asked for its tasks to be evened out, and they are not yet. */
+  /** True while a requested one-time rebalancing is in progress. */
   readonly isRebalancing?: boolean
-  /** X-Registry-Auth as the client sent it with the spec, for pulls on the nodes. */
+  /**
+   * The X-Registry-Auth header that the client sent with the spec. Nodes use it to pull the image.
+   */
   readonly registryAuth?: string
-  /** The same of the previous spec. */
+  /** The X-Registry-Auth header of the previous spec. */
   readonly previousRegistryAuth?: string
   /**
-   * Names of images -> ids ("sha256:...") that they had where the service was made or changed: for
-   * nodes where a name stands for another image, or for none, and no registry knows it.
+   * Maps image names to the IDs ("sha256:...") that they had on the node where the service was
+   * created or updated. Other nodes use the ID when no registry has the image and the name is
+   * missing or refers to a different image.
    */
   readonly imageIds?: Readonly<Record<string, string>>
 }
 
-/** The specs that tasks may still be made from: while an update runs, also those it may go back to. */
+/**
+ * Returns the specs from which tasks may still be created. During an update, this includes the
+ * rollback targets.
+ */
 export function specsInUse(service: Service): readonly ServiceSpec[] {
   const { spec, previousSpec, healthySpec, updateStatus } = service
   const isMoving = updateStatus?.state === 'updating' || updateStatus?.state === 'rollback_started'
@@ -300,7 +327,7 @@ export function specsInUse(service: Service): readonly ServiceSpec[] {
 
 const portProtocols: readonly PortProtocol[] = ['tcp', 'udp', 'sctp']
 
-/** One number for a published port and its protocol, rising with the port. */
+/** Returns a unique number for a published port and its protocol. The numbers sort by port. */
 export function portKey({
   protocol,
   publishedPort = 0,

@@ -1,5 +1,5 @@
-// Task: one try to run one container of a service on one node. A task is never restarted; a new
-// one takes its slot.
+// A task is one attempt to run one container of a service on one node. A task is never restarted.
+// Instead, a new task takes over its slot.
 //
 //   new -> pending -> assigned -> accepted -> preparing -> ready -> starting -> running
 //   (manager)        |  (worker) ........................................|       |
@@ -7,8 +7,8 @@
 //             rejected (could not be prepared)                        failed  complete
 //             shutdown (stopped when asked)    orphaned (its node was lost)
 //
-// `status.state` is what is, and only the worker moves it from assigned on; `desiredState` is what
-// should be, only managers move it, and only forward.
+// `status.state` is the observed state, which only the worker advances once the task is assigned.
+// `desiredState` is the target state, which only managers change. Both move only forward.
 
 import type { NetworkId, NodeId, ServiceId, TaskId } from '../base/id.ts'
 import type { Labels, Meta } from './meta.ts'
@@ -17,7 +17,7 @@ import type { GenericResource } from './node.ts'
 import type { PortConfig, TaskSpec } from './service.ts'
 import type { TaskVolume } from './volume.ts'
 
-/** In order: a later state never goes back to an earlier one. */
+/** The task states in order. A task never returns to an earlier state. */
 export const taskStates = [
   'new',
   'pending',
@@ -39,12 +39,12 @@ export type TaskState = (typeof taskStates)[number]
 
 const rankOf = new Map<TaskState, number>(taskStates.map((state, rank) => [state, rank]))
 
-/** Place of a state in the order above, from 0. */
+/** Returns the position of a state in `taskStates`. */
 export function stateRank(state: TaskState): number {
   return rankOf.get(state) ?? 0
 }
 
-/** True for a state from which no container will ever run again. */
+/** Reports whether the state is terminal. */
 export function isEnded(state: TaskState): boolean {
   return stateRank(state) > stateRank('running')
 }
@@ -58,97 +58,122 @@ export interface ContainerStatus {
 export interface TaskStatus {
   readonly state: TaskState
   readonly atMs: number
-  /** What happened, e.g. "started". */
+  /** A short description of the last event, such as "started". */
   readonly message: string
-  /** Why it went wrong, as `service ps` shows it in ERROR. */
+  /** The error that `service ps` shows in its ERROR column. */
   readonly error?: string
   readonly container?: ContainerStatus
-  /** Since when it has been running, as its worker saw it; kept when it has ended. */
+  /**
+   * The time at which the worker saw the task start running. It is kept after the task has
+   * finished.
+   */
   readonly runningSinceMs?: number
-  /** Host-mode ports as this task's node has bound them. */
+  /** The host-mode ports that the task's node has bound. */
   readonly ports?: readonly PortConfig[]
-  /** Addresses of the container on this node, where ingress reaches it. Absent before it runs. */
+  /**
+   * The container's node-local addresses, which the routing mesh connects to. Absent until the
+   * container runs.
+   */
   readonly addresses?: readonly string[]
-  /** Its places on overlay networks, as read back from the engine. */
+  /** The container's endpoints on overlay networks, as reported by the engine. */
   readonly endpoints?: readonly TaskEndpoint[]
-  /** What its container listens on; looked at only for a host name without a port. */
+  /**
+   * The ports on which the container listens. They are detected only if a host route specifies no
+   * port.
+   */
   readonly listening?: Listening
 }
 
-/** The TCP ports on which a container takes connections, rising. */
+/** The TCP ports on which a container accepts connections, in ascending order. */
 export interface Listening {
-  /** Those that its node can reach. */
+  /** The ports that the node can reach. */
   readonly ports: readonly number[]
-  /** Those that only the container itself can; told only where there are no others. */
+  /** The ports that are bound only to loopback. They are reported only if `ports` is empty. */
   readonly loopbackPorts: readonly number[]
 }
 
-/** For so long after its start a container may open another port, and then nobody knows which one is meant. */
+/**
+ * For this long after it starts, a container may still open a second port, which would make its
+ * default port ambiguous.
+ */
 export const listeningSettleMs = 60_000
 
-/** The port that requests for a name without one go to; undefined unless there is exactly one. */
+/**
+ * Returns the port for routes that specify no port. Returns undefined unless the container listens
+ * on exactly one port.
+ */
 export function soleListeningPort({ status }: Pick<Task, 'status'>): number | undefined {
   const { ports = [] } = status.listening ?? {}
   return ports.length === 1 ? ports[0] : undefined
 }
 
-/** A container's place on an overlay network as it turned out. */
+/** A container's actual MAC and addresses on an overlay network. */
 export interface TaskEndpoint {
   readonly networkId: NetworkId
-  /** "02:42:0a:00:01:05". */
+  /** The MAC, such as "02:42:0a:00:01:05". */
   readonly mac: string
-  /** Plain addresses, IPv4 first. */
+  /** The addresses without prefix lengths, with IPv4 first. */
   readonly addresses: readonly string[]
 }
 
-/** A worker's word on one of its tasks. */
+/** A worker's status report for one of its tasks. */
 export interface TaskReport {
   readonly id: TaskId
   readonly status: TaskStatus
 }
 
-/** How often the slot of a task was restarted before it: what a restart policy counts. */
+/** The restart history of a slot before this task. The restart policy is applied to it. */
 export interface RestartHistory {
-  /** Restarts since the spec last changed. */
+  /** The number of restarts since the spec last changed. */
   readonly count: number
-  /** Failures one after another, each soon after its start: what makes the delay grow. */
+  /**
+   * The number of consecutive failures that occurred soon after starting. It determines the backoff
+   * delay.
+   */
   readonly failures: number
-  /** When the first of them was; absent where an older leader has counted. */
+  /** The time of the first of these failures. Absent if an older leader counted them. */
   readonly failingSinceMs?: number
-  /** When the last restarts were, at most `maxAttempts` of them; only kept with a window. */
+  /**
+   * The times of the most recent restarts, up to `maxAttempts`. They are stored only if the policy
+   * has a window.
+   */
   readonly timesMs?: readonly number[]
 }
 
-/** A task waits for what its service depends on (core/control/dependencies.ts). */
+/** Marks a task that is waiting for its service's dependencies (core/control/dependencies.ts). */
 export interface TaskHold {
-  /** What is to become of it then. */
+  /** The desired state that the task gets when the wait is over. */
   readonly next: DesiredState
-  /** Its version has run: it only keeps the order among those that start. */
+  /**
+   * True if this version has run before, so that the task waits only for dependencies that are
+   * currently starting.
+   */
   readonly isAgain: boolean
 }
 
-/** What is to become of a task; `complete` is the `running` of jobs, whose tasks are to end. */
+/** The target state of a task. Job tasks use `complete` where other tasks use `running`. */
 export type DesiredState = 'ready' | 'running' | 'complete' | 'shutdown' | 'remove'
 
-/** True for a task that nobody has told to end. */
+/** Reports whether the task has not been told to stop. */
 export function isWanted({ desiredState }: Pick<Task, 'desiredState'>): boolean {
   return desiredState === 'ready' || mayRun({ desiredState })
 }
 
 /**
- * True for a version that may not run yet: until then nobody gives way to it, or is spared for it. A leader that knows
- * nothing of that lets it run, and leaves the hold.
+ * Reports whether the task belongs to a new version that is still waiting for dependencies. Such a
+ * task does not yet replace other tasks. An older leader ignores the hold and starts the task, so
+ * the desired state is checked too.
  */
 export function isYetToCome(task: Pick<Task, 'hold' | 'desiredState'>): boolean {
   return task.hold?.isAgain === false && !mayRun(task)
 }
 
-/** True for a task whose container is to run, or has completed its job. */
+/** Reports whether the task's desired state allows its container to run. */
 export function mayRun({ desiredState }: Pick<Task, 'desiredState'>): boolean {
   return desiredState === 'running' || desiredState === 'complete'
 }
 
-/** True for a task that runs, is healthy and is to stay. */
+/** Reports whether the task is running, is healthy and has not been told to stop. */
 export function isUp(task: Pick<Task, 'status' | 'desiredState'>): boolean {
   return task.status.state === 'running' && mayRun(task)
 }
@@ -158,43 +183,58 @@ export interface Task extends Meta<TaskId> {
   readonly serviceId: ServiceId
   readonly serviceName: string
   readonly serviceLabels: Labels
-  /** 1 and up for replicated services; 0 for global ones, whose slot is the node. */
+  /**
+   * The replica number, starting at 1. It is 0 for global services, whose slots are identified by
+   * node.
+   */
   readonly slot: number
   readonly nodeId?: NodeId
   readonly spec: TaskSpec
-  /** `specVersion` of the service that this task was made from. */
+  /** The service's `specVersion` from which this task was created. */
   readonly specVersion: number
   readonly ports: readonly PortConfig[]
   readonly networks: readonly NetworkAttachment[]
-  /** What the scheduler took of the node's generic resources for this task. */
+  /** The node's generic resources that the scheduler assigned to this task. */
   readonly genericResources?: readonly GenericResource[]
-  /** Named volumes that stay on its node; absent before all managers know of them. */
+  /**
+   * The task's named volumes that are stored on its node. Absent until all managers support volume
+   * tracking.
+   */
   readonly volumes?: readonly TaskVolume[]
   readonly status: TaskStatus
   readonly desiredState: DesiredState
-  /** Set on a task that waits (desired ready) to be let go: when it may run. */
+  /** The earliest time at which a waiting task (desired state `ready`) may be started. */
   readonly startAtMs?: number
-  /** The one before it could not even be prepared, so this one is not before that time either. */
+  /**
+   * True if the previous task could not even be prepared, so this task is not prepared before
+   * `startAtMs` either.
+   */
   readonly isHeldBack?: boolean
-  /** Set on a task that waits (desired ready) for other services. */
+  /** Present while the task (desired state `ready`) is waiting for other services. */
   readonly hold?: TaskHold
-  /** What restarting this slot has come to; absent on a slot's first task. */
+  /** The slot's restart history. Absent on the slot's first task. */
   readonly restarts?: RestartHistory
-  /** Which run of its job it belongs to; absent for services that are none. */
+  /** The job iteration that the task belongs to. Absent if the service is not a job. */
   readonly jobIteration?: number
   readonly registryAuth?: string
-  /** That is the cluster's, given to it on its way to the node (core/dispatch/logins.ts). */
+  /**
+   * Set if `registryAuth` holds the cluster's credentials, which the dispatcher adds
+   * (core/dispatch/logins.ts).
+   */
   readonly hasClusterLogin?: true
-  /** What the image's name stood for where the service was made or changed (Service.imageIds). */
+  /** The image's ID on the node where the service was created or updated (see Service.imageIds). */
   readonly imageId?: string
 }
 
-/** The container's name on its node, as Swarm makes it: service.slot.id. */
+/** Returns the name of the task's container, which is service.slot.id as in Swarm. */
 export function taskName(task: SlotOwner & Pick<Task, 'serviceName' | 'id'>): string {
   return `${slotName(task)}.${task.id}`
 }
 
-/** How `service ps` calls a slot: service.1, or service.NODE for a global service. */
+/**
+ * Returns the slot's name as `service ps` shows it: service.1, or service.NODE for a global
+ * service.
+ */
 export function slotName(task: SlotOwner & Pick<Task, 'serviceName'>): string {
   return `${task.serviceName}.${shownSlot(task) || (task.nodeId ?? '')}`
 }
@@ -202,14 +242,14 @@ export function slotName(task: SlotOwner & Pick<Task, 'serviceName'>): string {
 type SlotOwner = Pick<Task, 'slot' | 'nodeId'> & Partial<Pick<Task, 'jobIteration'>>
 
 /**
- * The slot as the API has it. Swarm counts those of jobs from 0, and docker's CLI waits for just these;
- * so the first task of a job is called by its node.
+ * Returns the slot number that the API shows. Swarm numbers job slots from 0, and Docker's CLI
+ * waits for exactly those numbers. As a result, a job's first task is named after its node.
  */
 export function shownSlot({ slot, jobIteration }: SlotOwner): number {
   return jobIteration === undefined ? slot : Math.max(0, slot - 1)
 }
 
-/** Key of a slot within its service. */
+/** Returns a key that identifies the task's slot within its service. */
 export function slotKey(task: Pick<Task, 'slot' | 'nodeId'>): string {
   return task.slot === 0 ? `node:${task.nodeId ?? ''}` : `slot:${task.slot}`
 }

@@ -1,28 +1,31 @@
-// Traffic profile: how often managers and nodes send heartbeats when there is nothing else to send. Where every
-// byte is paid for, they do so seldom, and it takes them longer to notice that one has gone.
+// The traffic profile sets how often idle managers and nodes send heartbeats. On a metered link,
+// heartbeats are rare, so failures take longer to detect.
 //
-//            heartbeat    election     node's heartbeat    grace
-//   lan      200 ms       0.5 - 1 s    1 s                 3 of them
-//   metered  2 s          5 - 10 s     5 s                 4 of them
+//            Raft heartbeat   election     node heartbeat    grace period
+//   lan      200 ms           0.5 - 1 s    1 s               3 heartbeats
+//   metered  2 s              5 - 10 s     5 s               4 heartbeats
 //
-// It is a label of the cluster and stands in the log, so that all managers have the same.
+// The profile is a cluster label, so it is replicated and all managers use the same profile.
 
 import type { Cluster } from './cluster.ts'
 import { graceHeartbeats } from './lease.ts'
 
-/** Label of the cluster: `metered`; anything else, or none, is a lan. */
+/** The cluster label that selects the profile. Any value other than `metered` means `lan`. */
 export const trafficProfileLabel = 'skep.link'
 export const trafficProfiles = ['lan', 'metered'] as const
 export type TrafficProfile = (typeof trafficProfiles)[number]
 
 export interface ProfileTiming {
-  /** Raft's tick: a heartbeat every other, an election after 5 to 10. */
+  /**
+   * The length of a Raft tick. Heartbeats are sent every 2 ticks, and an election starts after 5 to
+   * 10 ticks.
+   */
   readonly tickMs: number
-  /** Missed heartbeats of a node that make its grace. */
+  /** The number of heartbeats that a node may miss before it is marked down. */
   readonly graceHeartbeats: number
 }
 
-/** A node's heartbeat where nobody has set another. */
+/** The default heartbeat period of nodes for each profile. */
 export const heartbeatMsOf: Readonly<Record<TrafficProfile, number>> = {
   lan: 1_000,
   metered: 5_000,
@@ -33,7 +36,7 @@ const timings: Readonly<Record<TrafficProfile, ProfileTiming>> = {
   metered: { tickMs: 1_000, graceHeartbeats: 4 },
 }
 
-/** The timing of the cluster; that of a lan while there is none. */
+/** Returns the timing of the cluster's profile, or the `lan` timing if there is no cluster yet. */
 export function timingOf(cluster: Pick<Cluster, 'spec'> | undefined): ProfileTiming {
   return timings[cluster?.spec.labels[trafficProfileLabel] === 'metered' ? 'metered' : 'lan']
 }

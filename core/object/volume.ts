@@ -1,38 +1,58 @@
-// Volume: a named folder that outlives the tasks that use it, and the nodes on which it lies. It is written
-// down in the entry that gives a task its node, so that the next task of that slot finds the same disk.
+// A Volume object records the nodes on which a named volume is stored. It is written in the same
+// log entry that assigns a task to a node, so that later tasks of that slot find the same data.
 
 import type { NodeId, VolumeId } from '../base/id.ts'
 import type { Labels, Meta } from './meta.ts'
 import type { Mount, TaskSpec } from './service.ts'
 
-/** Label of a service: with `true` an old and a new task may write to its volumes at a time, during an update. */
+/**
+ * The service label whose value `true` lets an old and a new task write to the same volumes during
+ * an update.
+ */
 export const sharedVolumesLabel = 'skep.volume.shared'
 
-/** How engines call a volume that nobody has named. */
+/** Matches the names that engines generate for anonymous volumes. */
 export const unnamedPattern = /^[0-9a-f]{64}$/
 
 export interface VolumePlace {
   readonly nodeId: NodeId
-  /** The slots that write there, by name ("shop_pg.1"): a stack that is deployed again finds its own. */
+  /**
+   * The names of the slots that write to the volume, such as "shop_pg.1". Names are used so that a
+   * redeployed stack finds its data.
+   */
   readonly slots: readonly string[]
-  /** The node has said that it is there. Before that it may have been made, or not. */
+  /**
+   * True once the node has reported the volume. Until then, the volume may or may not have been
+   * created.
+   */
   readonly isMade?: boolean
-  /** No task has had it there: somebody has made it, or it is older than the cluster. */
+  /**
+   * True if no task has used the volume here, because it was created manually or predates the
+   * cluster.
+   */
   readonly isUnclaimed?: boolean
-  /** As the node has said it: the disk is known by it when it comes back with another node. */
+  /**
+   * The creation time that the node reported. It identifies the volume if its disk reappears on
+   * another node.
+   */
   readonly createdAtMs?: number
 }
 
 export interface Volume extends Meta<VolumeId> {
   readonly kind: 'volume'
-  /** Unique, and also its id. */
+  /** The volume's unique name, which is also the object's ID. */
   readonly name: string
   readonly places: readonly VolumePlace[]
-  /** A node has said that its files are no node's own: its tasks go anywhere. */
+  /**
+   * True if a node has reported that the data is not on a local disk, so tasks can run on any node.
+   */
   readonly isRemote?: boolean
 }
 
-/** True if the one has come from the other: two nodes make no volume of a name at the same time. */
+/**
+ * Reports whether two locations hold the same volume. Two nodes never create a volume with the same
+ * name at exactly the same time.
+ */
 export function isSameDisk(
   { createdAtMs }: Pick<VolumePlace, 'createdAtMs'>,
   other: Pick<VolumePlace, 'createdAtMs'>,
@@ -40,36 +60,48 @@ export function isSameDisk(
   return createdAtMs !== undefined && createdAtMs === other.createdAtMs
 }
 
-/** What a node says of its named volumes, all that it has. */
+/** A node's report of all its named volumes. */
 export interface NodeVolumes {
-  /** Those whose files lie on this node, also while their disk is missing. */
+  /** The volumes that are stored on this node, including those whose disk is currently missing. */
   readonly names: readonly string[]
-  /** Those of them that can be seen now; absent: an older agent, which does not tell them apart. */
+  /** The volumes in `names` that are currently accessible. Older agents do not send this field. */
   readonly present?: readonly PresentVolume[]
-  /** Those of another driver than `local`, and `local` ones of a file system of the network, or of memory. */
+  /**
+   * The volumes with a driver other than `local`, and `local` volumes on a network or in-memory
+   * file system.
+   */
   readonly remote?: readonly string[]
 }
 
 export interface PresentVolume {
   readonly name: string
-  /** By the clock of the node that has made it, with fractions; absent: not to be found out. */
+  /**
+   * The creation time on the creating node's clock, with fractional milliseconds. Absent if it
+   * cannot be determined.
+   */
   readonly createdAtMs?: number
 }
 
-/** A volume that a task has on its node, its name with all templates filled in. */
+/** A volume that a task uses on its node. Templates in the name have been expanded. */
 export interface TaskVolume {
   readonly name: string
-  /** The node may make it, empty. Without this leave the task waits until it is there. */
+  /**
+   * True if the node may create an empty volume. Otherwise the task waits until the existing volume
+   * is available.
+   */
   readonly isNew: boolean
   readonly isReadOnly?: boolean
 }
 
-/** True if a task made from it has volumes that stay on its node. */
+/** Reports whether tasks with this spec use volumes that are stored on their node. */
 export function hasVolumes({ container }: TaskSpec): boolean {
   return container.mounts?.some(isNodeVolume) ?? false
 }
 
-/** True if no second container may run beside it that writes to the same volumes: a database would not survive. */
+/**
+ * Reports whether the task needs exclusive write access to its volumes. A second writer could
+ * corrupt a database.
+ */
 export function isSoleWriter(of: {
   readonly spec: TaskSpec
   readonly serviceLabels: Labels
@@ -79,17 +111,17 @@ export function isSoleWriter(of: {
   return mounts.some((mount) => isNodeVolume(mount) && mount.readOnly !== true)
 }
 
-/** True for a volume with a name whose files lie on one node. */
+/** Reports whether the mount is a named volume that is stored on one node. */
 export function isNodeVolume({ type, source = '', volume }: Mount): boolean {
   if (type !== 'volume' || source === '') return false
   const { name = '', options = {} } = volume?.driver ?? {}
   return !isRemoteVolume({ driver: name || 'local', options })
 }
 
-/** File systems that every node reaches, or that hold nothing for long. */
+/** Matches network file systems and in-memory file systems. */
 const remoteTypes = /^(fuse\.)?(nfs|cifs|smb|ceph|glusterfs|sshfs|9p|tmpfs|ramfs)/
 
-/** True for a volume whose files are not on a node's own disks. */
+/** Reports whether the volume's data is stored somewhere other than a node's local disks. */
 export function isRemoteVolume(of: {
   readonly driver: string
   readonly options: Readonly<Record<string, string>>

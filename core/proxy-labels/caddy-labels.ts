@@ -1,19 +1,21 @@
-// The labels `caddy*` of one service, as the blocks of the Caddyfile that caddy-docker-proxy makes of them.
+// Converts one service's `caddy*` labels into the Caddyfile blocks that caddy-docker-proxy would
+// generate.
 //
 //   caddy: a.example                         a.example {
 //   caddy.handle_path: /x/*                    handle_path /x/* {
 //   caddy.handle_path.0_reverse_proxy: ...       reverse_proxy ...
 //
-// A dot nests, `N_` before a name orders, `_N` behind it only keeps equal names apart; `\.` is a dot in a name.
-// Source: github.com/lucaslorentz/caddy-docker-proxy, "Labels to Caddyfile conversion".
+// A dot nests blocks, a prefix `N_` sets the order, a suffix `_N` only distinguishes equal names,
+// and `\.` is a literal dot. See "Labels to Caddyfile conversion" at
+// github.com/lucaslorentz/caddy-docker-proxy.
 
 import type { Labels } from '../object/meta.ts'
 
 export interface Block {
   readonly name: string
-  /** A template stays one word: "{{upstreams 80}}". */
+  /** The block's arguments. A template such as "{{upstreams 80}}" counts as one word. */
   readonly words: readonly string[]
-  /** In the Caddyfile's order. */
+  /** The nested blocks, in Caddyfile order. */
   readonly blocks: readonly Block[]
 }
 
@@ -22,14 +24,19 @@ interface Growing {
   readonly children: Map<string, Growing>
 }
 
-/** Nothing that we carry out lies so deep: the rest of a key is one name, which nobody knows. */
+/**
+ * No supported directive is nested this deeply. The rest of a longer key is treated as one unknown
+ * name.
+ */
 const depthMax = 8
 
 export function isCaddyLabel(label: string): boolean {
   return /^caddy(_\d+)?(\.|$)/.test(label)
 }
 
-/** The outermost blocks: sites and snippets, whose words are their addresses or their name. */
+/**
+ * Returns the top-level blocks. Their words are the addresses of a site or the name of a snippet.
+ */
 export function caddyBlocks(labels: Labels): readonly Block[] {
   const root: Growing = { words: [], children: new Map() }
   for (const [label, value] of Object.entries(labels)) {

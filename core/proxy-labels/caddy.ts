@@ -1,8 +1,10 @@
-// Claims of Caddy's labels. Blocks of all services for one address are one site, as caddy-docker-proxy merges them:
-// the basicauth of one service stands before the paths of the others too.
+// Converts Caddy labels into claims. As in caddy-docker-proxy, the blocks of all services for one
+// address are merged into one site, so one service's basicauth also protects the paths of the other
+// services.
 //
-// In a site Caddy runs basicauth, then the handle with the longest path, then routes, then reverse_proxy; paths count
-// in any case. Source: caddyserver.com/docs/caddyfile, "Directive order", "Path matchers", "Addresses".
+// Within a site, Caddy runs basicauth, then the handle with the longest path, then routes, then
+// reverse_proxy. Paths are case-insensitive. See "Directive order", "Path matchers" and "Addresses"
+// at caddyserver.com/docs/caddyfile.
 
 import { equal } from '../base/equal.ts'
 import { CodedError } from '../base/error.ts'
@@ -34,7 +36,10 @@ interface Site {
   readonly fault?: CodedError
 }
 
-/** What takes the requests of a prefix in a site. `owner` is the index of the service whose labels have it. */
+/**
+ * Handles the requests for one path prefix of a site. `owner` is the index of the service whose
+ * labels define the handler.
+ */
 interface Handler extends Pick<Claim, 'prefix' | 'priority' | 'handling'> {
   readonly owner: number
 }
@@ -43,7 +48,10 @@ interface Directive extends Block {
   readonly owner: number
 }
 
-/** Those that take requests, and which comes first; inside a rank the longer path does. */
+/**
+ * The priorities of the directives that handle requests. Among equal priorities, the longer path
+ * wins.
+ */
 const ranks = new Map([
   ['handle', 2_000],
   ['handle_path', 2_000],
@@ -52,10 +60,13 @@ const ranks = new Map([
 ])
 const tooLarge = `it has more than ${limits.claimsPerNameMax} addresses or directives`
 const isAuth = ({ name }: Block): boolean => name === 'basicauth' || name === 'basic_auth'
-/** A named matcher does nothing until it is used. */
+/**
+ * Reports whether the block has no effect on routing. A named matcher has no effect until a
+ * directive uses it.
+ */
 const isIdle = ({ name }: Block): boolean => name === 'log' || name.startsWith('@')
 
-/** The claims of each service, in their order. */
+/** Returns the claims of each service, in the order of `services`. */
 export function caddyClaims(services: readonly Labels[]): readonly (readonly Claim[])[] {
   const outermost = services.flatMap((labels, owner) =>
     caddyBlocks(labels).map((block) => ({ ...block, owner })),
@@ -94,7 +105,10 @@ export function caddyClaims(services: readonly Labels[]): readonly (readonly Cla
   return claims
 }
 
-/** An import that is not of one snippet, without arguments, stays: as a directive that is not carried out. */
+/**
+ * Expands an import of a snippet without arguments. Any other import is kept and later rejected as
+ * unsupported.
+ */
 function imported(
   block: Block,
   snippets: ReadonlyMap<string | undefined, Block[]>,
@@ -119,7 +133,7 @@ function readAddress(address: string): Site {
   return { ...site, fault: refusal('a path in an address is not carried out: use handle') }
 }
 
-/** Throws for what concerns the whole site. */
+/** Returns the handlers of a site. Throws if a problem affects the whole site. */
 function handlersOf(directives: readonly Directive[]): readonly Handler[] {
   const isLocal = directives
     .filter(({ name }) => name === 'tls')
@@ -138,7 +152,7 @@ function handlersOf(directives: readonly Directive[]): readonly Handler[] {
     return { owner: directive.owner, prefix, priority: rank + prefix.length, handling }
   })
   if (handlers.length === 0) throw refusal('it has no reverse_proxy')
-  // A password for a part of a handler's paths makes a route of its own.
+  // A password that protects only part of a handler's paths needs a separate route.
   const parts = guards.flatMap(({ prefix }): Handler[] => {
     const above = handlers.filter((handler) => prefix.startsWith(handler.prefix))
     const [first] = above.sort((a, b) => b.priority - a.priority)
@@ -163,7 +177,10 @@ function guarded<Kind extends Handling>(
   throw refusal('it has basicauth twice for one path')
 }
 
-/** True for `tls internal`. How a certificate is fetched is the cluster's matter. */
+/**
+ * Reports whether the block is `tls internal`. Options for obtaining certificates are ignored,
+ * because the cluster obtains them.
+ */
 function readTls(tls: Block): boolean {
   allowOnly(tls, /^(dns|resolvers|issuer|ca|key_type|propagation_\w+)$/)
   const [first = '@', second] = tls.words
@@ -180,11 +197,15 @@ function readGuard(block: Block): { prefix: string; basicAuth: BasicAuth } {
   return { prefix, basicAuth: readBasicAuth({ realm, users, isRemoved: false }) }
 }
 
-/** The prefix of a directive's first word, if that is a matcher, and the words after it. */
+/**
+ * Splits a directive's arguments into the path prefix of its optional matcher and the remaining
+ * words.
+ */
 function takeMatcher({ name, words }: Block): { prefix: string; words: readonly string[] } {
   const [matcher = ''] = words
   if (!/^([/@]|\*$)/.test(matcher)) return { prefix: '/', words }
-  // Of other scripts we would not know the other case.
+  // Only ASCII paths are supported, because case-insensitive matching is not implemented for other
+  // scripts.
   if (!/^(\/[\w./~@:+-]*)?\*$/.test(matcher)) {
     throw refusal(
       `${name} has the matcher ${shown(matcher)}, and only those like /path/* are carried out`,
@@ -203,7 +224,7 @@ function readHandler(handler: Block, prefix: string): Served {
     const { prefix: own, words } = takeMatcher(block)
     const [verb, path = ''] = words
     const isStrip = block.name === 'uri' && verb === 'strip_prefix' && !isStripped
-    // Only inside a route is their order the written one.
+    // Caddy runs directives in the written order only inside a `route` block.
     const isInTime = handler.name !== 'route' || (proxy !== undefined && at < inner.indexOf(proxy))
     if (own !== '/') throw refusal(`a path inside ${handler.name} is not carried out`)
     if (isStrip && isInTime && pathOfPrefix(path.toLowerCase()) === pathOfPrefix(prefix)) {

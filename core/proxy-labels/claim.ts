@@ -1,7 +1,9 @@
-// Claim: the requests that one router of Traefik, or one directive of Caddy, takes of one name and path, and what it
-// does with them. Readers make claims of labels (traefik.ts, caddy.ts); foreign-routes.ts says which become routes.
+// A claim describes the requests for one host name and path that a Traefik router or Caddy
+// directive matches, and how they are handled. traefik.ts and caddy.ts turn labels into claims, and
+// foreign-routes.ts decides which claims become routes.
 //
-// What we cannot carry out makes a claim too, as wide as it might be: its requests must not go to a laxer route.
+// Unsupported configuration also produces a claim, covering every request that it might match. This
+// prevents those requests from falling through to a less protected route.
 
 import { CodedError } from '../base/error.ts'
 import { limits } from '../base/limits.ts'
@@ -13,20 +15,23 @@ import { parsePasswordHash } from '../object/password-hash.ts'
 export type Scheme = 'http' | 'https'
 
 export interface Match {
-  /** Absent: any name. */
+  /** The host name. If absent, the claim matches any name. */
   readonly name?: string
-  /** The `text` of a PlainPrefix. */
+  /** The path prefix, in the format of `PlainPrefix.text`. */
   readonly prefix: string
 }
 
 export interface Claim extends Match {
-  /** What sentences call it: "router shop", "site shop.example". */
+  /** The name used in messages, such as "router shop" or "site shop.example". */
   readonly title: string
-  /** None: it listened elsewhere than on ports 80 and 443. */
+  /**
+   * The schemes that the claim matches. Empty if the proxy listened on a port other than 80 and
+   * 443.
+   */
   readonly schemes: readonly Scheme[]
-  /** Of two that match a request, the higher one got it. */
+  /** If two claims match a request, the proxy chose the claim with the higher priority. */
   readonly priority: number
-  /** Without a name it is meant for other services' names too. */
+  /** True if a claim without a host name also applies to the names of other services. */
   readonly isGlobal?: boolean
   readonly handling: Handling
 }
@@ -36,24 +41,24 @@ export type Handling = Served | Unserved
 export interface Served extends Pick<HostRoute, 'port' | 'protocol' | 'isStripped' | 'basicAuth'> {
   readonly type: 'served'
   readonly isCaseless: boolean
-  /** The certificate is to be of the cluster's own root. */
+  /** True if the certificate should come from the internal CA. */
   readonly isLocal: boolean
 }
 
 export interface Unserved {
   readonly type: 'unserved'
-  /** Follows "router shop is not served: ". */
+  /** The reason, which completes a sentence such as "router shop is not served: ". */
   readonly why: string
-  /** It keeps somebody out, or may. */
+  /** True if the configuration restricts access, or might restrict it. */
   readonly isGuarded: boolean
 }
 
-/** What readers throw at what we do not carry out. */
+/** Returns the error that the label parsers throw for unsupported configuration. */
 export function refusal(why: string): CodedError {
   return new CodedError('invalid-argument', why)
 }
 
-/** The value, or the refusal that was thrown. */
+/** Calls `read` and returns its result, or the CodedError that it threw. */
 export function orRefusal<Value>(read: () => Value): Value | CodedError {
   try {
     return read()
@@ -67,7 +72,7 @@ export function unserved({ message }: CodedError, isGuarded = true): Unserved {
   return { type: 'unserved', why: message, isGuarded }
 }
 
-/** A user's text inside a sentence. */
+/** Sanitizes and truncates user-supplied text for use in a message. */
 export function shown(text: string): string {
   return shownText(text, 80)
 }
@@ -85,7 +90,7 @@ export function readPrefix(text: string): string {
   return path !== '/' && text.endsWith('/') ? `${path}/` : path
 }
 
-/** The `path` of a route with this prefix. */
+/** Returns the route path for a prefix by removing its trailing slash. */
 export function pathOfPrefix(prefix: string): string {
   return prefix.replace(/(?<=.)\/$/, '')
 }
@@ -101,7 +106,10 @@ export function readProtocol(text: string): HostRoute['protocol'] {
   throw refusal(`the scheme is http, https or h2c, not "${shown(text)}"`)
 }
 
-/** No refusal shows a hash, nor what may be a password. */
+/**
+ * Validates basic auth settings. Error messages never include a hash or anything that might be a
+ * password.
+ */
 export function readBasicAuth({ realm, users, isRemoved }: BasicAuth): BasicAuth {
   if (users.length === 0 || users.length > limits.basicAuthUsersMax) {
     throw refusal(
@@ -116,6 +124,6 @@ export function readBasicAuth({ realm, users, isRemoved }: BasicAuth): BasicAuth
       `the hash of user "${shown(name)}" is none of bcrypt (cost ${limits.bcryptCostMax} at most), $apr1$ and {SHA}; in a stack file each $ is written $$`,
     )
   }
-  // It goes into a header, between quotes.
+  // The realm is sanitized because it is sent as a quoted string in a header.
   return { realm: realm.replace(/[^ -~]|["\\]/g, '_').slice(0, 100), users, isRemoved }
 }

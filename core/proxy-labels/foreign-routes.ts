@@ -1,8 +1,10 @@
-// Foreign routes: which claims of Traefik's or Caddy's labels become routes, and a sentence for each of the others.
+// Decides which claims from Traefik or Caddy labels become routes, and explains why each other
+// claim is not served.
 //
-// The rule above all: no guard vanishes. A request goes to the route with the longest prefix, so it is enough to look
-// at each claim's own prefix: the route that gets it must let in nobody whom a claim on it kept out, or it is not
-// served either, and the next shorter one is looked at.
+// The main invariant is that no access restriction is lost. A request goes to the route with the
+// longest prefix, so it is enough to check each claim's own prefix. The route that would receive
+// those requests must not admit any client that the claim rejected. Otherwise that route is not
+// served either, and the next shorter route is checked.
 
 import { equal } from '../base/equal.ts'
 import type { ServiceId } from '../base/id.ts'
@@ -21,7 +23,9 @@ import { traefikClaims } from './traefik.ts'
 
 export interface ForeignReading {
   readonly routes: readonly HostRoute[]
-  /** "router admin is not served: middleware sso is forwardauth, which is not carried out". */
+  /**
+   * One explanation for each claim that is not served, such as "router admin is not served: ...".
+   */
   readonly sentences: readonly string[]
 }
 
@@ -29,7 +33,7 @@ type Labelled = Pick<Service, 'id' | 'spec'>
 
 interface Entry extends Claim {
   readonly service: Labelled
-  /** Why it is not served, once that is known. */
+  /** The reason why the claim is not served, once that has been decided. */
   why: string | undefined
 }
 
@@ -40,15 +44,16 @@ interface Routed {
   readonly service: Labelled
 }
 
-/** True if there is `skep.host`, or some label of Traefik or Caddy. */
+/** Reports whether the labels include `skep.host` or any Traefik or Caddy label. */
 export function mayNameHosts(labels: Labels): boolean {
   if (hasHostLabel(labels)) return true
   return Object.keys(labels).some((label) => /^traefik\./i.test(label) || isCaddyLabel(label))
 }
 
 /**
- * Of all services with foreign labels or ours, the oldest first. No two routes have the same name and path, nor has
- * one those of a route of `skep.host`. Services of which there is nothing to say are left out.
+ * Computes the routes from Traefik or Caddy labels. `services` must list all services with host
+ * labels of any kind, oldest first. No resulting route has the same name and path as another route
+ * or a `skep.host` route. Services without claims are omitted.
  */
 export function readForeignRoutes(
   proxy: HostLabels,
@@ -100,7 +105,7 @@ function settleAll(
   own: ReadonlyMap<string, readonly Routed[]>,
 ): readonly Routed[] {
   const byName = Map.groupBy(entries, ({ name }) => name)
-  // Those without a name concern all names, or those of their own service.
+  // A claim without a host name applies either to all names or to the names of its own service.
   const nameless = Map.groupBy(
     (byName.get(undefined) ?? []).filter(isGuarded),
     ({ isGlobal, service }) => (isGlobal ? 'all' : service),
@@ -110,7 +115,7 @@ function settleAll(
   const routes: Routed[] = []
   let nameCount = own.size
   const ownCount = [...own.values()].flat().length
-  // Wildcards last: they get the requests of names that are not served.
+  // Wildcards are processed last, because they receive the requests for names that are not served.
   for (const name of names.sort((a, b) => Number(a.startsWith('*')) - Number(b.startsWith('*')))) {
     const claims = byName.get(name) ?? []
     const others = [
@@ -146,7 +151,10 @@ function whyFull(counts: Record<'claims' | 'names' | 'routes', number>): string 
   return `the cluster would have more than ${limits.hostRoutesMax} paths under host names`
 }
 
-/** The routes of one name. `others` are claims without that name on some of its requests. */
+/**
+ * Returns the routes of one host name. `others` are claims for other names, or no name, that match
+ * some of its requests.
+ */
 function settle(site: {
   name: string
   claims: readonly Entry[]
@@ -164,7 +172,8 @@ function settle(site: {
   }
   const all = [...claims, ...others]
   const prefixes = [...new Set(all.map(({ prefix }) => prefix))].sort((a, b) => b.length - a.length)
-  // What is given up at one prefix may have had the requests of another.
+  // Repeat until nothing changes, because dropping a route can redirect the requests of another
+  // prefix.
   for (let count = -1; count !== candidates().length; ) {
     count = candidates().length
     for (const prefix of prefixes) {
@@ -173,7 +182,8 @@ function settle(site: {
     }
   }
   const left = candidates()
-  // The shortest path decides on a name's certificate and nodes: what ours say must hold.
+  // The shortest path determines a name's certificate and nodes, so `skep.host` settings are copied
+  // to keep them in effect.
   const [first] = ours.map(({ route }) => route).sort((a, b) => a.path.length - b.path.length)
   const shared = { name, https: first?.https ?? httpsOf(left), nodes: first?.nodes ?? [] }
   return [...Map.groupBy(left, ({ prefix }) => prefix).values()].flatMap((rivals) =>
@@ -181,7 +191,10 @@ function settle(site: {
   )
 }
 
-/** Of the claims on one path: gives up those that would get it, the longest first, until one loses no guard. */
+/**
+ * Given the claims on one path, drops candidate routes, longest first, until it finds a route that
+ * keeps all access restrictions.
+ */
 function keepGuards(claims: readonly Entry[], name: string): void {
   let taken = 0
   for (const taker of claims
@@ -198,7 +211,10 @@ function isSecure({ schemes }: Claim): boolean {
   return schemes.includes('https')
 }
 
-/** It never got a request: a page of maintenance stands before it, say. One with a password is served all the same. */
+/**
+ * Returns a reason if a higher priority claim, such as a maintenance page, takes all of the entry's
+ * requests. A password-protected entry is served anyway.
+ */
 function whyOutranked(entry: Candidate, rivals: readonly Candidate[]): string | undefined {
   const above = rivals.find(
     (rival) =>
@@ -211,7 +227,10 @@ function whyOutranked(entry: Candidate, rivals: readonly Candidate[]): string | 
   return `${titleOf(above, entry)} has a higher priority, and takes all its requests`
 }
 
-/** A path has one route: ours if there is one, and /x and /x/ are the same path. */
+/**
+ * Returns a reason if another route owns the entry's path. `skep.host` routes take precedence, and
+ * /x and /x/ count as the same path.
+ */
 function whyTaken(
   entry: Candidate,
   { name, rivals, ours }: { name: string; rivals: readonly Candidate[]; ours: readonly Routed[] },
@@ -226,10 +245,14 @@ function whyTaken(
 
 const takenByOwn = `${hostLabel} has its name and path`
 
-/** True if the taker would get requests of the claim, and let in somebody whom that kept out. */
+/**
+ * Reports whether `taker` would receive requests meant for the claim and admit clients that the
+ * claim rejected.
+ */
 function wouldLose(claim: Entry, taker: Candidate): boolean {
   if (claim === taker || claim.schemes.length === 0) return false
-  // Who came by HTTP is led to HTTPS. Not the other way round: an entry point may have led all to HTTPS.
+  // An HTTPS-only route just redirects HTTP requests. The reverse is not safe to assume, because an
+  // entry point may have redirected everything to HTTPS.
   if (!isSecure(claim) && !taker.schemes.includes('http')) return false
   const isFirst = claim.priority >= taker.priority
   const isReached =
@@ -255,13 +278,19 @@ function titleOf(entry: Entry, seenFrom: Entry): string {
   return service === seenFrom.service ? title : `${title} of service ${service.spec.name}`
 }
 
-/** A name has one certificate: a path that was for HTTP only does not take it from the others. */
+/**
+ * Returns the HTTPS mode of a name. A name has one certificate, so HTTPS is enabled if any of its
+ * paths uses HTTPS.
+ */
 function httpsOf(candidates: readonly Candidate[]): HttpsMode {
   if (!candidates.some(isSecure)) return { type: 'off' }
   return { type: candidates.some(({ handling }) => handling.isLocal) ? 'local' : 'auto' }
 }
 
-/** Of those with one prefix the first is served, and with it who does the same for the other scheme. */
+/**
+ * Merges the claims for one prefix into a route. The first claim wins, together with identical
+ * claims for the other scheme.
+ */
 function merge(
   rivals: readonly Candidate[],
   shared: Pick<HostRoute, 'name' | 'https' | 'nodes'>,
@@ -286,7 +315,10 @@ function merge(
   return [{ route, service: first.service }]
 }
 
-/** Our own label is obeyed whatever others say. So where it takes guarded requests, that is said. */
+/**
+ * Returns the explanation for an unserved claim. `skep.host` routes are always served, so the text
+ * warns if such a route exposes protected requests.
+ */
 function sentenceOf(entry: Entry, own: ReadonlyMap<string, readonly Routed[]>): string | undefined {
   const { title, name = '', prefix, why, service } = entry
   if (why === undefined) return undefined

@@ -1,4 +1,5 @@
-// The labels `traefik.*` of one service, sorted by what they are about. Their keys count in any case.
+// Groups one service's `traefik.*` labels by router, middleware and service. Label keys are
+// case-insensitive.
 //
 //   traefik.http.routers.NAME.KEY       also middlewares and services; since v2
 //   traefik[.SEGMENT].frontend.KEY      also port and protocol; v1
@@ -7,24 +8,26 @@ import type { CodedError } from '../base/error.ts'
 import type { Labels } from '../object/meta.ts'
 import { refusal, shown } from './claim.ts'
 
-/** The rest of a label's key, in lower case -> its value. */
+/** Maps the remainder of each label key, in lower case, to its value. */
 export type Settings = ReadonlyMap<string, string>
 
 export interface TraefikLabels {
   readonly routers: ReadonlyMap<string, Settings>
   readonly middlewares: ReadonlyMap<string, Settings>
   readonly services: ReadonlyMap<string, Settings>
-  /** Of v1; '' is that of labels without a segment. */
+  /** The segments of Traefik v1. The key '' holds the labels without a segment. */
   readonly segments: ReadonlyMap<string, Settings>
-  /** "TCP router db". */
+  /** The titles of TCP and UDP routers, such as "TCP router db". */
   readonly otherRouters: ReadonlySet<string>
-  /** What puts all its routers in doubt. */
+  /** A problem that prevents all of the service's routers from being served. */
   readonly fault: CodedError | undefined
 }
 
 const segmentPattern = /^(?:(.+?)\.)??(port|protocol|(?:frontend|backend)\..+)$/
 
-/** Undefined if there are none, or `traefik.enable` is false. */
+/**
+ * Groups the Traefik labels. Returns undefined if there are none or if `traefik.enable` is false.
+ */
 export function sortTraefikLabels(labels: Labels): TraefikLabels | undefined {
   const { all, twice } = lowered(labels)
   const enable = all.get('enable') ?? 'true'
@@ -48,7 +51,8 @@ export function sortTraefikLabels(labels: Labels): TraefikLabels | undefined {
     } else if (kind === 'routers' || kind === 'middlewares' || kind === 'services') {
       put(kind, name, [rest.join('.'), value])
     } else if (kind !== 'serverstransports') {
-      // Traefik too reads nothing of such a service. It may be a guard that is misspelt.
+      // Traefik also ignores all labels of such a service. The unknown label might be a misspelled
+      // access restriction.
       fault ??= refusal(`label traefik.${shown(key)} is not understood`)
     }
   }
@@ -68,13 +72,16 @@ function lowered(labels: Labels): { all: Settings; twice: string | undefined } {
   return { all, twice }
 }
 
-/** As Go's strconv.ParseBool, in any case. */
+/** Parses a boolean like Go's strconv.ParseBool, but case-insensitively. */
 export function parseBoolean(text: string | undefined): boolean | undefined {
   if (/^(1|t|true)$/i.test(text ?? '')) return true
   return /^(0|f|false)$/i.test(text ?? '') ? false : undefined
 }
 
-/** Throws for the first key that is none of these. `owner`: "middleware auth". */
+/**
+ * Throws for the first key that does not match `known`. `owner` names the subject of the message,
+ * such as "middleware auth".
+ */
 export function allowOnly(settings: Settings, known: RegExp, owner: string): void {
   const key = [...settings.keys()].find((each) => !known.test(each))
   if (key !== undefined) throw refusal(`${owner} has ${shown(key)}, which is not carried out`)

@@ -1,5 +1,6 @@
-// Traefik's middlewares: what the list of a router comes to. Four kinds are carried out: basicauth, stripprefix,
-// redirectscheme to https, and chains of them. Any service's labels may define them.
+// Computes the combined effect of a Traefik router's middlewares. Four kinds are supported:
+// basicauth, stripprefix, redirectscheme to https, and chain. A middleware may be defined in the
+// labels of any service.
 
 import { equal } from '../base/equal.ts'
 import { CodedError } from '../base/error.ts'
@@ -11,21 +12,27 @@ import { splitList } from './traefik-rule.ts'
 export interface Effects {
   readonly isRedirected?: boolean
   readonly basicAuth?: BasicAuth
-  /** The first of them that a path begins with is taken off it. */
+  /** The prefixes to strip. The first matching prefix is removed from the path. */
   readonly stripped?: readonly string[]
-  /** The first that is not carried out. */
+  /** The error for the first unsupported middleware. */
   readonly fault?: CodedError
 }
 
-/** By name: what it does, or the names that it is a chain of. */
+/** Maps each middleware name to its effects, or to the names in its chain. */
 export type Middlewares = ReadonlyMap<string, Effects & { readonly chain?: readonly string[] }>
 
-/** Of one router, those in chains included: a chain may name itself. */
+/**
+ * The maximum number of middlewares per router, including chained ones. The limit also stops a
+ * chain that includes itself.
+ */
 const middlewaresMax = 50
-/** A redirect with one of these in its name may lead to a login. */
+/** A redirect middleware with one of these words in its name might lead to a login page. */
 const guardWords = /auth|sso|log-?in|sign-?in|oidc|openid|saml|ldap|keycloak|allow|whitelist/
 
-/** A name that two services define differently means nothing, as with Traefik. */
+/**
+ * Collects the middlewares of all services. As in Traefik, a name with two different definitions is
+ * invalid.
+ */
 export function collectMiddlewares(services: readonly TraefikLabels[]): Middlewares {
   const texts = new Map<string, unknown>()
   const middlewares = new Map<string, Effects>()
@@ -77,7 +84,7 @@ function readMiddleware(
   }
 }
 
-/** What those of a router's label `middlewares` do together. */
+/** Returns the combined effects of the middlewares listed in a router's `middlewares` label. */
 export function effectsOf(list: string | undefined, middlewares: Middlewares): Effects {
   let all: Effects = {}
   let waiting = splitList(list)
@@ -99,7 +106,8 @@ function lookUp(
   const name = reference.toLowerCase().replace(/@(docker|swarm)$/, '')
   const defined = middlewares.get(name)
   if (defined !== undefined) return defined
-  // It is taken at its word, unless its name has another word too.
+  // An undefined middleware named "redirect" is assumed to redirect to HTTPS, unless its name also
+  // suggests access control.
   if (name.includes('redirect') && !guardWords.test(name)) return { isRedirected: true }
   return { fault: refusal(`middleware ${shown(reference)} is defined in no service's labels`) }
 }

@@ -1,10 +1,10 @@
-// Traefik's rules, as lists of names and prefixes.
+// Parses Traefik rules into lists of host names and path prefixes.
 //
-//   v2, v3   Host(`a`) && (PathPrefix(`/x`) || PathPrefix(`/y`))      && binds more than ||; ! negates
-//   v1       Host:a,b;PathPrefixStrip:/x                              ; is and, a comma is or
+//   v2, v3   Host(`a`) && (PathPrefix(`/x`) || PathPrefix(`/y`))      && binds tighter than ||; ! negates
+//   v1       Host:a,b;PathPrefixStrip:/x                              ";" means AND, and "," means OR
 //
-// A matcher that we do not carry out is taken to match all that it might, and is named.
-// Source: doc.traefik.io, "Rules and Priority"; of 1.7 "Basics", "Matchers".
+// An unsupported matcher is reported, and is assumed to match every request that it possibly could.
+// See "Rules and Priority" at doc.traefik.io, and "Basics" and "Matchers" for version 1.7.
 
 import { defined } from '../base/defined.ts'
 import { CodedError } from '../base/error.ts'
@@ -13,14 +13,14 @@ import { type Match, orRefusal, readName, readPrefix, refusal, shown } from './c
 
 export interface Rule {
   readonly matches: readonly Match[]
-  /** Why the matches are not exactly the rule's. */
+  /** Present if `matches` only approximates the rule, with the reason. */
   readonly fault?: CodedError | undefined
 }
 
 const anything: readonly Match[] = [{ prefix: '/' }]
 const depthMax = 20
 
-/** Throws for a text that is no rule. */
+/** Parses a rule of Traefik v2 or v3. Throws if the syntax is invalid. */
 export function parseRule(text: string): Rule {
   const tokens = (text.match(/`[^`]*`|"[^"\\]*"|\w+|&&|\|\||\S/g) ?? []).reverse()
   const take = (token: string): boolean => tokens.at(-1) === token && tokens.pop() !== undefined
@@ -66,7 +66,7 @@ export function parseRule(text: string): Rule {
   return rule
 }
 
-/** The same for `frontend.rule`; with the prefixes that it strips. */
+/** Parses a `frontend.rule` of Traefik v1, and also returns the prefixes that it strips. */
 export function parseFrontendRule(text: string): Rule & { readonly stripped: readonly string[] } {
   let rule: Rule = { matches: anything }
   let stripped: readonly string[] = []
@@ -80,7 +80,7 @@ export function parseFrontendRule(text: string): Rule & { readonly stripped: rea
   return { ...rule, stripped }
 }
 
-/** "a, b" as Traefik reads lists. */
+/** Splits a comma-separated list such as "a, b", as Traefik does. */
 export function splitList(text: string | undefined): readonly string[] {
   return (text ?? '').split(',').flatMap((item) => item.trim() || [])
 }
@@ -92,7 +92,7 @@ function readMatcher(matcher: string, values: readonly string[]): Rule {
     if (kind !== 'pathprefix' && kind !== 'path') {
       return { matches: anything, fault: notCarriedOut(matcher) }
     }
-    // Up to v2 a path may have patterns: /user/{id:[0-9]+}.
+    // In Traefik v1 and v2, a path may contain patterns such as /user/{id:[0-9]+}.
     const [plain = ''] = value.split('{')
     const prefix = orRefusal(() => readPrefix(plain))
     if (prefix instanceof CodedError) return { matches: anything, fault: prefix }

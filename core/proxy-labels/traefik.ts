@@ -1,7 +1,8 @@
-// Claims of Traefik's labels: of routers (v2, v3) and of frontends (v1). Each key of theirs is either known to be
-// carried out or to keep nobody out, or the router is not served.
+// Converts Traefik routers (v2, v3) and frontends (v1) into claims. A router is served only if each
+// of its settings is either supported or known not to restrict access.
 //
-// Source: doc.traefik.io, "Traefik & Docker Swarm" and "Routers"; of 1.7 "Docker Provider".
+// See "Traefik & Docker Swarm" and "Routers" at doc.traefik.io, and "Docker Provider" for version
+// 1.7.
 
 import { defined } from '../base/defined.ts'
 import { CodedError } from '../base/error.ts'
@@ -37,7 +38,7 @@ import {
 } from './traefik-middlewares.ts'
 import { parseFrontendRule, parseRule, type Rule, splitList } from './traefik-rule.ts'
 
-/** A router or a frontend. */
+/** A Traefik v2 or v3 router, or a v1 frontend. */
 interface Router extends Effects {
   readonly title: string
   readonly rule: Rule | CodedError
@@ -45,14 +46,17 @@ interface Router extends Effects {
   readonly priority: string | undefined
   readonly entryPoints: readonly string[]
   readonly hasTls: boolean
-  /** Or what is not carried out of its keys, and of its service's. */
+  /**
+   * The port and protocol to forward to, or the error for an unsupported setting of the router or
+   * its service.
+   */
   readonly target: Pick<Served, 'port' | 'protocol'> | CodedError
 }
 
 const sortedLabels = new WeakMap<Labels, TraefikLabels | undefined>()
 const noRule = "it has no rule, and Traefik's default rule stands in no label"
 
-/** The claims of each service, in their order. */
+/** Returns the claims of each service, in the order of `services`. */
 export function traefikClaims(services: readonly Labels[]): readonly (readonly Claim[])[] {
   const sorted = services.map((labels) => {
     if (!sortedLabels.has(labels)) sortedLabels.set(labels, sortTraefikLabels(labels))
@@ -87,9 +91,13 @@ function claimsOfService(labels: TraefikLabels, middlewares: Middlewares): reado
   ]
 }
 
-/** To lead from HTTP to HTTPS is what each route does by itself. `hasTls`: some router of the service has. */
+/**
+ * Reports whether the router only redirects HTTP to HTTPS, which Skep does automatically. `hasTls`
+ * is true if any router of the service uses TLS.
+ */
 function onlyRedirects(router: Router, hasTls: boolean): boolean {
-  // With a guard it stays a claim: what is called a redirect may have let requests through.
+  // A router with access control remains a claim, because its supposed redirect may have let
+  // requests through.
   if (!router.isRedirected || (router.basicAuth ?? router.fault) !== undefined) return false
   if (router.entryPoints.length > 0) return schemesOf(router).join() === 'http'
   return hasTls && !router.hasTls
@@ -99,7 +107,7 @@ function namesHosts(rule: Rule | CodedError): boolean {
   return !(rule instanceof CodedError) && rule.matches.some(({ name }) => name !== undefined)
 }
 
-/** A claim on nothing, for its sentence. */
+/** Returns a claim that matches no requests and exists only to produce a message. */
 function elsewhere(title: string, why: string): Claim {
   return { title, prefix: '/', schemes: [], priority: 0, handling: unserved(refusal(why), false) }
 }
@@ -128,7 +136,10 @@ function readRouter(router: {
 
 const routerKeys =
   /^(rule|rulesyntax|entrypoints|middlewares|service|priority|observability\..*|tls(\.(certresolver|options|domains\[.*))?)$/
-/** How tasks are chosen and watched is the cluster's matter. */
+/**
+ * The accepted keys of a Traefik service. Load balancing and health check options are ignored,
+ * because the cluster handles both.
+ */
 const serviceKeys =
   /^loadbalancer\.(server\.(port|scheme|weight)|passhostheader|strategy|serverstransport|(sticky|healthcheck|passivehealthcheck|responseforwarding)(\..*)?)$/
 
@@ -163,7 +174,10 @@ function targetOf({
   return { ...(port ? { port: readPort(port) } : {}), protocol: readProtocol(scheme || 'http') }
 }
 
-/** Segments have what labels without one say, unless they say otherwise, and take their place. */
+/**
+ * Returns the v1 frontends. Labels without a segment are defaults for the named segments, and form
+ * a frontend only if there are no named segments.
+ */
 function frontendsOf({ segments }: TraefikLabels): readonly Router[] {
   const shared = segments.get('') ?? []
   return [...segments]
@@ -209,7 +223,10 @@ function frontendAuth(settings: Settings): Effects {
   return { basicAuth: readBasicAuth({ realm: 'traefik', users, isRemoved }) }
 }
 
-/** Their ports stand in no label. One of another name may be what keeps strangers out: "internal", "vpn". */
+/**
+ * Infers an entry point's scheme from its name, because labels do not include its port. Other
+ * names, such as "internal" or "vpn", may imply restricted access.
+ */
 function schemeOfEntryPoint(name: string): Scheme | undefined {
   if (/^(http|web|web[-_]?insecure)$/i.test(name)) return 'http'
   return /^(https|web[-_]?secured?)$/i.test(name) ? 'https' : undefined
@@ -236,7 +253,7 @@ function claimsOfRouter(router: Router, fault: CodedError | undefined): readonly
   const matches = rule instanceof CodedError ? [] : rule.matches
   return (matches.length > 0 ? matches : [{ prefix: '/' }]).map((match): Claim => {
     const handling = handlingOf({ ...router, ...defined({ fault }) }, match)
-    // A guard at an entry point that we do not know may have stood on either port.
+    // A protected router on an unknown entry point is assumed to cover both ports.
     const isUnsure = listened.length === 0 && handling.type === 'unserved' && handling.isGuarded
     const schemes =
       router.isRedirected && handling.type === 'served' ? (['https'] as const) : listened
@@ -277,7 +294,10 @@ function handlingOf(router: Router, match: Match): Handling {
   }
 }
 
-/** A route strips its whole path or nothing. Throws for anything between. */
+/**
+ * Reports whether the route's whole prefix is stripped. Throws if only a part of it, or more than
+ * it, is stripped.
+ */
 function stripsAll(stripped: readonly string[], prefix: string): boolean {
   const first = stripped
     .map(readPrefix)

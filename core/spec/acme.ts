@@ -1,12 +1,12 @@
-// ACME as input: the settings that people give, and the form of what agents bring from an authority. No message
-// repeats a key.
+// Validates the ACME settings from users, and the format of the data that agents receive from an
+// ACME server. Error messages never include a key.
 
 import { CodedError } from '../base/error.ts'
 import { limits } from '../base/limits.ts'
 import { shownText } from '../base/text.ts'
 import type { AcmeSettings } from '../object/cluster.ts'
 
-/** Throws invalid-argument. */
+/** Throws invalid-argument if the settings are invalid. */
 export function validateAcme({ directoryUrl, binding }: AcmeSettings): void {
   if (directoryUrl !== undefined) checkUrl(directoryUrl, '--acme')
   if (binding === undefined) return
@@ -21,7 +21,9 @@ export function validateAcme({ directoryUrl, binding }: AcmeSettings): void {
   }
 }
 
-/** ACME is spoken over HTTPS only (RFC 8555, 6.1). Throws invalid-argument. */
+/**
+ * Throws invalid-argument unless the URL is a valid HTTPS URL. ACME requires HTTPS (RFC 8555, 6.1).
+ */
 export function checkUrl(url: string, what: string): void {
   const max = limits.acmeUrlCharactersMax
   if (url.length > max) throw invalid(`${what} has ${url.length} characters, ${max} are allowed`)
@@ -32,7 +34,10 @@ export function checkUrl(url: string, what: string): void {
   throw invalid(`${what}: "${shownText(url, 200)}" is no URL of the form https://HOST[:PORT]/PATH`)
 }
 
-/** Only the form: core reads no X.509. Throws invalid-argument. */
+/**
+ * Checks only the PEM markers and lengths, because core does not parse X.509. Throws
+ * invalid-argument.
+ */
 export function checkPem({ chain, key }: { readonly chain?: string; readonly key?: string }): void {
   const max = limits.pemCharactersMax
   if (
@@ -41,7 +46,7 @@ export function checkPem({ chain, key }: { readonly chain?: string; readonly key
   ) {
     throw invalid(`a chain is certificates in PEM, of ${max} characters at most`)
   }
-  // Chains are shown to anybody.
+  // A chain is public, so it must not contain a private key.
   if (chain?.includes('PRIVATE KEY-----')) throw invalid('a chain holds no key')
   if (
     key !== undefined &&

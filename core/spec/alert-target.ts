@@ -1,5 +1,5 @@
-// Targets of alerts as input: a secret with a URL in it, and a label that says what is sent there. The URL is what
-// is secret: no message repeats it, or a part of it.
+// Validates alert targets. A target is a secret that contains a URL, with a label that selects the
+// message format. The URL is confidential, so error messages never include any part of it.
 
 import { parseIp } from '../base/address.ts'
 import { CodedError, reasonOf } from '../base/error.ts'
@@ -16,7 +16,7 @@ const formats = ['ntfy', 'webhook', 'alive']
 const example = '{"text":{{json .Message}}}'
 const functions = { json: (value: unknown) => JSON.stringify(plainValue(value) ?? null) }
 
-/** With all that breaks JSON which was put together by hand. */
+/** A sample message with the characters that break JSON if a template does not escape them. */
 const sample: AlertMessage = {
   id: 'id',
   state: 'begun',
@@ -29,7 +29,10 @@ const sample: AlertMessage = {
   conditions: ['id'],
 }
 
-/** What is wrong with a value of the label; undefined: nothing. */
+/**
+ * Returns an error message for an invalid value of the alert label, or undefined if the value is
+ * valid.
+ */
 export function alertLabelFault(value: string): string | undefined {
   if (formats.includes(value)) return undefined
   if (!value.includes('{{')) {
@@ -50,7 +53,7 @@ export function alertLabelFault(value: string): string | undefined {
   }
 }
 
-/** The body that a template makes of a message. Throws invalid-argument. */
+/** Renders the request body for a message. Throws invalid-argument. */
 export function fillTemplate(text: string, message: AlertMessage): string {
   const template = compileTemplate(text, { name: 'alert', functions: Object.keys(functions) })
   const body = runTemplate(template, makeStruct('alert', fieldsOf(message)), { functions })
@@ -83,7 +86,10 @@ export function isJson(text: string): boolean {
   }
 }
 
-/** The URL in a target, without the line end that `echo` and editors put behind it; empty if it holds no text. */
+/**
+ * Returns a target's URL without the trailing newline that `echo` and editors add. Returns '' if
+ * the secret is not text.
+ */
 export function urlOfTarget({ data }: Pick<SecretSpec, 'data'>): string {
   try {
     return decodeTextFile(data).trim()
@@ -95,13 +101,13 @@ export function urlOfTarget({ data }: Pick<SecretSpec, 'data'>): string {
 const urlForm =
   /^https?:\/\/(?:(?:[\w.~!$&'()*+,;=:-]|%[\da-f]{2})*@)?(\[[\da-f:.]+\]|[\w.-]+)(?::(\d{1,5}))?([/?][!-~]*)?$/i
 
-/** The problems of a secret's content, if it is a target. */
+/** Validates the content of a secret that is an alert target. */
 export function* checkAlertTarget(spec: SecretSpec): Generator<Problem, void, undefined> {
   if (!isAlertTarget(spec)) return
   const max = limits.alertUrlCharactersMax
   const form = spec.data.length > max ? null : urlForm.exec(urlOfTarget(spec))
   const [, host = '', port = '80', path = ''] = form ?? []
-  // What ends in a number is read as an address (WHATWG URL, 3.5).
+  // A host that ends in a number is parsed as an IP address (WHATWG URL, 3.5).
   const isBadIp = /^\[|(^|\.)\d+$/.test(host) && parseIp(host.replace(/^\[|\]$/g, '')) === undefined
   const head = `secret ${spec.name} has the label ${alertLabel}, so it must hold`
   if (form === null || isBadIp || Number(port) > limits.portMax) {

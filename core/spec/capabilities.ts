@@ -1,19 +1,26 @@
-// Capabilities as people write them ("net_admin") and as a service has them ("CAP_NET_ADMIN").
+// Normalizes Linux capability names from the form that users write ("net_admin") to the stored form
+// ("CAP_NET_ADMIN").
 
-/** A capability in its full name: `net_admin` -> `CAP_NET_ADMIN`; ALL and RESET stay. */
+/**
+ * Returns the full name of a capability, such as `CAP_NET_ADMIN` for `net_admin`. ALL and RESET get
+ * no prefix.
+ */
 export function normalCapability(text: string): string {
   const upper = text.trim().toUpperCase()
   if (upper === 'ALL' || upper === 'RESET' || upper.startsWith('CAP_')) return upper
   return `CAP_${upper}`
 }
 
-/** What a new service gains and loses. ALL says it all, and what is added is not dropped. */
+/**
+ * The capabilities that a new service adds and drops. ALL replaces the rest of its list, and adding
+ * takes precedence over dropping.
+ */
 export interface Capabilities {
   readonly add: readonly string[]
   readonly drop: readonly string[]
 }
 
-/** Both lists in full names, sorted, without doubles. */
+/** Returns both lists with full names, sorted and without duplicates. */
 export function effectiveCapabilities({ add, drop }: Capabilities): Capabilities {
   const [added = [], dropped = []] = [add, drop].map((names) => {
     const all = new Set(names.map(normalCapability))

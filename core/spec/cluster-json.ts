@@ -1,8 +1,8 @@
-// JSON of the cluster (Docker Engine API: SwarmSpec in and out, ClusterInfo and Swarm out) and of
-// the requests that make and join one.
+// Converts the cluster to and from the Docker Engine API's JSON (SwarmSpec, ClusterInfo and Swarm),
+// and parses the requests that create and join a cluster.
 //
-// A spec that comes in is laid over the one in force: what is absent or zero keeps its value, as
-// the engine does it.
+// As in Docker, an incoming spec is merged into the current spec, and absent or zero fields keep
+// their values.
 
 import { defined } from '../base/defined.ts'
 import { CodedError } from '../base/error.ts'
@@ -33,7 +33,7 @@ import { builtinPool, validateCluster, validateSwarmInit } from './validate.ts'
 
 type Part<K extends keyof ClusterSpec> = ClusterSpec[K]
 
-/** The spec as we write it: every field stands. */
+/** The codec for writing a complete cluster spec. */
 const specJson: Codec<ClusterSpec> = object<ClusterSpec>({
   name: omitZero('Name', string, ''),
   labels: always('Labels', labels, {}),
@@ -74,7 +74,10 @@ const specJson: Codec<ClusterSpec> = object<ClusterSpec>({
   ),
 })
 
-/** A part that always stands, read from {} where it is absent. */
+/**
+ * Returns a nested object field that is always present. If it is absent in the JSON, it is parsed
+ * from {}.
+ */
 function whole<V>(name: string, codec: Codec<V>) {
   return {
     name,
@@ -84,7 +87,7 @@ function whole<V>(name: string, codec: Codec<V>) {
   }
 }
 
-/** The spec as a client sends it: everything may be absent. */
+/** A cluster spec as a client sends it, in which every field is optional. */
 interface Sent {
   readonly name?: string
   readonly labels?: Readonly<Record<string, string>>
@@ -142,9 +145,9 @@ const sentJson = object<Sent>({
 })
 
 /**
- * The body of POST /swarm/update laid over the spec in force. Labels and autolock are taken as sent,
- * the rest only where it is not zero. Throws bad-request, and not-supported for a CA of one's
- * own: nodes are known by their keys, and no certificate authority takes part.
+ * Merges the body of POST /swarm/update into the current spec. Labels and autolock are always
+ * replaced, and other fields only if they are not zero. Throws bad-request. Throws not-supported
+ * for a custom CA, because nodes are identified by their keys and no CA is involved.
  */
 export function parseClusterSpec(body: unknown, inForce: ClusterSpec): ClusterSpec {
   return lay(parseAs(sentJson, body, { name: 'Spec' }), inForce)
@@ -184,13 +187,13 @@ export function formatClusterSpec(spec: ClusterSpec): unknown {
   return specJson.format(spec)
 }
 
-/** What clients see of the cluster's key, and whether nodes still follow to it. */
+/** The cluster key as clients see it, and whether nodes are still switching to that key. */
 export interface ClusterTrust {
   readonly tls: TlsInfo
   readonly isRotating: boolean
 }
 
-/** ClusterInfo: the cluster in GET /info. */
+/** Formats the ClusterInfo object in the response to GET /info. */
 export function formatClusterInfo(cluster: Cluster, trust?: ClusterTrust): unknown {
   return {
     ...formatMeta(cluster),
@@ -204,7 +207,7 @@ export function formatClusterInfo(cluster: Cluster, trust?: ClusterTrust): unkno
   }
 }
 
-/** Swarm: what GET /swarm answers. */
+/** Formats the response to GET /swarm. */
 export function formatSwarm(
   cluster: Cluster,
   tokens: { readonly worker: string; readonly manager: string },
@@ -216,7 +219,7 @@ export function formatSwarm(
   }
 }
 
-/** What POST /swarm/init asks. */
+/** The parameters of POST /swarm/init. */
 export interface SwarmInit {
   readonly listenAddress?: string
   readonly advertiseAddress?: string
@@ -250,8 +253,9 @@ const initJson = object<Omit<SwarmInit, 'spec'> & { readonly spec: Sent }>({
 })
 
 /**
- * The body of POST /swarm/init; its spec is laid over the defaults. Throws bad-request, and what
- * validateSwarmInit and validateCluster throw: nothing has been made yet that could be left behind.
+ * Parses the body of POST /swarm/init and merges its spec into the defaults. Throws bad-request and
+ * validation errors. The request is validated here, before anything has been created that would
+ * need cleaning up.
  */
 export function parseSwarmInit(body: unknown, defaults: ClusterSpec): SwarmInit {
   const request = parseAs(initJson, body)
@@ -266,7 +270,7 @@ export function parseSwarmInit(body: unknown, defaults: ClusterSpec): SwarmInit 
   }
 }
 
-/** What POST /swarm/join asks. */
+/** The parameters of POST /swarm/join. */
 export interface SwarmJoin {
   readonly listenAddress?: string
   readonly advertiseAddress?: string
@@ -285,12 +289,12 @@ const joinJson = object<SwarmJoin>({
   availability: always('Availability', availabilityJson, 'active'),
 })
 
-/** The body of POST /swarm/join. Throws bad-request. */
+/** Parses the body of POST /swarm/join. Throws bad-request. */
 export function parseSwarmJoin(body: unknown): SwarmJoin {
   return parseAs(joinJson, body)
 }
 
-/** What POST /skep/recover asks. */
+/** The parameters of POST /skep/recover. */
 export interface Recover {
   readonly isDryRun: boolean
   readonly isForced: boolean
@@ -303,7 +307,7 @@ const recoverJson = object<Recover>({
   advertiseAddress: unlessZero('AdvertiseAddr', string),
 })
 
-/** The body of POST /skep/recover. Throws bad-request. */
+/** Parses the body of POST /skep/recover. Throws bad-request. */
 export function parseRecover(body: unknown): Recover {
   return parseAs(recoverJson, body)
 }
@@ -312,7 +316,7 @@ const unlockJson = object<{ readonly unlockKey: string }>({
   unlockKey: always('UnlockKey', string, ''),
 })
 
-/** The body of POST /swarm/unlock: its key. Throws bad-request. */
+/** Returns the unlock key from the body of POST /swarm/unlock. Throws bad-request. */
 export function parseSwarmUnlock(body: unknown): string {
   return parseAs(unlockJson, body).unlockKey
 }

@@ -1,4 +1,5 @@
-// What the JSON of all kinds shares: the head of an object, drivers, generic resources, ports.
+// JSON codecs that several kinds of objects share, for metadata, drivers, generic resources and
+// ports.
 
 import { CodedError } from '../base/error.ts'
 import {
@@ -76,7 +77,7 @@ export const portJson: Codec<PortConfig> = object<PortConfig>({
   ),
 })
 
-/** The first keys of every object's JSON: ID, Version, CreatedAt, UpdatedAt. */
+/** Formats the keys with which every object's JSON starts: ID, Version, CreatedAt and UpdatedAt. */
 export function formatMeta(meta: Meta<string>): Readonly<Record<string, unknown>> {
   return {
     ID: meta.id,
@@ -86,16 +87,16 @@ export function formatMeta(meta: Meta<string>): Readonly<Record<string, unknown>
   }
 }
 
-/** { "Index": 12 }, without Index for 0. */
+/** Formats a version as { "Index": 12 }. Index is omitted if it is 0. */
 export function formatVersion(index: number): Readonly<Record<string, unknown>> {
   return index === 0 ? {} : { Index: index }
 }
 
-/** The object without its undefined values, so that the keys are left out of the JSON. */
+/** Returns a copy of the object without its undefined values. */
 export function compact(
   value: Readonly<Record<string, unknown>>,
 ): Readonly<Record<string, unknown>> {
-  // A loop, for this runs several times for each object of a list.
+  // A plain loop is used for speed, because this runs several times for each object in a list.
   const kept: Record<string, unknown> = {}
   for (const key of Object.keys(value)) {
     const entry = value[key]

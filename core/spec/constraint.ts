@@ -1,5 +1,6 @@
-// Constraints: which nodes may run a service's tasks. "node.labels.zone==east", "node.role!=manager".
-// Every one must hold. Keys and values are compared without regard to case, names of labels with.
+// Parses and evaluates placement constraints such as "node.labels.zone==east" and
+// "node.role!=manager". A node must satisfy all constraints. Keys and values are case-insensitive,
+// but label names are case-sensitive. These keys exist:
 //
 //   node.id  node.hostname  node.ip  node.role  node.platform.os  node.platform.arch
 //   node.labels.NAME  engine.labels.NAME
@@ -18,8 +19,8 @@ export interface Constraint {
 const operators = ['==', '!='] as const
 
 /**
- * Parses "KEY==VALUE" and "KEY!=VALUE". Throws invalid-argument in Swarm's words. A key that no node
- * has is no error here: it matches no node, as in Swarm (see `isKnownKey`).
+ * Parses constraints of the form "KEY==VALUE" or "KEY!=VALUE". Throws invalid-argument with Swarm's
+ * message. As in Swarm, an unknown key is accepted here and matches no node (see `findHopeless`).
  */
 export function parseConstraints(list: readonly string[]): readonly Constraint[] {
   return list.map(parseConstraint)
@@ -39,14 +40,17 @@ function parseConstraint(text: string): Constraint {
   if (!/^[a-z_][a-z0-9\-_.]+$/i.test(key)) {
     throw new CodedError('invalid-argument', `key '${key}' is invalid`)
   }
-  // Everything but the characters that operators are or could once be made of.
+  // A value may contain most characters, except those that are reserved for operators.
   if (!/^[a-z0-9:\-_\s.*()?+[\]\\^$|/]+$/i.test(value)) {
     throw new CodedError('invalid-argument', `value '${value}' is invalid`)
   }
   return { key, operator, value }
 }
 
-/** Key -> what a node has for it. Labels are looked up by prefix. */
+/**
+ * Maps each key to a function that reads its value from a node. Label keys are handled by
+ * `labelsOf`.
+ */
 const readerOf: Readonly<Record<string, (node: Node) => string>> = {
   'node.id': (node) => node.id,
   'node.hostname': (node) => node.description?.hostname ?? '',
@@ -61,8 +65,8 @@ const labelsOf: Readonly<Record<string, (node: Node) => Labels>> = {
 }
 
 /**
- * Why no node at all can match, with `==` as with `!=`: a key that nodes do not have, an address
- * that is none. Swarm takes these and lets the tasks wait for ever.
+ * Returns the reason why a constraint can never match any node, because its key is unknown or its
+ * address is invalid. Swarm accepts such constraints and leaves the tasks pending forever.
  */
 export function findHopeless({ key, value }: Constraint): string | undefined {
   const folded = key.toLowerCase()
@@ -77,12 +81,12 @@ export function findHopeless({ key, value }: Constraint): string | undefined {
   return `no node has '${key}'; nodes have ${known.sort().join(', ')}`
 }
 
-/** True if all constraints hold on the node. */
+/** Reports whether the node satisfies all of the constraints. */
 export function matchesNode(constraints: readonly Constraint[], node: Node): boolean {
   return constraints.every((constraint) => holds(constraint, node))
 }
 
-/** True if the one constraint holds on the node. */
+/** Reports whether the node satisfies the constraint. */
 export function holds(constraint: Constraint, node: Node): boolean {
   const { key, operator, value } = constraint
   if (key.toLowerCase() === 'node.ip') {
@@ -94,12 +98,18 @@ export function holds(constraint: Constraint, node: Node): boolean {
   return (actual.toLowerCase() === value.toLowerCase()) === (operator === '==')
 }
 
-/** True for a key that each node has one value for; `node.ip` may have many. */
+/**
+ * Reports whether every node has exactly one value for the key. This excludes `node.ip`, which can
+ * match several values.
+ */
 export function isNodeKey(key: string): boolean {
   return Object.hasOwn(readerOf, key.toLowerCase()) || labelPrefix(key) !== undefined
 }
 
-/** What the node has for a key, '' for a label that is not there; undefined for an unknown key. */
+/**
+ * Returns the node's value for a key. Returns '' for a missing label, and undefined for an unknown
+ * key.
+ */
 export function valueOnNode(key: string, node: Node): string | undefined {
   const folded = key.toLowerCase()
   if (Object.hasOwn(readerOf, folded)) return readerOf[folded]?.(node)
@@ -117,7 +127,10 @@ function labelPrefix(key: string): string | undefined {
   )
 }
 
-/** Whether the address is, or lies in, what the value says; undefined for a value that is neither. */
+/**
+ * Reports whether the address equals the IP address, or is in the subnet, given by `value`. Returns
+ * undefined if `value` is neither.
+ */
 function isAddressIn(value: string, address: string): boolean | undefined {
   const ip = parseIp(address)
   const wanted = parseIp(value)

@@ -1,6 +1,5 @@
-// JSON of a ContainerSpec (Docker Engine API, TaskSpec.ContainerSpec). Key order, and what is left
-// out when empty, are the engine's: a spec that was read from it and is sent to us unchanged comes
-// back byte for byte.
+// Converts a ContainerSpec to and from the Docker Engine API's JSON. The key order and the omission
+// of empty fields match Docker, so a spec that was read from Docker is returned byte for byte.
 
 import type { ConfigId, SecretId } from '../base/id.ts'
 import {
@@ -69,7 +68,7 @@ const seLinuxJson = object<PrivilegePart<'seLinux'>>({
   level: emptyWritten('Level', string, ''),
 })
 
-/** A field that is absent here when zero, and written all the same. */
+/** Returns a field that is stored as absent when it is zero, but is always written to JSON. */
 function emptyWritten<V>(name: string, codec: Codec<V>, zero: V): Field<V> {
   const field = unlessZero(name, codec)
   return { ...field, format: (value) => codec.format(value ?? zero) }
@@ -125,7 +124,10 @@ const bindJson = object<MountPart<'bind'>>({
   readOnlyForceRecursive: unlessZero('ReadOnlyForceRecursive', boolean),
 })
 
-/** Options that say nothing are dropped, and others name the propagation, as the engine does. */
+/**
+ * As in Docker, empty bind options are dropped, and non-empty bind options get a default
+ * propagation mode.
+ */
 const bindField: Field<MountPart<'bind'>> = {
   name: 'BindOptions',
   parse(value, path) {
@@ -135,7 +137,7 @@ const bindField: Field<MountPart<'bind'>> = {
   format: (bind) => (bind === undefined ? undefined : bindJson.format(bind)),
 }
 
-/** A mount, as services and containers have it. */
+/** The codec for a mount of a service or a container. */
 export const mountJson = object<Mount>({
   type: always(
     'Type',
@@ -218,7 +220,7 @@ const dnsJson = object<Part<'dns'>>({
   options: unlessZero('Options', strings),
 })
 
-/** Isolation is written as "default" where we have nothing. */
+/** An absent isolation mode is written as "default". */
 const isolationField: Field<Part<'isolation'>> = {
   name: 'Isolation',
   parse(value, path) {
@@ -263,6 +265,7 @@ export const containerJson: Codec<ContainerSpec> = object<ContainerSpec>({
   capabilityDrop: unlessZero('CapabilityDrop', strings),
   ulimits: unlessZero('Ulimits', array(ulimitJson)),
   oomScoreAdj: unlessZero('OomScoreAdj', int64),
-  // Under the name that containers have it by. A 0 is read: it takes away what was there before.
+  // The field has the same name as in a container's HostConfig. An explicit 0 is kept, because it
+  // removes the previous size.
   shmBytes: given('ShmSize', int({ min: 0, max: Number.MAX_SAFE_INTEGER })),
 })

@@ -1,5 +1,5 @@
-// Rules of the labels `skep.host*` that look at the rest of a service's spec. What each may say by itself stands in
-// core/object/host-labels.ts.
+// Validates the `skep.host*` labels against the rest of a service's spec.
+// core/object/host-labels.ts validates the syntax of each label.
 
 import {
   hasHostLabel,
@@ -11,7 +11,10 @@ import { nodeNetworkOf } from '../object/network.ts'
 import { isJob, type ServiceSpec } from '../object/service.ts'
 import { findHopeless, parseConstraints } from './constraint.ts'
 
-/** Label -> what is wrong with a value of it; undefined: nothing. May throw invalid-argument instead. */
+/**
+ * Returns a validator for each host label. A validator returns an error message or undefined, or
+ * throws invalid-argument.
+ */
 export function hostRules(
   spec: ServiceSpec,
 ): Readonly<Record<string, (value: string) => string | undefined>> {

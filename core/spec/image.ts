@@ -1,16 +1,17 @@
-// Image references: [DOMAIN[:PORT]/]PATH[:TAG][@DIGEST]. A name without a domain is one of Docker
-// Hub, and one without a path there is one of its library: "nginx" is docker.io/library/nginx.
+// Parses and formats image references of the form [DOMAIN[:PORT]/]PATH[:TAG][@DIGEST]. The default
+// domain is Docker Hub and its default namespace is library, so "nginx" means
+// docker.io/library/nginx.
 
 import { defined } from '../base/defined.ts'
 import { CodedError } from '../base/error.ts'
 
-/** The parts of a reference, with what its short form leaves out. */
+/** The parts of an image reference, with the default domain and namespace filled in. */
 export interface ImageReference {
-  /** Host and port of the registry, e.g. "docker.io" or "localhost:5000". */
+  /** The registry's host and port, such as "docker.io" or "localhost:5000". */
   readonly domain: string
   readonly path: string
   readonly tag?: string
-  /** "sha256:" and hex digits. */
+  /** The digest, such as "sha256:" followed by hexadecimal digits. */
   readonly digest?: string
 }
 
@@ -23,12 +24,12 @@ const pathPattern = new RegExp(`^${pathPart}(?:/${pathPart})*$`)
 const tagPattern = /^\w[\w.-]{0,127}$/
 const hexDigits: Readonly<Record<string, number>> = { sha256: 64, sha384: 96, sha512: 128 }
 
-/** Characters of a path, the registries' own limit. */
+/** The maximum length of a path that registries accept. */
 const pathCharactersMax = 255
-/** A name of DNS, and a port. */
+/** The maximum length of a DNS name followed by a port. */
 const domainCharactersMax = 253 + 6
 
-/** Parses a reference; undefined for a text that is none. */
+/** Parses an image reference. Returns undefined if the text is invalid. */
 export function parseImage(text: string): ImageReference | undefined {
   if (/^[a-f0-9]{64}$/.test(text)) return undefined
   const { domain, rest } = splitDomain(text)
@@ -48,7 +49,10 @@ export function parseImage(text: string): ImageReference | undefined {
   }
 }
 
-/** Why `parseImage` makes nothing of a text, in Docker's words, and what was typed. */
+/**
+ * Returns Docker's error message for a reference that `parseImage` rejects, including the offending
+ * text.
+ */
 export function imageFault(text: string): string {
   const { domain, rest } = splitDomain(text)
   const [path = ''] = rest.split(/[:@]/)
@@ -59,8 +63,8 @@ export function imageFault(text: string): string {
 }
 
 /**
- * The short form that people write and lists show: what `parseImage` would fill in is left out.
- * A tag is not shown beside a digest, which says more.
+ * Formats a reference in its short form, without the default domain and namespace. If there is a
+ * digest, the tag is omitted.
  */
 export function formatImage(reference: ImageReference): string {
   const { tag, digest } = reference
@@ -68,17 +72,17 @@ export function formatImage(reference: ImageReference): string {
   return digest === undefined ? `${name}:${tag ?? 'latest'}` : `${name}@${digest}`
 }
 
-/** The name alone, in its short form: "nginx", "localhost:5000/web". */
+/** Returns the short name without tag or digest, such as "nginx" or "localhost:5000/web". */
 export function imageName({ domain, path }: ImageReference): string {
   return domain === 'docker.io' ? path.replace(/^library\/(?=[^/]+$)/, '') : `${domain}/${path}`
 }
 
-/** True for the host of a registry, with its port or without, as images name it. */
+/** Reports whether the text is a registry host with an optional port, as used in image names. */
 export function isRegistry(text: string): boolean {
   return text.length <= domainCharactersMax && domainPattern.test(text)
 }
 
-/** The error of a text that is none. */
+/** Returns the error for an invalid registry name. */
 export function noRegistry(text: string): CodedError {
   const name = JSON.stringify(text.slice(0, domainCharactersMax))
   const what = `${name} names no registry: give its host, and its port if it has one, as images do`

@@ -1,5 +1,5 @@
-// JSON of networks: what POST /networks/create takes, what GET /networks gives, and the older shape
-// that stands in the attachments of a task.
+// Converts networks to and from the Docker Engine API's JSON: the body of POST /networks/create,
+// the response to GET /networks, and the older format used in a task's attachments.
 
 import { CodedError } from '../base/error.ts'
 import {
@@ -72,15 +72,15 @@ const createJson = object<CreateRequest>({
   labels: always('Labels', labels, {}),
 })
 
-/** True if the body of POST /networks/create asks for a network of the cluster. */
+/** Reports whether the body of POST /networks/create requests a cluster network. */
 export function isClusterNetwork(body: unknown): boolean {
   const { Driver, Scope } = (body ?? {}) as { readonly Driver?: unknown; readonly Scope?: unknown }
   return Driver === 'overlay' || Scope === 'swarm'
 }
 
 /**
- * The body of POST /networks/create for a network of the cluster. The caller has already seen that
- * it is one (driver overlay or scope swarm); others are the engine's. Throws bad-request.
+ * Parses the body of POST /networks/create for a cluster network (driver overlay or scope swarm).
+ * The caller passes other networks to the engine. Throws bad-request or not-supported.
  */
 export function parseNetworkSpec(body: unknown): NetworkSpec {
   const request = parseAs(createJson, body)
@@ -124,7 +124,7 @@ function driverState(network: Network): Readonly<Record<string, string>> {
   return network.vni === undefined ? options : { ...options, [vniOption]: String(network.vni) }
 }
 
-/** What GET /networks and GET /networks/{id} give of a cluster network. */
+/** Formats a cluster network for GET /networks and GET /networks/{id}. */
 export function formatNetwork(network: Network): unknown {
   const { spec } = network
   const isEmpty = Object.keys(spec.labels).length === 0
@@ -160,7 +160,7 @@ export function formatNetwork(network: Network): unknown {
   }
 }
 
-/** A network as it stands in a task's NetworksAttachments. */
+/** Formats a network for a task's NetworksAttachments. */
 export function formatTaskNetwork(network: Network): unknown {
   const { spec } = network
   return compact({

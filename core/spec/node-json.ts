@@ -1,4 +1,4 @@
-// JSON of nodes (Docker Engine API: NodeSpec in and out, Node out).
+// Converts nodes to and from the Docker Engine API's JSON (NodeSpec and Node).
 
 import {
   always,
@@ -28,7 +28,10 @@ const availabilityWord = word(['active', 'pause', 'drain'], {
   refuse: (text) => `invalid Availability: "${text}"`,
 })
 
-/** Role and availability have no default: an update that leaves them out is refused by name. */
+/**
+ * The codec for a node spec. Role and availability have no defaults, so an update that omits them
+ * is rejected.
+ */
 export const nodeSpecJson: Codec<NodeSpec> = object<NodeSpec>({
   name: unlessZero('Name', string),
   labels: always('Labels', labels, {}),
@@ -44,26 +47,26 @@ export const nodeSpecJson: Codec<NodeSpec> = object<NodeSpec>({
   },
 })
 
-/** The body of POST /nodes/{id}/update. Throws bad-request. */
+/** Parses the body of POST /nodes/{id}/update. Throws bad-request. */
 export function parseNodeSpec(body: unknown): NodeSpec {
   return parseAs(nodeSpecJson, body, { name: 'Spec' })
 }
 
-/** What clients see as the root of trust. Bytes are base64 in JSON. */
+/** The root of trust as clients see it. Binary values are base64-encoded. */
 export interface TlsInfo {
   readonly trustRoot: string
   readonly issuerSubject: string
   readonly issuerPublicKey: string
 }
 
-/** What formatNode needs besides the node. */
+/** The information that formatNode needs in addition to the node object. */
 export interface NodeExtras {
-  /** Present on managers: what Raft says of it. */
+  /** The node's status in Raft. Present only for managers. */
   readonly manager?: ManagerStatus
   readonly tls?: TlsInfo
 }
 
-/** Node: what GET /nodes/{id} answers. */
+/** Formats the response to GET /nodes/{id}. */
 export function formatNode(node: Node, extras: NodeExtras = {}): unknown {
   const { state, message, address } = node.status
   return compact({
@@ -77,12 +80,14 @@ export function formatNode(node: Node, extras: NodeExtras = {}): unknown {
   })
 }
 
-/** A field of ours: which agent it runs. */
+/** Formats the agent's version, which is a Skep extension to the API. */
 function formatAgent({ agentVersion, agentCommit }: NodeDescription): unknown {
   return compact({ Version: agentVersion, Commit: agentCommit })
 }
 
-/** A field of ours: published ports that the node cannot listen on. */
+/**
+ * Formats a published port on which the node cannot listen. This is a Skep extension to the API.
+ */
 function formatDeafPort({ port, protocol, service, reason }: UnavailablePort): unknown {
   return { Port: port, Protocol: protocol, Service: service, Reason: reason }
 }
@@ -123,7 +128,7 @@ function formatDescription(description: NodeDescription | undefined, tls?: TlsIn
   }
 }
 
-/** TLSInfo, as nodes and the cluster show it. */
+/** Formats the TLSInfo field of a node or the cluster. */
 export function formatTls(tls: TlsInfo): unknown {
   return {
     TrustRoot: tls.trustRoot,

@@ -1,5 +1,6 @@
-// Our own labels, those that begin with "skep.": what they ask for beyond Swarm, checked when an object
-// is made or changed, so that a typing error is refused and not ignored.
+// Validates the labels that start with "skep.", which configure features that Swarm does not have.
+// They are checked whenever an object is created or updated, so that a typo is rejected instead of
+// ignored.
 
 import { nextTime, parseCron } from '../base/cron.ts'
 import { CodedError } from '../base/error.ts'
@@ -25,7 +26,10 @@ import { alertLabelFault } from './alert-target.ts'
 import { hostRules } from './host-rules.ts'
 import { invalid, type Problem } from './problem.ts'
 
-/** What is wrong with a value; undefined: nothing. May throw invalid-argument instead. */
+/**
+ * Returns an error message for an invalid value, or undefined. It may throw invalid-argument
+ * instead.
+ */
 type Refuse = (value: string) => string | undefined
 type Problems = Generator<Problem, void, undefined>
 
@@ -37,7 +41,10 @@ const isName: Refuse = (value) =>
     ? undefined
     : `a name is one line of ${limits.nameCharactersMax} characters at most, without spaces around it`
 
-/** Kind of object -> the labels that it knows. Those of services need the rest of the spec. */
+/**
+ * The valid labels for each kind of object. Service labels are in `serviceRules`, because they
+ * depend on the rest of the spec.
+ */
 const rules = {
   secret: { [offlineLabel]: isEither, [versionLabel]: isAny, [alertLabel]: alertLabelFault },
   config: { [versionLabel]: isAny },
@@ -82,11 +89,12 @@ function serviceRules({ mode, name }: ServiceSpec): Readonly<Record<string, Refu
   }
 }
 
-/** The problems of a service's labels that are ours. An empty value is none. */
+/** Validates a service's `skep.` labels. An empty value is always accepted. */
 export function* checkServiceLabels(spec: ServiceSpec): Problems {
   for (const fault of ingressLabelFaults(spec.labels)) yield invalid('Spec.Labels', fault)
   const others = Object.entries(spec.labels).filter(([name]) => !name.startsWith(ingressPrefix))
-  // Those of ingress are checked above: here they only help who has mistyped one.
+  // The ingress labels were validated above. They are included here only to suggest corrections for
+  // typos.
   const ingress = ingressLabels().map((name) => [name, isAny] as const)
   yield* check(Object.fromEntries(others), {
     ...serviceRules(spec),
@@ -95,7 +103,7 @@ export function* checkServiceLabels(spec: ServiceSpec): Problems {
   })
 }
 
-/** The same of other objects. */
+/** Validates the `skep.` labels of a secret, a config or the cluster. */
 export function checkOwnLabels(kind: keyof typeof rules, labels: Labels): Problems {
   return check(labels, rules[kind])
 }

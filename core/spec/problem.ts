@@ -1,23 +1,23 @@
-// Problems: what is wrong with a spec, found by rules that go on after the first, so that a user
-// mends all of it at once.
+// Defines validation problems. Validation continues after the first problem, so that the user can
+// fix all problems at once.
 
 import { CodedError, type ErrorCode } from '../base/error.ts'
 import { limits } from '../base/limits.ts'
 
 export interface Problem {
   readonly code: ErrorCode
-  /** Where in the JSON: "Spec.TaskTemplate.Placement.Constraints[0]". */
+  /** The location in the JSON, such as "Spec.TaskTemplate.Placement.Constraints[0]". */
   readonly path: string
-  /** The sentence, Swarm's own where Swarm has the rule. */
+  /** The error message. If Swarm has the same rule, this is Swarm's message. */
   readonly message: string
 }
 
-/** A broken rule of the cluster's API. */
+/** Returns a problem with the code invalid-argument. */
 export function invalid(path: string, message: string): Problem {
   return { code: 'invalid-argument', path, message }
 }
 
-/** Throws the first problem; all of them stand in `detail.problems`. */
+/** Throws the first problem, if there is any. The error lists all problems in `detail.problems`. */
 export function throwFirst(found: Iterable<Problem>): void {
   const problems = [...found]
   const [first] = problems

@@ -1,8 +1,8 @@
-// Why an image does not come, in words for whoever typed its name. Engines pass on what their libraries say, and
-// registries what theirs do; here it is read, and told with what helps.
+// Explains why an image could not be pulled. Engines and registries pass on low-level errors from
+// their libraries. This file recognizes those errors and rewrites them with a suggested fix.
 //
 //   Get "https://reg.example/v2/": dial tcp: lookup reg.example on 10.0.0.2:53: no such host
-//   --> reg.example is not found: no name server knows it; check the name, and /etc/resolv.conf
+//   --> reg.example was not found in DNS; check the name and /etc/resolv.conf
 
 import { describeUnreached } from '../base/system-faults.ts'
 import { parseImage } from './image.ts'
@@ -10,11 +10,11 @@ import type { RegistryLogin } from './registry-login.ts'
 
 interface Row {
   readonly said: RegExp
-  /** A code of core/base/system-faults.ts. */
+  /** An error code that core/base/system-faults.ts can describe. */
   readonly code: string
 }
 
-/** What Go says of a way that leads nowhere. The first that fits. */
+/** Go's messages for connection failures. The first matching row is used. */
 const unreachable: readonly Row[] = [
   { said: /lookup \S+( on \S+)?: no such host/, code: 'ENOTFOUND' },
   { said: /lookup \S+( on \S+)?: /, code: 'EAI_AGAIN' },
@@ -31,7 +31,7 @@ const unreachable: readonly Row[] = [
 
 const directory = (host: string): string => `/etc/docker/certs.d/${host}`
 
-/** What it says of whom it has reached and does not trust. */
+/** Go's messages for TLS certificates that cannot be verified. */
 const untrusted: readonly { readonly said: RegExp; readonly text: (host: string) => string }[] = [
   {
     said: /x509: certificate signed by unknown authority/,
@@ -46,16 +46,18 @@ const untrusted: readonly { readonly said: RegExp; readonly text: (host: string)
   { said: /x509: /, text: () => 'its certificate is for other names' },
 ]
 
-/** The request that an engine has made, with the host, and what came of it. */
+/** Matches an engine's failed HTTP request, and captures the host and the error. */
 const request = /(?:Get|Head|Post) "?https?:\/\/([^/"\s]+)[^"\s]*"?: (.*)$/s
 
 export interface EngineFault {
   readonly text: string
-  /** Nobody was reached. */
+  /** True if the registry could not be reached. */
   readonly isUnreachable: boolean
 }
 
-/** An engine's message in words; as it was, if it is none of its libraries'. */
+/**
+ * Rewrites an engine's error message in plain words. An unrecognized message is returned unchanged.
+ */
 export function explainEngine(message: string): EngineFault {
   const [whole, host = '', why = ''] = request.exec(message) ?? []
   const [, proxy] = /proxyconnect tcp: dial tcp:?(?: lookup)? ([^\s]+?):? /.exec(why) ?? []
@@ -76,7 +78,10 @@ export function explainEngine(message: string): EngineFault {
   return { text: why, isUnreachable: false }
 }
 
-/** What was asked for, of which registry, with which login, and what makes a better one. */
+/**
+ * The context of a pull: the image, the registry, the credentials that were used, and the command
+ * for logging in.
+ */
 interface Asked {
   readonly name: string
   readonly domain: string
@@ -85,10 +90,13 @@ interface Asked {
   readonly owner: LoginOwner
 }
 
-/** Whose login a registry was sent. That of a service or of a client goes before the cluster's. */
+/**
+ * The source of the credentials for a pull. Credentials of a service or a client take precedence
+ * over those of the cluster.
+ */
 type LoginOwner = 'cluster' | 'service' | 'client'
 
-/** What registries and engines say of an image, and what that means. The first that fits. */
+/** Maps the errors of registries and engines to explanations. The first matching row is used. */
 const refusals: readonly {
   readonly said: RegExp
   readonly text: (asked: Asked, ...parts: readonly (string | undefined)[]) => string
@@ -105,7 +113,8 @@ const refusals: readonly {
         : `${domain} refuses the login${login.user && ` of ${login.user}`}: ${renewal({ domain, login, ...asked })}`,
   },
   {
-    // With a login it knows who asks, and gives nothing: whether there is such an image it does not say.
+    // A registry that denies access to an authenticated user does not reveal whether the image
+    // exists.
     said: /pull access denied|access to the resource is denied/i,
     text: (asked) =>
       asked.login === undefined
@@ -118,7 +127,7 @@ const refusals: readonly {
       `${domain} has had too many pulls for now: try again later${login === undefined ? `, or log in for more: ${logIn}` : ''}`,
   },
   {
-    // Only the agent itself says which there are.
+    // Only the built-in runtime lists the available platforms in its error.
     said: /no matching manifest for (\S+) in the manifest list entries(?:: there is (.*))?/,
     text: ({ name }, machine, others) =>
       `${name} is not for this kind of machine, ${machine}${others === undefined ? '' : ` (but for ${others})`}: push it for that too`,
@@ -145,8 +154,9 @@ function renewal({ domain, logIn, owner }: Asked): string {
 }
 
 /**
- * True for what an engine says without naming who refuses, or what helps. `image pull` leaves its other words as they
- * are, for scripts know them. Only the text tells: a pull that has begun fails in a line of its progress, with no status.
+ * Reports whether an engine's error names neither the registry nor a fix. `image pull` rewrites
+ * only these errors, because scripts rely on the others. The text must be matched because a started
+ * pull reports failure in its progress stream, without a status code.
  */
 export function lacksRemedy(failure: string): boolean {
   return /^(unauthorized|toomanyrequests)|no basic auth credentials$|no space left on device/.test(
@@ -154,7 +164,10 @@ export function lacksRemedy(failure: string): boolean {
   )
 }
 
-/** Why nobody has given an image; `login`: what its registry was sent. */
+/**
+ * Explains why an image could not be pulled. `login` holds the credentials that were sent to the
+ * registry.
+ */
 export function explainPull(
   name: string,
   pull: {

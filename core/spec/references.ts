@@ -1,5 +1,5 @@
-// Rules of a service spec that look at other objects: the secrets, configs and networks that it
-// names. Same order and words as Swarm. The caller says what there is; ports are core/allocate's.
+// Validates the secrets, configs and networks that a service spec refers to, in Swarm's order and
+// with Swarm's messages. The caller supplies the lookups. Ports are checked in core/allocate.
 
 import type { ConfigId, NetworkId, SecretId } from '../base/id.ts'
 import type { Annotations } from '../object/meta.ts'
@@ -10,14 +10,14 @@ import { invalid, type Problem, throwFirst } from './problem.ts'
 type Problems = Generator<Problem, void, undefined>
 type Named = { readonly spec: Pick<Annotations, 'name'> }
 
-/** What the spec may refer to. */
+/** Functions that look up the objects that a spec can refer to. */
 export interface Referred {
   readonly secret: (id: SecretId) => Named | undefined
   readonly config: (id: ConfigId) => Named | undefined
   readonly network: (id: NetworkId) => Network | undefined
 }
 
-/** Throws the first reference that does not hold, all in `detail.problems`. */
+/** Throws for the first invalid reference, and lists all of them in `detail.problems`. */
 export function validateReferences(spec: ServiceSpec, referred: Referred): void {
   throwFirst(findProblems(spec, referred))
 }
@@ -40,7 +40,7 @@ function notFound(word: string, names: readonly string[]): string {
   return `${word}${names.length === 1 ? '' : 's'} not found: ${names.join(', ')}`
 }
 
-/** A container is on its node's network or on the cluster's, not on both. */
+/** A container can use either a node-local network or cluster networks, but not both. */
 function* checkNodeNetwork({ task, endpoint }: ServiceSpec): Problems {
   const own = task.networks.find(({ target }) => isNodeNetwork(target))
   if (own === undefined) return

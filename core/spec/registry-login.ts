@@ -1,37 +1,47 @@
-// Logins of registries: what one is, how clients send it, and which registry it is for.
+// Parses and formats registry credentials, and finds the registry that they belong to.
 //
-//   X-Registry-Auth: base64url of {"username":"ann","password":"..."}, with padding: engines
-//                    drop one without it, and say nothing
+// Clients send credentials in the X-Registry-Auth header, as base64url-encoded JSON such as
+// {"username":"ann","password":"..."}. The padding is required, because engines silently ignore a
+// header without it.
 
 import { decodeBase64, encodeBase64 } from '../base/base64.ts'
 import { CodedError } from '../base/error.ts'
 import { readJson } from '../base/json.ts'
 import { decodeText, encodeText } from '../base/text.ts'
 
-/** What `docker login` leaves: user and password, or a token in their place. What is not there is ''. */
+/**
+ * The credentials that `docker login` stores: a user and password, or a token. Missing parts are
+ * ''.
+ */
 export interface RegistryLogin {
   readonly user: string
   readonly password: string
-  /** Long-lived; the registry's token service exchanges it for tokens. */
+  /** A long-lived token that the registry's token service exchanges for access tokens. */
   readonly identityToken: string
-  /** For the registry itself: nothing is to be fetched. */
+  /** An access token that is sent directly to the registry. */
   readonly registryToken: string
 }
 
-/** The fields of an object of JSON by their names in lower case, as Go's readers take them. */
+/**
+ * The fields of a JSON object, keyed by lowercase name because Go matches field names
+ * case-insensitively.
+ */
 export type LoginFields = Readonly<Record<string, unknown>>
 
-/** Docker's own key for the login of Docker Hub. */
+/** The key under which Docker stores the credentials for Docker Hub. */
 export const hubAddress = 'https://index.docker.io/v1/'
 
-/** Reads an object as X-Registry-Auth and Docker's config file have it; undefined for one that says nothing. */
+/**
+ * Reads credentials from an X-Registry-Auth object or an entry of Docker's config file. Returns
+ * undefined if they are empty.
+ */
 export function readLogin(json: unknown): RegistryLogin | undefined {
   const fields = loginFields(json)
   const text = (name: string): string => {
     const value = fields[name]
     return typeof value === 'string' ? value : ''
   }
-  // "auth" is base64 of "user:password". Older clients have filled it up with zeros.
+  // "auth" is "user:password" in base64. Older clients padded it with NUL bytes.
   const plain = decodeText(decodeUrlBase64(text('auth')) ?? new Uint8Array())?.replace(/\0+$/, '')
   const [, user = '', password = ''] = /^([^:]*):(.*)$/s.exec(plain ?? '') ?? []
   const login = {
@@ -43,13 +53,18 @@ export function readLogin(json: unknown): RegistryLogin | undefined {
   return Object.values(login).some((part) => part !== '') ? login : undefined
 }
 
-/** An object's fields by their names in lower case; none for what is no object. */
+/**
+ * Returns an object's fields keyed by lowercase name, or no fields if the value is not an object.
+ */
 export function loginFields(json: unknown): LoginFields {
   const entries = typeof json === 'object' && json !== null ? Object.entries(json) : []
   return Object.fromEntries(entries.map(([name, value]) => [name.toLowerCase(), value]))
 }
 
-/** Reads X-Registry-Auth; undefined for an empty login. Throws bad-request for what is none. */
+/**
+ * Parses X-Registry-Auth. Returns undefined for empty credentials, and throws bad-request if the
+ * header is malformed.
+ */
 export function parseRegistryAuth(header: string | undefined): RegistryLogin | undefined {
   if (header === undefined || header === '') return undefined
   try {
@@ -60,7 +75,10 @@ export function parseRegistryAuth(header: string | undefined): RegistryLogin | u
   }
 }
 
-/** True for a header that says who asks: clients without a login send an empty one, and some what is none. */
+/**
+ * Reports whether the header contains credentials. Clients without credentials send an empty or
+ * malformed header.
+ */
 export function hasLogin(header: string | undefined): boolean {
   try {
     return parseRegistryAuth(header) !== undefined
@@ -69,7 +87,10 @@ export function hasLogin(header: string | undefined): boolean {
   }
 }
 
-/** X-Registry-Auth for a login, and for none. `address`: the registry that it is for. */
+/**
+ * Formats X-Registry-Auth, with or without credentials. `address` is the registry that the
+ * credentials are for.
+ */
 export function formatRegistryAuth(login: RegistryLogin | undefined, address = ''): string {
   const fields = {
     username: login?.user,
@@ -82,15 +103,19 @@ export function formatRegistryAuth(login: RegistryLogin | undefined, address = '
   return padAuth(encodeBase64(encodeText(JSON.stringify(Object.fromEntries(said)))))
 }
 
-/** The header in the one form that all engines read: clients leave its padding out, or take the other alphabet. */
+/**
+ * Converts the header to padded base64url, which all engines accept. Some clients omit the padding
+ * or use the standard alphabet.
+ */
 export function padAuth(header: string): string {
   const digits = header.replaceAll('+', '-').replaceAll('/', '_').replace(/=+$/, '')
   return digits.padEnd(Math.ceil(digits.length / 4) * 4, '=')
 }
 
 /**
- * The registry that an address means, as images name it: "reg.example:5000" for
- * "https://reg.example:5000/v2/", "docker.io" for Docker Hub's.
+ * Converts a registry address to the form used in image names. For example,
+ * "https://reg.example:5000/v2/" becomes "reg.example:5000", and Docker Hub's address becomes
+ * "docker.io".
  */
 export function registryOf(address: string): string {
   const host = address.replace(/^\w+:\/\//, '').replace(/\/.*$/s, '')
@@ -98,7 +123,10 @@ export function registryOf(address: string): string {
   return ['', 'index.docker.io'].includes(name) ? 'docker.io' : name
 }
 
-/** What is kept for a registry under its address, in whichever way that is written; the plain name goes first. */
+/**
+ * Looks up a registry in a record whose keys are addresses in any form. The canonical key takes
+ * precedence.
+ */
 export function findLogin<T>(logins: Readonly<Record<string, T>>, registry: string): T | undefined {
   const wanted = registryOf(registry)
   const names = [wanted === 'docker.io' ? hubAddress : wanted, ...Object.keys(logins)]
@@ -106,7 +134,7 @@ export function findLogin<T>(logins: Readonly<Record<string, T>>, registry: stri
   return name === undefined ? undefined : logins[name]
 }
 
-/** Base64 of either alphabet, with padding or without. */
+/** Decodes base64 in either alphabet, with or without padding. */
 function decodeUrlBase64(text: string): Uint8Array | undefined {
   return decodeBase64(padAuth(text.trim()).replaceAll('-', '+').replaceAll('_', '/'))
 }

@@ -1,4 +1,5 @@
-// JSON of secrets and configs. A secret's bytes come in and never go out again.
+// Converts secrets and configs to and from the Docker Engine API's JSON. A secret's data is
+// accepted but never returned.
 
 import {
   always,
@@ -31,17 +32,17 @@ const configSpecJson: Codec<ConfigSpec> = object<ConfigSpec>({
   templating: given('Templating', driverJson),
 })
 
-/** The body of POST /secrets/create and /secrets/{id}/update. */
+/** Parses the body of POST /secrets/create and /secrets/{id}/update. */
 export function parseSecretSpec(body: unknown): SecretSpec {
   return parseAs(secretSpecJson, body, { name: 'Spec' })
 }
 
-/** The body of POST /configs/create and /configs/{id}/update. */
+/** Parses the body of POST /configs/create and /configs/{id}/update. */
 export function parseConfigSpec(body: unknown): ConfigSpec {
   return parseAs(configSpecJson, body, { name: 'Spec' })
 }
 
-/** What GET /secrets gives: everything but the bytes. */
+/** Formats a secret for GET /secrets, without its data. */
 export function formatSecret(secret: Secret): unknown {
   return {
     ...formatMeta(secret),
@@ -49,7 +50,7 @@ export function formatSecret(secret: Secret): unknown {
   }
 }
 
-/** What GET /configs gives, bytes included. */
+/** Formats a config for GET /configs, including its data. */
 export function formatConfig(config: Config): unknown {
   return { ...formatMeta(config), Spec: configSpecJson.format(config.spec) }
 }

@@ -1,6 +1,6 @@
-// JSON of a service (Docker Engine API: ServiceSpec in and out, Service out). The defaults that the
-// engine fills in when a service is created are filled in when we read a spec, so that what is
-// stored, compared and given back is one form.
+// Converts services to and from the Docker Engine API's JSON (ServiceSpec and Service). The
+// defaults that Docker applies when it creates a service are filled in during parsing, so specs are
+// stored, compared and returned in one canonical form.
 
 import { defined } from '../base/defined.ts'
 import { equal } from '../base/equal.ts'
@@ -110,7 +110,10 @@ const endpointSpecJson: Codec<EndpointSpec> = object<EndpointSpec>({
 })
 
 interface Wire extends Omit<ServiceSpec, 'hasOwnNetworks'> {
-  /** Before API 1.25 networks stood here; the task's count. */
+  /**
+   * The location of the networks before API 1.25. If the task template also lists networks, those
+   * take precedence.
+   */
   readonly networks?: readonly NetworkAttachmentSpec[]
 }
 
@@ -133,7 +136,7 @@ function taskField(): Field<ServiceSpec['task'], never> {
   }
 }
 
-/** ServiceSpec: what POST /services/create takes, and what Service.Spec holds. */
+/** The codec for the body of POST /services/create and for Service.Spec. */
 export const serviceSpecJson: Codec<ServiceSpec> = mapped<Wire, ServiceSpec>(wireJson, {
   parse({ networks, ...spec }) {
     const { task } = spec
@@ -145,7 +148,7 @@ export const serviceSpecJson: Codec<ServiceSpec> = mapped<Wire, ServiceSpec>(wir
     hasOwnNetworks === true ? { ...spec, networks: spec.task.networks } : spec,
 })
 
-/** Reads the body of a create or update request. Paths in messages begin with "Spec". */
+/** Parses the body of a create or update request. Paths in error messages start with "Spec". */
 export function parseServiceSpec(body: unknown, unknown?: string[]): ServiceSpec {
   return parseAs(serviceSpecJson, body, {
     name: 'Spec',
@@ -153,14 +156,14 @@ export function parseServiceSpec(body: unknown, unknown?: string[]): ServiceSpec
   })
 }
 
-/** Counts of tasks, given back with `?status=true`. */
+/** The task counts that are returned for `?status=true`. */
 export interface ServiceStatus {
   readonly running: number
   readonly desired: number
   readonly completed: number
 }
 
-/** Service: what GET /services/{id} answers. */
+/** Formats the response to GET /services/{id}. */
 export function formatService(service: Service, status?: ServiceStatus): unknown {
   return compact({
     ...formatMeta(service),
@@ -175,7 +178,7 @@ export function formatService(service: Service, status?: ServiceStatus): unknown
   })
 }
 
-/** The field ServiceStatus of a service. */
+/** Formats the ServiceStatus field of a service. */
 export function formatServiceStatus(status: ServiceStatus): unknown {
   return {
     RunningTasks: status.running,
@@ -185,8 +188,8 @@ export function formatServiceStatus(status: ServiceStatus): unknown {
 }
 
 /**
- * What was allocated. Its Spec is empty for a service that needed nothing allocated (no port, and no
- * address on a network): tools tell by that whether there is an endpoint.
+ * Formats the allocated ports and VIPs. Spec is empty if the service needs neither, because tools
+ * use that to detect whether an endpoint exists.
  */
 function formatEndpoint({ spec, endpoint }: Service): unknown {
   const { mode = 'vip', ports = [] } = spec.endpoint ?? {}
@@ -212,7 +215,10 @@ function formatUpdate(status: UpdateStatus): unknown {
   })
 }
 
-/** NextExecution is ours: when a scheduled job runs next. */
+/**
+ * Formats a job's status. NextExecution is a Skep extension that gives the next run of a scheduled
+ * job.
+ */
 function formatJob(job: JobStatus): unknown {
   return compact({
     JobIteration: formatVersion(job.iteration),
@@ -224,7 +230,10 @@ function formatJob(job: JobStatus): unknown {
 /** Go's zero time, 0001-01-01T00:00:00Z. */
 const zeroTimeMs = -62_135_596_800_000
 
-/** Refuses anything but the words that `?rollback=` takes; true for "previous". */
+/**
+ * Parses the `?rollback=` parameter and returns true for "previous". Throws bad-request for an
+ * unknown value.
+ */
 export function parseRollback(text: string | undefined): boolean {
   if (text === undefined || text === '' || text === 'none') return false
   if (text === 'previous') return true

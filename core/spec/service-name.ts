@@ -1,5 +1,5 @@
-// Names of services that were given none: a quality and a thing, "quiet_harbor", as users of
-// `service create` expect. All words are plain and harmless in any order.
+// Generates a name such as "quiet_harbor" for a service that was created without a name, as Docker
+// users expect. Every combination of the adjectives and nouns is inoffensive.
 
 import { below, type Random } from '../base/random.ts'
 
@@ -13,10 +13,10 @@ const things =
     ' ',
   )
 
-/** Names tried before a number is added. */
+/** The number of plain names to try before a random number is appended. */
 const triesMax = 8
 
-/** A new name; `isTaken` says which are in use. */
+/** Returns a random name for which `isTaken` is false. */
 export function makeServiceName(random: Random, isTaken: (name: string) => boolean): string {
   for (let attempt = 0; ; attempt++) {
     const name = `${pick(random, qualities)}_${pick(random, things)}`

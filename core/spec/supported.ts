@@ -1,15 +1,16 @@
-// What this build does not honour yet, in one table. A spec that asks for it is refused with the
-// name of the flag and of the field, never taken and then ignored. To honour a field: delete its row.
+// Lists the service options that this build does not support. A spec that uses one of them is
+// rejected with the flag and field name, and is never silently accepted. When you implement an
+// option, delete its row.
 
 import { CodedError } from '../base/error.ts'
 import type { ServiceSpec } from '../object/service.ts'
 
 interface Row {
-  /** The flag of `service create` that asks for it. */
+  /** The `service create` flag that sets the option. */
   readonly flag: string
-  /** Path in the JSON of the spec. */
+  /** The option's path in the spec's JSON. */
   readonly field: string
-  /** Why, and what to do instead. */
+  /** The reason and the suggested alternative. */
   readonly sentence: string
   readonly isAsked: (spec: ServiceSpec) => boolean
 }
@@ -60,8 +61,8 @@ const rows: readonly Row[] = [
 ]
 
 /**
- * Throws not-supported for the first thing asked for that this build does not honour; all of them
- * stand in `detail.problems`.
+ * Throws not-supported for the first unsupported option, and lists all of them in
+ * `detail.problems`.
  */
 export function checkSupported(spec: ServiceSpec): void {
   const asked = rows.filter((row) => row.isAsked(spec))
@@ -75,7 +76,10 @@ export function checkSupported(spec: ServiceSpec): void {
   })
 }
 
-/** The error for a service of an engine plugin: such a spec has no container, so it is no object. */
+/**
+ * Returns the error for a plugin service. Such a spec has no container, so it is rejected during
+ * parsing.
+ */
 export function refusePlugin(): CodedError {
   return new CodedError(
     'not-supported',

@@ -1,4 +1,5 @@
-// JSON of tasks (Docker Engine API: Task, out only; nobody sends one).
+// Formats tasks as the Docker Engine API's JSON. There is no parser, because clients never send
+// tasks.
 
 import type { NetworkId } from '../base/id.ts'
 import { formatTime } from '../base/time.ts'
@@ -9,8 +10,8 @@ import { formatTaskNetwork } from './network-json.ts'
 import { taskSpecJson } from './task-spec-json.ts'
 
 /**
- * Task: what GET /tasks/{id} answers. `networkOf` finds the networks of its attachments; those that
- * are gone are left out.
+ * Formats the response to GET /tasks/{id}. `networkOf` looks up the attached networks, and removed
+ * networks are omitted.
  */
 export function formatTask(
   task: Task,

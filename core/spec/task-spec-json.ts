@@ -1,4 +1,5 @@
-// JSON of a TaskSpec: the template of a service's tasks, and what each task carries of it.
+// Converts a TaskSpec to and from JSON. A TaskSpec is a service's task template, and each task
+// carries a copy of it.
 
 import { CodedError } from '../base/error.ts'
 import type { NetworkId } from '../base/id.ts'
@@ -77,7 +78,7 @@ const preferenceJson = object<{ readonly spread?: Preference }>({
   spread: given('Spread', object<Preference>({ spread: always('SpreadDescriptor', string, '') })),
 })
 
-/** Preferences that name no strategy are dropped, as the engine does. */
+/** As in Docker, placement preferences without a strategy are dropped. */
 const preferencesJson: Codec<readonly Preference[]> = mapped(array(preferenceJson), {
   parse: (list): readonly Preference[] =>
     list.flatMap(({ spread }) => (spread === undefined ? [] : [spread])),
@@ -102,7 +103,7 @@ const networkAttachmentJson = object<NetworkAttachmentSpec>({
   driverOptions: unlessZero('DriverOpts', labels),
 })
 
-/** Exported for the deprecated ServiceSpec.Networks. */
+/** This codec is exported for the deprecated field ServiceSpec.Networks. */
 export const networkAttachmentsJson: Codec<readonly NetworkAttachmentSpec[]> =
   array(networkAttachmentJson)
 
@@ -119,7 +120,10 @@ const containerField: Field<ContainerSpec, never> = {
   format: (value) => (value === undefined ? undefined : containerJson.format(value)),
 }
 
-/** Absent for containers, the only runtime there is; `written` is what stands in the JSON then. */
+/**
+ * Returns the Runtime field. Containers are the only runtime and are stored as absent; `written` is
+ * the value to output in that case.
+ */
 function runtimeField(written: string | undefined): Field<string> {
   return {
     name: 'Runtime',
@@ -149,7 +153,8 @@ function taskSpec(written: string | undefined): Codec<TaskSpec> {
   const runtimeOnly = object<{ readonly runtime?: string }>({ runtime: runtimeField(written) })
   return {
     parse(value, path) {
-      // The runtime first: a plugin has no ContainerSpec, and should not be told that it needs one.
+      // The runtime is checked first, so that a plugin spec does not get an error about its missing
+      // ContainerSpec.
       runtimeOnly.parse(value, rootPath(path.text))
       return codec.parse(value, path)
     },
@@ -157,8 +162,8 @@ function taskSpec(written: string | undefined): Codec<TaskSpec> {
   }
 }
 
-/** The template in a service: names its runtime. */
+/** The codec for a service's task template, which includes the runtime. */
 export const taskTemplateJson: Codec<TaskSpec> = taskSpec('container')
 
-/** The spec of one task: the engine leaves the runtime out here. */
+/** The codec for an individual task's spec, in which Docker omits the runtime. */
 export const taskSpecJson: Codec<TaskSpec> = taskSpec(undefined)

@@ -1,9 +1,9 @@
-// Every rule of a service spec, in Swarm's order and words. The first broken one is thrown and all
-// are listed, so that a user who has three mistakes hears of three.
+// Validates a service spec, in Swarm's order and with Swarm's messages. The first problem is thrown
+// and all problems are listed, so that the user sees every mistake at once.
 //
-// What the daemon finds before Swarm sees the spec is bad-request (no "rpc error" in front); what
-// Swarm finds is invalid-argument. Rules that need other objects (ports in use, secrets that
-// must be there) stand in references.ts.
+// Problems that Docker's daemon detects before Swarm sees the spec have the code bad-request (no
+// "rpc error" prefix). Problems that Swarm detects have the code invalid-argument. Checks that
+// involve other objects are in references.ts.
 
 import { parseIp } from '../base/address.ts'
 import { defined } from '../base/defined.ts'
@@ -40,12 +40,12 @@ type Problems = Generator<Problem, void, undefined>
 const template = 'Spec.TaskTemplate'
 const containerPath = `${template}.ContainerSpec`
 
-/** Throws the first rule that the spec breaks; all stand in `detail.problems`. */
+/** Throws the spec's first problem, and lists all problems in `detail.problems`. */
 export function validateService(spec: ServiceSpec): void {
   throwFirst(findProblems(spec))
 }
 
-/** Every rule that the spec breaks, in the order in which they are looked at. */
+/** Yields every problem of the spec, in the order of the checks. */
 export function* findProblems(spec: ServiceSpec): Problems {
   yield* checkRequest(spec.task)
   yield* checkAnnotations(spec)
@@ -66,8 +66,8 @@ export function* findProblems(spec: ServiceSpec): Problems {
 }
 
 /**
- * Throws the first rule that the new spec of a service breaks, those of any spec first; then
- * unimplemented (501), as Swarm does, for what an update may not change.
+ * Validates the new spec of an existing service. Like Swarm, it throws unimplemented (501) if the
+ * update changes the mode or the name.
  */
 export function validateServiceChange(before: ServiceSpec, after: ServiceSpec): void {
   validateService(after)
@@ -83,7 +83,7 @@ export function validateServiceChange(before: ServiceSpec, after: ServiceSpec): 
   }
 }
 
-/** What the daemon itself refuses, before Swarm sees the spec. */
+/** Performs the checks that Docker's daemon runs before Swarm sees the spec. */
 function* checkRequest({ container, resources }: TaskSpec): Problems {
   const bad = (path: string, message: string): Problem => ({ code: 'bad-request', path, message })
   if (resources?.swapBytes !== undefined && (resources.limits?.memoryBytes ?? 0) === 0) {
@@ -126,7 +126,7 @@ function* checkTask(task: TaskSpec): Problems {
   yield* checkResources(task.resources?.reservations, `${template}.Resources.Reservations`)
   for (const { type, kind, value } of task.resources?.reservations?.generic ?? []) {
     const path = `${template}.Resources.Reservations.GenericResources`
-    // Swarm takes it, and finds no node for it.
+    // Swarm accepts such a value and then never finds a node for the task.
     if (type === 'discrete' && value < 1) {
       yield invalid(path, `resource ${kind}: ${value} asked, ask for 1 or more`)
     }
@@ -156,7 +156,7 @@ function* checkResources(
   }
 }
 
-/** As Go's %g: an exponent of two digits beyond 1e-04 and 1e+06. */
+/** Formats a number like Go's %g, with a two-digit exponent below 1e-04 and from 1e+06. */
 function formatFloat(value: number): string {
   const [mantissa, power] = value.toExponential().split('e')
   const exponent = Number(power)
@@ -250,12 +250,14 @@ function* checkReferences(
   }
 }
 
-/** As long as any id. */
+/** A placeholder with the length of a real ID. */
 const sampleId = 'x'.repeat(25)
-/** __NEW_UTS_LEN of Linux. */
+/** Linux's limit on the length of a hostname (__NEW_UTS_LEN). */
 const hostnameBytesMax = 64
 
-/** Fills in the templates for a task that does not exist, as the nodes will for those that do. */
+/**
+ * Expands the spec's templates for a sample task, to detect errors before the nodes expand them.
+ */
 function* checkTemplates({ task, name, labels }: ServiceSpec): Problems {
   const sample = {
     id: asId<TaskId>(sampleId),
@@ -282,7 +284,10 @@ function* checkTemplates({ task, name, labels }: ServiceSpec): Problems {
   }
 }
 
-/** Swarm takes names of users too, and then no task ever starts: only numbers can be meant. */
+/**
+ * Checks the owner and mode of a secret or config file. Swarm also accepts user names, but its
+ * tasks then never start.
+ */
 function* checkFile(
   file: FileTarget,
   { at, what }: { readonly at: string; readonly what: string },
@@ -325,7 +330,8 @@ function* checkContainer(container: ContainerSpec): Problems {
     seen.add(target)
   }
   for (const [index, server] of (container.dns?.nameservers ?? []).entries()) {
-    // Clients of engine 29 cannot read a list of services in which one is anything else.
+    // Docker 29 clients fail to read the whole service list if any name server is not an IP
+    // address.
     if (parseIp(server.replace(/%.*/, '')) !== undefined) continue
     yield invalid(
       `${containerPath}.DNSConfig.Nameservers[${index}]`,
@@ -361,7 +367,10 @@ function* checkHealth({ health }: ContainerSpec): Problems {
   }
 }
 
-/** Swarm finds these only on the node, task after task; here the user hears of them at once. */
+/**
+ * Validates a mount. Swarm detects these problems only when each task starts, but Skep reports them
+ * immediately.
+ */
 function* checkMount({ type, source = '', target }: Mount, path: string): Problems {
   if (type !== 'npipe' && !isAbsolute(target)) {
     yield invalid(`${path}.Target`, `invalid mount target, must be an absolute path: ${target}`)
@@ -382,12 +391,18 @@ function sourceProblem(type: Mount['type'], source: string): string | undefined 
   return undefined
 }
 
-/** A path that starts with a template is judged when it is filled in. */
+/**
+ * Reports whether the path is absolute. A path that starts with a template is checked later, after
+ * expansion.
+ */
 function isAbsolute(path: string): boolean {
   return path.startsWith('/') || path.startsWith('{{')
 }
 
-/** Replicas above this are a negative number that lost its sign on the way. */
+/**
+ * A count at or above this value is a negative number that the client converted to an unsigned
+ * integer.
+ */
 const signBit = 2 ** 63
 
 function* checkMode(mode: ServiceMode): Problems {
@@ -440,7 +455,7 @@ function* checkEndpoint(endpoint: EndpointSpec | undefined): Problems {
   }
 }
 
-/** Bounds that Swarm does not have: see core/base/limits.ts for their reasons. */
+/** Checks the limits that Swarm does not have. core/base/limits.ts gives their reasons. */
 function* checkBounds(spec: ServiceSpec): Problems {
   const { container } = spec.task
   const mode = spec.mode

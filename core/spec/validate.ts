@@ -1,5 +1,5 @@
-// The rules of everything but services: names, labels, nodes, the cluster, networks, secrets and
-// configs, in Swarm's order and words.
+// Validates names, labels, nodes, the cluster, networks, secrets and configs, in Swarm's order and
+// with Swarm's messages. Services are validated in validate-service.ts.
 
 import { type Cidr, containsIp, formatCidr, overlaps, parseCidr, parseIp } from '../base/address.ts'
 import { limits } from '../base/limits.ts'
@@ -23,7 +23,7 @@ import { invalid, type Problem, throwFirst } from './problem.ts'
 
 type Problems = Generator<Problem, void, undefined>
 
-/** Name and labels of a service or network: the name is a DNS label. */
+/** Validates the name and labels of a service or network. The name must be a DNS label. */
 export function* checkAnnotations({ name, labels }: Annotations): Problems {
   const path = 'Spec.Name'
   if (name === '') yield invalid(path, 'meta: name must be provided')
@@ -35,7 +35,7 @@ export function* checkAnnotations({ name, labels }: Annotations): Problems {
   yield* checkLabels(labels, 'Spec.Labels')
 }
 
-/** Bounds of labels: none that Swarm has. */
+/** Checks the number and size of labels. Swarm has no such limits. */
 export function* checkLabels(labels: Labels, path: string): Problems {
   const entries = Object.entries(labels)
   if (entries.length > limits.labelsMax) {
@@ -57,12 +57,15 @@ export function* checkLabels(labels: Labels, path: string): Problems {
   }
 }
 
-/** Throws the first rule that a node's spec breaks. Roles and words are checked when it is read. */
+/**
+ * Throws the first problem of a node spec. The role and availability are already checked during
+ * parsing.
+ */
 export function validateNode(spec: NodeSpec): void {
   throwFirst(checkLabels(spec.labels, 'Spec.Labels'))
 }
 
-/** Throws the first rule that the cluster's spec breaks. */
+/** Throws the first problem of a cluster spec. */
 export function validateCluster(spec: ClusterSpec): void {
   throwFirst(checkCluster(spec))
 }
@@ -111,12 +114,14 @@ interface SwarmInit {
   readonly dataPathPort?: number
 }
 
-/** Throws the first rule that a new cluster's addresses or port break, as bad-request. */
+/**
+ * Throws bad-request if a new cluster's address pools, subnet size or data path port are invalid.
+ */
 export function validateSwarmInit(init: SwarmInit): void {
   throwFirst(checkInit(init))
 }
 
-/** Where the subnets of networks come from when nobody has said so. */
+/** The default address pool for network subnets. */
 export const builtinPool: readonly string[] = ['10.0.0.0/8']
 const subnetSizeDefault = 24
 
@@ -149,7 +154,7 @@ function* checkInit({ defaultAddressPool, subnetSize, dataPathPort }: SwarmInit)
   }
 }
 
-/** Throws the first rule that a secret's spec breaks. */
+/** Throws the first problem of a secret spec. */
 export function validateSecret(spec: SecretSpec): void {
   throwFirst(checkSecret(spec))
 }
@@ -168,7 +173,7 @@ function* checkSecret(spec: SecretSpec): Problems {
   yield* checkAlertTarget(spec)
 }
 
-/** Throws the first rule that a config's spec breaks. */
+/** Throws the first problem of a config spec. */
 export function validateConfig(spec: ConfigSpec): void {
   throwFirst(checkConfig(spec))
 }
@@ -182,7 +187,10 @@ function* checkConfig(spec: ConfigSpec): Problems {
   }
 }
 
-/** Names of secrets and configs may have dots. */
+/**
+ * Validates the name and labels of a secret or config. Unlike service names, these names may
+ * contain dots.
+ */
 function* checkPlainName({ name, labels }: Annotations): Problems {
   if (name === '') yield invalid('Spec.Name', 'name must be provided')
   else if (
@@ -197,7 +205,10 @@ function* checkPlainName({ name, labels }: Annotations): Problems {
   yield* checkLabels(labels, 'Spec.Labels')
 }
 
-/** Throws unless only labels differ: names and bytes of secrets and configs are for ever. */
+/**
+ * Throws if anything other than the labels changed. The name and data of a secret or config are
+ * immutable.
+ */
 export function validateSecretChange(
   kind: 'secret' | 'config',
   before: SecretSpec | ConfigSpec,
@@ -212,7 +223,7 @@ export function validateSecretChange(
   throwFirst(checkAlertTarget({ ...before, labels: after.labels }))
 }
 
-/** Looks at every byte, so that the time taken does not tell how much was guessed. */
+/** Compares in constant time, so that timing does not reveal how much of a guess is correct. */
 function sameBytes(a: Uint8Array, b: Uint8Array): boolean {
   if (a.length !== b.length) return false
   return a.reduce((difference, byte, index) => difference | (byte ^ (b[index] ?? 0)), 0) === 0
@@ -220,7 +231,10 @@ function sameBytes(a: Uint8Array, b: Uint8Array): boolean {
 
 const predefinedLabel = 'com.docker.swarm.predefined'
 
-/** Throws the first rule that a network's spec breaks. Overlaps with other networks: allocate. */
+/**
+ * Throws the first problem of a network spec. Overlaps with other networks are checked in
+ * core/allocate.
+ */
 export function validateNetwork(spec: NetworkSpec): void {
   throwFirst(checkNetwork(spec))
 }
@@ -274,11 +288,11 @@ function* checkNetwork(spec: NetworkSpec): Problems {
   }
 }
 
-/** What an overlay network knows of driver options, and which values. */
+/** The supported driver options of an overlay network, each with a validator for its value. */
 const optionRules: Readonly<
   Record<string, (value: string, spec: NetworkSpec) => string | undefined>
 > = {
-  // Docker reads any value as yes, and its own examples have "yes".
+  // Docker treats any value as true, and its own examples use "yes".
   [encryptedOption]: (value) =>
     !['false', '0', 'no', 'off'].includes(value.toLowerCase())
       ? undefined

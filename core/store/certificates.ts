@@ -1,5 +1,5 @@
-// Certificates as nodes need them: what is served for a name, and whether an authority may come and ask.
-// No dates are judged here: what the log says is served.
+// Determines which certificate nodes serve for a host name, and whether they must respond to ACME
+// challenges for it. Dates are not checked here, because nodes serve whatever the store contains.
 
 import { equal } from '../base/equal.ts'
 import type { Certificate, KeyedChain } from '../object/certificate.ts'
@@ -8,17 +8,21 @@ import { type Host, hostsOf, nodesOfHost } from './hosts.ts'
 import type { View } from './view.ts'
 
 export interface ServedCertificate {
-  /** PEM, the name's own certificate first. */
+  /** The certificate chain in PEM format, with the leaf certificate first. */
   readonly chain: string
-  /** PEM. */
+  /** The private key in PEM format. */
   readonly key: string
-  /** It is of the cluster's root, and stands in until the one that was asked for has come. */
+  /**
+   * True for a temporary certificate from the internal CA, which is served until the requested
+   * certificate arrives.
+   */
   readonly isStandIn: boolean
 }
 
 /**
- * What nodes serve now for a name; undefined if its HTTPS is off, and in the moment before the first is made. It
- * changes only with `hostsOf`, and with the objects of kind `certificate` whose ids are the name and `wildcardOver(name)`.
+ * Returns the certificate to serve for a name. Returns undefined if HTTPS is off or the first
+ * certificate is not ready yet. The result depends only on `hostsOf` and on the `certificate`
+ * objects of the name and of `wildcardOver(name)`.
  */
 export function certificateFor(view: View, name: string): ServedCertificate | undefined {
   const host = hostsOf(view).get(name)
@@ -32,7 +36,9 @@ export function certificateFor(view: View, name: string): ServedCertificate | un
   return { chain: served.chain, key: served.key, isStandIn }
 }
 
-/** Which of its certificates is served: the table at the head of core/object/certificate.ts. */
+/**
+ * Selects the certificate to serve, following the table at the top of core/object/certificate.ts.
+ */
 export function servedOf({
   source,
   issued,
@@ -45,7 +51,10 @@ export function servedOf({
   return source === 'root' ? (signed ?? valid) : undefined
 }
 
-/** The wildcard over a name, unless its key would come to nodes that `skep.host.nodes` keeps it from. */
+/**
+ * Returns the wildcard that covers a host name, unless sharing its key would send the key to nodes
+ * that `skep.host.nodes` excludes.
+ */
 export function wildcardFor(view: View, host: Host): Host | undefined {
   const wildcard = hostsOf(view).get(wildcardOver(host.name))
   if (wildcard === undefined || wildcard === host) return undefined
@@ -54,12 +63,18 @@ export function wildcardFor(view: View, host: Host): Host | undefined {
   return isShared ? wildcard : undefined
 }
 
-/** True if the name's certificates come from an authority: nodes answer its http-01 challenges. */
+/**
+ * Reports whether the name's certificates come from an ACME server, so that nodes must respond to
+ * its http-01 challenges.
+ */
 export function isOrdered(view: Pick<View, 'get'>, name: string): boolean {
   return view.get('certificate', name)?.source === 'authority'
 }
 
-/** Of the key of the cluster's ACME account; it changes with the object `cluster`. */
+/**
+ * Returns the thumbprint of the cluster's ACME account key. It changes only when the `cluster`
+ * object changes.
+ */
 export function accountThumbprint(view: Pick<View, 'cluster'>): string | undefined {
   return view.cluster()?.acmeAccount?.thumbprint
 }

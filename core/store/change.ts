@@ -1,5 +1,5 @@
-// Change: what one log entry does to the store. Applying a change is deterministic and cannot
-// fail: all checks were made by the leader before it was proposed.
+// A Change is one write that a log entry makes to the store. Applying a change is deterministic and
+// cannot fail, because the leader validated it before proposing it.
 
 import type { ClusterObject, ObjectKind } from '../object/object.ts'
 
@@ -7,7 +7,10 @@ export type Change =
   | { readonly type: 'put'; readonly object: ClusterObject }
   | { readonly type: 'remove'; readonly kind: ObjectKind; readonly id: string }
 
-/** What happened to an object, for watchers (events, assignments, dirty sets). */
+/**
+ * An applied change with the object's old and new values. Events, assignments and dirty sets are
+ * derived from it.
+ */
 export interface Applied {
   readonly index: number
   readonly before: ClusterObject | undefined

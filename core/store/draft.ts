@@ -1,36 +1,46 @@
-// Draft: what a command or the controllers want to change, as a view one can write to. Nothing is
-// real until its changes are proposed and committed; a draft that is dropped never was.
+// A Draft is a writable view in which a command or the controllers collect their changes. The
+// changes take effect only after they are proposed and committed, so a draft can be discarded
+// safely.
 
 import type { ZoneOffset } from '../base/time-zone.ts'
 import type { ClusterObject, ObjectKind } from '../object/object.ts'
 import type { Change } from './change.ts'
 import type { View } from './view.ts'
 
-/** An object as a writer gives it: version and times are the draft's to set. */
+/** An object without its version and timestamps, which the draft sets. */
 export type Unstamped<T> = T extends ClusterObject
   ? Omit<T, 'version' | 'createdAtMs' | 'updatedAtMs'> &
       Partial<Pick<T, 'version' | 'createdAtMs' | 'updatedAtMs'>>
   : never
 
 export interface Draft extends View {
-  /** The log index that this draft's entry will have: versions of its objects. */
+  /**
+   * The log index that this draft's entry will have. It becomes the version of every object that is
+   * written.
+   */
   readonly index: number
   readonly nowMs: number
-  /** For what is to happen at a local time; it is stored as a time, so that all managers agree. */
+  /**
+   * Converts local times in schedules. The results are stored as absolute times, so that all
+   * managers agree.
+   */
   readonly zoneOffset: ZoneOffset
   /**
-   * Creates or replaces; returns the object with its version and times. Throws failed-precondition for
-   * a kind that not all managers know.
+   * Creates or replaces an object, and returns it with its version and timestamps. Throws
+   * failed-precondition if any manager does not support the object's kind.
    */
   readonly put: <T extends ClusterObject>(object: Unstamped<T>) => T
   readonly remove: (kind: ObjectKind, id: string) => void
-  /** What was written, in an order in which it can be applied. */
+  /** Returns the draft's changes, in an order in which they can be applied. */
   readonly changes: () => readonly Change[]
 }
 
-/** The same draft; calls back when it is read. What is said of a draft before rests on no state. */
+/**
+ * Wraps a draft so that `onRead` is called whenever it is accessed. A result that was produced
+ * before the first call does not depend on the stored state.
+ */
 export function watchReads(draft: Draft, onRead: () => void): Draft {
-  // A proxy, so that no way of reading can be forgotten here.
+  // A Proxy is used so that no accessor can be overlooked.
   return new Proxy(draft, {
     get: (target, name: keyof Draft) => {
       if (!ownNames.has(name)) onRead()
@@ -39,5 +49,5 @@ export function watchReads(draft: Draft, onRead: () => void): Draft {
   })
 }
 
-/** What a draft says of itself. */
+/** The properties that describe the draft itself and do not read the stored state. */
 const ownNames: ReadonlySet<keyof Draft> = new Set(['index', 'nowMs', 'zoneOffset', 'changes'])

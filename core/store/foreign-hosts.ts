@@ -1,4 +1,5 @@
-// Foreign hosts: what the labels of Traefik or Caddy come to in this cluster (core/proxy-labels reads them).
+// Computes and caches the routes that Traefik or Caddy labels define in this cluster.
+// core/proxy-labels parses the labels.
 
 import type { ServiceId } from '../base/id.ts'
 import type { HostLabels } from '../object/cluster.ts'
@@ -10,10 +11,13 @@ import type { View } from './view.ts'
 export type ForeignReadings = ReadonlyMap<ServiceId, ForeignReading>
 
 const nothing: ForeignReadings = new Map()
-/** As the answers of hosts.ts are kept. */
+/** Caches the results in the same way as hosts.ts. */
 const answers = new WeakMap<object, { basis: readonly unknown[]; readings: ForeignReadings }>()
 
-/** By the cluster's setting. The same map for as long as nothing changes that it is made of. */
+/**
+ * Returns the routes for the proxy that the cluster is configured to read. The same map is returned
+ * until its inputs change.
+ */
 export function foreignReadings(view: View): ForeignReadings {
   const proxy = view.cluster()?.hostLabels
   if (proxy === undefined) return nothing
@@ -30,7 +34,7 @@ export function foreignReadings(view: View): ForeignReadings {
   return readings
 }
 
-/** What they would be with that setting. */
+/** Returns the routes that the cluster would have if it read the labels of this proxy. */
 export function readingsIf(view: View, proxy: HostLabels): ForeignReadings {
   const services = view
     .servicesWithHosts()
@@ -38,18 +42,21 @@ export function readingsIf(view: View, proxy: HostLabels): ForeignReadings {
   return readForeignRoutes(proxy, services)
 }
 
-/** For each router of the service that is not served, a sentence that says why. */
+/** Returns an explanation for each of the service's routers that is not served. */
 export function foreignTroubles(view: View, { id }: Pick<Service, 'id'>): readonly string[] {
   return foreignReadings(view).get(id)?.sentences ?? []
 }
 
-/** 80 or 443, if one of them is published: by a proxy, mostly. */
+/** Returns 80 or 443 if that port is published, which usually indicates a reverse proxy. */
 export function webPortOf(ports: readonly PortConfig[]): number | undefined {
   return ports.find(({ protocol, publishedPort: port = 0 }) => isHostPort({ port, protocol }))
     ?.publishedPort
 }
 
-/** Why others' labels cannot be read now: their names would be taken from a proxy that guards them. */
+/**
+ * Returns the reason why proxy labels cannot be enabled now, if any. Enabling them would bypass a
+ * running proxy and its access control.
+ */
 export function hostLabelsObstacle(view: View): string | undefined {
   for (const { spec, endpoint } of view.all('service')) {
     const port = webPortOf(endpoint.ports)

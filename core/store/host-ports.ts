@@ -1,8 +1,9 @@
-// Host ports: on which port of its containers a route is answered, and in which words it is not. A route without
-// PORT goes to the one that a container listens on: its node looks (agent/worker/listener-watch.ts) and says so in
-// the task's status. Each task has its own, so an update may bring another.
+// Determines the container port that serves a route, or explains why there is none. A route without
+// a port uses the port on which the container listens. The node detects that port
+// (agent/worker/listener-watch.ts) and reports it in the task's status, so the port can change
+// during an update.
 //
-// `routePorts` is for whoever shows routes: "shop:3000" in `host ls`, and the sentence beside it.
+// `routePorts` provides the port and the problem description that `host ls` shows.
 
 import { formatRoute, hasHostLabel, hostLabel } from '../object/host-labels.ts'
 import { nodeName } from '../object/node.ts'
@@ -11,15 +12,18 @@ import { knowsHosts, type ServiceRoute } from './hosts.ts'
 import type { View } from './view.ts'
 
 export interface RoutePorts {
-  /** Rising. One, but for none while no task listens, and two while an update goes from one to another. */
+  /**
+   * The ports in ascending order. There is normally one port, none while no task listens, and two
+   * while an update changes the port.
+   */
   readonly ports: readonly number[]
-  /** Why tasks that run get no requests, and what to do. */
+  /** The reason why running tasks receive no requests, with a suggested fix. */
   readonly trouble?: string
-  /** That may pass by itself: the program may only be starting. */
+  /** Set if the problem may be temporary, because the program may still be starting. */
   readonly mayPass?: true
 }
 
-/** Where requests for the route go. */
+/** Returns the container ports that receive the route's requests. */
 export function routePorts(view: View, { route, service }: ServiceRoute): RoutePorts {
   const tasks = view.tasksOfService(service.id).filter(isUp)
   const ports = route.port === undefined ? rising(tasks.map(soleListeningPort)) : [route.port]
@@ -46,7 +50,7 @@ export function routePorts(view: View, { route, service }: ServiceRoute): RouteP
   return { ports, trouble, mayPass: true }
 }
 
-/** Names of those nodes of the tasks whose agents know no host names. */
+/** Returns the names of the tasks' nodes whose agents are too old to support host names. */
 function outdatedNodes(view: View, tasks: readonly Task[]): readonly string[] {
   const ids = new Set(tasks.flatMap(({ nodeId }) => nodeId ?? []))
   const nodes = [...ids].flatMap((id) => view.get('node', id) ?? [])

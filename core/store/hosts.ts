@@ -1,6 +1,6 @@
-// Hosts: the names that the cluster answers for, each with its routes. They stand nowhere but in the labels of
-// services. The store knows which services have such labels and when one of them changes (layer.ts), so
-// asking costs nothing while the answer is the same, however many other services there are.
+// Derives the cluster's host names and their routes from service labels, which are the only place
+// where they are stored. The store tracks which services have such labels and when they change
+// (layer.ts), so repeated queries are served from a cache regardless of the number of services.
 
 import type { ServiceId } from '../base/id.ts'
 import { changedKeys } from '../base/maps.ts'
@@ -15,9 +15,9 @@ import type { View } from './view.ts'
 
 export interface Host {
   readonly name: string
-  /** Of the route with the shortest path. */
+  /** The HTTPS mode of the route with the shortest path. */
   readonly https: HttpsMode
-  /** The longest path first. */
+  /** The routes, sorted with the longest path first. */
   readonly routes: readonly ServiceRoute[]
 }
 
@@ -28,7 +28,10 @@ export interface ServiceRoute {
 
 export type Hosts = ReadonlyMap<string, Host>
 
-/** The routes of a service of the view: by our labels, and by others' where the cluster reads them. */
+/**
+ * Returns a service's routes from its `skep.host` labels, and from Traefik or Caddy labels if those
+ * are enabled.
+ */
 export function routesOfService(
   view: View,
   service: Pick<Service, 'id' | 'spec'>,
@@ -39,10 +42,13 @@ export function routesOfService(
 }
 
 const noHosts: Hosts = new Map()
-/** By the topmost token of a view's turn: a draft that changes no name shares the answer of what is below. */
+/**
+ * Caches results by the topmost token of `turnOfHosts`, so a draft that changes no host name reuses
+ * the result of the layers below.
+ */
 const answers = new WeakMap<object, { readonly basis: readonly object[]; readonly hosts: Hosts }>()
 
-/** By name, in their order. The very same map for as long as nothing changes that it is made of. */
+/** Returns all hosts, sorted by name. The same map is returned until its inputs change. */
 export function hostsOf(view: View): Hosts {
   const turn = view.turnOfHosts()
   const [token] = turn
@@ -58,7 +64,7 @@ export function hostsOf(view: View): Hosts {
 }
 
 function collectHosts(view: View): Hosts {
-  // Commands give no route to two services. Should two have one all the same, it is the older one's.
+  // Commands never assign a route to two services. If it happens anyway, the older service wins.
   const services = view
     .servicesWithHosts()
     .toSorted((a, b) => a.createdAtMs - b.createdAtMs || compare(a.id, b.id))
@@ -77,7 +83,10 @@ function collectHosts(view: View): Hosts {
   return hosts
 }
 
-/** By its first route: one that is made of the same objects as before is the same object. */
+/**
+ * Caches hosts by their first route, so that a host with unchanged routes and services keeps its
+ * object identity.
+ */
 const madeHosts = new WeakMap<HostRoute, Host>()
 
 function hostOf(name: string, all: readonly ServiceRoute[]): Host {
@@ -92,8 +101,9 @@ function hostOf(name: string, all: readonly ServiceRoute[]): Host {
 }
 
 /**
- * The names whose certificates and sites may be others, of two answers of `hostsOf` and the certificates that have
- * changed between them. Undefined: any, for a wildcard is among them.
+ * Returns the names whose certificates or sites may have changed, given two results of `hostsOf`
+ * and the certificates that changed between them. Returns undefined if a wildcard changed, because
+ * any name may then be affected.
  */
 export function touchedNames(
   hosts: { readonly before: Hosts; readonly after: Hosts },
@@ -114,12 +124,18 @@ function compare(a: string, b: string): number {
   return a < b ? -1 : a > b ? 1 : 0
 }
 
-/** The constraints that a node must meet to have the name and its key: those of the shortest path, as with HTTPS. */
+/**
+ * Returns the constraints that a node must satisfy to serve the name and hold its key. They come
+ * from the route with the shortest path.
+ */
 export function nodesOfHost({ routes }: Host): readonly string[] {
   return routes.at(-1)?.route.nodes ?? []
 }
 
-/** A route that the spec's `skep.host` asks for anew, and that another service has than the one of this id. */
+/**
+ * Returns a route that the spec's `skep.host` label adds and that already belongs to a different
+ * service.
+ */
 export function findTakenRoute(
   view: View,
   spec: ServiceSpec,
@@ -135,8 +151,9 @@ export function findTakenRoute(
 }
 
 /**
- * What `secret:NAME` means: the secret of that name or, of a stack's versions of it, the one that was deployed last.
- * That need not be the youngest: a deployment that goes back to an earlier content writes to the version that has it.
+ * Resolves `secret:NAME` to the secret with that name, or to the most recently deployed version of
+ * a stack's secret. That is not always the newest version, because deploying earlier content again
+ * reuses the version that has it.
  */
 export function hostSecret(view: View, name: string): Secret | undefined {
   return view
@@ -146,7 +163,10 @@ export function hostSecret(view: View, name: string): Secret | undefined {
     .at(-1)
 }
 
-/** True if the node's agent answers for names, and takes other nodes' requests for its tasks. */
+/**
+ * Reports whether the node's agent can serve host names and accept requests that other nodes
+ * forward to its tasks.
+ */
 export function knowsHosts({ description }: Pick<Node, 'description'>): boolean {
   return (description?.stateLevel ?? 1) >= levelOfKind.certificate
 }

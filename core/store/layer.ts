@@ -1,6 +1,6 @@
-// Layer: a set of puts and removals with the indexes that reading needs. The committed store is
-// one layer at the bottom; what the leader has proposed lies over it, and a draft over that. An object
-// in a higher layer hides the one under it (copy on write).
+// A Layer is a set of writes and removals, with the indexes that readers need. The committed state
+// is the bottom layer, the leader's proposals are above it, and a draft is on top. An object in a
+// higher layer hides the same object in lower layers (copy on write).
 
 import type { ServiceId } from '../base/id.ts'
 import type { ClusterObject, ObjectKind, ObjectOf } from '../object/object.ts'
@@ -9,7 +9,10 @@ import type { Task } from '../object/task.ts'
 import { mayNameHosts } from '../proxy-labels/foreign-routes.ts'
 import type { NamedKind, View } from './view.ts'
 
-/** What a layer says of one id: an object, or that it is gone; `index` is the log entry. */
+/**
+ * A layer's entry for one ID, with the log index that wrote it. `object` is undefined if the object
+ * was removed.
+ */
 interface Mark {
   readonly index: number
   readonly object: ClusterObject | undefined
@@ -17,22 +20,25 @@ interface Mark {
 
 type IdSets = Map<string, Set<string>>
 
-/** By what tasks can be found: their service, node, networks, state, and short id of a container. */
+/** The task indexes: by service, node, network, state and short container ID. */
 export type TaskIndex = 'service' | 'node' | 'network' | 'state' | 'container'
 
 const noMark: Mark = { index: 0, object: undefined }
 const noMarks: ReadonlyMap<string, Mark> = new Map()
 
 export class Layer {
-  // Tables are made when they are needed: there is a layer for each command, and most say one thing.
+  // Tables are created lazily, because every command gets a layer and most commands write only one
+  // object.
   readonly #marks = new Map<ObjectKind, Map<string, Mark>>()
-  /** Ids by name, for each kind that has names. */
+  /** Maps names to IDs, for each kind that has unique names. */
   readonly #names = new Map<ObjectKind, Map<string, string>>()
   readonly #tasks = new Map<TaskIndex, IdSets>()
-  /** Node -> another token each time this layer says something else of its tasks. */
+  /**
+   * Maps each node to a token that is replaced whenever this layer changes one of the node's tasks.
+   */
   readonly #turns = new Map<string, object>()
   #servicesWithHosts: Set<string> | undefined
-  /** Another token each time this layer says something else of such a service. */
+  /** A token that is replaced whenever this layer changes a service with host labels. */
   #turnOfHosts: object | undefined
 
   marks(kind: ObjectKind): ReadonlyMap<string, Mark> {
@@ -63,13 +69,18 @@ export class Layer {
     return this.#turnOfHosts
   }
 
-  /** What this layer says of tasks, for any node, and of hosts holds no more. */
+  /**
+   * Replaces all of this layer's tokens, which invalidates every cache of node tasks and of hosts.
+   */
   turnAll(): void {
     this.#turnOfHosts &&= {}
     for (const id of this.#turns.keys()) this.#turns.set(id, {})
   }
 
-  /** Says that the object is as given from that log index on; `hidden` is what was seen before. */
+  /**
+   * Stores the object as of the given log index. `hidden` is the previously visible version of the
+   * object.
+   */
   put(object: ClusterObject, index: number, hidden?: ClusterObject): void {
     this.#turn(hidden)
     this.#unindex(this.mark(object.kind, object.id)?.object)
@@ -92,14 +103,14 @@ export class Layer {
     }
   }
 
-  /** Says that the object is gone. In the bottom layer call `forget` instead. */
+  /** Marks the object as removed. In the bottom layer, call `forget` instead. */
   remove(kind: ObjectKind, id: string, index: number, hidden: ClusterObject | undefined): void {
     this.#turn(hidden)
     this.#unindex(this.mark(kind, id)?.object)
     tableIn(this.#marks, kind).set(id, { index, object: undefined })
   }
 
-  /** Takes back whatever this layer says of the id. */
+  /** Deletes this layer's entry for the ID, so that lower layers show through. */
   forget(kind: ObjectKind, id: string): void {
     this.#unindex(this.mark(kind, id)?.object)
     this.#marks.get(kind)?.delete(id)
@@ -133,9 +144,11 @@ export class Layer {
   }
 }
 
-/** A view through layers, the topmost first. The layers may change; the view then shows it. */
+/** Returns a live view of the layers, which are listed from top to bottom. */
 export function viewOf(layers: readonly Layer[]): View {
-  /** Without `ids` all of the kind. */
+  /**
+   * Returns the visible objects with the given IDs, or all objects of the kind if `ids` is absent.
+   */
   const objectsOf = (
     kind: ObjectKind,
     ids?: (layer: Layer) => Iterable<string>,
@@ -162,7 +175,10 @@ export function viewOf(layers: readonly Layer[]): View {
     }
     return undefined
   }
-  /** The bottom layer, which has nearly all, marks nothing as gone: only the others are walked. */
+  /**
+   * Counts objects by iterating only over the upper layers. The large bottom layer has no removal
+   * marks, so its size can be used directly.
+   */
   const count = (kind: ObjectKind): number => {
     const bottom = layers.at(-1)?.marks(kind) ?? noMarks
     const changed = new Set(layers.slice(0, -1).flatMap((layer) => [...layer.marks(kind).keys()]))
@@ -196,7 +212,8 @@ export function viewOf(layers: readonly Layer[]): View {
     servicesWithHosts: () => objectsOf('service', (layer) => layer.servicesWithHosts) as Service[],
     turnOfHosts: () => layers.flatMap((layer) => layer.turnOfHosts ?? []),
     cluster: () => {
-      // There is one, and it stays: the topmost layer that has it says how it is.
+      // There is only one cluster object and it is never removed, so the topmost layer that has it
+      // wins.
       for (const layer of layers) {
         const [mark] = layer.marks('cluster').values()
         if (mark !== undefined) return mark.object as ObjectOf<'cluster'> | undefined
@@ -211,12 +228,12 @@ function mayHaveHosts(object: ClusterObject | undefined): boolean {
   return object?.kind === 'service' && mayNameHosts(object.spec.labels)
 }
 
-/** What lists show of a container's id, and people type. */
+/** Returns the 12-character container ID that lists show and users type. */
 function shortId({ id }: { readonly id: string }): string {
   return id.slice(0, 12)
 }
 
-/** An object's unique name, if its kind has one. */
+/** Returns the object's unique name, if its kind has one. */
 function nameOf(object: ClusterObject): string | undefined {
   switch (object.kind) {
     case 'service':

@@ -1,4 +1,4 @@
-// The draft that a store makes: a layer of its own over the layers below, which stay as they are.
+// Implements Draft as a new layer on top of the store's layers, which are left unchanged.
 
 import type { ClusterObject, ObjectKind } from '../object/object.ts'
 import { levelOfKind, objectKinds } from '../object/object.ts'
@@ -7,7 +7,7 @@ import type { Draft, Unstamped } from './draft.ts'
 import { Layer, viewOf } from './layer.ts'
 import { requireLevel } from './level.ts'
 
-/** A draft over a view that is made of layers, topmost first. */
+/** Returns a draft on top of the given layers, which are listed from top to bottom. */
 export function draftOver(
   below: readonly Layer[],
   options: Pick<Draft, 'index' | 'nowMs' | 'zoneOffset'>,
@@ -15,7 +15,8 @@ export function draftOver(
   const { index, nowMs, zoneOffset } = options
   const layer = new Layer()
   const view = viewOf([layer, ...below])
-  // Added to the view, which is the draft's own: there is a draft for each command, and a copy costs.
+  // The view is extended in place, because every command creates a draft and copying would be
+  // slower.
   const draft: Draft = Object.assign(view, {
     index,
     nowMs,

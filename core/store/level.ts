@@ -1,14 +1,15 @@
-// State level: how much of what the managers keep an agent has to know. One that does not know a kind
-// of object drops it from its next snapshot, and as a leader from everybody's. So nothing new is
-// written before all managers know it, and from then on nobody who does not is a manager.
+// The state level is the version of the managers' stored data. A manager that does not know a kind
+// of object would drop it from its next snapshot, and as leader it would drop it for all managers.
+// New data is therefore written only when all managers support it, and older agents cannot become
+// managers afterwards.
 //
-//   node.description.stateLevel   the highest level that its agent knows
-//   cluster.stateLevel            the level in use: it rises with the first write that needs it
+//   node.description.stateLevel   the highest level that the node's agent supports
+//   cluster.stateLevel            the level in use, which rises with the first write that needs it
 //
-//   write of a new kind --> all managers know its level? --yes--> in use from this entry on
-//                                                        --no---> refused, with their names
+//   write of a new kind --> all managers support its level? --yes--> in use from this entry on
+//                                                           --no---> rejected, naming the old managers
 //
-// Absent means 1: all that the first release knew.
+// An absent level means 1, which is the level of the first release.
 
 import { present } from '../base/assert.ts'
 import { CodedError } from '../base/error.ts'
@@ -17,15 +18,15 @@ import { type Node, nodeName } from '../object/node.ts'
 import type { Draft } from './draft.ts'
 import type { View } from './view.ts'
 
-/** The level of everything that the managers keep. */
+/** Returns the state level that the cluster currently uses. */
 export function levelInUse(view: Pick<View, 'cluster'>): number {
   return view.cluster()?.stateLevel ?? 1
 }
 
 /**
- * For a write that needs this level: it is in use from the draft's entry on. Each put of an object asks
- * by itself; ask for a new field whose loss would hurt. Throws failed-precondition, naming the managers
- * that must be upgraded first.
+ * Raises the cluster to this level as part of the draft. Writing an object does this automatically,
+ * so call it only for a new field that must not be lost. Throws failed-precondition with the
+ * managers that must be upgraded first.
  */
 export function requireLevel(draft: Draft, level: number): void {
   if (level <= 1 || level <= levelInUse(draft)) return
@@ -38,7 +39,10 @@ export function requireLevel(draft: Draft, level: number): void {
   draft.put<Cluster>({ ...present(draft.cluster(), 'the cluster'), stateLevel: level })
 }
 
-/** True if nothing is in the way of a write that needs this level: for controllers, whose refusal nobody hears. */
+/**
+ * Reports whether all managers support the level. Controllers check this first, because no client
+ * would see their errors.
+ */
 export function isKnownToAll(view: Pick<View, 'all'>, level: number): boolean {
   return managersBehind(view, level).length === 0
 }
@@ -48,18 +52,21 @@ function managersBehind(view: Pick<View, 'all'>, level: number): readonly Node[]
   return managers.filter((node) => (node.description?.stateLevel ?? 1) < level)
 }
 
-/** Whose level is looked at: what messages call it, and what it knows. */
+/** An agent whose level is being checked, with the name to use in messages. */
 export interface LeveledAgent {
   readonly name: string
   readonly stateLevel: number | undefined
 }
 
-/** The agent of a node. */
+/** Returns the name and state level of a node's agent. */
 export function agentOf(node: Pick<Node, 'id' | 'description'>): LeveledAgent {
   return { name: `the agent of ${formatAgent(node)}`, stateLevel: node.description?.stateLevel }
 }
 
-/** Why nobody with this agent can be a manager; undefined if it knows all that the managers keep. */
+/**
+ * Returns the reason why this agent is too old to be a manager, or undefined if it supports the
+ * cluster's level.
+ */
 export function levelFault(view: Pick<View, 'cluster'>, agent: LeveledAgent): string | undefined {
   const { name, stateLevel = 1 } = agent
   const level = levelInUse(view)
@@ -67,7 +74,7 @@ export function levelFault(view: Pick<View, 'cluster'>, agent: LeveledAgent): st
   return `${name} does not know all that the managers keep (it knows state level ${stateLevel}, they are at ${level}): upgrade it first, or let it be a worker`
 }
 
-/** Throws failed-precondition if there is such a fault. */
+/** Throws failed-precondition if the agent is too old to be a manager. */
 export function checkLevel(view: Pick<View, 'cluster'>, agent: LeveledAgent): void {
   const fault = levelFault(view, agent)
   if (fault !== undefined) throw new CodedError('failed-precondition', fault)

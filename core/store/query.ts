@@ -1,8 +1,8 @@
-// Query: how the API asks for objects: filters (`filters={"name":["web"]}`), and references, which
-// are a full id, else a name, else the start of an id that fits one object only.
+// Implements the API's filters (`filters={"name":["web"]}`) and object references. A reference is
+// resolved as a full ID, then as a name, and then as a unique ID prefix.
 //
-// The values of one filter are alternatives; the filters of a request must all fit. Labels are the
-// exception: every label asked for must be there.
+// An object must match every filter of a request, and any one value of each filter. Label filters
+// are the exception: all requested labels must be present.
 
 import { CodedError } from '../base/error.ts'
 import type { Labels } from '../object/meta.ts'
@@ -12,12 +12,12 @@ import type { Service } from '../object/service.ts'
 import { type Task, taskName, taskStates } from '../object/task.ts'
 import type { View } from './view.ts'
 
-/** Filter name -> values asked for. */
+/** Maps each filter name to its requested values. */
 export type QueryFilters = ReadonlyMap<string, ReadonlySet<string>>
 
 /**
- * Reads the `filters` parameter in both forms of the API, {"a":["x"]} and {"a":{"x":true}}.
- * Throws bad-request `invalid filter`.
+ * Parses the `filters` parameter in either of the API's forms, {"a":["x"]} and {"a":{"x":true}}.
+ * Throws bad-request with the message `invalid filter`.
  */
 export function parseFilters(text: string | undefined): QueryFilters {
   const filters = new Map<string, ReadonlySet<string>>()
@@ -56,12 +56,15 @@ function invalidFilter(name?: string): CodedError {
   )
 }
 
-/** Throws bad-request, in Docker's words, if a filter is not one of the accepted. */
+/** Throws bad-request, with Docker's message, if a filter is not in the accepted list. */
 export function checkFilters(filters: QueryFilters, accepted: readonly string[]): void {
   for (const name of filters.keys()) if (!accepted.includes(name)) throw invalidFilter(name)
 }
 
-/** What a filter that is true or false says, undefined if it is absent. Throws bad-request, in Docker's words. */
+/**
+ * Returns the value of a boolean filter, or undefined if it is absent. Throws bad-request with
+ * Docker's message.
+ */
 export function readSwitch(filters: QueryFilters, name: string): boolean | undefined {
   const values = [...(filters.get(name) ?? [])]
   const [value = ''] = values
@@ -71,20 +74,20 @@ export function readSwitch(filters: QueryFilters, name: string): boolean | undef
   throw new CodedError('bad-request', `invalid filter '${name}=[${values.join(' ')}]'`)
 }
 
-/** True if the filter is absent or holds the value. */
+/** Reports whether the filter is absent or contains the value. */
 export function matchesExactly(filters: QueryFilters, name: string, value: string): boolean {
   const values = filters.get(name)
   return values === undefined || values.size === 0 || values.has(value)
 }
 
-/** True if the filter is absent or one of its values starts the text. */
+/** Reports whether the filter is absent or one of its values is a prefix of the text. */
 export function matchesPrefix(filters: QueryFilters, name: string, text: string): boolean {
   const values = filters.get(name)
   if (values === undefined || values.size === 0) return true
   return [...values].some((prefix) => text.startsWith(prefix))
 }
 
-/** True if every label asked for (`key` or `key=value`) is there. */
+/** Reports whether every requested label (`key` or `key=value`) is present. */
 export function matchesLabels(filters: QueryFilters, name: string, labels: Labels): boolean {
   for (const wanted of filters.get(name) ?? []) {
     const at = wanted.indexOf('=')
@@ -96,7 +99,10 @@ export function matchesLabels(filters: QueryFilters, name: string, labels: Label
   return true
 }
 
-/** Filters of GET /nodes. `name` is the hostname; `label` is of the engine, `node.label` ours. */
+/**
+ * Applies the filters of GET /nodes. `name` matches the hostname, `label` matches engine labels,
+ * and `node.label` matches node labels.
+ */
 export function nodesOf(view: View, filters: QueryFilters): readonly Node[] {
   checkFilters(filters, ['name', 'id', 'label', 'role', 'membership', 'node.label'])
   checkWords(filters, 'role', ['worker', 'manager'])
@@ -114,7 +120,7 @@ export function nodesOf(view: View, filters: QueryFilters): readonly Node[] {
   )
 }
 
-/** Filters of GET /services. */
+/** Applies the filters of GET /services. */
 export function servicesOf(view: View, filters: QueryFilters): readonly Service[] {
   checkFilters(filters, ['name', 'id', 'label', 'mode', 'runtime'])
   return inOrder(view.all('service')).filter(
@@ -128,8 +134,8 @@ export function servicesOf(view: View, filters: QueryFilters): readonly Service[
 }
 
 /**
- * Filters of GET /tasks. Services and nodes are references; throws not-found or bad-request for
- * one that fits none or many. `_up-to-date` is the CLI's own: tasks of the newest spec.
+ * Applies the filters of GET /tasks. Throws not-found or bad-request if a service or node reference
+ * is unknown or ambiguous. Docker's CLI uses `_up-to-date` to select tasks with the newest spec.
  */
 export function tasksOf(
   view: View,
@@ -169,17 +175,20 @@ export function tasksOf(
   )
 }
 
-/** Filters of GET /secrets. */
+/** Applies the filters of GET /secrets. */
 export function secretsOf(view: View, filters: QueryFilters): readonly Secret[] {
   return filesOf(view.all('secret'), filters)
 }
 
-/** Filters of GET /configs. */
+/** Applies the filters of GET /configs. */
 export function configsOf(view: View, filters: QueryFilters): readonly Config[] {
   return filesOf(view.all('config'), filters)
 }
 
-/** Whole names, starts of names and starts of ids are alternatives, also to each other. */
+/**
+ * Filters secrets or configs. An item needs to match only one of the filters `names`, `name` and
+ * `id`.
+ */
 function filesOf<Item extends Secret | Config>(
   items: readonly Item[],
   filters: QueryFilters,
@@ -197,7 +206,7 @@ function filesOf<Item extends Secret | Config>(
   )
 }
 
-/** Throws bad-request unless each value is one of the words, in any case. */
+/** Throws bad-request unless each value of the filter is one of `words`, ignoring case. */
 function checkWords(filters: QueryFilters, name: string, words: readonly string[]): void {
   for (const value of filters.get(name) ?? []) {
     if (value !== '' && !words.includes(value.toLowerCase())) {
@@ -210,61 +219,76 @@ function lowered(filters: QueryFilters, name: string): ReadonlySet<string> {
   return new Set([...(filters.get(name) ?? [])].map((value) => value.toLowerCase()).filter(Boolean))
 }
 
-/** By id, as Swarm lists: the same each time. */
+/** Sorts by ID as Swarm does, so that the order is stable. */
 function inOrder<Item extends { readonly id: string }>(items: Iterable<Item>): readonly Item[] {
   return [...items].sort((a, b) => (a.id < b.id ? -1 : a.id > b.id ? 1 : 0))
 }
 
-/** The service of that id, name or start of an id. Throws not-found, bad-request (ambiguous). */
+/**
+ * Finds a service by ID, name or ID prefix. Throws not-found, or bad-request if the reference is
+ * ambiguous.
+ */
 export function findService(view: View, reference: string): Service {
   const exact = view.get('service', reference) ?? view.named('service', reference)
   if (exact !== undefined) return exact
   return find({ kind: 'service', reference }, view.all('service'), (service) => service.spec.name)
 }
 
-/** The node of that id, hostname or start of an id. Throws not-found, bad-request (ambiguous). */
+/**
+ * Finds a node by ID, hostname or ID prefix. Throws not-found, or bad-request if the reference is
+ * ambiguous.
+ */
 export function findNode(view: View, reference: string): Node {
   const exact = view.get('node', reference)
   if (exact !== undefined) return exact
   const nodes = view.all('node')
   const hostnameOf = (node: Node): string | undefined => node.description?.hostname
-  // One that has left, and joined again, stands in the list twice: the name means the one that is there. It has
-  // said good-bye itself; one that is only away keeps its name from others who call themselves so.
+  // A machine that left and rejoined is listed twice, and its hostname refers to the current node.
+  // A node that is merely down is not skipped, so that another node cannot take over its name.
   const isThere = nodes.some((node) => hostnameOf(node) === reference && !hasLeft(node))
   const meant = isThere ? nodes.filter((node) => !hasLeft(node)) : nodes
   const found = find({ kind: 'node', reference }, meant, hostnameOf)
-  // A node names itself: who types the start of an id must not get another one that is called so.
+  // A node chooses its own hostname, so a hostname must not be able to hijack a prefix of another
+  // node's ID.
   const isMeant = ({ id }: Node): boolean => id !== found.id && id.startsWith(reference)
   if (reference.length < typedCharactersMin || !nodes.some(isMeant)) return found
   const text = `node ${reference} is ambiguous: a hostname, and the start of another node's id`
   throw new CodedError('bad-request', text)
 }
 
-/** Shorter starts of ids are shorter than most names, and stand in front of many ids. */
+/**
+ * Shorter references are not checked against ID prefixes, because they would match many IDs by
+ * chance.
+ */
 const typedCharactersMin = 4
 
-/** The task of that id, name (service.slot.id) or start of an id. Throws as findService. */
+/**
+ * Finds a task by ID, name (service.slot.id) or ID prefix. Throws the same errors as findService.
+ */
 export function findTask(view: View, reference: string): Task {
   const exact = view.get('task', reference)
   if (exact !== undefined) return exact
   return find({ kind: 'task', reference }, view.all('task'), taskName)
 }
 
-/** The secret of that id, name or start of an id. Throws as findService. */
+/** Finds a secret by ID, name or ID prefix. Throws the same errors as findService. */
 export function findSecret(view: View, reference: string): Secret {
   const exact = view.get('secret', reference) ?? view.named('secret', reference)
   if (exact !== undefined) return exact
   return find({ kind: 'secret', reference }, view.all('secret'), (secret) => secret.spec.name)
 }
 
-/** The config of that id, name or start of an id. Throws as findService. */
+/** Finds a config by ID, name or ID prefix. Throws the same errors as findService. */
 export function findConfig(view: View, reference: string): Config {
   const exact = view.get('config', reference) ?? view.named('config', reference)
   if (exact !== undefined) return exact
   return find({ kind: 'config', reference }, view.all('config'), (config) => config.spec.name)
 }
 
-/** The id of the network of that id, name or start of an id. Throws as findService. */
+/**
+ * Finds a network by ID, name or ID prefix, and returns its ID. Throws the same errors as
+ * findService.
+ */
 export function findNetworkId(view: View, reference: string): string {
   const exact = view.get('network', reference) ?? view.named('network', reference)
   if (exact !== undefined) return exact.id
@@ -291,14 +315,14 @@ function find<Item extends { readonly id: string }>(
   return only
 }
 
-/** `ServiceStatus` of a service in lists (`status=true`). */
+/** The task counts in a service's `ServiceStatus`, which lists include for `status=true`. */
 export interface ServiceCounts {
   readonly running: number
   readonly desired: number
   readonly completed: number
 }
 
-/** Counts a service's tasks as `service ls` shows them in REPLICAS. */
+/** Counts a service's tasks for the REPLICAS column of `service ls`. */
 export function countTasks(view: View, service: Service): ServiceCounts {
   const { mode } = service.spec
   const isGlobal = mode.type === 'global' || mode.type === 'global-job'

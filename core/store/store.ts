@@ -1,7 +1,7 @@
-// Store: the objects of the cluster on a manager. Two layers: what is committed, and over it, on
-// the leader only, what is proposed and not yet committed. Commands and controllers work on both
-// (so that a second command need not wait for the first to be committed); readers see only what
-// is committed.
+// The Store holds a manager's cluster objects in two layers. The lower layer is the committed
+// state. On the leader, the upper layer holds proposed changes that are not yet committed. Commands
+// and controllers see both layers, so a command does not have to wait for the previous command to
+// commit. Readers see only the committed state.
 
 import { noZones, type ZoneOffset } from '../base/time-zone.ts'
 import type { ClusterObject, ObjectKind } from '../object/object.ts'
@@ -16,36 +16,36 @@ export class Store {
   #committed = new Layer()
   #proposed = new Layer()
   #appliedIndex = 0
-  /** What drafts know of time zones. */
+  /** The time zone rules that drafts use. */
   readonly zoneOffset: ZoneOffset
 
   constructor(zoneOffset: ZoneOffset = noZones) {
     this.zoneOffset = zoneOffset
   }
 
-  /** Raft index of the last entry applied. */
+  /** The Raft index of the last applied entry. */
   get appliedIndex(): number {
     return this.#appliedIndex
   }
 
-  /** Committed objects of all kinds. */
+  /** The number of committed objects of all kinds. */
   get objectsCount(): number {
     return objectKinds.reduce((sum, kind) => sum + this.#committed.marks(kind).size, 0)
   }
 
-  /** What is committed. */
+  /** A view of the committed state. */
   readonly committed: View = viewOf([this.#committed])
 
-  /** What is committed and proposed: the leader's newest view. */
+  /** A view that includes the leader's uncommitted proposals. */
   readonly newest: View = viewOf([this.#proposed, this.#committed])
 
-  /** A draft over the newest view for the entry that will have this index. */
+  /** Returns a draft on top of the newest view, for the log entry with this index. */
   draft(options: { readonly index: number; readonly nowMs: number }): Draft {
     const { zoneOffset } = this
     return draftOver([this.#proposed, this.#committed], { ...options, zoneOffset })
   }
 
-  /** The leader has proposed these changes as the entry of this index. */
+  /** Records the changes that the leader has proposed as the log entry with this index. */
   propose(index: number, changes: readonly Change[]): void {
     for (const change of changes) {
       const [kind, id] = keyOf(change)
@@ -55,7 +55,7 @@ export class Store {
     }
   }
 
-  /** Proposals are void: leadership was lost. */
+  /** Discards all proposals after leadership was lost. */
   dropProposed(): void {
     for (const kind of objectKinds) {
       for (const id of [...this.#proposed.marks(kind).keys()]) this.#proposed.forget(kind, id)
@@ -63,7 +63,10 @@ export class Store {
     this.#proposed.turnAll()
   }
 
-  /** The entry is committed. Entries come in order, each once; earlier ones are passed over. */
+  /**
+   * Applies a committed entry. Entries must arrive in order, and entries that were already applied
+   * are ignored.
+   */
   apply(index: number, changes: readonly Change[]): readonly Applied[] {
     if (index <= this.#appliedIndex) return []
     this.#appliedIndex = index
@@ -79,14 +82,19 @@ export class Store {
     })
   }
 
-  /** All committed objects, in the order of kinds and ids: the same on every manager. */
+  /**
+   * Returns all committed objects sorted by kind and ID, so the result is the same on every
+   * manager.
+   */
   dump(): readonly ClusterObject[] {
     return objectKinds.flatMap((kind) =>
       [...this.committed.all(kind)].sort((a, b) => (a.id < b.id ? -1 : 1)),
     )
   }
 
-  /** Replaces everything by a snapshot taken at this index; returns what is different now. */
+  /**
+   * Replaces the whole state with a snapshot taken at this index. Returns the resulting changes.
+   */
   restore(index: number, objects: readonly ClusterObject[]): readonly Applied[] {
     this.dropProposed()
     const gone = new Map<string, ClusterObject>()

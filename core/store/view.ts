@@ -1,5 +1,6 @@
-// View: how everybody reads cluster objects. The store is a view of what is committed; a draft is
-// a view of the same with changes laid over it. Readers cannot tell, and must not.
+// A View is the interface for reading cluster objects. The store provides a view of the committed
+// state, and a draft provides a view that includes its own changes. Readers must not depend on
+// which kind of view they have.
 
 import type { NetworkId, NodeId, ServiceId } from '../base/id.ts'
 import type { Cluster } from '../object/cluster.ts'
@@ -8,32 +9,35 @@ import type { Service } from '../object/service.ts'
 import type { Task } from '../object/task.ts'
 
 export interface View {
-  /** The object of that kind and id. */
+  /** Returns the object with this kind and ID. */
   readonly get: <Kind extends ObjectKind>(kind: Kind, id: string) => ObjectOf<Kind> | undefined
-  /** All objects of a kind, in no order that means anything. */
+  /** Returns all objects of a kind, in unspecified order. */
   readonly all: <Kind extends ObjectKind>(kind: Kind) => readonly ObjectOf<Kind>[]
-  /** The object of that kind with this name (annotations; a node's hostname is not a name). */
+  /** Returns the object of this kind with this name. Nodes cannot be looked up by hostname here. */
   readonly named: <Kind extends NamedKind>(kind: Kind, name: string) => ObjectOf<Kind> | undefined
   readonly tasksOfService: (id: ServiceId) => readonly Task[]
-  /** Tasks that have, or had, an address on it. */
+  /** Returns the tasks that have or had an address on the network. */
   readonly tasksOfNetwork: (id: NetworkId) => readonly Task[]
   readonly tasksOfNode: (id: NodeId) => readonly Task[]
-  /** Tasks whose container is said to have an id that begins with the same 12 characters. */
+  /** Returns the tasks whose reported container ID starts with the same 12 characters as `id`. */
   readonly tasksOfContainer: (id: string) => readonly Task[]
-  /** Equal, item by item, as long as the node's tasks are what they were. */
+  /** Returns cache tokens that stay identical for as long as the node's tasks are unchanged. */
   readonly turnOfNode: (id: NodeId) => readonly (object | undefined)[]
-  /** Tasks that wait for a node, or for the node they belong to. */
+  /** Returns the pending tasks, which are waiting for any suitable node or for their own node. */
   readonly pendingTasks: () => readonly Task[]
-  /** Tasks that are prepared, and not told to start or only just. */
+  /** Returns the tasks in the state `ready`, which are prepared but have not started yet. */
   readonly readyTasks: () => readonly Task[]
-  /** Services with labels that may name hosts. */
+  /** Returns the services whose labels may define host names. */
   readonly servicesWithHosts: () => readonly Service[]
-  /** Equal, item by item, as long as those services are what they were. Empty if there never was one. */
+  /**
+   * Returns cache tokens that stay identical while the services with host labels are unchanged.
+   * Empty if there has never been such a service.
+   */
   readonly turnOfHosts: () => readonly object[]
-  /** The cluster object, once there is one. */
+  /** Returns the cluster object, or undefined before the cluster is initialized. */
   readonly cluster: () => Cluster | undefined
   readonly count: (kind: ObjectKind) => number
 }
 
-/** Kinds whose names are unique. */
+/** The kinds of objects that have unique names. */
 export type NamedKind = 'service' | 'network' | 'secret' | 'config'

@@ -1,4 +1,4 @@
-// Routes of nodes: which are remembered, and which are in the way of a network.
+// Tests which of a node's routes the managers store.
 
 import t from 'tap'
 import { condensedRoutes } from '../../../core/allocate/routes.ts'

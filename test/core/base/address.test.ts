@@ -1,4 +1,4 @@
-// Addresses: texts in and out, and the arithmetic of subnets.
+// Tests parsing and formatting of addresses, and subnet arithmetic.
 
 import { isIP } from 'node:net'
 import fc from 'fast-check'

@@ -1,10 +1,10 @@
-// Cron lines: the times that they mean, and what is none.
+// Tests the parsing of cron expressions and the times at which they fire.
 
 import t from 'tap'
 import { nextTime, parseCron } from '../../../core/base/cron.ts'
 import { formatTime, parseTime } from '../../../core/base/time.ts'
 
-/** The next times after a moment, as texts. */
+/** Returns the next `count` times after `after`, in RFC 3339 format. */
 function times(line: string, after: string, count: number): string[] {
   const found: string[] = []
   let atMs = parseTime(after) ?? Number.NaN

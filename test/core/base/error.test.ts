@@ -1,4 +1,4 @@
-// Errors are sent to other nodes and written to the log of the cluster, whatever they quote.
+// Tests that any error message can be sent to other nodes and written to the Raft log.
 
 import t from 'tap'
 import { CodedError, reasonOf } from '../../../core/base/error.ts'

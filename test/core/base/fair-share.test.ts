@@ -1,4 +1,4 @@
-// A table that many fill: who holds most of it makes room.
+// Tests that a full FairShare table evicts items from its largest owner.
 
 import t from 'tap'
 import { FairShare } from '../../../core/base/fair-share.ts'

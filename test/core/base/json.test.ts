@@ -1,4 +1,4 @@
-// What JSON can spell and no message could carry is read as Go reads it.
+// Tests that lone surrogates in JSON are handled as in Go.
 
 import t from 'tap'
 import { readJson } from '../../../core/base/json.ts'

@@ -1,4 +1,4 @@
-// What finds the few that have changed among many, beside the plain way to do the same.
+// Compares the map helpers with straightforward implementations.
 
 import fc from 'fast-check'
 import t from 'tap'

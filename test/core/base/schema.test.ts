@@ -1,4 +1,4 @@
-// Codecs: what they read, what they refuse and in which words, what they write.
+// Tests how codecs parse, reject and format values.
 
 import fc from 'fast-check'
 import t from 'tap'

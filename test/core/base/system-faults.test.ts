@@ -1,11 +1,12 @@
-// What Node and the kernel say of a failure is told in words, with what it is about, and without their names.
+// Tests that errors from Node and the kernel are described in plain words, with their path or
+// address and without their code.
 
 import { readFileSync } from 'node:fs'
 import { getSystemErrorMap } from 'node:util'
 import t from 'tap'
 import { CodedError, reasonOf } from '../../../core/base/error.ts'
 
-/** Names that only programmers know. */
+/** Matches error codes and system call names, which users should not see. */
 const libraryWords = /\bE[A-Z]{3,}|EAI_|ERR_|getaddrinfo|syscall/
 
 t.test('a fault is told with what it is about', async (t) => {

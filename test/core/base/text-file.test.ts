@@ -1,4 +1,4 @@
-// Text files as editors, shells and spreadsheets save them.
+// Tests the decoding of text files in the encodings that editors, shells and spreadsheets use.
 
 import t from 'tap'
 import { decodeTextFile } from '../../../core/base/text-file.ts'

@@ -1,4 +1,4 @@
-// Texts of others, as a terminal shows them.
+// Tests the sanitizing of untrusted text for terminals.
 
 import t from 'tap'
 import { shownLines, shownText } from '../../../core/base/text.ts'

@@ -1,4 +1,4 @@
-// Times and durations: RFC 3339 and Go's texts, both ways.
+// Tests the parsing and formatting of RFC 3339 times and Go durations.
 
 import fc from 'fast-check'
 import t from 'tap'

@@ -1,4 +1,5 @@
-// Commands and host names: who gets a name, and what stays while it is used.
+// Tests which service owns a host name, and that a certificate secret cannot be removed while it is
+// in use.
 
 import t from 'tap'
 import type { SecretId, ServiceId } from '../../../core/base/id.ts'

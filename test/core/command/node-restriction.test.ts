@@ -1,4 +1,5 @@
-// What counts of a worker's word: its own tasks, its own endpoints, the leader's clock.
+// Tests that a worker can report only about its own tasks and endpoints, with times that fit the
+// leader's clock.
 
 import t from 'tap'
 import { asId, type NetworkId, type NodeId, type TaskId } from '../../../core/base/id.ts'
@@ -15,7 +16,10 @@ const started: TaskStatus = { state: 'starting', atMs: 60_000, message: 'startin
 const mine = 'c0ffee'.padEnd(64, '0')
 const theirs = 'decaf0'.padEnd(64, '0')
 
-/** Task `mine` of node `w`, and `theirs` of another one, both on one network. */
+/**
+ * Returns a draft with the task `mine` on node `w` and the task `theirs` on another node, both on
+ * one network.
+ */
 function makeDraft(more: Partial<Task> = {}): Draft {
   const store = new Store()
   const draft = store.draft({ index: 1, nowMs: madeMs })
@@ -57,7 +61,7 @@ function makeDraft(more: Partial<Task> = {}): Draft {
   return store.draft({ index: 2, nowMs })
 }
 
-/** What the cluster knows of the task after node `w` has said so. */
+/** Returns the task's stored status after node `w` has sent this report. */
 function after(said: Partial<TaskStatus>, task: Partial<Task> = {}, id = 'mine'): TaskStatus {
   const draft = makeDraft(task)
   const status = { ...started, state: 'running' as const, message: 'started', ...said }

@@ -1,4 +1,4 @@
-// Commands on nodes and on the cluster's key: who may join, change keys, and what is remarked.
+// Tests the commands that join nodes and rotate node and cluster keys, and their warnings.
 
 import t from 'tap'
 import { type ClusterId, makeId, type NodeId } from '../../../core/base/id.ts'
@@ -22,7 +22,7 @@ interface Refusal {
   readonly message: string
 }
 
-/** A cluster of one manager, and a desk where each command is committed at once. */
+/** A cluster with one manager, in which each command is committed immediately. */
 class Desk {
   readonly #store = new Store()
   readonly #random = numberedRandom(3)
@@ -76,7 +76,7 @@ class Desk {
     })
   }
 
-  /** Its session opens, and it names the key of a manager. */
+  /** Simulates the node opening its session and reporting a manager key. */
   describe(number: number, agent: { manager?: number; stateLevel?: number } = {}): CommandAnswer {
     const { manager = number + 10, ...known } = agent
     return this.run({
@@ -248,7 +248,7 @@ t.test('who does not know what the managers keep is no manager', async (t) => {
   desk.join(4, 'worker')
   desk.join(5, 'manager', { stateLevel: 2 })
 
-  // Its agent is another one by the time that it starts as a manager.
+  // The node's agent is downgraded before it starts as a manager.
   desk.describe(2, { stateLevel: 2 })
   desk.setRole(2, 'manager')
   desk.describe(2)

@@ -1,4 +1,5 @@
-// Secrets and configs as commands: what is taken, what is refused and in which words.
+// Tests which secret and config commands are accepted, and the error messages of those that are
+// rejected.
 
 import t from 'tap'
 import { CodedError, formatError } from '../../../core/base/error.ts'
@@ -12,7 +13,7 @@ import { Store } from '../../../core/store/store.ts'
 const bytes = (text: string): Uint8Array => new TextEncoder().encode(text)
 const noData = new Uint8Array()
 
-/** A store that commands are run on, each committed at once. */
+/** A store in which each command is committed immediately. */
 class Desk {
   readonly store = new Store()
   readonly #random = numberedRandom(3)
@@ -29,7 +30,7 @@ class Desk {
     return answer
   }
 
-  /** The text of the refusal, as clients see it. */
+  /** Runs the command and returns its error as clients see it, or 'taken' if it succeeds. */
   refusal(command: Command): string {
     try {
       this.run(command)

@@ -1,5 +1,6 @@
-// What keeps a certificate away: each sentence, and when it is tried again. The authority's words are those of Boulder
-// (va/http.go, va/va.go, bdns/problem.go, ratelimits/limiter.go) and of Pebble (va/va.go).
+// Tests the message and the retry schedule for each kind of certificate failure. The CA's error
+// texts are taken from Boulder (va/http.go, va/va.go, bdns/problem.go, ratelimits/limiter.go) and
+// Pebble (va/va.go).
 
 import t from 'tap'
 import { asId, type NodeId } from '../../../core/base/id.ts'
@@ -16,7 +17,7 @@ cluster.advance(1_000)
 const wallMs = parseTime('2026-12-20T12:00:00Z') ?? 0
 const url = 'http://new.example/.well-known/acme-challenge/abc'
 
-/** The troubles after so many failures in a row. */
+/** Returns the problem record after each of `count` consecutive failures. */
 function troubles(fault: OrderFault, { name = 'new.example', count = 1 } = {}): readonly Trouble[] {
   const all: Trouble[] = []
   while (all.length < count) {
@@ -47,7 +48,7 @@ const rows: readonly {
   readonly fault: OrderFault
   readonly sentence: string
   readonly minutes: readonly number[]
-  /** What DNS is watched for a change of. */
+  /** The addresses against which DNS is watched for changes. */
   readonly watched?: readonly string[]
 }[] = [
   {

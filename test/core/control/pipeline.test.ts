@@ -1,4 +1,4 @@
-// What a pass of the controllers costs, counted in the tasks that it reads.
+// Tests the cost of a controller pass, measured by the number of tasks that it reads.
 
 import t from 'tap'
 import { numberedRandom } from '../../../core/base/random.ts'
@@ -7,7 +7,10 @@ import type { Service, ServiceMode } from '../../../core/object/service.ts'
 import { Store } from '../../../core/store/store.ts'
 import { open } from '../machine/support/one-service.ts'
 
-/** For two new services of this mode, one of which waits for the other. */
+/**
+ * Counts the task reads in one pass over two new services of this mode, where one service depends
+ * on the other.
+ */
 function countReads(modeOf: (count: number) => ServiceMode, count: number): number {
   const cluster = open()
   const task = { container: { image: 'good' }, networks: [], forceUpdate: 0 }

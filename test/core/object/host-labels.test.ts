@@ -1,5 +1,5 @@
-// Host labels: the routes that they make, and the spelling of names and paths, with Node's URL parser (WHATWG URL,
-// UTS 46) as the judge of what clients send.
+// Tests how host labels become routes and how names and paths are normalized. Node's URL parser
+// (WHATWG URL, UTS 46) is the reference for what clients send.
 
 import { domainToASCII } from 'node:url'
 import fc from 'fast-check'

@@ -1,4 +1,4 @@
-// What a service may wish of its published ports, as labels say it.
+// Tests the labels that configure a service's published ports.
 
 import t from 'tap'
 import { ingressLabelFaults, ingressPolicyOf } from '../../../core/object/ingress-labels.ts'

@@ -1,5 +1,5 @@
-// Caddy's labels. What they mean is that of caddy-docker-proxy's README and caddyfile/merge.go, and of
-// caddyserver.com/docs/caddyfile.
+// Tests the parsing of Caddy labels. The expected behaviour comes from caddy-docker-proxy's README
+// and caddyfile/merge.go, and from caddyserver.com/docs/caddyfile.
 
 import t from 'tap'
 import { check, labelsOf, read } from './reading.ts'

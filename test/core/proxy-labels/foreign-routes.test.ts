@@ -1,4 +1,5 @@
-// Routers side by side: no guard vanishes, and what is not served has a sentence.
+// Tests how several routers combine: no access restriction may be lost, and every unserved router
+// gets an explanation.
 
 import fc from 'fast-check'
 import t from 'tap'
@@ -7,7 +8,10 @@ import { check, labelsOf, read } from './reading.ts'
 
 const guards =
   'M.ali.basicauth.users=ali:HASH\nM.bo.basicauth.users=bo:HASH\nM.sso.forwardauth.address=x'
-/** "/admin ali" is a router r of a.example for that prefix, with that middleware. */
+/**
+ * Builds the labels of a router for a.example. `words` holds a path prefix and optional
+ * middlewares, as in "/admin ali".
+ */
 function router(words: string, more = '', name = 'r'): string {
   const [path, middlewares = ''] = words.split(' ')
   const rule = `Host(\`a.example\`) && PathPrefix(\`${path}\`)`

@@ -1,11 +1,12 @@
-// Traefik's labels. What they mean is that of doc.traefik.io (v3 "Routers", "Middlewares"; 1.7 "Docker Provider") and of
-// its source, pkg/provider/docker/config.go.
+// Tests the parsing of Traefik labels. The expected behaviour comes from doc.traefik.io (v3
+// "Routers" and "Middlewares", 1.7 "Docker Provider") and from Traefik's
+// pkg/provider/docker/config.go.
 
 import t from 'tap'
 import { check, hash, labelsOf, type Row, read } from './reading.ts'
 
 const host = 'Host(`a.example`)'
-/** Router r for HTTPS, and more labels. */
+/** Returns the labels of an HTTPS router named r, followed by `more`. */
 const router = (more = '', rule = host) => `R.r.rule=${rule}\nR.r.tls=true\n${more}`
 const using = (middleware: string, rule = host) => router(`R.r.middlewares=m\n${middleware}`, rule)
 const below = (path: string) => `${host} && PathPrefix(\`${path}\`)`

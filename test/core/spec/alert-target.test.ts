@@ -1,4 +1,4 @@
-// Which secrets are targets of alerts, and what is said of those that cannot be.
+// Tests which secrets are valid alert targets, and the error messages for invalid targets.
 
 import t from 'tap'
 import { encodeText } from '../../../core/base/text.ts'

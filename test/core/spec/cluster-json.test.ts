@@ -1,4 +1,4 @@
-// The cluster's settings: what clients send and see, and the requests that make and join one.
+// Tests the JSON of the cluster's settings and of the init and join requests.
 
 import t from 'tap'
 import type { ClusterId } from '../../../core/base/id.ts'

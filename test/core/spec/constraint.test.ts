@@ -1,4 +1,4 @@
-// Constraints: what parses, in Swarm's words what does not, and which nodes match.
+// Tests the parsing of placement constraints, their error messages, and which nodes they match.
 
 import fc from 'fast-check'
 import t from 'tap'

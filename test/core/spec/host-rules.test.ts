@@ -1,4 +1,4 @@
-// The labels of host names: what is refused, in which words.
+// Tests the error messages for invalid `skep.host*` labels.
 
 import t from 'tap'
 import type { NetworkId } from '../../../core/base/id.ts'

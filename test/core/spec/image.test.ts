@@ -1,4 +1,4 @@
-// Image references: their parts, and what is none.
+// Tests the parsing of valid and invalid image references.
 
 import t from 'tap'
 import { imageFault, parseImage } from '../../../core/spec/image.ts'

@@ -1,4 +1,4 @@
-// Networks that a real engine (20.10.24) was asked for, what it gave back and what it refused.
+// Compares Skep's handling of network requests with responses recorded from Docker 20.10.24.
 
 import { readFileSync } from 'node:fs'
 import t from 'tap'
@@ -38,23 +38,23 @@ const path = new URL('fixtures/networks.json', import.meta.url)
 const asked = JSON.parse(readFileSync(path, 'utf8')) as readonly Asked[]
 const vniOption = 'com.docker.network.driver.overlay.vxlanid_list'
 
-/** Where we answer otherwise. */
+/** The cases in which Skep's response deliberately differs from Docker's. */
 const ours: Readonly<Record<string, string>> = {
-  // The daemon's own words for these come with status 500.
+  // Docker responds to these requests with its own messages and status 500.
   'no name': 'rpc error: code = InvalidArgument desc = meta: name must be provided',
   'bad subnet':
     'rpc error: code = InvalidArgument desc = ipam configuration: invalid subnet 10.0.0.0',
   'no subnet': 'rpc error: code = InvalidArgument desc = ipam configuration: invalid subnet ',
   'driver scope swarm':
     '--driver nodrv: networks of the cluster are of driver overlay; use --driver overlay',
-  // The engine's bridge, which we build on, has one subnet of each version.
+  // Skep builds on the engine's bridge, which has only one subnet per IP version.
   'two subnets':
     '--subnet: 2 subnets of IPv4 asked, a network has one of each version; give one larger subnet',
   'predefined label':
     'rpc error: code = InvalidArgument desc = label com.docker.swarm.predefined is for internally created predefined networks and cannot be applied by users',
 }
 
-/** What needs more than the spec, or is an inner matter of the engine. */
+/** These cases depend on cluster state or on Docker's internals, so they are skipped. */
 const elsewhere = new Set(['second ingress', 'ipam options'])
 
 function networkOf(sent: unknown, given: Given): Network {
@@ -81,7 +81,8 @@ for (const { name, sent, given, message } of asked.filter((row) => !elsewhere.ha
       return
     }
     t.equal(refusal(sent), undefined)
-    // Times to the millisecond, one number for all subnets, and what API 1.48 has added.
+    // Skep rounds times to milliseconds, uses one VNI for all subnets, and includes the field that
+    // API 1.48 added.
     const want = JSON.stringify(given)
       .replace('"EnableIPv6"', '"EnableIPv4":true,"EnableIPv6"')
       .replace(/(\.\d{3})\d*Z/, '$1Z')

@@ -1,4 +1,4 @@
-// Nodes: what clients send of them and see of them.
+// Tests the parsing of node specs and the formatting of nodes.
 
 import t from 'tap'
 import type { NodeId } from '../../../core/base/id.ts'

@@ -1,4 +1,4 @@
-// Our own labels: what is refused, in which words.
+// Tests the validation of `skep.` labels and its error messages.
 
 import t from 'tap'
 import { hostAccessOf } from '../../../core/object/host-access.ts'

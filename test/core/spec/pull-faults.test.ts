@@ -1,5 +1,5 @@
-// Why an image does not come: what Docker's engines have said in each case, from 20.10 to 28.5, also those that keep
-// images in containerd; and what people are told.
+// Tests the explanations for failed image pulls. The input errors come from Docker 20.10 to 28.5,
+// including engines that store images in containerd.
 
 import t from 'tap'
 import { explainEngine, explainPull } from '../../../core/spec/pull-faults.ts'

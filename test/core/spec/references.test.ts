@@ -1,4 +1,4 @@
-// References to other objects: which hold, and the words of Swarm where they do not.
+// Tests the validation of a service's references to secrets, configs and networks.
 
 import t from 'tap'
 import { CodedError, formatError } from '../../../core/base/error.ts'

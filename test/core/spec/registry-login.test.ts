@@ -1,4 +1,4 @@
-// Logins of registries: how they are read and written, and which one is meant for an image.
+// Tests how registry credentials are parsed, formatted and looked up.
 
 import t from 'tap'
 import {

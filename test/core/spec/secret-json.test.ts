@@ -1,4 +1,4 @@
-// Secrets and configs that a real engine (20.10.24) was sent, what it gave back and what it refused.
+// Compares Skep's handling of secrets and configs with responses recorded from Docker 20.10.24.
 
 import { readFileSync } from 'node:fs'
 import t from 'tap'

@@ -1,4 +1,4 @@
-// Specs that a real engine (20.10.24) was sent, and what it gave back: ours must be the same text.
+// Checks that Skep returns service specs as the same text that Docker 20.10.24 returned for them.
 
 import { readFileSync } from 'node:fs'
 import fc from 'fast-check'
@@ -26,12 +26,12 @@ interface Taken {
   }
 }
 
-/** Where we give back more than the engine did, on purpose. */
+/** The cases in which Skep deliberately returns more than Docker did. */
 const kept: Readonly<Record<string, (given: string) => string>> = {
-  // The engine forgets it; its own container API has it, and so does our executor.
+  // Docker drops this field, although its container API has it. Skep keeps and uses it.
   'bind with consistency': (given) =>
     given.replace('"Target":"/b"', '"Target":"/b","Consistency":"cached"'),
-  // Most clients look for them in the task's spec.
+  // Most clients look for the networks in the task template.
   'networks of the service': (given) => {
     const networks = /,("Networks":.*)}$/.exec(given)?.[1] ?? ''
     return given.replace('"ForceUpdate"', `${networks},"ForceUpdate"`)
@@ -234,7 +234,7 @@ const count = fc.integer({ min: 0, max: 5 })
 const size = fc.oneof(count, fc.integer(), fc.constant(2 ** 53 * 3))
 const name = fc.string({ maxLength: 6 })
 
-/** An object of some of the keys, each absent, null or a value. */
+/** Generates an object in which each of the keys is absent, null or a value. */
 function some(fields: Readonly<Record<string, fc.Arbitrary<unknown>>>): fc.Arbitrary<unknown> {
   const withNull = Object.entries(fields).map(([key, value]) => [
     key,
@@ -369,7 +369,7 @@ t.test('garbage in any place is read or refused, never worse', async (t) => {
   t.pass()
 })
 
-/** The document with another value in the place that the steps lead to. */
+/** Returns a copy of the document with `garbage` at the position that `steps` selects. */
 function replaced(value: unknown, steps: readonly number[], garbage: unknown): unknown {
   const [step, ...rest] = steps
   if (step === undefined || typeof value !== 'object' || value === null) return garbage

@@ -1,4 +1,4 @@
-// Made names: valid, new, and the same for the same seed.
+// Tests that generated service names are valid, unused and reproducible.
 
 import t from 'tap'
 import { asId, type ServiceId } from '../../../core/base/id.ts'

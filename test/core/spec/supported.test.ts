@@ -1,4 +1,4 @@
-// What this build refuses by name, and what it does not.
+// Tests which service options this build rejects as unsupported.
 
 import t from 'tap'
 import { CodedError } from '../../../core/base/error.ts'

@@ -1,4 +1,4 @@
-// A task as GET /tasks shows it, against the shape that a real engine (20.10.24) gave.
+// Compares the JSON of GET /tasks with the format recorded from Docker 20.10.24.
 
 import t from 'tap'
 import type { NetworkId, NodeId, ServiceId, TaskId } from '../../../core/base/id.ts'

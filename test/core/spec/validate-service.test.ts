@@ -1,4 +1,4 @@
-// Specs that a real engine (20.10.24) refused, and the words it found.
+// Compares Skep's service validation with the errors recorded from Docker 20.10.24.
 
 import { readFileSync } from 'node:fs'
 import t from 'tap'
@@ -31,7 +31,8 @@ function refusal(sent: unknown): CodedError | undefined {
 for (const { name, sent, status, message } of read<readonly Refused[]>('services-refused.json')) {
   t.test(`a spec is refused in the engine's words: ${name}`, async (t) => {
     const error = refusal(sent)
-    // A bad constraint is the client's mistake: 400, where the engine answers 500 and Unknown.
+    // An invalid constraint is a client error, so Skep responds with 400 where Docker responds with
+    // 500 and Unknown.
     const isConstraint = name.startsWith('constraint')
     const want = isConstraint ? message.replace('= Unknown', '= InvalidArgument') : message
     t.equal(error && formatError(error), want)
@@ -40,7 +41,7 @@ for (const { name, sent, status, message } of read<readonly Refused[]>('services
 }
 
 t.test('what the engine takes is taken', async (t) => {
-  // Swarm takes these and then rejects every task that it makes of them.
+  // Swarm accepts these specs, but then rejects every task that it creates from them.
   const late = new Set(['relative bind'])
   for (const { name, sent } of read<readonly Refused[]>('services-taken.json')) {
     if (!late.has(name)) t.equal(refusal({ Name: 'a', ...named(sent) })?.message, undefined, name)

@@ -1,4 +1,5 @@
-// Hosts of a view: the answer that is kept never differs from the services, in any layer of the store.
+// Tests that the cached result of `hostsOf` always matches the services, in every layer of the
+// store.
 
 import fc from 'fast-check'
 import t from 'tap'

@@ -1,4 +1,4 @@
-// Query: filters in both forms, and what a reference stands for.
+// Tests API filters and the resolution of object references.
 
 import t from 'tap'
 import { asId, type NodeId, type ServiceId, type TaskId } from '../../../core/base/id.ts'

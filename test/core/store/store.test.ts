@@ -1,4 +1,5 @@
-// The store against a simple model: a map of what is committed and a map of what is newest.
+// Compares the store with a simple model that has one map for the committed state and one for the
+// newest state.
 
 import fc from 'fast-check'
 import t from 'tap'
@@ -86,7 +87,10 @@ function lay(model: Model, changes: readonly Change[]): void {
   }
 }
 
-/** One entry may put and remove the same id; a draft would not, so keep the last word of each. */
+/**
+ * Keeps only the last change for each object, because a real draft never both writes and removes
+ * the same ID.
+ */
 function lastWords(changes: readonly Change[]): readonly Change[] {
   const words = new Map<string, Change>()
   for (const change of changes) {
