@@ -76,13 +76,14 @@ export function createAddressBook(draft: Draft): AddressBook {
 
   const take: AddressBook['take'] = (networkId, { wanted = [] } = {}) => {
     const network = draft.get('network', networkId)
-    if (network === undefined) return `network ${networkId} is gone`
+    if (network === undefined) return `network ${networkId} no longer exists`
     const known = exhausted.get(networkId)
     if (known !== undefined && wanted.length === 0) return known
     const set = takenOn(networkId)
     const given: string[] = []
     const stray = wanted.find((text) => !isOnNetwork(network, text))
-    if (stray !== undefined) return `no subnet of network ${network.spec.name} has ${stray}`
+    if (stray !== undefined)
+      return `no subnet of network ${network.spec.name} contains the address ${stray}`
     for (const [at, config] of network.ipam.entries()) {
       const subnet = parseCidr(config.subnet ?? '')
       if (subnet === undefined) continue
@@ -233,7 +234,7 @@ function exhaustedText(
   const { first, final } = boundsOf(subnet, config)
   const place = config.range ?? config.subnet
   const count = [...set].filter((address) => contains(subnet, address.split('/', 1)[0] ?? ''))
-  return `network ${network.spec.name} has no free address: its ${final - first + 1n} of ${place} are taken (${count.length} in use, the gateway and those of nodes that are down included); remove services, or move to a network with a larger --subnet`
+  return `network ${network.spec.name} has no free address: all ${final - first + 1n} addresses of ${place} are taken (${count.length} in use, including the gateway and tasks on nodes that are down); remove services, or move to a network with a larger --subnet`
 }
 
 /**

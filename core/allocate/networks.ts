@@ -37,6 +37,7 @@ import {
   vniOption,
 } from '../object/network.ts'
 import { nodeName } from '../object/node.ts'
+import { taskName } from '../object/task.ts'
 import type { View } from '../store/view.ts'
 import { holdsAddresses } from './addresses.ts'
 import { routesOf, subnetsOf } from './routes.ts'
@@ -111,7 +112,7 @@ function heldByTasks(view: View): readonly Obstacle[] {
       .flatMap(({ addresses }) => addresses.flatMap((address) => parseCidr(address) ?? []))
       .map((address) => ({
         subnet: subnetOf(address),
-        text: `${formatCidr(subnetOf(address))} of a network that is gone, which task ${task.id} still has`,
+        text: `${formatCidr(subnetOf(address))} of a removed network, which task ${taskName(task)} still uses`,
       })),
   )
 }
@@ -167,10 +168,10 @@ function exhausted(view: View, version: Ip['version'], obstacles: readonly Obsta
   const [pools, prefix] = [poolsOf(view, version), prefixOf(view, version)]
   const inWay = obstacles.filter(({ subnet }) => pools.some((pool) => overlaps(pool, subnet)))
   const widest = [...inWay].sort((a, b) => a.subnet.prefix - b.subnet.prefix)[0]
-  const who = widest === undefined ? '' : ` (the widest: ${widest.text})`
+  const who = widest === undefined ? '' : ` (the largest is ${widest.text})`
   return new CodedError(
     'resource-exhausted',
-    `could not find an available, non-overlapping address pool: no /${prefix} of ${pools.map(formatCidr).join(', ')} is free, ${inWay.length} networks and routes of managers are in the way${who}; remove networks that are not used, or give --subnet`,
+    `could not find an available, non-overlapping address pool: no /${prefix} of ${pools.map(formatCidr).join(', ')} is free, because ${inWay.length} networks and manager routes overlap it${who}; remove unused networks, or specify --subnet`,
   )
 }
 
@@ -238,7 +239,10 @@ function allocateVni(view: View, spec: NetworkSpec): number {
   if (asked !== undefined) {
     const other = taken.get(Number(asked))
     if (other === undefined) return Number(asked)
-    throw new CodedError('invalid-argument', `--opt ${vniOption}=${asked}: network ${other} has it`)
+    throw new CodedError(
+      'invalid-argument',
+      `--opt ${vniOption}=${asked}: this ID is already used by network ${other}`,
+    )
   }
   let next = vniFirst
   for (const vni of taken.keys()) next = Math.max(next, vni + 1)
@@ -247,7 +251,7 @@ function allocateVni(view: View, spec: NetworkSpec): number {
   }
   if (next <= vniMax) return next
   for (let vni = vniFirst; vni <= vniMax; vni++) if (!taken.has(vni)) return vni
-  throw new CodedError('resource-exhausted', 'all 16 million numbers of networks are taken')
+  throw new CodedError('resource-exhausted', 'all 16 million network IDs (VNIs) are in use')
 }
 
 /**

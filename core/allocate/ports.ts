@@ -74,6 +74,6 @@ function lowestFree(port: PortConfig, taken: ReadonlySet<number>): number {
   }
   throw new CodedError(
     'resource-exhausted',
-    `no free ${port.protocol} port in ${dynamicPortMin}-${dynamicPortMax} for target port ${port.targetPort}; publish it with a number of your own`,
+    `no free ${port.protocol} port in ${dynamicPortMin}-${dynamicPortMax} for target port ${port.targetPort}; specify the published port explicitly`,
   )
 }

@@ -111,7 +111,10 @@ function parseField(text: string, field: CronField, part: string): Set<number> {
   const { name, least, most, words = [] } = field
   const refuse = (): CodedError => {
     const known = words.length === 0 ? '' : `, or ${words[0]} to ${words.at(-1)}`
-    return wrong(text, `${name} "${part}": give ${least} to ${most}${known}, a-b, a,b or */n`)
+    return wrong(
+      text,
+      `invalid ${name} "${part}": use ${least} to ${most}${known}, a-b, a,b or */n`,
+    )
   }
   const read = (word: string): number => {
     const index = words.indexOf(word.toLowerCase())

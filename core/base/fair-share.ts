@@ -28,7 +28,7 @@ export class FairShare<Item> {
   #size = 0
 
   constructor(max: number) {
-    assert(max > 0, 'a table has room for something')
+    assert(max > 0, 'the capacity of a table is positive')
     this.#max = max
   }
 

@@ -229,5 +229,11 @@ export const limits = {
   problemsMax: 20,
 } as const
 
-assert(limits.secretBytesMax < limits.serviceSpecBytesMax, 'a secret fits where a spec fits')
-assert(limits.configBytesMax < limits.serviceSpecBytesMax, 'a config fits where a spec fits')
+assert(
+  limits.secretBytesMax < limits.serviceSpecBytesMax,
+  'the secret size limit is below the spec size limit',
+)
+assert(
+  limits.configBytesMax < limits.serviceSpecBytesMax,
+  'the config size limit is below the spec size limit',
+)

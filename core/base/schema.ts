@@ -73,7 +73,7 @@ export function badField(path: Path, what: string): CodedError {
 }
 
 function wrongType(path: Path, want: string, value: unknown): CodedError {
-  return badField(path, `must be ${want}, is ${describe(value)}`)
+  return badField(path, `must be ${want}, but is ${describe(value)}`)
 }
 
 function describe(value: unknown): string {
@@ -119,12 +119,12 @@ export const number: Codec<number> = {
 
 /** Returns a codec for an integer within the inclusive bounds. */
 export function int(bounds: { readonly min: number; readonly max: number }): Codec<number> {
-  const want = `a whole number of ${bounds.min} to ${bounds.max}`
+  const want = `an integer from ${bounds.min} to ${bounds.max}`
   return {
     parse(value, path) {
       if (typeof value !== 'number') throw wrongType(path, want, value)
       if (!Number.isInteger(value) || value < bounds.min || value > bounds.max) {
-        throw badField(path, `must be ${want}, is ${value}`)
+        throw badField(path, `must be ${want}, but is ${value}`)
       }
       return value === 0 ? 0 : value
     },

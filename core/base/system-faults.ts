@@ -2,40 +2,40 @@
 // not need to know names such as ECONNREFUSED.
 
 const system: Readonly<Record<string, string>> = {
-  ENOTFOUND: 'no name server knows it',
-  EAI_AGAIN: 'no name server answers',
+  ENOTFOUND: 'host name not found',
+  EAI_AGAIN: 'no DNS server responded',
   ECONNREFUSED: 'connection refused',
   ECONNRESET: 'the connection was closed',
   EPIPE: 'the connection was closed',
   UND_ERR_SOCKET: 'the connection was closed',
-  ENETUNREACH: 'no route leads there',
-  EHOSTUNREACH: 'no way leads there',
-  ETIMEDOUT: 'nothing came back',
+  ENETUNREACH: 'network is unreachable',
+  EHOSTUNREACH: 'no route to host',
+  ETIMEDOUT: 'connection timed out',
   ENOENT: 'no such file or directory',
   ENOTDIR: 'not a directory',
   EACCES: 'permission denied',
   EPERM: 'operation not permitted',
   EISDIR: 'is a directory',
-  EEXIST: 'it exists; choose another name',
+  EEXIST: 'file already exists; choose another name',
   ENOTEMPTY: 'the directory is not empty',
   ELOOP: 'too many symbolic links',
-  EXDEV: 'it is on another disk',
+  EXDEV: 'the source and destination are on different file systems',
   ENOSPC: 'no space left on the disk',
-  EDQUOT: 'the disk quota is used up',
+  EDQUOT: 'disk quota exceeded',
   EROFS: 'the file system is read-only',
-  EIO: 'the disk does not read or write; check it',
-  ENOMEM: 'no memory left',
+  EIO: 'input/output error; check the disk',
+  ENOMEM: 'out of memory',
   EMFILE: 'too many open files',
   ENFILE: 'too many open files on this machine',
-  EBUSY: 'it is in use',
-  ETXTBSY: 'the program runs',
-  EADDRINUSE: 'another program has this address',
-  EADDRNOTAVAIL: 'this machine has no such address',
+  EBUSY: 'device or resource busy',
+  ETXTBSY: 'the executable is in use by a running program',
+  EADDRINUSE: 'address already in use',
+  EADDRNOTAVAIL: 'the address is not assigned to this machine',
   ENODEV: 'no such device',
   ENXIO: 'no such device',
-  ENOSYS: 'the kernel cannot do that',
-  ENOTSUP: 'the kernel cannot do that here',
-  EINVAL: 'the kernel does not take these values',
+  ENOSYS: 'not implemented by the kernel',
+  ENOTSUP: 'operation not supported',
+  EINVAL: 'invalid argument',
 }
 
 /**
@@ -43,13 +43,14 @@ const system: Readonly<Record<string, string>> = {
  * the text.
  */
 const unreached: Readonly<Record<string, string>> = {
-  ENOTFOUND: 'is not found: no name server knows it; check the name, and /etc/resolv.conf',
-  EAI_AGAIN: 'is not found: no name server answers; check /etc/resolv.conf',
-  ECONNREFUSED: 'refuses connections: check that it runs, and its port',
-  ECONNRESET: 'has closed the connection without an answer: see its log',
-  ENETUNREACH: 'is not reached: no route leads there; check the network of this machine',
-  EHOSTUNREACH: 'is not reached: no way leads there; check the network of this machine',
-  ETIMEDOUT: 'does not answer: check firewalls and proxies on the way',
+  ENOTFOUND: 'was not found in DNS; check the name and /etc/resolv.conf',
+  EAI_AGAIN: 'could not be resolved: no DNS server responded; check /etc/resolv.conf',
+  ECONNREFUSED: 'refuses connections: check that it is running and that the port is correct',
+  ECONNRESET: 'closed the connection without responding: check its log',
+  ENETUNREACH:
+    'is unreachable: there is no route to its network; check the network of this machine',
+  EHOSTUNREACH: 'is unreachable: there is no route to the host; check the network of this machine',
+  ETIMEDOUT: 'does not respond: check firewalls and proxies',
 }
 
 /**
@@ -63,7 +64,7 @@ export function describeUnreached(
 ): string | undefined {
   if (!Object.hasOwn(unreached, code)) return undefined
   if (proxy === undefined) return `${host} ${unreached[code]}`
-  return `proxy ${proxy} ${unreached[code]} (on the way to ${host})`
+  return `proxy ${proxy} ${unreached[code]} (while connecting to ${host})`
 }
 
 /**
@@ -102,5 +103,5 @@ function withoutCode(message: string, code: string): string {
   const [before = '', ...rest] = message.split(code)
   if (rest.length === 0) return message
   const said = rest.join(code).replace(/^:? */, '')
-  return said === '' ? `${before.trim() || 'it'} fails` : said
+  return said === '' ? `${before.trim() || 'the operation'} failed` : said
 }

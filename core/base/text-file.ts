@@ -14,7 +14,7 @@ export function decodeTextFile(bytes: Uint8Array): string {
   const [encoding, text] = decode(bytes)
   const nul = text.indexOf('\0')
   if (nul >= 0) {
-    throw invalid(text.slice(0, nul), `a NUL byte: this is no text file in ${encoding}`)
+    throw invalid(text.slice(0, nul), `found a NUL byte: this is not a ${encoding} text file`)
   }
   // Classic Mac OS ends lines with a carriage return. In a file that has line feeds, carriage
   // returns are left alone.
@@ -24,7 +24,7 @@ export function decodeTextFile(bytes: Uint8Array): string {
 function decode(bytes: Uint8Array): readonly [string, string] {
   const [first = 1, second = 1, third = 1, fourth = 1] = bytes
   if (first + second === 0 || (third + fourth === 0 && (second === 0 || second === 0xfe))) {
-    throw invalid('', 'UTF-32 is not read: save the file as UTF-8')
+    throw invalid('', 'UTF-32 is not supported: save the file as UTF-8')
   }
   // Without a byte order mark, UTF-16 is recognized by the zero bytes in the first two ASCII
   // characters.
@@ -42,7 +42,7 @@ function decodeAs(encoding: string, bytes: Uint8Array): string {
     if (encoding !== 'utf-8') {
       throw invalid(
         text.slice(0, text.indexOf('\ufffd')),
-        'half a character of UTF-16: save the file as UTF-8',
+        'incomplete UTF-16 character: save the file as UTF-8',
       )
     }
     throw notUtf8(bytes, text)
@@ -62,7 +62,7 @@ function notUtf8(bytes: Uint8Array, text: string): CodedError {
     if (byte !== 0xef || bytes[offset + 1] !== 0xbf || bytes[offset + 2] !== 0xbd) {
       const hex = byte.toString(16).toUpperCase()
       const letter = new TextDecoder('windows-1252').decode(Uint8Array.of(byte))
-      const why = `the byte 0x${hex} is no UTF-8 ("${letter}" in Windows-1252 and Latin-1)`
+      const why = `the byte 0x${hex} is not valid UTF-8 ("${letter}" in Windows-1252 and Latin-1)`
       return invalid(text.slice(0, at), `${why}: save the file as UTF-8`)
     }
     from = at + 1

@@ -61,7 +61,7 @@ export function keepAccountKey(
   if (!/^[\w-]{43}$/.test(thumbprint)) {
     throw new CodedError(
       'invalid-argument',
-      "an account's thumbprint is 43 characters of base64url",
+      'an account thumbprint must be 43 characters of base64url',
     )
   }
   const cluster = clusterOf(draft)
@@ -82,7 +82,7 @@ export function keepAccountUrl(
   const cluster = clusterOf(draft)
   const { acmeAccount } = cluster
   if (acmeAccount?.thumbprint !== thumbprint) {
-    throw new CodedError('conflict', 'the cluster has another ACME account by now')
+    throw new CodedError('conflict', "the cluster's ACME account has changed in the meantime")
   }
   if (acmeAccount.url === undefined)
     draft.put<Cluster>({ ...cluster, acmeAccount: { ...acmeAccount, url } })

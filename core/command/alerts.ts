@@ -17,7 +17,7 @@ export function checkTargetCount(view: View, spec: SecretSpec): void {
     .all('secret')
     .filter((each) => isAlertTarget(each.spec) && each.spec.name !== spec.name)
   if (others.length < limits.alertTargetsMax) return
-  const text = `secret ${spec.name}: the cluster has ${others.length} targets of alerts, and ${limits.alertTargetsMax} are allowed: remove one of "agent secret ls --filter label=${alertLabel}"`
+  const text = `secret ${spec.name}: the cluster already has ${others.length} alert targets, and the limit is ${limits.alertTargetsMax}: remove one of those listed by "agent secret ls --filter label=${alertLabel}"`
   throw new CodedError('failed-precondition', text)
 }
 

@@ -52,7 +52,7 @@ export function keepOrder(
   checkPem({ key })
   const certificate = attempted(draft, command)
   if (certificate.order !== undefined)
-    throw new CodedError('conflict', `${certificate.name} has an order already`)
+    throw new CodedError('conflict', `${certificate.name} already has a certificate order`)
   const wallMs = wallMsOf(draft, context)
   const aheadMs = wallMs - (authorityMs ?? wallMs)
   if (Math.abs(aheadMs) > clockSkewMsMax) {
@@ -87,13 +87,13 @@ export function keepIssued(
   if (renewalId !== undefined && !/^[\w-]{1,200}\.[\w-]{1,200}$/.test(renewalId)) {
     throw new CodedError(
       'invalid-argument',
-      "a certificate's id is two parts of base64url (RFC 9773, 4.1)",
+      'a certificate ID must consist of two base64url parts (RFC 9773, 4.1)',
     )
   }
   const { attempt: _attempt, trouble: _trouble, order, ...rest } = attempted(draft, command)
   const { directoryUrl } = acmeOf(draft.cluster())
   if (order === undefined || directoryUrl === undefined)
-    throw new CodedError('conflict', `${name} has no order`)
+    throw new CodedError('conflict', `${name} has no certificate order`)
   const wallMs = wallMsOf(draft, context)
   const lifeMs = endMs - startMs
   const isHasty = rest.issued !== undefined && wallMs - rest.issued.receivedAtMs < hourMs
@@ -200,7 +200,7 @@ export function keepWindow(
   const certificate = certificateOf(draft, command.name)
   const { issued, name } = certificate
   if (issued?.renewalId !== command.renewalId)
-    throw new CodedError('conflict', `${name} has another certificate by now`)
+    throw new CodedError('conflict', `the certificate of ${name} has been replaced in the meantime`)
   if (equal(issued.window, window)) return { id: certificate.id, warnings: [] }
   const drawnMs = startMs + Math.floor(((endMs - startMs) * below(random, 1_000)) / 1_000)
   // Whatever the CA suggests, a tenth of the certificate's lifetime is reserved for retries.
@@ -220,7 +220,7 @@ export function keepSigned(draft: Draft, command: Of<'signed'>): CommandAnswer {
   checkPem({ chain, key })
   const { signing, ...rest } = certificateOf(draft, name)
   if (!equal(signing, { startMs, endMs }))
-    throw new CodedError('conflict', `${name} needs no such certificate any more`)
+    throw new CodedError('conflict', `${name} no longer needs this certificate`)
   return put(draft, { ...rest, signed: { chain, key, startMs, endMs } })
 }
 
@@ -236,7 +236,10 @@ export function keepFinding(
   const { name, secretId: id, finding } = command
   const certificate = certificateOf(draft, name)
   if (certificate.secret?.id !== id || certificate.secret.verdict !== undefined) {
-    throw new CodedError('conflict', `${name} does not wait for secret ${id} any more`)
+    throw new CodedError(
+      'conflict',
+      `${name} is no longer waiting for secret ${draft.get('secret', id)?.spec.name ?? id}`,
+    )
   }
   const reason = faultOf(finding, { name, wallMs: wallMsOf(draft, context) })
   if (reason !== undefined || finding.type !== 'found') {
@@ -266,7 +269,7 @@ function faultOf(
   if (!names.some((each) => each.toLowerCase() === name || coversName(each.toLowerCase(), name))) {
     return `has a certificate for ${names.slice(0, 3).join(', ') || 'no name'}${names.length > 3 ? ' and others' : ''}, not for ${name}`
   }
-  return endMs <= wallMs ? `has a certificate that ended on ${formatDay(endMs)}` : undefined
+  return endMs <= wallMs ? `has a certificate that expired on ${formatDay(endMs)}` : undefined
 }
 
 /**
@@ -279,7 +282,7 @@ export function retryCertificate(
   context: CommandContext,
 ): CommandAnswer {
   if (!hostsOf(draft).has(name))
-    throw new CodedError('not-found', `no service has the host ${shownText(name, 300)}`)
+    throw new CodedError('not-found', `no service uses the host name ${shownText(name, 300)}`)
   const certificate = draft.get('certificate', name)
   const wallMs = wallMsOf(draft, context)
   if (certificate?.secret !== undefined && certificate.manager !== undefined) {
@@ -289,16 +292,16 @@ export function retryCertificate(
   if (certificate?.source !== 'authority') {
     throw new CodedError(
       'failed-precondition',
-      `no authority is asked for ${name}: there is nothing to try again`,
+      `${name} does not get its certificate from an ACME server, so there is nothing to retry`,
     )
   }
   const { attempt, trouble, issued, retriesAtMs = [] } = certificate
   if (attempt !== undefined)
-    return { id: certificate.id, warnings: [`${name} is being ordered already`] }
+    return { id: certificate.id, warnings: [`A certificate for ${name} is already being ordered.`] }
   const recent = retriesAtMs.filter((atMs) => Math.abs(wallMs - atMs) < hourMs)
   if (recent.length >= limits.retriesPerHourMax) {
     const next = formatTime(Math.min(...recent) + hourMs + minuteMs).slice(11, 16)
-    const text = `${name} was tried again ${recent.length} times within an hour, and authorities bar who fails more often: try after ${next} UTC`
+    const text = `${name} was retried ${recent.length} times within an hour, and certificate authorities block names that fail more often: try again after ${next} UTC`
     throw new CodedError('resource-exhausted', text)
   }
   const counted = { ...certificate, retriesAtMs: [...recent, wallMs] }
@@ -321,19 +324,19 @@ function attempted(draft: Draft, { name, turn }: AttemptRef): Attempted {
     return { ...certificate, manager }
   throw new CodedError(
     'conflict',
-    `attempt ${turn} for ${name} is over, or another manager has taken it up`,
+    `attempt ${turn} for ${name} has finished, or another manager has taken it over`,
   )
 }
 
 function certificateOf(draft: Draft, name: string): Certificate {
   const certificate = draft.get('certificate', name)
   if (certificate !== undefined) return certificate
-  throw new CodedError('conflict', `${shownText(name, 300)} needs no certificate any more`)
+  throw new CodedError('conflict', `${shownText(name, 300)} no longer needs a certificate`)
 }
 
 function checkDates({ startMs, endMs }: Validity): void {
   if (Number.isFinite(startMs) && Number.isFinite(endMs) && startMs < endMs) return
-  throw new CodedError('invalid-argument', `${startMs} to ${endMs} is no span of time`)
+  throw new CodedError('invalid-argument', `${startMs} to ${endMs} is not a valid time span`)
 }
 
 function wallMsOf(draft: Draft, { leader }: CommandContext): number {

@@ -81,7 +81,7 @@ const nameLevel = 3
 function checkNameIsKnown(draft: Draft, name: string | undefined): void {
   if (name === undefined || name === draft.cluster()?.spec.labels[nameLabel]) return
   if (isKnownToAll(draft, nameLevel)) return
-  const text = `not all managers know the label ${nameLabel}: upgrade their agents ("agent node ls" has the versions), then try again`
+  const text = `not all managers support the label ${nameLabel}: upgrade their agents ("agent node ls" shows the versions), then try again`
   throw new CodedError('failed-precondition', text)
 }
 

@@ -15,7 +15,7 @@ import type { Command, CommandAnswer } from './command.ts'
 /** Validates the value of the setting. Throws invalid-argument if it is unknown. */
 export function readHostLabels(value: unknown): HostLabels | 'none' {
   if (value === 'traefik' || value === 'caddy' || value === 'none') return value
-  const text = `host labels are those of traefik, caddy or none, not ${JSON.stringify(value)?.slice(0, 80)}`
+  const text = `host labels must be traefik, caddy or none, not ${JSON.stringify(value)?.slice(0, 80)}`
   throw new CodedError('invalid-argument', text)
 }
 
@@ -49,6 +49,6 @@ export function checkWebPorts(view: View, spec: ServiceSpec): void {
   const port = webPortOf(spec.endpoint?.ports ?? [])
   const proxy = port === undefined ? undefined : view.cluster()?.hostLabels
   if (proxy === undefined) return
-  const text = `service ${spec.name} cannot publish port ${port} while the cluster itself answers there for the labels of ${proxy}: leave the port out, or first run "agent swarm update --host-labels none"`
+  const text = `service ${spec.name} cannot publish port ${port} while the cluster itself serves ${proxy} labels on that port: remove the port, or first run "agent swarm update --host-labels none"`
   throw new CodedError('failed-precondition', text)
 }

@@ -36,7 +36,7 @@ export function checkHosts(draft: Draft, spec: ServiceSpec, id: ServiceId | unde
   checkRoom(draft, routes, id)
   const secret = secretNameOf(spec)
   if (secret !== undefined && hostSecret(draft, secret) === undefined) {
-    const text = `label ${hostHttpsLabel}: secret not found: ${secret}; make it of chain and key, as in "cat fullchain.pem key.pem | agent secret create ${secret} -"`
+    const text = `label ${hostHttpsLabel}: secret not found: ${secret}; create it from the certificate chain and the key, as in "cat fullchain.pem key.pem | agent secret create ${secret} -"`
     throw new CodedError('invalid-argument', text)
   }
   requireLevel(draft, levelOfKind.certificate)
@@ -52,7 +52,7 @@ function checkRoom(view: View, wanted: readonly HostRoute[], id: ServiceId | und
   ] as const
   for (const [what, count, most] of counts) {
     if (count <= most) continue
-    const text = `the cluster would have ${count} ${what}, and ${most} may be: remove some ("agent host ls" lists them), or let a wildcard stand for many`
+    const text = `the cluster would have ${count} ${what}, but the limit is ${most}: remove some ("agent host ls" lists them), or replace several with a wildcard`
     throw new CodedError('invalid-argument', text)
   }
 }
@@ -62,14 +62,14 @@ export function hostWarnings(view: View, spec: ServiceSpec): readonly string[] {
   if (hostRoutesOf(spec.labels).length === 0) {
     if (spec.task.container.labels?.[hostLabel] === undefined) return []
     return [
-      `${hostLabel} has no effect on a container: make it a label of service ${spec.name} (--label, or deploy.labels in a stack)`,
+      `${hostLabel} has no effect as a container label. Set it on service ${spec.name} instead (--label, or deploy.labels in a stack).`,
     ]
   }
   const outdated = view.all('node').filter((node) => node.description && !knowsHosts(node))
   if (outdated.length === 0) return []
   const names = outdated.map(nodeName).sort().join(', ')
   return [
-    `the agent of ${names} knows no host names: until it is upgraded, it answers for none and gets no new task of ${spec.name}`,
+    `The agent on ${names} does not support host names. Until it is upgraded, it serves no host names and gets no new tasks of ${spec.name}.`,
   ]
 }
 

@@ -20,11 +20,11 @@ export function setLogin(
   const { registry, user, auth } = command
   if (!isRegistry(registry)) throw noRegistry(registry)
   if (auth.length > limits.loginCharactersMax) {
-    const text = `the login of ${registry} has ${auth.length} characters in base64, ${limits.loginCharactersMax} are allowed`
+    const text = `the credentials for ${registry} have ${auth.length} characters in base64, but the limit is ${limits.loginCharactersMax}`
     throw new CodedError('too-large', text)
   }
   if (draft.get('login', registry) === undefined && draft.count('login') >= limits.loginsMax) {
-    const text = `the cluster has ${limits.loginsMax} logins, and may have no more: take some away with agent logout REGISTRY`
+    const text = `the cluster already has credentials for ${limits.loginsMax} registries, which is the limit: remove some with "agent logout REGISTRY"`
     throw new CodedError('resource-exhausted', text)
   }
   const id = asId<LoginId>(registry)
@@ -38,7 +38,7 @@ export function removeLogin(
   { registry }: Extract<Command, { type: 'login.remove' }>,
 ): CommandAnswer {
   if (draft.get('login', registry) === undefined) {
-    throw new CodedError('not-found', `the cluster has no login for ${registry}`)
+    throw new CodedError('not-found', `the cluster has no credentials for ${registry}`)
   }
   draft.remove('login', registry)
   return { id: registry, warnings: [] }

@@ -58,7 +58,7 @@ function nodesWithout(draft: Draft, network: Network): readonly string[] {
   const names = without.slice(0, namedMax).join(', ')
   const more = without.length > namedMax ? ` and ${without.length - namedMax} more` : ''
   return [
-    `network ${network.spec.name} overlaps routes of nodes, which get no tasks on it: ${names}${more}`,
+    `Network ${network.spec.name} overlaps the routes of these nodes, which cannot run tasks on it: ${names}${more}.`,
   ]
 }
 
@@ -82,15 +82,17 @@ export function removeNetwork(
   if (task !== undefined) throw inUse(id, `task ${task.id}`)
   const attachment = draft.all('attachment').find(({ networkId }) => networkId === id)
   if (attachment !== undefined) {
-    const { containerId, nodeId } = attachment
-    throw inUse(id, `container ${containerId} of node ${nodeId}`)
+    // Swarm has no such message, so this one can use names instead of IDs.
+    const { name, nodeId } = attachment
+    const node = nodeName(draft.get('node', nodeId) ?? { id: nodeId })
+    throw inUse(network.spec.name, `container ${name} on node ${node}`)
   }
   draft.remove('network', id)
   return { id, warnings: [] }
 }
 
-function inUse(id: NetworkId, user: string): CodedError {
-  return new CodedError('failed-precondition', `network ${id} is in use by ${user}`)
+function inUse(network: string, user: string): CodedError {
+  return new CodedError('failed-precondition', `network ${network} is in use by ${user}`)
 }
 
 /**
@@ -111,9 +113,8 @@ export function createAttachment(
       `network ${network.spec.name} not manually attachable`,
     )
   }
-  if (draft.get('node', nodeId) === undefined) {
-    throw new CodedError('not-found', `node ${nodeId} not found`)
-  }
+  const node = draft.get('node', nodeId)
+  if (node === undefined) throw new CodedError('not-found', `node ${nodeId} not found`)
   const had = draft
     .all('attachment')
     .find(
@@ -123,7 +124,7 @@ export function createAttachment(
   if (had !== undefined) return { id: had.id, warnings: [] }
   const count = draft.all('attachment').filter((each) => each.nodeId === nodeId).length
   if (count >= limits.attachmentsPerNodeMax) {
-    const text = `node ${nodeId} has ${count} containers on networks of the cluster, the most that one node may have: remove some there`
+    const text = `node ${nodeName(node)} has reached the limit of ${count} containers on cluster networks: disconnect some of its containers`
     throw new CodedError('resource-exhausted', text)
   }
   const addresses = createAddressBook(draft).take(network.id, { wanted })

@@ -8,7 +8,13 @@ import { CodedError } from '../base/error.ts'
 import type { NodeId } from '../base/id.ts'
 import { limits } from '../base/limits.ts'
 import { leaveVolumes } from '../control/volumes.ts'
-import { memberIdOf, type Node, type NodeDescription, troubleKeyOf } from '../object/node.ts'
+import {
+  memberIdOf,
+  type Node,
+  type NodeDescription,
+  nodeName,
+  troubleKeyOf,
+} from '../object/node.ts'
 import { validateNode } from '../spec/validate.ts'
 import type { Draft } from '../store/draft.ts'
 import { agentOf, checkLevel, levelFault } from '../store/level.ts'
@@ -24,7 +30,7 @@ export function joinNode(
 ): CommandAnswer {
   const { id, role, keys, availability, address, managerAddress } = command
   if (managerAddress !== undefined && parseNodeAddress(managerAddress) === undefined) {
-    const text = `node ${id} cannot be reached as a manager at ${managerAddress}: give HOST:PORT with --advertise-addr`
+    const text = `node ${id} (${address}) cannot be reached as a manager at ${managerAddress}: specify HOST:PORT with --advertise-addr`
     throw new CodedError('invalid-argument', text)
   }
   const known = draft.get('node', id)
@@ -36,10 +42,13 @@ export function joinNode(
       draft.put<Node>({ ...known, keys, ...place })
       return { id, warnings: [] }
     }
-    throw new CodedError('already-exists', `node ${id} is a member already, with another key`)
+    throw new CodedError(
+      'already-exists',
+      `node ${nodeName(known)} is already a member with a different key`,
+    )
   }
   if (draft.count('node') >= limits.nodesMax) {
-    const text = `node ${id} cannot join: a cluster has at most ${limits.nodesMax} nodes; remove those that are gone with "agent node rm"`
+    const text = `node ${id} (${address}) cannot join: a cluster has at most ${limits.nodesMax} nodes; remove unused nodes with "agent node rm"`
     throw new CodedError('resource-exhausted', text)
   }
   if (role === 'manager') {
@@ -97,7 +106,10 @@ export function rekeyNode(
     equal(node.keys.worker, from.worker) &&
     (!isManagers || (node.keys.manager !== undefined && equal(node.keys.manager, from.manager)))
   if (!isHeld) {
-    throw new CodedError('conflict', `node ${id} uses another key than the one that it reports`)
+    throw new CodedError(
+      'conflict',
+      `node ${nodeName(node)} is registered with a different key than the one that it reports`,
+    )
   }
   draft.put<Node>({
     ...node,
@@ -189,8 +201,11 @@ function managersOf(draft: Draft): readonly Node[] {
  */
 function managerWarnings(draft: Draft): readonly string[] {
   const count = managersOf(draft).length
-  const even = `${count} managers survive the loss of ${Math.ceil(count / 2) - 1}, as ${count - 1} would: prefer an odd number`
-  const many = `${count} managers: more than 7 make every change slower; 3 or 5 are enough`
+  const even =
+    count === 2
+      ? 'A cluster with 2 managers cannot tolerate a manager failure. Add a third manager.'
+      : `A cluster with ${count} managers tolerates no more manager failures than a cluster with ${count - 1}. Use an odd number of managers.`
+  const many = `The cluster has ${count} managers, and more than 7 slow down every change. Use 3 or 5 managers.`
   return [...(count % 2 === 0 && count > 0 ? [even] : []), ...(count > 7 ? [many] : [])]
 }
 

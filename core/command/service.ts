@@ -69,23 +69,24 @@ function warningsOf(draft: Draft, spec: ServiceSpec, job?: JobStatus): readonly 
   return [
     ...(next === undefined
       ? []
-      : [`service ${spec.name} has a schedule and runs first at ${formatTime(next)}`]),
+      : [`Service ${spec.name} has a schedule and first runs at ${formatTime(next)}.`]),
     ...preferences
       .filter(({ spread }) => !isNodeKey(spread))
       .map(
-        ({ spread }) => `placement preference spread=${spread} is ignored: no node has that key`,
+        ({ spread }) =>
+          `Placement preference spread=${spread} is ignored, because nodes have no such attribute.`,
       ),
     ...spec.task.networks.flatMap(({ target, driverOptions = {} }) => {
       const names = Object.keys(driverOptions)
       const network = draft.get('network', target)?.spec.name ?? target
       return names.length === 0
         ? []
-        : [`driver options of network ${network} have no effect: ${names.join(', ')}`]
+        : [`These driver options of network ${network} have no effect: ${names.join(', ')}.`]
     }),
     ...(spec.update?.order === 'start-first' &&
     isSoleWriter({ spec: spec.task, serviceLabels: spec.labels })
       ? [
-          `service ${spec.name} writes to volumes, so a task ends before the next one starts, not start-first; label ${sharedVolumesLabel}=true lets both write`,
+          `Service ${spec.name} writes to volumes, so start-first is ignored and each task stops before its replacement starts. Set the label ${sharedVolumesLabel}=true to let both tasks write at the same time.`,
         ]
       : []),
     ...hostWarnings(draft, spec),
@@ -212,7 +213,7 @@ export function rebalanceService(
     throw new CodedError('invalid-argument', text)
   }
   if (hasVolumes(task)) {
-    const text = `service ${name} has volumes: its tasks stay on the nodes where these are`
+    const text = `service ${name} cannot be rebalanced: its tasks must stay on the nodes that store its volumes`
     throw new CodedError('invalid-argument', text)
   }
   draft.put<Service>({ ...service, isRebalancing: true })
@@ -266,7 +267,7 @@ function checkTimeZone(draft: Draft, { labels }: ServiceSpec): void {
   const zone = scheduleOf(labels)?.zone
   if (typeof zone !== 'string') return
   if (draft.zoneOffset(zone, draft.nowMs) === undefined) {
-    const text = `label ${scheduleLabel}: no time zone is called "${zone}": ${zoneExamples}`
+    const text = `label ${scheduleLabel}: unknown time zone "${zone}": ${zoneExamples}`
     throw new CodedError('invalid-argument', text)
   }
   requireLevel(draft, timeZonesLevel)

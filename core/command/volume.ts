@@ -157,7 +157,7 @@ export function removeVolume(
   const user = tasks.find((task) => hasStarted(task) && !isAway(draft, task.nodeId))
   if (user !== undefined) {
     const where = draft.get('node', user.nodeId ?? '')
-    const text = `remove ${name}: volume is in use by ${slotName(user)} on ${where === undefined ? user.nodeId : nodeName(where)}: remove the service, or scale it to 0, first`
+    const text = `remove ${name}: volume is in use by ${slotName(user)} on ${where === undefined ? user.nodeId : nodeName(where)}: first remove the service or scale it to 0`
     throw new CodedError('conflict', text)
   }
   // Tasks that are waiting for the volume on a reachable node may now create an empty volume there.

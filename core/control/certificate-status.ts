@@ -61,7 +61,8 @@ export function certificateStatus(view: View, name: string, nowMs: number): Cert
     return { ...certificateStatus(view, source.name, nowMs), wildcard: source.name }
   const certificate = view.get('certificate', name)
   // The controller has not caught up yet and will update the certificate in the next log entry.
-  if (certificate?.source !== source.type) return { ...pending('being made'), source: source.type }
+  if (certificate?.source !== source.type)
+    return { ...pending('being created'), source: source.type }
   return {
     ...wordsOf(view, certificate, { source, nowMs }),
     source: source.type,
@@ -84,10 +85,10 @@ function wordsOf(
       return wordsOfSupplied(certificate, { secretName: source.name, nowMs })
     case 'root': {
       const { name, signed } = certificate
-      if (signed === undefined) return pending('being made')
-      const summary = `of this cluster, until ${formatDay(signed.endMs)}`
+      if (signed === undefined) return pending('being created')
+      const summary = `from the internal CA, until ${formatDay(signed.endMs)}`
       if (!source.isUnprovable) return { summary, isPending: false }
-      const trouble = `${authorityName(view)} gives no certificate for ${name}, as port 80 cannot prove a wildcard: bring one with skep.host.https=secret:NAME, or keep the cluster's own with skep.host.https=local`
+      const trouble = `${authorityName(view)} cannot issue a certificate for ${name}, because wildcards cannot be validated over port 80: supply a certificate with skep.host.https=secret:NAME, or keep using the internal CA with skep.host.https=local`
       return { summary, trouble, isPending: false }
     }
     default:
@@ -105,12 +106,12 @@ function wordsOfOrdered(view: View, certificate: Certificate, nowMs: number): Wo
   const day = formatDay(issued.endMs)
   // If the clock is known to be wrong, it cannot show that the certificate has expired.
   const isEnded = issued.endMs <= nowMs && trouble?.kind !== 'clock'
-  const summary = `${isEnded ? 'ended' : 'until'} ${day}`
+  const summary = `${isEnded ? 'expired' : 'until'} ${day}`
   if (trouble === undefined) return { summary, isPending: isEnded }
-  const standIn = issued.isEnded === true ? ", and one of the cluster's own is served" : ''
+  const standIn = issued.isEnded === true ? ', so a certificate from the internal CA is served' : ''
   const rest = isEnded
-    ? `the certificate ended on ${day}${standIn}`
-    : `the certificate is good until ${day}`
+    ? `the certificate expired on ${day}${standIn}`
+    : `the certificate is valid until ${day}`
   return {
     summary: `${summary}, not renewed: ${gist(trouble.sentence)}`,
     trouble: `${trouble.sentence}; ${rest}`,
@@ -126,17 +127,18 @@ function wordsOfSupplied(
     return pending(`secret ${secretName} is being read`)
   const isEnded = supplied !== undefined && supplied.endMs <= nowMs
   const day = supplied === undefined ? undefined : formatDay(supplied.endMs)
-  const have = day === undefined ? undefined : `${isEnded ? 'ended' : 'until'} ${day}`
+  const have = day === undefined ? undefined : `${isEnded ? 'expired' : 'until'} ${day}`
   const verdict = secret?.verdict ?? { type: 'bad', reason: 'does not exist' }
   if (verdict.type === 'good' && !isEnded) {
-    return { summary: `of secret ${secretName}, ${have}`, isPending: false }
+    return { summary: `from secret ${secretName}, ${have}`, isPending: false }
   }
-  const reason = verdict.type === 'bad' ? verdict.reason : `has a certificate that ended on ${day}`
+  const reason =
+    verdict.type === 'bad' ? verdict.reason : `has a certificate that expired on ${day}`
   const fault = `secret ${secretName} ${reason}`
   const summary = have === undefined ? `none yet: ${fault}` : `${have}, not renewed: ${fault}`
   return {
     summary,
-    trouble: `${fault}: make it of a valid chain and its key, in PEM`,
+    trouble: `${fault}: create it from a valid certificate chain and its key, in PEM format`,
     isPending: false,
   }
 }

@@ -94,7 +94,7 @@ function diagnose(view: View, certificate: Certificate, failure: Failure): Diagn
     case 'clock': {
       const span = formatHumanDuration(Math.abs(fault.aheadMs))
       const reason = `${span} ${fault.aheadMs > 0 ? 'ahead of' : 'behind'}`
-      const sentence = `the clock of ${managerName(view, managerId)} is ${reason} that of ${authority}: set it`
+      const sentence = `the clock of ${managerName(view, managerId)} is ${reason} that of ${authority}: correct the system time`
       return { kind: 'clock', sentence, managers: [{ id: managerId, reason }], delayMs: doubling }
     }
     case 'order-lost':
@@ -126,7 +126,7 @@ function away(
     { id: failed.id, reason: shownText(failed.reason, reasonCharactersMax) },
   ]
   const reasons = managers.map(({ id, reason }) => `${managerName(view, id)}: ${reason}`).sort()
-  const sentence = `no manager reaches ${authorityHost(view)} (${reasons.join(', ')})`
+  const sentence = `no manager can reach ${authorityHost(view)} (${reasons.join(', ')})`
   return { kind: 'authority-away', sentence, managers, delayMs: doubling }
 }
 
@@ -151,7 +151,7 @@ function rateLimit(
   const until = formatTime(wallMs + waitMs)
     .slice(0, 16)
     .replace('T', ' ')
-  const sentence = `${authority} gives no more for ${name} until ${until} UTC${limit}; nothing to do`
+  const sentence = `${authority} has rate-limited ${name} until ${until} UTC${limit}; the order is retried automatically`
   return { kind: 'rate-limit', sentence, delayMs: () => waitMs }
 }
 
@@ -182,7 +182,7 @@ function failedChallenge(view: View, name: string, fault: Problem): Diagnosis | 
     isUnknownThere ||
     (isUnknownHere && (problem === 'dns' || /resolv|no such host/i.test(detail)))
   ) {
-    const sentence = `${name} has no address in DNS: let it lead to a node${formatChoice(ours)}`
+    const sentence = `${name} has no address in DNS: add a record that points to a node${formatChoice(ours)}`
     return { ...diagnosis('no-dns', sentence), ...(isUnknownHere ? { delayMs: () => dayMs } : {}) }
   }
   if (!['connection', 'unauthorized', 'incorrectResponse'].includes(problem)) return undefined
@@ -192,7 +192,7 @@ function failedChallenge(view: View, name: string, fault: Problem): Diagnosis | 
   const isOld =
     named === undefined ? found.some((each) => !isV6(each) && ours.includes(each)) : named === old
   if (old !== undefined && isOld && !found.every(isV6)) {
-    const sentence = `${name} has also ${old}, no node of this cluster, and authorities ask there first: correct or remove the AAAA record`
+    const sentence = `${name} also resolves to ${old}, which is not a node of this cluster, and certificate authorities try IPv6 first: correct or remove the AAAA record`
     return diagnosis('old-aaaa', sentence)
   }
   const asked = named ?? foreign[0] ?? found[0]
@@ -207,9 +207,10 @@ function failedChallenge(view: View, name: string, fault: Problem): Diagnosis | 
     fault.addresses !== undefined || named !== undefined || /Non-200/.test(detail)
   if (!isOfChallenge || asked === undefined || ours.includes(asked)) return undefined
   const status = /(?:: |returned )([1-5]\d\d)$/.exec(detail)?.[1]
-  const answer = status === undefined ? 'gave a wrong answer' : `answered ${status}`
-  const subject = isAddress ? `${name} is` : `${name} leads to ${asked},`
-  const sentence = `${subject} no node of this cluster, which ${answer}: correct it, or forward ports 80 and 443 from there`
+  const answer =
+    status === undefined ? 'sent an incorrect response' : `responded with status ${status}`
+  const subject = isAddress ? `${name} is` : `${name} resolves to ${asked}, which is`
+  const sentence = `${subject} not a node of this cluster and ${answer}: correct the address, or forward ports 80 and 443 from there`
   return diagnosis('wrong-record', sentence)
 }
 
@@ -259,7 +260,7 @@ function connectionFault(detail: string): string {
   return (
     /connection re(?:fused|set)|no route to host|network unreachable/i
       .exec(detail)?.[0]
-      .toLowerCase() ?? 'no answer'
+      .toLowerCase() ?? 'no response'
   )
 }
 
@@ -270,8 +271,8 @@ function refusal(
   const words = shownText(detail || problem, reasonCharactersMax)
   const sentence =
     problem === 'externalAccountRequired'
-      ? `${authority} wants an account that was made with it: give its key by agent swarm update --acme URL --acme-eab KID:KEY`
-      : `${authority} refuses ${name}: ${words}`
+      ? `${authority} requires an external account: supply its key with "agent swarm update --acme URL --acme-eab KID:KEY"`
+      : `${authority} rejected ${name}: ${words}`
   return {
     kind: 'refused',
     sentence,

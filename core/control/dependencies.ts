@@ -145,7 +145,7 @@ function dependencyStateOf(
 ): DependencyState | undefined {
   const service = pass.draft.named('service', name)
   if (service === undefined) {
-    return { isComing: false, isFailing: false, reason: 'and there is no such service yet' }
+    return { isComing: false, isFailing: false, reason: 'but that service does not exist yet' }
   }
   const tasks = tasksOfNow(pass, service)
   const reached = tasks.filter(
@@ -228,7 +228,7 @@ function progressOf(pass: ControlPass, service: Service, tasks: readonly Task[])
     const [last] = tasks
       .filter(({ status }) => isEnded(status.state) && status.error !== undefined)
       .toSorted((a, b) => b.status.atMs - a.status.atMs)
-    const how = active.length === 0 ? 'which has ended' : 'which keeps failing'
+    const how = active.length === 0 ? 'which has stopped' : 'which keeps failing'
     const why = last?.status.error === undefined ? '' : `: ${last.status.error}`
     return { isComing: false, isFailing: true, reason: `${how}${why}` }
   }

@@ -294,7 +294,7 @@ function completeUpdate(pass: ControlPass, service: Service, progress: Progress)
   const isRollback = service.updateStatus?.state === 'rollback_started'
   const left = [
     ...(failed.length === 0 ? [] : [`${failed.length} tasks that failed`]),
-    ...(placeless.length === 0 ? [] : [`${placeless.length} tasks that find no node`]),
+    ...(placeless.length === 0 ? [] : [`${placeless.length} tasks that could not be scheduled`]),
   ].join(' and ')
   pass.draft.put<Service>({
     ...service,
@@ -302,7 +302,7 @@ function completeUpdate(pass: ControlPass, service: Service, progress: Progress)
       ...service.updateStatus,
       state: isRollback ? 'rollback_completed' : 'completed',
       completedAtMs: pass.draft.nowMs,
-      message: `${isRollback ? 'rollback' : 'update'} completed${left === '' ? '' : `, but for ${left}: service ps says why`}`,
+      message: `${isRollback ? 'rollback' : 'update'} completed${left === '' ? '' : `, except for ${left}: see "agent service ps" for the reason`}`,
     },
   })
 }
@@ -311,7 +311,7 @@ function causeOf({ failed: [first] }: Progress): string {
   const { state, error = '' } = first?.status ?? {}
   const what =
     state === 'pending'
-      ? `because task ${first?.id} finds no node`
+      ? `because task ${first?.id} could not be scheduled`
       : `due to failure or early termination of task ${first?.id ?? ''}`
   return error === '' ? what : `${what}: ${error}`
 }

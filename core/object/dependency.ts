@@ -37,9 +37,9 @@ export function dependenciesOf(labels: Labels): readonly Dependency[] {
   const all = text.split(',').map((item) => parseDependency(item.trim()))
   const names = all.map(({ service }) => service)
   const twice = names.find((name, at) => names.indexOf(name) !== at)
-  if (twice !== undefined) throw invalid(`"${twice}" is named twice`)
+  if (twice !== undefined) throw invalid(`"${twice}" is listed twice`)
   if (all.length > limits.dependenciesMax) {
-    throw invalid(`${all.length} services are named, and ${limits.dependenciesMax} may be`)
+    throw invalid(`${all.length} services are listed, but the limit is ${limits.dependenciesMax}`)
   }
   return all
 }
@@ -72,9 +72,9 @@ function parseDependency(text: string): Dependency {
   const [similar] = isDnsName(service) && word !== '' ? similarNames(word, conditions) : []
   const help =
     similar === undefined
-      ? `write SERVICE or SERVICE:CONDITION, with ${conditions.join(', ')} for the condition, and perhaps :optional behind it`
+      ? `write SERVICE or SERVICE:CONDITION[:optional], where the condition is one of ${conditions.join(', ')}`
       : `did you mean ${service}:${similar}${option === undefined ? '' : ':optional'}?`
-  throw invalid(`"${text}" names no service to wait for: ${help}`)
+  throw invalid(`"${text}" is not a valid dependency: ${help}`)
 }
 
 function readDependency(text: string): Dependency | undefined {

@@ -46,7 +46,7 @@ function parseDevice(text: string): Device {
   if (isRight && rest.length === 0) return { path, target, permissions }
   throw new CodedError(
     'invalid-argument',
-    `"${text}" is no device: write /dev/PATH, /dev/PATH:/PATH/IN/CONTAINER or either with :rwm behind`,
+    `"${text}" is not a valid device: write /dev/PATH or /dev/PATH:/PATH/IN/CONTAINER, optionally followed by :rwm`,
   )
 }
 

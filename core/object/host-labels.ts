@@ -97,13 +97,15 @@ function readRoutes(labels: Labels): readonly HostRoute[] {
 export function readHostTargets(text: string): readonly Target[] {
   const items = text.split(',').map((item) => item.trim())
   if (items.length > limits.hostRoutesMax) {
-    throw invalid(`${items.length} names and paths are given, and ${limits.hostRoutesMax} may be`)
+    throw invalid(
+      `${items.length} names and paths are listed, but the limit is ${limits.hostRoutesMax}`,
+    )
   }
   const targets = new Map<string, Target>()
   for (const item of items) {
     const target = readItem(item)
     const route = formatRoute(target)
-    if (targets.has(route)) throw invalid(`${route} is named twice`)
+    if (targets.has(route)) throw invalid(`${route} is listed twice`)
     targets.set(route, target)
   }
   return [...targets.values()]
@@ -120,7 +122,7 @@ function readItem(item: string): Target {
 
 function readTarget(item: string): Target {
   const [scheme] = /^[a-z]+:\/\//i.exec(item) ?? []
-  if (scheme !== undefined) throw invalid(`leave ${scheme} out`)
+  if (scheme !== undefined) throw invalid(`remove ${scheme}`)
   const slash = item.includes('/') ? item.indexOf('/') : item.length
   const place = item.slice(0, slash)
   const [, host = place, port] =
@@ -135,14 +137,14 @@ function readTarget(item: string): Target {
 function readPort(text: string): number {
   const port = /^\d{1,5}$/.test(text) ? Number(text) : 0
   if (port >= 1 && port <= limits.portMax) return port
-  throw invalid(`the container's port is a number from 1 to ${limits.portMax}, not "${text}"`)
+  throw invalid(`the container's port must be a number from 1 to ${limits.portMax}, not "${text}"`)
 }
 
 function readHttps(text: string): HttpsMode {
   const [, name] = /^secret:(.+)$/.exec(text) ?? []
   if (name !== undefined) return { type: 'secret', name }
   if (text === 'auto' || text === 'local' || text === 'off') return { type: text }
-  throw invalid(`"${text}" is neither auto nor local nor off nor secret:NAME`)
+  throw invalid(`"${text}" is not one of auto, local, off or secret:NAME`)
 }
 
 function readWord<const Word extends string>(text: string, words: readonly Word[]): Word {

@@ -21,16 +21,17 @@ export function readHostName(text: string): string {
   const ip = parseIp(/^\[(.*:.*)\]$/.exec(text)?.[1] ?? text)
   if (ip !== undefined) {
     if (isUnicast(ip)) return formatIp(ip)
-    throw invalid(`${text} is no address that a machine can have`)
+    throw invalid(`${text} is not a unicast address`)
   }
   if (text === '') throw invalid('the name is missing')
-  if (/[[\]:]/.test(text)) throw invalid(`${text} is no IPv6 address`)
+  if (/[[\]:]/.test(text)) throw invalid(`${text} is not a valid IPv6 address`)
   if (text.length > nameCharactersMax + 1) throw tooLong(text.length)
   const plain = fold(text).replace(/\.$/, '')
   const prefix = plain.startsWith(wildcard) ? wildcard : ''
   const labels = plain.slice(prefix.length).split('.').map(readLabel)
   // Browsers treat such a name as an IPv4 address (WHATWG URL, "ends in a number").
-  if (/^(\d+|0x[0-9a-f]*)$/.test(labels.at(-1) ?? '')) throw invalid(`${text} is no IPv4 address`)
+  if (/^(\d+|0x[0-9a-f]*)$/.test(labels.at(-1) ?? ''))
+    throw invalid(`${text} is not a valid IPv4 address`)
   const name = prefix + labels.join('.')
   if (name.length > nameCharactersMax) throw tooLong(name.length)
   return name
@@ -48,16 +49,20 @@ function fold(text: string): string {
 function readLabel(label: string): string {
   if (label === '') throw invalid('a part of the name is empty')
   if (label.includes('*')) {
-    throw invalid('* may only stand for the whole first part of a name, as in *.shop.example')
+    throw invalid('* is only allowed as the whole first part of a name, as in *.shop.example')
   }
   const [odd] = /[^\p{L}\p{M}\p{Nd}_-]|\p{Default_Ignorable_Code_Point}|^\p{M}/u.exec(label) ?? []
   if (odd !== undefined) {
-    throw invalid(`a name has letters, digits and hyphens, not ${describeCharacter(odd)}`)
+    throw invalid(
+      `a name may contain letters, digits and hyphens, but not ${describeCharacter(odd)}`,
+    )
   }
   if (/^-|-$/.test(label)) throw invalid(`"${label}" begins or ends with a hyphen`)
   const ascii = /^[\w-]+$/.test(label) ? label : `xn--${encodePunycode(label)}`
   if (ascii.length <= limits.nameCharactersMax) return ascii
-  throw invalid(`"${ascii}" has ${ascii.length} characters, and ${limits.nameCharactersMax} may be`)
+  throw invalid(
+    `"${ascii}" has ${ascii.length} characters, but the limit is ${limits.nameCharactersMax}`,
+  )
 }
 
 function describeCharacter(character: string): string {
@@ -66,7 +71,7 @@ function describeCharacter(character: string): string {
 }
 
 function tooLong(count: number): CodedError {
-  return invalid(`the name has ${count} characters, and ${nameCharactersMax} may be`)
+  return invalid(`the name has ${count} characters, but the limit is ${nameCharactersMax}`)
 }
 
 /**
@@ -74,21 +79,21 @@ function tooLong(count: number): CodedError {
  * reason if it is invalid.
  */
 export function readHostPath(text: string): string {
-  if (text.includes('*')) throw invalid('a path has all that lies below it: leave * out')
+  if (text.includes('*')) throw invalid('a path already matches everything below it: remove the *')
   const [odd] = /[?#\\\s\p{C}]|%(?![0-9a-f]{2})/iu.exec(text) ?? []
-  if (odd !== undefined) throw invalid(`a path cannot have ${describeCharacter(odd)}`)
+  if (odd !== undefined) throw invalid(`a path cannot contain ${describeCharacter(odd)}`)
   const segments = text
     .replace(/%[0-9a-f]{2}|[^\w.~!$&'()+,;=:@/-]/giu, normalEscape)
     .split('/')
     .filter((segment) => segment !== '')
   const unclear = segments.find((segment) => /^\.\.?$|%(2F|5C|[01].|7F)/.test(segment))
   if (unclear !== undefined) {
-    throw invalid(`"${unclear}" means different things to different servers: a path cannot have it`)
+    throw invalid(`a path cannot contain "${unclear}", because servers interpret it differently`)
   }
   const path = `/${segments.join('/')}`
   if (path.length <= limits.hostPathCharactersMax) return path
   throw invalid(
-    `the path has ${path.length} characters, and ${limits.hostPathCharactersMax} may be`,
+    `the path has ${path.length} characters, but the limit is ${limits.hostPathCharactersMax}`,
   )
 }
 

@@ -32,25 +32,25 @@ const rules: Readonly<Record<string, Rule>> = {
       text === 'none' || text === 'v1' || text === 'v2' ? { proxyProtocol: text } : undefined,
   },
   'trusted-proxies': {
-    allowed: `at most ${trustedProxiesMax} addresses or networks with commas between, as in 10.1.0.0/16,192.0.2.7`,
+    allowed: `at most ${trustedProxiesMax} comma-separated addresses or networks, as in 10.1.0.0/16,192.0.2.7`,
     parse: parseNetworks,
   },
   'connect-timeout': {
-    allowed: 'a duration of 100ms to 1m',
+    allowed: 'a duration from 100ms to 1m',
     parse: (text) => {
       const connectTimeoutMs = parseMs(text, { least: 100, most: 60_000 })
       return connectTimeoutMs === undefined ? undefined : { connectTimeoutMs }
     },
   },
   'idle-timeout': {
-    allowed: 'a duration of 1s to 720h',
+    allowed: 'a duration from 1s to 720h',
     parse: (text) => {
       const idleTimeoutMs = parseMs(text, { least: 1_000, most: 720 * 3_600_000 })
       return idleTimeoutMs === undefined ? undefined : { idleTimeoutMs }
     },
   },
   'client-connections-max': {
-    allowed: `0 (no limit of its own) to ${clientConnectionsMax}`,
+    allowed: `0 (no per-client limit) to ${clientConnectionsMax}`,
     parse: (text) =>
       /^\d{1,7}$/.test(text) && Number(text) <= clientConnectionsMax
         ? { clientConnectionsMax: Number(text) }
@@ -91,10 +91,10 @@ export function ingressLabelFaults(labels: Labels): readonly string[] {
     const rule = ruleOf(name)
     if (rule === undefined) {
       const known = ingressLabels().join(', ')
-      return [`label ${name}=${text}: no such option of published ports; there are ${known}`]
+      return [`label ${name}=${text}: unknown option for published ports; the options are ${known}`]
     }
     if (rule.parse(text.trim()) !== undefined) return []
-    return [`label ${name}=${text}: invalid value, give ${rule.allowed}`]
+    return [`label ${name}=${text}: invalid value, expected ${rule.allowed}`]
   })
 }
 

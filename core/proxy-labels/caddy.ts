@@ -126,11 +126,11 @@ function readAddress(address: string): Site {
   if ((port ?? usual) !== usual) {
     return { title, schemes: [], fault: refusal('only ports 80 and 443 are served') }
   }
-  const name = host === '' ? refusal('it names no host') : orRefusal(() => readName(host))
+  const name = host === '' ? refusal('it has no host name') : orRefusal(() => readName(host))
   if (name instanceof CodedError) return { title, schemes: [], fault: name }
   const site = { title, name, schemes: [usual === '80' ? 'http' : 'https'] } as const
   if (path === undefined) return site
-  return { ...site, fault: refusal('a path in an address is not carried out: use handle') }
+  return { ...site, fault: refusal('a path in an address is not supported: use handle') }
 }
 
 /** Returns the handlers of a site. Throws if a problem affects the whole site. */
@@ -158,7 +158,7 @@ function handlersOf(directives: readonly Directive[]): readonly Handler[] {
     const [first] = above.sort((a, b) => b.priority - a.priority)
     if (first === undefined || first.prefix === prefix) return []
     if (first.handling.type === 'served' && first.handling.isStripped) {
-      throw refusal(`basicauth for ${prefix} inside a path that is stripped is not carried out`)
+      throw refusal(`basicauth for ${prefix} inside a stripped path is not supported`)
     }
     return [{ ...first, prefix, priority: first.priority + prefix.length - first.prefix.length }]
   })
@@ -186,13 +186,13 @@ function readTls(tls: Block): boolean {
   const [first = '@', second] = tls.words
   if (second === undefined && (first === 'internal' || first.includes('@')))
     return first === 'internal'
-  throw refusal('tls with files is not carried out: use skep.host.https=secret:NAME')
+  throw refusal('tls with files is not supported: use skep.host.https=secret:NAME')
 }
 
 function readGuard(block: Block): { prefix: string; basicAuth: BasicAuth } {
   const { prefix, words } = takeMatcher(block)
   const [algorithm = 'bcrypt', realm = 'restricted'] = words
-  if (algorithm !== 'bcrypt') throw refusal('basicauth is carried out with bcrypt only')
+  if (algorithm !== 'bcrypt') throw refusal('basicauth is only supported with bcrypt')
   const users = block.blocks.map(({ name, words }) => `${name}:${words.join(' ')}`)
   return { prefix, basicAuth: readBasicAuth({ realm, users, isRemoved: false }) }
 }
@@ -208,7 +208,7 @@ function takeMatcher({ name, words }: Block): { prefix: string; words: readonly 
   // scripts.
   if (!/^(\/[\w./~@:+-]*)?\*$/.test(matcher)) {
     throw refusal(
-      `${name} has the matcher ${shown(matcher)}, and only those like /path/* are carried out`,
+      `${name} has the matcher ${shown(matcher)}, but only matchers like /path/* are supported`,
     )
   }
   return { prefix: readPrefix(matcher.slice(0, -1) || '/').toLowerCase(), words: words.slice(1) }
@@ -226,7 +226,7 @@ function readHandler(handler: Block, prefix: string): Served {
     const isStrip = block.name === 'uri' && verb === 'strip_prefix' && !isStripped
     // Caddy runs directives in the written order only inside a `route` block.
     const isInTime = handler.name !== 'route' || (proxy !== undefined && at < inner.indexOf(proxy))
-    if (own !== '/') throw refusal(`a path inside ${handler.name} is not carried out`)
+    if (own !== '/') throw refusal(`a path inside ${handler.name} is not supported`)
     if (isStrip && isInTime && pathOfPrefix(path.toLowerCase()) === pathOfPrefix(prefix)) {
       isStripped = prefix !== '/'
     } else if (block !== proxy && !isAuth(block)) throw notCarriedOut(block)
@@ -243,7 +243,7 @@ function readProxy(proxy: Block): Served {
   const match = upstreamsPattern.exec(proxy.words.join(' '))
   if (match === null) {
     throw refusal(
-      `it leads to "${shown(proxy.words.join(' '))}", and only {{upstreams PORT}} is carried out`,
+      `it proxies to "${shown(proxy.words.join(' '))}", but only {{upstreams PORT}} is supported`,
     )
   }
   const protocol = readProtocol(match[1] ?? match[2] ?? 'http')
@@ -257,5 +257,5 @@ function allowOnly({ name, blocks }: Block, known: RegExp): void {
 }
 
 function notCarriedOut({ name }: Pick<Block, 'name'>): CodedError {
-  return refusal(`it has ${shown(name)}, which is not carried out`)
+  return refusal(`it has ${shown(name)}, which is not supported`)
 }

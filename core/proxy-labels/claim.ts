@@ -80,7 +80,7 @@ export function shown(text: string): string {
 export function readName(text: string): string {
   const name = orRefusal(() => readHostName(text))
   if (typeof name === 'string') return name
-  throw refusal(`"${shown(text)}" is no host name: ${shownText(name.message, 200)}`)
+  throw refusal(`"${shown(text)}" is not a valid host name: ${shownText(name.message, 200)}`)
 }
 
 export function readPrefix(text: string): string {
@@ -98,12 +98,12 @@ export function pathOfPrefix(prefix: string): string {
 export function readPort(text: string): number {
   const port = /^\d{1,5}$/.test(text) ? Number(text) : 0
   if (port >= 1 && port <= limits.portMax) return port
-  throw refusal(`the port is a number from 1 to ${limits.portMax}, not "${shown(text)}"`)
+  throw refusal(`the port must be a number from 1 to ${limits.portMax}, not "${shown(text)}"`)
 }
 
 export function readProtocol(text: string): HostRoute['protocol'] {
   if (text === 'http' || text === 'https' || text === 'h2c') return text
-  throw refusal(`the scheme is http, https or h2c, not "${shown(text)}"`)
+  throw refusal(`the scheme must be http, https or h2c, not "${shown(text)}"`)
 }
 
 /**
@@ -113,15 +113,15 @@ export function readProtocol(text: string): HostRoute['protocol'] {
 export function readBasicAuth({ realm, users, isRemoved }: BasicAuth): BasicAuth {
   if (users.length === 0 || users.length > limits.basicAuthUsersMax) {
     throw refusal(
-      `basicauth has ${users.length} users, and 1 to ${limits.basicAuthUsersMax} may be`,
+      `basicauth has ${users.length} users, but must have 1 to ${limits.basicAuthUsersMax}`,
     )
   }
   for (const line of users) {
     const [, name, hash = ''] = /^([^:]+):(.*)$/.exec(line) ?? []
-    if (name === undefined) throw refusal('a user of basicauth is not NAME:HASH')
+    if (name === undefined) throw refusal('a basicauth user is not in the form NAME:HASH')
     if (parsePasswordHash(hash) !== undefined) continue
     throw refusal(
-      `the hash of user "${shown(name)}" is none of bcrypt (cost ${limits.bcryptCostMax} at most), $apr1$ and {SHA}; in a stack file each $ is written $$`,
+      `the hash of user "${shown(name)}" is not bcrypt (cost ${limits.bcryptCostMax} at most), $apr1$ or {SHA}; in a stack file, write each $ as $$`,
     )
   }
   // The realm is sanitized because it is sent as a quoted string in a header.

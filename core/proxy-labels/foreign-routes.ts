@@ -88,7 +88,7 @@ function entryOf(claim: Claim, service: Labelled): Entry {
   const handling =
     obstacle === undefined || claim.handling.type === 'unserved'
       ? claim.handling
-      : unserved(refusal(`no name can lead to ${obstacle}`), isGuarded(claim))
+      : unserved(refusal(`host names cannot be routed to ${obstacle}`), isGuarded(claim))
   return { ...claim, service, handling, why: handling.type === 'served' ? undefined : handling.why }
 }
 
@@ -146,7 +146,7 @@ function whyFull(counts: Record<'claims' | 'names' | 'routes', number>): string 
     return `its name has more than ${limits.claimsPerNameMax} routers and paths`
   }
   if (counts.names > limits.hostNamesMax)
-    return `the cluster has ${limits.hostNamesMax} host names already`
+    return `the cluster already has ${limits.hostNamesMax} host names`
   if (counts.routes <= limits.hostRoutesMax) return undefined
   return `the cluster would have more than ${limits.hostRoutesMax} paths under host names`
 }
@@ -224,7 +224,7 @@ function whyOutranked(entry: Candidate, rivals: readonly Candidate[]): string | 
       entry.schemes.every((scheme) => rival.schemes.includes(scheme)),
   )
   if (above === undefined || isGuarded(entry)) return undefined
-  return `${titleOf(above, entry)} has a higher priority, and takes all its requests`
+  return `${titleOf(above, entry)} has a higher priority and receives all of its requests`
 }
 
 /**
@@ -243,7 +243,7 @@ function whyTaken(
   return `${formatRoute({ name, path })} belongs to ${titleOf(first, entry)}`
 }
 
-const takenByOwn = `${hostLabel} has its name and path`
+const takenByOwn = `${hostLabel} already uses its name and path`
 
 /**
  * Reports whether `taker` would receive requests meant for the claim and admit clients that the
@@ -269,8 +269,8 @@ function wouldLose(claim: Entry, taker: Candidate): boolean {
 function whyLost(guard: Entry, { name, taker }: { name: string; taker: Candidate }): string {
   const path = guard.prefix.length > taker.prefix.length ? guard.prefix : taker.prefix
   const place = formatRoute({ name: guard.name ?? name, path })
-  const what = guard.handling.type === 'served' ? 'asks for a password' : 'is not served'
-  return `it would get the requests for ${place} of ${titleOf(guard, taker)}, which ${what}`
+  const what = guard.handling.type === 'served' ? 'requires a password' : 'is not served'
+  return `it would receive the requests for ${place} of ${titleOf(guard, taker)}, which ${what}`
 }
 
 function titleOf(entry: Entry, seenFrom: Entry): string {
@@ -329,6 +329,6 @@ function sentenceOf(entry: Entry, own: ReadonlyMap<string, readonly Routed[]>): 
   const sentence = `${title} is not served: ${why}`
   if (taker === undefined) return sentence
   if (!isGuarded(entry) && taker.service === service && why === takenByOwn) return undefined
-  const how = isGuarded(entry) ? ', and lets everybody in' : ''
-  return `${sentence}; service ${taker.service.spec.name} answers there by ${hostLabel}${how}`
+  const how = isGuarded(entry) ? ' without access control' : ''
+  return `${sentence}; service ${taker.service.spec.name} serves these requests through ${hostLabel}${how}`
 }

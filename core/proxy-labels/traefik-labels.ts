@@ -34,7 +34,7 @@ export function sortTraefikLabels(labels: Labels): TraefikLabels | undefined {
   if (all.size === 0 || parseBoolean(enable) === false) return undefined
   let fault = twice === undefined ? undefined : refusal(`label ${shown(twice)} is given twice`)
   if (parseBoolean(enable) === undefined) {
-    fault = refusal(`traefik.enable is true or false, not "${shown(enable)}"`)
+    fault = refusal(`traefik.enable must be true or false, not "${shown(enable)}"`)
   }
   const group = (): Map<string, Map<string, string>> => new Map()
   const groups = { routers: group(), middlewares: group(), services: group(), segments: group() }
@@ -53,7 +53,7 @@ export function sortTraefikLabels(labels: Labels): TraefikLabels | undefined {
     } else if (kind !== 'serverstransports') {
       // Traefik also ignores all labels of such a service. The unknown label might be a misspelled
       // access restriction.
-      fault ??= refusal(`label traefik.${shown(key)} is not understood`)
+      fault ??= refusal(`label traefik.${shown(key)} is not recognized`)
     }
   }
   return { ...groups, otherRouters, fault }
@@ -84,5 +84,5 @@ export function parseBoolean(text: string | undefined): boolean | undefined {
  */
 export function allowOnly(settings: Settings, known: RegExp, owner: string): void {
   const key = [...settings.keys()].find((each) => !known.test(each))
-  if (key !== undefined) throw refusal(`${owner} has ${shown(key)}, which is not carried out`)
+  if (key !== undefined) throw refusal(`${owner} has ${shown(key)}, which is not supported`)
 }

@@ -68,7 +68,7 @@ function readMiddleware(
       if (settings.get('redirectscheme.scheme') === 'https' && port === '443') {
         return { isRedirected: true }
       }
-      throw refusal(`${owner} redirects elsewhere than to https on port 443`)
+      throw refusal(`${owner} redirects to something other than https on port 443`)
     }
     case 'basicauth':
       allowOnly(settings, /^basicauth\.(users|realm|removeheader)$/, owner)
@@ -80,7 +80,7 @@ function readMiddleware(
         }),
       }
     default:
-      throw refusal(`${owner} is ${shown(kind)}, which is not carried out`)
+      throw refusal(`${owner} is ${shown(kind)}, which is not supported`)
   }
 }
 
@@ -109,7 +109,9 @@ function lookUp(
   // An undefined middleware named "redirect" is assumed to redirect to HTTPS, unless its name also
   // suggests access control.
   if (name.includes('redirect') && !guardWords.test(name)) return { isRedirected: true }
-  return { fault: refusal(`middleware ${shown(reference)} is defined in no service's labels`) }
+  return {
+    fault: refusal(`middleware ${shown(reference)} is not defined in the labels of any service`),
+  }
 }
 
 function clash(before: Effects, next: Effects): Effects {

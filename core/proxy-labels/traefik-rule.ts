@@ -27,7 +27,7 @@ export function parseRule(text: string): Rule {
   const unexpected = (): CodedError => {
     const token = tokens.at(-1)
     const where = token === undefined ? 'it ends too early' : `at ${shown(token)}`
-    return refusal(`its rule is not understood: ${where}`)
+    return refusal(`its rule cannot be parsed: ${where}`)
   }
   const next = (pattern: RegExp): string => {
     if (!pattern.test(tokens.at(-1) ?? '')) throw unexpected()
@@ -44,7 +44,7 @@ export function parseRule(text: string): Rule {
     return rule
   }
   const operand = (depth: number): Rule => {
-    if (depth > depthMax) throw refusal(`its rule is nested more than ${depthMax} deep`)
+    if (depth > depthMax) throw refusal(`its rule is nested more than ${depthMax} levels deep`)
     if (take('!')) {
       operand(depth + 1)
       return { matches: anything, fault: notCarriedOut('!') }
@@ -72,7 +72,7 @@ export function parseFrontendRule(text: string): Rule & { readonly stripped: rea
   let stripped: readonly string[] = []
   for (const part of text.split(';').filter((each) => each.trim() !== '')) {
     const [, matcher, list = ''] = /^(\w+) *:(.*)$/s.exec(part.trim()) ?? []
-    if (matcher === undefined) throw refusal(`its rule is not understood: at ${shown(part)}`)
+    if (matcher === undefined) throw refusal(`its rule cannot be parsed: at ${shown(part)}`)
     const values = splitList(list)
     if (matcher === 'PathPrefixStrip') stripped = values
     rule = both(rule, readMatcher(matcher === 'PathPrefixStrip' ? 'PathPrefix' : matcher, values))
@@ -133,5 +133,5 @@ function bounded(matches: readonly Match[], fault: CodedError | undefined): Rule
 }
 
 function notCarriedOut(matcher: string): CodedError {
-  return refusal(`its rule has ${shown(matcher)}, and only Host and PathPrefix are carried out`)
+  return refusal(`its rule has ${shown(matcher)}, but only Host and PathPrefix are supported`)
 }

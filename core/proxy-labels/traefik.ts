@@ -54,7 +54,7 @@ interface Router extends Effects {
 }
 
 const sortedLabels = new WeakMap<Labels, TraefikLabels | undefined>()
-const noRule = "it has no rule, and Traefik's default rule stands in no label"
+const noRule = "it has no rule, and Traefik's default rule cannot be read from labels"
 
 /** Returns the claims of each service, in the order of `services`. */
 export function traefikClaims(services: readonly Labels[]): readonly (readonly Claim[])[] {
@@ -85,7 +85,7 @@ function claimsOfService(labels: TraefikLabels, middlewares: Middlewares): reado
   return [
     ...serving.flatMap((router) => claimsOfRouter(router, labels.fault)),
     ...idle.map(({ title }) =>
-      elsewhere(title, 'it only leads to HTTPS, for which the service has no router'),
+      elsewhere(title, 'it only redirects to HTTPS, and the service has no HTTPS router'),
     ),
     ...others,
   ]
@@ -147,17 +147,17 @@ function readTarget(router: Settings, services: TraefikLabels['services']): Rout
   allowOnly(router, routerKeys, 'it')
   const options = router.get('tls.options') || 'default'
   if (options !== 'default') {
-    throw refusal(`its TLS options "${shown(options)}" may ask for certificates of clients`)
+    throw refusal(`its TLS options "${shown(options)}" may require client certificates`)
   }
   const reference = router.get('service') ?? ''
   if (reference === '' && services.size > 1) {
-    throw refusal(`it does not say which of ${services.size} services it leads to`)
+    throw refusal(`it does not specify which of ${services.size} services it routes to`)
   }
   const [only = ''] = services.keys()
   const name = reference.toLowerCase().replace(/@(docker|swarm)$/, '') || only
   const settings = name === '' ? new Map<string, string>() : services.get(name)
   if (settings === undefined) {
-    throw refusal(`it leads to ${shown(reference)}, which this service's labels do not define`)
+    throw refusal(`it routes to ${shown(reference)}, which this service's labels do not define`)
   }
   allowOnly(settings, serviceKeys, `its service ${shown(name)}`)
   const server = 'loadbalancer.server'
@@ -234,7 +234,7 @@ function schemeOfEntryPoint(name: string): Scheme | undefined {
 
 function unknownEntryPoint(name: string): CodedError {
   return refusal(
-    `entry point ${shown(name)} may not be meant for everybody: only web, websecure, http and https are served`,
+    `entry point ${shown(name)} may not be public: only web, websecure, http and https are served`,
   )
 }
 
@@ -279,7 +279,7 @@ function handlingOf(router: Router, match: Match): Handling {
     if (rule.fault !== undefined) throw rule.fault
     if (rule.matches.length === 0) throw refusal('no request can match its rule')
     if (rule.matches.some(({ name }) => name === undefined)) {
-      throw refusal('its rule names no host: add Host(`NAME`)')
+      throw refusal('its rule has no host name: add Host(`NAME`)')
     }
     return stripsAll(router.stripped ?? [], match.prefix)
   })
@@ -304,5 +304,5 @@ function stripsAll(stripped: readonly string[], prefix: string): boolean {
     .find((each) => prefix.startsWith(each) || each.startsWith(prefix))
   if (first === undefined || first === '/') return false
   if (pathOfPrefix(first) === pathOfPrefix(prefix)) return true
-  throw refusal(`it strips ${first}, and only its whole path ${prefix} can be stripped`)
+  throw refusal(`it strips ${first}, but only its whole path ${prefix} can be stripped`)
 }

@@ -11,12 +11,12 @@ export function validateAcme({ directoryUrl, binding }: AcmeSettings): void {
   if (directoryUrl !== undefined) checkUrl(directoryUrl, '--acme')
   if (binding === undefined) return
   if (directoryUrl === undefined)
-    throw invalid('--acme-eab needs an authority: give --acme URL too')
+    throw invalid('--acme-eab requires an ACME server: also specify --acme URL')
   const { keyId, key } = binding
   const max = limits.acmeUrlCharactersMax
   if (!/^[!-~]+$/.test(keyId) || !/^[\w-]+={0,2}$/.test(key) || keyId.length + key.length > max) {
     throw invalid(
-      `--acme-eab is KID:KEY as the authority has given them, the key in base64url, of ${max} characters at most`,
+      `--acme-eab must be KID:KEY as issued by the certificate authority, with the key in base64url and at most ${max} characters in total`,
     )
   }
 }
@@ -26,12 +26,15 @@ export function validateAcme({ directoryUrl, binding }: AcmeSettings): void {
  */
 export function checkUrl(url: string, what: string): void {
   const max = limits.acmeUrlCharactersMax
-  if (url.length > max) throw invalid(`${what} has ${url.length} characters, ${max} are allowed`)
+  if (url.length > max)
+    throw invalid(`${what} has ${url.length} characters, but the limit is ${max}`)
   if (/^[a-z]+:\/\/[^/]*@/i.test(url))
-    throw invalid(`${what} has a user's name, which ACME does not use: leave it out`)
+    throw invalid(`${what} contains a user name, which ACME does not use: remove it`)
   const form = /^https:\/\/(?:\[[\da-fA-F:.]+\]|[\w.-]+)(?::(\d{1,5}))?(?:[/?][!-~]*)?$/.exec(url)
   if (form !== null && Number(form[1] ?? 443) <= limits.portMax) return
-  throw invalid(`${what}: "${shownText(url, 200)}" is no URL of the form https://HOST[:PORT]/PATH`)
+  throw invalid(
+    `${what}: "${shownText(url, 200)}" is not a URL of the form https://HOST[:PORT]/PATH`,
+  )
 }
 
 /**
@@ -44,15 +47,15 @@ export function checkPem({ chain, key }: { readonly chain?: string; readonly key
     chain !== undefined &&
     !(chain.includes('-----BEGIN CERTIFICATE-----') && chain.length <= max)
   ) {
-    throw invalid(`a chain is certificates in PEM, of ${max} characters at most`)
+    throw invalid(`a chain must consist of PEM certificates and have at most ${max} characters`)
   }
   // A chain is public, so it must not contain a private key.
-  if (chain?.includes('PRIVATE KEY-----')) throw invalid('a chain holds no key')
+  if (chain?.includes('PRIVATE KEY-----')) throw invalid('a chain must not contain a private key')
   if (
     key !== undefined &&
     !(/-----BEGIN (?:\w+ )?PRIVATE KEY-----/.test(key) && key.length <= max)
   ) {
-    throw invalid(`a key is a private key in PEM, of ${max} characters at most`)
+    throw invalid(`a key must be a PEM private key with at most ${max} characters`)
   }
 }
 

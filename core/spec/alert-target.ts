@@ -36,20 +36,21 @@ const sample: AlertMessage = {
 export function alertLabelFault(value: string): string | undefined {
   if (formats.includes(value)) return undefined
   if (!value.includes('{{')) {
-    return `it is ${formats.join(', ')}, or a template such as ${example}`
+    return `the value must be ${formats.join(', ')}, or a template such as ${example}`
   }
   const max = limits.alertTemplateCharactersMax
-  if (value.length > max) return `the template has ${value.length} characters, ${max} are allowed`
+  if (value.length > max)
+    return `the template has ${value.length} characters, but the limit is ${max}`
   try {
     const over = { ...sample, state: 'over', isUrgent: false } as const
     const bodies = [sample, over].map((message) => fillTemplate(value, message).trim())
     const isBroken = bodies.some((body) => /^(\{|\[\s*[{"])/.test(body) && !isJson(body))
     return isBroken
-      ? `the template makes no valid JSON of a message with quotes and line ends: write texts as in ${example}`
+      ? `the template produces invalid JSON for a message with quotes or line breaks: insert strings as in ${example}`
       : undefined
   } catch (error) {
     const names = Object.keys(fieldsOf(sample)).map((name) => `.${name}`)
-    return `${reasonOf(error)}; a template has ${names.join(' ')} and the function json`
+    return `${reasonOf(error)}; a template can use ${names.join(' ')} and the function json`
   }
 }
 
@@ -59,7 +60,7 @@ export function fillTemplate(text: string, message: AlertMessage): string {
   const body = runTemplate(template, makeStruct('alert', fieldsOf(message)), { functions })
   const max = limits.alertBodyCharactersMax
   if (body.length <= max) return body
-  const why = `the template makes ${body.length} characters, ${max} are allowed`
+  const why = `the template produces ${body.length} characters, but the limit is ${max}`
   throw new CodedError('invalid-argument', why)
 }
 

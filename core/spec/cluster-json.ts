@@ -158,7 +158,7 @@ function lay(sent: Sent, inForce: ClusterSpec): ClusterSpec {
   if (externalCas !== undefined || signingCert !== undefined || signingKey !== undefined) {
     throw new CodedError(
       'not-supported',
-      '--external-ca, --ca-cert, --ca-key: nodes are known by their keys, there is no certificate authority to replace; remove the flag',
+      '--external-ca, --ca-cert, --ca-key: nodes are identified by their keys, so there is no certificate authority to replace; remove the flag',
       { detail: { path: 'Spec.CAConfig' } },
     )
   }

@@ -78,7 +78,7 @@ export function findHopeless({ key, value }: Constraint): string | undefined {
   const known = ['node.ip', ...Object.keys(readerOf), ...Object.keys(labelsOf)].map((name) =>
     name.endsWith('.') ? `${name}NAME` : name,
   )
-  return `no node has '${key}'; nodes have ${known.sort().join(', ')}`
+  return `'${key}' is not a node attribute; the attributes are ${known.sort().join(', ')}`
 }
 
 /** Reports whether the node satisfies all of the constraints. */

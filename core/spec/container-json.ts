@@ -83,7 +83,7 @@ const seccompJson = object<PrivilegePart<'seccomp'>>({
     mapped(bytes, {
       parse(data, path) {
         const text = decodeText(data)
-        if (text === undefined) throw badField(path, 'must be base64 of a JSON text in UTF-8')
+        if (text === undefined) throw badField(path, 'must be base64-encoded UTF-8 JSON')
         return text
       },
       format: encodeText,

@@ -36,21 +36,24 @@ export function hostRules(
 
 function refuseService({ mode, task }: ServiceSpec): string | undefined {
   if (isJob(mode))
-    return 'a job ends, and a name needs tasks that stay: use mode replicated or global'
+    return 'a host name needs long-running tasks, so it cannot be routed to a job: use mode replicated or global'
   const network = nodeNetworkOf(task.networks)
   if (network === 'bridge') return undefined
-  const why = network === 'host' ? 'its ports are those of the node' : 'nothing reaches it'
-  return `no name can lead to a container on network ${network}, ${why}: take the service off that network`
+  const why =
+    network === 'host'
+      ? "the container uses the node's ports directly"
+      : 'the container is unreachable'
+  return `a host name cannot be routed to a container on network ${network}, because ${why}: remove the service from that network`
 }
 
 function refuseAlone({ labels }: ServiceSpec): string | undefined {
   if (hasHostLabel(labels)) return undefined
-  return `it says nothing without a name: add ${hostLabel}=NAME, or remove this label too`
+  return `it has no effect without a host name: add ${hostLabel}=NAME, or remove this label too`
 }
 
 function refuseNodes(nodes: readonly string[]): string | undefined {
   const odd = nodes.find((text) => !/[=!]=/.test(text))
-  if (odd !== undefined) return `"${odd}" is no constraint, as node.labels.site==berlin is one`
+  if (odd !== undefined) return `"${odd}" is not a constraint such as node.labels.site==berlin`
   return parseConstraints(nodes)
     .map(findHopeless)
     .find((why) => why !== undefined)

@@ -87,14 +87,14 @@ export function parseNetworkSpec(body: unknown): NetworkSpec {
   if (request.configOnly || request.configFrom !== undefined) {
     throw new CodedError(
       'not-supported',
-      'ConfigOnly, ConfigFrom: configuration networks belong to one node; create an overlay with its own options',
+      'ConfigOnly, ConfigFrom: configuration-only networks are local to one node; set the options on the overlay network itself',
       { detail: { path: 'ConfigOnly' } },
     )
   }
   if (!request.ipv4) {
     throw new CodedError(
       'not-supported',
-      'EnableIPv4: networks of the cluster always have IPv4, and IPv6 as well with --ipv6; leave --ipv4 out',
+      'EnableIPv4: cluster networks always have IPv4, and --ipv6 adds IPv6; remove --ipv4',
       { detail: { path: 'EnableIPv4' } },
     )
   }

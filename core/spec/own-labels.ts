@@ -39,7 +39,7 @@ const isAny: Refuse = () => undefined
 const isName: Refuse = (value) =>
   shownText(value, limits.nameCharactersMax).trim() === value
     ? undefined
-    : `a name is one line of ${limits.nameCharactersMax} characters at most, without spaces around it`
+    : `a name must be one line of at most ${limits.nameCharactersMax} characters, without leading or trailing spaces`
 
 /**
  * The valid labels for each kind of object. Service labels are in `serviceRules`, because they
@@ -65,10 +65,10 @@ function serviceRules({ mode, name }: ServiceSpec): Readonly<Record<string, Refu
   return {
     [scheduleLabel]: (value) => {
       if (!isJob(mode)) {
-        return 'only jobs have a schedule: create the service with --mode replicated-job or global-job'
+        return 'only jobs can have a schedule: create the service with --mode replicated-job or global-job'
       }
       return nextTime({ ...parseCron(value), zone: 0 }, 0) === undefined
-        ? `"${value}" names a day that no month has`
+        ? `"${value}" specifies a date that does not exist`
         : undefined
     },
     [devicesLabel]: readHostAccess(devicesLabel),
@@ -120,7 +120,9 @@ function* check(labels: Labels, known: Readonly<Record<string, Refuse>>): Proble
 
 function unknownLabel(label: string, known: readonly string[]): string {
   const [similar] = similarNames(label, known)
-  const hint = similar === undefined ? `there are ${known.join(', ')}` : `did you mean ${similar}?`
+  const hint =
+    similar === undefined ? `the known labels are ${known.join(', ')}` : `did you mean ${similar}?`
+  // `stack deploy` matches on "does not know this one", also in older releases.
   return `labels that begin with ${ownPrefix} are options of the agent, and it does not know this one; ${hint}`
 }
 

@@ -36,14 +36,14 @@ const untrusted: readonly { readonly said: RegExp; readonly text: (host: string)
   {
     said: /x509: certificate signed by unknown authority/,
     text: (host) =>
-      `nobody whom this node trusts has signed its certificate; put the CA's into ${directory(host)}/ca.crt`,
+      `its certificate is signed by an unknown authority; put the CA certificate in ${directory(host)}/ca.crt`,
   },
   {
     said: /x509: certificate has expired or is not yet valid/,
     text: () =>
-      "its certificate has expired, or is not valid yet, by this node's clock; renew it, or set the clock",
+      "its certificate has expired or is not yet valid according to this node's clock; renew the certificate, or correct the clock",
   },
-  { said: /x509: /, text: () => 'its certificate is for other names' },
+  { said: /x509: /, text: () => 'its certificate is not valid for this name' },
 ]
 
 /** Matches an engine's failed HTTP request, and captures the host and the error. */
@@ -72,7 +72,7 @@ export function explainEngine(message: string): EngineFault {
     return { text: `${host} is not trusted: ${doubt.text(host)}`, isUnreachable: false }
   }
   if (why.includes('server gave HTTP response to HTTPS client')) {
-    const text = `${host} does not encrypt: if that is meant, list it as "insecure-registries" in /etc/docker/daemon.json`
+    const text = `${host} does not use HTTPS: if that is intended, list it under "insecure-registries" in /etc/docker/daemon.json`
     return { text, isUnreachable: false }
   }
   return { text: why, isUnreachable: false }
@@ -103,14 +103,14 @@ const refusals: readonly {
 }[] = [
   {
     said: /manifest unknown|manifest for \S+ not found|failed to resolve reference \S+ \S+: not found/i,
-    text: ({ name, domain }) => `No such image: ${name}: ${domain} has none of this name`,
+    text: ({ name, domain }) => `No such image: ${name}: ${domain} has no image with this name`,
   },
   {
     said: /does not take the login|no basic auth credentials|\bunauthorized\b/i,
     text: ({ domain, login, ...asked }) =>
       login === undefined
         ? wantsLogin({ domain, login, ...asked })
-        : `${domain} refuses the login${login.user && ` of ${login.user}`}: ${renewal({ domain, login, ...asked })}`,
+        : `${domain} rejected the credentials${login.user && ` of ${login.user}`}: ${renewal({ domain, login, ...asked })}`,
   },
   {
     // A registry that denies access to an authenticated user does not reveal whether the image
@@ -119,32 +119,33 @@ const refusals: readonly {
     text: (asked) =>
       asked.login === undefined
         ? wantsLogin(asked)
-        : `${asked.domain} has no ${asked.name} that ${asked.login.user || 'its login'} may pull: check the name, and who may read it`,
+        : `${asked.domain} has no image ${asked.name} that ${asked.login.user || 'this account'} may pull: check the name and the permissions`,
   },
   {
     said: /^toomanyrequests|429 Too Many Requests$/i,
     text: ({ domain, login, logIn }) =>
-      `${domain} has had too many pulls for now: try again later${login === undefined ? `, or log in for more: ${logIn}` : ''}`,
+      `the pull rate limit of ${domain} has been reached: try again later${login === undefined ? `, or log in for a higher limit: ${logIn}` : ''}`,
   },
   {
     // Only the built-in runtime lists the available platforms in its error.
     said: /no matching manifest for (\S+) in the manifest list entries(?:: there is (.*))?/,
     text: ({ name }, machine, others) =>
-      `${name} is not for this kind of machine, ${machine}${others === undefined ? '' : ` (but for ${others})`}: push it for that too`,
+      `${name} is not available for the platform ${machine}${others === undefined ? '' : ` (only for ${others})`}: push an image for that platform`,
   },
   {
     said: /unexpected (?:HTTP status|status from \w+ request to \S+): (.*)$/,
-    text: ({ domain }, status) => `${domain} answers ${status}: try again later, or see its log`,
+    text: ({ domain }, status) =>
+      `${domain} responded with ${status}: try again later, or check its log`,
   },
   {
     said: /no space left on device/,
     text: ({ name }) =>
-      `no room for ${name} on the disk of its node: make some, with agent image prune --all there`,
+      `the node has no disk space left for ${name}: free some by running "agent image prune --all" on that node, which deletes its unused images`,
   },
 ]
 
 function wantsLogin({ name, domain, logIn }: Asked): string {
-  return `${domain} wants a login for ${name}, or has no such image: check the name, or ${logIn}`
+  return `${domain} requires credentials for ${name}, or has no such image: check the name, or run ${logIn}`
 }
 
 function renewal({ domain, logIn, owner }: Asked): string {
@@ -185,5 +186,5 @@ export function explainPull(
   }
   const { text } = explainEngine(failure)
   if (domain !== 'localhost' || !/^localhost\S* refuses connections/.test(text)) return text
-  return `No such image: ${name}: no registry runs on localhost; check the name, or agent image push ${name}`
+  return `No such image: ${name}: no registry is running on localhost; check the name, or run agent image push ${name}`
 }

@@ -47,16 +47,18 @@ function* checkNodeNetwork({ task, endpoint }: ServiceSpec): Problems {
   if (task.networks.length > 1) {
     yield invalid(
       'Spec.TaskTemplate.Networks',
-      `network ${own.target} cannot be joined with others: ${task.networks.length} are named`,
+      `network ${own.target} cannot be combined with other networks, but ${task.networks.length} networks are listed`,
     )
   }
   const port = own.target === 'bridge' ? undefined : endpoint?.ports?.[0]
   if (port === undefined) return
   const remedy =
-    own.target === 'host' ? 'its ports are those of the node' : 'nothing reaches such a container'
+    own.target === 'host'
+      ? "the container uses the node's ports directly"
+      : 'the container is unreachable'
   yield invalid(
     'Spec.EndpointSpec.Ports',
-    `port ${port.targetPort} cannot be published with network ${own.target}, ${remedy}: remove --publish`,
+    `port ${port.targetPort} cannot be published with network ${own.target}, because ${remedy}: remove --publish`,
   )
 }
 

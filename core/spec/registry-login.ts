@@ -70,7 +70,7 @@ export function parseRegistryAuth(header: string | undefined): RegistryLogin | u
   try {
     return readLogin(readJson(decodeText(decodeUrlBase64(header) ?? new Uint8Array()) ?? ''))
   } catch (cause) {
-    const text = 'X-Registry-Auth is no JSON in base64: log in again'
+    const text = 'X-Registry-Auth is not base64-encoded JSON: log in again'
     throw new CodedError('bad-request', text, { cause })
   }
 }

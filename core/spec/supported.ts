@@ -19,7 +19,7 @@ const rows: readonly Row[] = [
   {
     flag: '--credential-spec',
     field: 'TaskTemplate.ContainerSpec.Privileges.CredentialSpec',
-    sentence: 'credential specs are for Windows containers; leave it out',
+    sentence: 'credential specs are only for Windows containers; remove the option',
     isAsked: (spec) => spec.task.container.privileges?.credentialSpec !== undefined,
   },
   {
@@ -45,7 +45,7 @@ const rows: readonly Row[] = [
   {
     flag: '--isolation',
     field: 'TaskTemplate.ContainerSpec.Isolation',
-    sentence: 'isolation is for Windows containers; leave it out',
+    sentence: 'isolation is only for Windows containers; remove the option',
     isAsked: ({ task }) => (task.container.isolation ?? 'default') !== 'default',
   },
   {

@@ -128,7 +128,7 @@ function* checkTask(task: TaskSpec): Problems {
     const path = `${template}.Resources.Reservations.GenericResources`
     // Swarm accepts such a value and then never finds a node for the task.
     if (type === 'discrete' && value < 1) {
-      yield invalid(path, `resource ${kind}: ${value} asked, ask for 1 or more`)
+      yield invalid(path, `resource ${kind}: ${value} requested, but the minimum is 1`)
     }
   }
   yield* checkRestart(task.restart)
@@ -275,7 +275,7 @@ function* checkTemplates({ task, name, labels }: ServiceSpec): Problems {
     if (bytes > hostnameBytesMax) {
       yield invalid(
         `${containerPath}.Hostname`,
-        `hostname ${quote(hostname)} has ${bytes} bytes, and the kernel takes ${hostnameBytesMax} at most: use a shorter one`,
+        `hostname ${quote(hostname)} has ${bytes} bytes, but the kernel's limit is ${hostnameBytesMax}: use a shorter hostname`,
       )
     }
   } catch (error) {
@@ -299,7 +299,7 @@ function* checkFile(
     if (/^\d{1,10}$/.test(value) && Number(value) <= limits.userIdMax) continue
     yield invalid(
       `${at}.File.${field}`,
-      `${what}: ${field} ${quote(value)} must be a number from 0 to ${limits.userIdMax}; names of users are not known outside the container`,
+      `${what}: ${field} ${quote(value)} must be a number from 0 to ${limits.userIdMax}; user names cannot be resolved outside the container`,
     )
   }
   const most = limits.fileModeMax
@@ -335,7 +335,7 @@ function* checkContainer(container: ContainerSpec): Problems {
     if (parseIp(server.replace(/%.*/, '')) !== undefined) continue
     yield invalid(
       `${containerPath}.DNSConfig.Nameservers[${index}]`,
-      `name server ${quote(server)} is no IP address: give its address, as 9.9.9.9 or 2620:fe::9`,
+      `name server ${quote(server)} is not an IP address: specify an address such as 9.9.9.9 or 2620:fe::9`,
     )
   }
   yield* checkHealth(container)
@@ -479,7 +479,7 @@ function* checkBounds(spec: ServiceSpec): Problems {
   }
   const size = estimateSize(spec)
   if (size > limits.serviceSpecBytesMax) {
-    const message = `the spec has about ${size} bytes, at most ${limits.serviceSpecBytesMax} are taken; put large texts in configs`
+    const message = `the spec has about ${size} bytes, but the limit is ${limits.serviceSpecBytesMax}; move large texts into configs`
     yield { code: 'too-large', path: 'Spec', message }
   }
   yield* checkLabels(container.labels ?? {}, `${containerPath}.Labels`)
@@ -490,14 +490,14 @@ function* checkBounds(spec: ServiceSpec): Problems {
 }
 
 function portProblem(word: string, port: number, least: number): string {
-  return `${word} port ${port} is no port: give one of ${least} to ${limits.portMax}`
+  return `${word} port ${port} is out of range: use ${least} to ${limits.portMax}`
 }
 
 function* checkCount(count: number, path: string): Problems {
   if (count > limits.replicasMax && count < signBit) {
     yield invalid(
       path,
-      `${count} tasks asked, one service may have ${limits.replicasMax}: use several services`,
+      `${count} tasks requested, but the limit for one service is ${limits.replicasMax}: use several services`,
     )
   }
 }
@@ -507,6 +507,6 @@ function* checkLength(
   { path, most }: { readonly path: string; readonly most: number },
 ): Problems {
   if (list.length > most) {
-    yield invalid(path, `${path} has ${list.length} items, at most ${most} are taken`)
+    yield invalid(path, `${path} has ${list.length} items, but the limit is ${most}`)
   }
 }

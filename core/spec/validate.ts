@@ -39,19 +39,22 @@ export function* checkAnnotations({ name, labels }: Annotations): Problems {
 export function* checkLabels(labels: Labels, path: string): Problems {
   const entries = Object.entries(labels)
   if (entries.length > limits.labelsMax) {
-    yield invalid(path, `${entries.length} labels given, at most ${limits.labelsMax} are taken`)
+    yield invalid(path, `${entries.length} labels given, but the limit is ${limits.labelsMax}`)
   }
   for (const [key, value] of entries) {
     const shown = `${key.slice(0, 40)}${key.length > 40 ? '...' : ''}`
     if (key.length > limits.labelKeyCharactersMax) {
       const most = limits.labelKeyCharactersMax
-      yield invalid(path, `label ${shown}: the key has ${key.length} characters, at most ${most}`)
+      yield invalid(
+        path,
+        `label ${shown}: the key has ${key.length} characters, but the limit is ${most}`,
+      )
     }
     if (value.length > limits.labelValueCharactersMax) {
       const most = limits.labelValueCharactersMax
       yield invalid(
         path,
-        `label ${shown}: the value has ${value.length} characters, at most ${most}; put it in a config`,
+        `label ${shown}: the value has ${value.length} characters, but the limit is ${most}; put it in a config`,
       )
     }
   }
@@ -88,7 +91,7 @@ function* checkCluster(spec: ClusterSpec): Problems {
     const most = formatDuration(limits.heartbeatPeriodNsMax)
     yield invalid(
       'Spec.Dispatcher.HeartbeatPeriod',
-      `heartbeat period ${formatDuration(period)} is too long to notice a lost node: at most ${most}`,
+      `heartbeat period ${formatDuration(period)} is too long to notice a lost node: the limit is ${most}`,
     )
   }
   if (spec.name !== 'default') {
@@ -100,7 +103,7 @@ function* checkCluster(spec: ClusterSpec): Problems {
   if (history > limits.taskHistoryMax) {
     yield invalid(
       'Spec.Orchestration.TaskHistoryRetentionLimit',
-      `task history of ${history} ended tasks per slot is over the ${limits.taskHistoryMax} that are kept`,
+      `a task history of ${history} tasks per slot exceeds the limit of ${limits.taskHistoryMax}`,
     )
   }
   if (spec.raft.snapshotInterval < limits.snapshotIntervalMin) {
@@ -245,7 +248,7 @@ function* checkNetwork(spec: NetworkSpec): Problems {
   }
   if (spec.ingress) {
     const message =
-      '--ingress: the routing mesh needs no network: every node answers on published ports by itself; leave --ingress out'
+      '--ingress: the routing mesh does not need a network, because every node serves published ports directly; remove --ingress'
     yield { code: 'not-supported', path: 'Ingress', message }
   }
   yield* checkAnnotations(spec)
@@ -256,7 +259,7 @@ function* checkNetwork(spec: NetworkSpec): Problems {
     )
   }
   if (spec.driver.name !== 'overlay') {
-    const message = `--driver ${spec.driver.name}: networks of the cluster are of driver overlay; use --driver overlay`
+    const message = `--driver ${spec.driver.name}: cluster networks support only the overlay driver; use --driver overlay`
     yield { code: 'not-supported', path: 'Driver', message }
   }
   if (spec.ipam.driver.name !== 'default') {
@@ -264,7 +267,7 @@ function* checkNetwork(spec: NetworkSpec): Problems {
   }
   yield* checkOptions(spec)
   for (const name of Object.keys(spec.ipam.driver.options)) {
-    const message = `--ipam-opt ${name}: the default IPAM driver has no options; leave it out`
+    const message = `--ipam-opt ${name}: the default IPAM driver has no options; remove the option`
     yield { code: 'not-supported', path: `IPAM.Options.${name}`, message }
   }
   for (const [index, config] of spec.ipam.configs.entries()) {
@@ -283,7 +286,7 @@ function* checkNetwork(spec: NetworkSpec): Problems {
   for (const version of [4, 6] as const) {
     const count = subnets.filter(({ ip }) => ip.version === version).length
     if (count < 2) continue
-    const message = `--subnet: ${count} subnets of IPv${version} asked, a network has one of each version; give one larger subnet`
+    const message = `--subnet: ${count} IPv${version} subnets requested, but a network can have only one per IP version; specify one larger subnet`
     yield { code: 'not-supported', path: 'IPAM.Config', message }
   }
 }
@@ -296,7 +299,7 @@ const optionRules: Readonly<
   [encryptedOption]: (value) =>
     !['false', '0', 'no', 'off'].includes(value.toLowerCase())
       ? undefined
-      : `invalid value "${value}": networks are always encrypted; leave it out`,
+      : `invalid value "${value}": networks are always encrypted; remove the option`,
   [vniOption]: (value) =>
     /^\d{1,8}$/.test(value) && Number(value) >= vniMin && Number(value) <= vniMax
       ? undefined
@@ -315,7 +318,7 @@ function* checkOptions(spec: NetworkSpec): Problems {
     const rule = Object.hasOwn(optionRules, name) ? optionRules[name] : undefined
     const known = Object.keys(optionRules).join(', ')
     if (rule === undefined) {
-      const message = `--opt ${name}: unknown option of driver overlay; it knows ${known}`
+      const message = `--opt ${name}: unknown option of driver overlay; the options are ${known}`
       yield { code: 'not-supported', path: `Options.${name}`, message }
     } else {
       const fault = rule(value, spec)
@@ -337,7 +340,7 @@ function* checkIpam(
   if (parsed.prefix > longest) {
     yield invalid(
       `${path}.Subnet`,
-      `ipam configuration: subnet ${subnet} has no room for a gateway and a container; use /${longest} or larger`,
+      `ipam configuration: subnet ${subnet} is too small for a gateway and a container; use /${longest} or larger`,
     )
   }
   for (const [name, address] of Object.entries(reserved)) {

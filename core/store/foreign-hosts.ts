@@ -61,7 +61,7 @@ export function hostLabelsObstacle(view: View): string | undefined {
   for (const { spec, endpoint } of view.all('service')) {
     const port = webPortOf(endpoint.ports)
     if (port === undefined) continue
-    return `service ${spec.name} publishes port ${port}, and would lose the names that it serves, with the passwords that it asks for: take ports 80 and 443 from it ("agent service update --publish-rm"), or remove it`
+    return `service ${spec.name} publishes port ${port}, and requests would bypass it and any passwords that it requires: unpublish its ports 80 and 443 ("agent service update --publish-rm"), or remove the service`
   }
   return undefined
 }

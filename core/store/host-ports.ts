@@ -30,7 +30,7 @@ export function routePorts(view: View, { route, service }: ServiceRoute): RouteP
   const { name, labels } = service.spec
   const outdated = outdatedNodes(view, tasks)
   if (outdated.length > 0) {
-    const trouble = `tasks of ${name} on ${outdated.join(', ')} get no requests for ${route.name}: upgrade the agent there`
+    const trouble = `tasks of ${name} on ${outdated.join(', ')} receive no requests for ${route.name}: upgrade the agent on those nodes`
     return { ports, trouble }
   }
   if (route.port !== undefined) return { ports }
@@ -39,14 +39,17 @@ export function routePorts(view: View, { route, service }: ServiceRoute): RouteP
   if (several.length > 0) {
     const place = formatRoute({ ...route, path: `:${several[0]}${route.path.replace(/^\/$/, '')}` })
     const example = hasHostLabel(labels) ? `, as in ${hostLabel}=${place}` : ' in its labels'
-    return { ports, trouble: `${name} listens on ${formatList(several)}: say which${example}` }
+    return {
+      ports,
+      trouble: `${name} listens on ${formatList(several)}: specify which port to use${example}`,
+    }
   }
   if (ports.length > 0 || found.length === 0) return { ports }
   const hidden = rising(found.flatMap(({ loopbackPorts }) => loopbackPorts))
   const trouble =
     hidden.length === 0
-      ? `${name} listens on no TCP port yet: see "agent service logs ${name}"`
-      : `${name} listens on ${formatList(hidden)} only at localhost, where nothing reaches it: let it listen on 0.0.0.0`
+      ? `${name} is not listening on any TCP port yet: see "agent service logs ${name}"`
+      : `${name} listens on ${formatList(hidden)} only at localhost, where it is unreachable: configure it to listen on 0.0.0.0`
   return { ports, trouble, mayPass: true }
 }
 

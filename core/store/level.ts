@@ -33,7 +33,7 @@ export function requireLevel(draft: Draft, level: number): void {
   const behind = managersBehind(draft, level)
   if (behind.length > 0) {
     const names = behind.map(formatAgent).sort().join(', ')
-    const text = `not all managers know what this would store (state level ${level}): upgrade the agent of ${names}, then try again`
+    const text = `not all managers support this feature (state level ${level}): upgrade the agent of ${names}, then try again`
     throw new CodedError('failed-precondition', text)
   }
   draft.put<Cluster>({ ...present(draft.cluster(), 'the cluster'), stateLevel: level })
@@ -71,7 +71,7 @@ export function levelFault(view: Pick<View, 'cluster'>, agent: LeveledAgent): st
   const { name, stateLevel = 1 } = agent
   const level = levelInUse(view)
   if (stateLevel >= level) return undefined
-  return `${name} does not know all that the managers keep (it knows state level ${stateLevel}, they are at ${level}): upgrade it first, or let it be a worker`
+  return `${name} is too old to be a manager (it supports state level ${stateLevel}, but the cluster uses ${level}): upgrade it first, or use it as a worker`
 }
 
 /** Throws failed-precondition if the agent is too old to be a manager. */

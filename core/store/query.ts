@@ -252,7 +252,7 @@ export function findNode(view: View, reference: string): Node {
   // node's ID.
   const isMeant = ({ id }: Node): boolean => id !== found.id && id.startsWith(reference)
   if (reference.length < typedCharactersMin || !nodes.some(isMeant)) return found
-  const text = `node ${reference} is ambiguous: a hostname, and the start of another node's id`
+  const text = `node ${reference} is ambiguous: it is both a hostname and a prefix of another node's ID`
   throw new CodedError('bad-request', text)
 }
 

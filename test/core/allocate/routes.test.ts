@@ -17,11 +17,23 @@ function condensed(...routes: readonly string[]): readonly string[] {
   )
 }
 
-t.test('routes are kept as far as they can be in the way', async (t) => {
-  t.same(condensed('10.1.0.0/16', '10.1.2.0/24 eth1'), ['10.1.0.0/16 eth0'], 'one lies in another')
-  t.same(condensed('0.0.0.0/0', '0.0.0.0/1 tun0', '128.0.0.0/1 tun0', '2000::/3'), [], 'ways out')
+t.test('only routes that can conflict with a network are stored', async (t) => {
+  t.same(
+    condensed('10.1.0.0/16', '10.1.2.0/24 eth1'),
+    ['10.1.0.0/16 eth0'],
+    'a route inside another route is dropped',
+  )
+  t.same(
+    condensed('0.0.0.0/0', '0.0.0.0/1 tun0', '128.0.0.0/1 tun0', '2000::/3'),
+    [],
+    'default routes are dropped',
+  )
   t.same(condensed('fe80::/64', '169.254.0.0/16', '127.0.0.0/8 lo', 'ff00::/8'), [], 'links')
-  t.same(condensed('10.0.1.0/24 sk-abc', '10.0.2.0/24 st-abc'), [], 'our own')
+  t.same(
+    condensed('10.0.1.0/24 sk-abc', '10.0.2.0/24 st-abc'),
+    [],
+    "routes of Skep's own bridges are dropped",
+  )
   t.same(condensed('nonsense', '10.0.0.0/8 a b'), ['10.0.0.0/8 a'])
   t.same(condensed('172.17.0.0/16 docker0', 'fd00::/64 eth0'), [
     '172.17.0.0/16 docker0',
@@ -29,7 +41,7 @@ t.test('routes are kept as far as they can be in the way', async (t) => {
   ])
 })
 
-t.test('a router with a table of the internet has the widest of it', async (t) => {
+t.test('a full internet routing table is reduced to its widest routes', async (t) => {
   const many = Array.from({ length: 20_000 }, (_, at) => `${11 + (at >> 8)}.${at & 255}.0.0/24`)
   const kept = condensed(...many, '10.0.0.0/8 lan0')
   t.equal(kept.length, 500)

@@ -17,7 +17,7 @@ function times(line: string, after: string, count: number): string[] {
   return found
 }
 
-t.test('a line means its times, the next one first', async (t) => {
+t.test('a cron expression fires at the expected times, in order', async (t) => {
   const rows: readonly (readonly [line: string, after: string, want: readonly string[]])[] = [
     ['* * * * *', '2026-12-17T14:30:59.5Z', ['2026-12-17T14:31:00Z', '2026-12-17T14:32:00Z']],
     ['15 3 * * *', '2026-12-31T03:15:00Z', ['2027-01-01T03:15:00Z', '2027-01-02T03:15:00Z']],
@@ -38,18 +38,21 @@ t.test('a line means its times, the next one first', async (t) => {
   }
 })
 
-t.test('what is no cron line is refused, with the field and what may stand there', async (t) => {
-  const rows: readonly (readonly [line: string, message: RegExp])[] = [
-    ['', /five fields are needed/],
-    ['0 3 * *', /five fields are needed/],
-    ['60 * * * *', /minute "60": give 0 to 59, a-b, a,b or \*\/n/],
-    ['* 5-3 * * *', /hour "5-3"/],
-    ['* * 0 * *', /day of the month "0": give 1 to 31/],
-    ['* * * foo *', /month "foo": give 1 to 12, or jan to dec/],
-    ['* * * * 1,', /day of the week "1,"/],
-    ['*/0 * * * *', /minute/],
-    ['TZ=+15:00 0 3 * * *', /time zone "\+15:00": write a name such as TZ=Europe\/Berlin, or an/],
-    ['TZ=Europe/ 0 3 * * *', /time zone "Europe\/"/],
-  ]
-  for (const [line, message] of rows) t.throws(() => parseCron(line), { message }, line)
-})
+t.test(
+  'an invalid cron expression is rejected with the field and its allowed values',
+  async (t) => {
+    const rows: readonly (readonly [line: string, message: RegExp])[] = [
+      ['', /five fields are needed/],
+      ['0 3 * *', /five fields are needed/],
+      ['60 * * * *', /invalid minute "60": use 0 to 59, a-b, a,b or \*\/n/],
+      ['* 5-3 * * *', /hour "5-3"/],
+      ['* * 0 * *', /day of the month "0": use 1 to 31/],
+      ['* * * foo *', /month "foo": use 1 to 12, or jan to dec/],
+      ['* * * * 1,', /day of the week "1,"/],
+      ['*/0 * * * *', /minute/],
+      ['TZ=+15:00 0 3 * * *', /time zone "\+15:00": write a name such as TZ=Europe\/Berlin, or an/],
+      ['TZ=Europe/ 0 3 * * *', /time zone "Europe\/"/],
+    ]
+    for (const [line, message] of rows) t.throws(() => parseCron(line), { message }, line)
+  },
+)

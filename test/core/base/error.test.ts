@@ -3,7 +3,7 @@
 import t from 'tap'
 import { CodedError, reasonOf } from '../../../core/base/error.ts'
 
-t.test('an error that quotes half a surrogate pair can be sent on', async (t) => {
+t.test('a lone surrogate in an error message is replaced with U+FFFD', async (t) => {
   const half = 'exec: "\ud83d": not found'
   const whole = 'exec: "\ufffd": not found'
   t.equal(new CodedError('engine', half).message, whole)

@@ -16,7 +16,7 @@ t.test('half of a surrogate pair becomes U+FFFD, in values and in keys', async (
   for (const { source, want } of rows) t.same(readJson(source), want, source)
 })
 
-t.test('what is no JSON stays none', async (t) => {
+t.test('invalid JSON is still rejected', async (t) => {
   for (const source of ['', '{', '"\\ud8"', '"\\ud8x0"', '"\\ud800', 'undefined']) {
     t.throws(() => readJson(source), SyntaxError, source)
   }

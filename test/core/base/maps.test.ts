@@ -11,7 +11,7 @@ function mapOf(written: readonly (readonly [number, number | undefined])[]): Map
   return new Map(last.flatMap(([key, value]) => (value === undefined ? [] : [[key, value]])))
 }
 
-t.test('changed keys are those that came, went, or have another value', async (t) => {
+t.test('changedKeys returns the keys that were added, removed or changed', async (t) => {
   const holds = fc.property(writes.map(mapOf), writes.map(mapOf), (before, after) => {
     const all = new Set([...before.keys(), ...after.keys()])
     const want = [...all].filter((key) => before.get(key) !== after.get(key))
@@ -21,7 +21,7 @@ t.test('changed keys are those that came, went, or have another value', async (t
 })
 
 t.test(
-  'sorted rows are the last of each key, and the same list until one says something else',
+  'SortedRows keeps the last row of each key, and returns the same array until a row changes',
   async (t) => {
     const holds = fc.property(writes, (written) => {
       const rows = new SortedRows<number, readonly number[]>()

@@ -56,7 +56,7 @@ function refusal(codec: Codec<unknown>, value: unknown): string | undefined {
   return undefined
 }
 
-t.test('absence, zero and emptiness each have their meaning', async (t) => {
+t.test('each field type handles absent, zero and empty values as documented', async (t) => {
   const least = { name: 'n', size: 0, kind: 'a' } as const
   t.strictSame(parseAs(thing, { Name: 'n' }), least)
   t.strictSame(parseAs(thing, { Name: 'n', Tags: [], Size: null, Kind: '', Inner: null }), least)
@@ -72,41 +72,48 @@ t.test('absence, zero and emptiness each have their meaning', async (t) => {
   )
 })
 
-t.test('names match in any case, the last one wins, unknown ones are collected', async (t) => {
-  const unknown: string[] = []
-  const value = parseAs(thing, { NAME: 'x', name: 'y', Extra: 1, Inner: { Deep: 1 } }, { unknown })
-  t.equal(value.name, 'y')
-  t.strictSame(unknown, ['Extra', 'Inner.Deep'])
-})
+t.test(
+  'keys are case-insensitive, the last key wins, and unknown keys are collected',
+  async (t) => {
+    const unknown: string[] = []
+    const value = parseAs(
+      thing,
+      { NAME: 'x', name: 'y', Extra: 1, Inner: { Deep: 1 } },
+      { unknown },
+    )
+    t.equal(value.name, 'y')
+    t.strictSame(unknown, ['Extra', 'Inner.Deep'])
+  },
+)
 
-t.test('what cannot be read is named by its path and its type', async (t) => {
+t.test('an error names the path and the type of the invalid value', async (t) => {
   const cases: readonly (readonly [Codec<unknown>, unknown, string])[] = [
-    [thing as Codec<unknown>, { Name: 1 }, 'T.Name: must be a string, is a number'],
-    [thing as Codec<unknown>, [], 'T: must be an object, is an array'],
+    [thing as Codec<unknown>, { Name: 1 }, 'T.Name: must be a string, but is a number'],
+    [thing as Codec<unknown>, [], 'T: must be an object, but is an array'],
     [
       thing as Codec<unknown>,
       { Name: 'n', Size: 10 },
-      'T.Size: must be a whole number of 0 to 9, is 10',
+      'T.Size: must be an integer from 0 to 9, but is 10',
     ],
     [thing as Codec<unknown>, { Name: 'n', Kind: 'c' }, 'no kind c'],
     [
       thing as Codec<unknown>,
       { Name: 'n', Tags: ['a', null] },
-      'T.Tags[1]: must be a string, is absent',
+      'T.Tags[1]: must be a string, but is absent',
     ],
     [
       thing as Codec<unknown>,
       { Name: 'n', Inner: { On: 1 } },
-      'T.Inner.On: must be true or false, is a number',
+      'T.Inner.On: must be true or false, but is a number',
     ],
-    [number as Codec<unknown>, Number.NaN, 'T: must be a number, is a number'],
+    [number as Codec<unknown>, Number.NaN, 'T: must be a number, but is a number'],
     [
       int64 as Codec<unknown>,
       1.5,
-      `T: must be a whole number of ${-(2 ** 63)} to ${2 ** 63}, is 1.5`,
+      `T: must be an integer from ${-(2 ** 63)} to ${2 ** 63}, but is 1.5`,
     ],
     [bytes as Codec<unknown>, 'eA', 'T: must be base64 with padding'],
-    [labels as Codec<unknown>, { a: {} }, 'T["a"]: must be a string, is an object'],
+    [labels as Codec<unknown>, { a: {} }, 'T["a"]: must be a string, but is an object'],
     [
       record(number) as Codec<unknown>,
       JSON.parse('{"__proto__": 1}'),
@@ -134,7 +141,7 @@ const shape = choice<Shape>(
   { none: () => ({ type: 'point' }), several: 'only one shape' },
 )
 
-t.test('a union is told apart by the key that is there', async (t) => {
+t.test('a union member is selected by the key that is present', async (t) => {
   t.strictSame(parseAs(shape, { circle: { R: 2 } }), { type: 'circle', radius: 2 })
   t.strictSame(parseAs(shape, { Circle: null, Point: {} }), { type: 'point' })
   t.strictSame(parseAs(shape, {}), { type: 'point' })
@@ -143,7 +150,7 @@ t.test('a union is told apart by the key that is there', async (t) => {
   t.strictSame(shape.format({ type: 'point' }), { Point: {} })
 })
 
-t.test('a mapped codec goes both ways', async (t) => {
+t.test('a mapped codec converts in both directions', async (t) => {
   const doubled = mapped(array(number), {
     parse: (list) => list.map((value) => value * 2),
     format: (list) => list.map((value) => value / 2),
@@ -152,7 +159,7 @@ t.test('a mapped codec goes both ways', async (t) => {
   t.strictSame(doubled.format([2, 4]), [1, 2])
 })
 
-t.test('anything at all is read or refused, never worse', async (t) => {
+t.test('arbitrary JSON is either parsed or rejected with bad-request', async (t) => {
   fc.assert(
     fc.property(fc.jsonValue(), (value) => {
       for (const codec of [thing, shape, labels, bytes] as readonly Codec<unknown>[]) {
@@ -164,7 +171,7 @@ t.test('anything at all is read or refused, never worse', async (t) => {
   t.pass()
 })
 
-t.test('base64 goes both ways, and agrees with the platform', async (t) => {
+t.test("base64 survives a round trip and matches Node's encoding", async (t) => {
   fc.assert(
     fc.property(fc.uint8Array({ maxLength: 40 }), (data) => {
       const text = encodeBase64(data)

@@ -9,14 +9,14 @@ import { CodedError, reasonOf } from '../../../core/base/error.ts'
 /** Matches error codes and system call names, which users should not see. */
 const libraryWords = /\bE[A-Z]{3,}|EAI_|ERR_|getaddrinfo|syscall/
 
-t.test('a fault is told with what it is about', async (t) => {
+t.test('a system error is described with its path or address', async (t) => {
   const rows: readonly [Error, string][] = [
     [
       Object.assign(new Error('getaddrinfo EAI_AGAIN reg.example'), {
         code: 'EAI_AGAIN',
         hostname: 'reg.example',
       }),
-      'no name server answers (reg.example)',
+      'no DNS server responded (reg.example)',
     ],
     [
       Object.assign(new Error('connect ECONNREFUSED 10.0.0.1:5000'), {
@@ -41,7 +41,7 @@ t.test('a fault is told with what it is about', async (t) => {
   }
 })
 
-t.test('no error of the system is told by its name', async (t) => {
+t.test('no system error message contains its error code', async (t) => {
   for (const [code, text] of getSystemErrorMap().values()) {
     const thrown = [`${code}: ${text}, open '/x'`, `connect ${code} 10.0.0.1:1`, `read ${code}`]
     for (const message of thrown) {

@@ -3,7 +3,7 @@
 import t from 'tap'
 import { shownLines, shownText } from '../../../core/base/text.ts'
 
-t.test('nothing of a text is obeyed instead of shown', async (t) => {
+t.test('control characters are replaced, so a terminal cannot interpret them', async (t) => {
   for (const [text, want] of [
     ['grün 日本 👍', 'grün 日本 👍'],
     ['\x1b[2J\x1b]0;x\x07', ' [2J ]0;x '],
@@ -15,9 +15,9 @@ t.test('nothing of a text is obeyed instead of shown', async (t) => {
     t.equal(shownText(text, 100), want)
   }
   t.equal(shownText('abcdef', 3), 'abc')
-  t.equal(shownText('ab👍', 3), 'ab\ufffd', 'no half a character')
+  t.equal(shownText('ab👍', 3), 'ab\ufffd', 'truncation leaves no lone surrogate')
 })
 
-t.test('lines stay lines', async (t) => {
+t.test('shownLines preserves line breaks', async (t) => {
   t.equal(shownLines('a\x1b[1m\n\nb\n'), 'a [1m\n\nb\n')
 })

@@ -4,7 +4,7 @@ import fc from 'fast-check'
 import t from 'tap'
 import { formatDuration, formatTime, parseDuration, parseTime } from '../../../core/base/time.ts'
 
-t.test('times are read as RFC 3339 has them', async (t) => {
+t.test('times are parsed according to RFC 3339', async (t) => {
   const cases: readonly (readonly [string, number | undefined])[] = [
     ['1970-01-01T00:00:00Z', 0],
     ['2026-11-22T14:25:05.027228343Z', 1_795_357_505_027],
@@ -23,7 +23,7 @@ t.test('times are read as RFC 3339 has them', async (t) => {
   for (const [text, want] of cases) t.equal(parseTime(text), want, text)
 })
 
-t.test('every millisecond of years 1 to 9999 comes back', async (t) => {
+t.test('any time in the years 1 to 9999 survives a round trip', async (t) => {
   fc.assert(
     fc.property(fc.integer({ min: -62_135_596_800_000, max: 253_402_300_799_999 }), (ms) => {
       const text = formatTime(ms)
@@ -34,7 +34,7 @@ t.test('every millisecond of years 1 to 9999 comes back', async (t) => {
   t.pass()
 })
 
-t.test('a time that no client could read becomes the nearest that it can', async (t) => {
+t.test('a time outside the years 1 to 9999 is clamped', async (t) => {
   for (const ms of [1e300, 253_402_300_800_000]) {
     t.equal(formatTime(ms), '9999-12-31T23:59:59.999Z')
   }

@@ -28,7 +28,7 @@ function rollBack(cluster: SmallCluster, id: ServiceId): void {
   cluster.submit({ type: 'service.update', id, version, spec, rollback: true })
 }
 
-t.test('a route has one service: create, update and rollback refuse a second', async (t) => {
+t.test('create, update and rollback reject a route that another service owns', async (t) => {
   const cluster = open()
   const old = create(cluster, named('shop.example', { name: 'old' }))
   update(cluster, old, named('old.example', { name: 'old' }))
@@ -45,7 +45,7 @@ t.test('a route has one service: create, update and rollback refuse a second', a
   t.same(owners(cluster), ['shop.example/api api', 'shop.example/ old'])
 })
 
-t.test('of two at once the first in the log has the name', async (t) => {
+t.test('if two services request a name concurrently, the first in the log gets it', async (t) => {
   const cluster = open()
   const answers = cluster.submitAtOnce(
     ['a', 'b'].map((name) => ({ type: 'service.create', spec: named('shop.example', { name }) })),
@@ -54,22 +54,25 @@ t.test('of two at once the first in the log has the name', async (t) => {
   t.same(owners(cluster), ['shop.example/ a'])
 })
 
-t.test('a failed update goes back without the name that another has taken since', async (t) => {
-  const cluster = open()
-  const web = create(cluster, named('shop.example'))
-  cluster.advance(10_000)
-  const failing = {
-    image: 'crash:2000',
-    update: { parallelism: 1, failureAction: 'rollback' },
-  } as const
-  update(cluster, web, named('new.example', failing))
-  create(cluster, named('shop.example', { name: 'next' }))
-  cluster.advance(30_000)
-  t.same(places(cluster, web), ['good@n1'])
-  t.same(owners(cluster), ['new.example/ web', 'shop.example/ next'])
-})
+t.test(
+  'an automatic rollback does not restore a name that another service has taken',
+  async (t) => {
+    const cluster = open()
+    const web = create(cluster, named('shop.example'))
+    cluster.advance(10_000)
+    const failing = {
+      image: 'crash:2000',
+      update: { parallelism: 1, failureAction: 'rollback' },
+    } as const
+    update(cluster, web, named('new.example', failing))
+    create(cluster, named('shop.example', { name: 'next' }))
+    cluster.advance(30_000)
+    t.same(places(cluster, web), ['good@n1'])
+    t.same(owners(cluster), ['new.example/ web', 'shop.example/ next'])
+  },
+)
 
-t.test('a change of these labels alone restarts no task', async (t) => {
+t.test('changing only the host labels restarts no task', async (t) => {
   const cluster = open()
   const id = create(cluster, spec('good'))
   cluster.advance(10_000)
@@ -89,7 +92,7 @@ t.test('a change of these labels alone restarts no task', async (t) => {
   t.equal(cluster.worker('n1').startCount, 1)
 })
 
-t.test('a cluster has 1,000 names, and 4,000 paths under them', async (t) => {
+t.test('a cluster is limited to 1,000 host names and 4,000 paths', async (t) => {
   const cluster = open()
   const list = (count: number, item: (at: number) => string): string =>
     Array.from({ length: count }, (_, at) => item(at)).join()
@@ -103,7 +106,7 @@ t.test('a cluster has 1,000 names, and 4,000 paths under them', async (t) => {
   )
   t.throws(
     () => create(cluster, named('more.lan', { name: 'b' })),
-    /would have 1001 host names, and 1000 may be/,
+    /would have 1001 host names, but the limit is 1000/,
   )
   update(
     cluster,
@@ -123,7 +126,7 @@ t.test('a cluster has 1,000 names, and 4,000 paths under them', async (t) => {
   t.throws(() => create(cluster, named('t1.lan/more', { name: 'c' })), /would have 4001 paths/)
 })
 
-t.test('the secret of a name must be there, and stays', async (t) => {
+t.test('a certificate secret must exist and cannot be removed while it is in use', async (t) => {
   const cluster = open()
   const wanted = named('shop.example', { options: { https: 'secret:tls' } })
   const remove = (id: SecretId) => () => cluster.submit({ type: 'secret.remove', id })
@@ -137,23 +140,31 @@ t.test('the secret of a name must be there, and stays', async (t) => {
       spec: { ...secret.spec, labels },
     })
   }
-  t.throws(() => create(cluster, wanted), /label skep.host.https: secret not found: tls; make it/)
+  t.throws(() => create(cluster, wanted), /label skep.host.https: secret not found: tls; create it/)
   const first = makeSecret(cluster, 'tls')
   const id = create(cluster, wanted)
   t.throws(remove(first), { message: "secret 'tls' is in use by the following service: web" })
   const second = makeSecret(cluster, 'tls.0123456789', { 'skep.version-of': 'tls' })
-  t.equal(hostSecret(cluster.view, 'tls')?.id, second, 'of a stack: the newest version')
+  t.equal(
+    hostSecret(cluster.view, 'tls')?.id,
+    second,
+    "the newest version of a stack's secret is used",
+  )
   t.throws(remove(second), /is in use/)
   t.throws(relabel(second, {}), /is in use/)
   relabel(first, {})()
-  t.equal(hostSecret(cluster.view, 'tls')?.id, first, 'or the one that was deployed again')
+  t.equal(
+    hostSecret(cluster.view, 'tls')?.id,
+    first,
+    'an older version is used after it is deployed again',
+  )
   t.doesNotThrow(remove(second))
   update(cluster, id, named('shop.example'))
   t.doesNotThrow(remove(first))
   t.throws(() => rollBack(cluster, id), /secret not found: tls/)
 })
 
-t.test('no name before all managers know what it stores', async (t) => {
+t.test('host names are rejected until all managers support them', async (t) => {
   const cluster = open()
   cluster.stateLevel = 2
   cluster.startWorker('n1')
@@ -162,13 +173,17 @@ t.test('no name before all managers know what it stores', async (t) => {
   cluster.stateLevel = 3
   cluster.startWorker('n1')
   create(cluster, spec('good', {}, { name: 'plain' }))
-  t.not(cluster.view.cluster()?.stateLevel, 3, 'the way back is open until the first name')
+  t.not(
+    cluster.view.cluster()?.stateLevel,
+    3,
+    'a downgrade remains possible until the first host name is added',
+  )
   create(cluster, named('shop.example', { options: { https: 'off' } }))
   t.equal(cluster.view.cluster()?.stateLevel, 3)
 })
 
-t.test('the label on a container is told to have no effect', async (t) => {
+t.test('skep.host as a container label produces a warning', async (t) => {
   const container = { image: 'good', labels: { 'skep.host': 'shop.example' } }
   const { warnings } = open().submit({ type: 'service.create', spec: spec('good', { container }) })
-  t.match(warnings, [/skep.host has no effect on a container: .*deploy.labels/])
+  t.match(warnings, [/skep.host has no effect as a container label\. .*deploy.labels/])
 })

@@ -75,44 +75,52 @@ function after(said: Partial<TaskStatus>, task: Partial<Task> = {}, id = 'mine')
   return found.status
 }
 
-t.test("times are the leader's, who made the task and hears of it", async (t) => {
-  for (const [said, want] of [
-    [70_000, 70_000],
-    [1, madeMs],
-    [-1e15, madeMs],
-    [nowMs + 1, nowMs],
-    [8.64e15, nowMs],
-  ] as const) {
-    t.match(after({ atMs: said, runningSinceMs: said }), { atMs: want, runningSinceMs: want })
-  }
-})
-
-t.test('states that are not its own to say change nothing', async (t) => {
-  for (const state of ['new', 'pending', 'remove', 'orphaned'] as const) {
-    t.equal(after({ state }).state, 'starting', state)
-    const lost = { status: { ...started, state: 'orphaned' as const } }
-    t.equal(after({ state }, lost).state, 'orphaned', `${state} of a lost one`)
-  }
-  t.equal(after({}, { status: { ...started, state: 'pending' } }).state, 'pending', 'no place yet')
-  t.equal(after({}, {}, 'theirs').message, 'starting', "another node's task")
-})
-
 t.test(
-  'who stops what is to run has failed; one told to end, or on a lease, has not',
+  "reported times are clamped between the task's creation and the leader's current time",
   async (t) => {
-    t.equal(after({ state: 'shutdown' }).state, 'failed')
-    t.equal(after({ state: 'shutdown' }, { desiredState: 'shutdown' }).state, 'shutdown')
-    const leased = { serviceLabels: { 'skep.on-disconnect': 'stop' } }
-    t.equal(after({ state: 'shutdown' }, leased).state, 'shutdown')
+    for (const [said, want] of [
+      [70_000, 70_000],
+      [1, madeMs],
+      [-1e15, madeMs],
+      [nowMs + 1, nowMs],
+      [8.64e15, nowMs],
+    ] as const) {
+      t.match(after({ atMs: said, runningSinceMs: said }), { atMs: want, runningSinceMs: want })
+    }
   },
 )
 
-t.test('what it names must be its own', async (t) => {
+t.test('a worker cannot report states that only managers may set', async (t) => {
+  for (const state of ['new', 'pending', 'remove', 'orphaned'] as const) {
+    t.equal(after({ state }).state, 'starting', state)
+    const lost = { status: { ...started, state: 'orphaned' as const } }
+    t.equal(after({ state }, lost).state, 'orphaned', `${state} is ignored for an orphaned task`)
+  }
+  t.equal(
+    after({}, { status: { ...started, state: 'pending' } }).state,
+    'pending',
+    'a report about an unscheduled task is ignored',
+  )
+  t.equal(after({}, {}, 'theirs').message, 'starting', "another node's task")
+})
+
+t.test('an unrequested shutdown counts as a failure, unless the task is leased', async (t) => {
+  t.equal(after({ state: 'shutdown' }).state, 'failed')
+  t.equal(after({ state: 'shutdown' }, { desiredState: 'shutdown' }).state, 'shutdown')
+  const leased = { serviceLabels: { 'skep.on-disconnect': 'stop' } }
+  t.equal(after({ state: 'shutdown' }, leased).state, 'shutdown')
+})
+
+t.test('a worker cannot claim the container IDs, ports, MACs or addresses of others', async (t) => {
   const container = (id: string) => ({ id, pid: 1, exitCode: 0 })
   t.equal(after({ container: container(mine) }).container?.id, mine)
   t.equal(after({ container: container(theirs) }).container, undefined)
   const similar = `${theirs.slice(0, 12)}1`.padEnd(64, '0')
-  t.equal(after({ container: container(similar) }).container, undefined, 'as people type it')
+  t.equal(
+    after({ container: container(similar) }).container,
+    undefined,
+    'the short ID must be unique too',
+  )
   const port = { protocol: 'tcp', publishedPort: 8080, publishMode: 'host' } as const
   const ports = [80, 22].map((targetPort) => ({ ...port, targetPort }))
   t.same(after({ ports }).ports, [ports[0]])
@@ -120,11 +128,27 @@ t.test('what it names must be its own', async (t) => {
     after({ endpoints: [{ networkId: id, mac, addresses: ['10.0.1.5', '10.0.1.6'] }] })
       .endpoints?.[0]?.mac
   t.equal(macOf('06:00:00:00:00:02'), '06:00:00:00:00:02')
-  t.equal(macOf('02:42:0a:00:01:05'), '02:42:0a:00:01:05', 'made of its address')
-  t.equal(macOf('06:00:00:00:00:01'), undefined, "another endpoint's")
-  t.equal(macOf('02:42:0a:00:01:06'), undefined, "made of another's address")
-  t.equal(macOf('02:42:0a:00:01:63'), undefined, 'made of one that is not given yet')
-  t.equal(macOf('06:00:00:00:00:02', asId('elsewhere')), undefined, 'a network that it is not on')
+  t.equal(
+    macOf('02:42:0a:00:01:05'),
+    '02:42:0a:00:01:05',
+    'the MAC derived from its own address is accepted',
+  )
+  t.equal(macOf('06:00:00:00:00:01'), undefined, "another endpoint's MAC is dropped")
+  t.equal(
+    macOf('02:42:0a:00:01:06'),
+    undefined,
+    "a MAC derived from another task's address is dropped",
+  )
+  t.equal(
+    macOf('02:42:0a:00:01:63'),
+    undefined,
+    'a MAC derived from an unallocated address is dropped',
+  )
+  t.equal(
+    macOf('06:00:00:00:00:02', asId('elsewhere')),
+    undefined,
+    'an endpoint on a foreign network is dropped',
+  )
   const endpoints = [{ networkId, mac: '06:00:00:00:00:02', addresses: ['10.0.1.5', '10.0.1.6'] }]
   t.same(after({ endpoints }).endpoints?.[0]?.addresses, ['10.0.1.5'])
 })

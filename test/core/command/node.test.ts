@@ -119,7 +119,7 @@ class Desk {
   }
 }
 
-t.test('a cluster takes no more nodes than a table of members holds', async (t) => {
+t.test('a join is rejected when the member table is full', async (t) => {
   const desk = new Desk()
   desk.join(2, 'worker')
   const worker = desk.node(2)
@@ -130,33 +130,38 @@ t.test('a cluster takes no more nodes than a table of members holds', async (t) 
   desk.join(3, 'worker')
   const refusal = { code: 'resource-exhausted', message: /at most 20000 nodes; .*agent node rm/ }
   t.throws(() => desk.join(4, 'worker'), refusal)
-  t.equal(desk.join(3, 'worker').id, nodeIdOf(3), 'one whose answer was lost may ask again')
+  t.equal(
+    desk.join(3, 'worker').id,
+    nodeIdOf(3),
+    'a node may repeat a join whose response was lost',
+  )
 })
 
-t.test('an even number of managers is remarked on, and one above seven', async (t) => {
+t.test('an even number of managers, or more than seven, produces a warning', async (t) => {
   const desk = new Desk()
-  const even = (count: number, survives: number): string =>
-    `${count} managers survive the loss of ${survives}, as ${count - 1} would: prefer an odd number`
+  const two = 'A cluster with 2 managers cannot tolerate a manager failure. Add a third manager.'
+  const even = (count: number): string =>
+    `A cluster with ${count} managers tolerates no more manager failures than a cluster with ${count - 1}. Use an odd number of managers.`
   const many = (count: number): string =>
-    `${count} managers: more than 7 make every change slower; 3 or 5 are enough`
+    `The cluster has ${count} managers, and more than 7 slow down every change. Use 3 or 5 managers.`
   for (const [number, want] of [
-    [2, [even(2, 0)]],
+    [2, [two]],
     [3, []],
-    [4, [even(4, 1)]],
+    [4, [even(4)]],
     [5, []],
-    [6, [even(6, 2)]],
+    [6, [even(6)]],
     [7, []],
-    [8, [even(8, 3), many(8)]],
+    [8, [even(8), many(8)]],
     [9, [many(9)]],
   ] as const) {
     t.same(desk.join(number, 'manager').warnings, want, `${number} managers`)
   }
-  t.same(desk.join(10, 'worker').warnings, [], 'a worker is no manager')
-  t.same(desk.setRole(9, 'worker').warnings, [even(8, 3), many(8)], 'demoted')
+  t.same(desk.join(10, 'worker').warnings, [], 'adding a worker produces no warning')
+  t.same(desk.setRole(9, 'worker').warnings, [even(8), many(8)], 'demoted')
   t.same(desk.setRole(10, 'manager').warnings, [many(9)], 'promoted')
 })
 
-t.test('a node goes by other keys if it names those that it has', async (t) => {
+t.test('a node can change its keys only by presenting its current keys', async (t) => {
   const desk = new Desk()
   desk.join(2, 'manager')
   desk.join(3, 'worker')
@@ -167,7 +172,7 @@ t.test('a node goes by other keys if it names those that it has', async (t) => {
   t.match(desk.row(3), { keys: { worker: key(33) }, generation: 1, rotation: 1 })
   const before = desk.node(3)
   rekey(3, next)
-  t.same(desk.node(3), before, 'said twice, it is done once')
+  t.same(desk.node(3), before, 'repeating the command changes nothing')
   for (const [what, number, change] of [
     ['an old key', 3, { from: { worker: key(3) }, keys: { worker: key(34) } }],
     ['no key of it', 2, { from: { worker: key(9) }, keys: { worker: key(22) } }],
@@ -193,30 +198,38 @@ t.test('a node goes by other keys if it names those that it has', async (t) => {
     keys: { worker: key(42), manager: key(32) },
     rotation: 2,
   })
-  t.equal(desk.node(2).memberId, nodeIdOf(2), 'it is the same member of Raft')
+  t.equal(desk.node(2).memberId, nodeIdOf(2), 'the Raft member ID is unchanged')
   t.throws(() => rekey(7, next), { code: 'not-found' })
 })
 
-t.test("a session names a manager's first key, and never another one", async (t) => {
+t.test("a session can set a manager's first key, but cannot replace it", async (t) => {
   const desk = new Desk()
   desk.join(2, 'worker')
   desk.setRole(2, 'manager')
   desk.describe(2)
   t.same(desk.node(2).keys, { worker: key(2), manager: key(12) })
   desk.describe(2, { manager: 66 })
-  t.same(desk.node(2).keys.manager, key(12), 'whoever has the disk of a locked manager says this')
+  t.same(
+    desk.node(2).keys.manager,
+    key(12),
+    "a thief with a locked manager's disk cannot set a new key",
+  )
 })
 
-t.test('nothing new is written before all managers know it', async (t) => {
+t.test('a new state level is used only when all managers support it', async (t) => {
   const desk = new Desk()
   const store = (): void => desk.write((draft) => requireLevel(draft, 2))
   const behind = (names: string): Refusal => ({
     code: 'failed-precondition',
-    message: `not all managers know what this would store (state level 2): upgrade the agent of ${names}, then try again`,
+    message: `not all managers support this feature (state level 2): upgrade the agent of ${names}, then try again`,
   })
   desk.join(2, 'manager')
   desk.join(3, 'worker')
-  t.throws(store, behind(`${nodeIdOf(1)}, ${nodeIdOf(2)}`), 'they have not said what they know')
+  t.throws(
+    store,
+    behind(`${nodeIdOf(1)}, ${nodeIdOf(2)}`),
+    'managers that have not reported a level count as old',
+  )
   for (const number of [1, 2, 3]) desk.describe(number)
   t.throws(store, behind('n1 (0.1.0), n2 (0.1.0)'))
   desk.describe(1, { stateLevel: 2 })
@@ -228,17 +241,17 @@ t.test('nothing new is written before all managers know it', async (t) => {
   const { version } = desk.cluster()
   store()
   desk.write((draft) => requireLevel(draft, 1))
-  t.equal(desk.cluster().version, version, 'it is said once')
+  t.equal(desk.cluster().version, version, 'the level is written only once')
 })
 
-t.test('who does not know what the managers keep is no manager', async (t) => {
+t.test("an agent below the cluster's state level cannot be a manager", async (t) => {
   const desk = new Desk()
   desk.join(2, 'worker')
   desk.join(3, 'manager', { stateLevel: 2 })
   for (const number of [1, 2, 3]) desk.describe(number, number === 2 ? {} : { stateLevel: 2 })
   desk.write((draft) => requireLevel(draft, 2))
   const fault = (name: string): string =>
-    `${name} does not know all that the managers keep (it knows state level 1, they are at 2): upgrade it first, or let it be a worker`
+    `${name} is too old to be a manager (it supports state level 1, but the cluster uses 2): upgrade it first, or use it as a worker`
   const refusal = (name: string): Refusal => ({
     code: 'failed-precondition',
     message: fault(name),
@@ -261,12 +274,16 @@ t.test('who does not know what the managers keep is no manager', async (t) => {
   t.equal(
     desk.node(3).status.message,
     fault('the agent of n3 (0.1.0)'),
-    'put back while it was away',
+    'a manager that was downgraded while offline gets a status message',
   )
-  t.equal(desk.node(3).memberId, nodeIdOf(3), 'it is one again once it is upgraded')
+  t.equal(
+    desk.node(3).memberId,
+    nodeIdOf(3),
+    'it keeps its member ID, so that it can resume after an upgrade',
+  )
 })
 
-t.test('a command of a newer version is refused, and ends nobody', async (t) => {
+t.test('an unknown command from a newer version is rejected without a crash', async (t) => {
   const desk = new Desk()
   for (const type of ['node.paint', 'toString']) {
     t.throws(() => desk.run({ type } as unknown as Command), {
@@ -276,7 +293,7 @@ t.test('a command of a newer version is refused, and ends nobody', async (t) => 
   }
 })
 
-t.test('a join is taken back only from a node that was never heard of', async (t) => {
+t.test('node.forget removes a node that never sent its description', async (t) => {
   const desk = new Desk()
   desk.join(2, 'worker')
   const id: NodeId = nodeIdOf(2)
@@ -284,38 +301,41 @@ t.test('a join is taken back only from a node that was never heard of', async (t
   t.throws(() => desk.node(2), 'it is gone')
 })
 
-t.test('the key of the cluster is rotated, and those before it are kept, or not', async (t) => {
-  const desk = new Desk()
-  const signature = (first: number): Uint8Array => new Uint8Array(64).fill(first)
-  const rotate = (first: number, by?: Uint8Array): void => {
-    const { version, spec } = desk.cluster()
-    const nextKey = {
-      key: { publicKey: key(first), privateKey: key(first) },
-      ...(by === undefined ? {} : { signature: by }),
+t.test(
+  'rotating the cluster key keeps the former keys, unless the rotation is unsigned',
+  async (t) => {
+    const desk = new Desk()
+    const signature = (first: number): Uint8Array => new Uint8Array(64).fill(first)
+    const rotate = (first: number, by?: Uint8Array): void => {
+      const { version, spec } = desk.cluster()
+      const nextKey = {
+        key: { publicKey: key(first), privateKey: key(first) },
+        ...(by === undefined ? {} : { signature: by }),
+      }
+      desk.run({
+        type: 'cluster.update',
+        version,
+        spec,
+        rotate: {},
+        nextKey,
+        freshUnlockKey: key(0),
+        isUnlockKeyRotated: false,
+      })
     }
-    desk.run({
-      type: 'cluster.update',
-      version,
-      spec,
-      rotate: {},
-      nextKey,
-      freshUnlockKey: key(0),
-      isUnlockKeyRotated: false,
-    })
-  }
-  const { joinSecrets } = desk.cluster()
-  rotate(101, signature(1))
-  rotate(102, signature(2))
-  const { key: present, formerKeys } = desk.cluster()
-  t.same(present.publicKey, key(102))
-  t.same(formerKeys, [
-    { publicKey: key(100), signature: signature(1) },
-    { publicKey: key(101), signature: signature(2) },
-  ])
-  t.same(desk.cluster().joinSecrets, joinSecrets, 'tokens differ by the digest of the key alone')
-  for (let first = 103; first < 103 + limits.formerKeysMax; first++) rotate(first, signature(3))
-  t.equal(desk.cluster().formerKeys?.length, limits.formerKeysMax)
-  t.same(desk.cluster().formerKeys?.[0]?.publicKey, key(102), 'the oldest goes first')
-  rotate(150)
-  t.same(desk.cluster().formerKeys, [], 'by a key in wrong hands nobody follows')
-})
+    const { joinSecrets } = desk.cluster()
+    rotate(101, signature(1))
+    rotate(102, signature(2))
+    const { key: present, formerKeys } = desk.cluster()
+    t.same(present.publicKey, key(102))
+    t.same(formerKeys, [
+      { publicKey: key(100), signature: signature(1) },
+      { publicKey: key(101), signature: signature(2) },
+    ])
+    t.same(desk.cluster().joinSecrets, joinSecrets, 'the join secrets are unchanged')
+    for (let first = 103; first < 103 + limits.formerKeysMax; first++) rotate(first, signature(3))
+    t.equal(desk.cluster().formerKeys?.length, limits.formerKeysMax)
+    t.same(desk.cluster().formerKeys?.[0]?.publicKey, key(102), 'the oldest key is dropped first')
+    rotate(150)
+    t.same(desk.cluster().formerKeys, [], 'no former key is kept after a compromise')
+  },
+)

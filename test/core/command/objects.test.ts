@@ -101,7 +101,7 @@ function serviceSpec(
 
 const rpc = 'rpc error: code ='
 
-t.test('create: names, sizes and what this build does not honour', async (t) => {
+t.test('create rejects invalid names, invalid sizes and unsupported drivers', async (t) => {
   const desk = new Desk()
   desk.secret('taken')
   desk.config('taken')
@@ -175,7 +175,7 @@ t.test('create: names, sizes and what this build does not honour', async (t) => 
   for (const [name, command, want] of cases) t.match(desk.refusal(command), want, name)
 })
 
-t.test('update: labels alone, and only of the version that was read', async (t) => {
+t.test('update changes only labels, and requires the current version', async (t) => {
   const desk = new Desk()
   const id = desk.secret('pw', 'old')
   const { version } = desk.store.committed.get('secret', id) ?? { version: 0 }
@@ -197,7 +197,7 @@ t.test('update: labels alone, and only of the version that was read', async (t) 
   t.equal(update({}), `${rpc} Unknown desc = update out of sequence`)
 })
 
-t.test('a service may refer only to what is there', async (t) => {
+t.test('a service can refer only to secrets and configs that exist', async (t) => {
   const desk = new Desk()
   const id = desk.secret('pw')
   const create = (spec: ServiceSpec): string => desk.refusal({ type: 'service.create', spec })
@@ -209,7 +209,7 @@ t.test('a service may refer only to what is there', async (t) => {
   t.equal(
     create(serviceSpec('web', { secrets: [[id, 'renamed']] })),
     `${rpc} InvalidArgument desc = secret not found: renamed`,
-    'id and name must be those of one secret',
+    'the ID and the name must belong to the same secret',
   )
   const config = asId<ConfigId>('lost')
   t.equal(
@@ -231,7 +231,7 @@ t.test('a service may refer only to what is there', async (t) => {
 })
 
 t.test(
-  'remove: not while a service refers to it, or may go back to a spec that does',
+  'a secret or config cannot be removed while a service or its rollback target uses it',
   async (t) => {
     const desk = new Desk()
     const secret = desk.secret('pw')
@@ -269,7 +269,7 @@ t.test(
     t.equal(
       desk.refusal({ ...rollback, id: asId<ServiceId>(web) }),
       `${rpc} InvalidArgument desc = secret not found: pw`,
-      'there is no way back to a secret that is gone',
+      'a rollback to a removed secret is rejected',
     )
   },
 )

@@ -32,11 +32,12 @@ function troubles(fault: OrderFault, { name = 'new.example', count = 1 } = {}): 
 const day = dayMs / minuteMs
 const tenfold = [1, 10, 100, day, day]
 const doubling = [1, 2, 4, 8, 16, 32, 60, 60]
-const noDns = 'new.example has no address in DNS: let it lead to a node (203.0.113.7, 203.0.113.8)'
+const noDns =
+  'new.example has no address in DNS: add a record that points to a node (203.0.113.7, 203.0.113.8)'
 const wrongRecord =
-  'new.example leads to 198.51.100.9, no node of this cluster, which answered 404: correct it, or forward ports 80 and 443 from there'
+  'new.example resolves to 198.51.100.9, which is not a node of this cluster and responded with status 404: correct the address, or forward ports 80 and 443 from there'
 const oldAaaa =
-  'new.example has also 2001:db8::9, no node of this cluster, and authorities ask there first: correct or remove the AAAA record'
+  'new.example also resolves to 2001:db8::9, which is not a node of this cluster, and certificate authorities try IPv6 first: correct or remove the AAAA record'
 const closed = (address: string, why: string): string =>
   `letsencrypt.org cannot reach port 80 of ${address} (${why}): open it, or forward it to a node`
 const timeout = `Fetching ${url}: Timeout during connect (likely firewall problem)`
@@ -52,7 +53,7 @@ const rows: readonly {
   readonly watched?: readonly string[]
 }[] = [
   {
-    name: 'no DNS',
+    name: 'a missing DNS record is retried daily',
     fault: problemOf('dns', 'DNS problem: NXDOMAIN looking up A for new.example', {
       addresses: [],
     }),
@@ -61,7 +62,7 @@ const rows: readonly {
     watched: [],
   },
   {
-    name: 'no DNS, by Pebble',
+    name: "a missing DNS record is recognized in Pebble's wording",
     fault: problemOf('connection', `Get "${url}": could not resolve URL "${url}"`, {
       addresses: [],
     }),
@@ -70,7 +71,7 @@ const rows: readonly {
     watched: [],
   },
   {
-    name: 'a record that only the managers see',
+    name: 'a record that only the managers can see counts as missing',
     fault: problemOf('dns', 'no valid A records found for new.example', {
       addresses: ['10.0.0.1'],
     }),
@@ -79,7 +80,7 @@ const rows: readonly {
     watched: ['10.0.0.1'],
   },
   {
-    name: 'wrong record',
+    name: 'a record that points to another host is diagnosed',
     fault: problemOf('unauthorized', `198.51.100.9: Invalid response from ${url}: 404`, {
       addresses: ['198.51.100.9'],
     }),
@@ -88,7 +89,7 @@ const rows: readonly {
     watched: ['198.51.100.9'],
   },
   {
-    name: 'wrong record, by Pebble',
+    name: "a wrong record is recognized in Pebble's wording",
     fault: problemOf('unauthorized', `Non-200 status code from HTTP: ${url} returned 404`, {
       addresses: ['198.51.100.9'],
     }),
@@ -97,16 +98,16 @@ const rows: readonly {
     watched: ['198.51.100.9'],
   },
   {
-    name: 'wrong record of a site that answers everything',
+    name: 'a wrong record is diagnosed when the other host responds to every path',
     fault: problemOf('unauthorized', `198.51.100.9: Invalid response from ${url}: "<html>"`, {
       addresses: ['198.51.100.9'],
     }),
-    sentence: wrongRecord.replace('answered 404', 'gave a wrong answer'),
+    sentence: wrongRecord.replace('responded with status 404', 'sent an incorrect response'),
     minutes: tenfold,
     watched: ['198.51.100.9'],
   },
   {
-    name: 'old AAAA record',
+    name: 'a stale AAAA record is diagnosed',
     fault: problemOf('unauthorized', `2001:db8::9: Invalid response from ${url}: 404`, {
       addresses: both,
     }),
@@ -115,7 +116,7 @@ const rows: readonly {
     watched: ['2001:db8::9', '203.0.113.7'],
   },
   {
-    name: 'old AAAA record, by Pebble',
+    name: "a stale AAAA record is recognized in Pebble's wording",
     fault: problemOf(
       'connection',
       `Get "${url}": dial tcp [2001:db8::9]:80: connect: no route to host`,
@@ -126,19 +127,19 @@ const rows: readonly {
     watched: ['2001:db8::9', '203.0.113.7'],
   },
   {
-    name: 'port 80 closed',
+    name: 'a closed port 80 is diagnosed',
     fault: problemOf('connection', `203.0.113.7: ${timeout}`, { addresses: ['203.0.113.7'] }),
     sentence: closed('203.0.113.7', 'timeout'),
     minutes: tenfold,
   },
   {
-    name: 'port 80 closed, and the AAAA record is not what the authority has failed at',
+    name: 'a closed port 80 is not blamed on an AAAA record that the CA did not use',
     fault: problemOf('connection', `203.0.113.7: ${timeout}`, { addresses: both }),
     sentence: closed('203.0.113.7', 'timeout'),
     minutes: tenfold,
   },
   {
-    name: 'port 80 closed on a router, or the record leads to nobody',
+    name: 'DNS is watched when port 80 is closed on an address outside the cluster',
     fault: problemOf(
       'connection',
       `Get "${url}": dial tcp 198.51.100.9:80: connect: connection refused`,
@@ -149,7 +150,7 @@ const rows: readonly {
     watched: ['198.51.100.9'],
   },
   {
-    name: 'port 80 closed, and only the authority sees the record',
+    name: 'a closed port 80 is diagnosed when only the CA can see the record',
     fault: problemOf('connection', `During secondary validation: 203.0.113.7: ${timeout}`, {
       addresses: [],
     }),
@@ -157,86 +158,86 @@ const rows: readonly {
     minutes: tenfold,
   },
   {
-    name: 'port 80 of an address closed',
+    name: 'a closed port 80 is diagnosed for an IP address',
     host: '198.51.100.9',
     fault: problemOf('connection', timeout, { addresses: [] }),
     sentence: closed('198.51.100.9', 'timeout'),
     minutes: tenfold,
   },
   {
-    name: 'rate limit',
+    name: 'a rate limit is retried at the time in its message',
     host: 'shop.example',
     fault: problemOf(
       'rateLimited',
       'too many certificates (5) already issued for this exact set of identifiers in the last 168h0m0s, retry after 2026-12-22 04:10:00 UTC: see https://letsencrypt.org/docs/rate-limits/',
     ),
     sentence:
-      'letsencrypt.org gives no more for shop.example until 2026-12-22 04:10 UTC (5 certificates in 7 days); nothing to do',
+      'letsencrypt.org has rate-limited shop.example until 2026-12-22 04:10 UTC (5 certificates in 7 days); the order is retried automatically',
     minutes: [40 * 60 + 10],
   },
   {
-    name: 'rate limit with Retry-After',
+    name: 'a rate limit is retried after Retry-After',
     fault: problemOf(
       'rateLimited',
       'too many failed authorizations (5) for "new.example" in the last 1h0m0s',
       { retryAfterMs: 12 * minuteMs },
     ),
     sentence:
-      'letsencrypt.org gives no more for new.example until 2026-12-20 12:12 UTC (5 failed authorizations in an hour); nothing to do',
+      'letsencrypt.org has rate-limited new.example until 2026-12-20 12:12 UTC (5 failed authorizations in an hour); the order is retried automatically',
     minutes: [12, 12],
   },
   {
-    name: 'rate limit without a time',
+    name: 'a rate limit without a time is retried after an hour',
     fault: problemOf('rateLimited', 'slow down'),
     sentence:
-      'letsencrypt.org gives no more for new.example until 2026-12-20 13:00 UTC; nothing to do',
+      'letsencrypt.org has rate-limited new.example until 2026-12-20 13:00 UTC; the order is retried automatically',
     minutes: [60],
   },
   {
-    name: 'rate limit for years',
+    name: 'a rate limit of several years is retried after eight days',
     fault: problemOf('rateLimited', '', { retryAfterMs: 1e12 }),
     sentence:
-      'letsencrypt.org gives no more for new.example until 2026-12-28 12:00 UTC; nothing to do',
+      'letsencrypt.org has rate-limited new.example until 2026-12-28 12:00 UTC; the order is retried automatically',
     minutes: [8 * day],
   },
   {
-    name: 'authority away',
+    name: 'an unreachable ACME server is retried with exponential backoff',
     fault: { type: 'unreachable', reason: 'timeout' },
-    sentence: 'no manager reaches acme-v02.api.letsencrypt.org (n1: timeout)',
+    sentence: 'no manager can reach acme-v02.api.letsencrypt.org (n1: timeout)',
     minutes: doubling,
   },
   {
-    name: 'clock',
+    name: 'a wrong clock is diagnosed',
     fault: { type: 'clock', aheadMs: -75 * hourMs },
-    sentence: 'the clock of n1 is 3 days behind that of letsencrypt.org: set it',
+    sentence: 'the clock of n1 is 3 days behind that of letsencrypt.org: correct the system time',
     minutes: doubling,
   },
   {
-    name: 'order lost',
+    name: 'a lost order is retried immediately the first time',
     fault: { type: 'order-lost' },
     sentence: 'letsencrypt.org has dropped the order for new.example',
     minutes: [0, ...tenfold],
   },
   {
-    name: 'external account',
+    name: 'a required external account is explained',
     fault: problemOf('externalAccountRequired', 'ACME server policy requires it'),
     sentence:
-      'letsencrypt.org wants an account that was made with it: give its key by agent swarm update --acme URL --acme-eab KID:KEY',
+      'letsencrypt.org requires an external account: supply its key with "agent swarm update --acme URL --acme-eab KID:KEY"',
     minutes: tenfold,
   },
   {
-    name: 'an account that is barred is no wrong record',
+    name: 'a blocked account is not mistaken for a wrong record',
     host: '198.51.100.9',
     fault: problemOf('unauthorized', 'Account is not valid'),
-    sentence: 'letsencrypt.org refuses 198.51.100.9: Account is not valid',
+    sentence: 'letsencrypt.org rejected 198.51.100.9: Account is not valid',
     minutes: tenfold,
   },
   {
-    name: 'anything else, in one line that a terminal only shows',
+    name: 'any other error is quoted as one sanitized line',
     fault: problemOf('caa', 'CAA record\nprevents\u001b[2J issuance', {
       addresses: ['203.0.113.7'],
     }),
-    sentence: 'letsencrypt.org refuses new.example: CAA record prevents [2J issuance',
+    sentence: 'letsencrypt.org rejected new.example: CAA record prevents [2J issuance',
     minutes: tenfold,
   },
 ]
@@ -253,7 +254,7 @@ for (const { name, host = 'new.example', fault, sentence, minutes, watched } of 
   })
 }
 
-t.test("the authority's own words are kept, within a bound", async (t) => {
+t.test("the CA's error message is stored, up to a length limit", async (t) => {
   const [trouble] = troubles(problemOf('malformed', 'x'.repeat(100_000)))
   t.equal(trouble?.detail.length, 1_000)
   t.ok((trouble?.sentence.length ?? Infinity) < 300)

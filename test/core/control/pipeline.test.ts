@@ -34,7 +34,7 @@ function countReads(modeOf: (count: number) => ServiceMode, count: number): numb
   return reads
 }
 
-t.test('twice as many tasks that wait for a service are twice the work', async (t) => {
+t.test('the work of a pass grows linearly with the number of waiting tasks', async (t) => {
   const modes: readonly ((count: number) => ServiceMode)[] = [
     (replicas) => ({ type: 'replicated', replicas }),
     (count) => ({ type: 'replicated-job', maxConcurrent: count, totalCompletions: count }),

@@ -19,7 +19,7 @@ function targets(text: string): readonly string[] {
   )
 }
 
-t.test('NAME[:PORT][/PATH] is read into one spelling', async (t) => {
+t.test('NAME[:PORT][/PATH] is parsed and normalized', async (t) => {
   const cases: Readonly<Record<string, readonly string[]>> = {
     'shop.example': ['shop.example - /'],
     'Shop.Example.:3000/': ['shop.example 3000 /'],
@@ -41,7 +41,7 @@ t.test('NAME[:PORT][/PATH] is read into one spelling', async (t) => {
   for (const [text, want] of Object.entries(cases)) t.same(targets(text), want, text)
 })
 
-t.test('the other labels hold for each route', async (t) => {
+t.test('the option labels apply to every route', async (t) => {
   const plain = { https: { type: 'auto' }, http: 'redirect', isStripped: false, protocol: 'http' }
   t.strictSame(
     hostRoutesOf({ 'skep.host': 'a.example', 'skep.host.http': '', 'skep.host.nodes': 'all' }),
@@ -64,16 +64,20 @@ t.test('the other labels hold for each route', async (t) => {
     protocol: 'h2c',
     nodes: ['node.labels.site==berlin', 'node.role!=manager'],
   })
-  t.same(hostRoutesOf({ ...labels, 'skep.host.https': 'of-a-later-release' }), [], 'not half of it')
+  t.same(
+    hostRoutesOf({ ...labels, 'skep.host.https': 'of-a-later-release' }),
+    [],
+    'one invalid label disables all routes',
+  )
 })
 
-t.test('punycode is that of RFC 3492, 7.1', async (t) => {
+t.test('punycode matches the examples in RFC 3492, 7.1', async (t) => {
   t.equal(encodePunycode('他们为什么不说中文'), 'ihqwcrb4cv8a8dqg056pqjye')
   t.equal(encodePunycode('Pročprostěnemluvíčesky'), 'Proprostnemluvesky-uyb24dma41a')
   t.equal(encodePunycode('3年B組金八先生'), '3B-ww4c5e180e575a65lsy2b')
 })
 
-t.test('a name in any script is what a browser sends for it', async (t) => {
+t.test('an internationalized name is encoded as a browser encodes it', async (t) => {
   const letters = [...'abzAZ09-äÖßẞçñİıΣσςΩжЩ中文例えテｶＡ𠀀한글ﬁ²', 'e\u0301', 'कि']
   const label = fc.array(fc.constantFrom(...letters), { minLength: 1, maxLength: 12 })
   let taken = 0
@@ -90,7 +94,7 @@ t.test('a name in any script is what a browser sends for it', async (t) => {
   t.ok(taken > 2_000)
 })
 
-t.test('whatever is taken is spelt as in a URL, and is read the same again', async (t) => {
+t.test('every accepted route matches its URL form and survives a round trip', async (t) => {
   const pieces = [
     ...'a.B:/[]*,%-_ü 1{|^"\ud800',
     '::',
@@ -125,7 +129,7 @@ t.test('whatever is taken is spelt as in a URL, and is read the same again', asy
   t.ok(taken > 500)
 })
 
-t.test('a wildcard stands for one label', async (t) => {
+t.test('a wildcard matches exactly one label', async (t) => {
   const cases = [
     ['shop.example', 'shop.example', true],
     ['*.shop.example', 'a.shop.example', true],
@@ -140,7 +144,7 @@ t.test('a wildcard stands for one label', async (t) => {
     t.equal(coversName(pattern, name), want, `${pattern} ${name}`)
 })
 
-t.test('names and addresses that no public authority certifies', async (t) => {
+t.test('private names and addresses are distinguished from public ones', async (t) => {
   const names = [
     'panel',
     'panel.lan',

@@ -20,7 +20,7 @@ const taken: readonly { readonly label: string; readonly text: string; readonly 
 ]
 
 for (const { label, text, want } of taken) {
-  t.test(`skep.ingress.${label}=${text} is understood`, async (t) => {
+  t.test(`skep.ingress.${label}=${text} is accepted`, async (t) => {
     const labels = { [`skep.ingress.${label}`]: text, other: 'x' }
     t.same(ingressPolicyOf(labels), { ...defaultIngressPolicy, ...want })
     t.same(ingressLabelFaults(labels), [])
@@ -29,17 +29,25 @@ for (const { label, text, want } of taken) {
 
 const refused: readonly { readonly label: string; readonly text: string; readonly why: string }[] =
   [
-    { label: 'prefer', text: 'near', why: 'give even or local' },
-    { label: 'connect-timeout', text: '2m', why: 'give a duration of 100ms to 1m' },
-    { label: 'connect-timeout', text: 'soon', why: 'give a duration of 100ms to 1m' },
-    { label: 'client-connections-max', text: '-1', why: 'give 0 (no limit of its own) to 1000000' },
+    { label: 'prefer', text: 'near', why: 'expected even or local' },
+    { label: 'connect-timeout', text: '2m', why: 'expected a duration from 100ms to 1m' },
+    { label: 'connect-timeout', text: 'soon', why: 'expected a duration from 100ms to 1m' },
+    {
+      label: 'client-connections-max',
+      text: '-1',
+      why: 'expected 0 (no per-client limit) to 1000000',
+    },
     { label: 'trusted-proxies', text: '10.0.0.0/33', why: 'addresses or networks' },
-    { label: 'perfer', text: 'local', why: 'there are skep.ingress.prefer, skep.ingress.affinity' },
-    { label: 'constructor', text: 'x', why: 'no such option' },
+    {
+      label: 'perfer',
+      text: 'local',
+      why: 'the options are skep.ingress.prefer, skep.ingress.affinity',
+    },
+    { label: 'constructor', text: 'x', why: 'unknown option' },
   ]
 
 for (const { label, text, why } of refused) {
-  t.test(`skep.ingress.${label}=${text} is refused, and means nothing`, async (t) => {
+  t.test(`skep.ingress.${label}=${text} is rejected and has no effect`, async (t) => {
     const labels = { [`skep.ingress.${label}`]: text }
     const [fault, ...more] = ingressLabelFaults(labels)
     t.match(fault, `label skep.ingress.${label}=${text}: `)

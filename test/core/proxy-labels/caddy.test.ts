@@ -9,7 +9,7 @@ const site = (more = '', address = 'a.example') => `caddy=${address}\ncaddy.${pr
 const only = (more: string) => `caddy=a.example\n${more}`
 const served = ['s0:81 a.example/']
 
-t.test('sites and upstreams', async (t) => {
+t.test('supported sites and upstreams become routes, and others are explained', async (t) => {
   check(t, 'caddy', [
     ['several names', [site('', 'a.example, *.b.example')], [...served, 's0:81 *.b.example/']],
     ['HTTP only', [site('', 'http://a.example')], ['s0:81 a.example/ off serve']],
@@ -20,7 +20,7 @@ t.test('sites and upstreams', async (t) => {
       [],
       /^s0 site a.example:8443 is not served: only ports/,
     ],
-    ['no name', [site('', ':80')], [], /names no host/],
+    ['no name', [site('', ':80')], [], /has no host name/],
     ['a path in the address', [site('', 'a.example/x')], [], /use handle/],
     [
       'two sites',
@@ -30,7 +30,7 @@ t.test('sites and upstreams', async (t) => {
       ['s0:80 a.example/', 's0:443 b.example/ https'],
     ],
     ['gRPC', [only('caddy.reverse_proxy=h2c://{{upstreams 9}}')], ['s0:9 a.example/ h2c']],
-    ['another upstream', [only('caddy.reverse_proxy=db:80')], [], /leads to "db:80"/],
+    ['another upstream', [only('caddy.reverse_proxy=db:80')], [], /proxies to "db:80"/],
     ['tls internal', [site('caddy.tls=internal')], ['s0:81 a.example/ local']],
     ['tls with an address', [site('caddy.tls=me@a.example\ncaddy.log=')], served],
     [
@@ -63,7 +63,7 @@ t.test('sites and upstreams', async (t) => {
   ])
 })
 
-t.test('paths', async (t) => {
+t.test('path matchers become route prefixes', async (t) => {
   const route = 'caddy.route=/x/*\ncaddy.route.1_reverse_proxy={{upstreams 81}}\ncaddy.route'
   check(t, 'caddy', [
     ['a matcher', [only('caddy.reverse_proxy=/X* {{upstreams 81}}')], ['s0:81 a.example/x']],
@@ -71,7 +71,7 @@ t.test('paths', async (t) => {
       'an exact one',
       [only('caddy.reverse_proxy=/x {{upstreams 81}}')],
       [],
-      /matcher \/x, and only/,
+      /matcher \/x, but only/,
     ],
     [
       'handle_path of another service',
@@ -84,14 +84,14 @@ t.test('paths', async (t) => {
       'a handle that keeps out',
       [site('caddy.handle=/x/*\ncaddy.handle.respond=403')],
       [],
-      ...[/it has respond/, /would get the requests for a.example\/x\//],
+      ...[/it has respond/, /would receive the requests for a.example\/x\//],
     ],
   ])
   const { routes } = read('caddy', [labelsOf(only('caddy.reverse_proxy=/X/* {{upstreams}}'))])
   t.match(routes, [{ path: '/x', prefix: { text: '/x/', isCaseless: true } }])
 })
 
-t.test('passwords', async (t) => {
+t.test('basicauth protects the same paths as in Caddy', async (t) => {
   const auth = 'caddy.basicauth.ali=HASH'
   const part = only(`caddy.handle_path=/x/*\ncaddy.handle_path.${proxy}`)
   check(t, 'caddy', [
@@ -120,7 +120,7 @@ t.test('passwords', async (t) => {
       'inside a stripped path',
       [`${part}\ncaddy.basicauth=/x/y*\n${auth}`],
       [],
-      /path that is stripped/,
+      /inside a stripped path/,
     ],
     ['of a snippet', [site('caddy.import=in'), `caddy=(in)\n${auth}`], ['s0:81 a.example/ ali']],
     ['of a file', [site('caddy.import=in')], [], /it has import/],
@@ -135,13 +135,13 @@ t.test('passwords', async (t) => {
       /^s1/,
     ],
     [
-      'a wildcard gets nothing of a name that is not served',
+      'a wildcard does not receive the requests of an unserved name',
       [site('', '*.example'), site('caddy.forward_auth=x')],
       [],
       ...[/^s0.* requests for a.example\/ of site a.example of service s1/, /^s1/],
     ],
     [
-      'but stands beside one that is',
+      'a wildcard coexists with a name that is served',
       [site('', '*.example'), site(auth)],
       ['s0:81 *.example/', 's1:81 a.example/ ali'],
     ],

@@ -21,7 +21,7 @@ const plain = (words: string) => router(words, 'R.p.entrypoints=http', 'p')
 const nameless = (more = '') => `R.n.rule=PathPrefix(\`/metrics\`)\nR.n.middlewares=sso\n${more}`
 const isSso = /is forwardauth/
 
-t.test('the requests of a guard go to no laxer route', async (t) => {
+t.test('protected requests never go to a less protected route', async (t) => {
   check(t, 'traefik', [
     [
       'a password beside an open path',
@@ -34,13 +34,19 @@ t.test('the requests of a guard go to no laxer route', async (t) => {
       ['s0 a.example/ ali', 's1 a.example/pub/'],
     ],
     [
-      'a guard that is not carried out',
+      'an unsupported guard',
       [router('/'), router('/admin sso'), router('/api')],
       ['s2 a.example/api'],
-      /^s0 router r is not served: it would get the requests for a.example\/admin of router r of service s1, which is not served$/,
+      /^s0 router r is not served: it would receive the requests for a.example\/admin of router r of service s1, which is not served$/,
       isSso,
     ],
-    ['nor does a password stand for it', [router('/ ali'), router('/admin sso')], [], /^s0/, isSso],
+    [
+      'a password does not replace an unsupported guard',
+      [router('/ ali'), router('/admin sso')],
+      [],
+      /^s0/,
+      isSso,
+    ],
     ['all shorter ones', [router('/'), router('/a'), router('/a/b sso')], [], /^s0/, /^s1/, isSso],
     [
       'a longer one was open before',
@@ -55,7 +61,7 @@ t.test('the requests of a guard go to no laxer route', async (t) => {
       /^s1/,
     ],
     [
-      'who needs no password at home does with us',
+      'a ClientIP exemption from the password is not served',
       [router('/ ali'), 'R.r.rule=Host(`a.example`) && ClientIP(`10.0.0.0/8`)'],
       ['s0 a.example/ ali'],
       /ClientIP/,
@@ -64,7 +70,7 @@ t.test('the requests of a guard go to no laxer route', async (t) => {
       'HTTP without the password',
       [`${router('/ ali')}\n${plain('/')}`],
       ['s0 a.example/ ali'],
-      /router p .* asks for a password/,
+      /router p .* requires a password/,
     ],
     ['HTTP without the guard', [`${router('/ sso')}\n${plain('/')}`], [], /router p/, isSso],
     [
@@ -112,7 +118,7 @@ t.test('the requests of a guard go to no laxer route', async (t) => {
   ])
 })
 
-t.test('a path has one service', async (t) => {
+t.test('each path belongs to only one service', async (t) => {
   check(t, 'traefik', [
     [
       'the older',
@@ -122,40 +128,43 @@ t.test('a path has one service', async (t) => {
     ],
     ['the higher', [router('/'), router('/', 'R.r.priority=99')], ['s1 a.example/'], /^s0/],
     [
-      'a page before all',
+      'a higher priority router takes all requests',
       [router('/x'), router('/', 'R.r.priority=99')],
       ['s1 a.example/'],
       /higher priority/,
     ],
-    ['ours in place of theirs', [router('/', 'skep.host=a.example')], []],
+    ['skep.host replaces a Traefik route', [router('/', 'skep.host=a.example')], []],
     [
-      'ours in place of a password',
+      'skep.host replaces a protected route',
       [router('/ ali', 'skep.host=a.example')],
       [],
-      /by skep.host, and lets everybody in$/,
+      /through skep.host without access control$/,
     ],
     [
-      'ours above a guard',
+      'skep.host covers a protected path',
       ['skep.host=a.example', router('/x sso')],
       [],
-      /service s0 answers there by skep.host/,
+      /service s0 serves these requests through skep.host/,
     ],
     [
-      'ours says where the certificate comes from',
+      'skep.host sets the certificate source',
       ['skep.host=a.example/x\nskep.host.https=local', plain('/')],
       ['s1 a.example/ local serve'],
     ],
   ])
 })
 
-t.test('no name leads to a job', async (t) => {
+t.test('a host name is never routed to a job', async (t) => {
   const { routes, sentences } = read('traefik', [labelsOf(router('/'))], {
     mode: { type: 'global-job' },
   })
-  t.same([routes, sentences], [[], ['s0 router r is not served: no name can lead to a job']])
+  t.same(
+    [routes, sentences],
+    [[], ['s0 router r is not served: host names cannot be routed to a job']],
+  )
 })
 
-t.test('what is beyond the limits has a sentence', async (t) => {
+t.test('routers beyond the limits get an explanation', async (t) => {
   const many = (count: number, rule: (at: number) => string) =>
     read(
       'traefik',
@@ -163,7 +172,7 @@ t.test('what is beyond the limits has a sentence', async (t) => {
     )
   const names = many(limits.hostNamesMax + 1, (at) => `Host(\`n${at}.example\`)`)
   t.equal(names.routes.length, limits.hostNamesMax)
-  t.same(names.sentences, ['s1000 router r is not served: the cluster has 1000 host names already'])
+  t.same(names.sentences, ['s1000 router r is not served: the cluster already has 1000 host names'])
   const paths = many(
     limits.claimsPerNameMax + 1,
     (at) => `Host(\`a.example\`) && PathPrefix(\`/${at}/\`)`,
@@ -171,7 +180,7 @@ t.test('what is beyond the limits has a sentence', async (t) => {
   t.same([paths.routes, paths.sentences.length], [[], limits.claimsPerNameMax + 1])
 })
 
-t.test('whom Traefik kept out of a path, no route lets in', async (t) => {
+t.test('no route admits a client that Traefik would have rejected', async (t) => {
   const paths = ['/', '/a', '/a/', '/ab', '/a/b', '/a/b/', '/c']
   const one = fc.record({
     path: fc.constantFrom(...paths),
@@ -201,7 +210,7 @@ t.test('whom Traefik kept out of a path, no route lets in', async (t) => {
   t.ok(served > 1_000)
 })
 
-t.test('no text makes a reader throw', async (t) => {
+t.test('no label value makes a parser throw or print control characters', async (t) => {
   const words = [
     'Host',
     'PathPrefix',

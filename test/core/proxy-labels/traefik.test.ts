@@ -18,7 +18,7 @@ const rule = (text: string, want: readonly string[], ...why: RegExp[]): Row => [
   ...why,
 ]
 
-t.test('rules', async (t) => {
+t.test('Host and PathPrefix rules become routes, and other rules are explained', async (t) => {
   check(t, 'traefik', [
     rule('host("A.Example", `bücher.example`)', ['s0 a.example/', 's0 xn--bcher-kva.example/']),
     rule('Host(`b.example`) || Host(`a.example`) && PathPrefix(`/x/`)', [
@@ -31,22 +31,22 @@ t.test('rules', async (t) => {
     ]),
     rule(`PathPrefix(\`/x/y\`) && ${below('/x')}`, ['s0 a.example/x/y']),
     rule(`${host} && Host(\`b.example\`)`, [], /no request can match/),
-    rule('PathPrefix(`/x`)', [], /^s0 router r is not served: its rule names no host/),
-    rule(`${host} && ClientIP(\`10.0.0.0/8\`)`, [], /has ClientIP, and only Host and PathPrefix/),
+    rule('PathPrefix(`/x`)', [], /^s0 router r is not served: its rule has no host name/),
+    rule(`${host} && ClientIP(\`10.0.0.0/8\`)`, [], /has ClientIP, but only Host and PathPrefix/),
     rule(`${host} && !PathPrefix(\`/admin\`)`, [], /has !/),
     rule(`${host} && Path(\`/x\`)`, [], /has Path\(\/x\)/),
     rule(below('/user/{id:[0-9]+}'), [], /has PathPrefix\(/),
     rule(below('x'), [], /does not begin with a slash/),
-    rule('Host(`a b`)', [], /"a b" is no host name/),
-    rule(`${host} &&`, [], /not understood: it ends too early/),
-    rule(`${host})`, [], /not understood: at \)/),
-    rule('Host(`a.example)', [], /not understood: at `/),
-    rule('('.repeat(50), [], /nested more than 20 deep/),
+    rule('Host(`a b`)', [], /"a b" is not a valid host name/),
+    rule(`${host} &&`, [], /cannot be parsed: it ends too early/),
+    rule(`${host})`, [], /cannot be parsed: at \)/),
+    rule('Host(`a.example)', [], /cannot be parsed: at `/),
+    rule('('.repeat(50), [], /nested more than 20 levels deep/),
     ['too many', [router('', Array(101).fill(host).join('||'))], [], /more than 100 names/],
   ])
 })
 
-t.test('entry points, TLS and services', async (t) => {
+t.test("entry points, TLS settings and services determine a router's route", async (t) => {
   const plain = `R.p.rule=${host}\nR.p.entrypoints=web`
   const server = 'loadbalancer.server'
   check(t, 'traefik', [
@@ -60,7 +60,7 @@ t.test('entry points, TLS and services', async (t) => {
       served,
     ],
     ['one named so', [router(`R.p.rule=${host}\nR.p.middlewares=https-redirect@file`)], served],
-    ['nothing but that', [`${plain}\nR.p.middlewares=redirect`], [], /only leads to HTTPS/],
+    ['nothing but that', [`${plain}\nR.p.middlewares=redirect`], [], /only redirects to HTTPS/],
     [
       'for all names',
       ['R.p.rule=HostRegexp(`.+`)\nR.p.entrypoints=web\nR.p.middlewares=redirect'],
@@ -75,14 +75,14 @@ t.test('entry points, TLS and services', async (t) => {
       'another entry point',
       [router('R.r.entrypoints=vpn')],
       [],
-      /entry point vpn may not be meant/,
+      /entry point vpn may not be public/,
     ],
     ['beside a usual one', [router('R.r.entrypoints=vpn, https')], served],
-    ['TLS options', [router('R.r.tls.options=mtls@file')], [], /certificates of clients/],
+    ['TLS options', [router('R.r.tls.options=mtls@file')], [], /client certificates/],
     ['an unknown key', [router('R.r.parentrefs=gate')], [], /it has parentrefs/],
     ['keys in any case', [`Traefik.HTTP.Routers.R.Rule=${host}\nR.r.TLS.certResolver=le`], served],
     ['a key twice', [router('R.r.Middlewares=m\nR.r.middlewares=')], [], /is given twice/],
-    ['a misspelt key', [router('traefik.http.router.r.middlewares=m')], [], /is not understood/],
+    ['a misspelt key', [router('traefik.http.router.r.middlewares=m')], [], /is not recognized/],
     ['switched off', [router('traefik.enable=False')], []],
     ['neither on nor off', [router('traefik.enable=no')], [], /true or false, not "no"/],
     ['no router', ['traefik.enable=true'], [], /default router is not served: it has no rule/],
@@ -103,7 +103,7 @@ t.test('entry points, TLS and services', async (t) => {
       [],
       /which of 2 services/,
     ],
-    ["Traefik's own", [router('R.r.service=api@internal')], [], /leads to api@internal/],
+    ["Traefik's own", [router('R.r.service=api@internal')], [], /routes to api@internal/],
     ['no port', [router(`S.x.${server}.port=65536`)], [], /from 1 to 65535, not "65536"/],
     [
       'middlewares of a service',
@@ -114,7 +114,7 @@ t.test('entry points, TLS and services', async (t) => {
   ])
 })
 
-t.test('middlewares', async (t) => {
+t.test('supported middlewares are applied, and others disable the router', async (t) => {
   const auth = 'M.m.basicauth.users=ali:HASH'
   check(t, 'traefik', [
     ['basicauth', [using(`${auth}, bo:HASH`)], ['s0 a.example/ ali,bo']],
@@ -130,13 +130,13 @@ t.test('middlewares', async (t) => {
       'of a service that is off',
       [using(''), `${auth}\ntraefik.enable=false`],
       [],
-      /defined in no service/,
+      /not defined in the labels of any service/,
     ],
     [
       'in a file',
       [router(`R.r.middlewares=m@file\n${auth}`)],
       [],
-      /m@file is defined in no service/,
+      /m@file is not defined in the labels of any service/,
     ],
     [
       'users in a file',
@@ -155,9 +155,14 @@ t.test('middlewares', async (t) => {
       'a hash without its dollars',
       [using('M.m.basicauth.users=ali:2y05')],
       [],
-      /user "ali" .* written \$\$/,
+      /user "ali" .* as \$\$/,
     ],
-    ['a hash without a name', [using('M.m.basicauth.users=HASH')], [], /is not NAME:HASH$/],
+    [
+      'a hash without a name',
+      [using('M.m.basicauth.users=HASH')],
+      [],
+      /is not in the form NAME:HASH$/,
+    ],
     [
       'two kinds in one',
       [using(`${auth}\nM.m.ipallowlist.sourcerange=::1`)],
@@ -183,15 +188,35 @@ t.test('middlewares', async (t) => {
       [],
       /is forwardauth/,
     ],
-    ['a redirect to a login', [router('R.r.middlewares=oauth-redirect@file')], [], /defined in no/],
-    ['one to OIDC', [router('R.r.middlewares=oidc-redirect@file')], [], /defined in no/],
-    ['one to SAML', [router('R.r.middlewares=redirect-saml@file')], [], /defined in no/],
-    ['one to Keycloak', [router('R.r.middlewares=keycloak-redirect@file')], [], /defined in no/],
+    [
+      'a redirect to a login',
+      [router('R.r.middlewares=oauth-redirect@file')],
+      [],
+      /is not defined in the labels/,
+    ],
+    [
+      'one to OIDC',
+      [router('R.r.middlewares=oidc-redirect@file')],
+      [],
+      /is not defined in the labels/,
+    ],
+    [
+      'one to SAML',
+      [router('R.r.middlewares=redirect-saml@file')],
+      [],
+      /is not defined in the labels/,
+    ],
+    [
+      'one to Keycloak',
+      [router('R.r.middlewares=keycloak-redirect@file')],
+      [],
+      /is not defined in the labels/,
+    ],
     [
       'a redirect to HTTP',
       [using('M.m.redirectscheme.scheme=http')],
       [],
-      /elsewhere than to https/,
+      /something other than https/,
     ],
     ['strip', [using('M.m.stripprefix.prefixes=/y,/x', below('/x'))], ['s0 a.example/x strip']],
     [
@@ -203,7 +228,7 @@ t.test('middlewares', async (t) => {
       'strip of a part',
       [using('M.m.stripprefix.prefixes=/x', below('/x/y'))],
       [],
-      /it strips \/x, and only/,
+      /it strips \/x, but only/,
     ],
     [
       'chains',
@@ -227,7 +252,7 @@ t.test('middlewares', async (t) => {
   })
 })
 
-t.test('frontends of v1', async (t) => {
+t.test('Traefik v1 frontends become routes', async (t) => {
   const frontend = (more: string) =>
     `traefik.frontend.rule=Host:a.example\ntraefik.frontend.${more}`
   check(t, 'traefik', [

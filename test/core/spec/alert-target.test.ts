@@ -9,7 +9,7 @@ function specOf(format: string, content: string | Uint8Array = 'https://h.exampl
   return { name: 'phone', labels: { 'skep.alert': format }, data }
 }
 
-t.test('URLs as services hand them out are taken', async (t) => {
+t.test('the URLs of common notification services are accepted', async (t) => {
   for (const [format, url] of [
     ['ntfy', 'https://ntfy.sh/berlin-7f3a\n'],
     ['ntfy', '\ufeffhttps://:tk_abc@ntfy.lan:8443/a?auth=QQ\r\n'],
@@ -23,7 +23,7 @@ t.test('URLs as services hand them out are taken', async (t) => {
   }
 })
 
-t.test('all else is refused, without a word of the content', async (t) => {
+t.test("invalid targets are rejected without revealing the secret's content", async (t) => {
   const noUrl = /secret phone has the label skep.alert, so it must hold one URL/
   const table: readonly (readonly [string, string | Uint8Array | undefined, RegExp])[] = [
     ['webhook', 'h.example/s3cr3t', noUrl],
@@ -36,12 +36,12 @@ t.test('all else is refused, without a word of the content', async (t) => {
     ['webhook', `https://h.example/${'s3cr3t'.repeat(400)}`, /2048 characters at most/],
     ['alive', Uint8Array.of(0xff, 0xe4, 1), noUrl],
     ['ntfy', 'https://s3cr3t.example/', /the URL of a topic/],
-    ['slack', undefined, /it is ntfy, webhook, alive, or a template/],
+    ['slack', undefined, /must be ntfy, webhook, alive, or a template/],
     ['{{.Message', undefined, /unclosed action/],
-    ['{{if not .Urgent}}{{.Text}}{{end}}', undefined, /field Text.*a template has .ID .State/],
-    ['{"text":"{{.Message}}"}', undefined, /no valid JSON.*\{\{json .Message\}\}/],
-    ['{{printf "%99999d" 1}}', undefined, /makes 99999 characters, 32768 are allowed/],
-    [`{{.ID}}${' '.repeat(5_000)}`, undefined, /has 5007 characters, 4096 are allowed/],
+    ['{{if not .Urgent}}{{.Text}}{{end}}', undefined, /field Text.*a template can use .ID .State/],
+    ['{"text":"{{.Message}}"}', undefined, /invalid JSON.*\{\{json .Message\}\}/],
+    ['{{printf "%99999d" 1}}', undefined, /produces 99999 characters, but the limit is 32768/],
+    [`{{.ID}}${' '.repeat(5_000)}`, undefined, /has 5007 characters, but the limit is 4096/],
   ]
   for (const [format, content, want] of table) {
     const error = t.throws(() => validateSecret(specOf(format, content)), want)
@@ -49,7 +49,7 @@ t.test('all else is refused, without a word of the content', async (t) => {
   }
 })
 
-t.test('a label that comes later is checked against what the secret holds', async (t) => {
+t.test("a label that is added later is checked against the secret's content", async (t) => {
   const after = specOf('webhook', '')
   t.throws(() => validateSecretChange('secret', specOf('', 'password'), after), /one URL/)
   t.doesNotThrow(() => validateSecretChange('secret', specOf(''), after))

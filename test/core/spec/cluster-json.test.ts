@@ -29,28 +29,31 @@ const cluster: Cluster = {
   dataPathPort: 2377,
 }
 
-t.test('a cluster that nobody gave a pool shows the one that it uses, as Swarm does', async (t) => {
+t.test('a cluster without a configured pool shows the default pool, as Swarm does', async (t) => {
   const shown = formatClusterInfo({ ...cluster, defaultAddressPool: [] })
   t.match(shown, { DefaultAddrPool: ['10.0.0.0/8'] })
 })
 
-t.test('the cluster is shown in the order of the API, and none of its keys', async (t) => {
-  const text = JSON.stringify(formatSwarm(cluster, { worker: 'W', manager: 'M' }))
-  t.equal(
-    text,
-    '{"ID":"tr3pfkxc21o7vzi8ybetiwjnw","Version":{"Index":33},' +
-      '"CreatedAt":"1970-01-01T00:00:00Z","UpdatedAt":"1970-01-01T00:00:00Z",' +
-      '"Spec":{"Name":"default","Labels":{},"Orchestration":{"TaskHistoryRetentionLimit":5},' +
-      '"Raft":{"SnapshotInterval":10000,"KeepOldSnapshots":0,"LogEntriesForSlowFollowers":500,' +
-      '"ElectionTick":10,"HeartbeatTick":1},"Dispatcher":{"HeartbeatPeriod":1000000000},' +
-      '"CAConfig":{"NodeCertExpiry":7776000000000000},"TaskDefaults":{},' +
-      '"EncryptionConfig":{"AutoLockManagers":false}},' +
-      '"TLSInfo":{},"RootRotationInProgress":false,"DefaultAddrPool":["10.0.0.0/8"],' +
-      '"SubnetSize":24,"DataPathPort":2377,"JoinTokens":{"Worker":"W","Manager":"M"}}',
-  )
-})
+t.test(
+  "the cluster's JSON follows the API's field order and contains no private keys",
+  async (t) => {
+    const text = JSON.stringify(formatSwarm(cluster, { worker: 'W', manager: 'M' }))
+    t.equal(
+      text,
+      '{"ID":"tr3pfkxc21o7vzi8ybetiwjnw","Version":{"Index":33},' +
+        '"CreatedAt":"1970-01-01T00:00:00Z","UpdatedAt":"1970-01-01T00:00:00Z",' +
+        '"Spec":{"Name":"default","Labels":{},"Orchestration":{"TaskHistoryRetentionLimit":5},' +
+        '"Raft":{"SnapshotInterval":10000,"KeepOldSnapshots":0,"LogEntriesForSlowFollowers":500,' +
+        '"ElectionTick":10,"HeartbeatTick":1},"Dispatcher":{"HeartbeatPeriod":1000000000},' +
+        '"CAConfig":{"NodeCertExpiry":7776000000000000},"TaskDefaults":{},' +
+        '"EncryptionConfig":{"AutoLockManagers":false}},' +
+        '"TLSInfo":{},"RootRotationInProgress":false,"DefaultAddrPool":["10.0.0.0/8"],' +
+        '"SubnetSize":24,"DataPathPort":2377,"JoinTokens":{"Worker":"W","Manager":"M"}}',
+    )
+  },
+)
 
-t.test('what an update leaves out keeps its value, but for labels and autolock', async (t) => {
+t.test('fields that an update omits keep their values, except labels and autolock', async (t) => {
   const inForce = {
     ...defaultClusterSpec,
     labels: { a: 'b' },
@@ -94,7 +97,7 @@ t.test('what an update leaves out keeps its value, but for labels and autolock',
   t.strictSame(parseClusterSpec(formatClusterSpec(full), inForce), full)
 })
 
-t.test('a cluster is named default and has no certificate authority', async (t) => {
+t.test('a cluster must be named default and rejects a custom certificate authority', async (t) => {
   t.throws(() => parseClusterSpec({ Name: 'x' }, defaultClusterSpec), {
     code: 'bad-request',
     message: 'swarm spec must be named "default"',
@@ -106,7 +109,7 @@ t.test('a cluster is named default and has no certificate authority', async (t) 
   }
 })
 
-t.test('the rules of the cluster, in the words of Swarm', async (t) => {
+t.test("invalid cluster settings are rejected with Swarm's messages", async (t) => {
   const check = (body: object) => () => validateCluster(parseClusterSpec(body, defaultClusterSpec))
   t.doesNotThrow(check({}))
   t.doesNotThrow(check({ Orchestration: { TaskHistoryRetentionLimit: -1 } }))
@@ -118,11 +121,11 @@ t.test('the rules of the cluster, in the words of Swarm', async (t) => {
     ],
     [
       { Dispatcher: { HeartbeatPeriod: 3_600_000_000_001 } },
-      'heartbeat period 1h0m0.000000001s is too long to notice a lost node: at most 1h0m0s',
+      'heartbeat period 1h0m0.000000001s is too long to notice a lost node: the limit is 1h0m0s',
     ],
     [
       { Orchestration: { TaskHistoryRetentionLimit: 1_001 } },
-      'task history of 1001 ended tasks per slot is over the 1000 that are kept',
+      'a task history of 1001 tasks per slot exceeds the limit of 1000',
     ],
   ]
   for (const [body, message] of cases) {
@@ -133,7 +136,7 @@ t.test('the rules of the cluster, in the words of Swarm', async (t) => {
   })
 })
 
-t.test('init, join and unlock are read as the docker CLI sends them', async (t) => {
+t.test('init, join and unlock requests from the Docker CLI are parsed', async (t) => {
   const init = {
     ListenAddr: '0.0.0.0:2377',
     AdvertiseAddr: '',
@@ -163,7 +166,7 @@ t.test('init, join and unlock are read as the docker CLI sends them', async (t) 
   t.equal(parseSwarmUnlock({ UnlockKey: 'k' }), 'k')
 })
 
-t.test('a new cluster has sound addresses and a sound port', async (t) => {
+t.test('init rejects invalid address pools and ports', async (t) => {
   const cases: readonly (readonly [object, string])[] = [
     [{ DefaultAddrPool: ['x'] }, 'invalid base pool x: invalid CIDR address: x'],
     [{ SubnetSize: 30 }, 'subnet size is out of range: 30'],

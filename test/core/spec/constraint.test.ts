@@ -37,7 +37,7 @@ function matches(text: string, on: Node = node): boolean {
   return matchesNode(parseConstraints([text]), on)
 }
 
-t.test('which nodes match', async (t) => {
+t.test('each kind of constraint matches the expected nodes', async (t) => {
   const cases: readonly (readonly [string, boolean])[] = [
     ['node.id==2Y3LFDVQNBSALAPO2WFCCIAHY', true],
     ['node.id!=2y3lfdvqnbsalapo2wfcciahy', false],
@@ -79,13 +79,13 @@ t.test('a node that has not described itself has empty values', async (t) => {
   t.ok(matches('node.ip!=10.1.2.3', bare))
 })
 
-t.test('all must hold', async (t) => {
+t.test('a node must satisfy all constraints', async (t) => {
   t.ok(matchesNode(parseConstraints([]), bare))
   t.ok(matchesNode(parseConstraints(['node.role==manager', 'node.labels.zone==east']), node))
   t.notOk(matchesNode(parseConstraints(['node.role==manager', 'node.labels.zone==west']), node))
 })
 
-t.test('what does not parse, in the words of Swarm', async (t) => {
+t.test("invalid constraints are rejected with Swarm's messages", async (t) => {
   const cases: readonly (readonly [string, string])[] = [
     ['zone', 'constraint expected one operator from ==, !='],
     ['zone=east', 'constraint expected one operator from ==, !='],
@@ -101,21 +101,21 @@ t.test('what does not parse, in the words of Swarm', async (t) => {
   }
 })
 
-t.test('constraints that no node can ever meet are known as such', async (t) => {
+t.test('constraints that can never match are detected', async (t) => {
   const why = (text: string) => parseConstraints([text]).map(findHopeless)[0]
   for (const text of ['node.id==x', 'Node.IP==10.0.0.0/8', 'node.ip!=::1', 'ENGINE.labels.x!=y']) {
     t.equal(why(text), undefined, text)
   }
   t.equal(
     why('node.label.zone==east'),
-    "no node has 'node.label.zone'; nodes have engine.labels.NAME, node.hostname, node.id, node.ip, node.labels.NAME, node.platform.arch, node.platform.os, node.role",
+    "'node.label.zone' is not a node attribute; the attributes are engine.labels.NAME, node.hostname, node.id, node.ip, node.labels.NAME, node.platform.arch, node.platform.os, node.role",
   )
   t.equal(why('node.ip!=here'), "'here' is neither an address nor a subnet")
-  t.match(why('node.labels.==x'), /no node has/)
+  t.match(why('node.labels.==x'), /is not a node attribute/)
   t.equal(parseConstraints([' node.id  != x '])[0]?.key, 'node.id')
 })
 
-t.test('any text parses or is refused', async (t) => {
+t.test('arbitrary text is either parsed or rejected with a CodedError', async (t) => {
   fc.assert(
     fc.property(fc.string(), fc.constantFrom('', '==', '!='), fc.string(), (a, operator, b) => {
       try {

@@ -6,7 +6,7 @@ import { imageFault, parseImage } from '../../../core/spec/image.ts'
 const hub = { domain: 'docker.io' }
 const sha = `sha256:${'0'.repeat(64)}`
 
-t.test('references', async (t) => {
+t.test('image references are split into their parts, and invalid ones are rejected', async (t) => {
   const cases: readonly (readonly [string, object | undefined])[] = [
     ['nginx', { ...hub, path: 'library/nginx' }],
     ['nginx:1.25', { ...hub, path: 'library/nginx', tag: '1.25' }],
@@ -42,7 +42,7 @@ t.test('references', async (t) => {
   for (const [text, want] of cases) t.strictSame(parseImage(text), want, text)
 })
 
-t.test("what is wrong with a reference is said in docker's words", async (t) => {
+t.test("an invalid reference is explained with Docker's message", async (t) => {
   const cases = [
     ['Web', 'repository name (library/Web) must be lowercase'],
     ['reg.x:5000/a/Web:1', 'repository name (a/Web) must be lowercase'],

@@ -46,10 +46,10 @@ const ours: Readonly<Record<string, string>> = {
     'rpc error: code = InvalidArgument desc = ipam configuration: invalid subnet 10.0.0.0',
   'no subnet': 'rpc error: code = InvalidArgument desc = ipam configuration: invalid subnet ',
   'driver scope swarm':
-    '--driver nodrv: networks of the cluster are of driver overlay; use --driver overlay',
+    '--driver nodrv: cluster networks support only the overlay driver; use --driver overlay',
   // Skep builds on the engine's bridge, which has only one subnet per IP version.
   'two subnets':
-    '--subnet: 2 subnets of IPv4 asked, a network has one of each version; give one larger subnet',
+    '--subnet: 2 IPv4 subnets requested, but a network can have only one per IP version; specify one larger subnet',
   'predefined label':
     'rpc error: code = InvalidArgument desc = label com.docker.swarm.predefined is for internally created predefined networks and cannot be applied by users',
 }
@@ -75,7 +75,7 @@ function networkOf(sent: unknown, given: Given): Network {
 }
 
 for (const { name, sent, given, message } of asked.filter((row) => !elsewhere.has(row.name))) {
-  t.test(`a network is answered as the engine does: ${name}`, async (t) => {
+  t.test(`a network request gets the same response as in Docker: ${name}`, async (t) => {
     if (given === undefined || ours[name] !== undefined) {
       t.equal(refusal(sent), ours[name] ?? message)
       return
@@ -105,7 +105,7 @@ function refusal(sent: unknown): string | undefined {
   return undefined
 }
 
-t.test('subnets of one network that overlap are refused', async (t) => {
+t.test('overlapping subnets within one network are rejected', async (t) => {
   const config = [{ Subnet: '10.1.0.0/16' }, { Subnet: '10.1.2.0/24' }]
   t.match(
     refusal({ Name: 'a', Driver: 'overlay', IPAM: { Config: config } }),
@@ -113,11 +113,11 @@ t.test('subnets of one network that overlap are refused', async (t) => {
   )
 })
 
-t.test('configuration networks are not for a cluster', async (t) => {
+t.test('configuration-only networks are rejected', async (t) => {
   t.match(refusal({ Name: 'a', ConfigOnly: true }), /ConfigOnly/)
 })
 
-t.test('a task shows its network in the older shape', async (t) => {
+t.test('a task shows its network in the older format', async (t) => {
   const [row] = asked
   if (row?.given === undefined) throw new Error('the first fixture is a network')
   const { sent, given } = row

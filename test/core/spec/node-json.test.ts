@@ -72,7 +72,7 @@ t.test('a manager is shown with its description, in the order of the API', async
   })
 })
 
-t.test('an update must name role and availability, in any case', async (t) => {
+t.test('an update must specify role and availability, which are case-insensitive', async (t) => {
   t.throws(() => parseNodeSpec({}), { code: 'bad-request', message: 'invalid Role: ""' })
   t.throws(() => parseNodeSpec({ Role: 'manager' }), { message: 'invalid Availability: ""' })
   t.throws(() => parseNodeSpec({ Role: 'x', Availability: 'active' }), {

@@ -13,97 +13,97 @@ const lookup = 'dial tcp: lookup reg.example on 10.0.0.2:53'
 const rows: readonly (readonly [said: string, want: string])[] = [
   [
     get('reg.example', `${lookup}: dial udp 10.0.0.2:53: connect: network is unreachable`),
-    'reg.example is not found: no name server answers; check /etc/resolv.conf',
+    'reg.example could not be resolved: no DNS server responded; check /etc/resolv.conf',
   ],
   [
     get('reg.example', `${lookup}: no such host`),
-    'reg.example is not found: no name server knows it; check the name, and /etc/resolv.conf',
+    'reg.example was not found in DNS; check the name and /etc/resolv.conf',
   ],
   [
     get('reg.example:5000', 'dial tcp 10.0.0.1:5000: connect: connection refused'),
-    'reg.example:5000 refuses connections: check that it runs, and its port',
+    'reg.example:5000 refuses connections: check that it is running and that the port is correct',
   ],
   [
     get('reg.example', 'proxyconnect tcp: dial tcp 10.0.0.9:3128: connect: connection refused'),
-    'proxy 10.0.0.9:3128 refuses connections: check that it runs, and its port (on the way to reg.example)',
+    'proxy 10.0.0.9:3128 refuses connections: check that it is running and that the port is correct (while connecting to reg.example)',
   ],
   [
     get('reg.example', 'net/http: request canceled while waiting for connection'),
-    'reg.example does not answer: check firewalls and proxies on the way',
+    'reg.example does not respond: check firewalls and proxies',
   ],
   [
     get('reg.example', 'EOF'),
-    'reg.example has closed the connection without an answer: see its log',
+    'reg.example closed the connection without responding: check its log',
   ],
   [
     get('reg.example', 'x509: certificate signed by unknown authority'),
-    "reg.example is not trusted: nobody whom this node trusts has signed its certificate; put the CA's into /etc/docker/certs.d/reg.example/ca.crt",
+    'reg.example is not trusted: its certificate is signed by an unknown authority; put the CA certificate in /etc/docker/certs.d/reg.example/ca.crt',
   ],
   [
     get('reg.example', 'x509: certificate has expired or is not yet valid: current time 2026'),
-    "reg.example is not trusted: its certificate has expired, or is not valid yet, by this node's clock; renew it, or set the clock",
+    "reg.example is not trusted: its certificate has expired or is not yet valid according to this node's clock; renew the certificate, or correct the clock",
   ],
   [
     get('reg.example', 'x509: certificate is valid for other.example, not reg.example'),
-    'reg.example is not trusted: its certificate is for other names',
+    'reg.example is not trusted: its certificate is not valid for this name',
   ],
   [
     get('reg.example', 'http: server gave HTTP response to HTTPS client'),
-    'reg.example does not encrypt: if that is meant, list it as "insecure-registries" in /etc/docker/daemon.json',
+    'reg.example does not use HTTPS: if that is intended, list it under "insecure-registries" in /etc/docker/daemon.json',
   ],
   [
     'received unexpected HTTP status: 503 Service Unavailable',
-    'reg.example answers 503 Service Unavailable: try again later, or see its log',
+    'reg.example responded with 503 Service Unavailable: try again later, or check its log',
   ],
   [
     'toomanyrequests: You have reached your pull rate limit. https://www.docker.com/increase-rate-limit',
-    'reg.example has had too many pulls for now: try again later, or log in for more: agent login reg.example',
+    'the pull rate limit of reg.example has been reached: try again later, or log in for a higher limit: agent login reg.example',
   ],
-  ['manifest unknown', 'No such image: reg.example/web:1: reg.example has none of this name'],
+  ['manifest unknown', 'No such image: reg.example/web:1: reg.example has no image with this name'],
   [
     'Head "http://reg.example/v2/web/manifests/1": no basic auth credentials',
-    'reg.example wants a login for reg.example/web:1, or has no such image: check the name, or agent login reg.example',
+    'reg.example requires credentials for reg.example/web:1, or has no such image: check the name, or run agent login reg.example',
   ],
   [
     'write /var/lib/docker/tmp/GetImageBlob7: no space left on device',
-    'no room for reg.example/web:1 on the disk of its node: make some, with agent image prune --all there',
+    'the node has no disk space left for reg.example/web:1: free some by running "agent image prune --all" on that node, which deletes its unused images',
   ],
   [
     'no matching manifest for linux/amd64 in the manifest list entries: there is linux/riscv64',
-    'reg.example/web:1 is not for this kind of machine, linux/amd64 (but for linux/riscv64): push it for that too',
+    'reg.example/web:1 is not available for the platform linux/amd64 (only for linux/riscv64): push an image for that platform',
   ],
   [
     `${resolving}: failed to do request: Head "https://reg.example/v2/web/manifests/1": ${lookup}: no such host`,
-    'reg.example is not found: no name server knows it; check the name, and /etc/resolv.conf',
+    'reg.example was not found in DNS; check the name and /etc/resolv.conf',
   ],
   [
     `${resolving}: failed to do request: Head "https://reg.example/v2/web/manifests/1": tls: failed to verify certificate: x509: certificate signed by unknown authority`,
-    "reg.example is not trusted: nobody whom this node trusts has signed its certificate; put the CA's into /etc/docker/certs.d/reg.example/ca.crt",
+    'reg.example is not trusted: its certificate is signed by an unknown authority; put the CA certificate in /etc/docker/certs.d/reg.example/ca.crt',
   ],
   [
     `${resolving}: reg.example/web:1: not found`,
-    'No such image: reg.example/web:1: reg.example has none of this name',
+    'No such image: reg.example/web:1: reg.example has no image with this name',
   ],
   [
     `unknown: ${resolving}: ${status}: 503 Service Unavailable`,
-    'reg.example answers 503 Service Unavailable: try again later, or see its log',
+    'reg.example responded with 503 Service Unavailable: try again later, or check its log',
   ],
   [
     `unknown: ${resolving}: ${status}: 429 Too Many Requests`,
-    'reg.example has had too many pulls for now: try again later, or log in for more: agent login reg.example',
+    'the pull rate limit of reg.example has been reached: try again later, or log in for a higher limit: agent login reg.example',
   ],
   [
     `${resolving}: pull access denied, repository does not exist or may require authorization: authorization failed: no basic auth credentials`,
-    'reg.example wants a login for reg.example/web:1, or has no such image: check the name, or agent login reg.example',
+    'reg.example requires credentials for reg.example/web:1, or has no such image: check the name, or run agent login reg.example',
   ],
   [
     'no matching manifest for linux/amd64 in the manifest list entries: no match for platform in manifest: not found',
-    'reg.example/web:1 is not for this kind of machine, linux/amd64: push it for that too',
+    'reg.example/web:1 is not available for the platform linux/amd64: push an image for that platform',
   ],
   ['the engine has words of its own', 'the engine has words of its own'],
 ]
 
-t.test('each cause has its words, and what helps', async (t) => {
+t.test('each cause of a failed pull gets an explanation and a suggested fix', async (t) => {
   for (const [failure, want] of rows) {
     const host = /\/\/([^/"]+)/.exec(failure)?.[1]
     const name = `${host?.startsWith('reg') === true ? host : 'reg.example'}/web:1`
@@ -111,10 +111,10 @@ t.test('each cause has its words, and what helps', async (t) => {
   }
 })
 
-t.test('a login that is refused is named by its user, never by its password', async (t) => {
+t.test('rejected credentials are identified by user name, never by password', async (t) => {
   t.equal(
     explainPull('app/web:1', { failure: 'unauthorized: authentication required', login: ann }),
-    'docker.io refuses the login of ann: log in again with agent login',
+    'docker.io rejected the credentials of ann: log in again with agent login',
   )
   t.equal(
     explainPull('reg.example/web:1', {
@@ -122,20 +122,20 @@ t.test('a login that is refused is named by its user, never by its password', as
         "pull access denied for reg.example/web, repository does not exist or may require 'docker login': denied",
       login: ann,
     }),
-    'reg.example has no reg.example/web:1 that ann may pull: check the name, and who may read it',
+    'reg.example has no image reg.example/web:1 that ann may pull: check the name and the permissions',
   )
 })
 
-t.test("agent login is not advised where another login goes before the cluster's", async (t) => {
+t.test("agent login is not suggested when other credentials override the cluster's", async (t) => {
   const refused = { failure: 'unauthorized', login: ann }
   t.equal(
     explainPull('reg.example/web:1', { ...refused, owner: 'service' }),
-    'reg.example refuses the login of ann: log in again with docker login reg.example, then update the service --with-registry-auth',
+    'reg.example rejected the credentials of ann: log in again with docker login reg.example, then update the service --with-registry-auth',
   )
   t.match(explainPull('web:1', { ...refused, owner: 'client' }), /again with docker login$/)
 })
 
-t.test('whether anybody was reached is known', async (t) => {
+t.test('connection failures are distinguished from other errors', async (t) => {
   t.ok(explainEngine(get('reg.example', `${lookup}: no such host`)).isUnreachable)
   t.ok(explainEngine('dial tcp 10.0.0.1:5000: i/o timeout').isUnreachable)
   t.notOk(explainEngine('manifest unknown').isUnreachable)

@@ -54,7 +54,7 @@ function refusal(asked: ReturnType<typeof spec>): string | undefined {
 
 const prefix = 'rpc error: code = InvalidArgument desc = '
 
-t.test('secrets, configs and networks', async (t) => {
+t.test("missing secrets, configs and networks are rejected with Swarm's messages", async (t) => {
   const secret = (id: string, name: string) => ({ SecretID: id, SecretName: name })
   const config = (id: string, name: string) => ({ ConfigID: id, ConfigName: name })
   t.equal(refusal(spec({ Secrets: [secret('s', 'sx')], Configs: [config('c', 'cx')] })), undefined)
@@ -72,13 +72,13 @@ t.test('secrets, configs and networks', async (t) => {
 })
 
 t.test(
-  'the network of the node itself goes with no other, and with no published port',
+  'a node-local network excludes other networks, and host excludes published ports',
   async (t) => {
     for (const name of ['host', 'none', 'bridge'])
       t.equal(refusal(spec({}, [name])), undefined, name)
     t.match(
       refusal(spec({}, ['host', 'n'])),
-      /network host cannot be joined with others: 2 are named/,
+      /network host cannot be combined with other networks, but 2 networks are listed/,
     )
     const endpoint = { mode: 'vip', ports: [{ targetPort: 80 }] } as const
     const published = { ...spec({}, ['host']), endpoint } as unknown as ReturnType<typeof spec>

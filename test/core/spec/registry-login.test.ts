@@ -13,7 +13,7 @@ import {
 
 const none = { user: '', password: '', identityToken: '', registryToken: '' }
 
-t.test('a login is sent in the form that engines read, whatever its length', async (t) => {
+t.test('credentials of any length are encoded as padded base64url', async (t) => {
   for (const password of ['a', 'ab', 'abc', 'ä?>~:', '']) {
     const login = { ...none, user: 'ann', password }
     const header = formatRegistryAuth(login, 'reg.example')
@@ -34,7 +34,7 @@ t.test('a login is sent in the form that engines read, whatever its length', asy
   t.equal(formatRegistryAuth(undefined, 'reg.example'), 'e30=')
 })
 
-t.test('what a client may send for a login', async (t) => {
+t.test('every form of credentials that clients send is parsed', async (t) => {
   const auth = Buffer.from('ann:a:b\0\0').toString('base64')
   const cases = [
     { given: { auth }, want: { ...none, user: 'ann', password: 'a:b' } },
@@ -51,7 +51,7 @@ t.test('what a client may send for a login', async (t) => {
   }
 })
 
-t.test('a login is found by its registry, however its address is written', async (t) => {
+t.test("credentials are found regardless of how the registry's address is written", async (t) => {
   const cases = [
     ['https://reg.example/v2/', 'reg.example'],
     ['Reg.example:5000/', 'reg.example:5000'],

@@ -30,7 +30,7 @@ const asked = JSON.parse(readFileSync(path, 'utf8')) as readonly Asked[]
 const meta = { version: 3, createdAtMs: 0, updatedAtMs: 0 }
 
 for (const { kind, name, sent, given, message = '' } of asked) {
-  t.test(`a ${kind} is answered as the engine does: ${name}`, async (t) => {
+  t.test(`a ${kind} gets the same response as in Docker: ${name}`, async (t) => {
     const want = message.startsWith('illegal base64')
       ? 'Spec.Data: must be base64 with padding'
       : message
@@ -61,7 +61,7 @@ function refusal(act: () => void): string {
   return ''
 }
 
-t.test('sizes end one byte below the limit', async (t) => {
+t.test('the largest accepted size is one byte below the limit', async (t) => {
   const named = { name: 'a', labels: {} }
   const secret = (size: number) => () => validateSecret({ ...named, data: new Uint8Array(size) })
   const config = (size: number) => () => validateConfig({ ...named, data: new Uint8Array(size) })
@@ -71,7 +71,7 @@ t.test('sizes end one byte below the limit', async (t) => {
   t.match(refusal(config(limits.configBytesMax)), /less than 1024000 bytes/)
 })
 
-t.test('a secret stays what it is, but for its labels', async (t) => {
+t.test("only a secret's labels can be changed", async (t) => {
   const before = { name: 'a', labels: {}, data: Uint8Array.of(1, 2) }
   const change = (after: object) => () =>
     validateSecretChange('secret', before, { ...before, ...after })
@@ -79,6 +79,10 @@ t.test('a secret stays what it is, but for its labels', async (t) => {
   t.equal(refusal(change({ name: 'b' })), want)
   t.equal(refusal(change({ data: Uint8Array.of(1, 3) })), want)
   t.equal(refusal(change({ data: Uint8Array.of(1) })), want)
-  t.equal(refusal(change({ data: new Uint8Array() })), '', 'no bytes: no change')
+  t.equal(
+    refusal(change({ data: new Uint8Array() })),
+    '',
+    'empty data means that the data is unchanged',
+  )
   t.equal(refusal(change({ labels: { a: 'b' } })), '')
 })

@@ -59,17 +59,21 @@ function serviceOf(spec: ServiceSpec, more: Partial<Service> = {}): Service {
 }
 
 for (const { name, sent, given } of taken) {
-  t.test(`a spec is given back as the engine does: ${name}`, async (t) => {
+  t.test(`a spec is returned as Docker returns it: ${name}`, async (t) => {
     const change = kept[name]
     const want = change === undefined ? given : JSON.parse(change(JSON.stringify(given)))
     const back = serviceSpecJson.format(parseServiceSpec(sent))
     t.equal(JSON.stringify(back), JSON.stringify(want))
-    t.strictSame(parseServiceSpec(back), parseServiceSpec(sent), 'and reads the same again')
+    t.strictSame(
+      parseServiceSpec(back),
+      parseServiceSpec(sent),
+      'the returned spec parses to the same value',
+    )
   })
 }
 
 for (const { name, sent, endpoint } of taken) {
-  t.test(`an endpoint is shown as the engine does: ${name}`, async (t) => {
+  t.test(`an endpoint is formatted as in Docker: ${name}`, async (t) => {
     const service = serviceOf(parseServiceSpec(sent), {
       endpoint: {
         ports:
@@ -88,7 +92,7 @@ for (const { name, sent, endpoint } of taken) {
   })
 }
 
-t.test('a service carries what it has beside its spec, in the order of the API', async (t) => {
+t.test("a service's JSON contains its status fields in the API's order", async (t) => {
   const spec = parseServiceSpec({ Name: 'a', TaskTemplate: { ContainerSpec: { Image: 'a' } } })
   const service = serviceOf(spec, {
     previousSpec: spec,
@@ -126,22 +130,22 @@ t.test('a service carries what it has beside its spec, in the order of the API',
   t.strictSame(json['JobStatus'], { JobIteration: {}, LastExecution: '0001-01-01T00:00:00Z' })
 })
 
-t.test('a value of the wrong type is refused by its path', async (t) => {
+t.test('a value of the wrong type is rejected with its path', async (t) => {
   const cases: readonly { readonly sent: unknown; readonly want: string }[] = [
     {
       sent: { TaskTemplate: { ContainerSpec: { Env: ['A=b', 'C=d', 5] } } },
-      want: 'Spec.TaskTemplate.ContainerSpec.Env[2]: must be a string, is a number',
+      want: 'Spec.TaskTemplate.ContainerSpec.Env[2]: must be a string, but is a number',
     },
-    { sent: { Name: 5 }, want: 'Spec.Name: must be a string, is a number' },
-    { sent: [], want: 'Spec: must be an object, is an array' },
-    { sent: null, want: 'Spec: must be an object, is absent' },
+    { sent: { Name: 5 }, want: 'Spec.Name: must be a string, but is a number' },
+    { sent: [], want: 'Spec: must be an object, but is an array' },
+    { sent: null, want: 'Spec: must be an object, but is absent' },
     {
       sent: { Labels: { a: 1 } },
-      want: 'Spec.Labels["a"]: must be a string, is a number',
+      want: 'Spec.Labels["a"]: must be a string, but is a number',
     },
     {
       sent: { TaskTemplate: { ContainerSpec: {} }, Mode: { Replicated: { Replicas: -1 } } },
-      want: 'Spec.Mode.Replicated.Replicas: must be a whole number of 0 to 18446744073709552000, is -1',
+      want: 'Spec.Mode.Replicated.Replicas: must be an integer from 0 to 18446744073709552000, but is -1',
     },
     {
       sent: { TaskTemplate: { ContainerSpec: {} }, EndpointSpec: { Ports: [{ Protocol: 'x' }] } },
@@ -153,13 +157,13 @@ t.test('a value of the wrong type is refused by its path', async (t) => {
   }
 })
 
-t.test('fields that nobody knows can be collected', async (t) => {
+t.test('unknown fields can be collected', async (t) => {
   const unknown: string[] = []
   parseServiceSpec({ Foo: 1, TaskTemplate: { ContainerSpec: { Bar: 2 } } }, unknown)
   t.strictSame(unknown.sort(), ['Spec.Foo', 'Spec.TaskTemplate.ContainerSpec.Bar'])
 })
 
-t.test('fields that newer engines have are kept', async (t) => {
+t.test('fields of newer Docker versions are preserved', async (t) => {
   const container = {
     Image: 'a',
     Privileges: {
@@ -201,12 +205,12 @@ t.test('fields that newer engines have are kept', async (t) => {
   t.equal(JSON.stringify(back.TaskTemplate), JSON.stringify(task))
 })
 
-t.test('a plugin is refused as such, not for the container that it lacks', async (t) => {
+t.test('a plugin service is rejected as unsupported, not for its missing container', async (t) => {
   const sent = { TaskTemplate: { PluginSpec: { name: 'x' }, Runtime: 'plugin' } }
   t.throws(() => parseServiceSpec(sent), { code: 'not-supported' })
 })
 
-t.test('rollback has two words', async (t) => {
+t.test('the rollback parameter accepts only its known values', async (t) => {
   t.equal(parseRollback('previous'), true)
   t.equal(parseRollback(''), false)
   t.throws(() => parseRollback('x'), { message: 'unrecognized rollback option x' })
@@ -340,7 +344,7 @@ function outcome(sent: unknown): ServiceSpec | undefined {
   }
 }
 
-t.test('whatever was read is read the same from what we write of it', async (t) => {
+t.test('every parsed spec survives a round trip through JSON', async (t) => {
   let count = 0
   fc.assert(
     fc.property(serviceJson, (sent) => {
@@ -354,10 +358,10 @@ t.test('whatever was read is read the same from what we write of it', async (t) 
     }),
     { numRuns: 300 },
   )
-  t.ok(count > 150, `${count} of 300 were read`)
+  t.ok(count > 150, `${count} of 300 specs were parsed`)
 })
 
-t.test('garbage in any place is read or refused, never worse', async (t) => {
+t.test('garbage anywhere in a spec is either parsed or rejected with a CodedError', async (t) => {
   const sent = fc.constantFrom(...taken.map((row) => row.sent))
   const place = fc.array(fc.nat({ max: 30 }), { minLength: 1, maxLength: 6 })
   fc.assert(
@@ -385,7 +389,7 @@ function replaced(value: unknown, steps: readonly number[], garbage: unknown): u
 }
 
 t.test(
-  'networks named beside the task are shown in both places, and those of the task count',
+  "top-level networks are returned in both places, and the task template's networks take precedence",
   async (t) => {
     const task = { ContainerSpec: { Image: 'a' } }
     const [front, back] = [[{ Target: 'front' }], [{ Target: 'back' }]]

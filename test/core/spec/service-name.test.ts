@@ -8,7 +8,7 @@ import { makeServiceName } from '../../../core/spec/service-name.ts'
 import { checkAnnotations } from '../../../core/spec/validate.ts'
 import { SmallCluster } from '../machine/support/small-cluster.ts'
 
-t.test('a made name keeps the rules of names', async (t) => {
+t.test('generated names are valid service names', async (t) => {
   const random = numberedRandom(1)
   const names = Array.from({ length: 200 }, () => makeServiceName(random, () => false))
   t.strictSame(
@@ -17,14 +17,14 @@ t.test('a made name keeps the rules of names', async (t) => {
   )
 })
 
-t.test('a made name is not one that is taken, though all plain ones are', async (t) => {
+t.test('a number is appended when all plain names are taken', async (t) => {
   const taken = new Set<string>()
   const random = numberedRandom(2)
   const name = makeServiceName(random, (each) => !/\d/.test(each) || taken.has(each))
   t.match(name, /^[a-z]+_[a-z]+_\d+$/)
 })
 
-t.test('the same seed makes the same name', async (t) => {
+t.test('the same seed generates the same name', async (t) => {
   const make = () => makeServiceName(numberedRandom(3), () => false)
   t.equal(make(), make())
 })

@@ -24,7 +24,7 @@ function refusal(
   return undefined
 }
 
-t.test('what is asked for and not honoured is refused by its flag', async (t) => {
+t.test('an unsupported option is rejected with the name of its flag', async (t) => {
   const cases: readonly (readonly [string, CodedError | undefined])[] = [
     ['--credential-spec', refusal({ Privileges: { CredentialSpec: { File: 'x' } } })],
     ['--mount type=npipe', refusal({ Mounts: [{ Type: 'npipe', Source: 'a', Target: 'a' }] })],
@@ -43,7 +43,7 @@ t.test('what is asked for and not honoured is refused by its flag', async (t) =>
   }
 })
 
-t.test('all that is asked for and not honoured is listed', async (t) => {
+t.test('the error lists all unsupported options', async (t) => {
   const ports = [{ Protocol: 'sctp', TargetPort: 1 }]
   const mounts = [{ Type: 'image', Source: 'a', Target: '/a' }]
   const error = refusal(
@@ -54,7 +54,7 @@ t.test('all that is asked for and not honoured is listed', async (t) => {
   t.equal((error?.detail['problems'] as readonly string[] | undefined)?.length, 3)
 })
 
-t.test('the rest is taken', async (t) => {
+t.test('supported options are accepted', async (t) => {
   t.equal(refusal({}), undefined)
   t.equal(refusal({}, {}, { EndpointSpec: { Mode: 'dnsrr' } }), undefined)
   t.equal(

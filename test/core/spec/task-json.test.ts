@@ -27,7 +27,7 @@ const task: Task = {
   desiredState: 'running',
 }
 
-t.test('a new task', async (t) => {
+t.test('a new task is formatted as in Docker', async (t) => {
   t.equal(
     JSON.stringify(formatTask(task)),
     '{"ID":"mi2130p5s9zwvl0rashxqwgol","Version":{"Index":307},' +
@@ -39,7 +39,7 @@ t.test('a new task', async (t) => {
   )
 })
 
-t.test('a task of a global job that failed, with all that a task can have', async (t) => {
+t.test('a failed global job task is formatted with all optional fields', async (t) => {
   const networkId = 'owxgkz4f2bfhrx61f3j03g5hm' as NetworkId
   const network: Network = {
     kind: 'network',

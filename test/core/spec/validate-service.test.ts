@@ -29,7 +29,7 @@ function refusal(sent: unknown): CodedError | undefined {
 }
 
 for (const { name, sent, status, message } of read<readonly Refused[]>('services-refused.json')) {
-  t.test(`a spec is refused in the engine's words: ${name}`, async (t) => {
+  t.test(`a spec is rejected with Docker's message: ${name}`, async (t) => {
     const error = refusal(sent)
     // An invalid constraint is a client error, so Skep responds with 400 where Docker responds with
     // 500 and Unknown.
@@ -40,7 +40,7 @@ for (const { name, sent, status, message } of read<readonly Refused[]>('services
   })
 }
 
-t.test('what the engine takes is taken', async (t) => {
+t.test('specs that Docker accepts are accepted', async (t) => {
   // Swarm accepts these specs, but then rejects every task that it creates from them.
   const late = new Set(['relative bind'])
   for (const { name, sent } of read<readonly Refused[]>('services-taken.json')) {
@@ -58,25 +58,25 @@ function withContainer(container: object, more: object = {}): object {
   return { Name: 'a', TaskTemplate: { ContainerSpec: { Image: 'a', ...container } }, ...more }
 }
 
-t.test('name servers are addresses', async (t) => {
+t.test('name servers must be IP addresses', async (t) => {
   const withDns = (server: string) => withContainer({ DNSConfig: { Nameservers: [server] } })
   for (const server of ['10.0.0.1', 'fd00::1', 'fe80::1%eth0']) {
     t.equal(refusal(withDns(server)), undefined, server)
   }
   for (const server of ['dns.example', '10.0.0', '10.0.0.1:53', '']) {
-    t.match(refusal(withDns(server))?.message, `name server "${server}" is no IP address`)
+    t.match(refusal(withDns(server))?.message, `name server "${server}" is not an IP address`)
   }
 })
 
-t.test('a hostname is as long as the kernel takes it, templates filled in', async (t) => {
+t.test("a hostname must fit the kernel's limit after its templates are expanded", async (t) => {
   const refused = (Hostname: string) => refusal(withContainer({ Hostname }))?.message
   t.equal(refused('h'.repeat(64)), undefined)
-  t.match(refused('h'.repeat(65)), /has 65 bytes, and the kernel takes 64 at most/)
+  t.match(refused('h'.repeat(65)), /has 65 bytes, but the kernel's limit is 64/)
   t.equal(refused('{{.Service.Name}}-{{.Task.Slot}}'), undefined)
-  t.match(refused('{{.Task.ID}}.{{.Node.ID}}.cluster.example'), /the kernel takes 64 at most/)
+  t.match(refused('{{.Task.ID}}.{{.Node.ID}}.cluster.example'), /the kernel's limit is 64/)
 })
 
-t.test('owner and mode of a file are numbers that a kernel knows', async (t) => {
+t.test("a file's owner and mode must be numbers in the kernel's range", async (t) => {
   const file = (more: object) => ({
     Secrets: [
       {
@@ -87,7 +87,7 @@ t.test('owner and mode of a file are numbers that a kernel knows', async (t) => 
     ],
   })
   const cases: readonly (readonly [object, RegExp | undefined])[] = [
-    [{ UID: 'root' }, /^secret pw: UID "root" must be a number from 0 to 4294967294; names/],
+    [{ UID: 'root' }, /^secret pw: UID "root" must be a number from 0 to 4294967294; user names/],
     [{ GID: '-1' }, /^secret pw: GID "-1" must be/],
     [{ UID: '' }, /^secret pw: UID "" must be/],
     [{ UID: '4294967295' }, /^secret pw: UID "4294967295" must be/],
@@ -103,7 +103,7 @@ t.test('owner and mode of a file are numbers that a kernel knows', async (t) => 
   }
 })
 
-t.test('rules that Swarm finds on the node, or not at all', async (t) => {
+t.test('problems that Swarm finds late or never are rejected immediately', async (t) => {
   const cases: readonly { readonly sent: unknown; readonly want: string }[] = [
     {
       sent: withContainer({ Mounts: [{ Type: 'bind', Source: 'a', Target: '/b' }] }),
@@ -137,18 +137,18 @@ t.test('rules that Swarm finds on the node, or not at all', async (t) => {
     },
     {
       sent: withContainer({}, { Mode: { Replicated: { Replicas: 10_001 } } }),
-      want: '10001 tasks asked, one service may have 10000: use several services',
+      want: '10001 tasks requested, but the limit for one service is 10000: use several services',
     },
     {
       sent: withContainer({}, { EndpointSpec: { Ports: [{ PublishedPort: 80 }] } }),
-      want: 'target port 0 is no port: give one of 1 to 65535',
+      want: 'target port 0 is out of range: use 1 to 65535',
     },
     {
       sent: withContainer(
         {},
         { EndpointSpec: { Ports: [{ TargetPort: 1, PublishedPort: 70000 }] } },
       ),
-      want: 'published port 70000 is no port: give one of 0 to 65535',
+      want: 'published port 70000 is out of range: use 0 to 65535',
     },
     {
       sent: {
@@ -159,13 +159,13 @@ t.test('rules that Swarm finds on the node, or not at all', async (t) => {
     },
     {
       sent: withContainer({}, { Labels: { a: 'x'.repeat(limits.labelValueCharactersMax + 1) } }),
-      want: 'label a: the value has 65537 characters, at most 65536; put it in a config',
+      want: 'label a: the value has 65537 characters, but the limit is 65536; put it in a config',
     },
   ]
   for (const { sent, want } of cases) t.equal(refusal(sent)?.message, want)
 })
 
-t.test('all broken rules are listed, the first one is thrown', async (t) => {
+t.test('all problems are listed, and the first problem is thrown', async (t) => {
   const error = refusal({
     Name: 'a!',
     TaskTemplate: {
@@ -186,14 +186,14 @@ t.test('all broken rules are listed, the first one is thrown', async (t) => {
   })
 })
 
-t.test('a spec that would fill the log is refused', async (t) => {
+t.test('an oversized spec is rejected', async (t) => {
   const env = Array.from({ length: 2_000 }, (_, index) => `A${index}=${'x'.repeat(1_000)}`)
   const error = refusal(withContainer({ Env: env }))
   t.equal(error?.code, 'too-large')
-  t.match(error?.message, /the spec has about 2\d{6} bytes, at most 1048576 are taken/)
+  t.match(error?.message, /the spec has about 2\d{6} bytes, but the limit is 1048576/)
 })
 
-t.test('a long list of problems is cut', async (t) => {
+t.test('a long list of problems is truncated', async (t) => {
   const mounts = Array.from({ length: 60 }, () => ({ Type: 'tmpfs', Target: '/t' }))
   const problems = refusal(withContainer({ Mounts: mounts }))?.detail['problems']
   t.equal((problems as readonly string[]).length, limits.problemsMax + 1)
@@ -219,7 +219,7 @@ t.test('an update may change neither mode nor name', async (t) => {
   t.match(
     refused(() => validateServiceChange(before, { ...before, name: 'b!' })),
     /DNS name component/,
-    'and it must itself keep the rules',
+    'the new spec is validated first',
   )
 })
 

@@ -28,20 +28,23 @@ function commit(store: Store, write: (draft: Draft) => void): void {
   store.apply(draft.index, draft.changes())
 }
 
-t.test('the longest path comes first, and the shortest decides on HTTPS', async (t) => {
-  const store = new Store()
-  commit(store, (draft) => put(draft, 'v1', 'shop.example/api/v1'))
-  commit(store, (draft) => put(draft, 'web', 'shop.example', 'local'))
-  commit(store, (draft) => put(draft, 'api', 'shop.example/api', 'off'))
-  const host = hostsOf(store.committed).get('shop.example')
-  t.same(
-    host?.routes.map(({ service }) => service.id),
-    ['v1', 'api', 'web'],
-  )
-  t.same(host?.https, { type: 'local' })
-})
+t.test(
+  "routes are sorted by longest path, and the shortest path sets the host's HTTPS mode",
+  async (t) => {
+    const store = new Store()
+    commit(store, (draft) => put(draft, 'v1', 'shop.example/api/v1'))
+    commit(store, (draft) => put(draft, 'web', 'shop.example', 'local'))
+    commit(store, (draft) => put(draft, 'api', 'shop.example/api', 'off'))
+    const host = hostsOf(store.committed).get('shop.example')
+    t.same(
+      host?.routes.map(({ service }) => service.id),
+      ['v1', 'api', 'web'],
+    )
+    t.same(host?.https, { type: 'local' })
+  },
+)
 
-t.test('among 10,000 other services nothing is read again', async (t) => {
+t.test('the cached hosts are reused when one of 10,000 other services changes', async (t) => {
   const store = new Store()
   commit(store, (draft) => {
     for (let at = 0; at < 10_000; at++) put(draft, `s${at}`, '')
@@ -54,7 +57,7 @@ t.test('among 10,000 other services nothing is read again', async (t) => {
   t.equal(hostsOf(store.draft({ index: 3, nowMs: 0 })), hosts)
 })
 
-t.test('drafts, proposals, commits and snapshots each show their own', async (t) => {
+t.test('the hosts stay correct across drafts, proposals, commits and snapshots', async (t) => {
   const name = fc.constantFrom('a', 'b', 'c')
   const step = fc.oneof(
     fc.record({

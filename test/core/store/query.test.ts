@@ -67,7 +67,7 @@ function viewOf(...objects: readonly ClusterObject[]): View {
   return store.committed
 }
 
-t.test('filters are read in both forms', async (t) => {
+t.test('filters are parsed in both JSON forms', async (t) => {
   const rows = [
     { given: '{"name":["a","b"]}', want: { name: ['a', 'b'] } },
     { given: '{"name":{"a":true,"b":true}}', want: { name: ['a', 'b'] } },
@@ -84,7 +84,7 @@ t.test('filters are read in both forms', async (t) => {
   }
 })
 
-t.test('labels must all be there, with their values where one is asked', async (t) => {
+t.test('a label filter requires all labels, and their values where given', async (t) => {
   const labels = { zone: 'a', disk: 'ssd' }
   const rows = [
     { asked: ['zone'], want: true },
@@ -99,11 +99,11 @@ t.test('labels must all be there, with their values where one is asked', async (
   }
 })
 
-t.test('a reference is an id, else a name, else the start of one id only', async (t) => {
+t.test('a reference is resolved as an ID, then a name, then a unique ID prefix', async (t) => {
   const view = viewOf(service('aa1', 'web'), service('aa2', 'api'), service('b', 'aa1x'))
   t.equal(findService(view, 'aa1').spec.name, 'web')
   t.equal(findService(view, 'api').id, 'aa2')
-  t.equal(findService(view, 'aa1x').id, 'b', 'a whole name goes before the start of an id')
+  t.equal(findService(view, 'aa1x').id, 'b', 'a full name takes precedence over an ID prefix')
   t.throws(() => findService(view, 'aa'), {
     code: 'bad-request',
     message: 'service aa is ambiguous (2 matches found)',
@@ -117,7 +117,7 @@ t.test('a task is found by the name of its container', async (t) => {
   t.equal(findTask(view, 'web.1.t1').id, 't1')
 })
 
-t.test('lists are filtered, and in the order of ids', async (t) => {
+t.test('lists are filtered and sorted by ID', async (t) => {
   const [web, api] = [service('s2', 'web'), service('s1', 'api')]
   const view = viewOf(web, api, task('t2', web), task('t1', web, { desiredState: 'shutdown' }))
   const ids = (filters: object) =>
@@ -194,7 +194,7 @@ function nodeCalled(
   }
 }
 
-t.test('a name means the node that is there, not one of that name that has left', async (t) => {
+t.test('a hostname refers to the current node, not to a node that has left', async (t) => {
   const left = nodeCalled('db', 'aaaa', { state: 'down', message: 'node left' })
   const away = nodeCalled('db', 'bbbb', { state: 'down', message: 'heartbeat failure' })
   const there = nodeCalled('db', 'cccc')
@@ -203,13 +203,13 @@ t.test('a name means the node that is there, not one of that name that has left'
   t.throws(() => findNode(viewOf(left, away, there), 'db'), { message: /ambiguous/ })
 })
 
-t.test("a node that calls itself like the start of another's id is not taken for it", async (t) => {
+t.test("a hostname cannot hijack the prefix of another node's ID", async (t) => {
   const view = viewOf(nodeCalled('db', '4k2xw7'), nodeCalled('4k2x', '9zz'), nodeCalled('9z', 'a1'))
   t.equal(findNode(view, 'db').id, '4k2xw7')
   t.equal(findNode(view, '4k2xw').id, '4k2xw7')
-  t.equal(findNode(view, '9z').id, 'a1', 'a short name is a name')
+  t.equal(findNode(view, '9z').id, 'a1', 'a short reference is treated as a hostname')
   t.throws(() => findNode(view, '4k2x'), {
     code: 'bad-request',
-    message: "node 4k2x is ambiguous: a hostname, and the start of another node's id",
+    message: "node 4k2x is ambiguous: it is both a hostname and a prefix of another node's ID",
   })
 })

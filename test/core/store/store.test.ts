@@ -107,7 +107,7 @@ function sameIds(objects: readonly { readonly id: string }[]): string[] {
   return objects.map((object) => object.id).sort()
 }
 
-t.test('committed and newest views are what was committed and what was proposed', async (t) => {
+t.test('the committed and newest views match the model', async (t) => {
   fc.assert(
     fc.property(fc.array(step, { maxLength: 30 }), (steps) => {
       const store = new Store()
@@ -162,48 +162,45 @@ t.test('committed and newest views are what was committed and what was proposed'
   )
 })
 
-t.test(
-  'whatever changes the tasks of a node changes its turn, and nothing else does',
-  async (t) => {
-    const store = new Store()
-    const node = asId<NodeId>('n1')
-    const put = (id: string, nodeId: string): Change => ({
-      type: 'put',
-      object: task(id, 'a', nodeId),
-    })
-    const remove = (id: string): Change => ({ type: 'remove', kind: 'task', id })
-    let index = 0
-    const propose = (...changes: Change[]): void => store.propose(++index, changes)
-    const apply = (...changes: Change[]): void => {
-      store.apply(++index, changes)
-    }
-    const acts: readonly (readonly [name: string, act: () => void, isOther: boolean])[] = [
-      ['a task comes', () => propose(put('t', 'n1')), true],
-      ['it is committed', () => store.apply(index, [put('t', 'n1')]), true],
-      ['another node gets one', () => propose(put('u', 'n2')), false],
-      ['its removal is proposed', () => propose(remove('t')), true],
-      ['the proposal is void', () => store.dropProposed(), true],
-      ['it is to move away', () => propose(put('t', 'n2')), true],
-      ['that is void, too', () => store.dropProposed(), true],
-      ['a service comes', () => apply({ type: 'put', object: service('s', 's') }), false],
-      ['it is gone', () => apply(remove('t')), true],
-    ]
-    for (const [name, act, isOther] of acts) {
-      const before = store.newest.turnOfNode(node)
-      act()
-      const after = store.newest.turnOfNode(node)
-      t.equal(!after.every((token, at) => token === before[at]), isOther, name)
-    }
-    const turn = store.newest.turnOfNode(node)
-    const draft = store.draft({ index: 99, nowMs: 0 })
-    t.same(draft.turnOfNode(node).slice(1), turn)
-    apply(put('t', 'n1'))
-    draft.remove('task', 't')
-    t.ok(draft.turnOfNode(node)[0], 'a draft hides it')
-  },
-)
+t.test("a node's cache token changes exactly when its tasks change", async (t) => {
+  const store = new Store()
+  const node = asId<NodeId>('n1')
+  const put = (id: string, nodeId: string): Change => ({
+    type: 'put',
+    object: task(id, 'a', nodeId),
+  })
+  const remove = (id: string): Change => ({ type: 'remove', kind: 'task', id })
+  let index = 0
+  const propose = (...changes: Change[]): void => store.propose(++index, changes)
+  const apply = (...changes: Change[]): void => {
+    store.apply(++index, changes)
+  }
+  const acts: readonly (readonly [name: string, act: () => void, isOther: boolean])[] = [
+    ['a task comes', () => propose(put('t', 'n1')), true],
+    ['it is committed', () => store.apply(index, [put('t', 'n1')]), true],
+    ['another node gets one', () => propose(put('u', 'n2')), false],
+    ['its removal is proposed', () => propose(remove('t')), true],
+    ['the proposal is dropped', () => store.dropProposed(), true],
+    ['it is to move away', () => propose(put('t', 'n2')), true],
+    ['the move is dropped', () => store.dropProposed(), true],
+    ['a service comes', () => apply({ type: 'put', object: service('s', 's') }), false],
+    ['it is gone', () => apply(remove('t')), true],
+  ]
+  for (const [name, act, isOther] of acts) {
+    const before = store.newest.turnOfNode(node)
+    act()
+    const after = store.newest.turnOfNode(node)
+    t.equal(!after.every((token, at) => token === before[at]), isOther, name)
+  }
+  const turn = store.newest.turnOfNode(node)
+  const draft = store.draft({ index: 99, nowMs: 0 })
+  t.same(draft.turnOfNode(node).slice(1), turn)
+  apply(put('t', 'n1'))
+  draft.remove('task', 't')
+  t.ok(draft.turnOfNode(node)[0], 'a removal in a draft changes the token')
+})
 
-t.test('a dump restored is the same store, whatever the order of its making', async (t) => {
+t.test('restoring a dump reproduces the store, regardless of insertion order', async (t) => {
   const one = new Store()
   one.apply(1, [{ type: 'put', object: service('b', 'b') }])
   one.apply(2, [{ type: 'put', object: service('a', 'a') }])
@@ -224,7 +221,7 @@ t.test('an entry that was applied is not applied again', async (t) => {
   t.ok(store.committed.get('service', 'a'))
 })
 
-t.test('a draft stamps versions and times, and shows what it has written', async (t) => {
+t.test('a draft sets versions and timestamps, and shows its own writes', async (t) => {
   const store = new Store()
   const first = store.draft({ index: 7, nowMs: 1_000 })
   const made = first.put<Service>(service('a', 'a'))
