@@ -1,57 +1,62 @@
-// Faults of the system in words: the kernel's, and those that Node has names of its own for. Everywhere else an
-// error is read by its code and told by these words, so that nobody has to know what ECONNREFUSED is.
+// Translates the error codes of the kernel and of Node into readable descriptions, so that users do
+// not need to know names such as ECONNREFUSED.
 
 const system: Readonly<Record<string, string>> = {
-  ENOTFOUND: 'no name server knows it',
-  EAI_AGAIN: 'no name server answers',
+  ENOTFOUND: 'host name not found',
+  EAI_AGAIN: 'no DNS server responded',
   ECONNREFUSED: 'connection refused',
   ECONNRESET: 'the connection was closed',
   EPIPE: 'the connection was closed',
   UND_ERR_SOCKET: 'the connection was closed',
-  ENETUNREACH: 'no route leads there',
-  EHOSTUNREACH: 'no way leads there',
-  ETIMEDOUT: 'nothing came back',
+  ENETUNREACH: 'network is unreachable',
+  EHOSTUNREACH: 'no route to host',
+  ETIMEDOUT: 'connection timed out',
   ENOENT: 'no such file or directory',
   ENOTDIR: 'not a directory',
   EACCES: 'permission denied',
   EPERM: 'operation not permitted',
   EISDIR: 'is a directory',
-  EEXIST: 'it exists; choose another name',
+  EEXIST: 'file already exists; choose another name',
   ENOTEMPTY: 'the directory is not empty',
   ELOOP: 'too many symbolic links',
-  EXDEV: 'it is on another disk',
+  EXDEV: 'the source and destination are on different file systems',
   ENOSPC: 'no space left on the disk',
-  EDQUOT: 'the disk quota is used up',
+  EDQUOT: 'disk quota exceeded',
   EROFS: 'the file system is read-only',
-  EIO: 'the disk does not read or write; check it',
-  ENOMEM: 'no memory left',
+  EIO: 'input/output error; check the disk',
+  ENOMEM: 'out of memory',
   EMFILE: 'too many open files',
   ENFILE: 'too many open files on this machine',
-  EBUSY: 'it is in use',
-  ETXTBSY: 'the program runs',
-  EADDRINUSE: 'another program has this address',
-  EADDRNOTAVAIL: 'this machine has no such address',
+  EBUSY: 'device or resource busy',
+  ETXTBSY: 'the executable is in use by a running program',
+  EADDRINUSE: 'address already in use',
+  EADDRNOTAVAIL: 'the address is not assigned to this machine',
   ENODEV: 'no such device',
   ENXIO: 'no such device',
-  ENOSYS: 'the kernel cannot do that',
-  ENOTSUP: 'the kernel cannot do that here',
-  EINVAL: 'the kernel does not take these values',
-}
-
-/** Of a host that was not reached, with what helps. */
-const unreached: Readonly<Record<string, string>> = {
-  ENOTFOUND: 'is not found: no name server knows it; check the name, and /etc/resolv.conf',
-  EAI_AGAIN: 'is not found: no name server answers; check /etc/resolv.conf',
-  ECONNREFUSED: 'refuses connections: check that it runs, and its port',
-  ECONNRESET: 'has closed the connection without an answer: see its log',
-  ENETUNREACH: 'is not reached: no route leads there; check the network of this machine',
-  EHOSTUNREACH: 'is not reached: no way leads there; check the network of this machine',
-  ETIMEDOUT: 'does not answer: check firewalls and proxies on the way',
+  ENOSYS: 'not implemented by the kernel',
+  ENOTSUP: 'operation not supported',
+  EINVAL: 'invalid argument',
 }
 
 /**
- * A sentence about a host that was not reached, or the proxy on the way there; undefined for a code that says
- * something else. Who is to blame stands first: lists show thirty characters.
+ * Descriptions of connection failures, each with a suggested fix. The host name is put in front of
+ * the text.
+ */
+const unreached: Readonly<Record<string, string>> = {
+  ENOTFOUND: 'was not found in DNS; check the name and /etc/resolv.conf',
+  EAI_AGAIN: 'could not be resolved: no DNS server responded; check /etc/resolv.conf',
+  ECONNREFUSED: 'refuses connections: check that it is running and that the port is correct',
+  ECONNRESET: 'closed the connection without responding: check its log',
+  ENETUNREACH:
+    'is unreachable: there is no route to its network; check the network of this machine',
+  EHOSTUNREACH: 'is unreachable: there is no route to the host; check the network of this machine',
+  ETIMEDOUT: 'does not respond: check firewalls and proxies',
+}
+
+/**
+ * Describes a failure to reach a host or the proxy in front of it. Returns undefined if the code is
+ * not a connection error. The failing host comes first, because lists show only the first thirty
+ * characters.
  */
 export function describeUnreached(
   code: string,
@@ -59,21 +64,26 @@ export function describeUnreached(
 ): string | undefined {
   if (!Object.hasOwn(unreached, code)) return undefined
   if (proxy === undefined) return `${host} ${unreached[code]}`
-  return `proxy ${proxy} ${unreached[code]} (on the way to ${host})`
+  return `proxy ${proxy} ${unreached[code]} (while connecting to ${host})`
 }
 
-/** What a code means ("ENOSPC"); undefined for one without words here. */
+/**
+ * Returns the description of an error code such as "ENOSPC", or undefined if the code is unknown.
+ */
 export function systemWords(code: string): string | undefined {
   return Object.hasOwn(system, code) ? system[code] : undefined
 }
 
-/** The code of an error that Node or the kernel has thrown; '' for another one. */
+/** Returns the code of a Node or kernel error, or '' for any other error. */
 export function codeOf(error: unknown): string {
   const { code } = (error ?? {}) as { readonly code?: unknown }
   return typeof code === 'string' ? code : ''
 }
 
-/** An error in words, with what it is about: "no space left on the disk (/var/lib/skep/images)". */
+/**
+ * Describes an error and the path or address that it concerns, as in "no space left on the disk
+ * (/var/lib/skep/images)".
+ */
 export function describeFault(error: Error): string {
   const { path, hostname, address, port } = error as {
     readonly [Field in 'path' | 'hostname' | 'address' | 'port']?: unknown
@@ -85,10 +95,13 @@ export function describeFault(error: Error): string {
   return typeof place === 'string' ? `${words} (${place})` : words
 }
 
-/** "E2BIG: argument list too long" and "connect E2BIG 10.0.0.1" have a name for programmers in them. */
+/**
+ * Removes the error code from a message such as "E2BIG: argument list too long" or "connect E2BIG
+ * 10.0.0.1".
+ */
 function withoutCode(message: string, code: string): string {
   const [before = '', ...rest] = message.split(code)
   if (rest.length === 0) return message
   const said = rest.join(code).replace(/^:? */, '')
-  return said === '' ? `${before.trim() || 'it'} fails` : said
+  return said === '' ? `${before.trim() || 'the operation'} failed` : said
 }

@@ -1,5 +1,6 @@
-// What commands make sure of for host names: a route has one service, the first in the log; the cluster has room for
-// it; the secret with its certificate is there, and stays.
+// Checks the host names of a service against the rest of the cluster. A route belongs to the first
+// service that claims it, the number of routes is limited, and a certificate secret must exist for
+// as long as it is used.
 
 import { CodedError } from '../base/error.ts'
 import type { ServiceId } from '../base/id.ts'
@@ -17,12 +18,14 @@ import type { View } from '../store/view.ts'
 import { checkWebPorts } from './host-labels.ts'
 
 /**
- * Before the service of this id, or a new one, takes on the spec. Throws already-exists for a route of another,
- * invalid-argument for too many and for a secret that is not there, failed-precondition while a manager is too old.
+ * Checks the host names of a spec before a service adopts it. `id` is undefined for a new service.
+ * Throws already-exists if another service has a route, invalid-argument for too many routes or a
+ * missing secret, and failed-precondition if a manager is too old.
  */
 export function checkHosts(draft: Draft, spec: ServiceSpec, id: ServiceId | undefined): void {
   checkWebPorts(draft, spec)
-  // What is wrong with others' labels refuses nothing: it is told by a sentence.
+  // Invalid Traefik or Caddy labels never reject a spec. They are reported as status messages
+  // instead.
   const routes = hostRoutesOf(spec.labels)
   if (routes.length === 0) return
   const taken = findTakenRoute(draft, spec, id)
@@ -33,7 +36,7 @@ export function checkHosts(draft: Draft, spec: ServiceSpec, id: ServiceId | unde
   checkRoom(draft, routes, id)
   const secret = secretNameOf(spec)
   if (secret !== undefined && hostSecret(draft, secret) === undefined) {
-    const text = `label ${hostHttpsLabel}: secret not found: ${secret}; make it of chain and key, as in "cat fullchain.pem key.pem | agent secret create ${secret} -"`
+    const text = `label ${hostHttpsLabel}: secret not found: ${secret}; create it from the certificate chain and the key, as in "cat fullchain.pem key.pem | agent secret create ${secret} -"`
     throw new CodedError('invalid-argument', text)
   }
   requireLevel(draft, levelOfKind.certificate)
@@ -49,28 +52,31 @@ function checkRoom(view: View, wanted: readonly HostRoute[], id: ServiceId | und
   ] as const
   for (const [what, count, most] of counts) {
     if (count <= most) continue
-    const text = `the cluster would have ${count} ${what}, and ${most} may be: remove some ("agent host ls" lists them), or let a wildcard stand for many`
+    const text = `the cluster would have ${count} ${what}, but the limit is ${most}: remove some ("agent host ls" lists them), or replace several with a wildcard`
     throw new CodedError('invalid-argument', text)
   }
 }
 
-/** What the user may not expect of the spec's names. */
+/** Returns warnings about host name labels that will not work as the user expects. */
 export function hostWarnings(view: View, spec: ServiceSpec): readonly string[] {
   if (hostRoutesOf(spec.labels).length === 0) {
     if (spec.task.container.labels?.[hostLabel] === undefined) return []
     return [
-      `${hostLabel} has no effect on a container: make it a label of service ${spec.name} (--label, or deploy.labels in a stack)`,
+      `${hostLabel} has no effect as a container label. Set it on service ${spec.name} instead (--label, or deploy.labels in a stack).`,
     ]
   }
   const outdated = view.all('node').filter((node) => node.description && !knowsHosts(node))
   if (outdated.length === 0) return []
   const names = outdated.map(nodeName).sort().join(', ')
   return [
-    `the agent of ${names} knows no host names: until it is upgraded, it answers for none and gets no new task of ${spec.name}`,
+    `The agent on ${names} does not support host names. Until it is upgraded, it serves no host names and gets no new tasks of ${spec.name}.`,
   ]
 }
 
-/** Names of the services whose certificate is in this secret, or would be after a rollback that may come. */
+/**
+ * Returns the names of the services that take their certificate from this secret, now or after a
+ * possible rollback.
+ */
 export function hostSecretUsers(view: View, secret: Secret): readonly string[] {
   const usesIt = (spec: ServiceSpec): boolean => {
     const name = secretNameOf(spec)

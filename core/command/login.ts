@@ -1,4 +1,5 @@
-// Logins of registries: one for each, changed in this one place.
+// Implements the commands that store and remove registry credentials. The cluster has at most one
+// set of credentials per registry.
 
 import { CodedError } from '../base/error.ts'
 import { asId, type LoginId } from '../base/id.ts'
@@ -8,7 +9,10 @@ import { isRegistry, noRegistry } from '../spec/image.ts'
 import type { Draft } from '../store/draft.ts'
 import type { Command, CommandAnswer } from './command.ts'
 
-/** Keeps a login in place of the one that the registry had. Throws invalid-argument, too-large, resource-exhausted. */
+/**
+ * Sets or replaces a registry's credentials. Throws invalid-argument, too-large or
+ * resource-exhausted.
+ */
 export function setLogin(
   draft: Draft,
   command: Extract<Command, { type: 'login.set' }>,
@@ -16,11 +20,11 @@ export function setLogin(
   const { registry, user, auth } = command
   if (!isRegistry(registry)) throw noRegistry(registry)
   if (auth.length > limits.loginCharactersMax) {
-    const text = `the login of ${registry} has ${auth.length} characters in base64, ${limits.loginCharactersMax} are allowed`
+    const text = `the credentials for ${registry} have ${auth.length} characters in base64, but the limit is ${limits.loginCharactersMax}`
     throw new CodedError('too-large', text)
   }
   if (draft.get('login', registry) === undefined && draft.count('login') >= limits.loginsMax) {
-    const text = `the cluster has ${limits.loginsMax} logins, and may have no more: take some away with agent logout REGISTRY`
+    const text = `the cluster already has credentials for ${limits.loginsMax} registries, which is the limit: remove some with "agent logout REGISTRY"`
     throw new CodedError('resource-exhausted', text)
   }
   const id = asId<LoginId>(registry)
@@ -28,13 +32,13 @@ export function setLogin(
   return { id, warnings: [] }
 }
 
-/** Throws not-found. */
+/** Removes a registry's credentials. Throws not-found. */
 export function removeLogin(
   draft: Draft,
   { registry }: Extract<Command, { type: 'login.remove' }>,
 ): CommandAnswer {
   if (draft.get('login', registry) === undefined) {
-    throw new CodedError('not-found', `the cluster has no login for ${registry}`)
+    throw new CodedError('not-found', `the cluster has no credentials for ${registry}`)
   }
   draft.remove('login', registry)
   return { id: registry, warnings: [] }

@@ -1,4 +1,5 @@
-// Certificate status: what people are told of the certificate of a name. It holds no key.
+// Describes the state of a host name's certificate for users. The status never contains a private
+// key.
 
 import { unreachable } from '../base/assert.ts'
 import { defined } from '../base/defined.ts'
@@ -14,32 +15,44 @@ import { dueAtMs, resignAtMs } from './certificates.ts'
 
 export interface CertificateStatus {
   /**
-   * The column CERTIFICATE of `host ls`: "until 2027-03-20", "of this cluster, until 2027-12-20", "off",
-   * "none yet: new.example has no address in DNS".
+   * The CERTIFICATE column of `host ls`, such as "until 2027-03-20", "internal CA, until
+   * 2027-12-20", "off" or "none yet: new.example has no address in DNS".
    */
   readonly summary: string
-  /** The whole sentence, with its remedy, of what keeps the certificate away; absent if nothing does. */
+  /**
+   * The full description and suggested fix of the problem that blocks the certificate. Absent if
+   * there is no problem.
+   */
   readonly trouble?: string
-  /** Work is under way that will bring a certificate or a trouble within moments: `service create` waits for it. */
+  /**
+   * True while a certificate or a failure is expected within moments. `service create` waits for
+   * the result.
+   */
   readonly isPending: boolean
-  /** Where it is to come from; under a wildcard, where that one's is. */
+  /**
+   * The configured source of the certificate. For a name that shares a wildcard's certificate, this
+   * is the wildcard's source.
+   */
   readonly source: 'authority' | 'root' | 'secret' | 'off'
-  /** The wildcard whose certificate it shares. */
+  /** The wildcard name whose certificate this name shares. */
   readonly wildcard?: string
-  /** What nodes serve now. `chain` is PEM. */
+  /** The certificate that nodes currently serve. `chain` is in PEM format. */
   readonly served?: Validity & { readonly chain: string; readonly isStandIn: boolean }
-  /** When it is renewed by itself. */
+  /** The time of the next automatic renewal. */
   readonly renewAtMs?: number
-  /** Name of the node that does the work. */
+  /** The name of the manager that obtains and renews the certificate. */
   readonly manager?: string
   readonly orderUrl?: string
-  /** Of the last attempt that failed. `detail`: the authority's own words, or ''. */
+  /** The last failed attempt. `detail` is the CA's error message, or ''. */
   readonly failure?: Pick<Trouble, 'kind' | 'detail' | 'tries' | 'atMs' | 'nextTryAtMs'>
 }
 
 type Words = Pick<CertificateStatus, 'summary' | 'trouble' | 'isPending'>
 
-/** `nowMs`: by the wall clock. A name that no service has is `off`. */
+/**
+ * Returns the certificate status of a name at the wall clock time `nowMs`. A name that no service
+ * uses is `off`.
+ */
 export function certificateStatus(view: View, name: string, nowMs: number): CertificateStatus {
   const host = hostsOf(view).get(name)
   const source = host === undefined ? ({ type: 'off' } as const) : sourceOf(view, host)
@@ -47,8 +60,9 @@ export function certificateStatus(view: View, name: string, nowMs: number): Cert
   if (source.type === 'wildcard')
     return { ...certificateStatus(view, source.name, nowMs), wildcard: source.name }
   const certificate = view.get('certificate', name)
-  // The controller follows in the next entry.
-  if (certificate?.source !== source.type) return { ...pending('being made'), source: source.type }
+  // The controller has not caught up yet and will update the certificate in the next log entry.
+  if (certificate?.source !== source.type)
+    return { ...pending('being created'), source: source.type }
   return {
     ...wordsOf(view, certificate, { source, nowMs }),
     source: source.type,
@@ -71,10 +85,10 @@ function wordsOf(
       return wordsOfSupplied(certificate, { secretName: source.name, nowMs })
     case 'root': {
       const { name, signed } = certificate
-      if (signed === undefined) return pending('being made')
-      const summary = `of this cluster, until ${formatDay(signed.endMs)}`
+      if (signed === undefined) return pending('being created')
+      const summary = `from the internal CA, until ${formatDay(signed.endMs)}`
       if (!source.isUnprovable) return { summary, isPending: false }
-      const trouble = `${authorityName(view)} gives no certificate for ${name}, as port 80 cannot prove a wildcard: bring one with skep.host.https=secret:NAME, or keep the cluster's own with skep.host.https=local`
+      const trouble = `${authorityName(view)} cannot issue a certificate for ${name}, because wildcards cannot be validated over port 80: supply a certificate with skep.host.https=secret:NAME, or keep using the internal CA with skep.host.https=local`
       return { summary, trouble, isPending: false }
     }
     default:
@@ -90,14 +104,14 @@ function wordsOfOrdered(view: View, certificate: Certificate, nowMs: number): Wo
     return { summary: `none yet: ${gist(trouble.sentence)}`, trouble: trouble.sentence, isPending }
   }
   const day = formatDay(issued.endMs)
-  // Whose clock is wrong cannot tell.
+  // If the clock is known to be wrong, it cannot show that the certificate has expired.
   const isEnded = issued.endMs <= nowMs && trouble?.kind !== 'clock'
-  const summary = `${isEnded ? 'ended' : 'until'} ${day}`
+  const summary = `${isEnded ? 'expired' : 'until'} ${day}`
   if (trouble === undefined) return { summary, isPending: isEnded }
-  const standIn = issued.isEnded === true ? ", and one of the cluster's own is served" : ''
+  const standIn = issued.isEnded === true ? ', so a certificate from the internal CA is served' : ''
   const rest = isEnded
-    ? `the certificate ended on ${day}${standIn}`
-    : `the certificate is good until ${day}`
+    ? `the certificate expired on ${day}${standIn}`
+    : `the certificate is valid until ${day}`
   return {
     summary: `${summary}, not renewed: ${gist(trouble.sentence)}`,
     trouble: `${trouble.sentence}; ${rest}`,
@@ -113,17 +127,18 @@ function wordsOfSupplied(
     return pending(`secret ${secretName} is being read`)
   const isEnded = supplied !== undefined && supplied.endMs <= nowMs
   const day = supplied === undefined ? undefined : formatDay(supplied.endMs)
-  const have = day === undefined ? undefined : `${isEnded ? 'ended' : 'until'} ${day}`
+  const have = day === undefined ? undefined : `${isEnded ? 'expired' : 'until'} ${day}`
   const verdict = secret?.verdict ?? { type: 'bad', reason: 'does not exist' }
   if (verdict.type === 'good' && !isEnded) {
-    return { summary: `of secret ${secretName}, ${have}`, isPending: false }
+    return { summary: `from secret ${secretName}, ${have}`, isPending: false }
   }
-  const reason = verdict.type === 'bad' ? verdict.reason : `has a certificate that ended on ${day}`
+  const reason =
+    verdict.type === 'bad' ? verdict.reason : `has a certificate that expired on ${day}`
   const fault = `secret ${secretName} ${reason}`
   const summary = have === undefined ? `none yet: ${fault}` : `${have}, not renewed: ${fault}`
   return {
     summary,
-    trouble: `${fault}: make it of a valid chain and its key, in PEM`,
+    trouble: `${fault}: create it from a valid certificate chain and its key, in PEM format`,
     isPending: false,
   }
 }
@@ -132,7 +147,7 @@ function pending(what: string): Words {
   return { summary: `none yet: ${what}`, isPending: true }
 }
 
-/** A sentence without its remedy. */
+/** Returns the first clause of a problem description, without the suggested fix. */
 function gist(sentence: string): string {
   return /^(?:\([^)]*\)|[^(])*?(?=[:;] |$)/.exec(sentence)?.[0] ?? sentence
 }

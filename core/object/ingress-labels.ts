@@ -1,5 +1,5 @@
-// Ingress labels: the texts of `skep.ingress.*` in a service's labels, and the policy that they make.
-// One table is the rule for both: what an update refuses is what no node would understand.
+// Parses a service's `skep.ingress.*` labels into an ingress policy. The same table is used for
+// parsing and for validation, so an update is rejected exactly when nodes would not understand it.
 
 import { formatCidr, ipBits, parseCidr, parseIp, subnetOf } from '../base/address.ts'
 import { nsPerMs, parseDuration } from '../base/time.ts'
@@ -11,9 +11,9 @@ const trustedProxiesMax = 64
 const clientConnectionsMax = 1_000_000
 
 interface Rule {
-  /** What the label may say, as an error names it. */
+  /** A description of the allowed values, for error messages. */
   readonly allowed: string
-  /** undefined for any other text. */
+  /** Parses the label's value. Returns undefined if the value is invalid. */
   readonly parse: (text: string) => Partial<IngressPolicy> | undefined
 }
 
@@ -32,25 +32,25 @@ const rules: Readonly<Record<string, Rule>> = {
       text === 'none' || text === 'v1' || text === 'v2' ? { proxyProtocol: text } : undefined,
   },
   'trusted-proxies': {
-    allowed: `at most ${trustedProxiesMax} addresses or networks with commas between, as in 10.1.0.0/16,192.0.2.7`,
+    allowed: `at most ${trustedProxiesMax} comma-separated addresses or networks, as in 10.1.0.0/16,192.0.2.7`,
     parse: parseNetworks,
   },
   'connect-timeout': {
-    allowed: 'a duration of 100ms to 1m',
+    allowed: 'a duration from 100ms to 1m',
     parse: (text) => {
       const connectTimeoutMs = parseMs(text, { least: 100, most: 60_000 })
       return connectTimeoutMs === undefined ? undefined : { connectTimeoutMs }
     },
   },
   'idle-timeout': {
-    allowed: 'a duration of 1s to 720h',
+    allowed: 'a duration from 1s to 720h',
     parse: (text) => {
       const idleTimeoutMs = parseMs(text, { least: 1_000, most: 720 * 3_600_000 })
       return idleTimeoutMs === undefined ? undefined : { idleTimeoutMs }
     },
   },
   'client-connections-max': {
-    allowed: `0 (no limit of its own) to ${clientConnectionsMax}`,
+    allowed: `0 (no per-client limit) to ${clientConnectionsMax}`,
     parse: (text) =>
       /^\d{1,7}$/.test(text) && Number(text) <= clientConnectionsMax
         ? { clientConnectionsMax: Number(text) }
@@ -58,7 +58,10 @@ const rules: Readonly<Record<string, Rule>> = {
   },
 }
 
-/** What the labels say beyond the defaults. What is not understood says nothing: see `labelFaults`. */
+/**
+ * Returns the policy fields that the labels set. Invalid labels are ignored here and reported by
+ * `ingressLabelFaults`.
+ */
 export function ingressOverrides(labels: Labels): Partial<IngressPolicy> {
   let overrides: Partial<IngressPolicy> = {}
   for (const [name, text] of Object.entries(labels)) {
@@ -68,27 +71,30 @@ export function ingressOverrides(labels: Labels): Partial<IngressPolicy> {
   return overrides
 }
 
-/** The policy of a service with these labels, in full. */
+/** Returns the complete ingress policy for these labels, including defaults. */
 export function ingressPolicyOf(labels: Labels): IngressPolicy {
   return { ...defaultIngressPolicy, ...ingressOverrides(labels) }
 }
 
-/** All that there are. */
+/** Returns the names of all ingress labels. */
 export function ingressLabels(): readonly string[] {
   return Object.keys(rules).map((each) => ingressPrefix + each)
 }
 
-/** One sentence for each `skep.ingress.*` label that says nothing: label, value, what is allowed. */
+/**
+ * Returns an error message for each invalid `skep.ingress.*` label, with its value and the allowed
+ * values.
+ */
 export function ingressLabelFaults(labels: Labels): readonly string[] {
   return Object.entries(labels).flatMap(([name, text]) => {
     if (!name.startsWith(ingressPrefix)) return []
     const rule = ruleOf(name)
     if (rule === undefined) {
       const known = ingressLabels().join(', ')
-      return [`label ${name}=${text}: no such option of published ports; there are ${known}`]
+      return [`label ${name}=${text}: unknown option for published ports; the options are ${known}`]
     }
     if (rule.parse(text.trim()) !== undefined) return []
-    return [`label ${name}=${text}: invalid value, give ${rule.allowed}`]
+    return [`label ${name}=${text}: invalid value, expected ${rule.allowed}`]
   })
 }
 

@@ -1,7 +1,8 @@
-// Claims of Traefik's labels: of routers (v2, v3) and of frontends (v1). Each key of theirs is either known to be
-// carried out or to keep nobody out, or the router is not served.
+// Converts Traefik routers (v2, v3) and frontends (v1) into claims. A router is served only if each
+// of its settings is either supported or known not to restrict access.
 //
-// Source: doc.traefik.io, "Traefik & Docker Swarm" and "Routers"; of 1.7 "Docker Provider".
+// See "Traefik & Docker Swarm" and "Routers" at doc.traefik.io, and "Docker Provider" for version
+// 1.7.
 
 import { defined } from '../base/defined.ts'
 import { CodedError } from '../base/error.ts'
@@ -37,7 +38,7 @@ import {
 } from './traefik-middlewares.ts'
 import { parseFrontendRule, parseRule, type Rule, splitList } from './traefik-rule.ts'
 
-/** A router or a frontend. */
+/** A Traefik v2 or v3 router, or a v1 frontend. */
 interface Router extends Effects {
   readonly title: string
   readonly rule: Rule | CodedError
@@ -45,14 +46,17 @@ interface Router extends Effects {
   readonly priority: string | undefined
   readonly entryPoints: readonly string[]
   readonly hasTls: boolean
-  /** Or what is not carried out of its keys, and of its service's. */
+  /**
+   * The port and protocol to forward to, or the error for an unsupported setting of the router or
+   * its service.
+   */
   readonly target: Pick<Served, 'port' | 'protocol'> | CodedError
 }
 
 const sortedLabels = new WeakMap<Labels, TraefikLabels | undefined>()
-const noRule = "it has no rule, and Traefik's default rule stands in no label"
+const noRule = "it has no rule, and Traefik's default rule cannot be read from labels"
 
-/** The claims of each service, in their order. */
+/** Returns the claims of each service, in the order of `services`. */
 export function traefikClaims(services: readonly Labels[]): readonly (readonly Claim[])[] {
   const sorted = services.map((labels) => {
     if (!sortedLabels.has(labels)) sortedLabels.set(labels, sortTraefikLabels(labels))
@@ -81,15 +85,19 @@ function claimsOfService(labels: TraefikLabels, middlewares: Middlewares): reado
   return [
     ...serving.flatMap((router) => claimsOfRouter(router, labels.fault)),
     ...idle.map(({ title }) =>
-      elsewhere(title, 'it only leads to HTTPS, for which the service has no router'),
+      elsewhere(title, 'it only redirects to HTTPS, and the service has no HTTPS router'),
     ),
     ...others,
   ]
 }
 
-/** To lead from HTTP to HTTPS is what each route does by itself. `hasTls`: some router of the service has. */
+/**
+ * Reports whether the router only redirects HTTP to HTTPS, which Skep does automatically. `hasTls`
+ * is true if any router of the service uses TLS.
+ */
 function onlyRedirects(router: Router, hasTls: boolean): boolean {
-  // With a guard it stays a claim: what is called a redirect may have let requests through.
+  // A router with access control remains a claim, because its supposed redirect may have let
+  // requests through.
   if (!router.isRedirected || (router.basicAuth ?? router.fault) !== undefined) return false
   if (router.entryPoints.length > 0) return schemesOf(router).join() === 'http'
   return hasTls && !router.hasTls
@@ -99,7 +107,7 @@ function namesHosts(rule: Rule | CodedError): boolean {
   return !(rule instanceof CodedError) && rule.matches.some(({ name }) => name !== undefined)
 }
 
-/** A claim on nothing, for its sentence. */
+/** Returns a claim that matches no requests and exists only to produce a message. */
 function elsewhere(title: string, why: string): Claim {
   return { title, prefix: '/', schemes: [], priority: 0, handling: unserved(refusal(why), false) }
 }
@@ -128,7 +136,10 @@ function readRouter(router: {
 
 const routerKeys =
   /^(rule|rulesyntax|entrypoints|middlewares|service|priority|observability\..*|tls(\.(certresolver|options|domains\[.*))?)$/
-/** How tasks are chosen and watched is the cluster's matter. */
+/**
+ * The accepted keys of a Traefik service. Load balancing and health check options are ignored,
+ * because the cluster handles both.
+ */
 const serviceKeys =
   /^loadbalancer\.(server\.(port|scheme|weight)|passhostheader|strategy|serverstransport|(sticky|healthcheck|passivehealthcheck|responseforwarding)(\..*)?)$/
 
@@ -136,17 +147,17 @@ function readTarget(router: Settings, services: TraefikLabels['services']): Rout
   allowOnly(router, routerKeys, 'it')
   const options = router.get('tls.options') || 'default'
   if (options !== 'default') {
-    throw refusal(`its TLS options "${shown(options)}" may ask for certificates of clients`)
+    throw refusal(`its TLS options "${shown(options)}" may require client certificates`)
   }
   const reference = router.get('service') ?? ''
   if (reference === '' && services.size > 1) {
-    throw refusal(`it does not say which of ${services.size} services it leads to`)
+    throw refusal(`it does not specify which of ${services.size} services it routes to`)
   }
   const [only = ''] = services.keys()
   const name = reference.toLowerCase().replace(/@(docker|swarm)$/, '') || only
   const settings = name === '' ? new Map<string, string>() : services.get(name)
   if (settings === undefined) {
-    throw refusal(`it leads to ${shown(reference)}, which this service's labels do not define`)
+    throw refusal(`it routes to ${shown(reference)}, which this service's labels do not define`)
   }
   allowOnly(settings, serviceKeys, `its service ${shown(name)}`)
   const server = 'loadbalancer.server'
@@ -163,7 +174,10 @@ function targetOf({
   return { ...(port ? { port: readPort(port) } : {}), protocol: readProtocol(scheme || 'http') }
 }
 
-/** Segments have what labels without one say, unless they say otherwise, and take their place. */
+/**
+ * Returns the v1 frontends. Labels without a segment are defaults for the named segments, and form
+ * a frontend only if there are no named segments.
+ */
 function frontendsOf({ segments }: TraefikLabels): readonly Router[] {
   const shared = segments.get('') ?? []
   return [...segments]
@@ -209,7 +223,10 @@ function frontendAuth(settings: Settings): Effects {
   return { basicAuth: readBasicAuth({ realm: 'traefik', users, isRemoved }) }
 }
 
-/** Their ports stand in no label. One of another name may be what keeps strangers out: "internal", "vpn". */
+/**
+ * Infers an entry point's scheme from its name, because labels do not include its port. Other
+ * names, such as "internal" or "vpn", may imply restricted access.
+ */
 function schemeOfEntryPoint(name: string): Scheme | undefined {
   if (/^(http|web|web[-_]?insecure)$/i.test(name)) return 'http'
   return /^(https|web[-_]?secured?)$/i.test(name) ? 'https' : undefined
@@ -217,7 +234,7 @@ function schemeOfEntryPoint(name: string): Scheme | undefined {
 
 function unknownEntryPoint(name: string): CodedError {
   return refusal(
-    `entry point ${shown(name)} may not be meant for everybody: only web, websecure, http and https are served`,
+    `entry point ${shown(name)} may not be public: only web, websecure, http and https are served`,
   )
 }
 
@@ -236,7 +253,7 @@ function claimsOfRouter(router: Router, fault: CodedError | undefined): readonly
   const matches = rule instanceof CodedError ? [] : rule.matches
   return (matches.length > 0 ? matches : [{ prefix: '/' }]).map((match): Claim => {
     const handling = handlingOf({ ...router, ...defined({ fault }) }, match)
-    // A guard at an entry point that we do not know may have stood on either port.
+    // A protected router on an unknown entry point is assumed to cover both ports.
     const isUnsure = listened.length === 0 && handling.type === 'unserved' && handling.isGuarded
     const schemes =
       router.isRedirected && handling.type === 'served' ? (['https'] as const) : listened
@@ -262,7 +279,7 @@ function handlingOf(router: Router, match: Match): Handling {
     if (rule.fault !== undefined) throw rule.fault
     if (rule.matches.length === 0) throw refusal('no request can match its rule')
     if (rule.matches.some(({ name }) => name === undefined)) {
-      throw refusal('its rule names no host: add Host(`NAME`)')
+      throw refusal('its rule has no host name: add Host(`NAME`)')
     }
     return stripsAll(router.stripped ?? [], match.prefix)
   })
@@ -277,12 +294,15 @@ function handlingOf(router: Router, match: Match): Handling {
   }
 }
 
-/** A route strips its whole path or nothing. Throws for anything between. */
+/**
+ * Reports whether the route's whole prefix is stripped. Throws if only a part of it, or more than
+ * it, is stripped.
+ */
 function stripsAll(stripped: readonly string[], prefix: string): boolean {
   const first = stripped
     .map(readPrefix)
     .find((each) => prefix.startsWith(each) || each.startsWith(prefix))
   if (first === undefined || first === '/') return false
   if (pathOfPrefix(first) === pathOfPrefix(prefix)) return true
-  throw refusal(`it strips ${first}, and only its whole path ${prefix} can be stripped`)
+  throw refusal(`it strips ${first}, but only its whole path ${prefix} can be stripped`)
 }

@@ -1,5 +1,5 @@
-// Rules of the labels `skep.host*` that look at the rest of a service's spec. What each may say by itself stands in
-// core/object/host-labels.ts.
+// Validates the `skep.host*` labels against the rest of a service's spec.
+// core/object/host-labels.ts validates the syntax of each label.
 
 import {
   hasHostLabel,
@@ -11,7 +11,10 @@ import { nodeNetworkOf } from '../object/network.ts'
 import { isJob, type ServiceSpec } from '../object/service.ts'
 import { findHopeless, parseConstraints } from './constraint.ts'
 
-/** Label -> what is wrong with a value of it; undefined: nothing. May throw invalid-argument instead. */
+/**
+ * Returns a validator for each host label. A validator returns an error message or undefined, or
+ * throws invalid-argument.
+ */
 export function hostRules(
   spec: ServiceSpec,
 ): Readonly<Record<string, (value: string) => string | undefined>> {
@@ -33,21 +36,24 @@ export function hostRules(
 
 function refuseService({ mode, task }: ServiceSpec): string | undefined {
   if (isJob(mode))
-    return 'a job ends, and a name needs tasks that stay: use mode replicated or global'
+    return 'a host name needs long-running tasks, so it cannot be routed to a job: use mode replicated or global'
   const network = nodeNetworkOf(task.networks)
   if (network === 'bridge') return undefined
-  const why = network === 'host' ? 'its ports are those of the node' : 'nothing reaches it'
-  return `no name can lead to a container on network ${network}, ${why}: take the service off that network`
+  const why =
+    network === 'host'
+      ? "the container uses the node's ports directly"
+      : 'the container is unreachable'
+  return `a host name cannot be routed to a container on network ${network}, because ${why}: remove the service from that network`
 }
 
 function refuseAlone({ labels }: ServiceSpec): string | undefined {
   if (hasHostLabel(labels)) return undefined
-  return `it says nothing without a name: add ${hostLabel}=NAME, or remove this label too`
+  return `it has no effect without a host name: add ${hostLabel}=NAME, or remove this label too`
 }
 
 function refuseNodes(nodes: readonly string[]): string | undefined {
   const odd = nodes.find((text) => !/[=!]=/.test(text))
-  if (odd !== undefined) return `"${odd}" is no constraint, as node.labels.site==berlin is one`
+  if (odd !== undefined) return `"${odd}" is not a constraint such as node.labels.site==berlin`
   return parseConstraints(nodes)
     .map(findHopeless)
     .find((why) => why !== undefined)

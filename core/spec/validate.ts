@@ -1,5 +1,5 @@
-// The rules of everything but services: names, labels, nodes, the cluster, networks, secrets and
-// configs, in Swarm's order and words.
+// Validates names, labels, nodes, the cluster, networks, secrets and configs, in Swarm's order and
+// with Swarm's messages. Services are validated in validate-service.ts.
 
 import { type Cidr, containsIp, formatCidr, overlaps, parseCidr, parseIp } from '../base/address.ts'
 import { limits } from '../base/limits.ts'
@@ -23,7 +23,7 @@ import { invalid, type Problem, throwFirst } from './problem.ts'
 
 type Problems = Generator<Problem, void, undefined>
 
-/** Name and labels of a service or network: the name is a DNS label. */
+/** Validates the name and labels of a service or network. The name must be a DNS label. */
 export function* checkAnnotations({ name, labels }: Annotations): Problems {
   const path = 'Spec.Name'
   if (name === '') yield invalid(path, 'meta: name must be provided')
@@ -35,34 +35,40 @@ export function* checkAnnotations({ name, labels }: Annotations): Problems {
   yield* checkLabels(labels, 'Spec.Labels')
 }
 
-/** Bounds of labels: none that Swarm has. */
+/** Checks the number and size of labels. Swarm has no such limits. */
 export function* checkLabels(labels: Labels, path: string): Problems {
   const entries = Object.entries(labels)
   if (entries.length > limits.labelsMax) {
-    yield invalid(path, `${entries.length} labels given, at most ${limits.labelsMax} are taken`)
+    yield invalid(path, `${entries.length} labels given, but the limit is ${limits.labelsMax}`)
   }
   for (const [key, value] of entries) {
     const shown = `${key.slice(0, 40)}${key.length > 40 ? '...' : ''}`
     if (key.length > limits.labelKeyCharactersMax) {
       const most = limits.labelKeyCharactersMax
-      yield invalid(path, `label ${shown}: the key has ${key.length} characters, at most ${most}`)
+      yield invalid(
+        path,
+        `label ${shown}: the key has ${key.length} characters, but the limit is ${most}`,
+      )
     }
     if (value.length > limits.labelValueCharactersMax) {
       const most = limits.labelValueCharactersMax
       yield invalid(
         path,
-        `label ${shown}: the value has ${value.length} characters, at most ${most}; put it in a config`,
+        `label ${shown}: the value has ${value.length} characters, but the limit is ${most}; put it in a config`,
       )
     }
   }
 }
 
-/** Throws the first rule that a node's spec breaks. Roles and words are checked when it is read. */
+/**
+ * Throws the first problem of a node spec. The role and availability are already checked during
+ * parsing.
+ */
 export function validateNode(spec: NodeSpec): void {
   throwFirst(checkLabels(spec.labels, 'Spec.Labels'))
 }
 
-/** Throws the first rule that the cluster's spec breaks. */
+/** Throws the first problem of a cluster spec. */
 export function validateCluster(spec: ClusterSpec): void {
   throwFirst(checkCluster(spec))
 }
@@ -85,7 +91,7 @@ function* checkCluster(spec: ClusterSpec): Problems {
     const most = formatDuration(limits.heartbeatPeriodNsMax)
     yield invalid(
       'Spec.Dispatcher.HeartbeatPeriod',
-      `heartbeat period ${formatDuration(period)} is too long to notice a lost node: at most ${most}`,
+      `heartbeat period ${formatDuration(period)} is too long to notice a lost node: the limit is ${most}`,
     )
   }
   if (spec.name !== 'default') {
@@ -97,7 +103,7 @@ function* checkCluster(spec: ClusterSpec): Problems {
   if (history > limits.taskHistoryMax) {
     yield invalid(
       'Spec.Orchestration.TaskHistoryRetentionLimit',
-      `task history of ${history} ended tasks per slot is over the ${limits.taskHistoryMax} that are kept`,
+      `a task history of ${history} tasks per slot exceeds the limit of ${limits.taskHistoryMax}`,
     )
   }
   if (spec.raft.snapshotInterval < limits.snapshotIntervalMin) {
@@ -111,12 +117,14 @@ interface SwarmInit {
   readonly dataPathPort?: number
 }
 
-/** Throws the first rule that a new cluster's addresses or port break, as bad-request. */
+/**
+ * Throws bad-request if a new cluster's address pools, subnet size or data path port are invalid.
+ */
 export function validateSwarmInit(init: SwarmInit): void {
   throwFirst(checkInit(init))
 }
 
-/** Where the subnets of networks come from when nobody has said so. */
+/** The default address pool for network subnets. */
 export const builtinPool: readonly string[] = ['10.0.0.0/8']
 const subnetSizeDefault = 24
 
@@ -149,7 +157,7 @@ function* checkInit({ defaultAddressPool, subnetSize, dataPathPort }: SwarmInit)
   }
 }
 
-/** Throws the first rule that a secret's spec breaks. */
+/** Throws the first problem of a secret spec. */
 export function validateSecret(spec: SecretSpec): void {
   throwFirst(checkSecret(spec))
 }
@@ -168,7 +176,7 @@ function* checkSecret(spec: SecretSpec): Problems {
   yield* checkAlertTarget(spec)
 }
 
-/** Throws the first rule that a config's spec breaks. */
+/** Throws the first problem of a config spec. */
 export function validateConfig(spec: ConfigSpec): void {
   throwFirst(checkConfig(spec))
 }
@@ -182,7 +190,10 @@ function* checkConfig(spec: ConfigSpec): Problems {
   }
 }
 
-/** Names of secrets and configs may have dots. */
+/**
+ * Validates the name and labels of a secret or config. Unlike service names, these names may
+ * contain dots.
+ */
 function* checkPlainName({ name, labels }: Annotations): Problems {
   if (name === '') yield invalid('Spec.Name', 'name must be provided')
   else if (
@@ -197,7 +208,10 @@ function* checkPlainName({ name, labels }: Annotations): Problems {
   yield* checkLabels(labels, 'Spec.Labels')
 }
 
-/** Throws unless only labels differ: names and bytes of secrets and configs are for ever. */
+/**
+ * Throws if anything other than the labels changed. The name and data of a secret or config are
+ * immutable.
+ */
 export function validateSecretChange(
   kind: 'secret' | 'config',
   before: SecretSpec | ConfigSpec,
@@ -212,7 +226,7 @@ export function validateSecretChange(
   throwFirst(checkAlertTarget({ ...before, labels: after.labels }))
 }
 
-/** Looks at every byte, so that the time taken does not tell how much was guessed. */
+/** Compares in constant time, so that timing does not reveal how much of a guess is correct. */
 function sameBytes(a: Uint8Array, b: Uint8Array): boolean {
   if (a.length !== b.length) return false
   return a.reduce((difference, byte, index) => difference | (byte ^ (b[index] ?? 0)), 0) === 0
@@ -220,7 +234,10 @@ function sameBytes(a: Uint8Array, b: Uint8Array): boolean {
 
 const predefinedLabel = 'com.docker.swarm.predefined'
 
-/** Throws the first rule that a network's spec breaks. Overlaps with other networks: allocate. */
+/**
+ * Throws the first problem of a network spec. Overlaps with other networks are checked in
+ * core/allocate.
+ */
 export function validateNetwork(spec: NetworkSpec): void {
   throwFirst(checkNetwork(spec))
 }
@@ -231,7 +248,7 @@ function* checkNetwork(spec: NetworkSpec): Problems {
   }
   if (spec.ingress) {
     const message =
-      '--ingress: the routing mesh needs no network: every node answers on published ports by itself; leave --ingress out'
+      '--ingress: the routing mesh does not need a network, because every node serves published ports directly; remove --ingress'
     yield { code: 'not-supported', path: 'Ingress', message }
   }
   yield* checkAnnotations(spec)
@@ -242,7 +259,7 @@ function* checkNetwork(spec: NetworkSpec): Problems {
     )
   }
   if (spec.driver.name !== 'overlay') {
-    const message = `--driver ${spec.driver.name}: networks of the cluster are of driver overlay; use --driver overlay`
+    const message = `--driver ${spec.driver.name}: cluster networks support only the overlay driver; use --driver overlay`
     yield { code: 'not-supported', path: 'Driver', message }
   }
   if (spec.ipam.driver.name !== 'default') {
@@ -250,7 +267,7 @@ function* checkNetwork(spec: NetworkSpec): Problems {
   }
   yield* checkOptions(spec)
   for (const name of Object.keys(spec.ipam.driver.options)) {
-    const message = `--ipam-opt ${name}: the default IPAM driver has no options; leave it out`
+    const message = `--ipam-opt ${name}: the default IPAM driver has no options; remove the option`
     yield { code: 'not-supported', path: `IPAM.Options.${name}`, message }
   }
   for (const [index, config] of spec.ipam.configs.entries()) {
@@ -269,20 +286,20 @@ function* checkNetwork(spec: NetworkSpec): Problems {
   for (const version of [4, 6] as const) {
     const count = subnets.filter(({ ip }) => ip.version === version).length
     if (count < 2) continue
-    const message = `--subnet: ${count} subnets of IPv${version} asked, a network has one of each version; give one larger subnet`
+    const message = `--subnet: ${count} IPv${version} subnets requested, but a network can have only one per IP version; specify one larger subnet`
     yield { code: 'not-supported', path: 'IPAM.Config', message }
   }
 }
 
-/** What an overlay network knows of driver options, and which values. */
+/** The supported driver options of an overlay network, each with a validator for its value. */
 const optionRules: Readonly<
   Record<string, (value: string, spec: NetworkSpec) => string | undefined>
 > = {
-  // Docker reads any value as yes, and its own examples have "yes".
+  // Docker treats any value as true, and its own examples use "yes".
   [encryptedOption]: (value) =>
     !['false', '0', 'no', 'off'].includes(value.toLowerCase())
       ? undefined
-      : `invalid value "${value}": networks are always encrypted; leave it out`,
+      : `invalid value "${value}": networks are always encrypted; remove the option`,
   [vniOption]: (value) =>
     /^\d{1,8}$/.test(value) && Number(value) >= vniMin && Number(value) <= vniMax
       ? undefined
@@ -301,7 +318,7 @@ function* checkOptions(spec: NetworkSpec): Problems {
     const rule = Object.hasOwn(optionRules, name) ? optionRules[name] : undefined
     const known = Object.keys(optionRules).join(', ')
     if (rule === undefined) {
-      const message = `--opt ${name}: unknown option of driver overlay; it knows ${known}`
+      const message = `--opt ${name}: unknown option of driver overlay; the options are ${known}`
       yield { code: 'not-supported', path: `Options.${name}`, message }
     } else {
       const fault = rule(value, spec)
@@ -323,7 +340,7 @@ function* checkIpam(
   if (parsed.prefix > longest) {
     yield invalid(
       `${path}.Subnet`,
-      `ipam configuration: subnet ${subnet} has no room for a gateway and a container; use /${longest} or larger`,
+      `ipam configuration: subnet ${subnet} is too small for a gateway and a container; use /${longest} or larger`,
     )
   }
   for (const [name, address] of Object.entries(reserved)) {

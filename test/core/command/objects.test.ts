@@ -1,4 +1,5 @@
-// Secrets and configs as commands: what is taken, what is refused and in which words.
+// Tests which secret and config commands are accepted, and the error messages of those that are
+// rejected.
 
 import t from 'tap'
 import { CodedError, formatError } from '../../../core/base/error.ts'
@@ -12,7 +13,7 @@ import { Store } from '../../../core/store/store.ts'
 const bytes = (text: string): Uint8Array => new TextEncoder().encode(text)
 const noData = new Uint8Array()
 
-/** A store that commands are run on, each committed at once. */
+/** A store in which each command is committed immediately. */
 class Desk {
   readonly store = new Store()
   readonly #random = numberedRandom(3)
@@ -29,7 +30,7 @@ class Desk {
     return answer
   }
 
-  /** The text of the refusal, as clients see it. */
+  /** Runs the command and returns its error as clients see it, or 'taken' if it succeeds. */
   refusal(command: Command): string {
     try {
       this.run(command)
@@ -100,7 +101,7 @@ function serviceSpec(
 
 const rpc = 'rpc error: code ='
 
-t.test('create: names, sizes and what this build does not honour', async (t) => {
+t.test('create rejects invalid names, invalid sizes and unsupported drivers', async (t) => {
   const desk = new Desk()
   desk.secret('taken')
   desk.config('taken')
@@ -174,7 +175,7 @@ t.test('create: names, sizes and what this build does not honour', async (t) => 
   for (const [name, command, want] of cases) t.match(desk.refusal(command), want, name)
 })
 
-t.test('update: labels alone, and only of the version that was read', async (t) => {
+t.test('update changes only labels, and requires the current version', async (t) => {
   const desk = new Desk()
   const id = desk.secret('pw', 'old')
   const { version } = desk.store.committed.get('secret', id) ?? { version: 0 }
@@ -196,7 +197,7 @@ t.test('update: labels alone, and only of the version that was read', async (t) 
   t.equal(update({}), `${rpc} Unknown desc = update out of sequence`)
 })
 
-t.test('a service may refer only to what is there', async (t) => {
+t.test('a service can refer only to secrets and configs that exist', async (t) => {
   const desk = new Desk()
   const id = desk.secret('pw')
   const create = (spec: ServiceSpec): string => desk.refusal({ type: 'service.create', spec })
@@ -208,7 +209,7 @@ t.test('a service may refer only to what is there', async (t) => {
   t.equal(
     create(serviceSpec('web', { secrets: [[id, 'renamed']] })),
     `${rpc} InvalidArgument desc = secret not found: renamed`,
-    'id and name must be those of one secret',
+    'the ID and the name must belong to the same secret',
   )
   const config = asId<ConfigId>('lost')
   t.equal(
@@ -230,7 +231,7 @@ t.test('a service may refer only to what is there', async (t) => {
 })
 
 t.test(
-  'remove: not while a service refers to it, or may go back to a spec that does',
+  'a secret or config cannot be removed while a service or its rollback target uses it',
   async (t) => {
     const desk = new Desk()
     const secret = desk.secret('pw')
@@ -268,7 +269,7 @@ t.test(
     t.equal(
       desk.refusal({ ...rollback, id: asId<ServiceId>(web) }),
       `${rpc} InvalidArgument desc = secret not found: pw`,
-      'there is no way back to a secret that is gone',
+      'a rollback to a removed secret is rejected',
     )
   },
 )
