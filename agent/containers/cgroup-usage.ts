@@ -1,13 +1,15 @@
-// Cgroup usage: where cgroups are mounted, and what one has counted, in versions 1 and 2 (cgroup-v1/*.rst and
-// cgroup-v2.rst of the kernel). Whoever has made it, Docker or the agent. What cannot be read is undefined: the
-// controller is missing, or the container has just ended.
+// Finds the cgroup mounts and reads the resource usage of a cgroup, in versions 1 and 2 (see
+// cgroup-v1/*.rst and cgroup-v2.rst in the kernel). The cgroup may belong to Docker or to the
+// agent. A value is undefined if its controller is missing or the container has just exited.
 
 import { readTextIfAny } from '../../net/linux/text-file.ts'
 
 export interface CgroupMounts {
-  /** Of version 1: each option of a mount, and so each controller -> its folder. */
+  /**
+   * The cgroup v1 mount points, indexed by mount option. The options include the controller names.
+   */
   readonly trees: ReadonlyMap<string, string>
-  /** Of version 2. */
+  /** The cgroup v2 mount point. */
   readonly unified: string | undefined
 }
 
@@ -18,18 +20,18 @@ export interface CgroupDirectory {
 
 export interface MemoryUse {
   readonly bytes: number
-  /** Of these, what the kernel would give back: pages of files. */
+  /** The part of `bytes` that is page cache which the kernel can reclaim. */
   readonly cacheBytes: number
 }
 
 export interface BlockUse {
-  /** "8:0": major and minor. */
+  /** The major and minor device numbers, such as "8:0". */
   readonly device: string
   readonly readBytes: number
   readonly writtenBytes: number
 }
 
-/** By the lines of /proc/self/mounts. */
+/** Finds the cgroup mount points in the text of /proc/self/mounts. */
 export function cgroupMountsIn(mounts: string): CgroupMounts {
   const trees = new Map<string, string>()
   let unified: string | undefined
@@ -42,7 +44,10 @@ export function cgroupMountsIn(mounts: string): CgroupMounts {
   return { trees, unified }
 }
 
-/** In version 1 it is the folder of `cpuacct`. */
+/**
+ * Reads the CPU time that a cgroup has used. With cgroup v1, pass the directory of the `cpuacct`
+ * controller.
+ */
 export function readCpuNs({ version, path }: CgroupDirectory): number | undefined {
   if (version === 1) return readNumber(`${path}/cpuacct.usage`)
   const microseconds = readField(`${path}/cpu.stat`, 'usage_usec')
@@ -56,12 +61,15 @@ export function readMemory({ version, path }: CgroupDirectory): MemoryUse | unde
   return { bytes, cacheBytes: readField(`${path}/memory.stat`, cache) ?? 0 }
 }
 
-/** The file with the figures of `readBlockUse`; it is empty until a disk is used. */
+/**
+ * Returns the path of the block I/O statistics file. The file is empty until the cgroup uses a
+ * disk.
+ */
 export function blockFileOf({ version, path }: CgroupDirectory): string {
   return `${path}/${version === 1 ? 'blkio.throttle.io_service_bytes_recursive' : 'io.stat'}`
 }
 
-/** One for each device that it has used. */
+/** Returns the I/O counters of each block device that the cgroup has used. */
 export function readBlockUse(directory: CgroupDirectory): readonly BlockUse[] {
   const pattern =
     directory.version === 1
@@ -76,13 +84,13 @@ export function readBlockUse(directory: CgroupDirectory): readonly BlockUse[] {
   )
 }
 
-/** Of a file that holds one; "max" is none. */
+/** Reads a file that contains a single number. Returns undefined if the file contains "max". */
 export function readNumber(path: string): number | undefined {
   const number = Number.parseInt(readTextIfAny(path), 10)
   return Number.isNaN(number) ? undefined : number
 }
 
-/** Of a file with lines "name number". */
+/** Reads one value from a file whose lines have the form "name number". */
 export function readField(path: string, name: string): number | undefined {
   const text = `\n${readTextIfAny(path)}`
   const at = text.indexOf(`\n${name} `)

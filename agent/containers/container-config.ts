@@ -1,11 +1,12 @@
-// Container config: what a container is asked to be. Both runtimes are given it, and neither knows who asked.
+// Defines the requested configuration of a container. Both runtimes receive the same type, whether
+// it comes from a task or from an API request.
 //
 //   task of a service         --task-container.ts----------------------+                    +--> docker/
 //                                                                      +-> ContainerConfig -+
 //   POST /containers/create   --agent/api/embedded/container-create----+                    +--> runtime/
 //
-// What the container spec of a service can say is a field here by itself. What the image says is not in it:
-// each runtime joins that by Docker's rules.
+// Every field of a service's container spec is inherited automatically. The image's defaults are
+// not included, because each runtime merges them according to Docker's rules.
 
 import type { NetworkId } from '../../core/base/id.ts'
 import type { Labels } from '../../core/object/meta.ts'
@@ -14,71 +15,90 @@ import type { ContainerSpec, PortConfig } from '../../core/object/service.ts'
 
 export interface ContainerConfig extends Omit<ContainerSpec, 'secrets' | 'configs'> {
   readonly name: string
-  /** Also those by which the agent finds the container. */
+  /** All labels, including the labels by which the agent finds the container. */
   readonly labels: Labels
   readonly domainname?: string
-  /** Secrets and configs. */
+  /** The files of the container's secrets and configs. */
   readonly files: readonly PlacedFile[]
-  /** It runs once: its own files need not outlive a loss of power. */
+  /** Whether the container runs only once, so that its files need not survive a power failure. */
   readonly isDisposable?: boolean
 
   readonly devices: readonly ContainerDevice[]
   readonly isPrivileged: boolean
-  /** A profile of the host, or 'unconfined'. The default is the runtime's profile, or none if privileged. */
+  /**
+   * The name of an AppArmor profile on the host, or 'unconfined'. The default is the runtime's
+   * profile, or no profile for a privileged container.
+   */
   readonly appArmorProfile?: string
   readonly limits: ContainerLimits
 
-  /** `own`: a network namespace of its own, on the networks of `endpoints`. */
+  /**
+   * With `own`, the container gets its own network namespace, connected to the networks in
+   * `endpoints`.
+   */
   readonly network: 'own' | 'host' | 'none'
-  /** None: on the node's own network, as docker's `bridge`. */
+  /**
+   * If the list is empty, the container joins the node's default network, which corresponds to
+   * Docker's `bridge`.
+   */
   readonly endpoints: readonly ContainerEndpoint[]
-  /** Published on this host. */
+  /** The ports that are published on this host. */
   readonly ports: readonly PublishedHostPort[]
   readonly logDriver?: SecretDriver
 }
 
-/** A file of the node that is put into the container, read-only: a secret or a config. */
+/** A secret or config file on the node that is mounted read-only in the container. */
 export interface PlacedFile {
   readonly source: string
   readonly target: string
 }
 
-/** A device of the host that a container was given. */
+/** A host device that the container may use. */
 export interface ContainerDevice {
   readonly source: string
   readonly target: string
-  /** Of r, w, m. */
+  /** A combination of r (read), w (write) and m (mknod). */
   readonly permissions: string
 }
 
 export interface ContainerLimits {
   readonly nanoCpus?: number
-  /** How much of busy processors it gets beside others, which have 1024: 2 to 262144. */
+  /**
+   * The relative CPU weight when the processors are busy, from 2 to 262144. The default is 1024.
+   */
   readonly cpuShares?: number
   readonly memoryBytes?: number
-  /** What the kernel takes back first is above this. */
+  /** The soft memory limit. The kernel reclaims memory above this limit first. */
   readonly memoryReservationBytes?: number
-  /** Beside the memory; -1: without end. Absent: as much as memory, as Docker has it. */
+  /**
+   * The swap allowed in addition to memory, or -1 for no limit. As in Docker, the default equals
+   * the memory limit.
+   */
   readonly swapBytes?: number
   readonly swappiness?: number
   readonly pids?: number
 }
 
-/** A place on a network: an overlay, or without id the node's own. */
+/**
+ * A connection to an overlay network, or to the node's default network if `networkId` is absent.
+ */
 export interface ContainerEndpoint {
   readonly networkId?: NetworkId
-  /** Without prefix, IPv4 first. None, on the node's own network: the runtime chooses. */
+  /**
+   * The addresses without prefix length, IPv4 first. On the default network, an empty list lets the
+   * runtime choose.
+   */
   readonly addresses: readonly string[]
-  /** '': the runtime chooses. */
+  /** The MAC address, or '' to let the runtime choose. */
   readonly mac: string
-  /** What others there may call it, besides its name. */
+  /** Additional DNS names of the container on this network. */
   readonly aliases?: readonly string[]
 }
 
 /** A port to publish on this host. */
 export interface PublishedHostPort extends PortConfig {
-  /** Only there; absent: on all of the host's addresses. */
+  /** The host address to bind. By default, the port is bound on all addresses. */
   readonly hostAddress?: string
-  /** Any from `publishedPort` to this one will do. */
+  /** The end of a port range. Any free port from `publishedPort` to `lastPort` may be used. */
   readonly lastPort?: number
 }

@@ -55,11 +55,12 @@ export const requestFields: Readonly<
   hosts: 'round-trip',
   dns: 'round-trip',
   logDriver: 'round-trip',
-  files: 'one-way', // They become bind mounts.
-  isolation: 'one-way', // Only Docker's engine uses it.
-  name: 'omitted', // It is a query parameter.
-  endpoints: 'omitted', // The caller adds them, because each engine has its own network IDs.
-  isDisposable: 'omitted', // Only the embedded runtime uses it.
+  files: 'one-way', // The files become bind mounts.
+  isolation: 'one-way', // Only Docker's engine uses this field.
+  name: 'omitted', // The name is a query parameter.
+  // The caller adds the endpoints, because each engine has its own network IDs.
+  endpoints: 'omitted',
+  isDisposable: 'omitted', // Only the embedded runtime uses this field.
 }
 
 /** Returns the body of the request, without the network endpoints. */
@@ -68,7 +69,8 @@ export function formatCreateRequest(config: ContainerConfig): JsonRecord {
   return defined({
     Image: config.image,
     Labels: config.labels,
-    // A command replaces the whole invocation; arguments alone go to the image's entrypoint.
+    // A command replaces the image's entrypoint. Arguments without a command are passed to that
+    // entrypoint.
     Entrypoint: filled(config.command),
     Cmd: filled(config.args),
     Env: filled(config.env),
@@ -125,7 +127,7 @@ function hostConfigOf(config: ContainerConfig): JsonRecord {
   })
 }
 
-/** The engine refuses a soft limit of memory below 6 MiB. */
+/** Docker rejects a soft memory limit below 6 MiB. */
 const reservationBytesMin = 6 * 1024 * 1024
 
 function resourcesOf(limits: ContainerLimits): JsonRecord {
@@ -176,7 +178,10 @@ function securityOf({ privileges = {}, appArmorProfile }: ContainerConfig): read
   return options
 }
 
-/** {"80/tcp": [{"HostPort": "8080"}]}; '' lets the engine choose. */
+/**
+ * Formats ports as {"80/tcp": [{"HostPort": "8080"}]}. An empty HostPort lets the engine choose a
+ * port.
+ */
 function portBindings(ports: readonly PublishedHostPort[]): JsonRecord | undefined {
   if (ports.length === 0) return undefined
   const bindingOf = ({ publishedPort, lastPort, hostAddress }: PublishedHostPort): JsonRecord => ({

@@ -1,10 +1,10 @@
-// Executor: the interface through which a worker runs containers. Docker's engine and our own runtime
-// stand behind it; the worker cannot tell which.
+// Defines the executor, the interface through which a worker runs containers. It is implemented for
+// Docker and for the embedded runtime, and the worker treats both alike.
 //
-// One container belongs to one task. Every call names the task; an executor finds the container by
-// the task's id (a label), so that it can answer after a restart of the agent. Calls for the same
-// task never overlap, except that `wait`, `logs` and `exec` may run beside others. Each call may be
-// given up through its AbortSignal; what it leaves behind is said at the call.
+// Each container belongs to one task. An executor finds the container by a label with the task ID,
+// so calls still work after the agent restarts. Calls for the same task never overlap, except for
+// `wait`, `logs` and `exec`. Every call can be cancelled through its AbortSignal, and each method
+// documents what a failure leaves behind.
 
 import type { NetworkId, TaskId } from '../../core/base/id.ts'
 import type { OverlayNetwork } from '../../core/dispatch/overlay.ts'
@@ -15,40 +15,55 @@ import type { NodeVolumes } from '../../core/object/volume.ts'
 
 export interface Executor {
   readonly kind: 'docker' | 'embedded'
-  /** What the node says of itself; asked at start and when the engine comes back. */
+  /**
+   * Describes the node. The worker calls this at startup and whenever the engine becomes reachable
+   * again.
+   */
   readonly describe: (
     signal: AbortSignal,
   ) => Promise<Omit<NodeDescription, 'runtime' | 'agentVersion'>>
   /**
-   * Makes the container, not started: pulls the image by the rules of Swarm (registry first; when
-   * it cannot be reached a local image will do), creates volumes that the task may make. Called again
-   * for a task whose container is there already, it does nothing. Throws `not-found` ("No such image: X"),
-   * `invalid-argument`, `engine`: the task is then rejected, and no container is left; `unavailable` when the
-   * engine is away, or a volume is missing.
+   * Creates the task's container without starting it, unless the container already exists. It pulls
+   * the image according to Swarm's rules (registry first, then a local image) and creates the
+   * volumes that the task may create.
+   *
+   * Throws `not-found` ("No such image: X"), `invalid-argument` or `engine` if the task must be
+   * rejected; no container remains in that case. Throws `unavailable` if the engine is unreachable
+   * or a volume is missing.
    */
   readonly prepare: (task: Task, signal: AbortSignal) => Promise<{ readonly containerId: string }>
   /**
-   * Starts it; resolves when it runs (not when it is healthy). Called again for one that runs, it
-   * answers the same. Throws `engine` with the engine's words ("starting container failed: ...").
+   * Starts the container and resolves when it is running, without waiting for a health check.
+   * Calling it again returns the same result. Throws `engine` with the engine's message ("starting
+   * container failed: ...").
    */
   readonly start: (task: Task, signal: AbortSignal) => Promise<Started>
-  /** Resolves when the container has ended; at once when it already has. Throws `not-found`. */
+  /**
+   * Resolves when the container has exited, or immediately if it already has. Throws `not-found`.
+   */
   readonly wait: (id: TaskId, signal: AbortSignal) => Promise<Exit>
-  /** Stop signal, then after the grace SIGKILL. Resolves when it has ended; fine when it had. */
+  /**
+   * Sends the stop signal, and SIGKILL after the grace period. Resolves when the container has
+   * exited, or immediately if it already has.
+   */
   readonly stop: (task: Task, graceNs: number, signal: AbortSignal) => Promise<void>
   /**
-   * The machine goes down: all containers of this agent end by their own signal and grace, and none is
-   * started any more. Resolves when they have ended, or the signal aborts.
+   * Stops all of this agent's containers for a machine shutdown, each with its own stop signal and
+   * grace period. No container is started afterwards. Resolves when all have exited or the signal
+   * aborts.
    */
   readonly stopAll: (signal: AbortSignal) => Promise<void>
-  /** The task has ended: its secrets and configs are removed, its container stays. Fine when none. */
+  /** Removes the secrets and configs of a finished task, if it has any. The container is kept. */
   readonly release: (id: TaskId) => Promise<void>
-  /** Removes the container and its anonymous volumes, killing it if it runs. Fine when gone. */
+  /**
+   * Removes the container and its anonymous volumes, killing the container if it is running. A
+   * missing container is not an error.
+   */
   readonly remove: (id: TaskId, signal: AbortSignal) => Promise<void>
-  /** The containers that are this agent's (by label, for this node), running or not. */
+  /** Lists the running and stopped containers that have this node's label. */
   readonly list: (signal: AbortSignal) => Promise<readonly ExistingContainer[]>
   /**
-   * stdout and stderr in order, with times: what has come at once together. Ends at the end or when
+   * Yields batches of timestamped stdout and stderr entries in order, until the log is exhausted or
    * the signal aborts.
    */
   readonly logs: (
@@ -56,56 +71,76 @@ export interface Executor {
     options: LogOptions,
     signal: AbortSignal,
   ) => AsyncIterable<readonly LogEntry[]>
-  /** Exits, health changes, and the engine going and coming back. Ends when the signal aborts. */
+  /**
+   * Yields exits, health changes and changes in the engine's reachability until the signal aborts.
+   */
   readonly watch: (signal: AbortSignal) => AsyncIterable<ExecutorEvent>
   /**
-   * Makes this runtime's side of an overlay network, on a bridge that stands; fine when it is there.
-   * Containers of tasks on the network are made after it. Throws `engine`, `conflict`: nothing is
-   * left then.
+   * Creates the runtime's network for an overlay on an existing bridge, unless that network exists.
+   * It must be called before containers on the overlay are created. Throws `engine` or `conflict`,
+   * and leaves nothing behind in that case.
    */
   readonly ensureNetwork: (plan: NetworkPlan, signal: AbortSignal) => Promise<void>
-  /** Removes it. Fine when gone; throws `conflict` while containers are on it. */
+  /**
+   * Removes the runtime's network for an overlay, if it exists. Throws `conflict` while containers
+   * are connected to it.
+   */
   readonly removeNetwork: (id: NetworkId, signal: AbortSignal) => Promise<void>
-  /** Those that are there, by this or by an earlier process. */
+  /**
+   * Lists the overlays that exist in the runtime, including overlays created by an earlier agent
+   * process.
+   */
   readonly networks: (signal: AbortSignal) => Promise<readonly NetworkId[]>
-  /** How containers that are no task's come onto overlays. */
+  /** Connects standalone containers to overlay networks. */
   readonly standalone: StandaloneRuntime
-  /** Those that tasks have on this node's disks. */
+  /** The named volumes on this node's disks. */
   readonly volumes: NamedVolumes
   /**
-   * What tasks run, and with which environment, is off the disk when it resolves, or back there. Absent where
-   * the runtime has a store of its own.
+   * Removes the commands and environment variables of tasks from the disk, or writes them back.
+   * This method is absent for Docker, which has its own store.
    */
   readonly hide?: (isHiding: boolean) => Promise<void>
-  /** Puts back what other programs have taken from this host's kernel, and names it. */
+  /**
+   * Restores kernel settings that other programs have removed, and returns a description of each
+   * repair.
+   */
   readonly repair?: () => readonly string[]
   readonly close: () => Promise<void>
 }
 
-/** Named volumes on this node's disks. What `prepare` and `start` do with them is in volume-keeper.ts. */
+/**
+ * The named volumes on this node's disks. volume-keeper.ts describes how `prepare` and `start` use
+ * them.
+ */
 export interface NamedVolumes {
-  /** What there is now. Throws unavailable while the engine is away. */
+  /** Lists the current volumes. Throws unavailable while the engine is unreachable. */
   readonly look: (signal: AbortSignal) => Promise<ListedVolumes>
-  /** The same after each change. Ends when the signal aborts. */
+  /** Yields the list of volumes after each change, until the signal aborts. */
   readonly watch: (signal: AbortSignal) => AsyncIterable<ListedVolumes>
-  /** A person has removed them on this node: a task that needs one may make it anew. Throws disk-full. */
+  /**
+   * Records that the user has removed these volumes on this node, so that tasks may create them
+   * again. Throws disk-full.
+   */
   readonly forget: (names: readonly string[]) => Promise<void>
 }
 
 export interface ListedVolumes extends NodeVolumes {
-  /** Had by tasks, and gone or without the files that they had. */
+  /** The volumes that tasks have used and that have since disappeared or lost their files. */
   readonly missing: readonly string[]
 }
 
-/** Containers of people, on overlay networks beside those of tasks. */
+/** Manages standalone containers, which users start themselves and attach to overlay networks. */
 export interface StandaloneRuntime {
-  /** All of them, running or not. */
+  /** Lists the running and stopped standalone containers. */
   readonly list: (signal: AbortSignal) => Promise<readonly StandaloneContainer[]>
-  /** One more each time that a container may have come or gone. Ends when the signal aborts. */
+  /** Yields whenever a container may have been added or removed, until the signal aborts. */
   readonly changes: (signal: AbortSignal) => AsyncIterable<void>
-  /** True if the runtime has a network of that name or id that is not the cluster's. */
+  /** Reports whether the runtime has a local (non-cluster) network with this name or ID. */
   readonly hasOwnNetwork: (name: string, signal: AbortSignal) => Promise<boolean>
-  /** Brings a container onto an overlay, at a place that a manager has given. Throws engine. */
+  /**
+   * Connects a container to an overlay, with the addresses that a manager has assigned. Throws
+   * engine.
+   */
   readonly connect: (
     container: string,
     place: StandaloneEndpoint,
@@ -116,12 +151,15 @@ export interface StandaloneRuntime {
     from: { readonly engineId: string; readonly isForced: boolean },
     signal: AbortSignal,
   ) => Promise<void>
-  /** A container by its id or name. Throws not-found. */
+  /** Finds a container by ID or name. Throws not-found. */
   readonly find: (
     container: string,
     signal: AbortSignal,
   ) => Promise<Pick<StandaloneContainer, 'id' | 'name'>>
-  /** The runtime's side of an overlay, for requests that are passed on to it. */
+  /**
+   * Returns the runtime's network for an overlay, which is needed to forward API requests to the
+   * runtime.
+   */
   readonly side: (id: NetworkId, signal: AbortSignal) => Promise<RuntimeSide | undefined>
 }
 
@@ -129,31 +167,37 @@ export interface StandaloneEndpoint {
   readonly engineId: string
   readonly addresses: readonly string[]
   readonly mac: string | undefined
-  /** What else its owner asks, in the runtime's own words. */
+  /** Additional endpoint settings from the user, in the runtime's format. */
   readonly settings: object
 }
 
-/** What a runtime has of an overlay network. */
+/** The network that represents an overlay in the runtime. */
 export interface RuntimeSide {
   readonly engineId: string
-  /** Engines before API 1.44 know by it, not by the id, which network a container's MAC is for. */
+  /**
+   * The network's name. Before API 1.44, Docker uses the name instead of the ID to match a MAC
+   * address to a network.
+   */
   readonly name?: string
-  /** Where the agent answers DNS on it. */
+  /** The address at which the agent serves DNS on this network. */
   readonly gateway?: string
 }
 
 export interface StandaloneContainer {
   readonly id: string
   readonly name: string
-  /** 0 while it does not run. */
+  /** The process ID, or 0 while the container is not running. */
   readonly pid: number
-  /** Name servers that its runtime asks for it. */
+  /** The DNS servers to which the runtime forwards the container's queries. */
   readonly resolvers: readonly string[]
-  /** `addresses` are those it was given, whether it runs or not; `mac` is '' until it has run. */
+  /**
+   * The container's endpoints. `addresses` is set even while the container is stopped, but `mac` is
+   * '' until it first runs.
+   */
   readonly endpoints: readonly TaskEndpoint[]
 }
 
-/** What a network is made of on this node. */
+/** The settings of an overlay network on this node. */
 export type NetworkPlan = Pick<OverlayNetwork, 'id' | 'name' | 'subnets' | 'isInternal'> & {
   readonly bridge: string
   readonly mtu: number
@@ -161,24 +205,27 @@ export type NetworkPlan = Pick<OverlayNetwork, 'id' | 'name' | 'subnets' | 'isIn
 
 export interface Started {
   readonly container: ContainerStatus
-  /** Host-mode ports as they were really bound. */
+  /** The host-mode ports that were actually bound. */
   readonly ports: readonly PortConfig[]
-  /** Where this node reaches the container, IPv4 first; empty for network `none` or `host`. */
+  /**
+   * The addresses at which this node reaches the container, IPv4 first. The list is empty for
+   * network `none` or `host`.
+   */
   readonly addresses: readonly string[]
-  /** Its places on overlay networks, as the engine has made them. */
+  /** The overlay endpoints that the engine actually created. */
   readonly endpoints: readonly TaskEndpoint[]
-  /** Name servers that its runtime asks for it. */
+  /** The DNS servers to which the runtime forwards the container's queries. */
   readonly resolvers: readonly string[]
-  /** True if a health check decides when it counts as running. */
+  /** Whether the task must pass a health check before it counts as running. */
   readonly hasHealthCheck: boolean
-  /** What it was asked to have and runs without. */
+  /** Describes requested settings that could not be applied to the container. */
   readonly warning?: string
 }
 
 export interface Exit {
   readonly exitCode: number
   readonly isOomKilled: boolean
-  /** The engine's error, if it had one. */
+  /** The error that the engine reported, if any. */
   readonly error?: string
 }
 
@@ -195,28 +242,31 @@ export interface ExistingContainer {
 
 export type ExecutorEvent =
   | { readonly type: 'exited'; readonly taskId: TaskId; readonly exit: Exit }
-  /** It has ended, and runs again by another hand. */
+  /** The container exited and was started again by something other than the worker. */
   | { readonly type: 'restarted'; readonly taskId: TaskId; readonly started: Started }
   | { readonly type: 'health'; readonly taskId: TaskId; readonly health: ContainerHealth }
-  /** The engine's socket does not answer. */
+  /** The engine's socket has become unreachable. */
   | { readonly type: 'lost'; readonly reason: string }
-  /** It answers (again): list anew. Sent once at the start too. */
+  /**
+   * The engine is reachable, and the receiver must list the containers again. This event is also
+   * sent once at the start.
+   */
   | { readonly type: 'connected' }
 
 export interface LogOptions {
   readonly stdout: boolean
   readonly stderr: boolean
   readonly follow: boolean
-  /** Milliseconds since 1970; entries from then on. */
+  /** The time of the earliest entry to return, in milliseconds since 1970. */
   readonly sinceMs?: number
   readonly untilMs?: number
-  /** Last lines per task; absent: all. */
+  /** How many of the last lines to return for each task. The default is all lines. */
   readonly tail?: number
 }
 
 export interface LogEntry {
   readonly stream: 'stdout' | 'stderr'
-  /** RFC 3339 with nanoseconds, as the engine gave it. */
+  /** The engine's timestamp, in RFC 3339 format with nanoseconds. */
   readonly time: string
   readonly data: Uint8Array
   /** Extra attributes of the log driver (`--details`). */

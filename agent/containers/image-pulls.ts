@@ -1,9 +1,10 @@
-// Images for tasks, by Swarm's rules: an image named by its digest that is here is not pulled; any other is
-// asked of its registry first, so that a tag moves on; when that fails, what is here will do.
+// Obtains the images of tasks according to Swarm's rules. An image that is named by digest is not
+// pulled if it is already present. For other images the registry is queried first, so that updated
+// tags take effect. If the pull fails, a local image is used.
 //
-// What no registry knows comes from the cluster: any node that has it gives it away, and the id that the
-// image had where the service was made says which one is meant (withoutRegistry). A service can ask for that
-// without a word to a registry (core/object/pull-policy.ts).
+// An image that is in no registry is fetched from any node that has it. The image ID recorded when
+// the service was created identifies the right version (see withoutRegistry). A service's pull
+// policy can skip the registry entirely (see core/object/pull-policy.ts).
 
 import { CodedError } from '../../core/base/error.ts'
 import type { Log } from '../../core/base/log-record.ts'
@@ -21,44 +22,49 @@ import { imageOf } from './task-container.ts'
 
 export interface ImagePulls {
   /**
-   * Resolves when the image is here as far as it can be. Throws the signal's reason, and
-   * `unavailable` when the engine went away.
+   * Tries to make the task's image available on this node. Throws the signal's abort reason, or
+   * `unavailable` if the engine is unreachable.
    */
   readonly ensure: (task: Task, signal: AbortSignal) => Promise<Ensured>
 }
 
-/** `name`: what to call the image here, where that is not the name that the task has for it. */
+/**
+ * The result of obtaining an image. `name` is the image's local name, which may differ from the
+ * name in the task.
+ */
 export interface Ensured extends PullResult {
   readonly name?: string
 }
 
 export function createImagePulls(options: {
   readonly source: PullSource
-  /** Other nodes, which may have what this one lacks. */
+  /** Other nodes, which may have images that this node lacks. */
   readonly neighbors?: Neighbors
   readonly clock: Clock
   readonly log: Log
 }): ImagePulls {
   const { source, neighbors } = options
   const registries = new RegistryPulls(options)
-  /** Images that other nodes are being asked for. */
+  /** The searches on other nodes that are in progress, by image. */
   const searches = new Map<string, Promise<boolean>>()
 
-  /** The image, from another node if it is not here; one search for all who want the same. */
+  /**
+   * Finds the image locally or fetches it from another node. Concurrent callers share one search.
+   */
   const findOrFetch = async (
     image: ImageReference,
     signal: AbortSignal,
   ): Promise<FoundImage | undefined> => {
     const key = JSON.stringify(image)
     for (let other = searches.get(key); other !== undefined; other = searches.get(key)) {
-      // One that was given up says nothing to the others.
+      // If the other caller's search was aborted, this caller must search again.
       const isOver = await untilAborted(
         other.then(() => true).catch(() => false),
         signal,
       )
       if (isOver) return await source.find(image, signal)
     }
-    // Known to the others before anything is waited for.
+    // The search is registered before any await, so that concurrent callers find it.
     const search = (async (): Promise<boolean> => {
       const isHere = (await source.find(image, signal)) !== undefined
       return isHere || (await neighbors?.bring(image, signal)) === true
@@ -94,7 +100,10 @@ export function createImagePulls(options: {
   }
 }
 
-/** What is here will do; what is on no node either has failed. */
+/**
+ * Returns the result for a task that does not query a registry, which is a failure unless the image
+ * is present.
+ */
 function notAsked({ spec }: Task, found: FoundImage | undefined): PullResult {
   if (found !== undefined) return {}
   const why = 'no node has it, and the service asks no registry (pull policy "never")'
@@ -102,8 +111,9 @@ function notAsked({ spec }: Task, found: FoundImage | undefined): PullResult {
 }
 
 /**
- * The error of a task whose image nobody has given: why not comes first, for lists show the beginning. `failure`: that
- * of the pull, which its detail keeps.
+ * Returns the error for a task whose image could not be obtained. The reason comes first, because
+ * task lists truncate the message. The original pull error, `failure`, is kept in the error's
+ * detail.
  */
 export function missingImage(task: Task, failure: string | undefined): CodedError {
   const image = imageOf(task.spec.container)
@@ -115,7 +125,10 @@ export function missingImage(task: Task, failure: string | undefined): CodedErro
   return new CodedError('not-found', text, { detail: { image, pullFailure: failure } })
 }
 
-/** What cannot be read was no login for the registry either. */
+/**
+ * Returns the credentials that were sent to the registry. A header that cannot be parsed counts as
+ * no credentials.
+ */
 function sentLogin(header: string | undefined): RegistryLogin | undefined {
   try {
     return parseRegistryAuth(header)
@@ -125,13 +138,14 @@ function sentLogin(header: string | undefined): RegistryLogin | undefined {
 }
 
 /**
- * No registry says what the name stands for: then it stands for what it did where and when the
- * service was made. Undefined: for what it does here, if anything.
+ * Resolves an image name without a registry. The name then refers to the image that it referred to
+ * when the service was created. Returns undefined if the local image of that name, if any, should
+ * be used.
  */
 async function withoutRegistry(
   image: ImageReference,
   known: {
-    /** The image that the service was made with. */
+    /** The ID of the image with which the service was created. */
     readonly id: string | undefined
     readonly found: FoundImage | undefined
     readonly fetch: (image: ImageReference) => Promise<FoundImage | undefined>

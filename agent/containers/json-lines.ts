@@ -4,7 +4,7 @@ import { CodedError } from '../../core/base/error.ts'
 import { type JsonRecord, parseJson, record } from '../../core/base/loose-json.ts'
 import { readLines } from '../../net/base/streams.ts'
 
-/** An event has some 500 bytes, and the labels of its container. */
+/** The limit on line length. An event has about 500 bytes plus the labels of its container. */
 const lineLengthMax = 4 * 1024 * 1024
 
 /** Yields the JSON object on each line. Throws damaged-data for a line that is too long. */

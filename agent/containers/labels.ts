@@ -1,8 +1,14 @@
-// The labels that our containers and networks bear at the engine, by which they are found again.
+// Defines the labels by which the agent finds its containers and networks in the engine.
 
-/** Label with the id of the node whose agent made the container: it touches no others. */
+/**
+ * Contains the ID of the node that created the container. An agent ignores the containers of other
+ * nodes.
+ */
 export const nodeLabel = 'skep.node'
-/** Label with the id of the container's task, by the name that Swarm's tools read. */
+/**
+ * Contains the ID of the container's task. The label has Swarm's name, so that Swarm tools can read
+ * it.
+ */
 export const taskLabel = 'com.docker.swarm.task.id'
-/** Label with the id of the overlay that a helper network serves. */
+/** Contains the ID of the overlay that a helper network represents. */
 export const networkLabel = 'skep.network'

@@ -1,29 +1,35 @@
-// Images from other nodes of the cluster: one node that has an image is enough for all. When they are
-// asked stands in image-pulls.ts, how in agent/peers/node-images.ts; here is what both know of each other.
+// Defines the interfaces for copying images between nodes, which make an image on one node
+// available to the whole cluster. image-pulls.ts decides when to query other nodes, and
+// agent/peers/node-images.ts transfers the images.
 
 import { formatImage, type ImageReference } from '../../core/spec/image.ts'
 
-/** The other nodes. */
+/** The other nodes of the cluster, as a source of images. */
 export interface Neighbors {
-  /** True if the image is here now. Throws only the signal's reason. */
+  /**
+   * Fetches an image from another node and reports whether it succeeded. Throws only the signal's
+   * abort reason.
+   */
   readonly bring: (image: ImageReference, signal: AbortSignal) => Promise<boolean>
 }
 
-/** This node's images, as others ask for them and as theirs are taken. */
+/** Exports this node's images to other nodes, and imports images from them. */
 export interface LocalImages {
   readonly has: (image: ImageReference, signal: AbortSignal) => Promise<boolean>
-  /** Images with these ids do not go by themselves, until it is said again, also over a restart. */
+  /** Protects the given images from automatic removal until the next call, even across restarts. */
   readonly keep: (ids: ReadonlySet<string>) => Promise<void>
-  /** Digests of unpacked layers that need not be sent here. */
+  /** Returns the digests of the layers that this node already has, which a sender can omit. */
   readonly layers: () => readonly string[]
-  /** An archive as of `docker save`; undefined if the image is not here. */
+  /**
+   * Returns an archive in the format of `docker save`, or undefined if this node lacks the image.
+   */
   readonly open: (
     image: ImageReference,
     options: { readonly without: readonly string[]; readonly signal: AbortSignal },
   ) => Promise<AsyncIterable<Uint8Array> | undefined>
   /**
-   * Takes such an archive as the image that was asked for. Unless the sender is trusted, its id has to
-   * be the digest that was asked for: throws permission-denied if it is not.
+   * Imports an archive as the requested image. Unless the sender is trusted, throws
+   * permission-denied if the image ID differs from the requested digest.
    */
   readonly take: (
     archive: AsyncIterable<Uint8Array>,
@@ -35,7 +41,10 @@ export interface LocalImages {
   ) => Promise<void>
 }
 
-/** The names that an image gets which was asked for so: its tag, and its digest if that is no id. */
+/**
+ * Returns the names for an image that was requested as `image`: its tag, and its digest reference
+ * unless the digest is the image ID.
+ */
 export function namesFor(image: ImageReference, id: string): readonly string[] {
   const { digest, ...named } = image
   const byTag = image.tag === undefined && digest !== undefined ? [] : [formatImage(named)]

@@ -1,9 +1,9 @@
-// Where images are and how they come: the interface between the rules of pulling (image-pulls.ts) and an
-// engine, or the agent's own store.
+// Defines the interface through which image-pulls.ts finds and pulls images, in Docker or in the
+// agent's own store.
 
 import type { ImageReference } from '../../core/spec/image.ts'
 
-/** Why the pull failed, for the log and for the error's detail; absent when it did not. */
+/** The result of a pull. `failure` is the reason for a failed pull, and is absent on success. */
 export interface PullResult {
   readonly failure?: string
 }
@@ -15,11 +15,15 @@ export interface WantedImage {
 }
 
 export interface PullSource {
-  /** By its digest if it has one, which may also be an id. Undefined if it is not here. */
+  /**
+   * Finds a local image, by digest if the reference has one. The digest may also be an image ID.
+   * Returns undefined if the image is absent.
+   */
   readonly find: (image: ImageReference, signal: AbortSignal) => Promise<FoundImage | undefined>
   /**
-   * Asks the registry. `onAnswer` is called at its first word. A refusal is an outcome; throws
-   * `unavailable` when the engine went away, and the signal's reason.
+   * Pulls an image and calls `onAnswer` when the registry first responds. A registry error is
+   * returned as the outcome. Throws `unavailable` if the engine is unreachable, or the signal's
+   * abort reason.
    */
   readonly pull: (
     wanted: WantedImage,
@@ -28,12 +32,12 @@ export interface PullSource {
 }
 
 export interface FoundImage {
-  /** What to call it here. */
+  /** The image's local name. */
   readonly name: string
   readonly id: string
 }
 
 export interface PullOutcome extends PullResult {
-  /** The registry was not reached at all. */
+  /** Whether the registry could not be reached. */
   readonly isUnreachable?: boolean
 }

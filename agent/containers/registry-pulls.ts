@@ -1,6 +1,6 @@
-// Pulls from registries, shared and with bounded patience. Pulls of one image are one pull, however many tasks
-// wait for it. And a registry that did not answer is left alone for a minute when the image is here: on a node
-// without a way out a failing look-up costs seconds, and one task has paid them for all.
+// Coordinates pulls from registries. Tasks that need the same image share one pull. If a registry
+// is unreachable, it is not queried for a minute about images that are already present. Without
+// this, each task on an offline node would wait several seconds for a failing lookup.
 
 import { CodedError } from '../../core/base/error.ts'
 import type { Log } from '../../core/base/log-record.ts'
@@ -9,20 +9,20 @@ import { createSemaphore } from '../../net/base/semaphore.ts'
 import type { Clock } from '../base/clock.ts'
 import type { PullResult, PullSource, WantedImage } from './pull-source.ts'
 
-/** How long an unreachable registry is not asked for an image that is here. */
+/** How long an unreachable registry is skipped for images that are already present. */
 const unreachableMs = 60_000
-/** How long a registry may take to its first answer before a local image is used instead. */
+/** How long to wait for a registry's first response before using the local image. */
 const patienceMs = 3_000
-/** Pulls at once; the engine itself bounds the layers that come at once. */
+/** The limit on concurrent pulls. The engine separately limits concurrent layer downloads. */
 const pullsMax = 8
 
 interface Pull {
   readonly result: Promise<PullResult>
   readonly controller: AbortController
   waiters: number
-  /** True once the engine works on it, no longer waiting for other pulls. */
+  /** Whether the pull has left the queue and started. */
   isBegun: boolean
-  /** True once the registry has answered anything. */
+  /** Whether the registry has sent any response. */
   isAnswered: boolean
 }
 
@@ -42,7 +42,10 @@ export class RegistryPulls {
     this.#options = options
   }
 
-  /** `isHere`: the image can be used without the registry, so nobody waits long for that. */
+  /**
+   * Pulls an image. If `isHere` is set, a local copy exists, so the call waits only briefly for the
+   * registry.
+   */
   async pull(
     wanted: WantedImage,
     { isHere, signal }: { readonly isHere: boolean; readonly signal: AbortSignal },
@@ -70,7 +73,10 @@ export class RegistryPulls {
     return this.#options.clock.nowMs() < (this.#unreachableUntilMs.get(domain) ?? 0)
   }
 
-  /** Resolves when the registry has been silent for too long; with the pull when it has answered. */
+  /**
+   * Resolves with a failure if the registry does not respond in time. Otherwise it resolves with
+   * the result of the pull.
+   */
   async #giveUp({ image }: WantedImage, pull: Pull, leaving: AbortSignal): Promise<PullResult> {
     const { clock, log } = this.#options
     await clock.sleep(patienceMs, leaving)
@@ -79,7 +85,7 @@ export class RegistryPulls {
     if (!this.#isUnreachable(image.domain)) {
       log('info', 'image.local-used', { ...image, reason: failure })
     }
-    // A pull that still waits for others to end says nothing of its registry.
+    // A pull that is still queued has not contacted the registry yet.
     if (pull.isBegun) this.#markUnreachable(image.domain)
     return { failure }
   }
@@ -95,11 +101,11 @@ export class RegistryPulls {
       pull.isBegun = true
       return await this.#pullOnce(wanted, pull)
     }
-    // Held back a turn, so that `pull` is there when the work begins.
+    // The work is deferred so that `pull` is initialized before it starts.
     const result = Promise.resolve()
       .then(() => this.#slots.run(work, signal))
       .finally(() => this.#pulls.delete(key))
-    // Those who wait get a failure; when nobody waits any more, nobody has to.
+    // This prevents an unhandled rejection when no caller is waiting any more.
     result.catch(() => undefined)
     const pull: Pull = { result, controller, waiters: 0, isBegun: false, isAnswered: false }
     this.#pulls.set(key, pull)

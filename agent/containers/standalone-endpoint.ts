@@ -1,26 +1,26 @@
-// A standalone container's place on a network of the cluster: what a client of the engine's API asks for,
-// and what the cluster gives.
+// Defines the requests and results for attaching a standalone container to an overlay network
+// through the engine's API.
 
 import type { NetworkId } from '../../core/base/id.ts'
 import type { Log } from '../../core/base/log-record.ts'
 import { list, number, record, text } from '../../core/base/loose-json.ts'
 
-/** What is asked for a container that is to be made. */
+/** A request for an endpoint of a container that is about to be created. */
 export interface EndpointRequest {
-  /** Id or name of the network. */
+  /** The ID or name of the network. */
   readonly network: string
-  /** Name of the container; '' if it has none yet. */
+  /** The container's name, or '' if it has none yet. */
   readonly name: string
   readonly aliases: readonly string[]
-  /** Addresses that its owner wants; none: any. */
+  /** The addresses that the user requested. If the list is empty, any address may be assigned. */
   readonly wanted: readonly string[]
 }
 
 export interface ConnectRequest {
   readonly networkId: NetworkId
-  /** Id or name. */
+  /** The ID or name of the container. */
   readonly container: string
-  /** EndpointConfig as it came from a client. */
+  /** The EndpointConfig that the client sent. */
   readonly config: object
 }
 
@@ -31,20 +31,23 @@ export interface DisconnectRequest {
 }
 
 export interface ConnectedEndpoint {
-  /** The engine's id of the network. */
+  /** The engine's ID of the network. */
   readonly engineId: string
-  /** The engine's name of it. */
+  /** The engine's name of the network. */
   readonly name?: string
-  /** Where the agent answers DNS on it. */
+  /** The address at which the agent serves DNS on this network. */
   readonly gateway?: string
-  /** Without prefix length, IPv4 first. */
+  /** The addresses without prefix length, IPv4 first. */
   readonly addresses: readonly string[]
   readonly mac: string | undefined
-  /** The engine has done it, for this container; or, without one, it has refused. */
+  /**
+   * Reports the outcome. Pass the container that the engine connected, or undefined if the engine
+   * rejected the request.
+   */
   readonly settle: (container: { readonly id: string } | undefined) => Promise<void>
 }
 
-/** What an EndpointConfig asks of the cluster: its own form is checked by the engine. */
+/** Extracts the aliases and addresses from an EndpointConfig. The engine validates the rest. */
 export function readEndpointConfig(config: object): Pick<EndpointRequest, 'aliases' | 'wanted'> {
   const fields = record(config)
   const ipam = record(fields['IPAMConfig'])
@@ -56,7 +59,7 @@ export function readEndpointConfig(config: object): Pick<EndpointRequest, 'alias
   }
 }
 
-/** The fields of an EndpointConfig that ask for what the agent's own runtime does not have. */
+/** Returns the fields of an EndpointConfig that the embedded runtime ignores. */
 export function discardedSettings(config: unknown): readonly string[] {
   const fields = record(config)
   return Object.entries({
@@ -66,7 +69,7 @@ export function discardedSettings(config: unknown): readonly string[] {
   }).flatMap(([name, isAsked]) => (isAsked ? [name] : []))
 }
 
-/** Names them in the log: the answer to a connect has no place for warnings. */
+/** Logs the ignored fields, because the response to a connect request cannot contain warnings. */
 export function logDiscardedSettings(
   log: Log,
   { container, settings }: { readonly container: string; readonly settings: unknown },

@@ -1,5 +1,5 @@
-// Task -> container config. Pure: the same task gives the same config. Templates ({{.Node.Hostname}}) are
-// expanded before.
+// Converts a task to a container config. The same task always produces the same config. Templates
+// such as {{.Node.Hostname}} must already be expanded.
 
 import { derivedMac, plainAddress } from '../../core/base/address.ts'
 import { defined } from '../../core/base/defined.ts'
@@ -13,7 +13,9 @@ import { parseImage } from '../../core/spec/image.ts'
 import type { ContainerConfig, ContainerLimits, PlacedFile } from './container-config.ts'
 import { nodeLabel, taskLabel } from './labels.ts'
 
-/** Whom containers have for their root. Ids on this machine; those of a container's other users follow. */
+/**
+ * The host IDs that root in a container maps to. The container's other IDs are offsets from them.
+ */
 export interface ContainerRoot {
   readonly uid: number
   readonly gid: number
@@ -22,23 +24,31 @@ export interface ContainerRoot {
 export const resolvConfPath = '/etc/resolv.conf'
 
 export interface PlaceOptions {
-  /** Whom containers have for their root on this machine, where that is another user. */
+  /** The host user that root in a container maps to, if user namespaces are in use. */
   readonly root?: ContainerRoot | undefined
-  /** The text of one more file, which takes the place of the engine's own. */
+  /** The content of a resolv.conf that replaces the engine's file. */
   readonly resolvConf?: string | undefined
 }
 
-/** Where the secrets and configs of tasks lie on this node, for containers to be given them. */
+/**
+ * Stores the secrets and configs of tasks on this node, so that they can be mounted in containers.
+ */
 export interface TaskFiles {
-  /** Writes the task's files unless they are there, and says where. Leaves none when it throws. */
+  /**
+   * Writes the task's files unless they exist, and returns their paths. A failure leaves no files
+   * behind.
+   */
   readonly place: (task: Task, options?: PlaceOptions) => Promise<readonly PlacedFile[]>
-  /** The task's container has ended. Fine when there are none. */
+  /** Removes the files of a task whose container has exited, if there are any. */
   readonly remove: (id: TaskId) => Promise<void>
-  /** Removes what an earlier agent left, but for the tasks named and those placed since. */
+  /**
+   * Removes the files left by an earlier agent, except those of the given tasks and of tasks placed
+   * since startup.
+   */
   readonly sweep: (kept: ReadonlySet<TaskId>) => Promise<void>
 }
 
-/** The container that a task asks for; `files` are its secrets and configs. */
+/** Returns the container config of a task. `files` contains its secrets and configs. */
 export function configOfTask(
   task: Task,
   { nodeId, files }: { readonly nodeId: NodeId; readonly files: readonly PlacedFile[] },
@@ -68,8 +78,8 @@ export function configOfTask(
 }
 
 /**
- * The image as Docker shows it: `docker.io/library/nginx` is `nginx:latest`. What is no reference
- * (an image's own id) stays as it is.
+ * Returns the image name as Docker shows it, such as `nginx:latest` for `docker.io/library/nginx`.
+ * An image ID is returned unchanged.
  */
 export function imageOf(spec: Pick<ContainerSpec, 'image'>): string {
   const image = parseImage(spec.image)
@@ -80,7 +90,7 @@ export function imageOf(spec: Pick<ContainerSpec, 'image'>): string {
   return `${name}${tag === undefined ? '' : `:${tag}`}${digest === undefined ? '' : `@${digest}`}`
 }
 
-/** The user's labels under Swarm's and ours, which win. */
+/** Returns the container's labels. Swarm's and Skep's labels override the user's. */
 function labelsOf(task: Task, nodeId: NodeId): Labels {
   return {
     ...task.spec.container.labels,
@@ -96,7 +106,10 @@ function labelsOf(task: Task, nodeId: NodeId): Labels {
   }
 }
 
-/** What the scheduler set aside is a soft limit: the kernel takes back what is above it first. */
+/**
+ * Converts a task's resources to container limits. The memory reservation becomes a soft limit,
+ * above which the kernel reclaims memory first.
+ */
 export function limitsOf(resources: TaskSpec['resources'] = {}): ContainerLimits {
   const { limits = {}, reservations = {}, swapBytes, memorySwappiness = -1 } = resources
   const memoryBytes = positive(limits.memoryBytes)

@@ -1,25 +1,30 @@
-// The folder of a named volume: what is remembered of it, and how it is found now. A disk that is not mounted leaves
-// an empty folder in its place, or none; that is told by inode numbers and times of birth.
+// Compares the directory of a named volume with the stored record of it. An unmounted disk leaves
+// an empty directory or no directory, which is detected by inode numbers and creation times.
 
 import { lstat, opendir, stat } from 'node:fs/promises'
 import { dirname } from 'node:path'
 import { isAbsent } from '../storage/disk.ts'
 
-/** What is remembered of a volume. */
+/**
+ * The stored record of a volume. The keys `folder` and `folderId` are stored on disk, so they must
+ * keep their names.
+ */
 export interface KnownVolume {
   readonly folder: string
-  /** Tells that folder from another one at the same place. */
+  /** Distinguishes the volume's directory from another directory at the same path. */
   readonly folderId: string
-  /** The same of the one that holds all volumes. */
+  /** Identifies the directory that contains all volumes, in the same way as `folderId`. */
   readonly rootId: string
   readonly hadFiles: boolean
-  /** Tasks that had leave to make it, and have used that. */
+  /** The tasks that have already used their permission to create the volume. */
   readonly tasks: readonly string[]
-  /** No task has had it yet. Then it may be removed and made anew, and nobody asks why. */
+  /**
+   * Present if no task has used the volume yet. Such a volume may be removed and recreated freely.
+   */
   readonly unclaimed?: { readonly createdAtMs: number }
 }
 
-/** How a folder is found now. */
+/** The current state of a volume's directory. */
 export type DirectoryState =
   | {
       readonly type: 'seen'
@@ -27,9 +32,9 @@ export type DirectoryState =
       readonly rootId: string
       readonly hasFiles: boolean
     }
-  /** `isRemoved`: the whole volume is, not only what is mounted there. */
+  /** `isRemoved` means that the whole volume is missing, not only its data directory. */
   | { readonly type: 'absent'; readonly rootId: string; readonly isRemoved: boolean }
-  /** The engine's folders are not to be seen from here: its list is all there is. */
+  /** The agent cannot see the engine's directories, so it must rely on the engine's list. */
   | { readonly type: 'hidden' }
 
 export function isThere(
@@ -41,12 +46,15 @@ export function isThere(
   return observed.hasFiles || (isListed && (!hadFiles || observed.directoryId === directoryId))
 }
 
-/** True for one that is not on a disk that is away: somebody has removed it behind the agent. */
+/**
+ * Reports whether the volume was removed without the agent's knowledge, as opposed to being on an
+ * unmounted disk.
+ */
 export function isRemoved({ rootId }: KnownVolume, observed: DirectoryState): boolean {
   return observed.type === 'absent' && observed.isRemoved && observed.rootId === rootId
 }
 
-/** What to remember of a volume that is there. */
+/** Returns the updated record of an existing volume. */
 export function recall(
   before: KnownVolume | undefined,
   directory: string,
@@ -79,7 +87,10 @@ export async function lookAt(directory: string): Promise<DirectoryState> {
   }
 }
 
-/** When the folder was made, for this file system; undefined: it cannot be seen, or does not know. */
+/**
+ * Returns the creation time of a directory, or undefined if it is inaccessible or the file system
+ * does not record that time.
+ */
 export async function birthOf(directory: string): Promise<number | undefined> {
   const birthtimeMs = await stat(directory).then(
     (stats) => stats.birthtimeMs,
@@ -88,7 +99,10 @@ export async function birthOf(directory: string): Promise<number | undefined> {
   return birthtimeMs > 0 ? birthtimeMs : undefined
 }
 
-/** A disk that is mounted there has a root of its own; a folder that is made anew may have the old number. */
+/**
+ * Identifies a directory by inode number and creation time. A mounted disk has its own root inode,
+ * but a recreated directory may reuse the old number.
+ */
 async function identify(directory: string): Promise<string> {
   const { ino, birthtimeMs } = await stat(directory)
   return `${ino}-${Math.trunc(birthtimeMs)}`

@@ -1,19 +1,22 @@
-// Named volumes of this node, for both runtimes: which there are, which are missing, and which may be made. An empty
-// folder in the place of a database would be made here, so here is the last word on it.
+// Tracks this node's named volumes for both runtimes, and decides which volumes may be created. It
+// is the final safeguard against starting a database on an empty directory.
 //
-//   in the engine's list, with files, or never had any      it is there
-//   in the list, without the files that it had              missing, unless it is the same folder: emptied by its owner
-//   not in the list, but its folder has files               it is there again: the engine is told so
-//   not in the list, nor is the folder that it was in       missing: a disk is not mounted
-//   not in the list, but the folder that it was in is       removed behind the agent, or never there: made with leave
+//   listed by the engine, and has files or never had any    present
+//   listed, but its files are gone                          missing, unless the same directory was emptied
+//   not listed, but its directory has files                 present; registered with the engine again
+//   not listed, and the parent directory is gone too        missing, because a disk is not mounted
+//   not listed, but the parent directory exists             removed externally or new; needs permission to be created
 //
-// What tasks have had here stands in a small file, written before a container can write to the volume. So a reboot
-// without the disk is told from a first start, also without managers; and the leave that a task has from them is good
-// for one time. Only a person's word on the agent's own socket takes a name out of that file. Unclaimed volumes, which no
-// task has had yet, stand there too, for a task may come to want their data; they go as their owner likes.
+// A small file records the volumes that tasks have used, before any container can write to them.
+// The node can therefore distinguish a reboot without the disk from a first start, even without
+// managers. A task's permission from the managers to create a volume is valid only once. Only a
+// user's request on the agent's socket removes a name from the file. Unclaimed volumes, which no
+// task has used, are recorded too because a task may need their data later, but their owner may
+// remove them freely.
 //
-// A volume is known by its name and by the birth of its folder. What engines call its time of creation is that of the
-// last change, in seconds: two nodes that make one for the same service would have the same.
+// A volume is identified by its name and the creation time of its directory. The creation time that
+// engines report is really the time of the last change, in seconds, so it could be equal on two
+// nodes.
 
 import { dirname } from 'node:path'
 import { defined } from '../../core/base/defined.ts'
@@ -39,37 +42,49 @@ import {
   recall,
 } from './volume-directory.ts'
 
-/** Volumes as one runtime has them. */
+/** The volume operations of a runtime. */
 export interface VolumeSource {
-  /** Those with a name. */
+  /** Lists the named volumes. */
   readonly list: (signal: AbortSignal) => Promise<readonly FoundVolume[]>
-  /** One more each time that some may have come or gone, and at the beginning. Ends when the signal aborts. */
+  /** Yields once at the start and whenever volumes may have changed, until the signal aborts. */
   readonly changes: (signal: AbortSignal) => AsyncIterable<void>
-  /** Makes it, or takes over the folder that is there by that name. Fine when it is known. */
+  /**
+   * Creates the volume, or adopts an existing directory with that name. An existing volume is not
+   * an error.
+   */
   readonly make: (volume: NewVolume, signal: AbortSignal) => Promise<FoundVolume>
-  /** Fine when gone. Throws conflict while a container has it. */
+  /** Removes the volume, if it exists. Throws conflict while a container uses it. */
   readonly remove: (name: string, signal: AbortSignal) => Promise<void>
 }
 
 export interface FoundVolume {
   readonly name: string
-  /** The folder that was made with it; absent or '': it has none. */
+  /** The directory that was created with the volume. It is absent or '' if there is none. */
   readonly home?: string
-  /** Where its files are; absent: something is mounted there while a container runs, and only then. */
+  /**
+   * The directory with the volume's files. It is absent if the files are mounted only while a
+   * container runs.
+   */
   readonly directory?: string
-  /** Its files are no node's own (the network's, another driver's), or are kept in memory. */
+  /**
+   * Whether the files are not on this node's disks, because they are on the network, in memory or
+   * managed by another driver.
+   */
   readonly isRemote?: boolean
 }
 
 export interface NewVolume {
   readonly name: string
-  /** As the task has asked for it. */
+  /** The volume options from the task's mount. */
   readonly volume?: NonNullable<Mount['volume']>
 }
 
 export interface VolumeKeeperOptions {
   readonly source: VolumeSource
-  /** Where what tasks have had is remembered; absent: in memory only. */
+  /**
+   * The file that records the volumes that tasks have used. By default, the record is kept only in
+   * memory.
+   */
   readonly memory?: VolumeMemory
   readonly clock: Clock
 }
@@ -79,41 +94,50 @@ export interface VolumeMemory {
   readonly files: DurableFiles
 }
 
-/** The volumes that a task's container is made on. */
+/** The volumes that a task's container mounts. */
 export type PlacedVolumes = ReadonlyMap<string, KnownVolume>
 
-/** What the engine's list and the folders say together. */
+/** The combined result of the engine's list and the directories on disk. */
 interface Survey {
   readonly listed: ReadonlyMap<string, FoundVolume>
   readonly there: ReadonlySet<string>
-  /** Once here, and on a disk that is not there. */
+  /** The volumes that were on this node and whose disk is not mounted. */
   readonly missing: readonly string[]
 }
 
 const retryMs = 2_000
-/** Until the folders are looked at again: a disk may be mounted, a new volume may have files by now. Doubled each time. */
+/**
+ * The delay before the directories are checked again, in case a disk was mounted or a new volume
+ * has received files. It doubles each time.
+ */
 const lookMsMin = 1_000
 const missingLookMsMax = 10_000
 const emptyLookMsMax = 10 * 60_000
-/** Of a volume; only the last ones can still be here. */
+/** How many task IDs are recorded for each volume. Older tasks can no longer be on this node. */
 const tasksMax = 32
 
 export class VolumeKeeper implements NamedVolumes {
   readonly #options: VolumeKeeperOptions
   readonly #known: Map<string, KnownVolume>
-  /** A person has removed them here: made anew where a task needs them, whatever managers have heard. */
+  /**
+   * The volumes that the user removed on this node. Tasks may recreate them without permission from
+   * the managers.
+   */
   readonly #givenUp: Set<string>
-  /** One after the other: two tasks may want the same volume. */
+  /** Serializes operations, because two tasks may need the same volume. */
   readonly #turn = createSemaphore(1)
   #listed: ReadonlyMap<string, FoundVolume> = new Map()
-  /** Their files are where this engine does not look: another one has made them, or it had another data folder. */
+  /**
+   * The volumes whose files this engine cannot find, because another engine created them or the
+   * data directory has changed.
+   */
   readonly #foreign = new Set<string>()
-  /** When those were made. */
+  /** The creation times of the listed volumes. */
   #births: ReadonlyMap<string, number> = new Map()
-  /** What was told last, to whoever has asked. */
+  /** The list that was last reported to a caller. */
   #told: ListedVolumes | undefined
   #lookMs = lookMsMin
-  /** True: the engine is to be asked too. */
+  /** Triggers another check. If `isToList` is true, the engine is queried too. */
   #wake: (isToList: boolean) => void = () => undefined
   #cancelLook: (() => void) | undefined
 
@@ -136,7 +160,8 @@ export class VolumeKeeper implements NamedVolumes {
     try {
       for await (const isToList of queue) {
         const work = (): Promise<Survey> => (isToList ? this.#survey(signal) : this.#judge())
-        // An engine that is away says nothing of them; when it is back, `changes` begins anew.
+        // Nothing is reported while the engine is unreachable. `changes` triggers another check
+        // when it returns.
         const survey = await this.#turn.run(work, signal).catch(() => undefined)
         const found = survey && this.#format(survey)
         if (found === undefined || equal(found, this.#told)) continue
@@ -151,7 +176,7 @@ export class VolumeKeeper implements NamedVolumes {
   async forget(names: readonly string[]): Promise<void> {
     for (const name of names) {
       this.#known.delete(name)
-      // The newest come last.
+      // Deleting and adding the name moves it to the end of the set.
       this.#givenUp.delete(name)
       this.#givenUp.add(name)
     }
@@ -162,8 +187,8 @@ export class VolumeKeeper implements NamedVolumes {
   }
 
   /**
-   * Before a container of the task is made or started: its volumes are there and remembered when it resolves. Throws
-   * unavailable, with their names, if some are missing; nothing is made then.
+   * Ensures that the task's volumes exist and are recorded, before its container is created or
+   * started. If a volume is missing, throws unavailable with its name and creates nothing.
    */
   async place(task: Task, signal: AbortSignal): Promise<PlacedVolumes> {
     const { volumes = [] } = task
@@ -172,15 +197,18 @@ export class VolumeKeeper implements NamedVolumes {
   }
 
   /**
-   * After the container was made: an engine that does not find a volume makes an empty one by itself. Throws
-   * unavailable if it has done so since `place`.
+   * Checks the volumes after the container was created, because the engine silently creates an
+   * empty volume if one has disappeared. Throws unavailable if that happened since `place`.
    */
   async confirm(placed: PlacedVolumes): Promise<void> {
     const others = await this.#replaced(placed)
     if (others[0] !== undefined) throw missingError(others[0])
   }
 
-  /** The container is gone again. So is what the engine has made for it, and nothing else. */
+  /**
+   * Removes only the empty volumes that the engine created in place of missing volumes. Call this
+   * after removing the container.
+   */
   async undo(placed: PlacedVolumes, signal: AbortSignal): Promise<void> {
     for (const name of await this.#replaced(placed)) await this.#options.source.remove(name, signal)
   }
@@ -227,7 +255,7 @@ export class VolumeKeeper implements NamedVolumes {
     return placed
   }
 
-  /** Throws for the first volume that is not there and may not be made. */
+  /** Throws for the first volume that is absent and that the task may not create. */
   #checkLeave(
     id: TaskId,
     { volumes, survey }: { readonly volumes: readonly TaskVolume[]; readonly survey: Survey },
@@ -237,13 +265,12 @@ export class VolumeKeeper implements NamedVolumes {
     for (const { name, isNew } of volumes) {
       if (survey.there.has(name) || this.#givenUp.has(name)) continue
       if (!isNew || isDiskAway || missing.includes(name)) throw missingError(name)
-      // Managers will not give this leave again, and then the task waits.
+      // The managers do not grant this permission again, so the task's replacement will wait for
+      // the volume.
       const isUsed = this.#known.get(name)?.tasks.includes(id) === true
       if (isUsed) throw missingError(name, 'failed-precondition')
     }
   }
-
-  // What there is
 
   async #survey(signal: AbortSignal): Promise<Survey> {
     const found = await this.#options.source.list(signal)
@@ -257,14 +284,17 @@ export class VolumeKeeper implements NamedVolumes {
     return await this.#judge()
   }
 
-  /** Those that are new, or were made anew. Where folders cannot be seen, nobody can say later that one is missing. */
+  /**
+   * Records new or recreated volumes that no task has used. Volumes with inaccessible directories
+   * are skipped, because their loss could not be detected.
+   */
   async #noteUnclaimed(): Promise<void> {
     const found = new Map<string, KnownVolume>()
     for (const { name, directory } of this.#listed.values()) {
       const known = this.#known.get(name)
       const createdAtMs = this.#births.get(name)
       if (directory === undefined || createdAtMs === undefined) continue
-      // What a task has had stays known as it was.
+      // The record of a volume that a task has used is never replaced here.
       const { unclaimed } = known ?? {}
       const isAnew = unclaimed !== undefined && unclaimed.createdAtMs !== createdAtMs
       const hasRoom = this.#known.size + found.size < limits.volumesPerNodeMax
@@ -318,14 +348,17 @@ export class VolumeKeeper implements NamedVolumes {
     this.#cancelLook = this.#options.clock.after(ms, () => this.#wake(false))
   }
 
-  /** What a task has had comes first: there may be more than managers are told of. */
+  /**
+   * Builds the report for the managers. Volumes that tasks have used come first, because the list
+   * may be truncated.
+   */
   #format({ listed, there, missing }: Survey): ListedVolumes {
     const isRemote = (name: string): boolean => listed.get(name)?.isRemote === true
     const isOwn = (known: KnownVolume | undefined): boolean =>
       known !== undefined && known.unclaimed === undefined
     const own = [...there].filter((name) => isOwn(this.#known.get(name)))
     const all = [...new Set([...own, ...this.#givenUp, ...there])]
-    // Other drivers may have other bounds.
+    // Other volume drivers may allow longer names than the managers accept.
     const cut = (names: readonly string[]): readonly string[] =>
       names
         .filter(({ length }) => length <= limits.volumeNameCharactersMax)
@@ -350,15 +383,13 @@ export class VolumeKeeper implements NamedVolumes {
       try {
         for await (const _ of source.changes(signal)) this.#wake(true)
       } catch {
-        // The executor's own stream of events says in the log that the engine is away.
+        // The executor's event stream already logs that the engine is unreachable.
       }
       await clock.sleep(retryMs, signal).catch(() => undefined)
     }
   }
 
-  // What is remembered
-
-  /** True if that is to be written down. */
+  /** Updates the records and reports whether they need to be saved. */
   #note(volumes: ReadonlyMap<string, KnownVolume>): boolean {
     let isChanged = false
     for (const [name, known] of volumes) {
@@ -383,11 +414,15 @@ export class VolumeKeeper implements NamedVolumes {
     return JSON.stringify({ volumes, givenUp: [...this.#givenUp] })
   }
 
-  /** A loss of power must not leave a name that is remembered and no folder: it would be missing for ever. */
+  /**
+   * Syncs a new volume's directory. Otherwise a power failure could leave a record without a
+   * directory, and the volume would count as missing forever.
+   */
   async #sync(directory: string): Promise<void> {
     const { memory } = this.#options
     for (const each of [directory, dirname(directory), dirname(dirname(directory))]) {
-      // Where the engine's folders are not to be seen, they are not missed either.
+      // Errors are ignored, because a directory that the agent cannot access is never reported as
+      // missing.
       await memory?.files.disk.syncDirectory(each).catch(() => undefined)
     }
   }
@@ -399,7 +434,10 @@ function mountOf({ spec }: Task, name: string): Pick<NewVolume, 'volume'> {
   return volume === undefined ? {} : { volume }
 }
 
-/** Unavailable: the engine is well, but the task is to be tried again once it has said anew what there is. */
+/**
+ * Returns the error for a missing volume. With code unavailable, the task is retried after the node
+ * has reported its volumes again.
+ */
 function missingError(
   name: string,
   code: 'unavailable' | 'failed-precondition' = 'unavailable',

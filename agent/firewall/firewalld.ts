@@ -1,28 +1,31 @@
-// Firewalld refuses what is forwarded from links that are in none of its zones, and no other program can add to its
-// table. So the bridges of containers are put into its zone "trusted", as Docker puts its own into one that accepts
-// (moby, daemon/libnetwork/iptables/firewalld.go). That holds until firewalld forgets it, as at a reload: whoever asks
-// again now and then has it put back.
+// Adds container bridges to firewalld's "trusted" zone. Firewalld rejects traffic forwarded from
+// interfaces that are in no zone, and other programs cannot add rules to its table. Docker uses a
+// similar zone (moby, daemon/libnetwork/iptables/firewalld.go). Firewalld forgets the setting when
+// it reloads, so the caller must call `trust` periodically.
 
 import { CodedError } from '../../core/base/error.ts'
 import { Nftables, type NftTable } from '../../net/linux/netlink/nftables.ts'
 import { runProgram } from '../base/child.ts'
 
 export const firewalldTable: NftTable = { family: 'inet', table: 'firewalld' }
-/** Names of bridges that are ours alone, as its rules have them. */
+/** Matches the names of Skep's bridges in firewalld's rules. */
 const ownNames = /(?:skep0|sk-[\w-]{1,12})(?=\0)/g
-/** It is written in Python, and answers late on a slow machine while it reloads. */
+/**
+ * The timeout is long because firewalld responds slowly on a small machine, especially while it
+ * reloads.
+ */
 const asking = { input: '', timeoutMs: 120_000, isQuiet: true }
 
 export class Firewalld {
-  /** Those that this process has put there. */
+  /** The bridges that this process has added to the zone. */
   #trusted: readonly string[] = []
-  /** As it was said last; it may still be busy with what was said before. */
+  /** The most recently requested bridges. An earlier request may still be in progress. */
   #wanted: readonly string[] = []
   #isAsked = false
 
   /**
-   * Has it trust these bridges, and none of ours besides, if it runs here. False if it has just been asked to;
-   * that takes a moment.
+   * Makes firewalld, if it is running, trust exactly these Skep bridges. Returns false if a change
+   * was necessary and has been started in the background.
    */
   trust(bridges: readonly string[]): boolean {
     this.#wanted = bridges
@@ -39,7 +42,7 @@ export class Firewalld {
     return false
   }
 
-  /** Where it refuses, the next look asks again. */
+  /** Runs firewall-cmd. If it fails, the next call to `trust` tries again. */
   async #ask(changes: Readonly<Record<'add' | 'remove', readonly string[]>>): Promise<void> {
     this.#isAsked = true
     for (const [verb, names] of Object.entries(changes)) {
@@ -52,7 +55,10 @@ export class Firewalld {
   }
 }
 
-/** Its rules as text that has the names of links in it; undefined where it does not run. */
+/**
+ * Returns firewalld's raw rules, which contain the interface names, or undefined if firewalld is
+ * not running.
+ */
 function readRules(): string | undefined {
   const nftables = new Nftables()
   try {
@@ -60,7 +66,7 @@ function readRules(): string | undefined {
     if (!isThere) return undefined
     return Buffer.concat(nftables.ruleBytes(firewalldTable)).toString('latin1')
   } catch (error) {
-    // It is just writing them.
+    // Firewalld is probably rewriting its rules at this moment.
     if (error instanceof CodedError) return undefined
     throw error
   } finally {

@@ -1,17 +1,20 @@
-// Forwarding: the host passes packets on between its links, for containers need that; and for nobody else.
+// Enables IP forwarding for containers without turning the host into a router.
 //
-//   outside --> container      answers, and ports that are published
-//   container --> outside      all
-//   outside --> outside        as before: nothing, unless the host was a router already
+//   outside --> container      only replies and published ports
+//   container --> outside      everything
+//   outside --> outside        nothing, unless the host was already a router
 //
-// That is what Docker does with the policy of iptables' FORWARD chain (moby, daemon/libnetwork/drivers/
-// bridge/setup_ip_forwarding.go); here it is a table of nftables of our own. The rules come before the switch
-// is thrown and go after it is put back, and both are the kernel's: without an agent the host is as safe.
+// Docker achieves the same with the policy of iptables' FORWARD chain (moby,
+// daemon/libnetwork/drivers/bridge/setup_ip_forwarding.go). Skep uses its own nftables table. The
+// rules are added before forwarding is enabled and removed after it is disabled. Both live in the
+// kernel, so the host stays protected without the agent.
 //
-// With IPv6 the kernel stops listening to routers once it is one itself, and drops the routes that it had from
-// them, unless a link's accept_ra is 2 (Linux, ip-sysctl). So it becomes 2 where it was 1, before.
+// With IPv6 forwarding enabled, the kernel ignores router advertisements and drops their routes,
+// unless a link's accept_ra is 2 (see ip-sysctl in the Linux documentation). Links with the value 1
+// are therefore set to 2 first.
 //
-// What the host had is written to a file first, and put back from there.
+// The host's original settings are saved to a file before any change, and are restored from that
+// file.
 
 import { readFileSync, rmSync } from 'node:fs'
 import { CodedError, hasCode } from '../../core/base/error.ts'
@@ -48,13 +51,13 @@ const switches = { 4: 'net/ipv4/ip_forward', 6: 'net/ipv6/conf/all/forwarding' }
 const table = { family: 'inet', table: 'skep-forward' } as const
 const links6 = 'net/ipv6/conf'
 const listens = '/accept_ra'
-/** Kinds of links that another engine's containers and virtual machines hang on. */
+/** The link types that connect containers and virtual machines to a bridge. */
 const virtualPorts: readonly (string | undefined)[] = ['veth', 'tun', 'tap']
 
-/** In the folder of who forwards: what the host had. */
+/** The name of the file that stores the host's original settings. */
 export const forwardingFile = 'forwarding.json'
 
-/** Parameter -> what the host had before us. */
+/** Maps each changed sysctl to its original value. */
 type Former = Readonly<Record<string, string>>
 
 interface FormerFile {
@@ -67,28 +70,37 @@ export class Forwarding {
   readonly #versions: readonly IpVersion[]
   #bridges: readonly string[] = []
   #former: Former
-  /** Versions that containers need to pass. */
+  /** The IP versions for which containers need forwarding. */
   #opened: readonly IpVersion[] = []
-  /** Of our table, as it was written. */
+  /** The number of rules that were last written to Skep's table. */
   #ruleCount = 0
-  /** What other firewalls let through, as it was left; undefined: they are none of our business. */
+  /**
+   * The state of other firewalls after Skep's last change, or undefined if Skep does not modify
+   * them.
+   */
   #others: string | undefined
   readonly #firewalld = new Firewalld()
 
-  /** `path`: the file with what the host had. `versions`: those that are ours to look after. */
+  /**
+   * `path` is the file for the host's original settings, and `versions` lists the IP versions to
+   * manage.
+   */
   constructor(path: string, versions: readonly IpVersion[] = [4, 6]) {
     this.#path = path
     this.#versions = versions
     this.#former = loadFormer(path)
   }
 
-  /** These are all bridges with containers of ours that may reach the outside. */
+  /** Sets the complete list of bridges whose containers may reach the outside. */
   guard(bridges: readonly string[]): void {
     this.#bridges = bridges
     this.#writeRules()
   }
 
-  /** Packets of these versions pass from here on; false where they did. Throws the kernel's error. */
+  /**
+   * Enables forwarding for these IP versions, and reports whether anything changed. Throws the
+   * kernel's error.
+   */
   open(versions: readonly IpVersion[]): boolean {
     const isChanged = this.#switchOn(versions)
     this.#opened = [...new Set([...this.#opened, ...versions])]
@@ -97,7 +109,8 @@ export class Forwarding {
 
   #switchOn(versions: readonly IpVersion[]): boolean {
     const closed = versions.filter((version) => readSysctl(switches[version]) === '0')
-    // New links get what `default` has. Where an engine was sooner at this boot, those of the last one count.
+    // New links inherit the setting of `default`. If Docker has already enabled forwarding since
+    // boot, the links saved during the previous boot are used.
     const links = closed.includes(6)
       ? listSysctls(links6).map((link) => `${links6}/${link}${listens}`)
       : Object.keys(this.#former).filter((name) => name.endsWith(listens))
@@ -114,7 +127,10 @@ export class Forwarding {
     return true
   }
 
-  /** Puts back what other programs have changed, and names it. Throws the kernel's error. */
+  /**
+   * Restores settings that other programs have changed, and returns a description of each repair.
+   * Throws the kernel's error.
+   */
   repair(): readonly string[] {
     const isClosed = this.open(this.#opened)
     const isBare = this.#ruleCount > 0 && countRules([table]) < this.#ruleCount
@@ -131,8 +147,9 @@ export class Forwarding {
   }
 
   /**
-   * The host gets back what it had. Where somebody else's containers live by it by now, forwarding stays as it
-   * is until the next boot, and so does what keeps strangers out; these versions are returned.
+   * Restores the host's original settings. If another engine's containers now depend on forwarding,
+   * it stays enabled until the next boot, together with the protective rules. Returns the IP
+   * versions that stay enabled.
    */
   close(): readonly IpVersion[] {
     this.#opened = []
@@ -150,7 +167,7 @@ export class Forwarding {
     return kept
   }
 
-  /** Versions that were not passed on before we came. */
+  /** Returns the IP versions for which Skep enabled forwarding. */
   #ours(): readonly IpVersion[] {
     return this.#versions.filter((version) => this.#former[switches[version]] === '0')
   }
@@ -169,7 +186,10 @@ export class Forwarding {
     this.#passOthers()
   }
 
-  /** Another engine sees to its own bridges. */
+  /**
+   * Lets container traffic through other firewalls. This is skipped with Docker, which does so for
+   * its own bridges.
+   */
   #passOthers(): void {
     if (!this.#versions.includes(4) || !linuxFeatures().hasNftables) return
     acceptForwarded(this.#bridges)
@@ -177,14 +197,14 @@ export class Forwarding {
     this.#others = describeForwarding()
   }
 
-  /** Returns how many there are. */
+  /** Replaces Skep's forwarding rules and returns their number. */
   #replaceRules(): number {
     const [bridges, closed] = [this.#bridges, this.#ours()]
     if (bridges.length === 0 && closed.length === 0) {
       removeRules()
       return 0
     }
-    // Only who keeps strangers out must know them.
+    // The other bridges matter only if Skep must block forwarding between outside networks.
     const others = closed.length === 0 ? { ofLan: [], ofEngines: [] } : otherBridges(bridges)
     const ofLan = others.ofLan.map(({ name }) => name)
     const write = (ofEngines: readonly Match[]): void =>
@@ -205,9 +225,9 @@ export class Forwarding {
       write([inputKind('bridge')])
     } catch (error) {
       if (!(error instanceof CodedError)) throw error
-      // Docker's networks do without nftables: its own rules are all there is then.
+      // Docker's networks work without nftables. In that case only Docker's own rules apply.
       if (!linuxFeatures().hasNftables) return 0
-      // Linux before 5.1 knows no kinds: those that are there now.
+      // Linux before 5.1 cannot match by link type, so the existing bridges are matched by name.
       write(others.ofEngines.map(({ name }) => inputInterface(name)))
     }
     return countRules([table])
@@ -217,7 +237,7 @@ export class Forwarding {
 const chain = 'forward'
 const ownBridges = { ...table, set: 'bridges', key: ['interface'] } as const
 const base = { type: 'filter', hook: 'forward', priority: 0 } as const
-/** Added first, so that there is one to be removed. */
+/** Deletes the table. It is added first, because deleting a missing table would fail. */
 const gone: readonly NftOperation[] = [
   { type: 'add-table', ...table },
   { type: 'delete-table', ...table },
@@ -227,7 +247,7 @@ function removeRules(): void {
   try {
     runNft(gone)
   } catch (error) {
-    // A kernel without nftables has none of ours.
+    // A kernel without nftables has no rules to remove.
     if (!hasCode(error, 'unavailable')) throw error
   }
 }
@@ -243,34 +263,38 @@ function rulesOf(version: IpVersion, matches: readonly Match[]): readonly NftOpe
   }))
 }
 
-/** What may come to our containers, and that they may go anywhere. */
+/** Returns the rules that allow all traffic from containers and restrict traffic to them. */
 function ownRules(version: IpVersion): readonly NftOperation[] {
   return rulesOf(version, [
     [...connectionState('established', 'related'), verdict('accept')],
     [...inputInterfaceIn(ownBridges.set), verdict('accept')],
-    // A published port, of ours or of another engine.
+    // Accept traffic to a port that Skep or another engine has published.
     [...destinationWasChanged, verdict('accept')],
     [...outputInterfaceIn(ownBridges.set), verdict('drop')],
   ])
 }
 
-/** The host was no router: nobody else gets through. */
+/** Returns the rules that block all other forwarding on a host that was not a router before. */
 function outsideRules(
   version: IpVersion,
   { ofLan, ofEngines }: { readonly ofLan: readonly string[]; readonly ofEngines: readonly Match[] },
 ): readonly NftOperation[] {
   return rulesOf(version, [
-    // What a bridge passes on from port to port comes by here too, where br_netfilter is loaded: virtual
-    // machines and their LAN need no router for that.
+    // With br_netfilter loaded, traffic between the ports of one bridge also passes this chain. It
+    // is accepted, because virtual machines reach their LAN that way.
     ...ofLan.map((name) => [...inputInterface(name), ...outputInterface(name), verdict('accept')]),
     ...ofLan.map((name) => [...inputInterface(name), verdict('drop')]),
-    // Another engine's containers, or virtual machines, which it looks after itself.
+    // Accept traffic from another engine's containers or virtual machines, which that engine
+    // filters itself.
     ...ofEngines.map((from) => [...from, verdict('accept')]),
     [verdict('drop')],
   ])
 }
 
-/** The bridges but these. One of the LAN has a network card as a port: who comes from there comes from outside. */
+/**
+ * Classifies all bridges except `own`. A bridge with a physical port belongs to the LAN, and its
+ * traffic counts as external.
+ */
 function otherBridges(own: readonly string[]): Record<'ofLan' | 'ofEngines', readonly Link[]> {
   const names = new Set(own)
   const netlink = new Netlink()
@@ -285,7 +309,7 @@ function otherBridges(own: readonly string[]): Record<'ofLan' | 'ofEngines', rea
   }
 }
 
-/** True where one of the bridges has an address of that version. */
+/** Reports whether any of the bridges has an address of this IP version. */
 function isNeeded(version: IpVersion, bridges: readonly Link[]): boolean {
   const netlink = new Netlink()
   try {
@@ -298,14 +322,16 @@ function isNeeded(version: IpVersion, bridges: readonly Link[]): boolean {
   }
 }
 
-/** At another boot the host has begun anew; only which links listen to routers is still true. */
+/**
+ * Loads the host's original settings. After a reboot, only the accept_ra entries are still valid.
+ */
 function loadFormer(path: string): Former {
   try {
     const { boot, former = {} } = JSON.parse(readFileSync(path, 'utf8')) as Partial<FormerFile>
     if (boot === bootId()) return former
     return Object.fromEntries(Object.entries(former).filter(([name]) => name.endsWith(listens)))
   } catch {
-    // None, or half of one: it was written before anything was changed.
+    // A missing or partial file means that nothing was changed, because the file is written first.
     return {}
   }
 }

@@ -1,10 +1,10 @@
-// Other firewalls: ufw, firewalld, and rules that people have written. A packet passes only if no chain at its
-// hook drops it, whatever our own tables say.
+// Handles other firewalls on the host: ufw, firewalld and the administrator's own rules. A packet
+// passes only if no chain at its hook drops it, regardless of Skep's tables.
 //
-//   forward   containers must pass: where a chain drops what it does not know, our bridges are accepted in front,
-//             as Docker does it in iptables' FORWARD. Who may come to them is said in a table of our own. Firewalld
-//             is asked to let them pass (firewalld.ts).
-//   input     is the owner's: what is closed is named, with the command that opens it.
+// In each forward chain that drops unknown traffic, Skep inserts rules that accept its bridges, as
+// Docker does in iptables' FORWARD chain. Skep's own table still restricts that traffic, and
+// firewalld is handled in firewalld.ts. Input chains are never modified. Skep only reports closed
+// ports, with a command that opens them.
 
 import { CodedError } from '../../core/base/error.ts'
 import type { PortRange } from '../../net/linux/netlink/nft-foreign.ts'
@@ -13,14 +13,20 @@ import { Nftables, type NftBaseChain, type NftTable } from '../../net/linux/netl
 import { hasErrno } from '../../net/native/ffi.ts'
 import { firewalldTable } from './firewalld.ts'
 
-/** By it we find our rules among those of others; `iptables -S` and `nft list ruleset` show it. */
+/**
+ * The comment that marks Skep's rules in other tables. It appears in `iptables -S` and `nft list
+ * ruleset`.
+ */
 const comment = 'skep'
-/** Our own, and those of firewalld, which is asked instead. */
+/**
+ * Matches the tables to skip: Skep's own, and firewalld's, which is configured through
+ * firewall-cmd.
+ */
 const knownTables = /^(skep-|s[kt]-|firewalld)/
 
 /**
- * Accepts what comes from these bridges and goes to them, in each chain that would drop it, and no longer what
- * was accepted before.
+ * Accepts traffic from and to these bridges in every chain that would drop it, replacing Skep's
+ * earlier rules.
  */
 export function acceptForwarded(bridges: readonly string[]): void {
   withNftables((nftables) => {
@@ -40,14 +46,17 @@ export function acceptForwarded(bridges: readonly string[]): void {
           })),
         ])
       } catch (error) {
-        // A table may belong to one program alone.
+        // The owner of a table may have locked it against other programs.
         if (!(error instanceof CodedError)) throw error
       }
     }
   })
 }
 
-/** Which chains drop what is forwarded, and how many rules of ours each has: changes when one was written anew. */
+/**
+ * Summarizes the chains that drop forwarded traffic and the number of Skep's rules in each. The
+ * text changes when another program rewrites a chain.
+ */
 export function describeForwarding(): string {
   return withNftables((nftables) =>
     strictChains(nftables, 'forward')
@@ -59,7 +68,10 @@ export function describeForwarding(): string {
   )
 }
 
-/** What opens these ports of this host, where it has a firewall that names none of them: sentences. */
+/**
+ * Returns a warning for each port that the host's firewall does not appear to allow, with a command
+ * that opens the port.
+ */
 export function closedPorts(ports: readonly number[]): readonly string[] {
   return withNftables((nftables) => {
     const tables = nftables.tables()
@@ -93,15 +105,16 @@ function commandFor(nftables: Nftables, [first, ...more]: readonly NftBaseChain[
   if (chain !== 'INPUT') {
     return (port) => `nft insert rule ${family} ${table} ${chain} th dport ${port} accept`
   }
-  // It could not read its own table any more with a rule of nft's.
+  // Suggest iptables here, because iptables cannot read its own table after nft has added a rule to
+  // it.
   const rule = (port: number, protocol: string): string =>
     `iptables -I INPUT -p ${protocol} --dport ${port} -j ACCEPT`
   return (port) => `${rule(port, 'tcp')}; ${rule(port, 'udp')}`
 }
 
 /**
- * Chains of others at this hook that refuse what none of their rules knows: by their policy, or by a last rule for
- * all, as RHEL's iptables service has it.
+ * Returns other programs' chains at this hook that reject unmatched traffic. They do so by policy
+ * or with a final catch-all rule, as RHEL's iptables service does.
  */
 function strictChains(nftables: Nftables, hook: 'forward' | 'input'): readonly NftBaseChain[] {
   const refusesAll = (chain: NftBaseChain): boolean =>
@@ -113,13 +126,13 @@ function strictChains(nftables: Nftables, hook: 'forward' | 'input'): readonly N
     .filter((chain) => chain.policy === 'drop' || refusesAll(chain))
 }
 
-/** Ports that rules of the table ask for, and do not refuse. */
+/** Returns the ports that the table's rules match and do not reject. */
 function namedPorts(nftables: Nftables, table: NftTable): readonly PortRange[] {
   const portsIn = (set: string): readonly PortRange[] => {
     try {
       return nftables.portsIn(table, set)
     } catch (error) {
-      // Its owner is just writing them anew.
+      // The set is missing while its owner rewrites the rules.
       if (hasErrno(error, 'ENOENT')) return []
       throw error
     }

@@ -1,9 +1,11 @@
-// The program of the thread that reads whom this machine trusts: some hundred files, for which nobody else waits.
+// The worker thread that reads this machine's trusted CA certificates, so that a few hundred files
+// do not block the main thread.
 
 import { getCACertificates } from 'node:tls'
 import { parentPort } from 'node:worker_threads'
 import { present } from '../../core/base/assert.ts'
 
-// A machine's folder has most of them twice, and Node's own list has them too: each costs at every use.
+// Duplicates are removed because each certificate costs time on every use. The system directory
+// lists most of them twice, and Node has its own copies.
 const all = new Set([...getCACertificates('default'), ...getCACertificates('system')])
 present(parentPort, 'the port to the main thread').postMessage([...all])

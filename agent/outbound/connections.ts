@@ -31,7 +31,7 @@ export interface ConnectionPolicy {
   readonly trustOf?: (way: Way) => Promise<HostTrust>
 }
 
-/** The way to one origin. Its agent opens and reuses the sockets. */
+/** The connection to one origin. Its HTTP agent opens and reuses the sockets. */
 export interface Connection extends Way {
   readonly agent: Agent
   readonly isInsecure: boolean
@@ -110,7 +110,8 @@ export class ConnectionPool {
         : new (await import('node:https')).Agent({
             ...options,
             rejectUnauthorized: !isInsecure,
-            // Given a list of authorities instead, each socket would build its own context and block the event loop.
+            // With a list of CA certificates instead, each socket would build its own context and
+            // block the event loop.
             secureContext: await secureContextFor(url, { directory, isInsecure }),
           })
     if (proxy !== undefined && isSocks) connectBySocks(agent, proxy)
@@ -141,7 +142,7 @@ export async function sendRequest(
     // Node ignores the signal while the request is waiting for a socket.
     return await untilAborted(response, signal)
   } catch (error) {
-    // A server may close an idle socket at any time, so this reset does not indicate a fault.
+    // A server may close an idle socket at any time, so the request is retried after this reset.
     if (call.reusedSocket && codeOf(error) === 'ECONNRESET')
       return await sendRequest(connection, url, options)
     throw error

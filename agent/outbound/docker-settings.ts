@@ -1,5 +1,5 @@
-// What a machine has for dockerd about registries holds for the agent too, where that runs the containers: a node
-// that had Docker pulls as before.
+// Reads dockerd's registry settings for the embedded runtime, so that a node that used to run
+// Docker pulls images in the same way.
 //
 //   /etc/docker/daemon.json   {"registry-mirrors": [...], "insecure-registries": [...], "proxies": {...}}
 
@@ -21,13 +21,16 @@ export interface RegistryHttpOptions extends RegistrySettings, ConnectionSetting
 
 export const dockerSettingsPath = '/etc/docker/daemon.json'
 
-/** The flags, then the file; of proxies the file goes first, as with dockerd. What cannot be read is logged. */
+/**
+ * Merges the command-line flags with the file. As in dockerd, proxies in the file override the
+ * environment. Invalid settings are logged and ignored.
+ */
 export function registryOptions(
   flags: RegistrySettings,
   around: {
     readonly env: Readonly<Record<string, string | undefined>>
     readonly log: Log
-    /** Absent: dockerd's own. */
+    /** The settings file. The default is dockerd's daemon.json. */
     readonly path?: string
   },
 ): RegistryHttpOptions {

@@ -1,4 +1,5 @@
-// Teller: makes one try to bring a message to a target of alerts. What is sent, and when again, is core/alert's.
+// Makes one attempt to deliver a message to an alert target. core/alert decides what to send and
+// when to retry.
 
 import { faultOfStatus, requestOf } from '../../core/alert/request.ts'
 import { hasCode, reasonOf } from '../../core/base/error.ts'
@@ -14,11 +15,11 @@ import { placeOf } from './proxy-rules.ts'
 
 export interface NotifierOptions extends Omit<OutboundHttpOptions, 'proxies'> {
   readonly log: Log
-  /** Absent: as the machine has them for pulls. */
+  /** By default, the proxies for image pulls are used. */
   readonly proxies?: OutboundHttpOptions['proxies']
 }
 
-/** Enough for a slow line and a name server that is asked twice. */
+/** The timeout allows for a slow connection and one DNS retry. */
 const answerMsMax = 20_000
 const reasonCharactersMax = 160
 
@@ -36,7 +37,10 @@ export class Notifier {
     this.#http = new OutboundHttp({ ...options, proxies }, bounds)
   }
 
-  /** Undefined if the target has taken it. Without a message it is a sign of life. Never throws. */
+  /**
+   * Sends an alert, or a heartbeat if `message` is undefined. Returns the failure, or undefined on
+   * success. It never throws.
+   */
   async tell(
     target: SecretSpec,
     message: AlertMessage | undefined,
@@ -59,7 +63,10 @@ export class Notifier {
   }
 }
 
-/** Of some services the host's name is all that is secret. No reason has more of a URL than that. */
+/**
+ * Removes the host name from an error message, because for some services the host name is the
+ * secret. Messages never contain other parts of the URL.
+ */
 function withoutHost(reason: string, url: URL): string {
   const { host, port } = placeOf(url)
   const letters = host.replaceAll('.', '\\.')

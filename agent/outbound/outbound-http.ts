@@ -1,11 +1,15 @@
-// HTTP and HTTPS requests to ACME servers and the targets of alerts. They use the same authorities and proxies as image
-// pulls, but the certificate is always verified. Responses are limited in size and time, and redirects are not followed.
+// Sends HTTP and HTTPS requests to ACME servers and alert targets. They use the same CA
+// certificates and proxies as image pulls, but the server's certificate is always verified.
+// Responses are limited in size and time, and redirects are not followed.
 //
-// To trust a private authority, install its root certificate on each manager in one of these places:
+// To trust a private CA, install its root certificate on each manager in one of these places:
+//
 //   - the machine's trust store (update-ca-certificates, update-ca-trust, SSL_CERT_FILE) or the file that
 //     NODE_EXTRA_CA_CERTS names. Both are read once, so the agent must be restarted.
 //   - /etc/docker/certs.d/HOST[:PORT]/ca.crt, which takes effect at the next attempt.
-// Proxies come from the agent's HTTPS_PROXY, HTTP_PROXY and NO_PROXY, or from "proxies" in /etc/docker/daemon.json.
+//
+// Proxies come from the agent's HTTPS_PROXY, HTTP_PROXY and NO_PROXY, or from "proxies" in
+// /etc/docker/daemon.json.
 
 import type { IncomingHttpHeaders, IncomingMessage } from 'node:http'
 import { CodedError, shortReasonOf } from '../../core/base/error.ts'

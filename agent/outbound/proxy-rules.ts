@@ -1,8 +1,8 @@
-// Which requests go through a proxy: HTTPS_PROXY, HTTP_PROXY and NO_PROXY as Go reads them (httpproxy), and so
-// dockerd. Whoever has its settings needs no others.
+// Decides which requests use a proxy. HTTPS_PROXY, HTTP_PROXY and NO_PROXY follow the rules of Go's
+// httpproxy package, so settings that work for dockerd also work here.
 //
-//   NO_PROXY=10.0.0.0/8,corp.example,.lab.example:5000    subnets; a name means its subdomains too,
-//                                                         one with a dot in front only these; * is all
+//   NO_PROXY=10.0.0.0/8,corp.example,.lab.example:5000    a name includes its subdomains; a leading dot
+//                                                         matches only subdomains; * matches everything
 
 import { domainToASCII } from 'node:url'
 import {
@@ -17,10 +17,10 @@ import { CodedError } from '../../core/base/error.ts'
 import { withoutLogin } from '../base/registry-settings.ts'
 
 export interface ProxySettings {
-  /** For https: a URL, or HOST:PORT of one that speaks HTTP. */
+  /** The proxy for HTTPS requests, as a URL or as the HOST:PORT of an HTTP proxy. */
   readonly https?: string | undefined
   readonly http?: string | undefined
-  /** What is asked directly, with commas between. */
+  /** A comma-separated list of destinations that bypass the proxy. */
   readonly none?: string | undefined
 }
 
@@ -32,7 +32,10 @@ export function proxySettingsOf(env: Readonly<Record<string, string | undefined>
   return { https: read('HTTPS_PROXY'), http: read('HTTP_PROXY'), none: read('NO_PROXY') }
 }
 
-/** The proxy for a URL; undefined to ask directly. Throws invalid-argument for one that cannot be used. */
+/**
+ * Returns the proxy for a URL, or undefined to connect directly. Throws invalid-argument if the
+ * proxy setting is invalid.
+ */
 export function proxyFor(url: URL, settings: ProxySettings): URL | undefined {
   const given = url.protocol === 'https:' ? settings.https : settings.http
   if (given === undefined || given === '' || isDirect(url, settings.none ?? '')) return undefined
@@ -56,7 +59,9 @@ function isUsable({ protocol, hostname, username, password }: URL): boolean {
   return schemes.includes(protocol) && hostname !== ''
 }
 
-/** The host and port that a URL means, also where the port is left out; IPv6 without brackets. */
+/**
+ * Returns the host and port of a URL. The default port is filled in, and IPv6 brackets are removed.
+ */
 export function placeOf(url: URL): { readonly host: string; readonly port: string } {
   const host = url.hostname.replace(/^\[|\]$/g, '')
   return { host, port: url.port || (ports[url.protocol] ?? '') }

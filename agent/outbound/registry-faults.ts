@@ -1,11 +1,10 @@
-// Why a registry could not be asked, in words that say what helps: errors of the network, of TLS and of
-// proxies have codes, and texts that are for programmers.
+// Converts network, TLS and proxy errors from a registry request to messages that suggest a remedy.
 
 import { reasonOf } from '../../core/base/error.ts'
 import { codeOf, describeUnreached } from '../../core/base/system-faults.ts'
 import { certificatesDirectory } from './registry-hosts.ts'
 
-/** Whom a request was for, and by which proxy it went. */
+/** The destination of a request, and the proxy that it used. */
 export interface Way {
   readonly url: URL
   readonly proxy: URL | undefined
@@ -24,10 +23,10 @@ const expired: Readonly<Record<string, string>> = {
   CERT_NOT_YET_VALID: 'its certificate is not valid yet',
 }
 
-/** What a server says to a client without a certificate that it takes. */
+/** Matches the TLS alerts that a server sends when it requires a valid client certificate. */
 const wantsCertificate = /ALERT_(CERTIFICATE_REQUIRED|BAD_CERTIFICATE|UNKNOWN_CA|HANDSHAKE_FAILURE)/
 
-/** A sentence about a request that has brought no answer. */
+/** Describes why a request received no response. */
 export function faultOf(error: unknown, { url, proxy }: Way): string {
   const code = codeOf(error)
   const directory = `${certificatesDirectory}/${url.host}`
@@ -47,7 +46,8 @@ export function faultOf(error: unknown, { url, proxy }: Way): string {
   if (wantsCertificate.test(code)) {
     return `${url.host} ends the TLS handshake: if it wants a client's certificate, put client.cert and client.key into ${directory}`
   }
-  // As a node answers for a name that no service has. The code is EPROTO where that breaks a write.
+  // A Skep node sends this alert for an unknown host name. The text is checked because the code is
+  // only EPROTO if a write fails.
   if (reasonOf(error).includes('tlsv1 unrecognized name')) {
     return `${url.host} leads to a server that does not know this name: check its address in DNS`
   }
@@ -57,22 +57,22 @@ export function faultOf(error: unknown, { url, proxy }: Way): string {
   return `${url.host} does not answer${by}: ${reasonOf(error)}`
 }
 
-/** True for the code of a handshake that has failed because nobody trusted has signed. */
+/** Reports whether the error code means that the certificate is signed by an untrusted CA. */
 export function isUnknownSigner(code: string): boolean {
   return certificates[code] === isUnknown
 }
 
-/** A TLS client that is answered in plain text. */
+/** Reports whether the server responded to a TLS handshake in plain text. */
 function isPlainAnswer(error: unknown): boolean {
   const code = codeOf(error)
-  // Where that breaks a write, only the text says so.
+  // If the failure occurs during a write, only the error's text identifies it.
   const isInText = code === 'EPROTO' && reasonOf(error).includes('wrong version number')
   return isInText || /^ERR_SSL_(WRONG_VERSION|PACKET_LENGTH)/.test(code)
 }
 
 function refusalOf(error: unknown, { url, proxy }: { url: URL; proxy: URL }): string {
   const status = Number((error as { readonly statusCode?: unknown }).statusCode)
-  // Without a status it has hung up, kept silent, or speaks something else.
+  // Without a status, the proxy closed the connection, timed out, or uses another protocol.
   const why =
     status > 0 ? `it answers ${status}` : 'it gives no answer in HTTP; check its port and scheme'
   const what = `the proxy ${proxy.host} does not lead to ${url.host}: ${why}`

@@ -1,8 +1,9 @@
-// How a host may be spoken to, by dockerd's rules: with whose certificate, with which of our own, and whether
-// without TLS. That is only for this machine and for registries that the operator has listed.
+// Determines the TLS settings for a host according to dockerd's rules: the trusted CAs, the client
+// certificate, and whether plain HTTP is allowed. Plain HTTP is allowed only for this machine and
+// for registries that the operator has listed.
 //
-//   certs.d/reg.example:5000/ca.crt                     signs for that registry
-//   certs.d/reg.example:5000/client.cert, client.key    who we are
+//   certs.d/reg.example:5000/ca.crt                     the CA certificate for that registry
+//   certs.d/reg.example:5000/client.cert, client.key    the client certificate and its key
 
 import { readdirSync, readFileSync } from 'node:fs'
 import type { SecureContext } from 'node:tls'
@@ -15,23 +16,26 @@ import { placeOf } from './proxy-rules.ts'
 export const certificatesDirectory = '/etc/docker/certs.d'
 
 export interface HostTrust {
-  /** Without TLS, or with a certificate of anybody. */
+  /** Whether plain HTTP and unverified certificates are allowed. */
   readonly isInsecure: boolean
   /**
-   * For a name that is trusted for the addresses that it has now: no other may be connected to, or whoever
-   * answers for DNS could say first this and then that.
+   * The only addresses that may be used, if the host is insecure because of its current addresses.
+   * Pinning them prevents DNS rebinding.
    */
   readonly addresses?: readonly string[]
 }
 
-/** `isDialled`: we look up its name ourselves, no proxy does. Throws what the look-up fails by. */
+/**
+ * Decides whether a host may be used insecurely. `isDialled` means that the agent, not a proxy,
+ * resolves the name. Throws if the DNS lookup fails.
+ */
 export async function trustOf(
   url: URL,
   { insecure, isDialled }: { readonly insecure: readonly string[]; readonly isDialled: boolean },
 ): Promise<HostTrust> {
   const { host, port } = placeOf(url)
   const bracketed = url.hostname
-  // Without a port it is listed for the usual one.
+  // An entry without a port matches only the default port.
   const names = [`${bracketed}:${port}`, ...(url.port === '' ? [bracketed] : [])]
   if (host === 'localhost' || names.some((name) => insecure.includes(name))) {
     return { isInsecure: true }
@@ -41,7 +45,7 @@ export async function trustOf(
     ip !== undefined && (isLoopback(ip) || subnets.some((subnet) => containsIp(subnet, ip)))
   const own = parseIp(host)
   if (own !== undefined) return { isInsecure: isListed(own) }
-  // Whoever answers for DNS could otherwise put his own machine in Docker Hub's place.
+  // Docker Hub is never insecure, because a forged DNS response could otherwise impersonate it.
   if (!isDialled || host.endsWith('.docker.io')) return { isInsecure: false }
   const { lookup } = await import('node:dns/promises')
   const found = (await lookup(host, { all: true })).map(({ address }) => address)
@@ -50,8 +54,8 @@ export async function trustOf(
 }
 
 /**
- * Node's own list of authorities, this machine's, and what the operator has given for this registry. Throws
- * invalid-argument for files that do not belong together, or cannot be read.
+ * Builds a TLS context from Node's CAs, the machine's CAs and the files configured for this host.
+ * Throws invalid-argument if the files are unreadable or do not match.
  */
 export async function secureContextFor(
   url: URL,
@@ -59,7 +63,7 @@ export async function secureContextFor(
 ): Promise<SecureContext> {
   const { createSecureContext } = await import('node:tls')
   const { ca, cert, key } = givenFor(url, directory)
-  // Where any certificate will do, nobody has to be asked.
+  // The CAs need not be loaded if certificates are not verified.
   const authorities = isInsecure ? [] : await readAuthorities()
   try {
     return createSecureContext({
@@ -87,7 +91,10 @@ interface GivenFiles {
   readonly key: readonly string[]
 }
 
-/** A folder may be named with the usual port or without it. */
+/**
+ * Reads the certificates configured for a host. The directory name may include or omit the default
+ * port.
+ */
 function givenFor(url: URL, directory: string): GivenFiles {
   const { port } = placeOf(url)
   const directories = new Set(

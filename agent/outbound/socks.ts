@@ -1,6 +1,7 @@
-// SOCKS 5 (RFC 1928, RFC 1929): connections of an HTTP agent by way of such a proxy, which looks up the names.
+// Connects an HTTP agent through a SOCKS 5 proxy (RFC 1928, RFC 1929). The proxy resolves the host
+// names.
 //
-//   05 N methods            -> 05 method          0: no login, 2: user and password
+//   05 N methods            -> 05 method          0: no authentication, 2: user and password
 //   01 L user L password    -> 01 status
 //   05 01 00 03 L host port -> 05 status 00 type address port
 
@@ -12,18 +13,18 @@ import { dialTcp } from '../../net/linux/sockets/tcp-socket.ts'
 import { placeOf } from './proxy-rules.ts'
 
 const usualPort = '1080'
-/** For each answer. */
+/** The timeout for each reply from the proxy. */
 const silenceMsMax = 30_000
 const byLogin = 2
-/** What a proxy says of a connection that it cannot make. */
+/** The meanings of the proxy's reply codes. */
 const refusals = [
   ...['', 'it has failed', 'its rules forbid that', 'there is no way to that network'],
   ...['there is no way to that host', 'that host refuses the connection', 'no answer in time'],
 ]
-/** Bytes of an address by its type; a name begins with its own length. */
+/** The length of an address, by address type. A domain name starts with its own length instead. */
 const addressBytes: Readonly<Record<number, number>> = { 1: 4, 4: 16 }
 
-/** Has the agent connect by way of the proxy; TLS goes through it to the other end. */
+/** Makes the agent connect through the proxy. TLS is tunnelled to the destination. */
 export function connectBySocks(agent: Agent, proxy: URL): void {
   const connect = agent.createConnection.bind(agent)
   agent.createConnection = (options, done) => {
@@ -86,7 +87,10 @@ async function greet(
   if (status !== 0) throw fail('it does not take the login')
 }
 
-/** Exactly so many bytes; what follows stays in the socket. Throws what the connection has ended by. */
+/**
+ * Reads exactly `count` bytes and leaves the rest in the socket. Throws if the connection closes
+ * first.
+ */
 async function read(socket: Socket, count: number): Promise<Buffer> {
   for (;;) {
     const bytes: Buffer | null = socket.read(count)

@@ -1,7 +1,7 @@
-// Default gateways of a process, out of its own network namespace and without going there: the
-// kernel shows its routes in /proc/PID/net.
+// Reads the default gateways of a process from /proc/PID/net, which avoids entering the process's
+// network namespace.
 //
-//   route        eth0 00000000 0101000A ...           destination, gateway: as this machine has them
+//   route        eth0 00000000 0101000A ...           destination and gateway, in host byte order
 //   ipv6_route   000...0 00 000...0 00 fd00...01 ...  destination, prefix, source, prefix, gateway
 
 import { readFileSync } from 'node:fs'
@@ -10,12 +10,15 @@ import { formatIp } from '../../../core/base/address.ts'
 const nowhere4 = '00000000'
 const nowhere6 = '0'.repeat(32)
 
-/** Its IPv4 and IPv6 gateways; none for a process that is gone. */
+/**
+ * Returns the IPv4 and IPv6 default gateways of a process, or an empty list if the process has
+ * exited.
+ */
 export function defaultGatewaysOf(pid: number): readonly string[] {
   if (pid === 0) return []
   const ip4 = linesOf(`/proc/${pid}/net/route`).flatMap(([, destination, gateway = nowhere4]) => {
     if (destination !== nowhere4 || gateway === nowhere4) return []
-    // Written as a number, whose lowest byte is the first of the address.
+    // The address is printed as a little-endian number, so its bytes must be reversed.
     const bytes = gateway.match(/../g)?.toReversed() ?? []
     return [bytes.map((byte) => Number.parseInt(byte, 16)).join('.')]
   })

@@ -1,11 +1,11 @@
-// Docker's API over its unix socket: the only file that knows undici.
+// A client for Docker's API on a Unix socket. This is the only file that imports undici.
 //
-// Two pools of connections to one socket. Quick calls (inspect, list) share a few that stay open.
-// Whatever may last (events, logs, pulls, a start, a stop that takes its grace) gets a connection
-// of its own from the second pool, so that twenty slow stops never hold up one inspect.
+// The client has two connection pools. Quick calls (inspect, list) share a few persistent
+// connections. Each potentially slow call (events, logs, pull, start, stop) gets its own connection
+// from the second pool, so that slow calls never delay a quick call.
 //
-// undici is loaded at the first call, and of it only the pool and `request`: 53-75 ms and 8 MB of
-// private memory here, as much as node:http, where the whole package takes 93-194 ms and 14 MB.
+// The first call loads only undici's pool and `request` modules. They cost 53-75 ms and 8 MB of
+// private memory, about the same as node:http, whereas the whole package costs 93-194 ms and 14 MB.
 
 import { Readable } from 'node:stream'
 import type { Dispatcher, Pool } from 'undici'
@@ -17,31 +17,37 @@ import { apiVersionMin, dockerVersionMax, isOlder } from '../../base/api-version
 
 export interface EngineRequest {
   readonly method: 'GET' | 'POST' | 'DELETE'
-  /** Without the version: `/containers/json`. */
+  /** The path without the version prefix, such as `/containers/json`. */
   readonly path: string
-  /** Absent values are left out; objects are sent as JSON (filters). */
+  /**
+   * The query parameters. Undefined values are omitted, and objects such as filters are sent as
+   * JSON.
+   */
   readonly query?: Readonly<Record<string, string | number | boolean | object | undefined>>
   readonly body?: unknown
-  /** Sent as it is, in place of a body. */
+  /** A raw byte stream to send instead of `body`. */
   readonly source?: AsyncIterable<Uint8Array>
   readonly headers?: Readonly<Record<string, string>>
-  /** Asks for a version above `dockerVersionMax` when the engine has it, for one field that needs it. */
+  /**
+   * An API version above `dockerVersionMax` that a field of this request needs. It is used only if
+   * the engine supports it.
+   */
   readonly version?: string
 }
 
 export interface EngineStream {
   readonly body: AsyncIterable<Uint8Array>
-  /** MIME type of the answer. */
+  /** The MIME type of the response. */
   readonly contentType: string
 }
 
 const quickConnectionsMax = 4
 const slowConnectionsMax = 512
-/** A quick call that is not answered in this time means a stuck engine. */
+/** If a quick call gets no response within this time, the engine is assumed to be stuck. */
 const quickTimeoutMs = 120_000
-/** A list of thousands of containers has some 10 MB. */
+/** The largest accepted response. A list of thousands of containers takes about 10 MB. */
 const answerBytesMax = 64 * 1024 * 1024
-/** Errors are short; what is longer is none. */
+/** Docker's error messages are short, so only this much of an error response is read. */
 const errorBytesMax = 64 * 1024
 
 interface Opened {
@@ -53,12 +59,18 @@ interface Opened {
   ) => Promise<Dispatcher.ResponseData>
 }
 
-/** Connections to one engine. Every call throws CodedError, or the reason of its signal. */
+/**
+ * Holds the connections to one Docker engine. A call that fails throws a CodedError or the abort
+ * reason of its signal.
+ */
 export class DockerClient {
   readonly socketPath: string
   #opened: Promise<Opened> | undefined
   #engineVersion: string | undefined
-  /** Oldest version that the engine speaks, where that may be above ours. */
+  /**
+   * The oldest API version that the engine accepts. It is queried only if it could be above
+   * `dockerVersionMax`.
+   */
   #engineVersionMin: string | undefined
   #setup: JsonRecord | undefined
   #isClosed = false
@@ -67,17 +79,22 @@ export class DockerClient {
     this.socketPath = socketPath
   }
 
-  /** A call whose answer is short: its JSON, or undefined for an empty one. */
+  /** Makes a quick call. Returns the parsed JSON, or undefined if the response is empty. */
   async call(request: EngineRequest, signal: AbortSignal): Promise<unknown> {
     return await this.#answer(await this.#send('quick', request, signal), request, signal)
   }
 
-  /** As `call`, for one that may take as long as it likes (create, start, stop, remove). */
+  /**
+   * Works like `call`, but has no timeout. It is used to create, start, stop and remove containers.
+   */
   async slowCall(request: EngineRequest, signal: AbortSignal): Promise<unknown> {
     return await this.#answer(await this.#send('slow', request, signal), request, signal)
   }
 
-  /** An answer that goes on; it ends with the signal, or when its reader returns. */
+  /**
+   * Opens a streaming response. The stream closes when the signal aborts or the reader stops
+   * iterating.
+   */
   async stream(request: EngineRequest, signal: AbortSignal): Promise<EngineStream> {
     const answer = await this.#send('slow', request, signal)
     const type = answer.headers['content-type']
@@ -87,7 +104,10 @@ export class DockerClient {
     }
   }
 
-  /** The newest version that the engine speaks, asked once per engine start. */
+  /**
+   * Returns the newest API version that the engine supports. The value is cached until the engine
+   * restarts.
+   */
   async engineVersion(signal: AbortSignal): Promise<string> {
     if (this.#engineVersion !== undefined) return this.#engineVersion
     const answer = await this.#request('quick', { method: 'GET', path: '/_ping' }, signal)
@@ -107,7 +127,10 @@ export class DockerClient {
     return version
   }
 
-  /** Administrators may raise it, and so do newer engines (DOCKER_MIN_API_VERSION). */
+  /**
+   * Queries the engine's minimum API version, which newer engines and administrators
+   * (DOCKER_MIN_API_VERSION) may raise.
+   */
   async #askMinimum(signal: AbortSignal): Promise<string | undefined> {
     const request = { method: 'GET', path: '/version' } as const
     const answer = await this.#request('quick', request, signal)
@@ -115,13 +138,16 @@ export class DockerClient {
     return minimum === '' ? undefined : minimum
   }
 
-  /** GET /info for what stays while the engine runs, asked once per engine start: each time costs it 30 ms. */
+  /**
+   * Returns the response of GET /info, for fields that never change while the engine runs. It is
+   * cached because each request takes 30 ms.
+   */
   async setup(signal: AbortSignal): Promise<JsonRecord> {
     this.#setup ??= record(await this.call({ method: 'GET', path: '/info' }, signal))
     return this.#setup
   }
 
-  /** To be called when the engine may be another one (it was restarted). */
+  /** Clears the cached engine information. Call this when the engine may have restarted. */
   forgetEngine(): void {
     this.#engineVersion = undefined
     this.#setup = undefined
@@ -198,13 +224,16 @@ export class DockerClient {
     }
   }
 
-  /** What went wrong below HTTP: the socket, a time-out, the caller's own signal. */
+  /**
+   * Converts a transport failure (a socket error, a timeout or an abort) to the error that the
+   * caller receives.
+   */
   #failure(error: unknown, signal: AbortSignal): unknown {
     if (signal.aborted) return signal.reason
     if (error instanceof CodedError) return error
     const fields = record(error)
     const name = text(fields['code'])
-    // What was asked is no request: nothing of it has left.
+    // The request was invalid, so nothing was sent.
     if (name === 'UND_ERR_INVALID_ARG' || name.startsWith('ERR_INVALID_')) {
       return new CodedError('invalid-argument', `no request for the engine: ${reasonOf(error)}`)
     }
@@ -223,7 +252,7 @@ export class DockerClient {
   }
 
   async #refusal(answer: Dispatcher.ResponseData, request: EngineRequest): Promise<CodedError> {
-    // A refusal whose message is cut off is still one.
+    // The status code is reported even if the error body cannot be read.
     const body = await readPrefix(answer.body, errorBytesMax).then(String, () => '')
     const message = text(record(parseJson(body))['message'])
     return new CodedError(
@@ -244,7 +273,7 @@ function bodyOf({
   return body === undefined ? null : JSON.stringify(body)
 }
 
-/** What cannot be read of it says nothing of the engine. */
+/** Wraps a request body so that an error while reading it is not mistaken for an engine failure. */
 async function* readable(source: AsyncIterable<Uint8Array>): AsyncIterable<Uint8Array> {
   try {
     yield* source

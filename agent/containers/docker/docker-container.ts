@@ -1,9 +1,9 @@
-// Container config -> the request that Docker's engine gets: the JSON of create-json.ts, on the helper networks
-// that stand for overlays, in the API version that its fields need. A field that the engine does not know is
-// refused by name, never dropped in silence.
+// Builds the request that creates a container on Docker. It adds the helper networks, which
+// represent overlays, to the JSON from create-json.ts, and selects the API version that the fields
+// need. A field that the engine does not support causes an error that names the field.
 //
-// A container is created on the first of its overlay networks; older engines take no more than one then, so the
-// others are connected before it is started. One without any is on Docker's own bridge.
+// Older engines accept only one network at creation, so the remaining networks are connected before
+// the container starts. A container without an overlay network uses Docker's default bridge.
 
 import { defined } from '../../../core/base/defined.ts'
 import { type JsonRecord, record } from '../../../core/base/loose-json.ts'
@@ -20,22 +20,25 @@ import { neededVersion, requireFields } from './field-versions.ts'
 import { withOlderMounts } from './older-mounts.ts'
 
 export interface ContainerContext {
-  /** Newest API version of the engine. */
+  /** The newest API version that the engine supports. */
   readonly engineVersion: string
-  /** Its places on overlay networks, the first of which it is created on. */
+  /** The container's overlay endpoints. The first endpoint determines the network mode. */
   readonly endpoints: readonly EndpointPlan[]
 }
 
 export interface ContainerRequest {
   readonly name: string
-  /** API version that the request needs, when it is above what the agent usually speaks. */
+  /**
+   * The API version that the request needs, if it is above the version that the agent normally
+   * uses.
+   */
   readonly version?: string
   readonly body: JsonRecord
 }
 
 /**
- * POST /containers/create. Throws `not-supported` for a field that this engine is too old for. Pure: the same
- * config gives the same JSON.
+ * Builds the request for POST /containers/create. Throws `not-supported` if the engine is too old
+ * for a field. The same config always produces the same JSON.
  */
 export function createRequestOf(
   config: ContainerConfig,
@@ -56,15 +59,19 @@ export function createRequestOf(
 }
 
 /**
- * Until the agent answers inside the container, the engine's resolver asks it at the gateway, unless other
- * name servers are asked for. One server only: with two of them "unknown" would not be final.
+ * Points Docker's resolver to the agent at the gateway address, unless the config names other DNS
+ * servers. This path is used until the agent serves DNS inside the container. Only one server is
+ * listed, so that a "name not found" response is final.
  */
 function networkSettings({ endpoints }: ContainerContext): JsonRecord {
   const gateway = endpoints.find((endpoint) => endpoint.gateway !== undefined)?.gateway
   return gateway === undefined ? {} : { Dns: [gateway] }
 }
 
-/** The endpoints that this engine takes at a container's creation, with MACs where it wants them. */
+/**
+ * Formats the endpoints that the engine accepts at creation. Older engines expect the MAC address
+ * at the top level of the request.
+ */
 function networkingOf({ endpoints, engineVersion }: ContainerContext): JsonRecord {
   const [first] = endpoints
   if (first === undefined) return {}

@@ -1,4 +1,4 @@
-// What a node says of itself, from the engine's /info. Pure.
+// Converts the response of Docker's GET /info to a node description. This file does no I/O.
 
 import { list, number, record, text } from '../../../core/base/loose-json.ts'
 import type { EnginePlugin, GenericResource, NodeDescription } from '../../../core/object/node.ts'
@@ -6,7 +6,7 @@ import type { ContainerRoot } from '../task-container.ts'
 
 const nanoPerCpu = 1_000_000_000
 
-/** Plugins are sorted by type, then name, as Swarm shows them. */
+/** Parses the node description. Plugins are sorted by type and then by name, as in Swarm. */
 export function parseDescription(
   answer: unknown,
 ): Omit<NodeDescription, 'runtime' | 'agentVersion'> {
@@ -60,8 +60,9 @@ function compare(left: string, right: string): number {
 }
 
 /**
- * Whom containers have for their root, by the engine's GET /info: with userns-remap another user of this machine,
- * whom only the name of its folder tells (/var/lib/docker/100000.100000).
+ * Returns the host user and group that root in a container maps to, or undefined without
+ * userns-remap. GET /info reveals the IDs only in the name of Docker's data directory, such as
+ * /var/lib/docker/100000.100000.
  */
 export function containerRootOf(info: unknown): ContainerRoot | undefined {
   const { SecurityOptions, DockerRootDir } = record(info)

@@ -1,11 +1,11 @@
-// One stream of the engine's events for all tasks, opened again whenever it ends.
+// Shares one stream of Docker events among all tasks, and reopens the stream whenever it closes.
 //
 //   down --(stream opened)--> up --(stream ended)--> down, wait 0.1 0.2 0.4 ... 2 s, try again
 //
-// A listener gets `connected` each time the engine answers again and `lost` each time it stops to. Events
-// may be missed while down, and are after an engine restart: `connected` means "list anew". Only exits, OOM
-// kills and health changes of this node's containers are asked for, so that health checks, which make
-// three events each time they run, do not wake the agent.
+// Listeners receive `connected` when the stream opens and `lost` when it closes. Events can be
+// missed in between, so a listener must list the containers again after `connected`. The stream is
+// filtered to exits, removals and health changes of this node's containers, because each run of a
+// health check would otherwise wake the agent with three events.
 
 import { CodedError, reasonOf } from '../../../core/base/error.ts'
 import { asId, type NodeId, type TaskId } from '../../../core/base/id.ts'
@@ -60,8 +60,8 @@ export class EngineEvents {
   }
 
   /**
-   * Calls the listener from now on; returns how to stop. The present state comes at once, where
-   * it is known: a listener always begins with `connected` or `lost`.
+   * Registers a listener and returns a function that removes it. The first event is always
+   * `connected` or `lost`, and is delivered immediately if the state is known.
    */
   listen(listener: EngineListener): () => void {
     this.#listeners.add(listener)
@@ -97,9 +97,10 @@ export class EngineEvents {
   }
 
   async #open(signal: AbortSignal): Promise<AsyncIterable<Uint8Array>> {
-    // The engine answers a moment before it subscribes us; `since` covers that moment.
+    // Docker responds shortly before it subscribes the client. The `since` parameter covers that
+    // gap.
     const since = seconds(this.#clock.nowMs())
-    // It may be another engine than before.
+    // The engine may have been upgraded or reconfigured while the stream was down.
     if (this.#state !== 'up') this.#client.forgetEngine()
     const filters = {
       type: ['container'],

@@ -1,8 +1,8 @@
-// The executor port on Docker: each call is one or a few requests to the engine.
+// Implements the executor interface on Docker. Each call becomes one or a few API requests.
 //
-// A container is found by its labels (node and task), never by its name alone: a container that is
-// not this node's is never touched. What the executor keeps in memory is only a cache of ids; after
-// a restart of the agent or of the engine everything is read again.
+// Containers are identified by their node and task labels, never by name alone, so containers of
+// other nodes are never touched. The executor only caches IDs in memory, and reads everything again
+// after the agent or Docker restarts.
 
 import { defined } from '../../../core/base/defined.ts'
 import { CodedError, hasCode } from '../../../core/base/error.ts'
@@ -43,32 +43,41 @@ import { hasSilentResolver, resolvConfPastEngine } from './silent-resolver.ts'
 import { awaitSwarmContainers } from './swarm-containers.ts'
 
 export interface DockerExecutorOptions {
-  /** Path of the engine's socket, or `unix://PATH`. */
+  /** The path of Docker's socket, or `unix://PATH`. */
   readonly socket: string
-  /** Whose containers these are; those of another node are left alone. */
+  /** The node that owns the containers. Containers of other nodes are ignored. */
   readonly nodeId: NodeId
   readonly log: Log
   readonly clock: Clock
-  /** Puts secrets and configs on this node. Without it a task that names any is refused. */
+  /**
+   * Writes secrets and configs to this node. If this option is absent, tasks that use secrets or
+   * configs are rejected.
+   */
   readonly files?: TaskFiles
-  /** Other nodes, which may have images that this one lacks. */
+  /** Other nodes, which may have images that this node lacks. */
   readonly neighbors?: Neighbors
-  /** Which volumes tasks have had here. */
+  /** The record of the volumes that tasks have used on this node. */
   readonly volumeMemory?: VolumeMemory
-  /** Of IPv6, on this host. */
+  /** Controls IPv6 forwarding on this host. */
   readonly forwarding?: Forwarding
 }
 
-/** Creates and starts at once: more gains nothing (facts: 8 in flight 1.3 times as fast as 1). */
+/**
+ * The limit on concurrent create and start requests. More gains little: 8 concurrent requests were
+ * only 1.3 times as fast as 1.
+ */
 const startsMax = 3
-/** Removals at once. */
+/** The limit on concurrent removals. */
 const removalsMax = 4
-/** Inspects at once while listing. */
+/** The limit on concurrent inspect requests. */
 const inspectsMax = 4
-/** Events that a slow reader of `watch` may be behind; then it has to list anew. */
+/** How many events a reader of `watch` may fall behind before it must list the containers again. */
 const watchEventsMax = 4_096
 
-/** An executor on the engine behind the socket. Nothing is asked of it before the first call. */
+/**
+ * Creates an executor for the Docker engine at the given socket. It does not connect until the
+ * first call.
+ */
 export function createDockerExecutor(options: DockerExecutorOptions): Executor {
   return new DockerExecutor(options).port()
 }
@@ -127,11 +136,10 @@ class DockerExecutor {
     }
   }
 
-  // prepare
-
   async #prepare(task: Task, signal: AbortSignal): Promise<{ containerId: string }> {
     const adopted = await this.#adopt(task, signal)
-    // On several networks: whether it came as far as the last of them, nobody knows.
+    // An existing container with several networks is recreated, because it may not have been
+    // connected to all of them.
     const isWhole = adopted?.state !== 'created' || task.networks.length < 2
     if (adopted !== undefined && isWhole) {
       if (adopted.state === 'created') await this.#awaitRoom(task, signal)
@@ -145,7 +153,8 @@ class DockerExecutor {
     const request = createRequestOf(config, { engineVersion, endpoints })
     const { failure, name } = await this.#images.ensure(task, signal)
     const named = name === undefined ? request : withImage(request, name)
-    // Behind the pull, which may take longer than a volume stays where nobody uses it.
+    // Volumes are created after the pull, because an unused volume might be removed during a long
+    // pull.
     const volumes = await this.#volumes.place(task, signal)
     const containerId = await this.#starts.run(() => this.#create(task, named, failure), signal)
     this.#containerIds.set(task.id, containerId)
@@ -157,7 +166,8 @@ class DockerExecutor {
       }
       signal.throwIfAborted()
     } catch (error) {
-      // The engine may not be interrupted within a create, so that none is left behind unseen.
+      // The create request is never aborted, because that could leak a container. The container is
+      // removed here instead.
       await this.#remove(task.id, neverAborted)
       await this.#volumes.undo(volumes, neverAborted)
       throw error
@@ -166,7 +176,10 @@ class DockerExecutor {
     return { containerId }
   }
 
-  /** The last thing before the start. Removes the task's container when it throws. */
+  /**
+   * Waits until no Docker Swarm container uses the task's volumes or ports. Removes the task's
+   * container if the wait fails.
+   */
   async #awaitRoom(task: Task, signal: AbortSignal): Promise<void> {
     try {
       const { clock } = this.#options
@@ -177,7 +190,7 @@ class DockerExecutor {
     }
   }
 
-  /** Its places on overlay networks, whose helpers have to stand by now. */
+  /** Returns the container's overlay endpoints. Their helper networks must already exist. */
   async #endpointsOf(
     { endpoints, ports }: ContainerConfig,
     signal: AbortSignal,
@@ -191,7 +204,7 @@ class DockerExecutor {
         return { ...helper, addresses, ...(mac === '' ? {} : { mac }) }
       }),
     )
-    // The engine would start it and bind nothing, without a word.
+    // Docker would start the container and silently bind no ports.
     if (places.length > 0 && places.every(({ isInternal }) => isInternal)) checkNoHostPorts(ports)
     return places
   }
@@ -225,7 +238,10 @@ class DockerExecutor {
     }
   }
 
-  /** The container that bears the task's name, if it is the task's. */
+  /**
+   * Returns the container that has the task's name, if any. Throws `conflict` if that container
+   * does not belong to the task.
+   */
   async #adopt(task: Task, signal: AbortSignal): Promise<InspectedContainer | undefined> {
     const name = taskName(task)
     const found = await this.#inspect(name, signal)
@@ -256,7 +272,7 @@ class DockerExecutor {
     )
   }
 
-  /** Undefined: the engine's own will do. */
+  /** Returns a replacement resolv.conf for the task, or undefined if Docker's own file works. */
   async #resolvConfOf(task: Task, signal: AbortSignal): Promise<string | undefined> {
     const helpers = await Promise.all(
       task.networks.map(({ networkId }) => this.#networks.find(networkId, signal)),
@@ -268,14 +284,13 @@ class DockerExecutor {
     return hasSilentResolver(text(ServerVersion)) ? resolvConf : undefined
   }
 
-  // start, stop, remove
-
   async #start(task: Task, signal: AbortSignal): Promise<Started> {
     const id = await this.#idOf(task.id, signal)
     const before = await this.#mustInspect(task.id, id, signal)
-    // The engine would run an ended one again; a task runs once.
+    // Docker would restart an exited container, but a task must run only once.
     if (before.state !== 'created') return startedOf(before, this.#overlayOf)
-    // The machine may have been started anew since: what lay in memory is then gone, and disks may be.
+    // The machine may have rebooted since `prepare`, which clears files in memory and may leave
+    // disks unmounted.
     await this.#placeFiles(task, signal)
     await this.#volumes.place(task, signal)
     await this.#starts.run(async () => {
@@ -301,13 +316,16 @@ class DockerExecutor {
     })
   }
 
-  /** Only those of tasks: the engine is stopped after us, and then stops what people run. */
+  /**
+   * Stops the containers of tasks. Docker shuts down after the agent and stops the standalone
+   * containers itself.
+   */
   async #stopAll(signal: AbortSignal): Promise<void> {
     const found = await this.#list(signal)
     const running = found.filter(({ state }) => state === 'running')
     await Promise.allSettled(
       running.map(({ containerId }) =>
-        // Without a time in the request it is the container's own.
+        // Without a timeout in the request, Docker uses the container's own grace period.
         this.#client.slowCall({ method: 'POST', path: `/containers/${containerId}/stop` }, signal),
       ),
     )
@@ -329,7 +347,7 @@ class DockerExecutor {
         signal,
       )
     } catch (error) {
-      // Another removal of it is under way (an earlier call of ours that was given up).
+      // A conflict means that an earlier, aborted call is still removing the container.
       if (!hasCode(error, 'conflict')) throw error
       await this.#client.slowCall(
         { method: 'POST', path: `/containers/${id}/wait`, query: { condition: 'removed' } },
@@ -338,11 +356,10 @@ class DockerExecutor {
     }
   }
 
-  // wait, watch, list
-
   /**
-   * Inspects once the engine's events flow (at once when they do), so that no exit falls between; and
-   * again after each reconnect, since exits meanwhile made no event.
+   * Waits for the container to exit. The container is inspected only once the event stream is open,
+   * so that no exit is missed. It is inspected again after each reconnection, because events are
+   * lost while the stream is down.
    */
   async #wait(taskId: TaskId, signal: AbortSignal): Promise<Exit> {
     const id = await this.#idOf(taskId, signal)
@@ -356,7 +373,7 @@ class DockerExecutor {
       const look = (fallback?: Exit): void => {
         this.#ended(taskId, id, fallback, signal).then(
           (exit) => exit !== undefined && finish(() => resolve(exit)),
-          // An engine that is away says nothing about the container.
+          // The container may still be running while Docker is unreachable, so the wait continues.
           (error) => hasCode(error, 'unavailable', 'timeout') || finish(() => reject(error)),
         )
       }
@@ -371,7 +388,7 @@ class DockerExecutor {
     })
   }
 
-  /** How it ended, or undefined while it runs. */
+  /** Returns the container's exit status, or undefined if it is still running. */
   async #ended(
     taskId: TaskId,
     id: string,
@@ -435,8 +452,6 @@ class DockerExecutor {
       .map((container) => existing(container, this.#overlayOf))
   }
 
-  // logs
-
   async *#logs(
     taskId: TaskId,
     options: LogOptions,
@@ -451,12 +466,10 @@ class DockerExecutor {
     try {
       yield* isTty ? parseLines(body) : parseFrames(body)
     } catch (error) {
-      // Aborting is how a follower ends; it is no failure.
+      // Aborting is the normal way to stop following a log, so it is not an error.
       if (!signal.aborted) throw error
     }
   }
-
-  // finding
 
   async #idOf(taskId: TaskId, signal: AbortSignal): Promise<string> {
     const known = this.#containerIds.get(taskId)
@@ -503,7 +516,10 @@ class DockerExecutor {
   }
 }
 
-/** Throws failed-precondition for a port of this host: nothing would lead to it. */
+/**
+ * Throws failed-precondition if any host port is published, because the port would be unreachable
+ * on internal networks.
+ */
 function checkNoHostPorts([port]: ContainerConfig['ports']): void {
   if (port === undefined) return
   throw new CodedError(
@@ -518,7 +534,7 @@ function missing(taskId: TaskId): CodedError {
   return new CodedError('not-found', `no container of task ${taskId} on this node`)
 }
 
-/** The same container, of an image that has another name here. */
+/** Returns the request with the image replaced by its local name. */
 function withImage(request: ContainerRequest, name: string): ContainerRequest {
   return { ...request, body: { ...request.body, Image: name } }
 }

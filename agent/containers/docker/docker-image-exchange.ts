@@ -1,13 +1,14 @@
-// The images of a Docker engine, as other nodes see them, and as theirs are taken into it.
+// Exports Docker's images to other nodes and imports images from them.
 //
-// An engine believes an archive whatever it says, names of images included. So one that comes from a
-// node is put on the disk first, looked into, and written anew with the name that was asked for:
+// Docker trusts everything in an archive, including the image names. An archive from another node
+// is therefore saved to disk, checked, and rewritten with only the requested name:
 //
-//   node --> incoming file --> checked --> written anew --> POST /images/load
+//   node --> incoming file --> checked --> rewritten --> POST /images/load
 //
-// What it was asked for by does not survive that: an archive cannot carry a registry's digest, and with the image
-// store of containerd an image's id is the digest of its manifest, which is another one on each node. So it gets a
-// name of ours that holds it (digestName), by which docker-images.ts finds it again.
+// The requested digest is lost on the way. An archive cannot carry a registry digest, and with
+// containerd's image store the image ID is the manifest digest, which differs between nodes. The
+// image therefore gets an extra name that contains the digest (see digestName), and
+// docker-images.ts looks it up by that name.
 
 import { CodedError, hasCode } from '../../../core/base/error.ts'
 import { type JsonRecord, list, record, text } from '../../../core/base/loose-json.ts'
@@ -26,7 +27,7 @@ import { type LocalImages, namesFor } from '../neighbor-images.ts'
 import type { DockerClient } from './docker-client.ts'
 import { digestName, failureOf } from './docker-images.ts'
 
-/** `folder`: for archives on their way in. */
+/** Creates the image exchange. Incoming archives are stored temporarily in `directory`. */
 export function createDockerImageExchange(
   client: DockerClient,
   { disk, directory }: { readonly disk: Disk; readonly directory: string },
@@ -60,7 +61,7 @@ export function createDockerImageExchange(
           const asked = digest && (await configurationOf(incoming, digest))
           if (id !== asked) throw notWhatWasAsked(id)
         }
-        // A name that this engine has for another image stays with that.
+        // If Docker already uses the name for another image, that image keeps the name.
         const names = namesFor(image, id).filter((name) => !name.includes('@'))
         const isTaken = (await findName(client, names, signal)) !== undefined
         const isFoundById = id === digest && !(await hasManifestIds(client, signal))
@@ -73,13 +74,16 @@ export function createDockerImageExchange(
   }
 }
 
-/** With the image store of containerd an image's id is no longer the digest of its configuration. */
+/**
+ * Reports whether Docker uses containerd's image store, in which an image ID is a manifest digest
+ * instead of a configuration digest.
+ */
 async function hasManifestIds(client: DockerClient, signal: AbortSignal): Promise<boolean> {
   const info = record(await client.call({ method: 'GET', path: '/info' }, signal))
   return isContainerdStore(list(info['DriverStatus']).map(list))
 }
 
-/** The first of these names that the engine has an image for. */
+/** Returns the first of the names for which Docker has an image. */
 async function findName(
   client: DockerClient,
   names: readonly string[],
@@ -97,7 +101,7 @@ async function findName(
   return undefined
 }
 
-/** Writes the archive anew, with these names alone, into the engine. */
+/** Rewrites the archive with only the given names and loads it into Docker. */
 async function load(
   client: DockerClient,
   image: {
@@ -124,7 +128,7 @@ async function load(
   let failure = ''
   for await (const line of parseJsonLines(body)) failure ||= failureOf(line) || unpackFailure(line)
   if (failure === '') return
-  // What is half there would be taken for the image from now on.
+  // Remove the partially loaded image, which would otherwise be mistaken for a complete image.
   for (const name of names) {
     const path = `/images/${encodeURIComponent(name)}`
     await client.slowCall({ method: 'DELETE', path }, signal).catch(() => undefined)

@@ -1,4 +1,4 @@
-// Images of a Docker engine, for image-pulls.ts.
+// Finds and pulls images through Docker, on behalf of image-pulls.ts.
 
 import { CodedError, hasCode } from '../../../core/base/error.ts'
 import { type JsonRecord, record, text } from '../../../core/base/loose-json.ts'
@@ -20,7 +20,7 @@ export function dockerImages(client: DockerClient): PullSource {
     }
   }
 
-  /** Why the pull failed; undefined when it went well. */
+  /** Pulls the image. Returns the reason for a failure, or undefined on success. */
   async function pullFailure(
     wanted: WantedImage,
     { signal, onAnswer }: Parameters<PullSource['pull']>[1],
@@ -33,7 +33,8 @@ export function dockerImages(client: DockerClient): PullSource {
       }
       return undefined
     } catch (error) {
-      // An engine that went away is no verdict about the image.
+      // Losing the connection to Docker does not mean that the image is unavailable, so that error
+      // is rethrown.
       if (error instanceof CodedError && error.code !== 'unavailable' && !signal.aborted) {
         return error.message
       }
@@ -66,12 +67,13 @@ export function dockerImages(client: DockerClient): PullSource {
       const id = await idOf(name, signal)
       if (id !== undefined) return { name, id }
       if (digest === undefined) return undefined
-      // An image that was in no registry is pinned by its id. People like to read its name.
+      // An image that never was in a registry is pinned by its ID. Its tag is preferred because it
+      // is more readable.
       const byTag = imageOf({ image: tagged })
       const idByTag = await idOf(byTag, signal)
       if (idByTag === digest) return { name: byTag, id: digest }
       if ((await idOf(digest, signal)) === digest) return { name: digest, id: digest }
-      // From another node: see docker-image-exchange.ts.
+      // The image may have come from another node. See docker-image-exchange.ts.
       const brought = digestName(digest)
       const idBrought = await idOf(brought, signal)
       if (idBrought === undefined) return undefined
@@ -86,13 +88,13 @@ export function dockerImages(client: DockerClient): PullSource {
   }
 }
 
-/** What this engine calls an image that came from another node, which was asked for it by that digest. */
+/** Returns the local name of an image that was fetched from another node by digest. */
 export function digestName(digest: string): string {
   return `skep.local/image:${digest.slice(digest.indexOf(':') + 1)}`
 }
 
-/** What a line of an engine's progress says has gone wrong; '' if nothing has. */
+/** Returns the error in a line of Docker's progress stream, or '' if the line has no error. */
 export function failureOf(line: JsonRecord): string {
-  // `error` is the older one, and deprecated from API 1.48 on.
+  // The older `error` field is deprecated since API 1.48.
   return text(record(line['errorDetail'])['message']) || text(line['error'])
 }

@@ -1,4 +1,5 @@
-// What the engine says of a container, read into the port's words. Pure.
+// Converts Docker's description of a container to the types of the executor interface. This file
+// does no I/O.
 
 import { asId, type NetworkId, type TaskId } from '../../../core/base/id.ts'
 import { list, number, record, text, texts } from '../../../core/base/loose-json.ts'
@@ -10,29 +11,29 @@ import { nodeLabel, taskLabel } from '../labels.ts'
 export interface InspectedContainer {
   readonly id: string
   readonly taskId: TaskId
-  /** Label of the node that made it; '' for a container that is not ours. */
+  /** The ID of the node that created the container, or '' if no agent created it. */
   readonly nodeId: string
   readonly state: ExistingContainer['state']
   readonly health: ContainerHealth
   readonly exit: Exit
   readonly started: Omit<Started, 'endpoints'>
-  /** Its places on the engine's networks, as they really are. */
+  /** The container's actual endpoints on Docker's networks. */
   readonly endpoints: readonly EngineEndpoint[]
   readonly isTty: boolean
 }
 
-/** A container's place on one network of the engine. */
+/** A container's endpoint on one Docker network. */
 export interface EngineEndpoint {
   readonly engineId: string
   readonly mac: string
-  /** Without prefix length, IPv4 first. */
+  /** The addresses without prefix length, IPv4 first. */
   readonly addresses: readonly string[]
 }
 
 /**
- * Reads the engine's answer; fields that are missing read as empty. `gatewaysOf` says where a
- * process sends what is not for its own networks: of several addresses the first is to be one that
- * answers by there, or clients outside would wait in vain.
+ * Parses Docker's inspect response, treating missing fields as empty. `gatewaysOf` returns the
+ * default gateways of a process. The address on the default gateway's network is listed first,
+ * because replies to external clients leave through that network.
  */
 export function parseInspect(
   answer: unknown,
@@ -71,8 +72,8 @@ export function parseInspect(
 }
 
 /**
- * The port's view of it, with what its state allows to say. `overlayOf` names the overlay that a
- * network of the engine serves.
+ * Converts an inspected container to an `ExistingContainer`. `overlayOf` maps a Docker network to
+ * the overlay that it represents.
  */
 export function existing(container: InspectedContainer, overlayOf: OverlayOf): ExistingContainer {
   const { taskId, id: containerId, state, health, exit } = container
@@ -84,7 +85,7 @@ export function existing(container: InspectedContainer, overlayOf: OverlayOf): E
 
 export type OverlayOf = (engineId: string) => NetworkId | undefined
 
-/** What is said of a container that runs. */
+/** Returns the details of a running container. */
 export function startedOf(
   { started, endpoints }: InspectedContainer,
   overlayOf: OverlayOf,
@@ -98,13 +99,13 @@ export function startedOf(
   }
 }
 
-/** paused and restarting count as running: a process is there. */
+/** Parses Docker's container status. Paused and restarting containers count as running. */
 function parseState(status: string): ExistingContainer['state'] {
   if (status === 'created') return 'created'
   return status === 'exited' || status === 'dead' || status === 'removing' ? 'ended' : 'running'
 }
 
-/** Health as inspect and events spell it. */
+/** Parses a health status from an inspect response or an event. */
 export function parseHealth(status: string): ContainerHealth {
   return status === 'starting' || status === 'healthy' || status === 'unhealthy' ? status : 'none'
 }
@@ -115,8 +116,8 @@ function hasHealthCheck(health: unknown): boolean {
 }
 
 /**
- * Bindings by port, as Docker publishes them. One for 0.0.0.0 and one for [::] are the same port;
- * Swarm shows them twice.
+ * Parses the published ports. The bindings for 0.0.0.0 and [::] are merged into one port, although
+ * Swarm lists both.
  */
 function parsePorts(ports: unknown): readonly PortConfig[] {
   const found = new Map<string, PortConfig>()

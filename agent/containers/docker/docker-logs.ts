@@ -1,5 +1,6 @@
-// Docker's log stream, parsed into entries. Without a terminal each line is a frame
-// (agent/base/log-frames.ts); with one there are no frames, and all lines are stdout.
+// Parses Docker's log stream into entries. For a container without a terminal, each line is a frame
+// (see agent/base/log-frames.ts). With a terminal there are no frames, and all lines count as
+// stdout.
 //
 //   2026-01-02T03:04:05.123456789Z k=v,k2=v2 text\n
 
@@ -9,16 +10,16 @@ import { CodedError } from '../../../core/base/error.ts'
 import { FrameDecoder } from '../../base/log-frames.ts'
 import type { LogEntry, LogOptions } from '../executor.ts'
 
-/** A line above this is none: the stream is not what we think it is. */
+/** A line longer than this limit means that the stream is not a valid log. */
 const lineBytesMax = 16 * 1024 * 1024
-/** Log drivers cut a longer line into pieces of this size. */
+/** Log drivers split long lines into pieces of this size. */
 const pieceBytes = 16 * 1024
-/** A time of RFC 3339 with nine decimals and a zone, and the space behind it. */
+/** The length of an RFC 3339 timestamp with nine decimals, a time zone and a trailing space. */
 const timeBytesMax = 36
 const newline = 10
 const space = 32
 
-/** The query of GET /containers/ID/logs. Times and details are always asked for. */
+/** Builds the query for GET /containers/ID/logs. Timestamps and details are always requested. */
 export function logQuery(options: LogOptions): Readonly<Record<string, string | number | boolean>> {
   return {
     stdout: options.stdout,
@@ -32,15 +33,15 @@ export function logQuery(options: LogOptions): Readonly<Record<string, string | 
   }
 }
 
-/** Milliseconds to "seconds.fraction", as the engine takes times. */
+/** Converts milliseconds to Docker's time format, "seconds.fraction". */
 export function seconds(ms: number): string {
   const whole = Math.floor(ms / 1000)
   return `${whole}.${String(Math.floor(ms - whole * 1000)).padStart(3, '0')}`
 }
 
 /**
- * Entries of a framed stream, those of each piece together. Throws `damaged-data` when it ends inside
- * a frame or is none.
+ * Parses a framed log stream and yields one batch of entries per chunk. Throws `damaged-data` if
+ * the stream is invalid or stops in the middle of a frame.
  */
 export async function* parseFrames(
   body: AsyncIterable<Uint8Array>,
@@ -61,7 +62,9 @@ export async function* parseFrames(
   }
 }
 
-/** Entries of a terminal's stream, whose program may never end a line. */
+/**
+ * Parses the log stream of a container with a terminal. The program might never write a newline.
+ */
 export async function* parseLines(
   body: AsyncIterable<Uint8Array>,
 ): AsyncIterable<readonly LogEntry[]> {
@@ -85,8 +88,8 @@ export async function* parseLines(
 }
 
 /**
- * Where the second piece of a line begins that has not ended yet; 0 as long as that is not to be seen.
- * Throws damaged-data where no piece ends.
+ * Returns the offset of the second piece of an unfinished line, or 0 if that piece has not arrived
+ * yet. Throws damaged-data if the line exceeds the limit without being split.
  */
 function nextPiece(line: Uint8Array): number {
   if (line.length < pieceBytes + timeBytesMax) return 0
@@ -97,7 +100,10 @@ function nextPiece(line: Uint8Array): number {
   throw new CodedError('damaged-data', `no log of a terminal: ${line.length} bytes without a time`)
 }
 
-/** A line above 16 KiB comes as pieces, each with a time of its own and no newline between. */
+/**
+ * Splits a line into its pieces. Docker sends a line over 16 KiB as pieces that each have a
+ * timestamp, with no newline between them.
+ */
 function* parsePieces(line: Uint8Array): Iterable<LogEntry> {
   let rest = line
   while (rest.length > 0) {

@@ -1,12 +1,13 @@
-// Overlay network -> the helper network that the engine is asked for: an ordinary one of driver
-// bridge, on a bridge that stands already and leads to the other nodes.
+// Manages helper networks. A helper network is an ordinary Docker bridge network that represents an
+// overlay. It uses an existing bridge that the agent has connected to the other nodes.
 //
 //   container -- veth -- sk-NETWORK (bridge) -- TAP -- data plane -- other nodes
-//                        ^ made by the agent; the engine adopts it, with its gateway address
+//                        ^ created by the agent; Docker adopts it and adds the gateway address
 //
-// The engine must never choose an address itself, for it knows nothing of the other nodes: its range
-// holds the gateway alone, so that only an address that was asked for by name is given. Helpers
-// bear the overlay's name where that is free, and two labels, by which they are found and hidden.
+// Docker must never choose a container address, because it does not know which addresses other
+// nodes use. Its allocation range therefore contains only the gateway. A helper network has the
+// overlay's name if that name is free, and two labels by which the agent finds it and hides it from
+// listings.
 
 import { defined } from '../../../core/base/defined.ts'
 import { CodedError, hasCode } from '../../../core/base/error.ts'
@@ -19,10 +20,10 @@ import type { NetworkPlan } from '../executor.ts'
 import { networkLabel, nodeLabel } from '../labels.ts'
 import type { DockerClient } from './docker-client.ts'
 
-/** From this API version on an endpoint's MAC address can be asked for on every network. */
+/** The first API version that accepts a MAC address for each endpoint. */
 export const endpointMacVersion = '1.44'
 
-/** A helper network that stands. */
+/** An existing helper network. */
 export interface Helper {
   readonly id: NetworkId
   readonly engineId: string
@@ -30,28 +31,29 @@ export interface Helper {
   readonly bridge: string
   readonly isInternal: boolean
   readonly hasIp6: boolean
-  /** The first: IPv4 where the network has it. */
+  /** The first gateway, which is the IPv4 gateway if the network has one. */
   readonly gateway?: string
-  /** What the bridge has, in CIDR form. */
+  /** The bridge's addresses in CIDR notation. */
   readonly addresses: readonly string[]
 }
 
-/** One container's place on an overlay, as its creation asks for it. */
+/** The requested endpoint of a container on an overlay network. */
 export interface EndpointPlan {
-  /** The engine's id of the helper network. */
+  /** Docker's ID of the helper network. */
   readonly engineId: string
-  /** Without prefix length, IPv4 first. */
+  /** The addresses without prefix length, IPv4 first. */
   readonly addresses: readonly string[]
   readonly mac?: string | undefined
-  /** What else its owner asks of it, in the engine's words. */
+  /** Additional endpoint settings from the user, in Docker's format. */
   readonly settings?: object
-  /** Where the agent answers DNS on this network. */
+  /** The address at which the agent serves DNS on this network. */
   readonly gateway?: string
 }
 
 /**
- * What an overlay relies on: engines give a network the administrator's defaults (default-network-opts in
- * daemon.json) for each option that its creation leaves out. Those that an engine does not know mean nothing to it.
+ * The network options that an overlay depends on. They are set explicitly, because Docker fills
+ * omitted options from default-network-opts in daemon.json. Docker ignores options that it does not
+ * know.
  */
 const reliedOn: Readonly<Record<string, string>> = {
   'com.docker.network.enable_ipv4': 'true',
@@ -64,7 +66,7 @@ const reliedOn: Readonly<Record<string, string>> = {
   'com.docker.network.bridge.gateway_mode_ipv6': 'nat',
 }
 
-/** POST /networks/create of a helper. Pure. */
+/** Builds the body of POST /networks/create for a helper network. */
 export function helperRequest(plan: NetworkPlan, options: HelperName): JsonRecord {
   const { id, subnets, isInternal, bridge, mtu } = plan
   return {
@@ -99,7 +101,7 @@ interface HelperName {
   readonly nodeId: NodeId
 }
 
-/** EndpointSettings of a container that is created on, or connected to, a helper. Pure. */
+/** Builds the EndpointSettings that connect a container to a helper network. */
 export function endpointSettings(plan: EndpointPlan, engineVersion: string): JsonRecord {
   const ip4 = plan.addresses.find((address) => !address.includes(':'))
   const ip6 = plan.addresses.find((address) => address.includes(':'))
@@ -111,21 +113,26 @@ export function endpointSettings(plan: EndpointPlan, engineVersion: string): Jso
       ...record(settings['IPAMConfig']),
       ...defined({ IPv4Address: ip4, IPv6Address: ip6 }),
     },
-    // Names of an overlay are the cluster's: the engine would answer its own on this node only.
+    // The agent resolves aliases across the cluster. Docker would resolve them only to containers
+    // on this node.
     ...('Aliases' in settings ? { Aliases: [] } : {}),
     ...(hasMac && text(settings['MacAddress']) === '' ? { MacAddress: plan.mac } : {}),
   }
 }
 
-/** True if a container can be created on several networks at once, with a MAC for each (API 1.44). */
+/**
+ * Reports whether Docker can create a container on several networks, each with its own MAC address
+ * (API 1.44).
+ */
 export function takesAllEndpoints(engineVersion: string): boolean {
   return compareVersions(engineVersion, endpointMacVersion) >= 0
 }
 
 /**
- * Those that a container is created with; it is connected to the others. All of them where that can be:
- * a MAC that is asked for by a connect is ignored from API 1.44 to 1.53 (moby, api/docs/CHANGELOG.md,
- * v1.54), and engines from 28 on then choose one by chance.
+ * Returns the endpoints to include in the create request. The caller connects the remaining
+ * endpoints afterwards. All endpoints are included if possible, because API 1.44 to 1.53 ignore the
+ * MAC address in a connect request (moby, api/docs/CHANGELOG.md, v1.54), and Docker 28 and later
+ * then choose a random address.
  */
 export function endpointsAtCreation(
   endpoints: readonly EndpointPlan[],
@@ -134,21 +141,24 @@ export function endpointsAtCreation(
   return takesAllEndpoints(engineVersion) ? endpoints : endpoints.slice(0, 1)
 }
 
-/** The helpers of this node on its engine. */
+/** Manages this node's helper networks in Docker. */
 export class HelperNetworks {
   readonly #client: DockerClient
   readonly #nodeId: NodeId
   readonly #forwarding: Forwarding | undefined
   readonly #known = new Map<NetworkId, Helper>()
 
-  /** `forwarding`: of IPv6, which engines turn on for the first network that has it. */
+  /**
+   * `forwarding` controls IPv6 forwarding, which Docker enables when the first IPv6 network is
+   * created.
+   */
   constructor(client: DockerClient, nodeId: NodeId, forwarding?: Forwarding) {
     this.#client = client
     this.#nodeId = nodeId
     this.#forwarding = forwarding
   }
 
-  /** All helpers of this node, read anew. */
+  /** Reads all helper networks of this node from Docker and refreshes the cache. */
   async list(signal: AbortSignal): Promise<readonly Helper[]> {
     const filters = { label: [`${nodeLabel}=${this.#nodeId}`, networkLabel] }
     const answer = await this.#client.call(
@@ -163,27 +173,28 @@ export class HelperNetworks {
     return [...this.#known.values()]
   }
 
-  /** The helper of an overlay; undefined if there is none. */
+  /** Returns the helper network of an overlay, or undefined if it does not exist. */
   async find(id: NetworkId, signal: AbortSignal): Promise<Helper | undefined> {
     const known = this.#known.get(id)
     if (known !== undefined) return known
     return (await this.list(signal)).find((helper) => helper.id === id)
   }
 
-  /** The overlay that a network of the engine serves; undefined for any other network. */
+  /** Returns the overlay that a Docker network represents, or undefined for other networks. */
   overlayOf(engineId: string): NetworkId | undefined {
     for (const helper of this.#known.values()) if (helper.engineId === engineId) return helper.id
     return undefined
   }
 
   /**
-   * Makes the helper unless it stands. Throws `conflict` or `invalid-argument` in the engine's words
-   * (an overlap with another of its networks); nothing is left then.
+   * Creates the helper network unless it exists. Throws `conflict` or `invalid-argument` with
+   * Docker's message, for example if subnets overlap. A failure leaves no network behind.
    */
   async ensure(plan: NetworkPlan, signal: AbortSignal): Promise<Helper> {
     const found = (await this.list(signal)).find(({ id }) => id === plan.id)
     if (hasIp6(plan) && !plan.isInternal) {
-      // Before the engine does, which neither keeps this host's routes nor, up to version 26, strangers out.
+      // Enable forwarding before Docker does. Docker does not preserve this host's routes, and up
+      // to version 26 it does not block outside traffic.
       this.#forwarding?.guard([...this.#bridges6(), plan.bridge])
       this.#forwarding?.open([6])
     }
@@ -198,7 +209,10 @@ export class HelperNetworks {
     return helper
   }
 
-  /** Removes the helper of an overlay. Fine when gone; throws `conflict` while containers use it. */
+  /**
+   * Removes the helper network of an overlay, if it exists. Throws `conflict` while containers use
+   * the network.
+   */
   async remove(id: NetworkId, signal: AbortSignal): Promise<void> {
     const found = (await this.list(signal)).find((helper) => helper.id === id)
     const before = this.#bridges6()
@@ -209,22 +223,25 @@ export class HelperNetworks {
     if (this.#bridges6().length === 0) this.#forwarding?.close()
   }
 
-  /** Puts back what other programs have taken from this host's kernel, and names it. */
+  /**
+   * Restores kernel settings that other programs have removed, and returns a description of each
+   * repair.
+   */
   repair(): readonly string[] {
-    // The engine gives a bridge its addresses once, and would not notice.
+    // Docker assigns the bridge addresses only once and does not notice when they are removed.
     const bridges = [...this.#known.values()]
       .filter(({ bridge, addresses }) => addAddresses(bridge, addresses))
       .map(({ bridge }) => `addresses of ${bridge}`)
     return [...bridges, ...(this.#forwarding?.repair() ?? [])]
   }
 
-  /** Those that lead outside with IPv6. */
+  /** Returns the bridges that have external IPv6 access. */
   #bridges6(): readonly string[] {
     const open = [...this.#known.values()].filter((helper) => helper.hasIp6 && !helper.isInternal)
     return open.map(({ bridge }) => bridge)
   }
 
-  /** Connects a container that does not run yet. */
+  /** Connects a container that has not started yet to a helper network. */
   async connect(
     container: string,
     plan: EndpointPlan,
@@ -240,7 +257,10 @@ export class HelperNetworks {
     )
   }
 
-  /** Under the overlay's own name; with a part of its id behind it where that name is taken. */
+  /**
+   * Creates the helper network under the overlay's name. If that name is taken, part of the
+   * overlay's ID is appended.
+   */
   async #create(
     plan: NetworkPlan,
     signal: AbortSignal,
@@ -266,7 +286,7 @@ export class HelperNetworks {
       await this.#client.slowCall({ method: 'DELETE', path: `/networks/${engineId}` }, signal)
     } catch (error) {
       if (hasCode(error, 'not-found')) return
-      // The engine says 403 for a network with endpoints.
+      // Docker responds with 403 if the network still has endpoints.
       if (error instanceof CodedError && error.detail['status'] === 403) {
         throw new CodedError('conflict', error.message, { cause: error })
       }
@@ -279,7 +299,10 @@ function addressOf({ subnet, gateway }: NetworkPlan['subnets'][number]): string 
   return `${gateway}/${subnet.split('/')[1]}`
 }
 
-/** False where the bridge has all of them, or is gone: then the overlay keeper makes it first. */
+/**
+ * Adds missing addresses to a bridge and reports whether any were added. A missing bridge is
+ * skipped, because the overlay code must recreate it first.
+ */
 function addAddresses(bridge: string, addresses: readonly string[]): boolean {
   const netlink = new Netlink()
   try {

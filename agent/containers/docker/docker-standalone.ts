@@ -1,6 +1,6 @@
-// Standalone containers: those that people have put on an overlay (docker run --network), as the engine
-// knows them. The engine itself is the only list of them: what stands in a container's own settings
-// says which address it was given, also while it does not run.
+// Finds and connects standalone containers, which users attach to an overlay with `docker run
+// --network`. The agent keeps no list of them. Docker's settings for each container record its
+// assigned address, even while the container is stopped.
 
 import { hasCode } from '../../../core/base/error.ts'
 import {
@@ -20,7 +20,7 @@ import type { Helper, HelperNetworks } from './docker-network.ts'
 
 const ended = { pid: 0, resolvers: [] }
 
-/** Standalone containers on the helpers of this node. */
+/** Creates the interface to the standalone containers on this node's helper networks. */
 export function createDockerStandaloneRuntime(
   client: DockerClient,
   networks: HelperNetworks,
@@ -73,7 +73,8 @@ async function listStandalone(
   helpers: readonly Helper[],
   signal: AbortSignal,
 ): Promise<readonly StandaloneContainer[]> {
-  // Not filtered by network: the engine would leave out what has not been started yet.
+  // The query has no network filter, because that filter omits containers that have not started
+  // yet.
   const query = { all: true }
   const answer = await client.call({ method: 'GET', path: '/containers/json', query }, signal)
   const found = array(answer)

@@ -1,4 +1,4 @@
-// Volumes of Docker's engine that have a name, for agent/containers/volume-keeper.ts.
+// Gives agent/containers/volume-keeper.ts access to Docker's named volumes.
 
 import { dirname } from 'node:path'
 import { CodedError, hasCode } from '../../../core/base/error.ts'
@@ -19,7 +19,7 @@ export function dockerVolumes(client: DockerClient): VolumeSource {
       const request = { method: 'GET', path: '/events', query: { filters } } as const
       const { body } = await client.stream(request, signal)
       yield
-      // Containers come and go with unnamed ones.
+      // Anonymous volumes are ignored, because they are created and removed with every container.
       for await (const event of parseJsonLines(body)) {
         if (!unnamedPattern.test(text(record(event['Actor'])['ID']))) yield
       }
@@ -53,7 +53,7 @@ function found(value: unknown): readonly FoundVolume[] {
   if (name === '' || unnamedPattern.test(name)) return []
   if (isRemoteVolume({ driver: text(volume['Driver']), options })) return [{ name, isRemote: true }]
   const directory = text(volume['Mountpoint'])
-  // With options it is a mount, which is there only while a container has it.
+  // A volume with options is a mount, whose files are present only while a container uses it.
   const isDirectory = Object.keys(options).length === 0
   return [
     {

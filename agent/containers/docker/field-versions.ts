@@ -1,6 +1,6 @@
-// Fields of POST /containers/create by the API version that brought them. An engine ignores what it does not know,
-// so a guard that somebody asked for (a mount that is read-only all the way down) would silently not be there: such a
-// field is refused by name.
+// Lists the API version that introduced each field of POST /containers/create. Docker silently
+// ignores unknown fields, which could drop a protection such as a recursively read-only mount. The
+// agent therefore rejects a request that uses a field which the engine does not support.
 
 import { CodedError } from '../../../core/base/error.ts'
 import { type JsonRecord, list, number, record, text } from '../../../core/base/loose-json.ts'
@@ -14,7 +14,7 @@ interface FieldVersion {
 
 const endpointSysctls = 'com.docker.network.endpoint.sysctls'
 
-/** Those that came after 1.24, the oldest version we speak to. */
+/** The fields added after API 1.24, the oldest version that the agent supports. */
 const fieldVersions: readonly FieldVersion[] = [
   { field: 'Init', version: '1.25', isUsed: (request) => isSet(host(request)['Init']) },
   { field: 'Mounts', version: '1.25', isUsed: hasMount(() => true) },
@@ -90,16 +90,17 @@ function hasMount(test: (mount: JsonRecord) => boolean): FieldVersion['isUsed'] 
   return (request) => list(host(request)['Mounts']).some((mount) => test(record(mount)))
 }
 
-/** The version that the request must be made in if that is above `usual`; undefined if it is not. */
+/** Returns the API version that the request needs, or undefined if `usual` is new enough. */
 export function neededVersion(request: JsonRecord, usual: string): string | undefined {
-  // The table goes from old to new.
+  // The table is sorted from the oldest version to the newest.
   return fieldVersions.findLast(({ version, isUsed }) => isOlder(usual, version) && isUsed(request))
     ?.version
 }
 
 /**
- * Throws not-supported for fields that this engine would ignore. `asked`: the version that the client speaks; newer
- * fields mean nothing there.
+ * Throws not-supported if the request uses fields that the engine would ignore. `asked` is the
+ * client's API version. Fields newer than that version are not checked, because they have no effect
+ * in it.
  */
 export function requireFields(
   request: JsonRecord,

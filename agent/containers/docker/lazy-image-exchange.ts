@@ -1,5 +1,5 @@
-// A Docker engine's images for other nodes, loaded when the first one asks, or is asked: most nodes with
-// a registry never need it.
+// Loads the code that exchanges Docker images with other nodes on first use. Most nodes that have a
+// registry never need it.
 
 import { join } from 'node:path'
 import type { DaemonConfig } from '../../base/config.ts'
@@ -25,9 +25,9 @@ export function dockerImageExchange(
   }
   return {
     has: async (...request) => (await images()).has(...request),
-    // Docker removes no image by itself.
+    // Docker never removes images automatically.
     keep: async () => undefined,
-    // An engine wants whole archives.
+    // Docker needs complete archives, so no layers can be skipped.
     layers: () => [],
     open: async (image, options) => (await images()).open(image, options),
     take: async (archive, options) => (await images()).take(archive, options),

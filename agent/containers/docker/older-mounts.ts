@@ -1,11 +1,15 @@
-// Mounts in the words that older engines have for them. Two wishes came to the newer form late, and to the older one
-// long before: a folder of the host that is made if it is missing (a bind has it since ever), and options of a tmpfs.
-// Of those the newer form still takes no more than exec and noexec; with any other the engine refuses the container.
+// Converts entries of `Mounts` to the older `Binds` and `Tmpfs` fields where necessary. `Binds` has
+// always created a missing host directory, but `Mounts` can do so only since API 1.42. `Tmpfs`
+// accepts any tmpfs option, but Docker still rejects all options other than exec and noexec in
+// `Mounts`.
 
 import { type JsonRecord, list, record, text } from '../../../core/base/loose-json.ts'
 import { isOlder } from '../../base/api-version.ts'
 
-/** HostConfig with Mounts as this engine takes them; what has no older words is left for requireFields to refuse. */
+/**
+ * Returns the HostConfig with its mounts in a form that the engine accepts. A mount that has no
+ * older form is left for requireFields to reject.
+ */
 export function withOlderMounts(hostConfig: JsonRecord, engine: string): JsonRecord {
   const binds: string[] = []
   const tmpfs: Record<string, string> = {}
@@ -27,7 +31,7 @@ export function withOlderMounts(hostConfig: JsonRecord, engine: string): JsonRec
   }
 }
 
-/** "/srv/data:/data:ro,rslave" */
+/** Formats a mount as an entry of `Binds`, such as "/srv/data:/data:ro,rslave". */
 function bindOf(mount: JsonRecord): string | undefined {
   const {
     CreateMountpoint: isMade,
@@ -42,7 +46,7 @@ function bindOf(mount: JsonRecord): string | undefined {
   return `${source}:${target}:${modes.join(',')}`
 }
 
-/** "size=1048576,mode=755,uid=1000" */
+/** Formats the options of a tmpfs mount, such as "size=1048576,mode=755,uid=1000". */
 function tmpfsOptions(mount: JsonRecord): string | undefined {
   const { Mode: mode, Options: options, SizeBytes: size } = record(mount['TmpfsOptions'])
   if (list(options).length === 0) return undefined

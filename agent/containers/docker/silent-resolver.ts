@@ -1,8 +1,10 @@
-// Silent resolver: some engines pass on no question of a container whose networks are all internal, not even to a name
-// server on those networks. Until the agent answers inside the container it would get SERVFAIL. So a task there is
-// given a resolv.conf that leads past the engine, to the agent at the gateway. Pure.
+// Works around a bug in some Docker releases. If all networks of a container are internal, their
+// resolver forwards no DNS queries, even to a server on those networks. The container would get
+// SERVFAIL until the agent serves DNS inside it. Such a task therefore gets a resolv.conf that
+// points directly to the agent at the gateway.
 //
-// Source: moby's pull requests 47538 (which brought it, also to 23.0 and 25.0) and 47821 (which ended it).
+// Moby's pull request 47538 introduced the bug (also in 23.0 and 25.0), and pull request 47821
+// fixed it.
 
 import { posix } from 'node:path'
 import type { ContainerSpec } from '../../../core/object/service.ts'
@@ -11,21 +13,24 @@ import { isOlder } from '../../base/api-version.ts'
 import { resolvConfPath } from '../task-container.ts'
 import type { Helper } from './docker-network.ts'
 
-/** From the first release that has it to the first that has not. */
+/** The ranges of affected Docker releases. */
 const releases = [
   { from: '23.0.11', before: '23.1' },
   { from: '25.0.5', before: '25.1' },
   { from: '26.0.0', before: '26.1.3' },
 ] as const
 
-/** `release`: as the engine says it, "25.0.8" or "26.1.5+dfsg1". */
+/** Reports whether a Docker release, such as "25.0.8" or "26.1.5+dfsg1", has the resolver bug. */
 export function hasSilentResolver(release: string): boolean {
   const [version] = /^\d+\.\d+\.\d+/.exec(release) ?? []
   if (version === undefined) return false
   return releases.some(({ from, before }) => !isOlder(version, from) && isOlder(version, before))
 }
 
-/** For a container on these networks of such an engine; undefined where it needs none, or brings its own. */
+/**
+ * Returns a resolv.conf that bypasses Docker's resolver. Returns undefined if the container is not
+ * affected or mounts its own file.
+ */
 export function resolvConfPastEngine(
   { dns = {}, mounts = [], secrets = [], configs = [] }: ContainerSpec,
   networks: readonly Pick<Helper, 'isInternal' | 'gateway'>[],

@@ -1,6 +1,6 @@
-// Containers of a Docker Swarm that this engine is in beside our cluster, as while somebody moves from one
-// to the other with the same stacks. What such a container holds it keeps until it has ended: two databases
-// never write to one volume, and the port of the host is free when ours begins.
+// Delays a task while a Docker Swarm container on the same engine uses its volumes or host ports.
+// This happens when a user migrates the same stacks from Swarm. Waiting ensures that two databases
+// never write to one volume, and that the host port is free when the task starts.
 
 import { CodedError } from '../../../core/base/error.ts'
 import { list, number, record, text, texts } from '../../../core/base/loose-json.ts'
@@ -9,11 +9,17 @@ import type { Clock } from '../../base/clock.ts'
 import { nodeLabel, taskLabel } from '../labels.ts'
 import type { DockerClient } from './docker-client.ts'
 
-/** Far longer than a removed service's containers take to end; then somebody is told what is in the way. */
+/**
+ * How long a task waits before it reports the conflict. The containers of a removed service
+ * normally exit much sooner.
+ */
 const waitMsMax = 60_000
 const lookMs = 250
 
-/** What only one container of the node can have, in words: "volume shop_data", "port 80/tcp". */
+/**
+ * Returns the resources that the task needs exclusively, such as "volume shop_data" and "port
+ * 80/tcp".
+ */
 function needsOf(task: Task): ReadonlySet<string> {
   const volumes = (task.spec.container.mounts ?? []).flatMap(({ type, source, readOnly }) =>
     type === 'volume' && source !== undefined && readOnly !== true ? [`volume ${source}`] : [],
@@ -27,8 +33,8 @@ function needsOf(task: Task): ReadonlySet<string> {
 }
 
 /**
- * Resolves when no container of such a Swarm has what the task needs. Throws failed-precondition with the
- * container's name when one keeps it for a minute.
+ * Waits until no Swarm container uses a resource that the task needs. After one minute, throws
+ * failed-precondition with the name of the container.
  */
 export async function awaitSwarmContainers(
   task: Task,

@@ -1,10 +1,11 @@
-// Archives of images, read where they lie: a table of their files, and what their manifests name.
+// Reads image archives in place, without extracting them. It builds a table of the archive's files
+// and then follows the manifests.
 //
 //   docker save   manifest.json  -> configuration and layers by the names of their files
 //   OCI layout    index.json -> blobs/sha256/... -> manifest -> configuration and layers
 //
-// Newer versions of Docker write both into one archive; then manifest.json is read, which names the
-// images more plainly.
+// Newer versions of Docker write both formats into one archive. In that case manifest.json is used,
+// because it lists the image names more directly.
 
 import { type FileHandle, open } from 'node:fs/promises'
 import { posix } from 'node:path'
@@ -25,24 +26,28 @@ import type { FileRange } from './unpack.ts'
 import { readRange } from './unpacked.ts'
 
 export interface ArchivedImage {
-  /** The configuration, byte for byte. */
+  /** The exact bytes of the image configuration. */
   readonly source: Uint8Array
-  /** The lowest first; undefined for one that was left out, since its reader has it. */
+  /**
+   * The layers, lowest first. An entry is undefined if the sender omitted the layer because the
+   * receiver already has it.
+   */
   readonly layers: readonly (FileRange | undefined)[]
   readonly references: readonly string[]
 }
 
-/** Images have some three files a layer. */
+/** The limit on files in an archive. An image has about three files per layer. */
 const filesMax = 10_000
 const documentBytesMax = 4 * 1024 * 1024
-/** An index may point to another one, and that is all that builders write. */
+/** The limit on nested indexes. Image builders nest at most one index inside another. */
 const indexDepthMax = 3
-/** One behind the other; more are a ring. */
+/** A longer chain of links is treated as a loop. */
 const linksMax = 8
 
 /**
- * The images of an archive; of one that is there for several machines, that for the architecture ("arm64"; absent:
- * this machine's). Throws invalid-argument for an archive that holds none, or not all of one.
+ * Returns the images in an archive. From a multi-platform image it selects `architecture` (such as
+ * "arm64"), which defaults to this machine's. Throws invalid-argument if the archive contains no
+ * image or an incomplete image.
  */
 export async function readArchive(
   archive: FileRange,
@@ -69,8 +74,9 @@ export async function readArchive(
 }
 
 /**
- * The digest of the configuration that an image of this digest has, by the archive's own blobs: its manifest or an
- * index, which is what registries and newer engines call it by. Undefined if the archive does not show it.
+ * Maps the digest of a manifest or index to the digest of the image configuration, using the
+ * archive's blobs. Registries and newer Docker engines identify images by such digests. Returns
+ * undefined if the archive does not contain the blob.
  */
 export async function configurationOf(
   archive: FileRange,
@@ -87,14 +93,14 @@ export async function configurationOf(
   }
 }
 
-/** `link`: the name of another member. */
+/** The location of a file's content, or a link to another file in the archive. */
 type Place = Omit<FileRange, 'path'> | { readonly link: string }
 
 class ArchiveFiles {
   readonly #file: FileHandle
   readonly #archive: FileRange
   readonly #table: ReadonlyMap<string, Place>
-  /** Of the machine that images are wanted for. */
+  /** The architecture for which images are selected. */
   readonly architecture: string
 
   constructor(
@@ -111,11 +117,11 @@ class ArchiveFiles {
     this.architecture = options.architecture
   }
 
-  /** Where a file's content lies; undefined if it is not there. */
+  /** Returns the location of a file's content, or undefined if the file is missing. */
   range(name: string): FileRange | undefined {
     let place = this.#table.get(posix.normalize(name))
-    // Older versions of Docker write a layer that comes again once, and then a link to it. Programs that save room
-    // in an unpacked archive make hard links.
+    // Older versions of Docker store a repeated layer once and link to it. Deduplication tools also
+    // create hard links in unpacked archives.
     for (let links = 0; place !== undefined && links <= linksMax; links++) {
       if ('offset' in place) return { path: this.#archive.path, ...place }
       place = this.#table.get(place.link)
@@ -148,7 +154,7 @@ class ArchiveFiles {
     return value
   }
 
-  /** A blob of OCI's layout, which is what its name says. */
+  /** Reads a blob of the OCI layout and verifies its digest. */
   async blob(digest: string): Promise<Buffer> {
     const bytes = await this.read(blobName(digest))
     if (digestOf(bytes) !== digest) throw bad(`the file of ${digest} is not what its name says`)
@@ -156,7 +162,7 @@ class ArchiveFiles {
   }
 }
 
-/** Reads the headers alone, and passes over the contents. */
+/** Builds the table of files from the tar headers, skipping the file contents. */
 async function readTable(
   file: FileHandle,
   { offset, size }: FileRange,
@@ -221,8 +227,9 @@ async function readLayout(
 }
 
 /**
- * The images that an index.json lists. Some builders put one image for several machines there flat, each under the same
- * name: then it is the one for the machine. What says something about an image (attestations) is none.
+ * Returns the images listed in index.json, ignoring attestations. Some builders list each platform
+ * of an image as a separate entry with the same name. In that case only the entry for
+ * `architecture` is returned.
  */
 function entriesOf(index: JsonRecord, architecture: string): readonly JsonRecord[] {
   const rows = list(index['manifests'])
@@ -237,13 +244,16 @@ function entriesOf(index: JsonRecord, architecture: string): readonly JsonRecord
   })
 }
 
-/** Docker's own annotation has the whole name, OCI's often the tag alone. */
+/**
+ * Returns the name of an index entry. Docker's annotation is preferred, because the OCI annotation
+ * often contains only the tag.
+ */
 function nameIn(entry: JsonRecord): string {
   const notes = record(entry['annotations'])
   return text(notes['io.containerd.image.name']) || text(notes['org.opencontainers.image.ref.name'])
 }
 
-/** From index to index until it is the manifest of an image for the machine. */
+/** Follows nested indexes to the image manifest for the selected architecture. */
 async function findManifest(files: ArchiveFiles, digest: string): Promise<JsonRecord> {
   let next = digest
   for (let depth = 0; depth < indexDepthMax; depth++) {

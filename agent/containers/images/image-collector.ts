@@ -1,4 +1,5 @@
-// Removes images that nobody needs, once an hour and when the disk is full. Which ones: image-removal.ts.
+// Removes unused images once an hour and when the disk is full. image-removal.ts decides which
+// images to remove.
 
 import { reasonOf } from '../../../core/base/error.ts'
 import type { Log } from '../../../core/base/log-record.ts'
@@ -12,7 +13,7 @@ const intervalMs = 3_600_000
 export interface ImageCollectorOptions {
   readonly index: ImageIndex
   readonly layers: LayerStore
-  /** Of the disk that the images are on. */
+  /** Returns the size and free space of the disk that holds the images. */
   readonly space: () => Promise<DiskSpace>
   readonly clock: Clock
   readonly log: Log
@@ -26,7 +27,7 @@ export class ImageCollector {
     this.#options = options
   }
 
-  /** Collects after each interval until it is closed. */
+  /** Starts periodic collection, which continues until `close` is called. */
   start(): void {
     this.#stop = this.#options.clock.after(intervalMs, () => {
       this.start()
@@ -34,7 +35,7 @@ export class ImageCollector {
     })
   }
 
-  /** Makes all the room that there is to make. Never rejects. */
+  /** Frees as much disk space as possible. Failures are logged instead of thrown. */
   async makeRoom(): Promise<void> {
     try {
       await this.#options.layers.removeUnused('all')

@@ -1,11 +1,11 @@
-// The configuration of an image: the JSON document whose digest is the image's id. It says what the
-// image runs, and which layers it is made of.
+// Parses an image configuration, the JSON document whose digest is the image ID. It specifies the
+// image's command and layers.
 //
 //   {"architecture": "amd64", "os": "linux", "config": {"Cmd": [...]},
 //    "rootfs": {"type": "layers", "diff_ids": ["sha256:..."]}, "history": [...]}
 //
-// Written by all kinds of builders, so it is read with care: what is missing or of another type
-// counts as empty; what cannot be right is refused.
+// Many different builders write this document, so the parser is lenient. Fields that are missing or
+// have the wrong type count as empty, and only impossible values are rejected.
 
 import { CodedError } from '../../../core/base/error.ts'
 import {
@@ -19,27 +19,27 @@ import {
 } from '../../../core/base/loose-json.ts'
 import type { HealthConfig } from '../../../core/object/service.ts'
 
-/** What containers of an image get unless their configuration differs. */
+/** The image's default settings, which a container's configuration can override. */
 export interface ImageConfig {
   readonly entrypoint: readonly string[]
   readonly cmd: readonly string[]
-  /** NAME=value */
+  /** Environment variables in the form NAME=value. */
   readonly env: readonly string[]
-  /** "user", "uid", "user:group"; '' is root. */
+  /** The user as "user", "uid" or "user:group". An empty string means root. */
   readonly user: string
-  /** '' is the root folder. */
+  /** An empty string means the root directory. */
   readonly workingDir: string
-  /** Folders that are to be volumes. */
+  /** The directories on which anonymous volumes are mounted. */
   readonly volumes: readonly string[]
-  /** "8080/tcp" */
+  /** Ports in the form "8080/tcp". */
   readonly exposedPorts: readonly string[]
   readonly labels: Readonly<Record<string, string>>
-  /** "SIGQUIT" or a number; '' means SIGTERM. */
+  /** A signal name such as "SIGQUIT", or a number. An empty string means SIGTERM. */
   readonly stopSignal: string
   readonly healthcheck?: HealthConfig
 }
 
-/** All that the document says. */
+/** The parsed image configuration. */
 export interface ImageDocument {
   readonly config: ImageConfig
   readonly architecture: string
@@ -47,17 +47,20 @@ export interface ImageDocument {
   readonly variant: string
   readonly created: string
   readonly author: string
-  /** Digests of the unpacked layers, the lowest one first. */
+  /** The digests of the uncompressed layers, lowest layer first. */
   readonly diffIds: readonly string[]
-  /** The document itself, for `inspect` and `history`. */
+  /** The original document, for `inspect` and `history`. */
   readonly json: JsonRecord
 }
 
-/** Overlayfs takes that many, and so does Docker. */
+/** The most layers that Docker and overlayfs support. */
 const layersMax = 127
 const digestPattern = /^sha256:[a-f0-9]{64}$/
 
-/** Reads the document. Throws invalid-argument for one that describes no image for Linux. */
+/**
+ * Parses an image configuration. Throws invalid-argument if it does not list valid layers, and
+ * too-large if it lists too many.
+ */
 export function parseImageDocument(source: string): ImageDocument {
   const json = record(parseJson(source))
   const rootfs = record(json['rootfs'])

@@ -1,9 +1,9 @@
-// Image files: what a container will see at a path, found in the layers of its image without mounting
-// them. Panes of glass that lie on each other: the topmost one that has something there counts, and
-// a folder shows the names of all panes, down to one that is painted black (opaque).
+// Looks up paths in the layers of an image without mounting them, following the rules of overlayfs.
+// The topmost layer that contains a path wins. A directory shows the entries of all layers, down to
+// the first layer in which it is opaque.
 //
-// Images are not to be trusted: links are read and followed here, inside the image, never by the
-// kernel, which would leave it.
+// Images are untrusted. This file resolves symbolic links itself, because the kernel would follow
+// them out of the image.
 
 import { lstatSync, readdirSync, readlinkSync, type Stats } from 'node:fs'
 import { CodedError } from '../../../core/base/error.ts'
@@ -11,17 +11,23 @@ import { overlayAttribute } from '../../../net/linux/user-namespace.ts'
 import { cString, libc } from '../../../net/native/ffi.ts'
 import { readTextAt } from './layer-directory.ts'
 
-/** Something in an image. */
+/** A file or directory in an image. */
 export interface ImageEntry {
   readonly stat: Stats
-  /** Where it is on this host; of a folder, all folders that show through, the top one first. */
+  /**
+   * The entry's path on the host. For a directory, the paths in all layers that contribute to it,
+   * top layer first.
+   */
   readonly places: readonly string[]
 }
 
-/** As the kernel: more links are a ring. */
+/** As in the kernel, a longer chain of links is treated as a loop. */
 const linksMax = 40
 
-/** What is at a path of the image; links are followed. Undefined where nothing is. */
+/**
+ * Returns the entry at a path in the image, following links. Returns undefined if the path does not
+ * exist.
+ */
 export function findInImage(layers: readonly string[], path: string): ImageEntry | undefined {
   const ahead = partsOf(path)
   const root: ImageEntry | undefined = rootOf(layers)
@@ -48,8 +54,8 @@ export function findInImage(layers: readonly string[], path: string): ImageEntry
 }
 
 /**
- * Where a path of the image leads in the end, as a path without links. What is not there yet is taken
- * as written, so that it can be made: a link to nowhere is common (/etc/resolv.conf).
+ * Resolves all links in a path of the image. Missing components are kept unchanged so that they can
+ * be created, because dangling links such as /etc/resolv.conf are common.
  */
 export function resolveInImage(layers: readonly string[], path: string): string {
   const ahead = partsOf(path)
@@ -84,7 +90,7 @@ function partsOf(path: string): string[] {
   return path.split('/').filter((part) => part !== '' && part !== '.')
 }
 
-/** What is there under the name in a folder of the image; links are not followed. */
+/** Returns the entry with the given name in a directory of the image, without following links. */
 export function entryIn(directories: readonly string[], name: string): ImageEntry | undefined {
   const places: string[] = []
   let stat: Stats | undefined
@@ -104,20 +110,20 @@ export function entryIn(directories: readonly string[], name: string): ImageEntr
   return stat === undefined ? undefined : { stat, places }
 }
 
-/** Names in a folder of the image. */
+/** Lists the names in a directory of the image. */
 export function namesIn(directories: readonly string[]): readonly string[] {
   const names = new Set(directories.flatMap((directory) => readdirSync(directory)))
   return [...names].filter((name) => entryIn(directories, name) !== undefined)
 }
 
-/** A text file of the image; '' where there is none. Throws too-large. */
+/** Reads a text file from the image, or returns '' if the file does not exist. Throws too-large. */
 export function readTextInImage(layers: readonly string[], path: string): string {
   const place = findInImage(layers, path)?.places[0]
   if (place === undefined) return ''
   return readTextAt(place)
 }
 
-/** A name that the layers below have, and this one takes away. */
+/** Reports whether the entry is a whiteout, which hides a file of a lower layer. */
 function isWhiteout(stat: Stats): boolean {
   return stat.isCharacterDevice() && stat.rdev === 0
 }

@@ -1,17 +1,18 @@
-// What the image store knows, on disk and in memory. Power may go at any moment:
+// Keeps the index of the image store on disk and in memory. The layout survives a power failure at
+// any moment:
 //
-//   layers/17/fs        an unpacked layer; the folder counts only once the index names it
-//   configs/HEX         an image's configuration, under its own digest
-//   index, index.copy   images with their names, layers with their folders; replaced as a whole
-//   holders/HEX.WHO     an empty file: WHO (a container) needs the image; put right at each start
-//   incoming/           archives on their way in, and what is being fetched
-//   reserve             room for the index on a disk that is full, so that images can go
-//   partial/HEX         a blob as far as it has come: fetching goes on there, also after a restart
+//   layers/17/fs        an unpacked layer, which is valid only once the index lists it
+//   configs/HEX         an image configuration, named by its digest
+//   index, index.copy   image names and layer directories; each file is replaced atomically
+//   holders/HEX.WHO     an empty file that marks the image as used by container WHO; corrected at startup
+//   incoming/           archives that are being received or fetched
+//   reserve             space for rewriting the index, so that images can be removed from a full disk
+//   partial/HEX         a partial blob, whose download can resume even after a restart
 //
-// The index is written last and read first. What it does not name is rubbish, and is cleared away
-// at the start; but where the index cannot be read, what its copy does not name goes to layers.damaged/.
-// An image whose parts cannot be read keeps its names and its other parts, until it is brought again or
-// somebody removes it.
+// The index is written last and read first. Files that it does not list are removed at startup. If
+// the index is unreadable, layers that its copy does not list are moved to layers.damaged/ instead.
+// An image with unreadable parts keeps its names and remaining parts until it is pulled, loaded or
+// removed.
 
 import { rmSync } from 'node:fs'
 import { CodedError, hasCode, reasonOf } from '../../../core/base/error.ts'
@@ -32,10 +33,13 @@ import { type ImageDocument, parseImageDocument } from './image-config.ts'
 
 export interface LayerRow {
   readonly diffId: string
-  /** The short name of the layer's directory under layers/, because all names must fit in one page. The key is stored on disk. */
+  /**
+   * The name of the layer's directory under layers/. It is short because all layer names must fit
+   * in one page of mount options. The key `folder` is stored on disk, so it must keep its name.
+   */
   readonly folder: string
   readonly sizeBytes: number
-  /** Of the archive that it came in, not compressed. */
+  /** The uncompressed size of the layer's original archive. */
   readonly archiveBytes: number
   usedAtMs: number
 }
@@ -43,22 +47,25 @@ export interface LayerRow {
 export interface ImageRow {
   readonly id: string
   readonly document: ImageDocument
-  /** "nginx:1.27", "nginx@sha256:..." */
+  /** The image's names, such as "nginx:1.27" and "nginx@sha256:...". */
   references: readonly string[]
-  /** A person brought it: it goes only when a person says so. */
+  /** Whether a user pulled or loaded the image. Such an image is never removed automatically. */
   isKept: boolean
-  /** A service names it, as far as managers have said: it does not go by itself either. */
+  /**
+   * Whether the managers have reported that a service uses the image. Such an image is not removed
+   * automatically.
+   */
   isNamed: boolean
-  /** A push brought it, and no service has named it since. */
+  /** Whether the image was pushed and no service has used it yet. */
   isPushed?: boolean
   usedAtMs: number
 }
 
-/** An image whose parts cannot be read, as the index has it. */
+/** The index entry of an image with unreadable parts. */
 interface LostRow {
   readonly row: JsonRecord
   references: readonly string[]
-  /** Undefined: only its configuration knows. */
+  /** Undefined if the layers are listed only in the unreadable configuration. */
   readonly diffIds: readonly string[] | undefined
 }
 
@@ -66,12 +73,15 @@ export interface ImageIndexOptions {
   readonly disk: Disk
   readonly directory: string
   readonly damages: Damages
-  /** Room for it that is kept. Default: for some thousand layers, and the copy. */
+  /**
+   * The disk space reserved for the index. The default is enough for the index and its copy with a
+   * few thousand layers.
+   */
   readonly reserveBytes?: number
 }
 
 const usualReserveBytes = 2 * 1024 * 1024
-/** Of layers, and of those on their way in. */
+/** Matches the directory names of complete layers and of layers that are being unpacked. */
 const directoryPattern = /^(new-)?\d+$/
 
 export class ImageIndex {
@@ -83,7 +93,7 @@ export class ImageIndex {
   readonly #directory: string
   readonly #damages: Damages
   readonly #reserveBytes: number
-  /** It follows the index, and nobody waits for it. */
+  /** The backup copy, which is written in the background after the index. */
   readonly #copy: LatestFile
   #lastDirectory = 0
   #saving: Promise<void> = Promise.resolve()
@@ -97,7 +107,7 @@ export class ImageIndex {
     this.#damages = damages
   }
 
-  /** Reads the index. Images whose parts cannot be read are named, and not there for anybody. */
+  /** Reads the index. Images with unreadable parts are reported as damaged and cannot be used. */
   static async open(options: ImageIndexOptions): Promise<ImageIndex> {
     const { disk, directory } = options
     const index = new ImageIndex(options)
@@ -123,7 +133,7 @@ export class ImageIndex {
     for (const row of list(saved['images']).map(record)) await index.#openImage(row)
     for (const name of directories)
       index.#lastDirectory = Math.max(index.#lastDirectory, Number(name) || 0)
-    // Whoever holds an image says so again at each start.
+    // Errors can be ignored here, because containers register their images again at each startup.
     for (const name of await disk.list(`${directory}/holders`).catch(() => [])) {
       const dot = name.indexOf('.')
       index.#holdersOf(`sha256:${name.slice(0, dot)}`).add(name.slice(dot + 1))
@@ -133,7 +143,10 @@ export class ImageIndex {
     return index
   }
 
-  /** What it says; not whole where that may be less than there is. */
+  /**
+   * Reads the index, or its copy as a fallback. `isWhole` is false if the result may be missing
+   * entries.
+   */
   async #read(): Promise<{ readonly saved: JsonRecord; readonly isWhole: boolean }> {
     const path = `${this.#directory}/index`
     const remedy = 'its copy is used; an image that this does not name is to be brought again'
@@ -141,12 +154,12 @@ export class ImageIndex {
     try {
       index = await loadState(this.#disk, path)
     } catch (error) {
-      // Where it cannot be set aside, nothing can be written either.
+      // If the index cannot be renamed, it cannot be overwritten either, so the error is ignored.
       await this.#damages.setAside({ path, reason: faultOf(error), remedy }).catch(() => undefined)
     }
     if (index?.type === 'value') return { saved: record(index.value), isWhole: true }
     const copy = await loadState(this.#disk, `${path}.copy`).catch(() => undefined)
-    // The copy comes second: without one there never was an index.
+    // The copy is written after the index. If both are absent, the store is new.
     const isNew = index !== undefined && copy?.type === 'absent'
     if (index !== undefined && !isNew) {
       this.#damages.report({ path, reason: 'it is gone', remedy })
@@ -154,7 +167,10 @@ export class ImageIndex {
     return { saved: record(copy?.type === 'value' ? copy.value : undefined), isWhole: isNew }
   }
 
-  /** Undefined where nobody can say: then all are there that should be. */
+  /**
+   * Lists the layer directories. Returns undefined if they cannot be listed, in which case the
+   * index is trusted.
+   */
   async #directoriesThere(): Promise<readonly string[] | undefined> {
     const path = `${this.#directory}/layers`
     try {
@@ -200,7 +216,7 @@ export class ImageIndex {
     }
   }
 
-  /** An image's configuration, byte for byte. Throws damaged-data. */
+  /** Returns the exact bytes of an image's configuration. Throws damaged-data. */
   async source(id: string): Promise<Uint8Array> {
     const bytes = await readWhole(this.#disk, this.#documentPath(id))
     if (bytes !== undefined && digestOf(bytes) === id) return bytes
@@ -208,19 +224,22 @@ export class ImageIndex {
     throw new CodedError('damaged-data', `the configuration of ${id} ${why}: load it again`)
   }
 
-  /** Names in layers/ that nothing refers to: left by a crash, or by a removal that it cut short. */
+  /**
+   * Returns the directories in layers/ that the index does not list. A crash or an interrupted
+   * removal leaves them behind.
+   */
   async rubbish(): Promise<readonly string[]> {
     const known = new Set([...this.layers.values()].map((layer) => layer.folder))
     return ((await this.#directoriesThere()) ?? []).filter((name) => !known.has(name))
   }
 
-  /** A name for a layer's folder that was never used. */
+  /** Returns an unused name for a layer directory. */
   nextDirectory(): string {
     this.#lastDirectory += 1
     return String(this.#lastDirectory)
   }
 
-  /** Adds an image, or its new names. On the disk when it resolves. */
+  /** Adds an image, or new names for an image. Resolves when the change is on disk. */
   async add(row: ImageRow, source: Uint8Array): Promise<void> {
     await this.#inTurn(async () => {
       if (!this.images.has(row.id)) {
@@ -236,12 +255,15 @@ export class ImageIndex {
     })
   }
 
-  /** What is in memory now is on the disk when it resolves. */
+  /** Writes the current index to disk. */
   async save(): Promise<void> {
     await this.#inTurn(() => this.#write())
   }
 
-  /** The same after something was taken out: there is room for it on a disk that is full, too. */
+  /**
+   * Writes the index after a removal. If the disk is full, the reserve file is deleted to free
+   * space.
+   */
   async saveLess(): Promise<void> {
     await this.#inTurn(async () => {
       try {
@@ -254,7 +276,7 @@ export class ImageIndex {
     })
   }
 
-  /** Where there is room for it now. */
+  /** Creates the reserve file if it is missing and the disk has enough space. */
   async #keepReserve(): Promise<void> {
     const path = `${this.#directory}/reserve`
     try {
@@ -266,7 +288,7 @@ export class ImageIndex {
     }
   }
 
-  /** One change of the files after the other. */
+  /** Runs changes to the index files one at a time. */
   async #inTurn(change: () => Promise<void>): Promise<void> {
     const saving = this.#saving.catch(() => undefined).then(change)
     this.#saving = saving
@@ -283,18 +305,22 @@ export class ImageIndex {
     const path = `${this.#directory}/index`
     const bytes = encodeState({ value })
     await replaceFile(this.#disk, path, bytes)
-    // What an older copy does not name is not taken for rubbish: it may fail.
+    // A failure to write the copy is harmless, because layers that an outdated copy omits are never
+    // deleted.
     void this.#copy.put(bytes)
   }
 
-  /** A name belongs to one image: the others lose it. */
+  /** Removes the given names from all images, because a name can belong to only one image. */
   takeNames(names: readonly string[]): void {
     for (const row of [...this.images.values(), ...this.#lost.values()]) {
       row.references = row.references.filter((name) => !names.includes(name))
     }
   }
 
-  /** Forgets an image that cannot be read, by any of these names; returns its id if there was one. */
+  /**
+   * Removes the damaged image that has one of these names from the index. Returns its ID, or
+   * undefined if there is no such image.
+   */
   async removeLost(names: readonly string[]): Promise<string | undefined> {
     const found = [...this.#lost].find(([id, { references }]) =>
       [id, id.slice(7), ...references].some((each) => names.includes(each)),
@@ -305,24 +331,24 @@ export class ImageIndex {
     return found[0]
   }
 
-  /** Takes an image out. Its layers stay until somebody asks which of them are needed. */
+  /** Removes an image from the index. Its layers remain until unused layers are collected. */
   async remove(id: string): Promise<void> {
     this.images.delete(id)
     await this.saveLess()
     await this.#disk.remove(this.#documentPath(id))
   }
 
-  /** The layers that no image needs. */
+  /** Returns the layers that no image uses. */
   unusedLayers(): readonly LayerRow[] {
     const lost = [...this.#lost.values()].map(({ diffIds }) => diffIds)
-    // Any may be one of an image that cannot be read.
+    // If the layers of a damaged image are unknown, any layer might belong to that image.
     if (lost.includes(undefined)) return []
     const known = [...this.images.values()].flatMap(({ document }) => document.diffIds)
     const used = new Set([...known, ...lost.flatMap((diffIds) => diffIds ?? [])])
     return [...this.layers.values()].filter((layer) => !used.has(layer.diffId))
   }
 
-  /** Layers of an image that is here, the lowest first. */
+  /** Returns the layers of a stored image, lowest first. */
   layersOf({ document }: ImageRow): readonly LayerRow[] {
     return document.diffIds.flatMap((diffId) => this.layers.get(diffId) ?? [])
   }
@@ -334,7 +360,10 @@ export class ImageIndex {
     this.#holdersOf(id).add(holder)
   }
 
-  /** All holders, with the image that each needs; undefined: nobody knows which. */
+  /**
+   * Replaces the recorded holders. `all` maps each holder to the ID of its image, or to undefined
+   * if the image is unknown.
+   */
   settleHolders(all: ReadonlyMap<string, string | undefined>): void {
     for (const id of this.#holders.keys()) {
       for (const holder of this.holders(id)) {
@@ -347,7 +376,8 @@ export class ImageIndex {
       try {
         this.hold(id, holder)
       } catch {
-        // A full disk keeps no agent from starting, and the next start settles it again.
+        // A full disk must not prevent the agent from starting. The next startup corrects the
+        // holders again.
         this.#holdersOf(id).add(holder)
       }
     }
@@ -380,7 +410,7 @@ export class ImageIndex {
   }
 }
 
-/** "sha256:" and the digest of the bytes. */
+/** Returns the digest of the bytes in the form "sha256:HEX". */
 export function digestOf(bytes: Uint8Array): string {
   return `sha256:${Buffer.from(sha256(bytes)).toString('hex')}`
 }

@@ -1,6 +1,6 @@
-// A pull, up to where the store takes over: from a name to a configuration, and to layers that can be
-// fetched. Blobs are fetched into files under their digest, so that the next pull finds what this one
-// has left, and two images that share a blob share the work.
+// Performs the registry side of a pull. It resolves an image name to a configuration and a list of
+// layers that the store can fetch. Blobs are downloaded to files named by digest, so that an
+// interrupted pull can resume and a blob shared by two images is downloaded once.
 
 import { rm } from 'node:fs/promises'
 import { CodedError, hasCode } from '../../../core/base/error.ts'
@@ -23,17 +23,20 @@ import { checkRoom } from './spool.ts'
 export interface PullPlan extends ProgressOptions {
   readonly image: ImageReference
   readonly auth?: string
-  /** Absent: that of this machine. */
+  /** The platform to pull. The default is this machine's platform. */
   readonly platform?: ImagePlatform
-  /** Folder for blobs that have not come in full. */
+  /** The directory for incomplete downloads. */
   readonly partial: string
 }
 
 const digestPattern = /^sha256:[a-f0-9]{64}$/
-/** Progress is reported after so many bytes: more often, nobody could read it. */
+/** The number of bytes between progress reports. */
 const progressBytes = 512 * 1024
 
-/** Asks the registry what the image is. Layers are fetched when the store wants them. */
+/**
+ * Fetches the manifest and configuration of an image. Layers are downloaded later, when the store
+ * requests them.
+ */
 export async function findInRegistry(
   registry: RegistryClient,
   plan: PullPlan,
@@ -57,7 +60,10 @@ export async function findInRegistry(
   }
 }
 
-/** The name by digest of what a tag stands for now; undefined if the registry does not say. */
+/**
+ * Resolves a tag to an image reference with a digest. Returns undefined if the registry does not
+ * report the digest.
+ */
 export async function findDigest(
   registry: RegistryClient,
   { image, auth, signal }: Pick<PullPlan, 'image' | 'auth' | 'signal'>,
@@ -67,7 +73,7 @@ export async function findDigest(
   return digest === undefined ? undefined : formatImage({ ...image, digest })
 }
 
-/** What a registry says of a name, before anything is fetched. */
+/** The registry's description of an image that has not been pulled. */
 export interface RemoteImage {
   readonly digest: string
   readonly mediaType: string
@@ -75,7 +81,7 @@ export interface RemoteImage {
   readonly platforms: readonly ImagePlatform[]
 }
 
-/** Asks the registry which image a name is, and for which machines. */
+/** Queries the registry for the digest and platforms of an image. */
 export async function lookInRegistry(
   registry: RegistryClient,
   plan: Pick<PullPlan, 'image' | 'auth' | 'signal'>,
@@ -94,8 +100,9 @@ export async function lookInRegistry(
 }
 
 /**
- * Gives the identity token that may be kept in place of the password, or ''. Throws unauthenticated, in Docker's
- * words, if the registry does not take the login.
+ * Logs in to a registry. Returns an identity token that can be stored instead of the password, or
+ * '' if there is none. Throws unauthenticated with Docker's message if the registry rejects the
+ * credentials.
  */
 export async function logInToRegistry(
   registry: RegistryClient,

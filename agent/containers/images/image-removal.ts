@@ -1,28 +1,32 @@
-// Images that go: because somebody says so, because nobody has needed them for long, or because the
-// disk fills up. What a container uses never goes, and what a person has brought goes by a person's
-// word alone: on a node without a registry nobody could bring it back.
+// Removes images on request, and selects images for automatic removal when they have been unused
+// for a long time or the disk is filling up. An image that a container uses is never removed. An
+// image that a user pulled or loaded is removed only on request, because a node without a registry
+// could not get it back.
 
 import { CodedError } from '../../../core/base/error.ts'
 import { formatImage, parseImage } from '../../../core/spec/image.ts'
 import { sha256 } from '../../../net/secure/crypto.ts'
 import type { ImageIndex, ImageRow, LayerRow } from './image-index.ts'
 
-/** What was done, in the words of the API. */
+/** One step of a removal, as Docker's API reports it. */
 export type Removed = { readonly untagged: string } | { readonly deleted: string }
 
-/** An image that a task has brought, and that none has used for a week. */
+/** An image that was pulled for a task is removed after it has been unused for this long. */
 const unusedMsMax = 7 * 24 * 3_600_000
-/** A pushed image waits that long for its service, however full the disk is: no node could fetch it again. */
+/**
+ * How long a pushed image is kept for a service to use it, even on a full disk. No node could fetch
+ * the image again.
+ */
 const pushedMsMax = 24 * 3_600_000
-/** Layers of a pull that broke off wait that long for the next one. */
+/** How long the layers of an interrupted pull are kept for another attempt. */
 const orphanMsMax = 24 * 3_600_000
-/** Of the disk: above the first, images go until it is below the second. */
+/** When disk usage reaches `from`, images are removed until it falls below `to`. */
 const fullShare = { from: 0.85, to: 0.8 }
 
 /**
- * Takes a name away, and the image with its last one; by an id all names at once. Throws conflict in
- * Docker's words for one that is in use, or has several tags, unless `isForced`: then
- * all names go, and what is in use stays without.
+ * Removes a name, and removes the image if that was its last name. A reference by ID removes all
+ * names. Throws conflict with Docker's message if the image is in use or has several tags. With
+ * `isForced`, the names are removed anyway, and an image that is in use remains without a name.
  */
 export async function removeImage(
   index: ImageIndex,
@@ -62,25 +66,34 @@ export async function removeImage(
   return [...untagged, ...[row.id, ...layers].map((deleted) => ({ deleted }))]
 }
 
-/** With a repository's last tag its digests go too. */
+/**
+ * Returns the names to remove together with `name`. Removing the last tag of a repository also
+ * removes its digest references.
+ */
 function goingWith(row: ImageRow, name: string): readonly string[] {
   const repository = repositoryOf(name)
   const others = row.references.filter((each) => each !== name && repositoryOf(each) === repository)
   return others.some((each) => !each.includes('@')) ? [name] : [name, ...others]
 }
 
-/** More than one tag, or repository: a tag and its digest are one name. */
+/**
+ * Reports whether the references include more than one tag or repository. A tag and its digest
+ * count as one name.
+ */
 function hasSeveralNames(references: readonly string[]): boolean {
   const tags = references.filter((each) => !each.includes('@'))
   return tags.length > 1 || new Set(references.map(repositoryOf)).size > 1
 }
 
-/** "host:5000/web:1" and "host:5000/web@sha256:..." -> "host:5000/web" */
+/**
+ * Strips the tag or digest from a reference. For example, "host:5000/web:1" becomes
+ * "host:5000/web".
+ */
 export function repositoryOf(reference: string): string {
   return reference.replace(/@.*$/, '').replace(/:[^/:]*$/, '')
 }
 
-/** What Docker calls a layer together with all below it. */
+/** Computes Docker's chain IDs. A chain ID identifies a layer together with all layers below it. */
 function chainIds(diffIds: readonly string[]): readonly string[] {
   let chain = ''
   return diffIds.map((diffId) => {
@@ -95,12 +108,13 @@ export interface DiskSpace {
   readonly freeBytes: number
 }
 
-/** Images that go by themselves now, the longest unused first. */
+/** Returns the images to remove automatically, least recently used first. */
 export function imagesToCollect(
   index: ImageIndex,
   { space, nowMs }: { readonly space: DiskSpace; readonly nowMs: number },
 ): readonly ImageRow[] {
-  // Without a name it is a part of a push, or a later push has taken its place.
+  // A pushed image without a name is not protected, because it is only part of a push or was
+  // replaced by a later push.
   const isAwaited = ({ isPushed, references, usedAtMs }: ImageRow): boolean =>
     isPushed === true && references.length > 0 && nowMs - usedAtMs < pushedMsMax
   const free = [...index.images.values()]
@@ -117,7 +131,10 @@ export function imagesToCollect(
   })
 }
 
-/** Layers that no image has and no pull will come back for; those of images that have just gone. */
+/**
+ * Returns the unused layers that belonged to the images just removed, or that are too old to keep
+ * for a retried pull.
+ */
 export function layersToCollect(
   index: ImageIndex,
   { nowMs, gone }: { readonly nowMs: number; readonly gone: ReadonlySet<string> | 'all' },

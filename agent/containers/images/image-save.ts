@@ -1,9 +1,9 @@
-// Images written out again, as `docker save` writes them: for people, and for nodes that lack them.
+// Writes images in the format of `docker save`, for users and for other nodes.
 //
-//   HEX.json   HEX/layer.tar ...   manifest.json     images that share a layer have it once
+//   HEX.json   HEX/layer.tar ...   manifest.json     a shared layer is stored only once
 //
-// A layer's archive is put together from its record and its files, so that the same bytes come out
-// that once came in; their digest is what the image's configuration names.
+// A layer's archive is rebuilt from its record and its unpacked files. The result is identical to
+// the original archive, so it matches the digest in the image configuration.
 
 import { constants, existsSync } from 'node:fs'
 import { open } from 'node:fs/promises'
@@ -15,17 +15,17 @@ import { unpacked } from './unpacked.ts'
 
 export interface SavedImage {
   readonly id: string
-  /** The configuration, byte for byte. */
+  /** The exact bytes of the image configuration. */
   readonly source: Uint8Array
-  /** "nginx:1.27" */
+  /** The image's tags, such as "nginx:1.27". */
   readonly names: readonly string[]
-  /** The lowest first. */
+  /** The layers, lowest first. */
   readonly layers: readonly SavedLayer[]
 }
 
 export interface SavedLayer {
   readonly diffId: string
-  /** Of its archive, not compressed. */
+  /** The uncompressed size of the layer's archive. */
   readonly archiveBytes: number
   readonly content: () => AsyncIterable<Uint8Array>
 }
@@ -33,8 +33,8 @@ export interface SavedLayer {
 const chunkBytes = 256 * 1024
 
 /**
- * The archive. Layers whose digest is in `without` are named, but left out: whoever gets it has
- * them.
+ * Yields an archive of the images. Layers whose digests are in `without` are listed but omitted,
+ * because the receiver already has them.
  */
 export async function* writeArchive(
   images: readonly SavedImage[],
@@ -65,8 +65,8 @@ function layerName({ diffId }: SavedLayer): string {
 }
 
 /**
- * The archive that a layer was unpacked from, not compressed, from the layer's folder. Throws
- * damaged-data when its files are not what they were.
+ * Rebuilds a layer's original uncompressed archive from the layer's directory. Throws damaged-data
+ * if a file has been truncated.
  */
 export async function* layerArchive(directory: string): AsyncGenerator<Uint8Array> {
   const kept = `${directory}/${layerParts.archive}`

@@ -1,9 +1,11 @@
-// Images on this node: found by name, brought in from archives and registries, and removed when nobody
-// needs them. Containers share what is unpacked: an image is a stack of read-only folders.
+// Stores the images of this node. It finds images by name, adds them from archives and registries,
+// and removes them when they are unused. An image is a stack of read-only directories, which
+// containers share.
 //
 //   archive, registry, other nodes --> incoming/ --> layer-store.ts --> image-index.ts
 //
-// Nothing counts before it is whole and on the disk (image-index.ts), so power may go at any moment.
+// An image becomes visible only after it is completely on disk (see image-index.ts), so a power
+// failure is safe at any moment.
 
 import { statfs } from 'node:fs/promises'
 import { CodedError, reasonOf } from '../../../core/base/error.ts'
@@ -39,15 +41,16 @@ import { makeRoom, spool } from './spool.ts'
 import type { FileRange } from './unpack.ts'
 
 export interface StoredImage {
-  /** The digest of its configuration, "sha256:..." */
+  /** The digest of the image configuration, in the form "sha256:...". */
   readonly id: string
-  /** Names as people write them: "nginx:1.27", "nginx@sha256:..." */
+  /** The image's names, such as "nginx:1.27" and "nginx@sha256:...". */
   readonly references: readonly string[]
   readonly config: ImageConfig
   readonly document: ImageDocument
   /**
-   * Unpacked folders, the top one first: lowerdir of overlayfs. mount(2) takes a page of options:
-   * 127 of these paths may be too long for it, names relative to the folder `layersDirectory` are not.
+   * The layer directories, top layer first, for the lowerdir option of overlayfs. mount(2) accepts
+   * only one page of options. 127 absolute paths may exceed that, but paths relative to
+   * `layersDirectory` always fit.
    */
   readonly layers: readonly string[]
   readonly sizeBytes: number
@@ -55,12 +58,12 @@ export interface StoredImage {
 
 export interface LoadedImage {
   readonly image: StoredImage
-  /** The names that the archive gave it. */
+  /** The image's names in the archive. */
   readonly references: readonly string[]
 }
 
 export interface ImportRequest {
-  /** The name it is given; absent: none. */
+  /** The name to give the image. By default, the image has no name. */
   readonly reference?: string
   /** The configuration in Docker's JSON: {"Cmd": [...]}. */
   readonly config?: Readonly<Record<string, unknown>>
@@ -72,18 +75,18 @@ export interface ImageStoreOptions {
   readonly disk: Disk
   readonly clock: Clock
   readonly log: Log
-  /** Told of what cannot be read; absent: it stands in the log only. */
+  /** Receives reports of unreadable files. By default, they are only logged. */
   readonly damages?: Damages
   readonly limits?: Partial<LayerLimits>
-  /** Absent: none are listed, and there is no proxy. */
+  /** By default, there are no insecure registries, mirrors or proxies. */
   readonly registries?: RegistryHttpOptions
-  /** Of the disk that the folder is on. */
+  /** Returns the size and free space of the disk that holds a directory. */
   readonly spaceOf?: (directory: string) => Promise<DiskSpace>
 }
 
 const noRegistries: RegistryHttpOptions = { insecure: [], mirrors: [], proxies: {} }
 
-/** Opens the store, and removes what a crash has left half-done. */
+/** Opens the store and removes incomplete files left by a crash. */
 export async function openImageStore(options: ImageStoreOptions): Promise<ImageStore> {
   const { directory, disk, log, damages = new Damages({ disk, log }) } = options
   const index = await ImageIndex.open({ disk, directory, damages })
@@ -95,11 +98,11 @@ export async function openImageStore(options: ImageStoreOptions): Promise<ImageS
 }
 
 export class ImageStore {
-  /** Where the folders of all layers are. */
+  /** The directory that contains all layer directories. */
   readonly layersDirectory: string
-  /** Of the images that this machine runs, in Go's words: "amd64". */
+  /** This machine's architecture under its Go name, such as "amd64". */
   readonly architecture: string = architectureName()
-  /** How registries are asked. */
+  /** The settings for connections to registries. */
   readonly registries: RegistryHttpOptions
   readonly #options: ImageStoreOptions
   readonly #index: ImageIndex
@@ -107,7 +110,7 @@ export class ImageStore {
   readonly #collector: ImageCollector
   readonly #registry: RegistryClient
 
-  /** Use openImageStore. */
+  /** Use openImageStore instead of calling this constructor. */
   constructor(
     options: ImageStoreOptions,
     { index, layers }: { readonly index: ImageIndex; readonly layers: LayerStore },
@@ -129,7 +132,7 @@ export class ImageStore {
     this.#collector.start()
   }
 
-  /** By name, name:tag, name@digest, id, or the beginning of an id if only one image has it. */
+  /** Finds an image by name, name:tag, name@digest, ID or unique ID prefix. */
   find(reference: string): StoredImage | undefined {
     const row = this.#findRow(reference)
     return row === undefined ? undefined : this.#describe(row)
@@ -140,16 +143,16 @@ export class ImageStore {
   }
 
   /**
-   * Brings an image from its registry, unless it is named by its digest and here. `auth` is
-   * X-Registry-Auth as a client of the API sends it. What had come stays when it breaks off, and
-   * the next pull goes on from there. Throws not-found, unavailable, damaged-data, disk-full.
+   * Pulls an image from its registry, unless it is named by digest and already present. `auth` is
+   * the X-Registry-Auth header of the API client. An interrupted download is kept so that the next
+   * pull can resume it. Throws not-found, unavailable, damaged-data or disk-full.
    */
   async pull(
     reference: string,
     options: ProgressOptions & {
       readonly auth?: string
       readonly isKept?: boolean
-      /** Absent: that of this machine. */
+      /** The platform to pull. The default is this machine's platform. */
       readonly platform?: ImagePlatform
     },
   ): Promise<StoredImage> {
@@ -160,7 +163,8 @@ export class ImageStore {
         image.digest === undefined
           ? await this.#findUnmoved(image, options)
           : this.#findRow(reference)
-      // One that was asked for by another platform has the names of all that there are.
+      // An image that was pulled for another platform has the same multi-platform digest, so the
+      // platform must be checked too.
       const isOwn =
         known !== undefined && isOwnPlatform(platformOf({ platform: known.document.json }))
       if (isOwn) return this.#describe(known)
@@ -172,7 +176,10 @@ export class ImageStore {
     })
   }
 
-  /** Asks an image's registry what the name stands for; fetches nothing. Throws as `pull`. */
+  /**
+   * Queries the registry about an image without downloading its layers. Throws the same errors as
+   * `pull`.
+   */
   async look(
     reference: string,
     options: { readonly auth?: string; readonly signal: AbortSignal },
@@ -183,8 +190,9 @@ export class ImageStore {
   }
 
   /**
-   * Asks a registry whether it takes a login, `auth` as for `pull`, and gives the identity token that may be kept in
-   * its place, or ''. Throws unauthenticated, in Docker's words, and unavailable.
+   * Logs in to a registry with `auth`, which has the same format as in `pull`. Returns an identity
+   * token that can be stored instead of the password, or ''. Throws unauthenticated with Docker's
+   * message, or unavailable.
    */
   async logIn(
     server: string,
@@ -194,15 +202,21 @@ export class ImageStore {
   }
 
   /**
-   * Reads an archive of `docker save` or in OCI's layout, compressed or not. Throws
-   * invalid-argument, damaged-data, too-large, disk-full; images before the bad one stay.
+   * Loads a `docker save` or OCI archive, which may be compressed. Throws invalid-argument,
+   * damaged-data, too-large or disk-full. Images that were loaded before the failure are kept.
    */
   async load(
     source: AsyncIterable<Uint8Array>,
     options: ProgressOptions & {
-      /** Names for the image with this id, in place of those in the archive; may refuse it. */
+      /**
+       * Returns the names to use instead of the names in the archive. It may throw to reject the
+       * image.
+       */
       readonly namesOf?: (id: string) => readonly string[]
-      /** False: it goes by itself once nobody needs it, as those for which `namesOf` is given. */
+      /**
+       * If false, the image is removed automatically once it is unused. The same applies when
+       * `namesOf` is given.
+       */
       readonly isKept?: boolean
     },
   ): Promise<readonly LoadedImage[]> {
@@ -224,7 +238,7 @@ export class ImageStore {
     })
   }
 
-  /** Makes an image with one layer of a plain archive of files. Throws as `load`. */
+  /** Creates a single-layer image from a tar archive of files. Throws the same errors as `load`. */
   async import(
     source: AsyncIterable<Uint8Array>,
     options: ProgressOptions & ImportRequest,
@@ -242,7 +256,7 @@ export class ImageStore {
     })
   }
 
-  /** Another name for an image that is here. Throws not-found, bad-request. */
+  /** Adds a name to a stored image. Throws not-found or bad-request. */
   async tag(reference: string, name: string): Promise<void> {
     const row = this.#presentRow(reference)
     const wanted = nameOf(name)
@@ -253,7 +267,9 @@ export class ImageStore {
     await this.#index.save()
   }
 
-  /** Takes a name away, and the image with its last one. Throws not-found, conflict. */
+  /**
+   * Removes a name, and removes the image if that was its last name. Throws not-found or conflict.
+   */
   async remove(
     reference: string,
     { isForced }: { readonly isForced: boolean },
@@ -269,7 +285,7 @@ export class ImageStore {
     return removed
   }
 
-  /** Removes the images that `isGoing` picks and no container uses; and what broken pulls have left. */
+  /** Removes the unused images that `isGoing` selects, and the layers left by interrupted pulls. */
   async prune(
     isGoing: (image: StoredImage) => boolean,
   ): Promise<{ readonly removed: readonly Removed[]; readonly freedBytes: number }> {
@@ -282,8 +298,8 @@ export class ImageStore {
   }
 
   /**
-   * An archive as of `docker save`. `without`: digests of layers that the reader has. Throws
-   * not-found before its first byte.
+   * Returns an archive in the format of `docker save`. `without` lists the digests of layers that
+   * the receiver already has. Throws not-found before any data is produced.
    */
   save(
     references: readonly string[],
@@ -299,12 +315,18 @@ export class ImageStore {
     return this.#write(wanted, without)
   }
 
-  /** What a container uses is never removed. Durable, and fine to say again. Throws not-found. */
+  /**
+   * Marks an image as used by a container, which protects it from removal. The mark survives a
+   * restart and may be set repeatedly. Throws not-found.
+   */
   hold(imageId: string, holder: string): void {
     this.#index.hold(imageId, holder)
   }
 
-  /** Images that do not go by themselves, until it is said again, also over a restart. Throws disk-full. */
+  /**
+   * Protects the given images from automatic removal until the next call, even across restarts.
+   * Throws disk-full.
+   */
   async keep(imageIds: ReadonlySet<string>): Promise<void> {
     const rows = [...this.#index.images.values()]
     const changed = rows.filter((row) => row.isNamed !== imageIds.has(row.id))
@@ -325,17 +347,20 @@ export class ImageStore {
     return this.#index.holders(imageId)
   }
 
-  /** All holders there are, with the image that each needs; undefined: nobody knows which. */
+  /**
+   * Replaces the recorded holders. Each holder maps to the ID of its image, or to undefined if the
+   * image is unknown.
+   */
   settleHolders(holders: ReadonlyMap<string, string | undefined>): void {
     this.#index.settleHolders(holders)
   }
 
-  /** Digests of all unpacked layers that are here. */
+  /** Returns the digests of all stored layers. */
   layerIds(): readonly string[] {
     return [...this.#index.layers.keys()]
   }
 
-  /** What each layer of an image takes, the lowest first. */
+  /** Returns the size of each layer of an image, lowest layer first. */
   layerBytes(imageId: string): readonly number[] {
     return this.#index.layersOf(this.#presentRow(imageId)).map((layer) => layer.sizeBytes)
   }
@@ -355,7 +380,7 @@ export class ImageStore {
     const name = named === undefined ? '' : formatImage(named)
     const rows = [...images.values()]
     const found = rows.find((row) => row.references.includes(name))
-    // An image that was in no registry is pinned by its id.
+    // An image that never was in a registry is pinned by its ID.
     const pinned = found ?? images.get(named?.digest ?? '')
     if (pinned !== undefined || !/^[a-f0-9]+$/.test(hex)) return pinned
     const begun = rows.filter((row) => row.id.startsWith(`sha256:${hex}`))
@@ -363,8 +388,8 @@ export class ImageStore {
   }
 
   /**
-   * What a tag has brought here, if it still stands for that. Docker Hub counts the manifests that are fetched,
-   * and not this question.
+   * Returns the local image for a tag if the tag still refers to that image in the registry. The
+   * check uses a HEAD request, which does not count toward Docker Hub's rate limit.
    */
   async #findUnmoved(
     image: ImageReference,
@@ -373,7 +398,7 @@ export class ImageStore {
     const tagged = formatImage(image)
     if (this.#findRow(tagged) === undefined) return undefined
     const name = await findDigest(this.#registry, { ...options, image })
-    // It may have gone meanwhile.
+    // The image may have been removed during the request.
     const row = this.#findRow(tagged)
     if (row === undefined || name === undefined || !row.references.includes(name)) return undefined
     row.usedAtMs = this.#options.clock.nowMs()
@@ -400,7 +425,7 @@ export class ImageStore {
     }
   }
 
-  /** Brings the layers that are missing, then the image counts. */
+  /** Fetches the missing layers and then registers the image. */
   async #add(incoming: IncomingImage, options: ProgressOptions): Promise<StoredImage> {
     const { source, layers } = incoming
     const document = parseImageDocument(Buffer.from(source).toString('utf8'))
@@ -464,7 +489,10 @@ export class ImageStore {
     }
   }
 
-  /** Does what brings images. Where the disk is full, it is cleared of what nobody needs. */
+  /**
+   * Runs an operation that adds images. If it fails because the disk is full, unused images are
+   * removed before the error is rethrown.
+   */
   async #withRoom<T>(work: () => Promise<T>): Promise<T> {
     try {
       return await work()
@@ -477,7 +505,7 @@ export class ImageStore {
     }
   }
 
-  /** Writes the stream into a file, which is removed afterwards. */
+  /** Writes the stream to a temporary file, calls `use`, and removes the file. */
   async #withSpooled<T>(
     source: AsyncIterable<Uint8Array>,
     options: ProgressOptions & { readonly isPlain: boolean },
@@ -500,7 +528,7 @@ async function spaceAt(directory: string): Promise<DiskSpace> {
   return { totalBytes: blocks * bsize, freeBytes: bavail * bsize }
 }
 
-/** The configuration of an image that is one layer of files. */
+/** Builds the configuration of an imported single-layer image. */
 function documentOfImport(
   { config = {}, message = 'Imported from -' }: ImportRequest,
   { diffId, nowMs }: { readonly diffId: string; readonly nowMs: number },
@@ -520,7 +548,10 @@ function missingLayer(at: number): never {
   throw new CodedError('invalid-argument', `the archive lacks layer ${at + 1} of the image`)
 }
 
-/** The reference as the index has it: "web" -> "web:latest"; nothing for an id. */
+/**
+ * Returns the reference in the index's form, such as "web:latest" for "web". Returns an empty list
+ * for an ID.
+ */
 function tagOf(reference: string): readonly string[] {
   const parsed = parseImage(reference)
   return parsed === undefined ? [] : [formatImage(parsed)]

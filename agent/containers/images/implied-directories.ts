@@ -1,10 +1,12 @@
-// Folders that a layer has files for and does not describe: `tmp/file` without `tmp/`, as small tools append it.
-// Over a lower layer's folder they would hide its owner and mode, and nobody but root could write into /tmp. So
-// they take both from below, as with containerd, once all layers of the image are here:
+// Corrects the owner and mode of implied directories. A directory is implied if a layer contains
+// `tmp/file` but no entry for `tmp/`, which is common in layers written by small tools. With
+// default attributes it would hide the lower layer's owner and mode, and only root could write to
+// /tmp. As in containerd, both are copied from the lower layers once the image is complete:
 //
-//   layer unpacked --> its folder has a list `implied` --> image whole: settled, and the list goes
+//   layer unpacked --> list `implied` written --> image complete --> attributes copied, list removed
 //
-// The list is JSON; each character of a path is a byte (latin1). The first image that a layer comes with decides: layers that several images have are not told apart.
+// The list is JSON, and each character of a path represents one byte (latin1). If several images
+// share a layer, the first image determines the attributes.
 
 import {
   closeSync,
@@ -26,7 +28,10 @@ export function hasImplied(layer: string): boolean {
   return existsSync(listOf(layer))
 }
 
-/** Does it for an image: its layers' folders, the lowest first. May be done again after a crash. */
+/**
+ * Corrects the implied directories of an image. `layers` lists the layer directories, lowest first.
+ * It is safe to repeat after a crash.
+ */
 export function settleImplied(layers: readonly string[]): void {
   layers.forEach((layer, at) => {
     if (!hasImplied(layer)) return
@@ -45,13 +50,16 @@ export function settleImplied(layers: readonly string[]): void {
   })
 }
 
-/** The folder that a container would see there, were it not for the layer above; undefined: none. */
+/**
+ * Returns the attributes of the directory that the lower layers have at this path, or undefined if
+ * they have none.
+ */
 function directoryBelow(layers: readonly string[], path: string): Stats | undefined {
   for (const layer of layers) {
     const found = walk(layer, path, (directory, name) =>
       lstatSync(directory.place(name), { throwIfNoEntry: false }),
     )
-    // A file, a link or a sign that something is gone hides what is further down.
+    // A file, link or whiteout hides the layers below it.
     if (found !== undefined) return found.isDirectory() ? found : undefined
   }
   return undefined
@@ -65,7 +73,10 @@ function dress(layer: string, path: string, { uid, gid, mode }: Stats): void {
   })
 }
 
-/** Does something in the folder that a path's last part is in; where the way there ends earlier, with what ends it. */
+/**
+ * Calls `work` with the last component of a path and its parent directory. If an earlier component
+ * is not a directory, `work` receives that component instead.
+ */
 function walk<T>(
   layer: string,
   path: string,

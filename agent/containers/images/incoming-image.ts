@@ -1,30 +1,30 @@
-// An image on its way into the store, from a registry or an archive.
+// Defines the types for an image that is being added to the store from a registry or an archive.
 
 import type { FileRange } from './unpack.ts'
 
 export interface IncomingImage {
-  /** The configuration, byte for byte: its digest is the image's id. */
+  /** The exact bytes of the image configuration. Their digest is the image ID. */
   readonly source: Uint8Array
-  /** Archives of the layers, the lowest first. Fetched only if the layer is missing. */
+  /** The layer archives, lowest first. Only missing layers are fetched. */
   readonly layers: readonly LayerSource[]
   readonly references: readonly string[]
-  /** A person brought it: it goes only when a person says so. */
+  /** Whether a user pulled or loaded the image. Such an image is never removed automatically. */
   readonly isKept: boolean
-  /** It comes ahead of the service that is to name it. */
+  /** Whether the image was pushed in advance for a service that does not use it yet. */
   readonly isPushed?: boolean
 }
 
 export interface LayerSource {
-  /** What progress calls it. */
+  /** The layer's name in progress reports. */
   readonly name: string
   readonly fetch: (signal: AbortSignal) => Promise<FileRange>
-  /** The archive is not needed any more. */
+  /** Called when the archive is no longer needed. */
   readonly done?: () => Promise<void>
 }
 
-/** What a person sees of a pull, in Docker's words. */
+/** A progress report of a pull, with Docker's status texts. */
 export interface PullProgress {
-  /** The layer that it is about, by the beginning of its digest; absent for the image as a whole. */
+  /** A prefix of the layer's digest. It is absent if the report concerns the whole image. */
   readonly layer?: string
   readonly status: string
   readonly currentBytes?: number

@@ -1,10 +1,10 @@
-// A way into a folder whose files are not ours, that cannot lead out of it: a layer's, a volume's, a
-// container's root. Others may be changing them while we look.
+// Provides safe access to an untrusted directory tree, such as a layer, a volume or a container's
+// root. No path can escape from the tree, even if another process modifies it concurrently.
 //
-// The folder is walked as a cave is: one part of the path after the other, each opened from the one
-// before it (never by a whole path), with the thread still in hand (a stack of descriptors). A
-// symbolic link is not followed by the kernel but read, and walked as if the folder were the root of
-// the world; `..` in it gives thread back, and at the entrance there is no more to give.
+// Each path component is opened relative to the previous one, and the descriptors are kept on a
+// stack. The kernel never follows a symbolic link. Instead, this file reads the link and resolves
+// it with the tree's top directory as the root. A `..` pops the stack and has no effect at the
+// root.
 //
 //   etc/ssl/certs  ->  [root][etc][ssl][certs]     next: etc/ssl/x  keeps [root][etc][ssl]
 
@@ -26,17 +26,23 @@ import { codeOf } from '../../../core/base/system-faults.ts'
 import { O_PATH } from '../../../net/linux/constants.ts'
 
 const directoryFlags = constants.O_RDONLY | constants.O_DIRECTORY | constants.O_NOFOLLOW
-/** Files that are read whole: lists of users. */
+/** The size limit for files that are read into memory, such as /etc/passwd. */
 const textBytesMax = 4 * 1024 * 1024
-/** As the kernel: more of them are a ring. */
+/** As in the kernel, a longer chain of links is treated as a loop. */
 const linksMax = 40
-/** Each is a descriptor while we are in it; real trees have some twenty. */
+/**
+ * The limit on directory depth, because each level holds a descriptor. Real trees are about twenty
+ * levels deep.
+ */
 const depthMax = 200
 
 interface Step {
   readonly name: string
   readonly fd: number
-  /** When it was changed, in seconds: set again when we leave, for what we put into it shall not show. */
+  /**
+   * The directory's modification time in seconds. It is restored on close, so that adding files
+   * does not change it.
+   */
   mtime: number | undefined
 }
 
@@ -45,30 +51,34 @@ export class LayerDirectory {
   readonly #root: Step
   readonly #isChanged: boolean
 
-  /** `isChanged`: whoever walks puts things there, and folders shall keep their times. */
+  /**
+   * Set `isChanged` if the caller will add files, so that the modification times of directories are
+   * preserved.
+   */
   constructor(path: string, { isChanged }: { readonly isChanged: boolean }) {
     this.#isChanged = isChanged
     this.#root = this.#open('', path)
   }
 
-  /** The folder that we are in now. */
+  /** The current directory. */
   get here(): Step {
     return this.#steps.at(-1) ?? this.#root
   }
 
-  /** Its path from the root, without any link in it; '' at the root. */
+  /** The path of the current directory with all links resolved, or '' at the root. */
   get path(): string {
     return this.#steps.map((step) => step.name).join('/')
   }
 
-  /** Where a name in this folder is, for calls of node:fs. */
+  /** Returns a path for node:fs that refers to an entry of the current directory. */
   place(name: string): Buffer {
     return Buffer.from(`/proc/self/fd/${this.here.fd}/${name}`, 'latin1')
   }
 
   /**
-   * Goes there. A part that is missing is asked of `make`, which makes it or throws. Throws
-   * invalid-argument for a part that is no folder, and for rings of links.
+   * Changes to the given path. For each missing component it calls `make`, which must create the
+   * directory or throw. Throws invalid-argument if a component is not a directory or links form a
+   * loop.
    */
   go(parts: readonly string[], make: (name: string) => void): void {
     let same = 0
@@ -89,7 +99,7 @@ export class LayerDirectory {
     }
   }
 
-  /** Goes into a folder of this one; false if there is none of that name, also for a link to one. */
+  /** Enters a subdirectory. Returns false if it does not exist or is a link. */
   step(name: string): boolean {
     this.#checkDepth()
     try {
@@ -101,7 +111,7 @@ export class LayerDirectory {
     }
   }
 
-  /** Back to the root: what was opened may not be there any more. */
+  /** Returns to the root, because the open directories may have been removed. */
   leave(): void {
     this.#backTo(0)
   }
@@ -111,7 +121,7 @@ export class LayerDirectory {
     closeStep(this.#root)
   }
 
-  /** Steps into the folder, or returns where the link of that name points to. */
+  /** Enters a subdirectory. If the name is a symbolic link, returns its target instead. */
   #enter(name: string, make: (name: string) => void): string | undefined {
     this.#checkDepth()
     const place = this.place(name)
@@ -152,7 +162,10 @@ export class LayerDirectory {
   }
 }
 
-/** What a path leads to, links followed inside the folder; undefined where nothing is. */
+/**
+ * Returns the attributes of a path, resolving links within `root`. Returns undefined if the path
+ * does not exist.
+ */
 export function statBelow(root: string, path: string): Stats | undefined {
   const found = findBelow(root, path)
   if (found === undefined) return undefined
@@ -163,7 +176,10 @@ export function statBelow(root: string, path: string): Stats | undefined {
   }
 }
 
-/** The text of a file, links followed inside the folder; '' where there is none. Throws too-large. */
+/**
+ * Reads a text file, resolving links within `root`. Returns '' if there is no such file. Throws
+ * too-large.
+ */
 export function readTextBelow(root: string, path: string): string {
   const found = findBelow(root, path)
   if (found === undefined) return ''
@@ -174,14 +190,14 @@ export function readTextBelow(root: string, path: string): string {
   }
 }
 
-/** The text of the file at a place; '' for anything else. Throws too-large. */
+/** Reads a regular file as text. Returns '' if the path is not a regular file. Throws too-large. */
 export function readTextAt(place: string): string {
   return readText(openFile(place), place)
 }
 
 /**
- * Opens the file at a place to be read; undefined for anything else. A device, which a container may have
- * made, would take the opening alone as a command.
+ * Opens a regular file for reading, or returns undefined for any other file type. A container may
+ * have created a device node, and merely opening a device can have side effects.
  */
 export function openFile(place: string | Buffer): number | undefined {
   let found: number
@@ -217,7 +233,9 @@ function readText(fd: number | undefined, path: string): string {
   }
 }
 
-/** Its descriptor, good for its facts alone. */
+/**
+ * Resolves a path within `root` and returns an O_PATH descriptor, which cannot be used for reading.
+ */
 function findBelow(root: string, path: string): number | undefined {
   const directory = new LayerDirectory(root, { isChanged: false })
   try {
@@ -235,7 +253,7 @@ function findBelow(root: string, path: string): number | undefined {
     }
     return undefined
   } catch (error) {
-    // Also what became something else between two looks.
+    // A path whose type changed during the lookup also counts as missing.
     const isMissing = ['ENOENT', 'ENOTDIR', 'EINVAL'].includes(codeOf(error))
     if (isMissing || hasCode(error, 'invalid-argument', 'not-found')) return undefined
     throw error
@@ -249,9 +267,9 @@ function missing(name: string): never {
 }
 
 /**
- * Removes what is at a place, with all in it; fine when gone. Whatever becomes of its folders meanwhile,
- * nothing else is touched (`rm` of node:fs follows links that take a folder's place). Throws
- * invalid-argument for folders too deep in each other.
+ * Removes a path recursively, if it exists. Unlike `rm` in node:fs, it never follows a link that
+ * replaces a directory during the removal. Throws invalid-argument if directories are nested too
+ * deeply.
  */
 export function removeTree(place: string | Buffer, depth = 0): void {
   try {
@@ -273,7 +291,7 @@ export function removeTree(place: string | Buffer, depth = 0): void {
   rmdirSync(place)
 }
 
-/** The parts of a path, without empty ones and dots; `..` stays. */
+/** Splits a path into components, dropping empty components and `.` but keeping `..`. */
 export function partsOf(path: string): string[] {
   return path.split('/').filter((part) => part !== '' && part !== '.')
 }

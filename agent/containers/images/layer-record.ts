@@ -1,35 +1,39 @@
-// A layer's archive without its files: headers and paddings, and where each content lies. With it
-// and the unpacked folder the archive can be written again, byte for byte, for `image save` and for
-// other nodes; kept whole, it would take the disk's room twice.
+// Writes and reads layer records. A record contains a layer's tar headers and padding, and a
+// reference in place of each file's content. Together with the unpacked files, it reproduces the
+// exact archive for `image save` and for other nodes. Keeping the archive itself would double the
+// disk usage.
 //
-//   frame: length, 4 | zstd of     rows:  1 | length, 4 | bytes as they stand in the archive
+//   frame: length, 4 | zstd of     rows:  1 | length, 4 | raw bytes of the archive
 //                                         2 | length, 4 | path | size, 8
 //
-// An archive that holds a file twice cannot be written again from its folder. Its record says so
-// (isWhole), and the archive itself is kept instead.
+// An archive that contains the same file twice cannot be rebuilt from the unpacked files. In that
+// case `isWhole` is false and the archive itself is kept.
 
 import { closeSync, openSync, readFileSync, writeSync } from 'node:fs'
 import { zstdCompressSync, zstdDecompressSync } from 'node:zlib'
 import { CodedError } from '../../../core/base/error.ts'
 
-/** What a layer's folder has in it. */
+/** The names of the entries in a layer's directory. */
 export const layerParts = {
-  /** The unpacked files: what overlayfs takes. */
+  /** The unpacked files, which overlayfs mounts. */
   files: 'fs',
   record: 'record',
-  /** Only where the record does not do. */
+  /** The original archive, which is kept only if the record cannot reproduce it. */
   archive: 'archive',
-  /** Folders whose owner and mode the layers below are still to say (implied-directories.ts). */
+  /**
+   * The list of directories that still need an owner and mode from lower layers (see
+   * implied-directories.ts).
+   */
   implied: 'implied',
 } as const
 
 const kinds = { rest: 1, content: 2 } as const
 const frameBytes = 256 * 1024
 
-/** One piece of the archive: bytes as they are, or a file of the layer's folder. */
+/** One piece of the archive: either raw bytes or a reference to an unpacked file. */
 export type RecordRow =
   | { readonly type: 'rest'; readonly bytes: Uint8Array }
-  /** Each character of the path is a byte (latin1). */
+  /** Each character of the path represents one byte (latin1). */
   | { readonly type: 'content'; readonly path: string; readonly size: number }
 
 export class LayerRecorder {
@@ -46,13 +50,13 @@ export class LayerRecorder {
     return this.#isWhole
   }
 
-  /** Something that was recorded is not in the folder any more. */
+  /** Notes that the archive can no longer be rebuilt from the unpacked files. */
   lose(): void {
     this.#isWhole = false
   }
 
   rest(bytes: Uint8Array): void {
-    // Copied: they are only lent.
+    // The bytes are copied because the caller reuses its buffer.
     this.#add(kinds.rest, Buffer.from(bytes))
   }
 
@@ -88,7 +92,7 @@ export class LayerRecorder {
   }
 }
 
-/** The rows of a record, in the order of the archive. Throws damaged-data. */
+/** Yields the rows of a record in archive order. Throws damaged-data. */
 export function* readLayerRecord(path: string): Generator<RecordRow> {
   const file = readFileSync(path)
   for (let at = 0; at < file.length; ) {

@@ -1,5 +1,5 @@
-// Unpacked layers. Each is fetched and unpacked once, whatever images have it, and removed when no image
-// needs it:
+// Stores unpacked layers. A layer is fetched and unpacked once, however many images share it, and
+// is removed when no image uses it.
 //
 //   archive --> unpack --> layers/new-N --> layers/N --> index
 
@@ -16,15 +16,15 @@ import type { LayerSource, ProgressOptions } from './incoming-image.ts'
 import { layerParts } from './layer-record.ts'
 import { createUnpacker, type FileRange, type Unpacker } from './unpack.ts'
 
-/** Of one layer; the largest images that are in use have some ten gigabytes in all. */
+/** The limits for a single layer. The largest real images have about ten gigabytes in total. */
 const usualLimits = { bytesMax: 64 * 1024 ** 3, entriesMax: 1_000_000 }
-/** Layers that are fetched at once. */
+/** The limit on concurrent layer downloads. */
 const fetchesMax = 3
 
 export type LayerLimits = typeof usualLimits
 
 export interface LayerStoreOptions {
-  /** Where the folders of all layers are. */
+  /** The directory that contains all layer directories. */
   readonly directory: string
   readonly index: ImageIndex
   readonly disk: Disk
@@ -41,7 +41,10 @@ export class LayerStore {
   readonly #fetches = createSemaphore(fetchesMax)
   /** Layers that are being fetched and unpacked, by diff id. */
   readonly #underWay = new Map<string, Promise<unknown>>()
-  /** How many images on their way in or out need a layer: it is not removed meanwhile. */
+  /**
+   * For each layer, the number of pulls, loads and saves that are using it. A pinned layer is not
+   * removed.
+   */
   readonly #pins = new Map<string, number>()
   readonly #closing = new AbortController()
 
@@ -52,12 +55,15 @@ export class LayerStore {
     this.#unpacker = createUnpacker(options.clock)
   }
 
-  /** Removes what the index does not name: left by a crash, or by a removal that it cut short. */
+  /**
+   * Removes directories that the index does not list. A crash or an interrupted removal leaves them
+   * behind.
+   */
   async removeLeftovers(): Promise<void> {
     for (const name of await this.#index.rubbish()) this.#removeInBackground(this.#pathOf(name))
   }
 
-  /** The folders with an image's files, the top layer first. */
+  /** Returns the directories that contain an image's files, top layer first. */
   filesOf(row: ImageRow): readonly string[] {
     return this.#index
       .layersOf(row)
@@ -69,13 +75,16 @@ export class LayerStore {
     return this.#pathOf(layer.folder)
   }
 
-  /** Keeps these layers until the returned function is called. */
+  /** Protects these layers from removal until the returned function is called. */
   pin(diffIds: readonly string[]): () => void {
     this.#countPins(diffIds, 1)
     return () => this.#countPins(diffIds, -1)
   }
 
-  /** Brings all layers that are missing. The first failure ends the others, and is thrown. */
+  /**
+   * Fetches and unpacks all missing layers. The first failure aborts the other downloads and is
+   * rethrown.
+   */
   async bringAll(
     diffIds: readonly string[],
     sources: readonly LayerSource[],
@@ -96,14 +105,17 @@ export class LayerStore {
     await this.#settle(diffIds, options.signal)
   }
 
-  /** Folders that a layer has not described get owner and mode from those below. */
+  /** Copies the owner and mode of implied directories from the lower layers. */
   async #settle(diffIds: readonly string[], signal: AbortSignal): Promise<void> {
     const rows = diffIds.flatMap((diffId) => this.#index.layers.get(diffId) ?? [])
     const layers = rows.map((row) => this.pathOf(row))
     if (layers.some(hasImplied)) await this.#unpacker.run({ type: 'settle', layers }, signal)
   }
 
-  /** Unpacks a layer unless it is there. `diffId` is undefined if only unpacking will tell. */
+  /**
+   * Unpacks a layer and adds it unless it is already stored. `diffId` is undefined if the digest is
+   * not known in advance.
+   */
   async add(
     archive: FileRange,
     diffId: string | undefined,
@@ -127,7 +139,7 @@ export class LayerStore {
       await disk.syncDirectory(directory)
       const layer = { ...result, folder: name, usedAtMs: clock.nowMs() }
       this.#index.layers.set(layer.diffId, layer)
-      // Known from now on: a pull that breaks off goes on from here, also after a restart.
+      // Saving the index now lets an interrupted pull reuse this layer, even after a restart.
       await this.#index.save()
       return layer
     } catch (error) {
@@ -137,8 +149,8 @@ export class LayerStore {
   }
 
   /**
-   * Removes layers that no image needs: all, or those of images that have `gone` and those that no pull has
-   * come back for. Returns their bytes.
+   * Removes unused layers and returns the number of bytes freed. Unless `gone` is 'all', only the
+   * layers in `gone` and old layers from interrupted pulls are removed.
    */
   async removeUnused(gone: ReadonlySet<string> | 'all'): Promise<number> {
     const nowMs = this.#options.clock.nowMs()
@@ -147,7 +159,8 @@ export class LayerStore {
     )
     if (unused.length === 0) return 0
     for (const { diffId } of unused) this.#index.layers.delete(diffId)
-    // First forgotten, then removed: a crash in between leaves a folder without a name, not half a layer.
+    // The index is saved first, so that a crash leaves an unlisted directory instead of an
+    // incomplete layer.
     await this.#index.saveLess()
     for (const layer of unused) this.#removeInBackground(this.pathOf(layer))
     return unused.reduce((sum, layer) => sum + layer.sizeBytes, 0)
@@ -158,7 +171,10 @@ export class LayerStore {
     await this.#unpacker.close()
   }
 
-  /** One of those who want the same layer brings it; the others wait, and look again. */
+  /**
+   * Fetches a layer unless it is stored. If another caller is already fetching it, waits for that
+   * caller and checks again.
+   */
   async #bring(diffId: string, source: LayerSource, options: ProgressOptions): Promise<void> {
     const others = this.#underWay
     for (let other = others.get(diffId); other !== undefined; other = others.get(diffId)) {
@@ -188,7 +204,7 @@ export class LayerStore {
       await source.done?.()
       onProgress?.({ layer, status: 'Pull complete' })
     } catch (error) {
-      // What has come of it is kept for the next pull, but not on a disk that is full.
+      // A partial download is kept for the next pull, unless the disk is full.
       if (isDiskFull(error)) await source.done?.()
       throw error
     }
@@ -202,11 +218,14 @@ export class LayerStore {
     }
   }
 
-  /** In the unpacker's thread, and nobody waits: it may be a million files. */
+  /**
+   * Removes a directory in the unpacker's thread without waiting, because it may contain a million
+   * files.
+   */
   #removeInBackground(path: string): void {
     const { signal } = this.#closing
     this.#unpacker.run({ type: 'remove', path }, signal).catch((error: unknown) => {
-      // It is found again at the next start.
+      // After a shutdown, the next startup removes the directory.
       if (signal.aborted) return
       this.#options.log('warn', 'image.rubbish', { path, reason: reasonOf(error) })
     })

@@ -1,12 +1,12 @@
-// A layer's archive becomes a folder, as overlayfs wants its lower ones.
+// Extracts a layer's archive into a directory that overlayfs can use as a lower layer.
 //
-//   .wh.NAME       ->  NAME is gone from the layers below: a character device 0:0
-//   .wh..wh..opq   ->  nothing of this folder in the layers below is seen: an attribute
-//   .wh..wh.*      ->  notes of an older file system, left out
+//   .wh.NAME       ->  a character device 0:0, which hides NAME in the lower layers
+//   .wh..wh..opq   ->  an attribute that hides the directory's contents in the lower layers
+//   .wh..wh.*      ->  metadata of an older file system (AUFS), which is skipped
 //
-// The archive is a stranger's. Its names lead nowhere but into the folder (layer-directory.ts), it has
-// bounds, and of what it wants to be, only files, folders, links and pipes are made: devices are left
-// out, since a container's /dev is the runtime's.
+// The archive is untrusted. Its paths cannot escape from the directory (see layer-directory.ts),
+// and its size is limited. Only files, directories, links and FIFOs are created. Devices are
+// skipped, because the runtime provides a container's /dev.
 
 import {
   closeSync,
@@ -37,11 +37,11 @@ import { noRoom } from './spool.ts'
 import type { TarEntry, TarHandler } from './tar/tar-reader.ts'
 import { SparseCursor } from './tar/tar-sparse.ts'
 
-/** What one layer may take. */
+/** The resource limits for one layer. */
 export interface LayerLimits {
   readonly bytesMax: number
   readonly entriesMax: number
-  /** Left free on the disk, whatever the layer wants: the cluster's own log may be there. */
+  /** The disk space that must remain free, because the Raft log may be on the same disk. */
   readonly freeBytesMin: number
 }
 
@@ -50,7 +50,10 @@ type Recorder = Pick<LayerRecorder, 'rest' | 'content' | 'lose'>
 export interface LayerWriterOptions {
   readonly recorder: Recorder
   readonly limits: LayerLimits
-  /** Asked before something that is there gives way to a member of that type; throws if it must stay. */
+  /**
+   * Called before an archive member of type `by` replaces an existing file. It throws to prevent
+   * the replacement.
+   */
   readonly mayReplace?: (path: string, there: Stats, by: TarEntry['type']) => void
 }
 
@@ -58,14 +61,17 @@ const whiteoutPrefix = '.wh.'
 const opaqueMark = '.wh..wh..opq'
 const opaqueAttribute = overlayAttribute('opaque')
 const fileFlags = constants.O_WRONLY | constants.O_CREAT | constants.O_EXCL | constants.O_NOFOLLOW
-/** How many bytes are written at most between two looks at the disk's free space. */
+/** The most bytes that are written between two checks of the free disk space. */
 const lookBytes = 32 * 1024 * 1024
-/** A file costs the disk about so much besides its content. */
+/** The approximate disk overhead of a file, in addition to its content. */
 const entryBytes = 512
 
 export class LayerWriter implements TarHandler {
   readonly #directory: LayerDirectory
-  /** Another way in, for targets of hard links: the first one stays where the work is. */
+  /**
+   * A second cursor that looks up the targets of hard links, so that `#directory` keeps its
+   * position.
+   */
   readonly #targets: LayerDirectory
   readonly #recorder: Recorder
   readonly #limits: LayerLimits
@@ -74,9 +80,9 @@ export class LayerWriter implements TarHandler {
   #file:
     | { readonly fd: number; readonly entry: TarEntry; readonly holes?: SparseCursor }
     | undefined
-  /** Devices, and links to them: left out, as what links to them is. */
+  /** The paths of skipped devices. Hard links to them are skipped and recorded here too. */
   readonly #devices = new Set<string>()
-  /** Folders that no member has described. */
+  /** Directories that have no entry of their own in the archive. */
   readonly #implied = new Set<string>()
   #entries = 0
   #sizeBytes = 0
@@ -99,7 +105,10 @@ export class LayerWriter implements TarHandler {
     return this.#sizeBytes
   }
 
-  /** Folders that the archive has files for, and says nothing about: root's, with mode 0755. */
+  /**
+   * The directories that contain files but have no entry in the archive. They belong to root and
+   * have mode 0755.
+   */
   get impliedDirectories(): readonly string[] {
     return [...this.#implied]
   }
@@ -139,7 +148,7 @@ export class LayerWriter implements TarHandler {
     this.#recorder.rest(bytes)
   }
 
-  /** All files are whole. Not on the disk yet: that is one call for all of them. */
+  /** Completes the last file. The caller then syncs all files to disk with a single call. */
   finish(): void {
     this.#endFile()
   }
@@ -167,7 +176,8 @@ export class LayerWriter implements TarHandler {
     const usedBytes = this.#sizeBytes + this.#entries * entryBytes
     if (usedBytes < this.#lookAtBytes) return
     const { bavail, bsize } = statfsSync(this.#path)
-    // What is about to come counts: a file of a terabyte is refused before its first byte.
+    // The entry's declared size is included, so that a huge file is rejected before any of it is
+    // written.
     const spareBytes = bavail * bsize - entry.size - freeBytesMin
     this.#lookAtBytes = usedBytes + Math.min(lookBytes, spareBytes)
     if (spareBytes >= 0) return
@@ -183,7 +193,8 @@ export class LayerWriter implements TarHandler {
         const { sparse, size } = entry
         this.#file = { fd, entry, ...(sparse && { holes: new SparseCursor(sparse) }) }
         this.#recorder.content(this.#pathOf(name), size)
-        // Its pieces cannot be told from what else is zero in it.
+        // The archive of a sparse file cannot be rebuilt, because its holes look the same as stored
+        // zeros.
         if (sparse !== undefined) this.#recorder.lose()
         return
       }
@@ -203,12 +214,14 @@ export class LayerWriter implements TarHandler {
     }
   }
 
-  /** Of something in the folder where we are. */
+  /** Returns the path within the layer of an entry in the current directory. */
   #pathOf(name: string): string {
     return joined(this.#directory.path, name)
   }
 
-  /** Makes something of that name; what an earlier member has put there gives way. */
+  /**
+   * Creates an entry by calling `make`, replacing any entry that an earlier archive member created.
+   */
   #place<T>(name: string, entry: TarEntry, make: (place: Buffer) => T): T {
     const place = this.#directory.place(name)
     try {
@@ -223,7 +236,8 @@ export class LayerWriter implements TarHandler {
   #remove(name: string, { type }: TarEntry, there: Stats): void {
     const place = this.#directory.place(name)
     this.#mayReplace?.(this.#pathOf(name), there, type)
-    // Its content cannot be written into an archive again.
+    // The replaced file's content is lost, so the archive cannot be rebuilt from the unpacked
+    // files.
     if (!isWhiteout(there)) this.#recorder.lose()
     this.#targets.leave()
     removeTree(place)
@@ -237,7 +251,7 @@ export class LayerWriter implements TarHandler {
       mkdirSync(place, 0o755)
     }
     this.#directory.go([...partsOf(this.#directory.path), name], () => undefined)
-    // It was hidden and is made anew: what lies below it stays hidden.
+    // A directory that replaces a whiteout must be opaque, so that the lower layers stay hidden.
     if (there !== undefined && isWhiteout(there)) {
       setAttribute(this.#directory.here.fd, opaqueAttribute, opaqueYes)
     }
@@ -266,7 +280,7 @@ export class LayerWriter implements TarHandler {
     const place = this.#directory.place(name)
     const own = lstatSync(place, { throwIfNoEntry: false })
     const found = find()
-    // A link onto itself would first remove what it links to.
+    // If the name already refers to the target, replacing it could delete the target itself.
     if (found !== undefined && own?.ino === found.there.ino) return
     if (own !== undefined) this.#remove(name, entry, own)
     const from = find()?.from
@@ -274,7 +288,10 @@ export class LayerWriter implements TarHandler {
     else linkSync(from, place)
   }
 
-  /** A file of the layers below is gone. One of this layer is not: it came after. */
+  /**
+   * Applies a whiteout. It hides the name in the lower layers but does not affect a file of this
+   * layer.
+   */
   #hide(name: string): void {
     if (['', '.', '..'].includes(name) || name.startsWith(whiteoutPrefix)) return
     const place = this.#directory.place(name)
@@ -320,7 +337,7 @@ function joined(directory: string, name: string): string {
   return directory === '' ? name : `${directory}/${name}`
 }
 
-/** A hole at the end has no piece behind it. */
+/** Extends a sparse file to its full size, which is necessary if it ends with a hole. */
 function lengthen(fd: number, entry: TarEntry, size: number): void {
   try {
     ftruncateSync(fd, size)
@@ -330,12 +347,15 @@ function lengthen(fd: number, entry: TarEntry, size: number): void {
   }
 }
 
-/** Owner first: changing it takes setuid and capabilities away. */
+/**
+ * Sets a file's owner, mode and extended attributes. The owner comes first, because changing it
+ * clears setuid bits and capabilities.
+ */
 function dress(fd: number, entry: TarEntry): void {
   fchownSync(fd, entry.uid, entry.gid)
   fchmodSync(fd, entry.mode)
   for (const [name, value] of entry.attributes) {
-    // Attributes of overlayfs and of the host's security modules are not a stranger's to set.
+    // An untrusted archive must not set attributes of overlayfs or of the host's security modules.
     if (name !== 'security.capability' && !name.startsWith('user.')) continue
     try {
       setAttribute(fd, name, value)

@@ -1,5 +1,5 @@
-// Platforms: an image for several machines is an index of manifests, one for each. Here the one is
-// chosen that runs on this machine.
+// Selects the right variant of a multi-platform image. Such an image is an index that lists one
+// manifest for each platform.
 
 import { CodedError } from '../../../core/base/error.ts'
 import { type JsonRecord, list, record, text } from '../../../core/base/loose-json.ts'
@@ -10,17 +10,17 @@ export interface ImagePlatform {
   readonly variant: string
 }
 
-/** Go's name of this machine, as images have it. */
+/** Returns this machine's architecture under its Go name, which images use. */
 export function architectureName(): string {
   return process.arch === 'x64' ? 'amd64' : process.arch
 }
 
-/** True for a list of manifests, OCI's or Docker's. */
+/** Reports whether the document is an OCI index or a Docker manifest list. */
 export function isIndex(document: JsonRecord): boolean {
   return Array.isArray(document['manifests'])
 }
 
-/** "linux/arm/v7", "linux/amd64" or "arm64", as people write it. Throws bad-request. */
+/** Parses a platform such as "linux/arm/v7", "linux/amd64" or "arm64". Throws bad-request. */
 export function parsePlatform(name: string): ImagePlatform {
   const words = name.split('/')
   const [os = '', architecture = '', variant = ''] = words.length === 1 ? ['linux', name] : words
@@ -31,7 +31,7 @@ export function parsePlatform(name: string): ImagePlatform {
   throw new CodedError('bad-request', text)
 }
 
-/** Throws not-found, in Docker's words, for an image of another platform. */
+/** Throws not-found with Docker's message if the image is for a different platform. */
 export function checkPlatform(
   reference: string,
   image: ImagePlatform,
@@ -45,15 +45,15 @@ export function checkPlatform(
   )
 }
 
-/** True for what this machine runs by itself, also programs of 32 bits. */
+/** Reports whether this machine can run the platform natively, including 32-bit variants. */
 export function isOwnPlatform(image: ImagePlatform): boolean {
-  // Images made by hand may say nothing.
+  // Hand-built images may omit the architecture.
   return image.architecture === '' || ownPlatforms().some((wanted) => isSame(image, wanted))
 }
 
 /**
- * The manifest for the platform that was asked for, or the best for a machine of that architecture (absent: this one).
- * Throws not-found with those that there are.
+ * Returns the manifest for the requested platform, or the best manifest for an architecture (by
+ * default, this machine's). Throws not-found with a list of the available platforms.
  */
 export function choosePlatform(
   index: JsonRecord,
@@ -63,7 +63,7 @@ export function choosePlatform(
   readonly size: number
 } {
   const rows = list(index['manifests']).map(record)
-  // An index of one that says no platform leaves no choice.
+  // If the index has a single entry without a platform, that entry is used.
   const found =
     (typeof asked === 'string' ? ownPlatforms(asked) : [asked])
       .map((wanted) => rows.find((row) => isSame(platformOf(row), wanted)))
@@ -82,7 +82,7 @@ export function choosePlatform(
   return { digest: text(found['digest']), size: typeof size === 'number' ? size : 0 }
 }
 
-/** Builders have written the names of their own systems, too: the same ones are known to containerd. */
+/** Alternative architecture names that image builders use. containerd recognizes the same names. */
 const otherNames: Readonly<Record<string, readonly [architecture: string, variant?: string]>> = {
   x86_64: ['amd64'],
   'x86-64': ['amd64'],
@@ -102,8 +102,8 @@ export function platformOf(row: JsonRecord): ImagePlatform {
 }
 
 /**
- * What runs here, the best first: a kernel of 64 bits runs programs of 32 too, where it was built for that. The same
- * order as containerd's.
+ * Returns the platforms that an architecture can run, in containerd's order of preference. A 64-bit
+ * kernel can also run 32-bit programs if it was built with that support.
  */
 function ownPlatforms(
   architecture = architectureName(),
@@ -118,7 +118,7 @@ function isSame(
   { os, architecture, variant }: ImagePlatform,
   wanted: Pick<ImagePlatform, 'architecture' | 'variant'>,
 ): boolean {
-  // Some say no variant where there is one that all have, or that was the first.
+  // A missing variant means the architecture's default variant.
   const usual = { amd64: 'v1', arm64: 'v8', arm: 'v7' }[architecture] ?? ''
   const isVariant = (variant || usual) === (wanted.variant || usual)
   return os === 'linux' && architecture === wanted.architecture && isVariant

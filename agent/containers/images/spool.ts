@@ -1,5 +1,5 @@
-// What comes in a stream and must be read at will (an archive, whose table of contents is its last
-// file) is first put on the disk.
+// Writes a stream to disk so that it can be read in any order. Image archives need this because
+// their manifest is the last file.
 
 import { closeSync, createWriteStream, mkdtempSync, openSync, rmSync, writeSync } from 'node:fs'
 import { stat, statfs } from 'node:fs/promises'
@@ -12,15 +12,18 @@ import type { FileRange } from './unpack.ts'
 import { headBytes, unpackerFor, unpackFailure } from './unpacked.ts'
 
 const lookBytes = 32 * 1024 * 1024
-/** What an archive must leave of the disk: the cluster's own log may be there. */
+/**
+ * The most disk space that is kept free when an archive is written. The Raft log may be on the same
+ * disk.
+ */
 const freeBytesMost = 512 * 1024 * 1024
 const freeShareMin = 0.05
-/** What helps against a full disk. */
+/** The remedy in messages about a full disk. */
 export const makeRoom = 'make room, with agent image prune --all for example'
 
 /**
- * Writes the stream into a new file; with `isPlain` unpacked, if it is compressed. Throws disk-full,
- * damaged-data for a compressed stream that breaks off, or what the source throws.
+ * Writes a stream to a new file, and decompresses it if `isPlain` is set. Throws disk-full,
+ * damaged-data for a truncated compressed stream, or the source's error.
  */
 export async function spool(
   source: AsyncIterable<Uint8Array>,
@@ -44,7 +47,7 @@ export async function spool(
   return { path, offset: 0, size: (await stat(path)).size }
 }
 
-/** Enough of the stream to know how it is compressed: pipes may give a byte at a time. */
+/** Reads enough bytes to detect the compression. A pipe may deliver one byte at a time. */
 async function takeHead(bytes: AsyncIterator<Uint8Array>): Promise<Uint8Array> {
   let head: Uint8Array = new Uint8Array(0)
   while (head.length < headBytes) {
@@ -68,7 +71,7 @@ async function* prepended(
   }
 }
 
-/** The stream, for as long as the disk has room for more than this. */
+/** Passes a stream through, and throws disk-full when the disk runs low on space. */
 export async function* withRoom(
   source: AsyncIterable<Uint8Array>,
   directory: string,
@@ -83,7 +86,10 @@ export async function* withRoom(
   }
 }
 
-/** How many bytes images may take beside those about to come. Throws disk-full if not even these. */
+/**
+ * Returns how much space would remain for images after writing `comingBytes`. Throws disk-full if
+ * those bytes do not fit.
+ */
 export async function checkRoom(directory: string, comingBytes: number): Promise<number> {
   const { bavail, blocks, bsize } = await statfs(directory)
   const free = bavail * bsize
@@ -99,8 +105,9 @@ export function noRoom(directory: string, freeBytes: number, leastBytes: number)
 }
 
 /**
- * Puts an archive into a file without a name, for a program that people may end at any moment. Files of it that are not
- * needed take no room: zeros stand in their place. Throws what the source throws, not-supported and damaged-data.
+ * Writes an archive to an unlinked file, so that nothing remains if the user interrupts the
+ * program. Members that are not needed become holes and use no space. Throws not-supported,
+ * damaged-data or the source's error.
  */
 export async function spoolUnnamed(
   source: AsyncIterable<Uint8Array>,

@@ -1,4 +1,4 @@
-// The agent's own store, as other nodes see it, and as theirs are taken into it.
+// Exports images from the agent's own store to other nodes, and imports images from them.
 
 import { CodedError } from '../../../core/base/error.ts'
 import { formatImage } from '../../../core/spec/image.ts'
@@ -20,7 +20,7 @@ export function storeImages(images: ImageStore): LocalImages {
         signal,
         namesOf: (id) => {
           if (!isTrusted && id !== image.digest) throw notWhatWasAsked(id)
-          // A name that this node has for another image stays with that.
+          // If this node already uses a name for another image, that image keeps the name.
           return namesFor(image, id).filter((name) => images.find(name) === undefined)
         },
       })
@@ -28,7 +28,7 @@ export function storeImages(images: ImageStore): LocalImages {
   }
 }
 
-/** A worker has sent another image than the one with that id. */
+/** Returns the error for a worker that sent an image other than the requested image. */
 export function notWhatWasAsked(id: string): CodedError {
   return new CodedError('permission-denied', `a node has sent ${id}, which was not asked for`)
 }

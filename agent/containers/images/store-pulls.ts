@@ -1,4 +1,5 @@
-// The agent's own store, for the rules by which tasks get their images (agent/containers/image-pulls.ts).
+// Finds and pulls images through the agent's own store, on behalf of
+// agent/containers/image-pulls.ts.
 
 import { CodedError, hasCode } from '../../../core/base/error.ts'
 import { formatImage } from '../../../core/spec/image.ts'
@@ -19,7 +20,8 @@ export function storePulls(images: ImageStore): PullSource {
       } catch (error) {
         signal.throwIfAborted()
         if (!(error instanceof CodedError)) throw error
-        // One that limits us is left alone as well.
+        // A registry that applies a rate limit is treated as unreachable, so that it is not queried
+        // for a while.
         const isUnreachable = hasCode(error, 'unavailable', 'resource-exhausted')
         return { failure: error.message, isUnreachable }
       }

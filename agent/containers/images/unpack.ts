@@ -1,6 +1,6 @@
-// Unpacking, seen from the main thread: jobs for a thread that is there while there is work, so that
-// a million small files never hold up a heartbeat. One job at a time: the disk is the bottleneck, and
-// decompression runs in threads of its own anyway.
+// Sends unpacking jobs to a worker thread, so that a million small files never delay a heartbeat.
+// The thread exists only while there is work. Jobs run one at a time, because the disk is the
+// bottleneck and decompression already uses its own threads.
 
 import type { Worker } from 'node:worker_threads'
 import { CodedError, type ErrorCode } from '../../../core/base/error.ts'
@@ -9,12 +9,15 @@ import { createSemaphore } from '../../../net/base/semaphore.ts'
 import type { Clock } from '../../base/clock.ts'
 import type { SparseMap } from './tar/tar-sparse.ts'
 
-/** A piece of a file: archives are read where they lie, also inside of other archives. */
+/** A byte range of a file. It allows an archive inside another archive to be read in place. */
 export interface FileRange {
   readonly path: string
   readonly offset: number
   readonly size: number
-  /** Of a file with holes in the archive: `size` is that of the file, its pieces lie from `offset` on. */
+  /**
+   * The map of a sparse member. In that case `size` includes the holes, and the stored pieces start
+   * at `offset`.
+   */
   readonly holes?: SparseMap
 }
 
@@ -22,21 +25,21 @@ export type UnpackJob =
   | {
       readonly type: 'unpack'
       readonly archive: FileRange
-      /** The layer's folder, which must not be there yet. */
+      /** The layer's directory, which must not exist yet. */
       readonly into: string
-      /** What the unpacked archive must be; absent if nobody knows. */
+      /** The expected digest of the uncompressed archive, if it is known. */
       readonly diffId?: string
       readonly limits: { readonly bytesMax: number; readonly entriesMax: number }
     }
-  /** Folders of an image's layers, the lowest first, which get owners and modes from below. */
+  /** Corrects the implied directories in an image's layers, which are listed lowest first. */
   | { readonly type: 'settle'; readonly layers: readonly string[] }
   | { readonly type: 'remove'; readonly path: string }
 
 export interface UnpackResult {
   readonly diffId: string
-  /** Of all files' contents. */
+  /** The total size of the file contents. */
   readonly sizeBytes: number
-  /** Of the archive, not compressed. */
+  /** The uncompressed size of the archive. */
   readonly archiveBytes: number
 }
 
@@ -46,17 +49,18 @@ export type UnpackAnswer =
 
 export interface Unpacker {
   /**
-   * Does a job; all of it is on the disk when it resolves. Throws invalid-argument, damaged-data,
-   * too-large, disk-full, not-supported; what it had made is left for its caller to remove.
+   * Runs a job and resolves when its result is on disk. Throws invalid-argument, damaged-data,
+   * too-large, disk-full or not-supported. After a failure, the caller must remove the partial
+   * output.
    */
   readonly run: (job: UnpackJob, signal: AbortSignal) => Promise<UnpackResult>
   readonly close: () => Promise<void>
 }
 
 const program = 'agent/containers/images/unpack.worker.ts'
-/** A thread costs some 10 MB: it goes when nothing comes. */
+/** How long an idle thread is kept. It uses about 10 MB of memory. */
 const idleMs = 3_000
-/** The worker's heap; contents never lie in it for long. */
+/** The worker's heap can be small, because file contents are streamed. */
 const heapMegabytes = { maxYoungGenerationSizeMb: 8, maxOldGenerationSizeMb: 128 }
 
 export function createUnpacker(clock: Pick<Clock, 'after'>): Unpacker {
@@ -72,7 +76,8 @@ export function createUnpacker(clock: Pick<Clock, 'after'>): Unpacker {
   }
   const start = (): Worker => {
     const started = startWorker(program, { resourceLimits: heapMegabytes })
-    // Also between two jobs (no memory): the next one then starts another.
+    // The thread can also fail between jobs, for example when memory runs out. The next job then
+    // starts a new thread.
     started.on('error', () => undefined)
     started.once('exit', () => {
       if (worker === started) worker = undefined
@@ -82,10 +87,10 @@ export function createUnpacker(clock: Pick<Clock, 'after'>): Unpacker {
   const work = async (job: UnpackJob, signal: AbortSignal): Promise<UnpackResult> => {
     stopWaiting()
     worker ??= start()
-    // It keeps the process alive while it works, and not while it waits for work.
+    // The thread keeps the process alive only while it runs a job.
     worker.ref()
     const answer = await answerOf(worker, job, signal).catch(async (error: unknown) => {
-      // It may be in the midst of the job still, and nobody wants that any more.
+      // The thread is terminated because it may still be running the abandoned job.
       await end()
       throw error
     })

@@ -1,5 +1,5 @@
-// The program of the thread that unpacks layers. It may take its time over each file: nobody else
-// waits for this thread.
+// The worker thread that unpacks layers. It can use blocking file operations, because nothing else
+// runs in this thread.
 
 import {
   closeSync,
@@ -25,7 +25,7 @@ import { TarReader } from './tar/tar-reader.ts'
 import type { UnpackAnswer, UnpackJob, UnpackResult } from './unpack.ts'
 import { readRange, unpacked } from './unpacked.ts'
 
-/** Of the disk, and at most so many bytes: what an image may never take. */
+/** Unpacking leaves this share of the disk free, up to `freeBytesMost`. */
 const freeShareMin = 0.05
 const freeBytesMost = 512 * 1024 * 1024
 

@@ -1,4 +1,4 @@
-// A file, or a piece of one, as it was before it was compressed.
+// Reads and decompresses a file or a byte range of a file.
 
 import { closeSync, createReadStream, openSync, readSync } from 'node:fs'
 import { open } from 'node:fs/promises'
@@ -8,17 +8,17 @@ import { CodedError } from '../../../core/base/error.ts'
 import type { FileRange } from './unpack.ts'
 
 const chunkBytes = 256 * 1024
-/** So many bytes tell how a stream is compressed. */
+/** The number of bytes needed to detect the compression format. */
 export const headBytes = 6
 
 /**
- * Its bytes; the compression is recognized by the first of them, since names and media types are often wrong.
- * Throws not-supported and damaged-data.
+ * Yields the decompressed bytes. The format is detected from the first bytes, because file names
+ * and media types are often wrong. Throws not-supported or damaged-data.
  */
 export async function* unpacked(archive: FileRange): AsyncGenerator<Uint8Array> {
   const stream = readRange(archive)
   const unpacker = await unpackerFor(headOf(archive))
-  // An error of the file ends the unpacker too, and is what the loop then throws.
+  // A read error is passed to the decompressor, so that the loop below throws it.
   stream.on('error', (error) => unpacker?.destroy(error))
   try {
     yield* unpacker === undefined ? stream : stream.pipe(unpacker)
@@ -30,13 +30,13 @@ export async function* unpacked(archive: FileRange): AsyncGenerator<Uint8Array> 
   }
 }
 
-/** The bytes as they are, holes filled. */
+/** Reads a byte range without decompressing it. Holes are filled with zeros. */
 export function readRange(range: FileRange): Readable {
   const { path, offset, size, holes } = range
   if (holes !== undefined) return Readable.from(readPieces({ ...range, holes }))
   if (size === 0) return Readable.from([])
   return createReadStream(path, {
-    // A pipe cannot be read at a position, not even at its first.
+    // A pipe does not support a start position, not even 0.
     ...(offset === 0 ? {} : { start: offset }),
     end: offset + size - 1,
     highWaterMark: chunkBytes,
@@ -75,17 +75,20 @@ function* zeros(count: number): Generator<Uint8Array> {
   for (let left = count; left > 0; left -= none.length) yield none.subarray(0, left)
 }
 
-/** How a stream is compressed that begins so; undefined for one that is plain. */
+/** Detects the compression format from the first bytes. Returns undefined for uncompressed data. */
 export function compressionOf(head: Uint8Array): 'gzip' | 'zstd' | 'xz' | 'bzip2' | undefined {
   const hex = Buffer.from(head.subarray(0, headBytes)).toString('hex')
   if (hex.startsWith('1f8b')) return 'gzip'
-  // 184D2A5? begins a frame to be skipped: pzstd writes one first, with sizes.
+  // The magic number 184D2A5? starts a skippable zstd frame, which pzstd writes first.
   if (/^(28b52ffd|5.2a4d18)/.test(hex)) return 'zstd'
   if (hex === 'fd377a585a00') return 'xz'
   return hex.startsWith('425a68') ? 'bzip2' : undefined
 }
 
-/** What unpacks such a stream. xz and bzip2 are rare: programs of this machine do it. */
+/**
+ * Returns a decompressor for the stream. The rare formats xz and bzip2 use programs that are
+ * installed on the host.
+ */
 export async function unpackerFor(head: Uint8Array): Promise<Duplex | undefined> {
   switch (compressionOf(head)) {
     case 'gzip':
@@ -115,7 +118,9 @@ async function unpackWith(program: string, debianPackage: string): Promise<Duple
 
 const broken = 'the archive breaks off or is damaged: fetch or write it again'
 
-/** What went wrong with a compressed stream, in words for whoever has the archive; anything else as it is. */
+/**
+ * Converts a decompression error to a message for the user. Other errors are returned unchanged.
+ */
 export function unpackFailure(error: unknown): unknown {
   if (!(error instanceof Error) || !('code' in error) || error instanceof CodedError) {
     return error

@@ -1,15 +1,16 @@
-// Cgroups: what a container may use, and what it has used. Two versions of them are about:
+// Limits and measures the resources of containers with cgroups. Both cgroup versions are supported:
 //
-//   version 1:  /sys/fs/cgroup/memory/skep/ID   /sys/fs/cgroup/pids/skep/ID   ...   one tree each
-//   version 2:  /sys/fs/cgroup/skep/ID          one tree for all
+//   version 1:  /sys/fs/cgroup/memory/skep/ID   /sys/fs/cgroup/pids/skep/ID   ...   one tree per controller
+//   version 2:  /sys/fs/cgroup/skep/ID          one tree for all controllers
 //
-// The folders outlive the agent, as the containers do; who removes a container removes them.
+// Like the containers, the cgroups outlive the agent. They are removed together with their
+// container.
 //
-// They are in the root, and not where systemd would have them (its CGROUP_DELEGATION). Below the agent's own service they
-// would keep it from being started again: the kernel lets no process into a cgroup that hands controllers on, and before
-// systemd 254 a service has no other place (DelegateSubgroup). As scopes of systemd they would end beside the agent when
-// the machine goes down, and not by its word. What systemd may do to the root, turn a controller off, the kernel refuses
-// while we hand that on.
+// The cgroups are placed directly under the root, contrary to systemd's CGROUP_DELEGATION. Under
+// the agent's service they would prevent it from restarting, because the kernel allows no process
+// in a cgroup that delegates controllers, and DelegateSubgroup exists only since systemd 254. As
+// systemd scopes, the containers would be stopped by systemd at shutdown instead of by the agent.
+// systemd cannot disable a controller in the root while the agent's cgroup delegates it.
 
 import {
   existsSync,
@@ -38,7 +39,7 @@ import type { ContainerLimits } from '../container-config.ts'
 export interface CgroupPlan {
   readonly id: string
   readonly limits: ContainerLimits
-  /** Absent: all devices. */
+  /** The allowed devices. By default, all devices are allowed. */
   readonly devices?: readonly DeviceRule[]
 }
 
@@ -46,57 +47,72 @@ export interface CgroupUsage {
   readonly cpuNs: number
   readonly memoryBytes: number
   readonly memoryBytesMax: number
-  /** Of the memory, what the kernel would give back: pages of files. */
+  /** The part of `memoryBytes` that is page cache which the kernel can reclaim. */
   readonly cacheBytes: number
   readonly processes: number
 }
 
 export interface Cgroups {
   readonly version: 1 | 2
-  /** What this machine cannot limit, in words for people; empty: nothing. */
+  /** Messages for the user about limits that this machine cannot enforce. */
   readonly lacks: readonly string[]
-  /** False where no device can be kept from a container: it must not make any then. */
+  /**
+   * Whether access to devices can be restricted. If not, containers must not be allowed to create
+   * device nodes.
+   */
   readonly canFilterDevices: boolean
-  /** The controllers that there are. A limit of another is left out: the container runs without. */
+  /**
+   * Reports whether a controller is available. A container runs without the limits of unavailable
+   * controllers.
+   */
   readonly offers: (controller: Controller) => boolean
-  /** What of these limits is left out here, in words for people. */
+  /** Returns a message for each of these limits that this machine cannot enforce. */
   readonly discarded: (limits: ContainerLimits) => readonly string[]
   /**
-   * Makes the cgroups of a container; returns the files that a process writes "0" into to join.
-   * Throws failed-precondition for a limit that the kernel refuses; nothing is left then.
+   * Creates a container's cgroups and returns the files to which a process writes "0" to join them.
+   * Throws failed-precondition if the kernel rejects a limit, and leaves nothing behind in that
+   * case.
    */
   readonly make: (plan: CgroupPlan) => readonly string[]
-  /** The files for one more process of a container that runs; `pid` is its first. */
+  /**
+   * Returns the files through which an additional process joins a running container. `pid` is the
+   * container's main process.
+   */
   readonly procsFiles: (id: string, pid: number) => readonly string[]
-  /** Pids of all that runs in them. */
+  /** Returns the IDs of all processes in the container's cgroups. */
   readonly processes: (id: string) => readonly number[]
-  /** False while something runs in them. Fine when gone. */
+  /**
+   * Removes the container's cgroups, if they exist. Returns false if they still contain processes.
+   */
   readonly remove: (id: string) => boolean
   readonly usage: (id: string) => CgroupUsage
-  /** How many of its processes the kernel has killed for want of memory. */
+  /** Returns how many of the container's processes the kernel's OOM killer has killed. */
   readonly oomKills: (id: string) => number
   readonly freeze: (id: string, isFrozen: boolean) => void
   readonly isFrozen: (id: string) => boolean
-  /** Ids that have cgroups here, also those nobody knows any more; only of those made before. */
+  /**
+   * Lists the container IDs that have cgroups created before `beforeMs`, including unknown
+   * containers.
+   */
   readonly list: (beforeMs?: number) => readonly string[]
-  /** Changes what may be used while it runs. */
+  /** Changes the limits of a running container. */
   readonly limit: (id: string, limits: ContainerLimits) => void
 }
 
 export type Controller = 'cpu' | 'memory' | 'pids'
 
-/** Folder of all our containers in each tree. */
+/** The parent cgroup of all containers in each tree. */
 const parent = 'skep'
-/** The quota of processors is counted anew after this. */
+/** The period over which the CPU quota is measured. */
 const periodUs = 100_000
 const nanoPerCpu = 1_000_000_000
 
-/** Where they are mounted everywhere. */
+/** The standard mount point for cgroups. */
 const usualDirectory = '/sys/fs/cgroup'
 
 /**
- * The cgroups of this machine. Mounts them where nobody has: sysvinit leaves that to those who need them. Throws
- * unavailable where that fails.
+ * Opens this machine's cgroups. If none are mounted, as is common with sysvinit, it mounts them.
+ * Throws unavailable if that fails.
  */
 export function openCgroups(): Cgroups {
   const find = (): Cgroups | undefined => cgroupsIn(readFileSync('/proc/self/mounts', 'utf8'))
@@ -115,20 +131,23 @@ export function openCgroups(): Cgroups {
   throw new CodedError('unavailable', text)
 }
 
-/** Those that are mounted by these lines of /proc/self/mounts. */
+/** Opens the cgroups that are listed in the text of /proc/self/mounts. */
 export function cgroupsIn(mounts: string): Cgroups | undefined {
   const { trees: all, unified } = cgroupMountsIn(mounts)
   const trees = [...all].filter(([name]) => controllers.has(name))
-  // It only counts. Last, for the first is asked for processes, and containers of an earlier agent are not in it.
+  // blkio is used only for statistics. It comes last because processes are listed from the first
+  // tree, and containers of older agents have no blkio cgroup.
   const counting = [...all].filter(([name]) => name === 'blkio')
   if (trees.length > 0) return firstVersion(new Map([...trees, ...counting]))
   return unified === undefined ? undefined : secondVersion(unified)
 }
 
-/** Those of version 1 that we use. */
+/** The cgroup v1 controllers that the runtime uses. */
 const controllers = new Set(['cpu', 'cpuacct', 'memory', 'pids', 'devices', 'freezer'])
 
-/** Limits as files to be written, in order; `isOptional`: where the kernel has it. */
+/**
+ * A value to write to a cgroup file. An optional setting is skipped if the kernel lacks the file.
+ */
 interface Setting {
   readonly controller: Controller
   readonly file: string
@@ -189,7 +208,7 @@ function firstVersion(trees: ReadonlyMap<string, string>): Cgroups {
     freeze: (id, isFrozen) => {
       writeFileSync(join(directory('freezer', id), 'freezer.state'), isFrozen ? 'FROZEN' : 'THAWED')
     },
-    // Also FREEZING, for as long as one of them is busy in the kernel.
+    // FREEZING counts as frozen too. That state lasts while a process is busy in the kernel.
     isFrozen: (id) => textIn(join(directory('freezer', id), 'freezer.state')).startsWith('FR'),
     list: (beforeMs) => [
       ...new Set(
@@ -212,8 +231,8 @@ function firstSettings(limits: ContainerLimits): readonly Setting[] {
     add('cpu', 'cfs_quota_us', quotaUs(nanoCpus))
   }
   if (memoryBytes !== undefined) {
-    // Only where the kernel counts swap. It must never be less than the memory alone, also while both
-    // change.
+    // The memsw file exists only with swap accounting. Its limit must never be below the memory
+    // limit, so it is lifted while that limit changes.
     add('memory', 'memsw.limit_in_bytes', -1, true)
     add('memory', 'limit_in_bytes', memoryBytes)
     add('memory', 'memsw.limit_in_bytes', swapAndMemory(limits, memoryBytes), true)
@@ -226,14 +245,14 @@ function firstSettings(limits: ContainerLimits): readonly Setting[] {
   return settings
 }
 
-/** What Docker calls MemorySwap. */
+/** Returns the combined limit for memory and swap, which Docker calls MemorySwap. */
 export function swapAndMemory({ swapBytes }: ContainerLimits, memoryBytes: number): number {
   if (swapBytes === undefined) return memoryBytes * 2
   return swapBytes < 0 ? -1 : memoryBytes + swapBytes
 }
 
 function quotaUs(nanoCpus: number): number {
-  // The kernel takes no less than a millisecond.
+  // The kernel's minimum quota is one millisecond.
   return Math.max(1_000, Math.round((nanoCpus / nanoPerCpu) * periodUs))
 }
 
@@ -255,7 +274,7 @@ function secondVersion(root: string): Cgroups {
     offers,
     discarded: (limits) => discardedOf(secondSettings(limits), offers),
     make: ({ id, limits, devices }) => {
-      // Others (systemd) may have changed it.
+      // Another program, such as systemd, may have changed the enabled controllers.
       offered = enableControllers(root)
       return made([directory(id)], () => {
         limit(id, limits)
@@ -263,7 +282,8 @@ function secondVersion(root: string): Cgroups {
       })
     },
     procsFiles: (id, pid) => {
-      // Where a container hands controllers on to cgroups of its own, no process may join the one above them.
+      // If the container delegates controllers to nested cgroups, no process may join its top
+      // cgroup. The new process then joins the cgroup of the main process.
       const isDivided = textIn(join(directory(id), 'cgroup.subtree_control')) !== ''
       const [, path] = /^0::(.+)$/m.exec(isDivided ? textIn(`/proc/${pid}/cgroup`) : '') ?? []
       return [procsFileOf(path === undefined ? directory(id) : join(root, path))]
@@ -287,9 +307,9 @@ function secondVersion(root: string): Cgroups {
 }
 
 /**
- * Hands controllers down to our folder, as far as they go; returns those that arrive. Nobody (systemd)
- * can take one back while our folder hands it on. Processes are only in the folders below it: the kernel
- * wants none beside those who get controllers.
+ * Enables as many controllers as possible for the containers, and returns the enabled controllers.
+ * systemd cannot disable a controller while the parent cgroup delegates it. The parent cgroup
+ * itself has no processes, because the kernel forbids that.
  */
 function enableControllers(root: string): ReadonlySet<string> {
   const directories = [root, join(root, parent)]
@@ -303,7 +323,7 @@ function enableControllers(root: string): ReadonlySet<string> {
       try {
         writeFileSync(path, `+${controller}`)
       } catch {
-        // Processes are in it, or it is not ours: `lacks` says what does not arrive.
+        // The cgroup contains processes or is not writable. `lacks` reports the missing controller.
       }
     }
   }
@@ -334,12 +354,18 @@ function secondSettings(limits: ContainerLimits): readonly Setting[] {
   return settings
 }
 
-/** Shares of version 1, 2 to 262144, as the weights of version 2, 1 to 10000: as runc does it. */
+/**
+ * Converts cgroup v1 shares (2 to 262144) to a cgroup v2 weight (1 to 10000), with the same formula
+ * as runc.
+ */
 function weightOf(shares: number): number {
   return 1 + Math.floor(((Math.min(Math.max(shares, 2), 262_144) - 2) * 9_999) / 262_142)
 }
 
-/** Why devices cannot be filtered; undefined: they can. Tried on a cgroup that is gone afterwards. */
+/**
+ * Tests device filtering on a temporary cgroup. Returns the reason for a failure, or undefined on
+ * success.
+ */
 function tryFilter(root: string, denyAll: (path: string) => void): string | undefined {
   const trial = join(root, parent, `trial-${process.pid}`)
   try {
@@ -379,7 +405,7 @@ function apply(directory: string, { controller, file, value, isOptional }: Setti
   }
 }
 
-/** What brings a controller that the kernel has, but was told not to use. */
+/** Instructions for enabling a controller that the kernel supports but has disabled. */
 const remedies: Readonly<Partial<Record<Controller, string>>> = {
   memory:
     'put cgroup_enable=memory on the command line of the kernel (Raspberry Pi: /boot/firmware/cmdline.txt) and restart this machine',
@@ -405,7 +431,10 @@ function discardedOf(
   )
 }
 
-/** With those that a container has made in them. False if one of them is in use. */
+/**
+ * Removes cgroups, including nested cgroups that a container has created. Returns false if any is
+ * still in use.
+ */
 function removeAll(directories: readonly string[]): boolean {
   let areGone = true
   for (const directory of directories) {
@@ -424,7 +453,7 @@ function deviceLine({ kind, major, minor, canMake, canUse }: DeviceRule): string
   return `${kind === 'char' ? 'c' : 'b'} ${major ?? '*'}:${minor ?? '*'} ${letters}`
 }
 
-/** With those in cgroups that a container has made. */
+/** Returns the processes in a cgroup and in its nested cgroups. */
 function pidsIn(directory: string): readonly number[] {
   const own = textIn(procsFileOf(directory)).split('\n').map(Number).filter(Boolean)
   return [...own, ...subdirectories(directory).flatMap((name) => pidsIn(join(directory, name)))]
@@ -447,7 +476,7 @@ function textIn(path: string): string {
   return readTextIfAny(path).trim()
 }
 
-/** 0 where there is no number: "max", or no file. */
+/** Reads a number from a file. Returns 0 if the file is missing or contains "max". */
 function numberIn(path: string): number {
   return readNumber(path) ?? 0
 }

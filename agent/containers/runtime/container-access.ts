@@ -1,5 +1,5 @@
-// What can be done in and with a container that is there: its output, files and processes, another program
-// in it, a pause.
+// Gives access to the logs, files and processes of an existing container, and implements exec and
+// pause.
 
 import { closeSync } from 'node:fs'
 import { CodedError } from '../../../core/base/error.ts'
@@ -28,11 +28,11 @@ export interface AccessOptions {
   readonly cgroups: Cgroups
   readonly clock: Clock
   readonly directoryOf: (id: string) => string
-  /** Throws not-found for a container whose image is gone. */
+  /** Throws not-found if the container's image is missing. */
   readonly sourcesOf: (config: ResolvedConfig) => PlanSources
 }
 
-/** What a container uses now, and what has come and gone through its interfaces. */
+/** A container's current resource usage and the traffic counters of its network interfaces. */
 export type ContainerUsage = CgroupUsage & { readonly traffic: readonly InterfaceUse[] }
 
 export class ContainerAccess {
@@ -53,14 +53,20 @@ export class ContainerAccess {
     return { ...this.#options.cgroups.usage(config.id), traffic }
   }
 
-  /** All its processes, also those started in it later. Throws conflict when it does not run. */
+  /**
+   * Lists all processes in the container, including exec processes. Throws conflict if the
+   * container is not running.
+   */
   processes(held: HeldContainer): readonly ProcessFacts[] {
     checkRunning(held)
     const { cgroups, clock } = this.#options
     return readProcesses(cgroups.processes(held.config.id), clock.nowMs())
   }
 
-  /** Throws failed-precondition for a container without a terminal, or one that does not run. */
+  /**
+   * Opens the container's terminal. Throws failed-precondition if the container has no terminal or
+   * is not running.
+   */
   terminal({ config, state }: HeldContainer): ContainerTerminal {
     const status = readStatus(this.#options.directoryOf(config.id))
     if (!config.isTty || state.status !== 'running' || status === undefined) {
@@ -78,7 +84,10 @@ export class ContainerAccess {
     return await viewFiles({ directory, layersDirectory, layers, isDisposable }, spawnFromMemory)
   }
 
-  /** Stops or continues all its processes. Throws conflict when it is so already, or does not run. */
+  /**
+   * Pauses or resumes the container. Throws conflict if it is already in that state or is not
+   * running.
+   */
   freeze(held: HeldContainer, isFrozen: boolean): void {
     checkRunning(held)
     const { id } = held.config
@@ -93,7 +102,10 @@ export class ContainerAccess {
     return state.status === 'running' && this.#options.cgroups.isFrozen(config.id)
   }
 
-  /** Runs one more program in it. Throws conflict when it does not run, and what the user may be. */
+  /**
+   * Runs an additional program in the container. Throws conflict if it is not running, and fails if
+   * the user cannot be resolved.
+   */
   async exec(held: HeldContainer, request: ExecRequest): Promise<Execution> {
     checkRunning(held)
     const { config, state } = held

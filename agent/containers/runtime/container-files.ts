@@ -1,12 +1,12 @@
-// What the folder of a container keeps through a loss of power, beside the container's own files:
+// Stores the metadata in a container's directory that must survive a power failure:
 //
-//   config.json      what it is; written last, so that a folder without it was never a container
-//   request.json     what was asked for, in the JSON of Docker's API
-//   end.json         how it has ended, until it is started again
-//   wanted           "yes" or "no": whether a person wants it to run
+//   config.json      the configuration; written last, so a directory without it is incomplete
+//   request.json     the create request, in the JSON of Docker's API
+//   end.json         the exit state, until the container is started again
+//   wanted           "yes" or "no": whether the user wants the container to run
 //
-// A folder whose name ends in `.gone` is being removed. One whose config.json is damaged goes to
-// containers.damaged/, with all that is in it.
+// A directory whose name ends in `.gone` is being removed. A directory with a damaged config.json
+// is moved to containers.damaged/ with all its contents.
 
 import type { JsonRecord } from '../../../core/base/loose-json.ts'
 import { isAbsent } from '../../storage/disk.ts'
@@ -17,25 +17,34 @@ import type { HiddenParts, OpenConfig } from './hidden-parts.ts'
 import { launchFiles } from './launcher/launch-status.ts'
 import { parseContainer, parseRequest, parseState } from './stored-shape.ts'
 
-/** A container as an earlier agent has left it. */
+/** A container that was read from disk at startup. */
 export interface StoredContainer {
   readonly config: ResolvedConfig
-  /** Empty where nobody knows. */
+  /** The create request, which is empty if it is unknown. */
   readonly request: JsonRecord
   readonly end: ContainerState | undefined
-  /** Undefined: nobody has ever started it. */
+  /**
+   * Whether the user wants the container to run. It is undefined if the container was never
+   * started.
+   */
   readonly isWanted: boolean | undefined
-  /** Parts of its configuration that are nowhere any more (hidden-parts.ts): it cannot be started. */
+  /**
+   * The parts of the configuration that were kept only in memory and have been lost (see
+   * hidden-parts.ts). Without them, the container cannot start.
+   */
   readonly missing: readonly string[]
 }
 
 export interface StoredContainers {
   readonly containers: readonly StoredContainer[]
-  /** Ids of what was being removed, or never became a container: the rest of it goes now. */
+  /**
+   * The IDs of containers whose creation or removal was interrupted. Their remaining files are
+   * being deleted.
+   */
   readonly gone: readonly string[]
-  /** Ids of those that cannot be read; of earlier starts too. */
+  /** The IDs of unreadable containers, including those that an earlier startup found. */
   readonly damaged: readonly string[]
-  /** False: there may be any others. */
+  /** False if the directory could not be listed, so other containers may exist. */
   readonly isWhole: boolean
 }
 
@@ -46,7 +55,10 @@ const fileNames = {
   end: 'end.json',
   wanted: 'wanted',
 } as const
-/** Of the container's files over its image. Whatever the agent's own mask: "/" is as open as `upper`. */
+/**
+ * The directories of the container's overlayfs mount. Their mode ignores the agent's umask, because
+ * "/" in the container has the mode of `upper`.
+ */
 const parts = ['upper', 'work', 'root'] as const
 const openMode = 0o755
 
@@ -64,19 +76,19 @@ export class ContainerFiles {
     this.#hidden = hidden
   }
 
-  /** The folder of a container. */
+  /** Returns the directory of a container. */
   at(id: string): string {
     return `${this.#directory}/${id}`
   }
 
-  /** What earlier agents have left; for a start, before anything else is done here. */
+  /** Reads the stored containers. It must be called at startup, before any other method. */
   open(): StoredContainers {
     const containers: StoredContainer[] = []
     const [gone, damaged] = [new Set<string>(), new Set(this.#damaged())]
     const names = this.#files.list(this.#directory)
     for (const name of names ?? []) {
       const [, id = '', mark] = namePattern.exec(name) ?? []
-      // Not ours: lost+found, or what somebody has put there.
+      // Ignore unrelated entries such as lost+found.
       if (id === '' || mark?.startsWith('.damaged') === true) continue
       const found = mark === undefined ? this.#look(id) : { type: 'absent' as const }
       if (found.type === 'value') containers.push(this.#stored(found.value))
@@ -92,7 +104,7 @@ export class ContainerFiles {
     return { containers, gone: [...gone], damaged: [...damaged], isWhole: names !== undefined }
   }
 
-  /** Those of earlier starts. */
+  /** Returns the IDs of damaged containers that an earlier startup moved aside. */
   #damaged(): readonly string[] {
     const names = this.#files.list(`${this.#directory}.damaged`) ?? []
     return names.flatMap((name) => namePattern.exec(name)?.[1] ?? [])
@@ -110,7 +122,10 @@ export class ContainerFiles {
     return { type: 'damaged', reason: 'its config.json is gone', isUnread: false }
   }
 
-  /** Nobody writes there, so what may be whole can stay for another try. */
+  /**
+   * Reports a damaged container. After a read error the directory stays in place for another
+   * attempt, because it may be intact and nothing writes to it.
+   */
   #name(id: string, { reason, isUnread }: Extract<Found<unknown>, { type: 'damaged' }>): void {
     const path = this.at(id)
     const { damages } = this.#files
@@ -150,14 +165,16 @@ export class ContainerFiles {
     return `${this.at(id)}/${fileNames[what]}`
   }
 
-  /** Makes the folder for one that is to come. */
+  /** Creates the directory for a new container. */
   async prepare(id: string): Promise<void> {
     const { disk } = this.#files
     await disk.makeDirectory(this.at(id), openMode)
     await Promise.all(parts.map((part) => disk.makeDirectory(`${this.at(id)}/${part}`, openMode)))
   }
 
-  /** It is a container from now on, also after a loss of power. Throws disk-full. */
+  /**
+   * Writes the configuration, after which the container survives a power failure. Throws disk-full.
+   */
   async create(config: ResolvedConfig, request: JsonRecord): Promise<void> {
     const { id } = config
     const isHidden = this.#hidden.isHidden(config)
@@ -174,7 +191,10 @@ export class ContainerFiles {
     if (isHidden !== this.#hidden.isHidden(config)) await this.followHiding({ config, request })
   }
 
-  /** Each of these is on the disk when it resolves, and throws disk-full. */
+  /**
+   * Writes a changed configuration. Like the methods below, it resolves when the change is on disk,
+   * and throws disk-full.
+   */
   async change(whole: Pick<StoredContainer, 'config' | 'request'>): Promise<void> {
     const { config } = whole
     const isHidden = this.#hidden.isHidden(config)
@@ -192,8 +212,9 @@ export class ContainerFiles {
   }
 
   /**
-   * What may lie open of it is more or less than before. Its configuration comes last: by it the next agent
-   * knows whether the rest was done.
+   * Adds or removes the sensitive parts on disk after autolock was switched off or on. The
+   * configuration is written last, so that the next agent can tell whether the change was
+   * completed.
    */
   async followHiding(whole: Pick<StoredContainer, 'config' | 'request'>): Promise<void> {
     const { config } = whole
@@ -201,7 +222,7 @@ export class ContainerFiles {
     await this.changeRequest(whole)
     if (isHidden) {
       await this.#files.remove(this.#path(config.id, 'request'))
-      // The program that started it says what it runs, and with which environment.
+      // The launcher executable contains the container's command and environment.
       await this.#files.disk.remove(`${this.at(config.id)}/${launchFiles.program}`)
     }
     await this.change(whole)
@@ -217,16 +238,16 @@ export class ContainerFiles {
     await this.#files.write(this.#path(config.id, 'end'), JSON.stringify(open))
   }
 
-  /** It is started again: what was its end is none. */
+  /** Removes the stored exit state before the container starts again. */
   async begin(id: string): Promise<void> {
     await this.#files.remove(this.#path(id, 'end'))
   }
 
-  /** It is no container any more when this resolves; its folder is there until `clear`. */
+  /** Durably marks the container as removed. Its directory remains until `clear` is called. */
   async remove(id: string): Promise<void> {
     const { disk } = this.#files
     await disk.rename(this.at(id), `${this.at(id)}.gone`).catch((error: unknown) => {
-      // Somebody has taken it away, or an earlier try has come so far.
+      // The directory may have been deleted by hand or renamed by an earlier attempt.
       if (!isAbsent(error)) throw error
     })
     this.#hidden.forget(id)

@@ -1,10 +1,10 @@
-// Container supervisor: starts launchers, listens to them, and writes down how containers have ended.
+// Starts launchers, receives their notifications, and records how containers exit.
 //
 //   created --start--> running --exit--> ended --start--> ...
 //
-// A launcher is its container's parent, and outlives the agent (launch.ts). A later agent adopts what runs: it
-// reads the launcher's status file, listens to its fifo again, and clears up behind those that have ended
-// meanwhile.
+// A launcher is the parent process of its container and outlives the agent (see launch.ts). After a
+// restart, the agent adopts each container by reading the launcher's status file and reopening its
+// FIFO. It also cleans up after containers that exited in the meantime.
 
 import { closeSync, constants, openSync, rmSync } from 'node:fs'
 import { join } from 'node:path'
@@ -61,9 +61,9 @@ export interface SupervisorOptions {
   readonly cgroups: Cgroups
   readonly clock: Clock
   readonly log: Log
-  /** Throws not-found for a container whose image is gone. */
+  /** Throws not-found if the container's image is missing. */
   readonly sourcesOf: (config: ResolvedConfig) => PlanSources
-  /** Those that run now. */
+  /** Returns the containers that are currently running. */
   readonly running: () => readonly ResolvedConfig[]
   readonly onChange: (type: 'started' | 'ended', held: HeldContainer) => void
 }
@@ -71,19 +71,19 @@ export interface SupervisorOptions {
 export interface StopOptions {
   readonly graceMs: number
   readonly signal: AbortSignal
-  /** Absent: the container's own. */
+  /** The signal to send. The default is the container's configured stop signal. */
   readonly stopSignal?: number
 }
 
-/** After SIGKILL, for the kernel to let go of all processes. */
+/** How long to wait for all processes to exit after SIGKILL. */
 const killMsMax = 10_000
-/** The machine waits for nobody longer: systemd gives the agent 90 s in all. */
+/** The longest grace period during a machine shutdown. systemd allows the agent 90 s in total. */
 const lastGraceMsMax = 70_000
-/** The exit code of what ended with its machine: nobody knows. */
+/** The exit code of a container whose real exit code was lost in a reboot. */
 const lostExitCode = 255
 const cgroupTriesMax = 50
 const cgroupWaitMs = 20
-/** Until a container that runs is listened to again, where that has failed. */
+/** The delay before retrying to open the notify FIFO of a running container. */
 const listenAgainMs = 1_000
 
 export class ContainerSupervisor {
@@ -94,7 +94,10 @@ export class ContainerSupervisor {
     this.#options = options
   }
 
-  /** Starts it; resolves when its program runs. Throws engine with what went wrong: it has then ended. */
+  /**
+   * Starts the container and resolves when its program is running. On failure, marks the container
+   * as exited and throws engine with the reason.
+   */
   async start(held: HeldContainer, input: number | undefined): Promise<void> {
     const { clock, files } = this.#options
     const { id } = held.config
@@ -121,7 +124,7 @@ export class ContainerSupervisor {
     throw new CodedError('engine', failure.error)
   }
 
-  /** Makes its cgroups and its network, and starts its launcher. */
+  /** Creates the container's cgroups and network namespace, and starts its launcher. */
   #launch(
     held: HeldContainer,
     on: { readonly input: number | undefined; readonly onNotified: () => void },
@@ -158,12 +161,14 @@ export class ContainerSupervisor {
       const program = launchProgram(isGiven ? { ...plan, input: 'given' } : plan, given.length)
       writeVolatile(join(directory, 'boot'), this.#bootId)
       held.notifyFifo = openNotifyFifo(directory, this.#onNotify(held, on.onNotified))
-      // The program says what the container runs, and with which environment.
+      // The launcher contains the command and environment, so with autolock it must not be written
+      // to disk.
       const spawn = hidden.isHidden(config) ? spawnFromMemory : spawnLauncher.bind(null, directory)
       waitForEnd(spawn(program.bytes, given))
       return program
     } catch (error) {
-      // Its ports are still held: the rules of whoever takes them next must not go with its own.
+      // Remove the port rules while the ports are still reserved, so that the rules of their next
+      // owner are not removed by mistake.
       networks.close(config)
       throw error
     } finally {
@@ -171,7 +176,7 @@ export class ContainerSupervisor {
     }
   }
 
-  /** What its launcher's notifications do. */
+  /** Returns the handlers for the launcher's notifications. */
   #onNotify(held: HeldContainer, onNotified: () => void): Parameters<typeof openNotifyFifo>[1] {
     return {
       change: () => {
@@ -190,7 +195,7 @@ export class ContainerSupervisor {
     if (end !== undefined && !held.isEnding) await this.#ended(held, end)
   }
 
-  /** Takes what the launcher has written. Returns how the container has ended, if it has. */
+  /** Applies the launcher's status file. Returns the exit state if the container has exited. */
   #readStatus(held: HeldContainer, { isGone = false } = {}): ContainerState | undefined {
     const status = readStatus(this.#options.files.at(held.config.id))
     const phase = Number(status?.phase ?? 0)
@@ -220,7 +225,10 @@ export class ContainerSupervisor {
     }
   }
 
-  /** An end is on the disk before anybody learns of it: after a loss of power it is the same. */
+  /**
+   * Records an exit. The state is written to disk before it is reported, so that it stays the same
+   * after a power failure.
+   */
   async #ended(held: HeldContainer, state: ContainerState): Promise<void> {
     held.isEnding = true
     await this.#storeEnd(held, state)
@@ -238,12 +246,13 @@ export class ContainerSupervisor {
     try {
       await files.end(held.config, state)
     } catch (error) {
-      // A full disk: the launcher's own status says the same, but for an end by lack of memory.
+      // The disk may be full. The launcher's status file has the same information, except for an
+      // OOM kill.
       log('warn', 'container.end-not-kept', { container: id, error: reasonOf(error) })
     }
   }
 
-  /** What only a running container needs. */
+  /** Releases the resources that only a running container needs. */
   #clearUp(held: HeldContainer): void {
     const { files, networks, log } = this.#options
     held.notifyFifo?.close()
@@ -258,12 +267,15 @@ export class ContainerSupervisor {
     try {
       rmSync(join(files.at(id), launchFiles.program), { force: true })
     } catch (error) {
-      // It goes with the container's folder.
+      // The file will be removed later with the container's directory.
       log('warn', 'container.launcher-kept', { container: id, error: reasonOf(error) })
     }
   }
 
-  /** The kernel may take a moment to let the last process go. */
+  /**
+   * Removes a container's cgroups. It retries because the kernel may need a moment to release the
+   * last process.
+   */
   async removeCgroups(id: string): Promise<void> {
     const { cgroups, clock, log } = this.#options
     for (let attempt = 0; attempt < cgroupTriesMax; attempt++) {
@@ -273,11 +285,9 @@ export class ContainerSupervisor {
     log('warn', 'container.cgroup-kept', { container: id })
   }
 
-  // Stop
-
   /**
-   * Sends a signal to its first process; one that shall end it wakes it, if it is paused. Throws
-   * conflict when it does not run.
+   * Sends a signal to the container's main process. SIGKILL and the stop signal also resume a
+   * paused container. Throws conflict if the container is not running.
    */
   kill(held: HeldContainer, signal: number): void {
     const { cgroups } = this.#options
@@ -286,7 +296,7 @@ export class ContainerSupervisor {
     try {
       process.kill(held.state.pid, signal)
     } catch (error) {
-      // It has ended just now, and its launcher will say so.
+      // ESRCH means that the container has just exited, which its launcher will report.
       if (codeOf(error) !== 'ESRCH') throw error
     }
     const isEnd = signal === SIGKILL || signal === stopSignal
@@ -310,16 +320,17 @@ export class ContainerSupervisor {
     })
   }
 
-  /** The same with its own grace, for one that ends because the machine does: not by itself, whatever its code. */
+  /**
+   * Stops the container for a machine shutdown, with its own grace period. The exit is attributed
+   * to the shutdown regardless of the exit code.
+   */
   async stopForGood(held: HeldContainer, signal: AbortSignal): Promise<void> {
     held.endReason = 'this machine was shut down'
     const graceMs = Math.min(held.config.stopGraceMs, lastGraceMsMax)
     await this.stop(held, { graceMs, signal })
   }
 
-  // Adoption
-
-  /** Takes over a container that an earlier agent has left, as it is now. */
+  /** Adopts a container from an earlier agent process in its current state. */
   adopt(held: HeldContainer, { end, missing }: StoredContainer): void {
     const { config } = held
     if (end !== undefined) return
@@ -338,7 +349,7 @@ export class ContainerSupervisor {
     }
     if (Number(status.phase) === phases.failed) return
     held.state = runningState(status)
-    // A launcher that answers was started in this boot; what a file says of the boot may be lost.
+    // A live launcher proves that the machine has not rebooted, even if the boot file is missing.
     const isAlive = this.#listen(held)
     if (!isAlive && readTextIfAny(join(directory, 'boot')) !== this.#bootId) {
       const error = 'this machine was started anew'
@@ -350,7 +361,10 @@ export class ContainerSupervisor {
     if (seen !== undefined) this.#endedUnseen(held, seen)
   }
 
-  /** Listens to its launcher; false if that is gone. Where the system cannot do it now, it is tried again. */
+  /**
+   * Opens the launcher's notify FIFO. Returns false if the launcher has exited. After a system
+   * error, it retries later.
+   */
   #listen(held: HeldContainer, onNotified: () => void = () => undefined): boolean {
     const { clock, files, log } = this.#options
     const { id } = held.config
@@ -368,7 +382,10 @@ export class ContainerSupervisor {
     }
   }
 
-  /** It ended while no agent was there: nobody waits for it. */
+  /**
+   * Records an exit that happened while the agent was not running, so there are no waiters to
+   * notify.
+   */
   #endedUnseen(held: HeldContainer, state: ContainerState): void {
     held.state = { ...state, status: 'ended', pid: 0 }
     void this.#storeEnd(held, held.state)
@@ -376,7 +393,7 @@ export class ContainerSupervisor {
   }
 }
 
-/** Resolves when it does not run any more; at once when it does not. */
+/** Resolves when the container has exited, or immediately if it is not running. */
 export async function waitForExit(
   held: HeldContainer,
   signal: AbortSignal,
@@ -388,7 +405,7 @@ export async function waitForExit(
   return held.state
 }
 
-/** Why it could not be started, and the exit code that Docker gives it. */
+/** Returns the reason for a failed start and the exit code that Docker uses for it. */
 function failureOf(
   status: LaunchStatus | undefined,
   program: Program,
@@ -403,7 +420,7 @@ function failureOf(
   return { error, exitCode: /not found|no such/.test(error) ? 127 : 126 }
 }
 
-/** The ports that a container was given when it was started in this boot. */
+/** Returns the ports that were assigned to a container when it started during this boot. */
 function portsIn(directory: string): readonly ForwardedPort[] {
   const found = parseJson(readTextIfAny(join(directory, 'ports.json')))
   return Array.isArray(found) ? (found as readonly ForwardedPort[]) : []

@@ -1,15 +1,15 @@
-// Resolved config: what a container is to be, with all that its image says already joined in. It is
-// written into the container's folder when that is made, and stays as it is but for its name, its limits
-// and its networks: an agent that comes later knows from it all that this one did.
+// Defines the resolved config, which is a container's configuration merged with the defaults of its
+// image. It is written to the container's directory at creation, so that a restarted agent has all
+// the information that it needs. Only the name, limits and networks can change later.
 
 import type { ContainerConfig } from '../container-config.ts'
 
-/** Fields of a container config that stand here under other names or in other forms: files have them so. */
+/** The fields of a container config that are stored on disk under other names or in other forms. */
 type StoredOtherwise =
   | ('image' | 'command' | 'args' | 'dir' | 'tty' | 'openStdin' | 'init' | 'readOnly' | 'mounts')
   | ('stopSignal' | 'stopGraceNs' | 'files' | 'privileges' | 'isolation' | 'logDriver')
 
-/** Optional ones that always have a value here. */
+/** The optional fields of a container config that always have a value once it is resolved. */
 type Settled =
   | ('env' | 'user' | 'groups' | 'hostname' | 'shmBytes' | 'hosts' | 'ulimits' | 'sysctls')
   | ('capabilityAdd' | 'capabilityDrop')
@@ -17,18 +17,19 @@ type Settled =
 export interface ResolvedConfig
   extends Omit<ContainerConfig, StoredOtherwise | Settled | 'dns'>,
     Required<Pick<ContainerConfig, Settled>> {
-  /** 64 hex digits, as Docker's. */
+  /** The container ID, which has 64 hex digits as in Docker. */
   readonly id: string
   readonly createdAtMs: number
   readonly image: { readonly id: string; readonly reference: string }
 
   readonly entrypoint: readonly string[]
   readonly command: readonly string[]
+  /** The working directory. The key `folder` is stored on disk, so it must keep its name. */
   readonly folder: string
   readonly isTty: boolean
   readonly hasInput: boolean
   readonly hasInit: boolean
-  /** A number. */
+  /** The number of the stop signal. */
   readonly stopSignal: number
   readonly stopGraceMs: number
   readonly mounts: readonly ContainerMount[]
@@ -36,7 +37,7 @@ export interface ResolvedConfig
   readonly hasNoNewPrivileges: boolean
   /** 'default', 'unconfined', or a profile in Docker's JSON. */
   readonly seccomp: string
-  /** `label=disable`: SELinux treats it as it does the agent. */
+  /** Set by `label=disable`. The container then runs in the agent's own SELinux context. */
   readonly isLabelDisabled?: boolean
   readonly log: { readonly driver: string; readonly options: Readonly<Record<string, string>> }
   readonly dns: Required<NonNullable<ContainerConfig['dns']>>
@@ -57,9 +58,9 @@ export type ContainerMount =
       readonly name: string
       readonly target: string
       readonly isReadOnly: boolean
-      /** Folder of the volume that is mounted; absent: all of it. */
+      /** The subdirectory of the volume to mount. By default, the whole volume is mounted. */
       readonly subpath?: string
-      /** It stays empty if it is, whatever the image has there. */
+      /** Prevents an empty volume from being filled with the image's files. */
       readonly noCopy?: boolean
     }
   | {
@@ -70,20 +71,20 @@ export type ContainerMount =
       readonly options: readonly string[]
     }
 
-/** How a container is. */
+/** The current state of a container. */
 export interface ContainerState {
   readonly status: 'created' | 'running' | 'ended'
-  /** On this host; 0 unless it runs. */
+  /** The ID of the main process on the host, or 0 if the container is not running. */
   readonly pid: number
   readonly startedAtMs?: number
   readonly endedAtMs?: number
   readonly exitCode: number
   readonly isOomKilled: boolean
-  /** Why it could not start, or ended without a code of its own. */
+  /** The reason why the container failed to start, or stopped without its own exit code. */
   readonly error?: string
 }
 
-/** The program and its arguments. */
+/** Returns the program and its arguments. */
 export function commandOf({ entrypoint, command }: ResolvedConfig): readonly string[] {
   return [...entrypoint, ...command]
 }

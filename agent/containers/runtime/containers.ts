@@ -1,15 +1,15 @@
-// Containers of this node, each a folder that says all there is to know:
+// Manages the containers of this node. All state of a container is stored in its directory:
 //
 //   containers/ID/
-//     config.json, ...     what it is, and is to be, also after a loss of power (container-files.ts)
-//     launcher             the program that started it, and is still its parent
-//     status, bell         the launcher's status file, and the fifo by which it notifies the agent (launch.ts)
-//     boot                 the boot of this machine that the status belongs to
-//     log, log.1, ...      what it wrote
-//     upper, work, root    its own files over the image's
+//     config.json, ...     durable configuration and desired state (container-files.ts)
+//     launcher             the program that started the container and remains its parent
+//     status, bell         the launcher's status file, and the FIFO that notifies the agent (launch.ts)
+//     boot                 the ID of the boot to which the status belongs
+//     log, log.1, ...      the container's output
+//     upper, work, root    the container's writable layer and its mount point
 //
-// Containers run whether or not an agent does. One that starts reads the folders and adopts what runs
-// (container-supervisor.ts).
+// Containers keep running without the agent. At startup, the agent reads these directories and
+// adopts the running containers (see container-supervisor.ts).
 
 import { mkdirSync } from 'node:fs'
 import { join, relative } from 'node:path'
@@ -47,10 +47,10 @@ import type { StoppedFiles } from './stopped-files.ts'
 import type { ContainerTerminal } from './terminal.ts'
 import type { Volume, VolumeStore } from './volumes.ts'
 
-/** What the runtime needs of images. */
+/** The properties of an image that the runtime needs. */
 export interface RuntimeImage {
   readonly id: string
-  /** Unpacked folders, the top one first. */
+  /** The layer directories, top layer first. */
   readonly layers: readonly string[]
 }
 
@@ -59,18 +59,21 @@ export interface ImageSource {
   readonly hold: (imageId: string, holder: string) => void
   readonly release: (imageId: string, holder: string) => void
   /**
-   * All holders, with the images that they need, as a start finds them; undefined: nobody knows which.
-   * What a loss of power has made of the notes is put right.
+   * Replaces the recorded holders at startup, which repairs any records lost in a power failure.
+   * Each holder maps to the ID of its image, or to undefined if the image is unknown.
    */
   readonly settleHolders: (holders: ReadonlyMap<string, string | undefined>) => void
-  /** Where the folders of all layers are. */
+  /** The directory that contains all layer directories. */
   readonly layersDirectory: string
 }
 
 export interface ContainersOptions {
   readonly directory: string
   readonly files: DurableFiles
-  /** For what must not be on the disk of a node whose manager locks. */
+  /**
+   * An in-memory directory for data that must not be written to the disk of a manager with autolock
+   * enabled.
+   */
   readonly memoryDirectory: string
   readonly images: ImageSource
   readonly volumes: VolumeStore
@@ -92,22 +95,24 @@ export type ContainerEvent = {
   readonly container: Container
 }
 
-/** Empty cgroups of this age that belong to no container here are removed. */
+/** An empty cgroup that belongs to no known container is removed once it is this old. */
 const unknownCgroupMsMin = 60_000
-/** Until the disk is tried again that could not take what it may have of a container. */
+/** The delay before retrying a failed update of the container files after an autolock change. */
 const hideAgainMs = 60_000
-/** Anonymous volumes begin with so much of the id of the container that they were made for. */
+/** The name of an anonymous volume starts with this many characters of its container's ID. */
 const ownerLength = 32
 
 export class Containers {
   readonly #options: ContainersOptions
   readonly #files: ContainerFiles
   readonly #held = new Map<string, HeldContainer>()
-  /** The same by the task that their label names. */
+  /** The containers, indexed by the task ID in their label. */
   readonly #ofTasks = new Groups<string | undefined, string, HeldContainer>()
-  /** Those that are being made, by their names. */
+  /** The containers that are being created, by name. */
   readonly #making = new Map<string, ResolvedConfig>()
-  /** Ids of those whose folder cannot be read; '' stands for any. */
+  /**
+   * The IDs of containers whose directories are unreadable. An empty string matches any container.
+   */
   readonly #damaged: readonly string[]
   readonly #listeners = new Set<(event: ContainerEvent) => void>()
   #hasUsualFilter = false
@@ -118,7 +123,7 @@ export class Containers {
   #cancelHiding: (() => void) | undefined
   #isGoingDown = false
 
-  /** Takes over what an earlier agent has left: running containers go on as they are. */
+  /** Adopts the containers of an earlier agent process. Running containers are not interrupted. */
   constructor(options: ContainersOptions) {
     this.#options = options
     const { directory, files, images, networks } = options
@@ -139,7 +144,8 @@ export class Containers {
     const { containers, gone, damaged, isWhole } = this.#files.open()
     this.#damaged = isWhole ? damaged : [...damaged, '']
     for (const id of damaged) {
-      // What nobody knows cannot be kept from running twice.
+      // A damaged container is killed, because the agent could not prevent a second copy of it from
+      // starting.
       if (endLauncher(this.directoryOf(id))) void this.#supervisor.removeCgroups(id)
     }
     for (const stored of containers) {
@@ -158,8 +164,8 @@ export class Containers {
   }
 
   /**
-   * By their names, for there may be other agents on this machine, and theirs are not ours to remove; of
-   * those the ones that are just being filled must stay.
+   * Removes leftover cgroups. Unknown cgroups are removed only if they are old, because another
+   * agent on this machine may have just created them.
    */
   #removeOldCgroups(gone: readonly string[]): void {
     const { cgroups, clock } = this.#options
@@ -169,16 +175,14 @@ export class Containers {
     }
   }
 
-  /** Lets go of all, as they are. */
+  /** Stops watching the containers and leaves them running. */
   close(): void {
     this.#cancelHiding?.()
     for (const held of this.#held.values()) held.notifyFifo?.close()
     this.#listeners.clear()
   }
 
-  // Which there are
-
-  /** By id, the beginning of an id that no other has, or name. */
+  /** Finds a container by ID, name or unique ID prefix. */
   find(reference: string): Container | undefined {
     const exact = this.#held.get(reference)
     if (exact !== undefined) return viewOf(exact)
@@ -195,7 +199,7 @@ export class Containers {
     return [...this.#held.values()].map(viewOf)
   }
 
-  /** Those whose label names this task. */
+  /** Returns the containers that are labelled with this task ID. */
   ofTask(id: string): readonly Container[] {
     return this.#ofTasks.get(id).map(viewOf)
   }
@@ -206,7 +210,7 @@ export class Containers {
     this.#ofTasks.set(labels[taskLabel], id, held)
   }
 
-  /** Tells of all changes; returns how to stop that. */
+  /** Registers a listener for all changes and returns a function that removes it. */
   listen(listener: (event: ContainerEvent) => void): () => void {
     this.#listeners.add(listener)
     return () => this.#listeners.delete(listener)
@@ -216,25 +220,31 @@ export class Containers {
     return this.#files.at(id)
   }
 
-  /** What was asked for, in the JSON of Docker's API; empty if nobody knows. Throws not-found. */
+  /**
+   * Returns the create request in the JSON of Docker's API, or an empty object if it is unknown.
+   * Throws not-found.
+   */
   requestOf(id: string): JsonRecord {
     return this.#must(id).request
   }
 
-  /** Whether a person wants it to run; undefined: nobody has said. Throws not-found. */
+  /**
+   * Reports whether the user wants the container to run, or returns undefined if it was never
+   * started or stopped. Throws not-found.
+   */
   isWanted(id: string): boolean | undefined {
     return this.#must(id).isWanted
   }
 
   /**
-   * True for a volume that a container which cannot be read may need yet: one without a name is called by
-   * its container, any other may be of any.
+   * Reports whether an unreadable container might use the volume. An anonymous volume is matched by
+   * the container ID in its name. A named volume could belong to any container.
    */
   isOfDamaged({ name, isAnonymous }: Pick<Volume, 'name' | 'isAnonymous'>): boolean {
     return this.#damaged.some((id) => !isAnonymous || name.startsWith(id.slice(0, ownerLength)))
   }
 
-  /** Of all, or of those in that state. */
+  /** Returns the configurations of all containers, or only of those with the given status. */
   #configs(status?: ContainerState['status']): readonly ResolvedConfig[] {
     const all = [...this.#held.values()]
     const found = status === undefined ? all : all.filter(({ state }) => state.status === status)
@@ -264,11 +274,9 @@ export class Containers {
     return { directory, layersDirectory, layers, cgroups, appArmor, selinux, volumes }
   }
 
-  // Create, start, stop, remove
-
   /**
-   * Makes it, not started; on the disk when it resolves. Throws conflict for a name that is taken,
-   * disk-full; nothing is left then.
+   * Creates a container without starting it, and resolves when it is on disk. Throws conflict if
+   * the name is taken, or disk-full. A failure leaves nothing behind.
    */
   async create(config: ResolvedConfig, request: JsonRecord = {}): Promise<Container> {
     const { images, volumes } = this.#options
@@ -309,7 +317,10 @@ export class Containers {
     return viewOf(held)
   }
 
-  /** What is left of it is cleared away at the next start, where that fails. */
+  /**
+   * Removes the files of a container whose creation failed. If this fails too, the next startup
+   * removes them.
+   */
   async #discard(id: string): Promise<void> {
     try {
       await this.#files.remove(id)
@@ -320,9 +331,10 @@ export class Containers {
   }
 
   /**
-   * Starts it; resolves when its program runs. Fine when it does. Throws engine with what went wrong,
-   * in the words of Docker where it has some; it has then ended with 126 or 127. `input`: a
-   * descriptor that it reads as its standard input, if it is to have one and no terminal.
+   * Starts the container unless it is running, and resolves when its program runs. Throws engine on
+   * failure, with Docker's message where one exists. If the program cannot be executed, the exit
+   * code is 126 or 127. `input` is a descriptor for the standard input of a container without a
+   * terminal.
    */
   async start(id: string, { input }: { readonly input?: number } = {}): Promise<Container> {
     const policy = this.#options.selinux.pending()
@@ -348,27 +360,33 @@ export class Containers {
     }
   }
 
-  /** Resolves when it does not run any more; at once when it does not. Throws not-found. */
+  /**
+   * Resolves when the container has exited, or immediately if it is not running. Throws not-found.
+   */
   async wait(id: string, signal: AbortSignal): Promise<ContainerState> {
     return await waitForExit(this.#must(id), signal)
   }
 
   /**
-   * Sends a signal to its first process; one that shall end it wakes it, if it is paused. Throws
-   * conflict when it does not run.
+   * Sends a signal to the container's main process. SIGKILL and the stop signal also resume a
+   * paused container. Throws conflict if the container is not running.
    */
   kill(id: string, signal: number): void {
     this.#supervisor.kill(this.#must(id), signal)
   }
 
-  /** The stop signal, and after the grace SIGKILL. Resolves when it has ended; fine when it had. */
+  /**
+   * Sends the stop signal, and SIGKILL after the grace period. Resolves when the container has
+   * exited, or immediately if it already has.
+   */
   async stop(id: string, options: StopOptions): Promise<void> {
     await this.#supervisor.stop(this.#must(id), options)
   }
 
   /**
-   * The machine goes down: all end by their own signal and grace, and none is started any more. Nobody is told,
-   * for nobody shall take their place here; their state says with what they have ended.
+   * Stops all containers for a machine shutdown, each with its own signal and grace period, and
+   * prevents further starts. Listeners are not notified, so that they do not start replacements.
+   * Each container's state records the shutdown as the reason.
    */
   async stopAll(signal: AbortSignal): Promise<void> {
     this.#isGoingDown = true
@@ -378,8 +396,8 @@ export class Containers {
   }
 
   /**
-   * Kills it if it runs, and removes all that it left. It is gone for good when this resolves. Fine when
-   * it was. Throws conflict for one that runs, unless `isForced`.
+   * Kills the container if it is running and removes it permanently. A missing container is not an
+   * error. If `isForced` is false, throws conflict for a running container.
    */
   async remove(id: string, signal: AbortSignal, options: RemoveOptions = {}): Promise<void> {
     const held = this.#held.get(id)
@@ -412,16 +430,19 @@ export class Containers {
       })
     }
     this.#emit('removed', held)
-    // The folder goes last: the next agent knows by it what else there was.
+    // The directory is deleted last, so that after a crash the next agent can finish the cleanup.
     await held.cleared
-    // Again: an earlier agent may have ended in the middle of it.
+    // An earlier agent may have exited before it removed the cgroups.
     await this.#supervisor.removeCgroups(id)
     await this.#files.clear(id).catch((error: unknown) => {
       log('warn', 'container.files-kept', { container: id, error: reasonOf(error) })
     })
   }
 
-  /** Ids of the containers that have a volume, or are just being made with it. */
+  /**
+   * Returns the IDs of the containers that use a volume, including containers that are being
+   * created.
+   */
   usersOf(volumeName: string): readonly string[] {
     return [...this.#configs(), ...this.#making.values()]
       .filter(({ mounts }) =>
@@ -430,9 +451,9 @@ export class Containers {
       .map(({ id }) => id)
   }
 
-  // What changes of one that is there
-
-  /** Puts it on one more network, also while it runs. Throws not-found, and the kernel's errors. */
+  /**
+   * Connects a running or stopped container to another network. Throws not-found or a kernel error.
+   */
   async connect(id: string, endpoint: ContainerEndpoint): Promise<void> {
     const held = this.#must(id)
     const { networks } = this.#options
@@ -445,7 +466,7 @@ export class Containers {
     }
   }
 
-  /** Takes it off. Fine when it is not on it. */
+  /** Disconnects the container from a network, if it is connected. */
   async disconnect(id: string, networkId: NetworkId | undefined): Promise<void> {
     const held = this.#must(id)
     const leaves = (endpoint: ContainerEndpoint): boolean => endpoint.networkId === networkId
@@ -456,7 +477,10 @@ export class Containers {
     await this.#rewrite(held, { endpoints: endpoints.filter((endpoint) => !leaves(endpoint)) })
   }
 
-  /** What may change of a container; on the disk when it resolves, and as before when it throws. */
+  /**
+   * Changes a container's configuration and writes it to disk. The change is reverted if the write
+   * fails.
+   */
   async #rewrite(
     held: HeldContainer,
     change: Partial<Pick<ResolvedConfig, 'name' | 'endpoints' | 'limits'>>,
@@ -475,21 +499,21 @@ export class Containers {
     this.#emit('changed', held)
   }
 
-  /** Throws conflict for a name that is taken. */
+  /** Renames the container. Throws conflict if the name is taken. */
   async rename(id: string, name: string): Promise<void> {
     const held = this.#must(id)
     this.#checkName(name)
     await this.#rewrite(held, { name })
   }
 
-  /** What was asked for is something else from now on. */
+  /** Replaces the stored create request. */
   async changeRequest(id: string, request: JsonRecord): Promise<void> {
     const held = this.#must(id)
     await this.#files.changeRequest({ config: held.config, request })
     held.request = request
   }
 
-  /** A person wants it to run, or not to; the next agent knows, too. */
+  /** Records on disk whether the user wants the container to run. */
   async want(id: string, isWanted: boolean): Promise<void> {
     const held = this.#must(id)
     held.isWanted = isWanted
@@ -504,14 +528,15 @@ export class Containers {
     throw new CodedError('conflict', text)
   }
 
-  /** Changes what it may use, also while it runs. Throws failed-precondition for what cannot be set. */
+  /**
+   * Changes the resource limits of a running or stopped container. Throws failed-precondition if a
+   * limit cannot be set.
+   */
   async limit(id: string, limits: ContainerLimits): Promise<void> {
     const held = this.#must(id)
     if (held.state.status === 'running') this.#options.cgroups.limit(id, limits)
     await this.#rewrite(held, { limits })
   }
-
-  // What it is doing
 
   logs(id: string, options: ReadOptions, signal: AbortSignal): AsyncIterable<LogEntry> {
     return this.#access.logs(this.#must(id), options, signal)
@@ -521,28 +546,34 @@ export class Containers {
     return this.#access.usage(this.#must(id))
   }
 
-  /** All its processes, also those started in it later. Throws conflict when it does not run. */
+  /**
+   * Lists all processes in the container, including exec processes. Throws conflict if the
+   * container is not running.
+   */
   processes(id: string): readonly ProcessFacts[] {
     return this.#access.processes(this.#must(id))
   }
 
   /**
-   * The other side of a running container's own terminal, to type into it and to set its size. What
-   * it shows is in its log, which is followed for that. Throws failed-precondition without one.
+   * Opens the master side of a running container's terminal, for input and resizing. The terminal's
+   * output is read from the container's log. Throws failed-precondition if there is no terminal.
    */
   terminal(id: string): ContainerTerminal {
     return this.#access.terminal(this.#must(id))
   }
 
   /**
-   * Its files, also while it does not run; closed when they are not needed any more. Without its
-   * mounts (/proc, volumes) they can only be read.
+   * Opens the files of a running or stopped container. The caller must close the result. Without
+   * the container's mounts (/proc, volumes), the files can only be read.
    */
   async files(id: string, { hasMounts }: { readonly hasMounts: boolean }): Promise<StoppedFiles> {
     return await this.#access.files(this.#must(id), hasMounts)
   }
 
-  /** Stops or continues all its processes where they are. Throws conflict when it is so, or does not run. */
+  /**
+   * Pauses or resumes the container. Throws conflict if it is already in that state or is not
+   * running.
+   */
   freeze(id: string, isFrozen: boolean): void {
     this.#access.freeze(this.#must(id), isFrozen)
   }
@@ -551,16 +582,17 @@ export class Containers {
     return this.#access.isFrozen(this.#must(id))
   }
 
-  /** Runs one more program in it. Throws conflict when it does not run, and what the user may be. */
+  /**
+   * Runs an additional program in the container. Throws conflict if it is not running, and fails if
+   * the user cannot be resolved.
+   */
   async exec(id: string, request: ExecRequest): Promise<Execution> {
     return await this.#access.exec(this.#must(id), request)
   }
 
-  // Managers that lock
-
   /**
-   * The manager of this node locks from here on, or no longer; the disk has what it may when it resolves.
-   * Where one cannot be written now, that stands in the log, and is tried again.
+   * Removes sensitive configuration from the disk when autolock is enabled on this node, or writes
+   * it back when autolock is disabled. A failed write is logged and retried later.
    */
   async hide(isHiding: boolean): Promise<void> {
     this.#hidden.isHiding = isHiding
@@ -579,7 +611,7 @@ export class Containers {
         if (held.state.status === 'ended') await this.#files.end(held.config, held.state)
         await this.#files.followHiding(held)
       } catch (error) {
-        // It was removed meanwhile, with all that lay open.
+        // The container was removed in the meantime, together with its sensitive files.
         if (isAbsent(error)) continue
         log('error', 'container.hiding-not-followed', { container: id, error: reasonOf(error) })
         isDone = false
@@ -593,12 +625,15 @@ export class Containers {
 }
 
 export interface RemoveOptions {
-  /** The volumes too that were made for it alone. Default: they stay. */
+  /** Whether to remove the container's anonymous volumes too. The default is false. */
   readonly hasVolumes?: boolean
-  /** Also one that runs, or is being started. Default: true. */
+  /** Whether to remove a container that is running or starting. The default is true. */
   readonly isForced?: boolean
 }
-/** What its first network was called is the last word on those whose list is lost. */
+/**
+ * Describes a container's use of networks. The network name in its create request is the last
+ * resort for rebuilding a lost network list.
+ */
 function userOf({ config, request }: StoredContainer): NetworkUser {
   const mode = text(record(request['HostConfig'])['NetworkMode'])
   return { config, network: ['default', 'bridge'].includes(mode) ? '' : mode }

@@ -1,7 +1,7 @@
-// The executor port on the embedded runtime: tasks become containers of this node.
+// Implements the executor interface on the embedded runtime.
 //
-// A container is found by its task's label. Everything is in this process and in folders, so there
-// is no engine that could be lost: `watch` says `connected` once, and then what happens.
+// A container is found by its task label. The runtime is part of this process, so it can never
+// become unreachable, and `watch` never reports `lost`.
 
 import { arch, availableParallelism, cpus, hostname, machine, totalmem } from 'node:os'
 import { defined } from '../../../core/base/defined.ts'
@@ -45,17 +45,18 @@ export interface EmbeddedExecutorOptions {
   readonly clock: Clock
   readonly log: Log
   readonly files?: TaskFiles
-  /** Which volumes tasks have had here. */
+  /** The record of the volumes that tasks have used on this node. */
   readonly volumeMemory?: VolumeMemory
   readonly traits?: NodeTraits
 }
 
 const nanoPerCpu = 1_000_000_000
-/** Events that a slow reader of `watch` may be behind; then it has to list anew. */
+/** How many events a reader of `watch` may fall behind before it must list the containers again. */
 const watchEventsMax = 4_096
 /**
- * Containers that are made at once, and that are started: each is mostly the kernel's work, on all processors. On few
- * the main loop would have no time between them, and heartbeats would be late.
+ * The limit on concurrent creations, and on concurrent starts. Both are mostly kernel work that can
+ * use all processors. On a small machine, a higher limit would starve the event loop and delay
+ * heartbeats.
  */
 const startsMax = Math.min(8, 2 * availableParallelism())
 
@@ -109,7 +110,7 @@ class EmbeddedExecutor {
       standalone: createStandaloneRuntime(runtime, this.#options.log),
       volumes: this.#volumes,
       hide: (isHiding) => containers.hide(isHiding),
-      // The runtime is the daemon's, and outlives the node.
+      // The daemon owns the runtime and keeps it open after the node leaves the cluster.
       close: async () => undefined,
     }
   }
@@ -139,7 +140,7 @@ class EmbeddedExecutor {
     const volumes = await this.#volumes.place(task, signal)
     await runtime.makeVolumes(config, asked.mounts ?? [])
     const request = formatCreateRequest(asked)
-    // Which network it is on, its configuration says.
+    // NetworkMode is omitted because the resolved config determines the network.
     const HostConfig = { ...record(request['HostConfig']), NetworkMode: undefined }
     await containers.create(config, { ...request, HostConfig })
     try {
@@ -164,9 +165,10 @@ class EmbeddedExecutor {
     const id = this.#mustFind(task.id)
     const { containers } = this.#options.runtime
     const found = containers.find(id)
-    // A task runs once.
+    // A task runs only once, so an exited container is not started again.
     if (found !== undefined && found.state.status !== 'created') return this.#startedOf(found)
-    // The machine may have been started anew since: what lay in memory is then gone, and disks may be.
+    // The machine may have rebooted since `prepare`, which clears files in memory and may leave
+    // disks unmounted.
     await this.#placeFiles(task)
     await this.#volumes.place(task, signal)
     try {
@@ -203,7 +205,7 @@ class EmbeddedExecutor {
     return runtime.containers.ofTask(id).find(({ config }) => config.labels[nodeLabel] === nodeId)
   }
 
-  /** The id of the task's container. Throws not-found. */
+  /** Returns the ID of the task's container. Throws not-found. */
   #mustFind(id: TaskId): string {
     const found = this.#find(id)
     if (found !== undefined) return found.config.id
@@ -211,7 +213,7 @@ class EmbeddedExecutor {
   }
 
   #startedOf({ config, state }: Container): Started {
-    // A reservation has done its work when the task was placed.
+    // The memory reservation needs no warning, because the scheduler has already applied it.
     const { memoryReservationBytes: _reservation, ...limits } = config.limits
     const discarded = this.#options.runtime.cgroups.discarded(limits)
     return {
@@ -240,7 +242,7 @@ class EmbeddedExecutor {
   }
 }
 
-/** '' for a container that is no task's. */
+/** Returns the ID of the container's task, or '' for a standalone container. */
 function taskOf({ config }: Container): TaskId {
   return asId<TaskId>(config.labels[taskLabel] ?? '')
 }
@@ -276,7 +278,7 @@ function describeNode(
   }
 }
 
-/** Tells of ends and of health, for as long as somebody listens. */
+/** Yields container exits and health changes until the signal aborts. */
 async function* watch(runtime: Runtime, signal: AbortSignal): AsyncIterable<ExecutorEvent> {
   const connected: ExecutorEvent = { type: 'connected' }
   const queue = createAsyncQueue<ExecutorEvent>({

@@ -1,5 +1,6 @@
-// Erase: ends the containers of a runtime whose agent is gone for good, and takes away what it put into
-// this machine's kernel. Their files are the caller's, and this says which of them people may need yet.
+// Cleans up after an agent that is being removed permanently. It kills the runtime's containers and
+// removes their cgroups, bridges and firewall rules. The caller deletes the files, and
+// `namedVolumes` lists the data that the user may still need.
 
 import { join } from 'node:path'
 import type { Clock } from '../../base/clock.ts'
@@ -15,13 +16,13 @@ const triesMax = 100
 const waitMs = 50
 
 export interface EraseOptions {
-  /** Of the runtime. */
+  /** The runtime's state directory. */
   readonly directory: string
   readonly files: DurableFiles
   readonly clock: Clock
 }
 
-/** Returns how many containers were ended. Fine where no runtime was. */
+/** Erases the runtime, if there is one, and returns the number of containers that were killed. */
 export async function eraseRuntime({ directory, files, clock }: EraseOptions): Promise<number> {
   const containers = join(directory, 'containers')
   const ids = files.list(containers) ?? []
@@ -34,7 +35,7 @@ export async function eraseRuntime({ directory, files, clock }: EraseOptions): P
     left = left.filter((id) => !cgroups.remove(id))
     if (left.length > 0) await clock.sleep(waitMs)
   }
-  // The folder that they were in, unless another agent has some there.
+  // Remove the parent cgroup, unless another agent has containers in it.
   cgroups.remove('')
   if (networks.type !== 'absent') {
     removeRules()
@@ -45,10 +46,12 @@ export async function eraseRuntime({ directory, files, clock }: EraseOptions): P
   return ended
 }
 
-/** What there is where nobody has made any. */
+/** The default network, which is assumed if the network list is unreadable. */
 const usualNetwork: RuntimeNetwork = ownNetworkOn({ subnet: '', gateway: '' })
 
-/** Names of the volumes that a person has named: they go by his word alone. */
+/**
+ * Returns the names of the named volumes, which are deleted only at the user's explicit request.
+ */
 export function namedVolumes({ directory, files, clock }: EraseOptions): readonly string[] {
   const volumes = openVolumes({ directory: join(directory, 'volumes'), files, clock }).list()
   return volumes.flatMap(({ name, isAnonymous }) => (isAnonymous ? [] : name))

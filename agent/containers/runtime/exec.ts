@@ -1,11 +1,13 @@
-// Exec: one more program in a container that runs, by a helper that goes there first.
+// Runs an additional program in a running container. A helper process enters the container and
+// starts the program.
 //
 //   agent -- spawn --> helper: joins cgroups, enters the namespaces -- clone --> the program
 //     |  control socket <-- pid, terminal, fault, end: 32 bytes each ----------'
 //     '- stdin, stdout, stderr: pipes; or a terminal, whose other end the agent takes from the helper
 //
-// The helper is in memory only and cannot be looked into from inside the container. It lasts as long
-// as the program does, also when the agent is gone; then the program's output has no reader.
+// The helper executable exists only in memory and cannot be inspected from inside the container.
+// The helper lives as long as the program, even if the agent exits. In that case nothing reads the
+// program's output.
 
 import { closeSync, constants, openSync } from 'node:fs'
 import type { Socket, SocketConstructorOpts } from 'node:net'
@@ -48,29 +50,34 @@ export interface ExecRequest {
 }
 
 export interface Execution {
-  /** Its standard input; undefined unless it was asked for. End it, and the program reads an end. */
+  /** The program's standard input, if it was requested. Closing it sends EOF to the program. */
   readonly input: Socket | undefined
-  /** What it writes: read all of it, or it will wait. With a terminal both streams. */
+  /**
+   * The standard output, which includes standard error if there is a terminal. The program blocks
+   * unless this stream is read.
+   */
   readonly output: Socket
   readonly errors: Socket | undefined
-  /** On this host; 0 before it is known, and if it never ran. */
+  /** Returns the process ID on the host, or 0 if the program has not started. */
   readonly pid: () => number
   readonly ended: Promise<ExecEnd>
-  /** Changes the size of its terminal. */
+  /** Resizes the program's terminal. */
   readonly resize: ContainerTerminal['resize']
-  /** Fine when it has ended. */
+  /** Sends a signal to the program. It does nothing if the program has exited. */
   readonly kill: (signal: number) => void
 }
 
 export interface ExecEnd {
-  /** As Docker's: 126 and 127 for a program that could not be run. */
+  /** The exit code. As in Docker, 126 and 127 mean that the program could not be executed. */
   readonly exitCode: number
-  /** Why it could not be run. */
+  /** The reason why the program could not be executed. */
   readonly error?: string
 }
 
 export interface ExecPlan {
-  /** Folder of the container's first process in /proc, open; still the caller's. */
+  /**
+   * A descriptor for the /proc directory of the container's main process. The caller must close it.
+   */
   readonly processFd: number
   readonly process: ProcessPlan
   readonly procsFiles: readonly string[]
@@ -78,20 +85,20 @@ export interface ExecPlan {
   readonly hasInput: boolean
 }
 
-/** Starts a program that is in memory only; returns its pid. */
+/** Starts an executable from memory and returns its process ID. */
 export type SpawnInMemory = (program: Buffer, descriptors: readonly number[]) => number
 
 const kinds = { pid: 1, terminal: 2, fault: 3, end: 4 } as const
 const messageBytes = 32
-/** Behind the streams and the control socket. */
+/** The descriptor number that follows the three standard streams and the control socket. */
 const processDescriptor = 4
 const O_RDONLY = 0
-/** The namespace of mounts last: /proc is another one from then on. */
+/** The mount namespace is entered last, because entering it changes /proc. */
 const namespaces = ['cgroup', 'ipc', 'uts', 'net', 'pid', 'mnt'] as const
-/** For the helper to get a terminal. */
+/** How long to wait for the helper to open a terminal. */
 const terminalMsMax = 10_000
 
-/** Starts it. What goes wrong from then on comes by `ended`. */
+/** Starts the program. Later failures are reported through `ended`. */
 export async function startExec(plan: ExecPlan, spawn: SpawnInMemory): Promise<Execution> {
   const program = execProgram(plan)
   const { control, nothing, input, output, errors } = openStreams(plan)
@@ -128,7 +135,7 @@ export async function startExec(plan: ExecPlan, spawn: SpawnInMemory): Promise<E
   }
 }
 
-/** What the program and its helper are given, and our ends of it. Where one is refused, none stays open. */
+/** Opens the pipes and the control socket. If any of them cannot be opened, all are closed. */
 function openStreams({ isTty, hasInput }: ExecPlan) {
   const all: number[] = []
   const opened = <Ends extends Readonly<Record<string, number>>>(ends: Ends): Ends => {
@@ -151,14 +158,20 @@ function openStreams({ isTty, hasInput }: ExecPlan) {
 
 type End = SocketConstructorOpts & { readonly fd: number }
 
-/** Its input is written, its output read. */
+/**
+ * Returns the socket options for a pipe. The agent writes to the first pipe (stdin) and reads from
+ * the others.
+ */
 function endOf(fd: number | undefined, at: number): End | undefined {
   return fd === undefined
     ? undefined
     : { fd, ...(at === 0 ? { readable: false } : { writable: false }) }
 }
 
-/** An error of one is its own end, and nobody else's. Throws unavailable; then none stays open. */
+/**
+ * Wraps descriptors in sockets. An error on one socket closes only that socket. If wrapping fails,
+ * closes all descriptors and throws unavailable.
+ */
 function socketsOf(ends: readonly (End | undefined)[]): readonly (Socket | undefined)[] {
   const made = new Map<number, Socket>()
   try {
@@ -213,7 +226,7 @@ class HelperControl {
     })
   }
 
-  /** Descriptor of the terminal's own side. */
+  /** Waits for the helper's terminal and returns the descriptor of its master side. */
   async terminal(): Promise<number> {
     const timer = setTimeout(() => this.#socket.destroy(), terminalMsMax)
     try {
@@ -249,7 +262,7 @@ class HelperControl {
   #result(): ExecEnd {
     const error = this.#error
     if (error !== undefined) return { exitCode: /not found|no such/.test(error) ? 127 : 126, error }
-    // The helper was killed with the container.
+    // If the helper reported no exit status, it was killed with the container.
     return { exitCode: this.#wait === undefined ? 137 : exitCodeOf(this.#wait) }
   }
 }
@@ -262,7 +275,7 @@ const words: Readonly<Record<string, string>> = {
   ELOOP: 'a link on the way is refused',
 }
 
-/** The step that failed, and why; in Docker's words where users know them. */
+/** Describes the step that failed and the reason, using Docker's wording for well-known errors. */
 export function describeFault(program: Program, instruction: number, result: number): string {
   const step = program.stepAt(instruction)
   const errno = getSystemErrorName(result)
@@ -300,7 +313,7 @@ function execProgram(plan: ExecPlan): Program {
     program.call('getpid', [], { to: message + 8 })
     program.subtract(master, 0, { to: message + 16 })
     report('terminal')
-    // Until the agent has it.
+    // Wait until the agent has taken the terminal.
     program.call('read', [controlDescriptor, program.space(8), 1])
     program.call('close', [master])
   }
@@ -310,7 +323,7 @@ function execProgram(plan: ExecPlan): Program {
   program.call('clone', [SIGCHLD, 0, 0, 0, 0], { to: own, onZero: child })
   program.subtract(own, 0, { to: message + 8 })
   report('pid')
-  // Only the program has its streams now: their end is its end.
+  // The helper closes its copies of the streams, so that the agent sees EOF when the program exits.
   for (const fd of [0, 1, 2]) program.call('close', [fd], { onError: 'ignore' })
   if (slave !== undefined) program.call('close', [slave])
   program.call('wait4', [own, status.address, 0, 0])

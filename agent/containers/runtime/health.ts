@@ -1,9 +1,9 @@
-// Health: runs the check of each container that has one, and says what it comes to.
+// Runs the health checks of containers and reports changes in their health status.
 //
 //   starting --a success--> healthy <--a success / retries failures in a row--> unhealthy
 //
-// Failures in the start period do not count. What was found last stands in the container's folder,
-// so that a new agent does not begin again with a container that has been healthy for weeks.
+// Failures during the start period do not count. The latest status is stored in the container's
+// directory, so that a healthy container does not return to `starting` when the agent restarts.
 
 import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
@@ -19,7 +19,7 @@ import type { Container, Containers } from './containers.ts'
 export interface HealthState {
   readonly status: Exclude<ContainerHealth, 'none'>
   readonly failures: number
-  /** The last few, the newest last. */
+  /** The most recent results, newest last. */
   readonly log: readonly HealthResult[]
 }
 
@@ -36,7 +36,7 @@ export interface HealthOptions {
   readonly onChange: (container: Container, status: ContainerHealth) => void
 }
 
-/** As Docker. */
+/** The defaults are the same as Docker's. */
 const defaults = {
   intervalMs: 30_000,
   timeoutMs: 30_000,
@@ -56,7 +56,7 @@ export class HealthChecks {
     this.#options = options
   }
 
-  /** 'none' for a container without a check. */
+  /** Returns the health status, or 'none' if the container has no health check. */
   statusOf(id: string): ContainerHealth {
     return this.#states.get(id)?.status ?? 'none'
   }
@@ -65,7 +65,10 @@ export class HealthChecks {
     return this.#states.get(id)
   }
 
-  /** Checks it until it ends. Adopted ones keep what was known of them. */
+  /**
+   * Runs the container's health check periodically until it exits. An adopted container keeps its
+   * stored status.
+   */
   watch(container: Container, { isAdopted }: { readonly isAdopted: boolean }): void {
     const { id, health } = container.config
     if (health === undefined || this.#running.has(id)) return
@@ -120,7 +123,7 @@ export class HealthChecks {
       const path = join(this.#options.containers.directoryOf(id), fileName)
       writeVolatile(path, JSON.stringify(this.#states.get(id)))
     } catch {
-      // A full disk: the next agent will begin with this check again.
+      // If the disk is full, the status is not saved, and the next agent determines it again.
     }
     this.#options.onChange(container, status)
   }
@@ -174,7 +177,10 @@ export class HealthChecks {
   }
 }
 
-/** Undefined and 0 are the default. */
+/**
+ * Converts nanoseconds to milliseconds. Returns undefined for an unset or zero value, which selects
+ * the default.
+ */
 function ms(ns: number | undefined): number | undefined {
   return ns === undefined || ns <= 0 ? undefined : ns / nsPerMs
 }

@@ -1,4 +1,5 @@
-// A container as this process holds it: what is stored of it, and what happens to it now.
+// Defines the in-memory record of a container, which combines its stored data with its current
+// activity.
 
 import { CodedError } from '../../../core/base/error.ts'
 import type { JsonRecord } from '../../../core/base/loose-json.ts'
@@ -9,25 +10,28 @@ import type { NotifyFifo } from './launcher/launcher.ts'
 export interface HeldContainer {
   config: ResolvedConfig
   state: ContainerState
-  /** What was asked for, in the JSON of Docker's API. */
+  /** The create request, in the JSON of Docker's API. */
   request: JsonRecord
-  /** A person wants it to run, or not to; undefined: nobody has said. */
+  /**
+   * Whether the user wants the container to run. It is undefined if the container was never started
+   * or stopped.
+   */
   isWanted: boolean | undefined
-  /** Open while its launcher lives. */
+  /** The notify FIFO, which is open while the launcher is running. */
   notifyFifo: NotifyFifo | undefined
-  /** Called at its start and its end. */
+  /** Callbacks to run when the container starts or exits. */
   readonly waiting: Set<() => void>
   isStarting: boolean
-  /** It has ended, which is being written down. */
+  /** Whether the container has exited and its exit state is being written. */
   isEnding: boolean
-  /** Who ends it, if that is not its own doing. */
+  /** The reason why the container is being stopped, such as a machine shutdown. */
   endReason: string | undefined
-  /** Its folder says how it ended last. */
+  /** Whether the container's directory contains an exit state. */
   hasEnd: boolean
   removing: Promise<void> | undefined
-  /** An earlier agent has begun to start it, and was gone before it ran. */
+  /** Resolves when a start that an earlier agent process began has finished. */
   begun: Promise<void> | undefined
-  /** What was left of its last run is gone. */
+  /** Resolves when the cgroups of the container's last run have been removed. */
   cleared: Promise<void>
 }
 
@@ -56,7 +60,7 @@ export function holdContainer({ config, request, end, isWanted }: StoredContaine
   }
 }
 
-/** Resolves at its next start or end, or when the signal aborts. */
+/** Resolves when the container next starts or exits, or when the signal aborts. */
 export function nextChange(held: HeldContainer, signal?: AbortSignal): Promise<void> {
   return new Promise((resolve) => {
     const wake = (): void => {
@@ -69,7 +73,7 @@ export function nextChange(held: HeldContainer, signal?: AbortSignal): Promise<v
   })
 }
 
-/** Throws conflict for one that is being started or removed. */
+/** Throws conflict if the container is being started or removed. */
 export function checkIdle({ isStarting, removing, config }: HeldContainer): void {
   if (isStarting) throw new CodedError('conflict', `container ${config.id} is being started`)
   if (removing === undefined) return
@@ -80,7 +84,7 @@ export function isRunning({ state }: HeldContainer): boolean {
   return state.status === 'running'
 }
 
-/** Throws conflict for one that does not run. */
+/** Throws conflict if the container is not running. */
 export function checkRunning(held: HeldContainer): void {
   if (isRunning(held)) return
   throw new CodedError('conflict', `Container ${held.config.id} is not running`)

@@ -1,9 +1,9 @@
-// Hidden parts: what a task's container was made to be may name passwords, in the environment or the command.
-// So on a node whose manager locks the disk has only what may lie open, and the whole is in memory, where it
-// stays for as long as the container can run.
+// Keeps the sensitive parts of a task's container config off the disk of a manager with autolock
+// enabled. The environment and the command may contain passwords. The complete config is kept in a
+// tmpfs instead, which lasts as long as the container can run.
 //
-//   containers/ID/config.json     all of it; or the clear parts, and the names of what is missing
-//   MEMORY/ID/whole.json          all of it, with the request that it was made by
+//   containers/ID/config.json     the complete config, or its harmless parts and a list of the omitted parts
+//   MEMORY/ID/whole.json          the complete config and the create request
 
 import { mkdirSync, readFileSync, rmSync } from 'node:fs'
 import { join } from 'node:path'
@@ -73,24 +73,24 @@ const rules: Rules<ResolvedConfig> = {
   },
 }
 
-/** A configuration as the disk has it: with `missing`, of a container that says more than may lie there. */
+/** A config as it is stored on disk. `missing` lists the sensitive parts that were omitted. */
 export type OpenConfig = ResolvedConfig & { readonly missing?: readonly string[] }
 
-/** Who a container is, all of it. */
+/** A container's complete config and create request. */
 interface Whole {
   readonly config: ResolvedConfig
   readonly request: JsonRecord
 }
 
 export class HiddenParts {
-  /** Where a tmpfs may be mounted. */
+  /** The mount point for the tmpfs. */
   readonly #directory: string
   readonly #log: Log
-  /** Of containers whose whole was lost, what is missing. */
+  /** For each container whose complete config was lost, the names of the missing parts. */
   readonly #cut = new Map<string, readonly string[]>()
-  /** Those of which the disk has only what may lie open. */
+  /** The containers whose files on disk omit the sensitive parts. */
   readonly #open = new Set<string>()
-  /** The manager of this node locks. */
+  /** Whether this node is a manager with autolock enabled. */
   isHiding = false
 
   constructor({ memoryDirectory, log }: { readonly memoryDirectory: string; readonly log: Log }) {
@@ -98,12 +98,12 @@ export class HiddenParts {
     this.#log = log
   }
 
-  /** True for a container that says more than the disk may hold. */
+  /** Reports whether the container's sensitive parts must be kept off the disk. */
   isHidden({ labels }: Pick<ResolvedConfig, 'labels'>): boolean {
     return this.isHiding && labels[taskLabel] !== undefined
   }
 
-  /** What the disk may have of it. */
+  /** Returns the parts of a config that may be written to disk. */
   open(config: ResolvedConfig): OpenConfig {
     const lost = this.#cut.get(config.id)
     if (lost !== undefined) return { ...config, missing: lost }
@@ -112,29 +112,34 @@ export class HiddenParts {
     return { ...value, missing }
   }
 
-  /** That is on the disk: `isHidden` as it was when it was written. */
+  /** Records whether the config that was just written to disk omits the sensitive parts. */
   setHidden({ id }: ResolvedConfig, isHidden: boolean): void {
     if (isHidden) this.#open.add(id)
     else this.#open.delete(id)
   }
 
-  /** The disk has what it may, and all of that. */
+  /** Reports whether the container's files on disk match the current autolock setting. */
   isSettled(config: ResolvedConfig): boolean {
     return this.#cut.has(config.id) || this.#open.has(config.id) === this.isHidden(config)
   }
 
-  /** Parts of it that are nowhere any more: it cannot be started. */
+  /**
+   * Returns the lost parts of a container's config. A container with lost parts cannot be started.
+   */
   missingOf(id: string): readonly string[] {
     return this.#cut.get(id) ?? []
   }
 
-  /** An error may quote the command. */
+  /**
+   * Returns the state that may be written to disk. With autolock the error is omitted, because it
+   * may quote the command.
+   */
   openState(config: ResolvedConfig, state: ContainerState): ContainerState {
     const { error: _error, ...open } = state
     return this.isHidden(config) ? open : state
   }
 
-  /** Keeps the whole of it for the next agent, where the disk may not. */
+  /** Saves the complete config in the tmpfs, so that it survives a restart of the agent. */
   keep({ config, request }: Whole): void {
     if (!this.isHidden(config) || this.#cut.has(config.id)) return
     try {
@@ -143,13 +148,17 @@ export class HiddenParts {
       mkdirSync(directory, { recursive: true, mode: 0o700 })
       writeVolatile(join(directory, wholeName), JSON.stringify({ config, request }))
     } catch (error) {
-      // This agent knows it, the next one will not: then it has no health check, for one.
+      // This agent still has the config. After a restart, parts such as the health check will be
+      // missing.
       const fields = { container: config.id, error: reasonOf(error) }
       this.#log('warn', 'container.not-in-memory', fields)
     }
   }
 
-  /** The whole of what the disk has; `missing`: parts that are nowhere any more. */
+  /**
+   * Completes a config that was read from disk with the parts in the tmpfs. `missing` lists the
+   * parts that are lost.
+   */
   recall(found: OpenConfig, request: JsonRecord): Whole & { readonly missing: readonly string[] } {
     const { missing, ...config } = found
     if (missing === undefined) return { config, request, missing: [] }
@@ -163,20 +172,20 @@ export class HiddenParts {
         missing: [],
       }
     } catch {
-      // The machine was started anew.
+      // The tmpfs was cleared by a reboot.
       if (missing.length > 0) this.#cut.set(config.id, missing)
       return { config, request, missing }
     }
   }
 
-  /** The container is gone. */
+  /** Deletes the saved data of a removed container. */
   forget(id: string): void {
     this.#cut.delete(id)
     this.#open.delete(id)
     rmSync(join(this.#directory, id), { recursive: true, force: true })
   }
 
-  /** Nothing is hidden any more. */
+  /** Removes the tmpfs after autolock was disabled. */
   erase(): void {
     eraseMemory(this.#directory)
   }

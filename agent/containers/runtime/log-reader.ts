@@ -1,11 +1,11 @@
-// Log reader: the lines of a container, out of the records that its launcher writes (launch.ts).
+// Reads a container's log lines from the records that its launcher writes (see launch.ts).
 //
-//   log.2   log.1   log        the oldest first; the last one may grow, and be renamed while we read
+//   log.2   log.1   log        oldest first; the last file may grow or be renamed during a read
 //
-// A record is what the program wrote at once, so it may hold many lines or a part of one. A line
-// has the time of its beginning. The end of a file may be half a record: the rest comes soon. What a
-// power cut has left in the middle of a file is passed over, to the next record that can be one.
-// Where only the last lines are asked for, log-start.ts says what need not be read.
+// A record holds the output of one read from the container, so it may contain many lines or part of
+// a line. A line gets the timestamp of its first record. An incomplete record at the end of a file
+// is read again later. Data corrupted by a power failure is skipped up to the next plausible
+// header. For `--tail` and `--since`, log-start.ts finds the position at which to start.
 
 import { closeSync, type FSWatcher, openSync, readdirSync, statSync, watch } from 'node:fs'
 import { type FileHandle, open } from 'node:fs/promises'
@@ -26,27 +26,34 @@ import { findStart } from './log-start.ts'
 
 export interface LogSource {
   readonly directory: string
-  /** False once the container has ended: what is there then is all. */
+  /** Returns false once the container has exited and its log is complete. */
   readonly isRunning: () => boolean
 }
 
 const chunkBytes = 256 * 1024
-/** Longer lines come in pieces, as by Docker. */
+/** As in Docker, longer lines are split into pieces of this size. */
 const pieceBytes = 16 * 1024
-/** A change that no notification has come of is seen by then. */
+/** The polling interval that catches changes which the file watcher missed. */
 const lookMs = 1_000
 
 export interface ReadOptions extends LogOptions {
-  /** As it was written, not line by line: a prompt waits for its answer without a line's end. */
+  /**
+   * Returns output as it was written instead of line by line, so that a prompt without a newline
+   * appears.
+   */
   readonly isRaw?: boolean
   /**
-   * Nothing may be missed: the container waits for this reader before it drops its oldest file. Until the
-   * reader is there `holdLog` does that for it, and is let go of then.
+   * Prevents lost output by making the container wait for this reader before it overwrites its
+   * oldest file. Pass the function that `holdLog` returned. It is called once the reader holds its
+   * own lock.
    */
   readonly heldUntil?: () => void
 }
 
-/** Keeps all that is written from now on, for a reader who is to come. Returns what lets go of it. */
+/**
+ * Locks the log so that no output is lost before a reader starts. Returns a function that releases
+ * the lock.
+ */
 export function holdLog(directory: string): () => void {
   const fd = openSync(join(directory, launchFiles.log), 'a', 0o640)
   lockShared(fd)
@@ -57,7 +64,7 @@ export function holdLog(directory: string): () => void {
   }
 }
 
-/** The lines of a container. Ends at the end, or when the signal aborts. */
+/** Yields a container's log entries until the log is exhausted or the signal aborts. */
 export async function* readLog(
   source: LogSource,
   options: ReadOptions,
@@ -78,7 +85,7 @@ export async function* readLog(
     if (hasCaughtUp) yield entry
     else if (tail !== undefined && tail > 0) {
       last.push(entry)
-      // Not each time: moving all of them for one would cost the square.
+      // Trimming in batches avoids quadratic cost.
       if (last.length >= tail * 2) last.splice(0, last.length - tail)
     }
   }
@@ -107,7 +114,7 @@ async function* entries(
   let isFirst = true
   try {
     file = await oldest(source.directory)
-    // The launcher says that its container runs before it opens the log.
+    // The launcher reports that the container is running before it creates the log file.
     while (file === undefined && changes !== undefined && source.isRunning() && !signal.aborted) {
       await changes.next(signal)
       file = await oldest(source.directory)
@@ -119,13 +126,13 @@ async function* entries(
     if (heldUntil !== undefined) file?.hold()
     heldUntil?.()
     while (file !== undefined && !signal.aborted) {
-      // Asked before reading: what comes after the last words is not lost.
+      // The state is checked before reading, so that the container's final output is not missed.
       const isRunning = source.isRunning()
       for await (const record of file.records()) yield* lines.take(record)
       next = await following(source.directory, file)
       if (next !== undefined) {
         if (heldUntil !== undefined) next.hold()
-        // Its last words may have come after we had looked, and before it was full.
+        // More records may have been appended between the last read and the rotation.
         for await (const record of file.records()) yield* lines.take(record)
         await file.close()
         file = next
@@ -144,14 +151,16 @@ async function* entries(
   }
 }
 
-// Files
-
-/** The file in which reading may begin, this one or a newer, set to that place. The others are closed. */
+/**
+ * Returns the file in which reading should start, positioned at that offset. The other files are
+ * closed.
+ */
 async function skipOlder(directory: string, first: LogFile, options: LogOptions): Promise<LogFile> {
   const files = [first]
   let found = first
   try {
-    // No more than there are now: a container may make them faster than we open them.
+    // The loop is bounded, because a container may rotate its log faster than the files can be
+    // opened.
     for (let left = ages(directory).length - 1; left > 0; left--) {
       const next = await following(directory, files.at(-1) ?? first)
       if (next === undefined) break
@@ -177,7 +186,7 @@ class LogFile {
     this.inode = inode
   }
 
-  /** Until it is closed. */
+  /** Locks the file against rotation until it is closed. */
   hold(): void {
     lockShared(this.#handle.fd)
   }
@@ -186,19 +195,19 @@ class LogFile {
     return (await this.#handle.stat()).size
   }
 
-  /** Fewer where the file ends. */
+  /** Reads a byte range. The result is shorter at the end of the file. */
   async bytes({ from, to }: { readonly from: number; readonly to: number }): Promise<Buffer> {
     const bytes = Buffer.allocUnsafe(to - from)
     const { bytesRead } = await this.#handle.read(bytes, 0, bytes.length, from)
     return bytes.subarray(0, bytesRead)
   }
 
-  /** `records` goes on from there. */
+  /** Sets the position from which `records` continues. */
   seek(position: number): void {
     this.#position = position
   }
 
-  /** Whole records that have come since. */
+  /** Yields the complete records that were added since the last call. */
   async *records(): AsyncIterable<LogRecord> {
     let rest: Buffer = Buffer.alloc(0)
     for (;;) {
@@ -213,7 +222,7 @@ class LogFile {
       }
       rest = rest.subarray(at)
     }
-    // The rest is read again, once all of it is there.
+    // An incomplete record is read again by the next call.
     this.#position -= rest.length
   }
 
@@ -223,8 +232,9 @@ class LogFile {
 }
 
 /**
- * The file of that age, if `isRight` still says so once it is open. Undefined where none is. Whatever goes
- * wrong, it is closed: Node ends a process that leaves that to its garbage collection.
+ * Opens the log file of the given age. Returns 'another' if `isRight` detects a rotation, or
+ * undefined if the file does not exist. The handle is closed on every failure, because Node
+ * terminates a process that leaves a handle to garbage collection.
  */
 async function opened(
   directory: string,
@@ -262,23 +272,26 @@ async function oldest(directory: string): Promise<LogFile | undefined> {
   for (;;) {
     const [age] = ages(directory)
     if (age === undefined) return undefined
-    // It may have grown older before it was opened, and another have taken its name.
+    // The log may have been rotated between listing and opening the file.
     const file = await opened(directory, age, () => ages(directory)[0] === age)
     if (file !== 'another') return file
   }
 }
 
-/** The file that came after this one; undefined while it is the newest. */
+/** Opens the next newer log file, or returns undefined if `file` is the newest. */
 async function following(directory: string, file: LogFile): Promise<LogFile | undefined> {
   for (;;) {
     const [eldest = 0] = ages(directory)
-    // The newest first: files grow older while we look, and none is overlooked that way.
+    // Searching from newest to oldest cannot miss the file, because rotation moves files in the
+    // same direction.
     const all = Array.from({ length: eldest + 2 }, (_, age) => age)
     const own = all.find((age) => inodeOf(directory, age) === file.inode)
     if (own === 0) return undefined
-    // One that is gone: we were slower than the container, and go on with the oldest there is.
+    // If the file has been overwritten, the reader fell behind and continues with the oldest
+    // remaining file.
     if (own === undefined) return oldest(directory)
-    // Older ones are renamed first: where ours still is, the next was what its name says.
+    // Rotation renames older files first. If the current file still has its name, the next file
+    // does too.
     const next = await opened(directory, own - 1, () => inodeOf(directory, own) === file.inode)
     if (next !== 'another') return next
   }
@@ -288,7 +301,7 @@ function inodeOf(directory: string, age: number): number | undefined {
   return statSync(join(directory, logName(age)), { throwIfNoEntry: false })?.ino
 }
 
-/** Notices when something in a folder may have changed, also since it was last asked. */
+/** Waits for changes in a directory, including changes since the last wait. */
 class Changes {
   readonly #watcher: FSWatcher | undefined
   #hasChanged = false
@@ -299,7 +312,7 @@ class Changes {
       this.#hasChanged = true
       this.#wake()
     }
-    // Without a watch (there may be too many on this machine) the timer is enough.
+    // If the machine has run out of inotify watches, polling is enough.
     try {
       this.#watcher = watch(directory, { persistent: false }, notice)
       this.#watcher.on('error', () => undefined)
@@ -328,16 +341,14 @@ class Changes {
   }
 }
 
-// Lines
-
-/** A line that has begun. */
+/** An incomplete line. */
 interface Begun {
   readonly record: LogRecord
   readonly parts: Buffer[]
   length: number
 }
 
-/** Records as they are. */
+/** Passes records through without splitting them into lines. */
 const pieces: Pick<Lines, 'take' | 'rest'> = {
   *take(record) {
     yield timed({ record, parts: [record.data], length: record.data.length })
@@ -345,7 +356,7 @@ const pieces: Pick<Lines, 'take' | 'rest'> = {
   *rest() {},
 }
 
-/** Puts lines together out of records, for each stream apart. */
+/** Assembles lines from records, separately for each stream. */
 class Lines {
   readonly #begun = new Map<LogEntry['stream'], Begun>();
 
@@ -368,7 +379,7 @@ class Lines {
     }
   }
 
-  /** What had no end. */
+  /** Yields the remaining lines that have no final newline. */
   *rest(): Iterable<TimedEntry> {
     for (const begun of this.#begun.values()) yield timed(begun)
     this.#begun.clear()
@@ -383,7 +394,7 @@ function timed({ record, parts }: Begun): TimedEntry {
   return { atMs: atMsOf(record), entry: { stream, time, data } }
 }
 
-/** Most lines are of the same second as the one before them. */
+/** Caches the formatted time, because most lines have the same second as the previous line. */
 let lastSecond = { seconds: -1, text: '' }
 
 function formatSecond(seconds: number): string {

@@ -1,4 +1,4 @@
-// A record of a container's log, as its launcher writes it (log-program.ts):
+// Parses the records of a container's log, which the launcher writes (see log-program.ts):
 //
 //   | seconds 8 | ns 8 | length 4 | stream 4 | bytes |
 
@@ -12,13 +12,13 @@ export interface LogRecord {
 }
 
 export const headerBytes = 24
-/** What a launcher reads at a time: as much as a log entry of Docker has. */
+/** The most bytes that a launcher reads at once, which equals the size of a Docker log entry. */
 export const readBytes = 16 * 1024
 export const newline = 10
-/** A launcher reads less at once: what says that it is longer is no record. */
+/** A header with a greater length is invalid, because no launcher writes records that large. */
 const recordBytesMax = 1024 * 1024
 
-/** The whole one that begins there. */
+/** Parses the complete record at the given offset. */
 export function recordAt(bytes: Buffer, at: number): LogRecord {
   const from = at + headerBytes
   return {
@@ -33,14 +33,20 @@ export function atMsOf({ seconds, nanoseconds }: LogRecord): number {
   return seconds * 1_000 + nanoseconds / 1_000_000
 }
 
-/** Where the next record begins, from there on; where too little is left to tell, that place. */
+/**
+ * Returns the offset of the next valid header, or the offset at which too few bytes remain to
+ * check.
+ */
 export function nextHeader(bytes: Buffer, from: number): number {
   let at = from
   while (bytes.length - at >= headerBytes && !isHeader(bytes, at)) at++
   return at
 }
 
-/** Seconds below 2^36, nanoseconds below 10^9, a length that can be, stream 1 or 2. */
+/**
+ * Reports whether the bytes form a plausible header: seconds below 2^36, nanoseconds below 10^9, a
+ * valid length, and stream 1 or 2.
+ */
 export function isHeader(bytes: Buffer, at: number): boolean {
   const stream = bytes.readUInt32LE(at + 20)
   return (
@@ -52,7 +58,7 @@ export function isHeader(bytes: Buffer, at: number): boolean {
   )
 }
 
-/** Undefined while the record is not whole. */
+/** Returns the data length of the record at an offset, or undefined if the record is incomplete. */
 export function lengthAt(bytes: Buffer, at: number): number | undefined {
   if (bytes.length - at < headerBytes) return undefined
   const length = bytes.readUInt32LE(at + 16)

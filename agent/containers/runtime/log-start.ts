@@ -1,9 +1,9 @@
-// Log start: where reading may begin when only the last lines are asked for (`--tail`, `--since`), so that these
-// cost the same in a log of any length. The files are walked from the end, a step at a time, until a whole step
-// holds nothing that is asked for.
+// Finds where to start reading a log for `--tail` and `--since`, so that their cost does not depend
+// on the log's length. The files are scanned backward in steps until a whole step contains no
+// requested line.
 //
-// That step is read too, for lines that have begun in it. One that has begun still earlier, while the other stream
-// wrote all that, comes without its beginning.
+// That step is read too, because a requested line may begin in it. A line that began even earlier,
+// while only the other stream was writing, is returned without its beginning.
 
 import type { LogOptions } from '../executor.ts'
 import {
@@ -22,17 +22,20 @@ export interface ReadableFile {
   readonly bytes: (range: { readonly from: number; readonly to: number }) => Promise<Buffer>
 }
 
-/** Records that follow each other, and where the first begins. */
+/** A run of consecutive records and the offset of the first record. */
 interface Step {
   readonly position: number
   readonly records: readonly LogRecord[]
 }
 
-/** Among so many bytes a record begins. */
+/** The size of the largest record. Any range of this length contains the start of a record. */
 const longestBytes = headerBytes + readBytes
 const stepBytes = 4 * longestBytes
 
-/** Of these files, the oldest first. Undefined: all is to be read. */
+/**
+ * Returns the file and offset at which to start, or undefined to read everything. `files` is
+ * ordered oldest first.
+ */
 export async function findStart<File extends ReadableFile>(
   files: readonly File[],
   options: LogOptions,
@@ -40,7 +43,8 @@ export async function findStart<File extends ReadableFile>(
   const { tail = Infinity, sinceMs = 0, untilMs = Infinity } = options
   const beganMs = await firstTime(files[0])
   if (tail === Infinity && sinceMs <= beganMs) return undefined
-  // A time before the log's first is that of a clock which was not set: what stands before it may be younger.
+  // A time before the log's first record comes from a clock that was not set yet. Earlier records
+  // may have later times, so the scan continues.
   const isTooOld = (record: LogRecord): boolean =>
     atMsOf(record) < sinceMs && atMsOf(record) >= beganMs
   const isAsked = (record: LogRecord): boolean =>
@@ -66,7 +70,10 @@ function countLines(data: Buffer): number {
   return count
 }
 
-/** From the end. What a power cut has spoilt is left out: then more is read than need be. */
+/**
+ * Yields the steps of a file from its end. Corrupt data is skipped, which only causes more of the
+ * log to be read.
+ */
 async function* stepsBack(file: ReadableFile): AsyncIterable<Step> {
   for (let to = await file.size(); to > 0; ) {
     const from = Math.max(0, to - stepBytes)
@@ -80,8 +87,9 @@ async function* stepsBack(file: ReadableFile): AsyncIterable<Step> {
 }
 
 /**
- * Where whole records begin in a piece of a file. A program may print what looks like records; but these do not
- * follow each other without a gap beyond the end of the true one that holds them.
+ * Returns the offsets of the complete records in part of a file. A container may print data that
+ * looks like records. Such data cannot form an unbroken chain beyond the end of the real record
+ * that contains it.
  */
 function recordStarts(bytes: Buffer, isFromBeginning: boolean): readonly number[] {
   if (isFromBeginning) return chainFrom(bytes, 0)
@@ -92,7 +100,10 @@ function recordStarts(bytes: Buffer, isFromBeginning: boolean): readonly number[
   return []
 }
 
-/** The whole records from there to the end; none if there is a gap. */
+/**
+ * Returns the offsets of the consecutive records that start at `from`, or an empty list if the
+ * chain is broken.
+ */
 function chainFrom(bytes: Buffer, from: number): readonly number[] {
   const starts: number[] = []
   for (let at = from; bytes.length - at >= headerBytes; ) {

@@ -1,4 +1,4 @@
-// Volumes of the embedded runtime that have a name, for agent/containers/volume-keeper.ts.
+// Gives agent/containers/volume-keeper.ts access to the named volumes of the embedded runtime.
 
 import { dirname } from 'node:path'
 import { CodedError } from '../../../core/base/error.ts'

@@ -1,5 +1,5 @@
-// Plan: a container's configuration -> the program that starts it. What must be asked of this host
-// (users of the image, whether a source is a file) is asked here; nothing is started.
+// Turns a container's configuration into the plan for its launcher. It looks up what depends on the
+// host, such as the image's users and the types of mount sources, but starts nothing.
 
 import {
   chmodSync,
@@ -34,12 +34,12 @@ import { findUser } from './security/users.ts'
 import { readRunning } from './stopped-files.ts'
 import type { VolumeStore } from './volumes.ts'
 
-/** What a container is made of on this host. */
+/** The host resources from which a container is built. */
 export interface PlanSources {
-  /** The container's own. */
+  /** The container's own directory. */
   readonly directory: string
   readonly layersDirectory: string
-  /** Names in the folder of the layers, the top one first. */
+  /** The layers, relative to `layersDirectory`, top layer first. */
   readonly layers: readonly string[]
   readonly cgroups: Cgroups
   readonly appArmor: AppArmor
@@ -49,23 +49,29 @@ export interface PlanSources {
 
 export interface PlanContext extends PlanSources {
   readonly procsFiles: readonly string[]
-  /** Lines of its /etc/resolv.conf. */
+  /** The content of the container's /etc/resolv.conf. */
   readonly resolvConf: string
   readonly addresses: readonly string[]
-  /** Lines for its /etc/hosts about others, or ''. */
+  /** The /etc/hosts lines for other containers, or ''. */
   readonly neighbors: string
 }
 
 const defaultEnvPath = 'PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin'
 
-/** What a container's first process is; its exec'd ones are like it. Throws invalid-argument. */
+/**
+ * Returns the plan for a container's main process, or for an exec process if `request` is given.
+ * Throws invalid-argument.
+ */
 export function processOf(
   config: ResolvedConfig,
   context: Pick<
     PlanContext,
     'directory' | 'layersDirectory' | 'layers' | 'cgroups' | 'appArmor' | 'selinux'
   > & {
-    /** It runs: the folder of its first process in /proc, open. Its users are those it has now. */
+    /**
+     * For a running container, the /proc directory of its main process. Users are then looked up in
+     * its current files.
+     */
     readonly processFd?: number
   },
   request: {
@@ -104,7 +110,7 @@ export function processOf(
   }
 }
 
-/** Folders that the container's files come from, the top one first. */
+/** Returns the container's writable layer and its image layers, top layer first. */
 function placesOf({
   directory,
   layersDirectory,
@@ -126,13 +132,16 @@ function capabilitiesFor(
     const text = `capability ${missing}: this machine has not got it itself, and cannot give it to a container`
     throw new CodedError('failed-precondition', text)
   }
-  // Where devices cannot be kept from it, it makes none.
+  // MKNOD is dropped if access to devices cannot be restricted.
   const canHave = (each: Capability): boolean =>
     own.has(each) && (cgroups.canFilterDevices || each !== 'MKNOD')
   return new Set([...capabilitiesOf({ add, drop })].filter(canHave))
 }
 
-/** Compiles what nearly all containers need. With that the first start would be the longest turn of the main loop. */
+/**
+ * Compiles the default seccomp filter in advance. Otherwise the first container start would block
+ * the event loop for too long.
+ */
 export function prepareUsualFilter(cgroups: Cgroups): void {
   const capabilities = capabilitiesFor({ capabilityAdd: [], capabilityDrop: [] }, cgroups, false)
   defaultFilter({ processor: ownProcessor(), capabilities })
@@ -147,7 +156,10 @@ function filterOf(
   return seccomp === 'default' ? defaultFilter(options) : profileFilter(seccomp, options)
 }
 
-/** The last one of a name counts, at the place of the first; a name alone removes it. */
+/**
+ * Merges environment variables. The last value of a name wins and takes the position of the first.
+ * A name without a value removes the variable.
+ */
 export function joinEnv(all: readonly string[]): readonly string[] {
   const values = new Map<string, string | undefined>()
   for (const each of all) {
@@ -157,16 +169,19 @@ export function joinEnv(all: readonly string[]): readonly string[] {
   return [...values.values()].filter((each) => each !== undefined)
 }
 
-/** The rules for its devices; undefined: all are allowed. */
+/** Returns the device rules of a container, or undefined if all devices are allowed. */
 export function deviceRulesOf(config: ResolvedConfig): readonly DeviceRule[] | undefined {
   if (config.isPrivileged) return undefined
   return [...usualRules, ...givenDevices(config.devices).rules]
 }
 
-/** Of /sys, what a container must not see. As Docker has it. */
+/** The paths in /sys that are hidden from containers. The list is the same as Docker's. */
 const maskedSys = ['/sys/firmware', '/sys/devices/virtual/powercap'] as const
 
-/** How hot and busy each processor is tells of what others compute. */
+/**
+ * Returns the thermal throttling directories, which are hidden because they leak information about
+ * other workloads.
+ */
 function throttlePaths(): readonly string[] {
   const directory = '/sys/devices/system/cpu'
   return (existsSync(directory) ? readdirSync(directory) : [])
@@ -175,7 +190,10 @@ function throttlePaths(): readonly string[] {
     .filter((path) => existsSync(path))
 }
 
-/** The whole plan. Writes the container's hosts, hostname and resolv.conf. Throws invalid-argument. */
+/**
+ * Builds the launch plan and writes the container's hosts, hostname and resolv.conf files. Throws
+ * invalid-argument.
+ */
 export function planOf(config: ResolvedConfig, context: PlanContext): LaunchPlan {
   const { directory, cgroups, procsFiles, layersDirectory, layers } = context
   const process = processOf(config, context)
@@ -198,7 +216,8 @@ export function planOf(config: ResolvedConfig, context: PlanContext): LaunchPlan
       mounts: inOrder([
         ...ownFiles(config, context),
         ...config.mounts.map((mount) => mountOf(mount, context)),
-        // What we may not make is the host's own, as runc has it.
+        // A user namespace cannot create device nodes, so the host's nodes are bind-mounted, as in
+        // runc.
         ...(isMapped ? devices : []).map(({ source, path }) =>
           bindOf(source, path, { isFile: true }),
         ),
@@ -223,8 +242,6 @@ export function planOf(config: ResolvedConfig, context: PlanContext): LaunchPlan
   }
 }
 
-// Mounts
-
 const hostsPath = '/etc/hosts'
 const hostsHead = `127.0.0.1\tlocalhost
 ::1\tlocalhost ip6-localhost ip6-loopback
@@ -234,7 +251,10 @@ ff02::1\tip6-allnodes
 ff02::2\tip6-allrouters
 `
 
-/** The three files that every container has of its own; it may write to them unless all is read-only. */
+/**
+ * Writes hosts, hostname and resolv.conf, and returns their mounts. They are writable unless the
+ * container is read-only.
+ */
 function ownFiles(config: ResolvedConfig, context: PlanContext): readonly MountPlan[] {
   const { directory, resolvConf, addresses, neighbors } = context
   const { hostname, domainname, hosts } = config
@@ -243,7 +263,7 @@ function ownFiles(config: ResolvedConfig, context: PlanContext): readonly MountP
     ...hosts.map((line) => line.trim().replace(/\s+/, '\t')),
     ...addresses.map((address) => `${address}\t${names}`),
   ]
-  // On the host's network its names hold too.
+  // A container on the host's network also gets the host's entries.
   const isHosts = config.network === 'host' && existsSync(hostsPath)
   const head = isHosts ? `${readFileSync(hostsPath, 'utf8').trimEnd()}\n` : hostsHead
   const files = {
@@ -257,7 +277,7 @@ function ownFiles(config: ResolvedConfig, context: PlanContext): readonly MountP
     chmodSync(source, 0o644)
     const target = resolveInImage(placesOf(context), `/etc/${name}`)
     const plan = bindOf(source, target, { isFile: true, isReadOnly: config.isReadOnly })
-    // A volume on /etc that is read-only and has no such file does without it.
+    // The mount is skipped if a read-only volume on /etc lacks the file.
     return { ...plan, isOptional: true }
   })
 }
@@ -270,7 +290,7 @@ function bindOf(
   return { type: 'bind', source, target, isReadOnly: false, isRecursive: false, ...options }
 }
 
-/** Outer ones first, so that none hides another: a volume on /etc leaves /etc/hosts to be seen. */
+/** Sorts mounts by depth, so that a mount on /etc does not hide a mount on /etc/hosts. */
 function inOrder(mounts: readonly MountPlan[]): readonly MountPlan[] {
   const depth = ({ target }: MountPlan): number => posix.normalize(target).split('/').length
   return [...mounts].sort((left, right) => depth(left) - depth(right))
@@ -346,7 +366,10 @@ function isFileAt(source: string, canMake: boolean): boolean {
   return false
 }
 
-/** Only to know what to make in the container: the launcher opens it so that no link leads out. */
+/**
+ * Reports whether a volume subpath is a file, which determines the type of the mount point. This is
+ * not a security check, because the launcher resolves the path safely itself.
+ */
 function isFileInside(directory: string, subpath: string): boolean {
   const path = posix.normalize(subpath)
   const isOut = path.startsWith('/') || path.split('/')[0] === '..'
@@ -356,7 +379,9 @@ function isFileInside(directory: string, subpath: string): boolean {
   throw new CodedError('invalid-argument', `volume subpath ${subpath}: ${why}`)
 }
 
-/** Options of mount(8) that are flags of mount(2): name -> flag, and whether it is set. */
+/**
+ * Maps mount(8) options to their mount(2) flags, and to whether the option sets or clears the flag.
+ */
 const optionFlags: Readonly<Record<string, readonly [number, boolean]>> = {
   ro: [mountFlags.readOnly, true],
   rw: [mountFlags.readOnly, false],
@@ -382,9 +407,7 @@ function tmpfsOf(target: string, options: readonly string[], isReadOnly: boolean
   return { type: 'file-system', kind, source: kind, target, flags, options: data.join() }
 }
 
-// Limits
-
-/** RLIMIT_* by the names of ulimit. */
+/** The RLIMIT_* numbers, by ulimit name. */
 const resources: Readonly<Record<string, number>> = {
   cpu: 0,
   fsize: 1,
@@ -404,7 +427,10 @@ const resources: Readonly<Record<string, number>> = {
   rttime: 15,
 }
 
-/** Those that are asked for. The agent's own number of open files is for the agent. */
+/**
+ * Returns the requested limits, and adds a default for nofile so that the container does not
+ * inherit the agent's.
+ */
 function resourceLimits(asked: readonly Ulimit[]): readonly ResourceLimit[] {
   const limits = asked.map(rlimitOf)
   if (limits.some(({ resource }) => resource === resources['nofile'])) return limits
@@ -412,8 +438,9 @@ function resourceLimits(asked: readonly Ulimit[]): readonly ResourceLimit[] {
 }
 
 /**
- * Docker's, which are systemd's: old programs close all that could be open, one by one. Never above the
- * agent's own, which not everybody may raise.
+ * Returns the default nofile limit of Docker and systemd. The soft limit is low because old
+ * programs close every possible descriptor in a loop. The hard limit is capped at the agent's,
+ * which may not be allowed to raise it.
  */
 function openFiles(): Ulimit {
   const [, own = ''] =
@@ -430,7 +457,7 @@ function rlimitOf({ name, soft, hard }: Ulimit): ResourceLimit {
   return { resource, soft, hard }
 }
 
-/** Others belong to the whole host. */
+/** Matches the sysctls that are namespaced. All others would affect the whole host. */
 const namespacedSysctls =
   /^(kernel\.(msgmax|msgmnb|msgmni|sem|shmall|shmmax|shmmni|shm_rmid_forced)$|fs\.mqueue\.|net\.)/
 
@@ -444,13 +471,14 @@ function checkedSysctls({ sysctls, network }: ResolvedConfig): Readonly<Record<s
   return sysctls
 }
 
-// Logs
-
 const defaultLog: LogPlan = { bytesMax: 10 * 1024 * 1024, filesMax: 3 }
 const logFilesMax = 100
 const sizeUnits: Readonly<Record<string, number>> = { '': 1, k: 1024, m: 1024 ** 2, g: 1024 ** 3 }
 
-/** What is kept of its output; undefined: nothing. Throws invalid-argument for what is not offered. */
+/**
+ * Returns the log settings, or undefined if logging is disabled. Throws invalid-argument for an
+ * unsupported driver or an invalid option.
+ */
 export function logOf({
   log: { driver, options },
 }: Pick<ResolvedConfig, 'log'>): LogPlan | undefined {

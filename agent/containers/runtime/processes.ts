@@ -1,5 +1,5 @@
-// Processes of a container, as `docker top` shows them: what the kernel says of each that is in its
-// cgroup. They may end while we look; those are left out. And the traffic of its interfaces.
+// Reads a container's processes for `docker top`, and its network traffic counters, from /proc.
+// Processes that exit during the scan are skipped.
 
 import { closeSync, constants, openSync, readSync, statSync } from 'node:fs'
 import { uptime } from 'node:os'
@@ -12,10 +12,10 @@ export interface ProcessFacts {
   readonly pid: number
   readonly parent: number
   readonly user: string
-  /** Seconds of processor time. */
+  /** The CPU time that the process has used, in seconds. */
   readonly cpuSeconds: number
   readonly startedAtMs: number
-  /** "pts/0", or "?". */
+  /** The terminal's name, such as "pts/0", or "?" if there is none. */
   readonly terminal: string
   readonly command: string
 }
@@ -23,8 +23,8 @@ export interface ProcessFacts {
 const commandBytesMax = 4_096
 
 /**
- * The folder in /proc of a container's process, open: whatever is reached through it is that process's,
- * also when its number has another one by then. Throws conflict if it has one already.
+ * Opens the /proc directory of a container's process. The descriptor keeps referring to that
+ * process even if its ID is reused later. Throws conflict if the process has already exited.
  */
 export function openProcess(pid: number, containerId: string): number {
   const gone = (): CodedError =>
@@ -36,20 +36,22 @@ export function openProcess(pid: number, containerId: string): number {
     if ((error as NodeJS.ErrnoException).code !== 'ENOENT') throw error
     throw gone()
   }
-  // Its first process joins the container's cgroups before it does anything else.
+  // The cgroup proves that the ID has not been reused, because the main process joins the
+  // container's cgroups first.
   if (readTextIfAny(`/proc/self/fd/${fd}/cgroup`).includes(containerId)) return fd
   closeSync(fd)
   throw gone()
 }
 
-/** Facts of these processes, in the order of their pids. */
+/** Returns details of the given processes, sorted by process ID. */
 export function readProcesses(pids: readonly number[], nowMs: number): readonly ProcessFacts[] {
   const names = readUserNames(readTextIfAny('/etc/passwd'))
   const bootAtMs = nowMs - uptime() * 1_000
   return [...pids]
     .sort((left, right) => left - right)
     .flatMap((pid) => {
-      // "pid (name) state ppid pgrp session tty ...": the name may have anything in it.
+      // The format is "pid (name) state ppid pgrp session tty ...", and the name may contain any
+      // character.
       const text = readTextIfAny(`/proc/${pid}/stat`)
       const fields = text.slice(text.lastIndexOf(')') + 2).split(' ')
       const owner = statSync(`/proc/${pid}`, { throwIfNoEntry: false })?.uid
@@ -72,7 +74,7 @@ export function readProcesses(pids: readonly number[], nowMs: number): readonly 
     })
 }
 
-/** What has gone through an interface since the container has it. */
+/** The traffic counters of a container's network interface. */
 export interface InterfaceUse {
   readonly name: string
   readonly received: TrafficCount
@@ -86,10 +88,13 @@ export interface TrafficCount {
   readonly dropped: number
 }
 
-/** Traffic of the interfaces that a process sees, but for lo. `root` has proc in it. */
+/**
+ * Returns the traffic counters of a process's network interfaces, except lo. `root` is the
+ * directory that contains proc.
+ */
 export function readTraffic(pid: number | 'self', root = ''): readonly InterfaceUse[] {
-  // Two lines of headings, then "name: bytes packets errors dropped fifo frame compressed multicast",
-  // and the same for what was sent.
+  // After two heading lines, each line has "name: bytes packets errors dropped fifo frame
+  // compressed multicast" for received traffic, followed by the counters for sent traffic.
   const lines = readTextIfAny(`${root}/proc/${pid}/net/dev`).trim().split('\n').slice(2)
   return lines.flatMap((line) => {
     const [name = '', numbers = ''] = line.split(':')
@@ -103,7 +108,7 @@ export function readTraffic(pid: number | 'self', root = ''): readonly Interface
   })
 }
 
-/** Its beginning: each of a container's processes may have megabytes of arguments. */
+/** Reads only the start of a file, because a command line can be megabytes long. */
 function readStart(path: string): string {
   const bytes = Buffer.alloc(commandBytesMax)
   try {

@@ -1,5 +1,5 @@
-// Container config + image -> resolved config: what is asked for, joined with what the image says, by Docker's
-// rules and with its defaults. What this runtime does not have is refused by name.
+// Merges a container config with the defaults of its image, according to Docker's rules. A feature
+// that the embedded runtime does not support causes an error that names the feature.
 
 import { derivedMac } from '../../../core/base/address.ts'
 import { defined } from '../../../core/base/defined.ts'
@@ -11,7 +11,7 @@ import type { ContainerConfig, ContainerEndpoint, PlacedFile } from '../containe
 import type { ContainerMount, ResolvedConfig } from './container.ts'
 import { parseSignal } from './signals.ts'
 
-/** What an image says of the containers that are made of it. */
+/** The default settings that an image provides for its containers. */
 export interface ImageDefaults {
   readonly entrypoint: readonly string[]
   readonly cmd: readonly string[]
@@ -25,17 +25,17 @@ export interface ImageDefaults {
 }
 
 export interface ResolveContext {
-  /** 64 hex digits. */
+  /** The container ID, which has 64 hex digits. */
   readonly id: string
   readonly nowMs: number
   readonly image: { readonly id: string; readonly config: ImageDefaults }
-  /** On the node's own network, for a container that is on no other. */
+  /** Allocates an address on the default network, for a container that specifies no network. */
   readonly ownAddress: () => string
 }
 
 const SIGTERM = 15
 
-/** What a container has where nothing else is asked for. */
+/** The values of fields that the config omits. */
 const defaults = {
   groups: [],
   hosts: [],
@@ -46,11 +46,12 @@ const defaults = {
 }
 const shmBytesDefault = 64 * 1024 * 1024
 
-/** Throws not-supported with the field. */
+/** Returns the resolved config. Throws not-supported, naming the unsupported feature. */
 export function resolveConfig(config: ContainerConfig, context: ResolveContext): ResolvedConfig {
   checkSupported(config)
   const {
-    // These are stored under another name or in another form; all others are as they were asked for.
+    // These fields are stored under another name or in another form. The remaining fields are
+    // copied unchanged.
     image: reference,
     command = [],
     args = [],
@@ -110,8 +111,9 @@ export function resolveConfig(config: ContainerConfig, context: ResolveContext):
 }
 
 /**
- * A command replaces the whole invocation; arguments alone go to the image's entrypoint. One empty text
- * (`--entrypoint ""`) only takes the entrypoint away.
+ * Determines the entrypoint and arguments. A command replaces the image's entrypoint, while
+ * arguments alone are passed to it. A single empty string (`--entrypoint ""`) clears the
+ * entrypoint.
  */
 function invocation(
   { command, args }: Required<Pick<ContainerConfig, 'command' | 'args'>>,
@@ -122,7 +124,10 @@ function invocation(
   return { entrypoint, command: args.length > 0 ? args : cmd }
 }
 
-/** Each field that the spec leaves out is the image's. NONE, and no test at all, are no check. */
+/**
+ * Merges the spec's health check over the image's. Returns undefined if the test is NONE or
+ * missing.
+ */
 function healthOf(
   spec: HealthConfig | undefined,
   image: HealthConfig | undefined,
@@ -180,7 +185,7 @@ function tmpfsOptions(tmpfs: Mount['tmpfs'] = {}): readonly string[] {
   ]
 }
 
-/** Folders that the image wants kept, where the spec mounts nothing. */
+/** Returns anonymous volumes for the image's VOLUME paths that the spec does not mount. */
 function imageVolumes(
   volumes: readonly string[],
   mounts: readonly Mount[],
@@ -200,7 +205,10 @@ function fileMount({ source, target }: PlacedFile): ContainerMount {
   return { type: 'bind', source, target, ...common }
 }
 
-/** On no network that was asked for it is on the node's own. */
+/**
+ * Returns the container's endpoints. A container that requests no network joins the default
+ * network.
+ */
 function endpointsOf(
   { network, endpoints }: ContainerConfig,
   { ownAddress }: ResolveContext,
@@ -218,7 +226,7 @@ function endpointsOf(
   })
 }
 
-/** Without IPv4 the last bytes of the other address do. */
+/** Derives a MAC address from a hash of the IPv6 address, for an endpoint without IPv4. */
 function ip6Mac([address = '']: readonly string[]): string {
   const tail = Buffer.alloc(4)
   for (const letter of address) {
@@ -232,7 +240,7 @@ function seccompOf(seccomp: { mode?: string; profile?: string } | undefined): st
   return seccomp?.mode === 'custom' ? (seccomp.profile ?? '') : 'default'
 }
 
-/** What a spec may ask, and only an engine with such a thing can do. */
+/** Throws not-supported for settings that only Docker's engine implements. */
 function checkSupported({ privileges = {}, isolation }: ContainerConfig): void {
   const { credentialSpec = {}, seLinux } = privileges
   if (Object.keys(credentialSpec).length > 0) throw notSupported('credential specs')

@@ -1,7 +1,7 @@
-// The embedded runtime as a whole: images, volumes, networks, containers and their health, opened in
-// this order from one folder.
+// Opens the embedded runtime from its state directory: images, volumes, networks, containers and
+// health checks, in that order.
 //
-//   FOLDER/containers   FOLDER/volumes   FOLDER/networks.json
+//   DIRECTORY/containers   DIRECTORY/volumes   DIRECTORY/networks.json
 
 import { mkdirSync } from 'node:fs'
 import { join } from 'node:path'
@@ -26,11 +26,11 @@ import { openAppArmor } from './security/apparmor.ts'
 import { openSelinux } from './security/selinux.ts'
 import { openVolumes, type VolumeStore } from './volumes.ts'
 
-/** Images as the runtime needs them. */
+/** The runtime's interface to the image store. */
 export interface RuntimeImages extends ImageSource {
   /**
-   * The image of a task, brought here if it must be. Throws not-found ("No such image: X") and the
-   * signal's reason.
+   * Returns a task's image, fetching it if necessary. Throws not-found ("No such image: X") or the
+   * signal's abort reason.
    */
   readonly ensure: (
     task: Task,
@@ -44,10 +44,12 @@ export interface Runtime {
   readonly networks: Networks
   readonly containers: Containers
   readonly cgroups: Cgroups
-  /** What this machine cannot do for containers, in words. */
+  /** Returns messages about container features that this machine lacks. */
   readonly lacks: () => readonly string[]
   readonly health: HealthChecks
-  /** Makes the volumes that a container is to have. Throws not-supported for other drivers. */
+  /**
+   * Creates the volumes that a container mounts. Throws not-supported for drivers other than local.
+   */
   readonly makeVolumes: (config: ResolvedConfig, mounts: readonly Mount[]) => Promise<void>
   readonly onHealth: (listener: HealthListener) => () => void
   readonly close: () => void
@@ -57,19 +59,22 @@ export type HealthListener = (container: Container, status: ContainerHealth) => 
 
 export interface RuntimeOptions {
   readonly directory: string
-  /** Where a tmpfs may be mounted; default: inside the folder. */
+  /** The mount point for a tmpfs. By default, it is inside the runtime's directory. */
   readonly memoryDirectory?: string
   readonly images: RuntimeImages
   readonly clock: Clock
   readonly log: Log
-  /** Default: this machine's. */
+  /** By default, this machine's cgroups are used. */
   readonly cgroups?: Cgroups
   readonly disk?: Disk
-  /** Gets what cannot be read; absent: it stands in the log only. */
+  /** Receives reports of unreadable files. By default, they are only logged. */
   readonly damages?: Damages
 }
 
-/** Opens it; containers that run are taken over. Throws unavailable where none can run. */
+/**
+ * Opens the runtime and adopts the running containers. Throws unavailable if this machine cannot
+ * run containers.
+ */
 export function openRuntime(options: RuntimeOptions): Runtime {
   const { directory, images, clock, log, cgroups = openCgroups(), disk = realDisk } = options
   mkdirSync(directory, { recursive: true, mode: 0o700 })

@@ -1,13 +1,16 @@
-// Signals by their names, as people write them: "SIGTERM", "term", "15", "SIGRTMIN+3".
+// Parses signal names such as "SIGTERM", "term", "15" and "SIGRTMIN+3".
 
 import { constants } from 'node:os'
 import { CodedError } from '../../../core/base/error.ts'
 
-/** Real-time signals, as the C library numbers them. */
+/** The range of real-time signals, as the C library numbers them. */
 const realTimeMin = 34
 const realTimeMax = 64
 
-/** The number; undefined for ''. Throws invalid-argument, in Docker's words, for what is no signal. */
+/**
+ * Returns the signal's number, or undefined for ''. Throws invalid-argument with Docker's message
+ * for an unknown signal.
+ */
 export function parseSignal(text: string): number | undefined {
   if (text === '') return undefined
   const name = text.toUpperCase().replace(/^SIG/, '')

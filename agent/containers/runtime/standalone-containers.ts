@@ -1,5 +1,5 @@
-// Standalone containers: those of people on overlay networks. Which there are, and how one comes onto a
-// network or leaves it while it runs.
+// Lists the embedded runtime's standalone containers, which users start themselves, and connects
+// them to overlay networks or disconnects them.
 
 import { defined } from '../../../core/base/defined.ts'
 import { CodedError } from '../../../core/base/error.ts'

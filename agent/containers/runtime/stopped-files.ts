@@ -1,6 +1,6 @@
-// The files of a container as its program finds them, or would find them if it ran: then a helper mounts
-// them in a namespace of mounts of its own, and ends when nobody needs them. Whatever happens to the
-// agent, no mount is left.
+// Gives access to a container's files as its program would see them. For a stopped container, a
+// helper process mounts them in its own mount namespace and exits when they are closed. No mount is
+// left behind, even if the agent crashes.
 
 import { closeSync, constants, openSync } from 'node:fs'
 import { CodedError } from '../../../core/base/error.ts'
@@ -15,17 +15,26 @@ import { type ImageMountPlan, leaveMounts, mountImage } from './launcher/host-pr
 import { failureAddress, type Program, ProgramBuilder } from './launcher/syscall-program.ts'
 import { openProcess } from './processes.ts'
 
-/** What is there is the container's to decide, also while we look: so there is no path to it, only functions. */
+/**
+ * Access to a container's files. It exposes functions instead of a path, because the container can
+ * change the files at any time.
+ */
 export interface StoppedFiles {
   readonly enter: () => LayerDirectory
   readonly write: (options: LayerWriterOptions) => LayerWriter
   readonly close: () => void
 }
 
-/** What the helper reports: 0 and its pid, or the instruction that has failed and its result. */
+/**
+ * The size of the helper's report, which is either 0 and its process ID, or a failed instruction
+ * and its result.
+ */
 const reportBytes = 16
 
-/** Those of a container that runs, with its mounts. Throws conflict when its process is gone. */
+/**
+ * Opens the files of a running container, including its mounts. Throws conflict if its process has
+ * exited.
+ */
 export function viewRunning(pid: number, containerId: string): StoppedFiles {
   const processFd = openProcess(pid, containerId)
   try {
@@ -35,12 +44,15 @@ export function viewRunning(pid: number, containerId: string): StoppedFiles {
   }
 }
 
-/** The text of a file in a container that runs, by the folder of its process; '' where there is none. */
+/**
+ * Reads a text file in a running container through its process's /proc directory. Returns '' if the
+ * file does not exist.
+ */
 export function readRunning(processFd: number, path: string): string {
   return readTextBelow(`/proc/self/fd/${processFd}/root/.`, path)
 }
 
-/** Held open: whatever becomes of the process by which it was found, it stays that folder. */
+/** Keeps the root directory open, so that it stays valid even if the process exits. */
 function viewOf(path: string, end: () => void): StoppedFiles {
   const fd = openSync(path, constants.O_RDONLY | constants.O_DIRECTORY)
   const root = `/proc/self/fd/${fd}/.`
@@ -54,12 +66,15 @@ function viewOf(path: string, end: () => void): StoppedFiles {
   }
 }
 
-/** Throws engine when they cannot be mounted. Those of a disposable container can only be read. */
+/**
+ * Mounts and opens the files of a stopped container. Throws engine if the mount fails. The files of
+ * a disposable container are read-only.
+ */
 export async function viewFiles(plan: ImageMountPlan, spawn: SpawnInMemory): Promise<StoppedFiles> {
   const program = viewProgram(plan)
   const [hold, reports] = [openPipe(), openPipe()]
   try {
-    // It ends at once; its child is the helper.
+    // The spawned process exits immediately after it forks the helper.
     waitForEnd(spawn(program.bytes, [hold.read, reports.write]))
   } catch (error) {
     closeSync(hold.write)
@@ -93,7 +108,8 @@ function viewProgram(plan: ImageMountPlan): Program {
   program.place(helper)
   program.call('unshare', [CLONE_NEWNS])
   leaveMounts(program)
-  // What is disposable may be marked as not whole, and is refused for writing then.
+  // A disposable container is mounted read-only, because overlayfs rejects a writable remount after
+  // a volatile mount.
   mountImage(program, { ...plan, isView: plan.isDisposable })
   const mounted = program.words([0, 0])
   program.call('getpid', [], { to: mounted + 8 })

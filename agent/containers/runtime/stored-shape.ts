@@ -1,5 +1,5 @@
-// The shapes of what this runtime keeps in JSON: from a file that somebody may have damaged to what the
-// rest takes for granted. Fields that are not known stay, for a newer agent may have written them.
+// Validates the runtime's JSON files, which may be damaged, before other code relies on their
+// types. Unknown fields are preserved, because a newer agent may have written them.
 
 import { unreachable } from '../../../core/base/assert.ts'
 import type { ContainerMount, ContainerState, ResolvedConfig } from './container.ts'
@@ -19,7 +19,7 @@ type KindOf<V> = V extends string
           ? 'records'
           : 'record'
 
-/** Each field that must be there, by how it looks in JSON. */
+/** Maps each required field to its JSON type. */
 export type Shape<T> = {
   readonly [K in keyof T as Record<never, never> extends Pick<T, K> ? never : K]: KindOf<T[K]>
 }
@@ -83,7 +83,10 @@ const network: Shape<RuntimeNetwork> = {
 const subnet: Shape<RuntimeNetwork['subnets'][number]> = { subnet: 'text', gateway: 'text' }
 const local: Shape<LocalNetwork> = { createdAtMs: 'number', labels: 'record', options: 'record' }
 
-/** Throws, as all of these, what is wrong: no JSON, or a field that is not what it should be. */
+/**
+ * Parses a resolved config. Like the other parsers here, it throws if the JSON or a field is
+ * invalid.
+ */
 export function parseContainer(text: string): ResolvedConfig {
   const found = checkShape(container, JSON.parse(text))
   for (const each of found.endpoints) checkShape(endpoint, each)
@@ -91,7 +94,10 @@ export function parseContainer(text: string): ResolvedConfig {
   return found
 }
 
-/** What was asked for, in the JSON of Docker's API: each reader looks at its own fields. */
+/**
+ * Parses a create request in the JSON of Docker's API. Each reader validates the fields that it
+ * uses.
+ */
 export function parseRequest(text: string): Readonly<Record<string, unknown>> {
   const found: unknown = JSON.parse(text)
   if (isRecord(found)) return found
@@ -113,7 +119,7 @@ export function parseNetworks(text: string): readonly RuntimeNetwork[] {
   })
 }
 
-/** The value, if it has that shape. */
+/** Returns the value if it has the given shape, and throws otherwise. */
 export function checkShape<T>(shape: Shape<T>, value: unknown): T {
   if (!isRecord(value)) throw new Error('it is no record')
   for (const [name, kind] of Object.entries(shape) as [string, Kind][]) {

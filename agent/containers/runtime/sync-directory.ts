@@ -1,5 +1,5 @@
-// Sync: all that was written to a folder's file system is on its disk afterwards. The call may take as
-// long as that disk needs, and would stop whoever makes it: a program of a few instructions makes it for us.
+// Flushes a directory's file system to disk. syncfs(2) can block for a long time, so a tiny
+// generated program calls it instead of the agent.
 
 import { closeSync, constants, openSync, rmSync } from 'node:fs'
 import { join } from 'node:path'
@@ -12,7 +12,10 @@ import { launchFiles } from './launcher/launch-status.ts'
 import { spawnLauncher } from './launcher/launcher.ts'
 import { ProgramBuilder } from './launcher/syscall-program.ts'
 
-/** The program begins as a file in the folder. Throws with the errno of syncfs(2). */
+/**
+ * Syncs the file system that contains `path`. The program is briefly written to that directory.
+ * Throws with the errno of syncfs(2).
+ */
 export async function syncFileSystem(path: string): Promise<void> {
   const directory = openSync(path, constants.O_RDONLY | constants.O_DIRECTORY)
   const reports = openPipe()

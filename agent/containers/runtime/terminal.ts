@@ -1,22 +1,23 @@
-// A terminal from the side where people sit: what is written is typed, what is read is shown.
+// Wraps the master side of a container's terminal. Writes act as keyboard input, and reads return
+// the screen output.
 
 import type { Socket } from 'node:net'
 import { ReadStream } from 'node:tty'
 import { checked, libc } from '../../../net/native/ffi.ts'
 
 export interface ContainerTerminal {
-  /** Both ways. Nothing is read before somebody listens. */
+  /** A duplex stream. It reads nothing until a listener is attached. */
   readonly stream: Socket
   readonly resize: (size: { readonly rows: number; readonly columns: number }) => void
 }
 
 const TIOCSWINSZ = 0x5414n
 
-/** Takes the descriptor over. */
+/** Wraps a terminal descriptor and takes ownership of it. */
 export function openTerminal(fd: number): ContainerTerminal {
-  // It is duplex, whatever its name says.
+  // Despite its name, a tty ReadStream is duplex.
   const stream = new ReadStream(fd)
-  // The end of the last program on a terminal comes as an error (EIO).
+  // When the last program on the terminal exits, reads fail with EIO.
   stream.on('error', () => stream.destroy())
   return {
     stream,

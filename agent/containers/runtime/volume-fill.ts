@@ -1,11 +1,11 @@
-// Filling: an empty volume gets what the image has at its place, at its first use.
+// Copies the image's files at the mount point into an empty volume on first use.
 //
-//   volumes/NAME/filling   being copied; what an agent that ended has left there is removed
-//   volumes/NAME/filled    whole and on the disk: it moves to _data, also after a loss of power
-//   volumes/NAME/_data     what containers see
+//   volumes/NAME/filling   a copy in progress; leftovers from a crash are removed
+//   volumes/NAME/filled    a complete, synced copy, which is moved to _data even after a power failure
+//   volumes/NAME/_data     the files that containers see
 //
-// Others may have the volume already, and do there what they like: the folders that are written to are
-// seen by nobody else, and what moves replaces nothing and follows no link.
+// Other containers may already be modifying the volume. The copy is therefore made in a private
+// directory, and the final move never replaces a file or follows a link.
 
 import { existsSync, lstatSync, readdirSync, renameSync } from 'node:fs'
 import {
@@ -29,18 +29,21 @@ import { entryIn, findInImage, type ImageEntry, namesIn } from '../images/image-
 import { syncFileSystem } from './sync-directory.ts'
 
 export interface PlaceInImage {
-  /** Folders of the layers, the top one first. */
+  /** The layer directories, top layer first. */
   readonly layers: readonly string[]
   readonly path: string
 }
 
 const filesMax = 200_000
-/** Fillings that are under way, by the volume's folder: the next one waits, and finds it full. */
+/**
+ * The copies in progress, by volume directory. A second caller waits and then finds the volume
+ * filled.
+ */
 const turns = new Map<string, Promise<void>>()
 
 /**
- * Fills the volume in that folder from the image's folder, if it has nothing yet; on the disk when it
- * resolves. Throws too-large, and the errors of node:fs; the volume is still empty then.
+ * Fills a volume from the image if it is empty, and resolves when the files are on disk. Throws
+ * too-large or a node:fs error, and leaves the volume empty in that case.
  */
 export async function fillVolume(directory: string, place: PlaceInImage): Promise<void> {
   const before = turns.get(directory) ?? Promise.resolve()
@@ -74,7 +77,7 @@ async function fill(directory: string, { layers, path }: PlaceInImage): Promise<
   try {
     for (const name of names) move(join(filled, name), join(data, name))
   } catch (error) {
-    // Or it would come into the volume when that has files of people's own.
+    // Otherwise the copy would be moved into the volume later, when it already contains user data.
     if (hasCode(error, 'failed-precondition')) await rm(filled, { recursive: true, force: true })
     throw error
   }
@@ -85,13 +88,13 @@ async function fill(directory: string, { layers, path }: PlaceInImage): Promise<
   await rm(filled, { recursive: true, force: true })
 }
 
-/** Gives it its place, unless somebody has made something of that name meanwhile. */
+/** Moves an entry into the volume, unless an entry with that name was created in the meantime. */
 function move(from: string, to: string): void {
   try {
     renameNew(from, to)
   } catch (error) {
     if (hasErrno(error, 'EEXIST')) return
-    // A file system that cannot look and move at once.
+    // EINVAL means that the file system does not support RENAME_NOREPLACE.
     if (hasErrno(error, 'EINVAL') && lstatSync(to, { throwIfNoEntry: false }) === undefined) {
       return renameSync(from, to)
     }
@@ -123,7 +126,7 @@ async function copyDirectory(source: ImageEntry, target: string, budget: Budget)
   await chmod(target, mode & 0o7777)
 }
 
-/** Devices and the like are left out, as by Docker's own copying of what it cannot read. */
+/** Copies a file, directory or link. Devices and other special files are skipped. */
 async function copyEntry(entry: ImageEntry, target: string, budget: Budget): Promise<void> {
   const { stat, places } = entry
   const source = places[0] ?? ''

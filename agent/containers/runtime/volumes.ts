@@ -1,9 +1,9 @@
-// Volumes: folders that outlive containers, by name.
+// Stores volumes, which are named directories that outlive containers.
 //
-//   volumes/NAME/volume.json     what it is: labels, options, whether anybody named it
-//   volumes/NAME/_data           what containers see
+//   volumes/NAME/volume.json     the volume's labels, options and anonymous flag
+//   volumes/NAME/_data           the files that containers see
 //
-// An empty one is filled with what the image has at its place, at its first use.
+// On first use, an empty volume is filled with the image's files at its mount point.
 
 import { dirname, join } from 'node:path'
 import { CodedError } from '../../../core/base/error.ts'
@@ -17,27 +17,29 @@ export interface Volume {
   readonly name: string
   readonly createdAtMs: number
   readonly labels: Labels
-  /** Of driver `local`: type, device, o, as for mount(8). */
+  /** The options of the `local` driver (type, device and o), as for mount(8). */
   readonly options: Readonly<Record<string, string>>
-  /** Nobody named it: it goes with its container. */
+  /** Whether the name was generated. An anonymous volume is removed with its container. */
   readonly isAnonymous: boolean
 }
 
 export interface VolumeStore {
   /**
-   * Makes it unless it is there; on the disk when it resolves. Throws invalid-argument for a name that
-   * cannot be one, disk-full.
+   * Creates the volume unless it exists, and resolves when it is on disk. Throws invalid-argument
+   * for an invalid name, or disk-full.
    */
   readonly ensure: (volume: Volume) => Promise<Volume>
   readonly find: (name: string) => Volume | undefined
   readonly list: () => readonly Volume[]
-  /** Where its files are. */
+  /** Returns the directory that contains the volume's files. */
   readonly directoryOf: (name: string) => string
-  /** Fills it from the image's folder at that path, if it has nothing yet. */
+  /** Copies the image's files into the volume if it is empty. */
   readonly fill: (name: string, image: PlaceInImage) => Promise<void>
-  /** With all its files. Fine when gone. */
+  /** Removes the volume and all its files, if it exists. */
   readonly remove: (name: string) => Promise<void>
-  /** Calls back when one has come or gone; returns how to stop that. */
+  /**
+   * Registers a listener for created and removed volumes, and returns a function that removes it.
+   */
   readonly listen: (listener: () => void) => () => void
 }
 
@@ -47,11 +49,11 @@ export interface VolumesOptions {
   readonly clock: Pick<Clock, 'nowMs'>
 }
 
-/** As Docker. */
+/** Volume names follow the same rule as in Docker. */
 const namePattern = /^[a-zA-Z0-9][a-zA-Z0-9_.-]{1,254}$/
-/** Before the name of one that is being removed: no volume's name begins so. */
+/** The prefix for a volume that is being removed. No valid volume name starts with it. */
 const goneMark = '.gone-'
-/** Of the file system. */
+/** The file system's limit on the length of a name. */
 const nameLengthMax = 255
 const openMode = 0o755
 
@@ -61,14 +63,17 @@ export function openVolumes({ directory, files, clock }: VolumesOptions): Volume
   const gonePathOf = (name: string): string =>
     join(directory, `${goneMark}${name}`.slice(0, nameLengthMax))
   const known = new Map<string, Volume>()
-  /** Making and removing of one name come one after the other. */
+  /** Serializes the creation and removal of each volume. */
   const queue = createKeyedQueue()
   const listeners = new Set<() => void>()
   const tell = (): void => {
     for (const listener of [...listeners]) listener()
   }
 
-  /** What is there by that name. Files without a description are somebody's all the same. */
+  /**
+   * Reads a volume from disk. A directory that has files but no volume.json still counts as a
+   * volume.
+   */
   const look = (name: string): Volume | undefined => {
     const path = join(pathOf(name), 'volume.json')
     const remedy = 'the files of the volume are all there, its labels are not'
@@ -77,7 +82,7 @@ export function openVolumes({ directory, files, clock }: VolumesOptions): Volume
     const isLeftover =
       found.type === 'absent' && files.list(join(pathOf(name), '_data'))?.length === 0
     if (isLeftover) return undefined
-    // As one with a name, so that it goes by a person's word alone.
+    // It is treated as a named volume, so that it is never removed automatically.
     const described = { labels: {}, options: {}, isAnonymous: false }
     const volume = { name, createdAtMs: clock.nowMs(), ...described }
     files.writeSoon(path, JSON.stringify(volume))
@@ -98,7 +103,7 @@ export function openVolumes({ directory, files, clock }: VolumesOptions): Volume
 
   for (const name of files.list(directory) ?? []) {
     if (name.startsWith(goneMark)) {
-      // What an earlier agent has begun; it is tried again at each start.
+      // Finish a removal that an earlier agent started. If it fails, the next startup tries again.
       const removed = name.slice(goneMark.length)
       queue.run(removed, () => disk.remove(join(directory, name))).catch(() => undefined)
     }
@@ -107,7 +112,7 @@ export function openVolumes({ directory, files, clock }: VolumesOptions): Volume
   }
   return {
     ensure: async (volume) => {
-      // One that is just being removed is made anew.
+      // A volume that is being removed is created again afterwards.
       const found = queue.isBusy(volume.name) ? undefined : known.get(volume.name)
       return found ?? (await queue.run(volume.name, () => make(volume)))
     },
@@ -120,7 +125,7 @@ export function openVolumes({ directory, files, clock }: VolumesOptions): Volume
         if (!known.has(name)) return
         const gone = gonePathOf(name)
         await disk.remove(gone)
-        // First out of sight: a loss of power must not leave half of it.
+        // The volume is renamed first, so that a power failure cannot leave it partially deleted.
         await disk.rename(pathOf(name), gone)
         known.delete(name)
         tell()
@@ -147,7 +152,7 @@ function parseVolume(text: string): Volume {
 }
 
 interface KeyedQueue {
-  /** Runs it when all earlier ones of the key are done. */
+  /** Runs a task after all earlier tasks with the same key have finished. */
   readonly run: <T>(key: string, task: () => Promise<T>) => Promise<T>
   readonly isBusy: (key: string) => boolean
 }

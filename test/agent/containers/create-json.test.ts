@@ -1,4 +1,5 @@
-// Container config -> Docker's create request -> container config: both translations know the same fields.
+// Tests that the formatter and the parser of Docker's create request support the same fields of a
+// container config.
 
 import { isDeepStrictEqual } from 'node:util'
 import t from 'tap'
@@ -6,7 +7,7 @@ import { parseCreateRequest } from '../../../agent/api/embedded/container-create
 import type { ContainerConfig } from '../../../agent/containers/container-config.ts'
 import { formatCreateRequest, requestFields } from '../../../agent/containers/create-json.ts'
 
-/** Has a value for every field that the request carries in both directions. */
+/** A config with a value for every field that the request carries in both directions. */
 const config: Omit<ContainerConfig, 'files'> = {
   name: 'web',
   image: 'nginx:1.27',

@@ -1,4 +1,4 @@
-// When an image is pulled, on a clock that the test sets, from a registry that does as it is told.
+// Tests when images are pulled, with a manual clock and a fake registry.
 
 import t from 'tap'
 import { type Clock, systemClock } from '../../../agent/base/clock.ts'
@@ -13,14 +13,14 @@ const otherId = `sha256:${'b'.repeat(64)}`
 
 interface Fixture {
   readonly pulls: ImagePulls
-  /** Name or id -> id: the images that are here. */
+  /** Maps the name or ID of each local image to its ID. */
   readonly here: Map<string, string>
-  /** The same for the other nodes. */
+  /** Maps the name or ID of each image on other nodes to its ID. */
   readonly elsewhere: Map<string, string>
   readonly pulled: string[]
   answer: (signal: AbortSignal) => Promise<PullOutcome>
   nowMs: number
-  /** True: whoever waits for an answer has waited long enough. */
+  /** If true, the wait for a registry's response times out immediately. */
   isLate: boolean
 }
 

@@ -1,4 +1,4 @@
-// What of a client's EndpointConfig does nothing in the agent's own runtime.
+// Tests which fields of an EndpointConfig the embedded runtime ignores.
 
 import t from 'tap'
 import { discardedSettings } from '../../../agent/containers/standalone-endpoint.ts'

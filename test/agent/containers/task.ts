@@ -1,4 +1,4 @@
-// A task for tests of the executors: a test names only what it is about.
+// Builds tasks for executor tests, so that each test specifies only the fields that matter to it.
 
 import { asId, type NodeId, type ServiceId, type TaskId } from '../../../core/base/id.ts'
 import type { ContainerSpec, TaskSpec } from '../../../core/object/service.ts'
@@ -8,7 +8,7 @@ export const testNode = asId<NodeId>('node0000000000000000000a1')
 
 let tasksMade = 0
 
-/** A task of service `web`, slot 1, with an id of its own. */
+/** Returns a task of service `web` in slot 1, with a unique ID. */
 export function makeTask(
   container: Partial<ContainerSpec> & { readonly image: string },
   given: Partial<Task> & { readonly with?: Partial<TaskSpec> } = {},

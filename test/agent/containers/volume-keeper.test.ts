@@ -1,5 +1,6 @@
-// Named volumes of a node, in real folders: what is there, what is missing, what may be made. The engine is one that
-// keeps its list in memory and makes folders, as Docker's does. A disk is taken away by another folder in its place.
+// Tests the volume keeper on real directories. The fake engine keeps its list in memory and creates
+// directories as Docker does. An unmounted disk is simulated by replacing a directory with an empty
+// directory.
 
 import {
   existsSync,
@@ -26,7 +27,7 @@ import { makeTask } from './task.ts'
 
 const log = (): void => undefined
 
-/** A node: its engine, its disk, and an agent that may be started anew. */
+/** A simulated node with an engine, a disk and an agent that can be restarted. */
 class TestNode {
   readonly directory = mkdtempSync(join(tmpdir(), 'skep-keeper-'))
   #data = join(this.directory, 'engine/volumes')
@@ -35,7 +36,7 @@ class TestNode {
   keeper: VolumeKeeper
 
   constructor(t: Test) {
-    // What it writes behind a look may be on its way yet.
+    // The keeper may still be writing its file in the background.
     const patience = { maxRetries: 20, retryDelay: 20 }
     t.teardown(() => rmSync(this.directory, { recursive: true, force: true, ...patience }))
     mkdirSync(this.#data, { recursive: true })
@@ -83,7 +84,7 @@ class TestNode {
     for (const tell of this.#changed) tell()
   }
 
-  /** The agent and the engine start anew, with or without the disk. */
+  /** Restarts the agent and the engine, with or without the disk. */
   reboot({ hasDisk = true } = {}): void {
     const away = join(this.directory, 'disk')
     if (hasDisk && existsSync(away)) {
@@ -97,14 +98,14 @@ class TestNode {
     this.keeper = this.#start()
   }
 
-  /** The engine begins anew in another folder, and what was stays in the old one. */
+  /** Restarts the engine with a new data directory, leaving the volumes in the old directory. */
   moveData(): void {
     this.#data = join(this.directory, 'engine/new')
     mkdirSync(this.#data)
     this.reboot()
   }
 
-  /** Mounts it while both run: the engine does not look. */
+  /** Mounts the disk without a restart, so the engine does not notice. */
   mount(): void {
     rmSync(this.#data, { recursive: true })
     renameSync(join(this.directory, 'disk'), this.#data)
@@ -167,7 +168,7 @@ t.test('what no task has had is missed too, unless its owner has removed it', as
   const { present = [] } = await node.keeper.look(signal)
   t.match(present, [{ name: 'db', createdAtMs: Number }])
   t.ok(Math.abs((present[0]?.createdAtMs ?? 0) - Date.now()) < 60_000)
-  // Nobody waits for this to be on the disk.
+  // The record is written in the background.
   const memory = join(node.directory, 'volumes.json')
   await waitFor({ what: memory, timeoutMs: 10_000 }, async () => existsSync(memory))
   node.reboot({ hasDisk: false })

@@ -1,4 +1,4 @@
-// The teller against servers on loopback that answer, refuse, drop and delay.
+// Tests the notifier against loopback servers that accept, reject, drop or delay requests.
 
 import { once } from 'node:events'
 import { mkdirSync, writeFileSync } from 'node:fs'

@@ -1,4 +1,4 @@
-// Which registries are asked through a proxy: the rules are Go's.
+// Tests that proxies are selected according to Go's rules.
 
 import t from 'tap'
 import { proxyFor, proxySettingsOf } from '../../../agent/outbound/proxy-rules.ts'

@@ -1,4 +1,4 @@
-// Why a registry could not be asked, from errors as Node really makes them.
+// Tests the messages for failed registry requests, using real errors from Node.
 
 import { once } from 'node:events'
 import { get } from 'node:https'
@@ -7,7 +7,7 @@ import t from 'tap'
 import { faultOf } from '../../../agent/outbound/registry-faults.ts'
 
 t.test("a server that does not know the name is told of without OpenSSL's text", async (t) => {
-  // RFC 8446, 6: a fatal alert, unrecognized_name.
+  // This is the fatal alert unrecognized_name (RFC 8446, 6).
   const alert = Uint8Array.of(21, 3, 3, 0, 2, 2, 112)
   const server = createServer((socket) => socket.once('data', () => socket.end(alert)))
   t.teardown(() => void server.close())

@@ -1,4 +1,5 @@
-// What registries answer: bodies read with bounds, and refusals in Docker's words.
+// Reads registry responses with size limits, and converts error responses to errors with Docker's
+// messages.
 
 import type { IncomingMessage } from 'node:http'
 import { CodedError, reasonOf } from '../../../../core/base/error.ts'
@@ -8,7 +9,7 @@ import { formatDuration, nsPerSecond } from '../../../../core/base/time.ts'
 import type { ImageReference } from '../../../../core/spec/image.ts'
 import { readBytes } from '../../../../net/base/streams.ts'
 
-/** Where in a registry: its host, and the image's path there. */
+/** A registry host and the path of an image on that host. */
 export type Repository = Pick<ImageReference, 'domain' | 'path'>
 
 export interface Descriptor {
@@ -16,15 +17,15 @@ export interface Descriptor {
   readonly size: number
 }
 
-/** Manifests and configurations are short. */
+/** The size limit for manifests and image configurations. */
 export const documentBytesMax = 4 * 1024 * 1024
 
-/** The name of a repository as people write it. */
+/** Returns the familiar name of a repository, without Docker Hub's default prefix. */
 export function nameOf({ domain, path }: Repository): string {
   return domain === 'docker.io' ? path.replace(/^library\//, '') : `${domain}/${path}`
 }
 
-/** A body as it comes. Throws unavailable where it breaks off. */
+/** Yields the chunks of a response body. Throws unavailable if the transfer is interrupted. */
 export async function* readChunks(
   answer: IncomingMessage,
   domain: string,
@@ -37,7 +38,10 @@ export async function* readChunks(
   }
 }
 
-/** A short body; empty if the answer was given up. Throws too-large. */
+/**
+ * Reads a small body into memory. Returns an empty buffer if the response was destroyed. Throws
+ * too-large.
+ */
 export async function readAll(
   answer: IncomingMessage,
   domain: string,
@@ -51,27 +55,30 @@ export async function readAll(
   })
 }
 
-/** An answer that is none of those that were hoped for. */
+/** An error response from a registry. */
 export interface Refusal {
   readonly answer: IncomingMessage
   readonly bytes: Uint8Array
-  /** Who has answered: the registry, or whom it has led to. */
+  /** The host that responded, which may be the target of a redirect. */
   readonly host: string
-  /** `refused`: it is the login itself that it does not take, not what that login may not have. */
+  /**
+   * `refused` means that the credentials are invalid, as opposed to valid but lacking permission.
+   */
   readonly login: 'none' | 'given' | 'refused'
 }
 
 /**
- * What a registry's status means, in Docker's words. `name`: the tag or digest that was asked for. Code
- * unauthenticated for a login that is not taken, not-found for what is not there or not for us,
- * resource-exhausted for a rate limit, else unavailable, with the status in its detail.
+ * Converts an error response to an error with Docker's message. `name` is the requested tag or
+ * digest. The code is unauthenticated for invalid credentials, not-found for a missing or forbidden
+ * image, and resource-exhausted for a rate limit. Otherwise it is unavailable, and the error's
+ * detail contains the status.
  */
 export function refusal(from: Repository, name: string, refused: Refusal): CodedError {
   const { answer, host, login } = refused
   const status = answer.statusCode ?? 0
   const why = reasonIn(refused)
   const because = why === '' ? '' : `: ${why}`
-  // OAuth says it of a refresh token by 400 (RFC 6749, 5.2).
+  // OAuth reports an invalid refresh token with status 400 (RFC 6749, 5.2).
   const isBadGrant = status === 400 && Buffer.from(refused.bytes).includes('"invalid_grant"')
   if ((status === 401 || isBadGrant) && login === 'refused') {
     const text = `${host} does not take the login${because || ': unauthorized'}: log in again`
@@ -96,10 +103,13 @@ export function refusal(from: Repository, name: string, refused: Refusal): Coded
   })
 }
 
-/** Texts are shown so far, if they are no pages. */
+/** The most characters of a registry's error text that are shown. HTML pages are not shown. */
 const reasonCharactersMax = 300
 
-/** `{"errors":[{"code":"DENIED","message":"..."}]}`, `{"details":"..."}`, or a plain text. */
+/**
+ * Extracts the reason from a body of the form `{"errors":[{"code":"DENIED","message":"..."}]}` or
+ * `{"details":"..."}`, or from plain text.
+ */
 function reasonIn({ answer, bytes }: Refusal): string {
   const body = Buffer.from(bytes).toString('utf8').trim()
   const json = record(parseJson(body))
@@ -113,7 +123,10 @@ function reasonIn({ answer, bytes }: Refusal): string {
   return shownText(parts.join(': '), reasonCharactersMax)
 }
 
-/** "in 5m0s", by whichever header says it: seconds, a date, or seconds since 1970. */
+/**
+ * Describes when to retry, such as "in 5m0s". The headers may contain a number of seconds, a date
+ * or a Unix time.
+ */
 function waitOf({ headers }: IncomingMessage): string {
   const header = (name: string): string => String(headers[name] ?? '')
   const now = Date.parse(header('date')) / 1000
@@ -125,7 +138,7 @@ function waitOf({ headers }: IncomingMessage): string {
     .map((name) => secondsOf(header(name)))
     .filter((seconds) => seconds > 0)
   if (exact !== undefined) return `in ${formatDuration(Math.ceil(exact) * nsPerSecond)}`
-  // Docker Hub: "100;w=21600", so many in six hours.
+  // Docker Hub sends "100;w=21600", which means 100 requests per six hours.
   const window = Number(/;\s*w=(\d+)/.exec(header('ratelimit-limit'))?.[1])
   return window > 0 ? `within ${formatDuration(window * nsPerSecond)}` : 'later'
 }

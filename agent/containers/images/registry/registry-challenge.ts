@@ -1,7 +1,7 @@
-// How one proves to a registry who one is. It answers 401 and says what it wants:
+// Parses authentication challenges. A registry responds with status 401 and one of these headers:
 //
-//   WWW-Authenticate: Basic realm="..."                       user and password with each request
-//   WWW-Authenticate: Bearer realm="https://auth",service="s" a token, which is fetched from there
+//   WWW-Authenticate: Basic realm="..."                        send user and password with each request
+//   WWW-Authenticate: Bearer realm="https://auth",service="s"  fetch a token from the realm's URL
 
 import type { RegistryLogin } from '../../../../core/spec/registry-login.ts'
 
@@ -10,7 +10,10 @@ export interface Challenge {
   readonly fields: Readonly<Record<string, string>>
 }
 
-/** The best of what a registry offers, Bearer before Basic; undefined if we know none of it. */
+/**
+ * Parses a WWW-Authenticate header, preferring Bearer to Basic. Returns undefined if neither scheme
+ * is offered.
+ */
 export function parseChallenge(header: string | undefined): Challenge | undefined {
   const found = ['bearer', 'basic'] as const
   for (const scheme of found) {
@@ -28,7 +31,7 @@ export function parseChallenge(header: string | undefined): Challenge | undefine
   return undefined
 }
 
-/** Undefined without a user and a password. */
+/** Returns a Basic authorization header, or undefined if the user or password is missing. */
 export function basicHeader(login: RegistryLogin | undefined): string | undefined {
   if (login === undefined || login.user === '' || login.password === '') return undefined
   return `Basic ${Buffer.from(`${login.user}:${login.password}`).toString('base64')}`

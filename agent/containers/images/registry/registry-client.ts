@@ -1,6 +1,6 @@
-// A client of registries (OCI Distribution, Docker's Registry API v2): manifests by name, blobs by
-// digest. What comes is checked against its digest and its size before anybody sees it; what breaks
-// off goes on where it was, also after a restart.
+// A client for OCI Distribution and Docker Registry API v2. It fetches manifests by name and blobs
+// by digest, and verifies digests and sizes before it returns any data. An interrupted download can
+// resume, even after a restart.
 //
 //   GET /v2/NAME/manifests/TAG   ->  index -> manifest for this machine -> configuration, layers
 //   GET /v2/NAME/blobs/DIGEST    Range: bytes=N-
@@ -34,7 +34,7 @@ export interface Manifest {
   readonly json: JsonRecord
 }
 
-/** A file that is there is taken for the beginning of the blob. */
+/** If a file already exists at `path`, the download resumes from its end. */
 export interface DownloadOptions extends Access {
   readonly path: string
   readonly onBytes: (current: number) => void
@@ -46,7 +46,10 @@ const manifestTypes = [
   'application/vnd.oci.image.manifest.v1+json',
   'application/vnd.docker.distribution.manifest.v2+json',
 ]
-/** In a row, without a new byte. While something comes, it is tried for as long as it takes. */
+/**
+ * The limit on consecutive attempts that make no progress. A download is retried indefinitely while
+ * new bytes arrive.
+ */
 const failuresMax = 5
 const retryMs = 500
 
@@ -62,16 +65,16 @@ export class RegistryClient {
   }
 
   /**
-   * Asks a registry whether it takes the credentials, and gives the identity token that may be kept in place of
-   * the password, or ''. Throws unauthenticated, and as `manifest`.
+   * Logs in to a registry. Returns an identity token that can be stored instead of the password, or
+   * ''. Throws unauthenticated, or the same errors as `manifest`.
    */
   async logIn(domain: string, access: Access): Promise<string> {
     return await this.#requests.logIn(domain, access)
   }
 
   /**
-   * By tag or digest. Throws not-found in Docker's words, unauthenticated, resource-exhausted for a rate limit,
-   * unavailable, damaged-data.
+   * Fetches a manifest by tag or digest. Throws not-found with Docker's message, unauthenticated,
+   * resource-exhausted for a rate limit, unavailable or damaged-data.
    */
   async manifest(from: Repository, name: string, access: Access): Promise<Manifest> {
     const headers = { Accept: manifestTypes.join(', ') }
@@ -94,7 +97,10 @@ export class RegistryClient {
     return { digest, mediaType, bytes, json }
   }
 
-  /** The digest that a tag stands for; undefined if the registry says it only with the manifest. Throws unavailable. */
+  /**
+   * Resolves a tag to its digest with a HEAD request. Returns undefined if the registry does not
+   * report the digest that way. Throws unavailable.
+   */
   async digestOf(from: Repository, tag: string, access: Access): Promise<string | undefined> {
     const request = { ...access, headers: { Accept: manifestTypes.join(', ') }, isHead: true }
     try {
@@ -103,14 +109,15 @@ export class RegistryClient {
       const digest = answer.headers['docker-content-digest']
       return typeof digest === 'string' ? digest : undefined
     } catch (error) {
-      // An answer without a body says too little: the next one says why. And not all know HEAD.
+      // Error responses are ignored here, because some registries do not support HEAD. The GET that
+      // follows returns a body with the reason.
       const isUnanswered = hasCode(error, 'unavailable') && error.detail['status'] === undefined
       if (isUnanswered || !(error instanceof CodedError)) throw error
       return undefined
     }
   }
 
-  /** A small blob, in memory. */
+  /** Downloads a small blob into memory. */
   async document(from: Repository, blob: Descriptor, access: Access): Promise<Uint8Array> {
     const { answer, url } = await this.#requests.get(from, `blobs/${blob.digest}`, access)
     const bytes = await readAll(answer, url.host, Math.min(blob.size, documentBytesMax))
@@ -119,7 +126,7 @@ export class RegistryClient {
     throw wrongDigest(from, blob.digest, digestOf(bytes))
   }
 
-  /** A blob into a file, which stays when this throws, unless it is wrong. */
+  /** Downloads a blob to a file. After a failure the partial file is kept, unless it is corrupt. */
   async download(from: Repository, blob: Descriptor, into: DownloadOptions): Promise<void> {
     let failures = 0
     let mostBytes = await sizeOf(into.path)
@@ -130,13 +137,15 @@ export class RegistryClient {
       } catch (error) {
         into.signal.throwIfAborted()
         const isWrong = hasCode(error, 'damaged-data')
-        // What an earlier try has left may be to blame, after a power cut for example.
+        // The partial file from an earlier attempt may be corrupt, for example after a power
+        // failure.
         if (isWrong) await rm(into.path, { force: true })
-        // More than ever before: one that always ends at the same place does not move on.
+        // Only a new maximum size counts as progress, so a download that always fails at the same
+        // offset eventually stops.
         const nowBytes = await sizeOf(into.path)
         failures = nowBytes > mostBytes ? 0 : failures + 1
         mostBytes = Math.max(mostBytes, nowBytes)
-        // Or a mirror, which then rests.
+        // A mirror may have caused the failure, so the mirrors are skipped for a while.
         const hasRest = failures > 0 && this.#requests.mirrors.restAll(from)
         const isAgain = isWrong && startBytes > 0 && failures < 2
         const isHopeful = hasRest || isAgain || hasCode(error, 'unavailable')
@@ -181,7 +190,10 @@ export class RegistryClient {
     }
   }
 
-  /** The blob from this byte on. Throws unavailable, with the file empty, if the registry knows no ranges. */
+  /**
+   * Requests a blob from the given offset. If the registry does not support ranges, empties the
+   * file and throws unavailable.
+   */
   async #openBlob(
     from: Repository,
     { digest }: Descriptor,

@@ -184,7 +184,10 @@ export function isSameRegistry(url: URL, first: URL): boolean {
   return url.host === first.host && (url.protocol === first.protocol || url.protocol === 'https:')
 }
 
-/** Throws forbidden for an unencrypted host that is not listed, or if a host would receive another host's login. */
+/**
+ * Throws forbidden if an unencrypted host is not listed as insecure, or if a host would receive
+ * another host's credentials.
+ */
 function checkTarget(
   { url: { protocol, host }, isInsecure }: Connection,
   { first, hasForm }: { readonly first: URL; readonly hasForm: boolean },

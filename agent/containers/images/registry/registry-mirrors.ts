@@ -1,5 +1,5 @@
-// Mirrors of Docker Hub, as dockerd has them: each is asked before it, and one that fails is passed over. It may
-// be what is wrong, so it then rests for a while. No mirror is told a login.
+// Tracks the mirrors of Docker Hub. As in dockerd, mirrors are tried before Docker Hub itself. A
+// mirror that fails is skipped for a minute. Mirrors never receive credentials.
 
 import type { Clock } from '../../../base/clock.ts'
 import type { Repository } from './registry-answers.ts'
@@ -16,7 +16,7 @@ export class RegistryMirrors {
     this.#clock = clock
   }
 
-  /** Those to ask for an image, the first first. */
+  /** Returns the mirrors to try for an image, in order. */
   of({ domain, path }: Repository): readonly URL[] {
     if (domain !== 'docker.io' || path === '') return []
     const nowMs = this.#clock.steadyMs()
@@ -27,7 +27,10 @@ export class RegistryMirrors {
     this.#restingUntilMs.set(href, this.#clock.steadyMs() + restMs)
   }
 
-  /** What came for that image was no good, whichever has sent it. True if any mirror was asked. */
+  /**
+   * Suspends all mirrors after a failed download, because any of them may have caused it. Reports
+   * whether any mirror was in use.
+   */
   restAll(from: Repository): boolean {
     const asked = this.of(from)
     for (const url of asked) this.rest(url)

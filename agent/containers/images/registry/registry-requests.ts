@@ -1,7 +1,8 @@
-// One request to a registry: to its mirrors first, over redirects, and with an answer to whoever makes a
-// challenge. The login is for the registry that it was given for; others are answered without it.
+// Sends one request to a registry. It tries the mirrors first, follows redirects and responds to
+// authentication challenges. Credentials go only to the registry that they belong to, and other
+// hosts are accessed anonymously.
 //
-//   mirror -> registry -> redirect -> 401 -> token -> the same place again
+//   mirror -> registry -> redirect -> 401 -> token -> repeat the request
 
 import { CodedError, hasCode } from '../../../../core/base/error.ts'
 import type { RegistryLogin } from '../../../../core/spec/registry-login.ts'
@@ -34,8 +35,9 @@ export class RegistryRequests {
   }
 
   /**
-   * Asks for a path below the repository, or below the API's root if it names none. Throws what `refusal` makes
-   * of any answer but 200 and 206; unavailable, forbidden.
+   * Requests a path relative to the repository, or to the API root if the repository path is empty.
+   * For a status other than 200 or 206, throws the error from `refusal`. Also throws unavailable or
+   * forbidden.
    */
   async get(from: Repository, path: string, request: Request): Promise<RegistryAnswer> {
     const misses: string[] = []
@@ -55,7 +57,10 @@ export class RegistryRequests {
     }
   }
 
-  /** Asks whether a registry takes the login; what may be kept in its place, or ''. Throws as `get`. */
+  /**
+   * Verifies credentials with a registry. Returns an identity token, or '' if there is none. Throws
+   * the same errors as `get`.
+   */
   async logIn(domain: string, access: Access): Promise<string> {
     const { answer, url } = await this.get({ domain, path: '' }, '', access)
     answer.destroy()
@@ -66,7 +71,10 @@ export class RegistryRequests {
     this.#http.close()
   }
 
-  /** What it gives; or why it fails, after which it rests; undefined for what it only has not. */
+  /**
+   * Returns a mirror's response, or undefined if the mirror lacks the image. On failure, suspends
+   * the mirror and returns the reason.
+   */
   async #askMirror(
     mirror: URL,
     { from, path, request }: { from: Repository; path: string; request: Request },
@@ -79,7 +87,8 @@ export class RegistryRequests {
       if (!(error instanceof CodedError)) throw error
       if (error.code === 'not-found') return undefined
       if (request.isHead === true && error.detail['status'] !== undefined) {
-        // Not all know HEAD. The answer to GET has the same headers, and shows whether it fails.
+        // Some mirrors do not support HEAD. A GET returns the same headers and shows whether the
+        // mirror really fails.
         const whole = { ...request, isHead: false }
         const found = await this.#askMirror(mirror, { from, path, request: whole })
         if (typeof found === 'object') found.answer.destroy()
@@ -109,12 +118,12 @@ export class RegistryRequests {
         if (!isNew || !(await this.#tokens.fetch(from, got, access))) {
           throw await refusalOf(from, first, { got, credentials })
         }
-        // Read to its end, its connection serves for the next request.
+        // Reading the whole body lets the next request reuse the connection.
         await readAll(answer, url.host)
       } finally {
         answer.destroy()
       }
-      // Each host before this one has redirected.
+      // Each additional host that sends a challenge was reached through a redirect.
       if (answered.size > redirectsMax) throw tooManyRedirects(first)
       answered.add(url.origin)
       place = url
@@ -126,7 +135,7 @@ function hostOf({ domain }: Repository): string {
   return domain === 'docker.io' ? 'registry-1.docker.io' : domain
 }
 
-/** Reads why an answer is none of those that were hoped for. */
+/** Reads an error response and converts it to an error. */
 async function refusalOf(
   from: Repository,
   first: URL,

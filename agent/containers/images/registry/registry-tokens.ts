@@ -1,5 +1,6 @@
-// Who may read what in a registry: a challenge is answered with the login, or with a token that is fetched from
-// where it says, and kept for as long as it lasts. Each answer is for the host that has asked, and for no other.
+// Responds to registry challenges with the user's credentials, or with a token from the service
+// that the challenge names. Tokens are cached until they expire. An authorization is sent only to
+// the host that requested it.
 
 import type { IncomingMessage } from 'node:http'
 import { CodedError } from '../../../../core/base/error.ts'
@@ -19,13 +20,15 @@ export interface Access {
 interface Authorization {
   readonly header: string
   readonly untilMs: number
-  /** What may be kept in place of the password; '' if there is none. */
+  /** A token that can be stored instead of the password, or '' if there is none. */
   readonly identityToken?: string
 }
 
-/** The same user and password answer as long as they are asked for; old ones are forgotten. */
+/**
+ * How long a Basic authorization is cached. It expires only so that unused credentials are dropped.
+ */
 const basicMs = 3_600_000
-/** A token that does not say how long it lasts may be used that long (the registry's API says so). */
+/** The lifetime of a token that has no `expires_in`, as the registry API specifies. */
 const tokenSeconds = 60
 
 export class RegistryTokens {
@@ -38,20 +41,23 @@ export class RegistryTokens {
     this.#clock = clock
   }
 
-  /** The header that this place has taken before, while it is valid. */
+  /** Returns the cached authorization header for a URL, unless it has expired. */
   find(url: URL, credentials: RegistryLogin | undefined): string | undefined {
     const known = this.#known.get(keyOf(url, credentials))
     return known !== undefined && known.untilMs > this.#clock.steadyMs() ? known.header : undefined
   }
 
-  /** What the token service has given for later logins; '' if it gives nothing, or was not asked. */
+  /**
+   * Returns the identity token that the token service issued for later logins, or '' if there is
+   * none.
+   */
   identityToken(url: URL, credentials: RegistryLogin | undefined): string {
     return this.#known.get(keyOf(url, credentials))?.identityToken ?? ''
   }
 
   /**
-   * Gets what answers a challenge, for `find`; false if we have nothing to answer with. Throws unavailable,
-   * forbidden, and what the token service refuses by.
+   * Obtains an authorization for a challenge and caches it for `find`. Returns false if none can be
+   * obtained. Throws unavailable, forbidden, or the error from the token service.
    */
   async fetch(from: Repository, { answer, url }: RegistryAnswer, access: Access): Promise<boolean> {
     const header = answer.headers['www-authenticate']
@@ -80,7 +86,7 @@ export class RegistryTokens {
     if (place === null) throw new CodedError('unavailable', `${url.host} names no token service`)
     const scope = scopeOf(url, challenge.fields['scope'])
     const asked = new URLSearchParams({ service, scope })
-    // Whoever only logs in wants to keep something that can be taken back.
+    // A login requests a refresh token, which can be stored and later revoked.
     if (url.pathname.endsWith('/v2/') && credentials !== undefined)
       asked.set('offline_token', 'true')
     const answer = await this.#ask(place, asked, { credentials, signal })
@@ -97,7 +103,9 @@ export class RegistryTokens {
     return { ...authorization, identityToken: text(body['refresh_token']) }
   }
 
-  /** An identity token is exchanged by a POST, all else is a GET. */
+  /**
+   * Requests a token. An identity token is exchanged with a POST, and all other requests use GET.
+   */
   async #ask(
     url: URL,
     fields: URLSearchParams,
@@ -117,7 +125,10 @@ export class RegistryTokens {
     return (await this.#http.get(url, { authorizationFor, signal })).answer
   }
 
-  /** Used for nine tenths of its life. Throws unavailable for a token that no header can hold. */
+  /**
+   * Builds a Bearer authorization that is used for 90% of the token's lifetime. Throws unavailable
+   * if the token is not valid in a header.
+   */
   #bearer(token: string, seconds: number): Authorization {
     if (!/^[\x21-\x7e]+$/.test(token)) {
       throw new CodedError('unavailable', 'the token for the registry is malformed: log in again')
@@ -130,14 +141,14 @@ function keyOf(url: URL, credentials: RegistryLogin | undefined): string {
   return JSON.stringify([url.origin, repositoryIn(url), credentials])
 }
 
-/** The repository that a path of the registry's API is about; undefined for any other path. */
+/** Returns the repository in a manifest or blob URL, or undefined for any other URL. */
 function repositoryIn({ pathname }: URL): string | undefined {
   return /^.*?\/v2\/(.+)\/(?:manifests|blobs)\/[^/]+$/.exec(pathname)?.[1]
 }
 
 /**
- * What is asked for, in our own words, as dockerd does it: a registry may name a placeholder
- * ("repository:user/image:pull"). Of a registry as a whole there is none.
+ * Returns the scope to request. As in dockerd, it is derived from the URL, because a challenge may
+ * contain a placeholder such as "repository:user/image:pull". The API root has no scope.
  */
 function scopeOf(url: URL, named = ''): string {
   const repository = repositoryIn(url)

@@ -1,16 +1,17 @@
-// Tar archives, read as they come: bytes are pushed in, members and their contents come out.
+// A streaming parser for tar archives. The caller pushes bytes, and a handler receives the members
+// and their contents.
 //
 //   +--------+---------+---------+--------+---------+--- - -+------+------+
 //   | header | content | padding | header | content |       | zero | zero |
 //   | 512    | size    | to 512  |        |         |       | 512  | 512  |
 //   +--------+---------+---------+--------+---------+--- - -+------+------+
 //
-// Three dialects add to a header what does not fit: pax (members `x` before the one they are about),
-// GNU (`L` and `K` with a long name), and numbers in base 256. All three are read, and files with holes
-// (tar-sparse.ts).
+// The parser supports three header extensions: pax (an `x` member before the member that it
+// describes), GNU long names (`L` and `K`), and base-256 numbers. It also supports sparse files
+// (see tar-sparse.ts).
 //
-// Names are bytes, not text: each character of a name here stands for one byte (latin1), so that a
-// name in no known encoding survives.
+// Each character of a name represents one byte (latin1), so that names in any encoding are
+// preserved.
 
 import { CodedError } from '../../../../core/base/error.ts'
 import {
@@ -33,32 +34,41 @@ export type TarType =
 export interface TarEntry {
   readonly type: TarType
   readonly path: string
-  /** Bytes of content that follow; 0 for all but files. */
+  /** The number of content bytes that follow. It is 0 for everything except regular files. */
   readonly size: number
-  /** Where they belong, for a file with holes. */
+  /** For a sparse file, the positions of the stored bytes. */
   readonly sparse?: SparseMap
   /** The lower 12 bits: permissions, setuid, setgid, sticky. */
   readonly mode: number
   readonly uid: number
   readonly gid: number
-  /** Seconds since 1970; what was before, or is beyond what 64 bits hold in nanoseconds, is 0, as with Docker. */
+  /**
+   * The modification time in seconds since 1970. As in Docker, it is 0 if it is negative or
+   * overflows 64 bits in nanoseconds.
+   */
   readonly mtime: number
-  /** Of links. */
+  /** The target of a symbolic or hard link. */
   readonly target: string
-  /** Name -> value, both as bytes. */
+  /** The extended attributes, by name. */
   readonly attributes: ReadonlyMap<string, Uint8Array>
 }
 
 export interface TarHandler {
   readonly entry: (entry: TarEntry) => void
-  /** Content of the last entry. The bytes are only lent. */
+  /** Receives content of the current entry. The bytes are valid only during the call. */
   readonly content: (bytes: Uint8Array) => void
-  /** All that is not content of files, as it stands in the archive. Lent as well. */
+  /**
+   * Receives all other bytes of the archive, such as headers and padding. The bytes are valid only
+   * during the call.
+   */
   readonly rest?: (bytes: Uint8Array) => void
 }
 
 const blockBytes = 512
-/** A header's additions: names and attributes, at most 64 KiB each for the kernel. */
+/**
+ * The size limit for the extended headers of one member. The kernel limits each attribute to 64
+ * KiB.
+ */
 const additionBytesMax = 1024 * 1024
 const mtimeMax = 2 ** 63 / 1e9
 
@@ -75,7 +85,9 @@ const types: Readonly<Record<string, TarType>> = {
   '6': 'fifo',
 }
 
-/** Reads one archive. Every method throws invalid-argument for what is no tar. */
+/**
+ * Parses one archive. Every method throws invalid-argument if the input is not a valid tar archive.
+ */
 export class TarReader {
   readonly #handler: TarHandler
   readonly #block = Buffer.alloc(blockBytes)
@@ -83,13 +95,13 @@ export class TarReader {
   #contentLeft = 0
   #paddingLeft = 0
   #addition: { type: string; parts: Buffer[] } | undefined
-  /** What members before the next header have set for it. */
+  /** The values that extended headers have set for the next member. */
   #pax = new Map<string, Buffer>()
-  /** Of all those members together. */
+  /** The total size of the extended headers for the next member. */
   #additionBytes = 0
-  /** Of pax 0.0, which says the same keys again and again. */
+  /** The offsets and sizes of a pax 0.0 sparse map, which repeats the same keys for each piece. */
   #sparsePairs: string[] = []
-  /** A member whose map goes on in the next block. */
+  /** A sparse member whose map continues in the next block. */
   #mapped: { readonly entry: TarEntry; readonly map: SparseReader } | undefined
   #isEnded = false
 
@@ -112,7 +124,8 @@ export class TarReader {
         this.#paddingLeft -= part.length
         this.#handler.rest?.(part)
       } else if (this.#isEnded) {
-        // What follows the end is padding. Taken here, for without `rest` the call takes nothing.
+        // Bytes after the end marker are padding. `take` is called separately, because `rest?.()`
+        // would skip its argument if there is no handler.
         const padding = take(bytes.length)
         this.#handler.rest?.(padding)
       } else {
@@ -129,12 +142,12 @@ export class TarReader {
     }
   }
 
-  /** True behind the last member. */
+  /** Whether the end-of-archive marker has been read. */
   get isEnded(): boolean {
     return this.#isEnded
   }
 
-  /** To be called when all has come: an archive that breaks off is refused. */
+  /** Must be called after the last push. Throws if the archive is truncated. */
   finish(): void {
     const isWithin = this.#contentLeft + this.#paddingLeft + this.#blockFilled > 0
     if (isWithin || this.#pax.size > 0 || this.#mapped !== undefined) {
@@ -143,8 +156,8 @@ export class TarReader {
   }
 
   /**
-   * Passes over the content of the last entry: returns how many bytes are not to be pushed. None of what says
-   * something about the next entry.
+   * Skips the content of the current entry and returns the number of bytes that the caller must not
+   * push. Extended headers and sparse maps are never skipped.
    */
   skipContent(): number {
     if (this.#addition !== undefined || this.#mapped !== undefined) return 0
@@ -194,7 +207,7 @@ export class TarReader {
     const content = Buffer.concat(parts)
     this.#addition = undefined
     if (type === 'x') this.#takeRecords(content)
-    // A global header (g) describes the archive as a whole, git's commit for example.
+    // A global header (g) is ignored. It describes the whole archive, for example its Git commit.
     else if (type !== 'g') this.#pax.set(type === 'L' ? 'path' : 'linkpath', untilZero(content))
   }
 
@@ -213,7 +226,7 @@ export class TarReader {
     if (type === undefined) {
       throw notTar(`${path}: members of type ${JSON.stringify(flag)} are not read`)
     }
-    // Old archives mark a folder by the slash alone.
+    // Old archives mark a directory only by a trailing slash.
     const isDirectory = type === 'directory' || (type === 'file' && path.endsWith('/'))
     const contentBytes = type === 'file' && !isDirectory ? size : 0
     const target = this.#name('linkpath', () =>
@@ -285,12 +298,15 @@ export class TarReader {
   }
 }
 
-/** What fills the last block of that many bytes. */
+/** Returns the padding that rounds `size` up to a whole block. */
 export function paddingOf(size: number): number {
   return (blockBytes - (size % blockBytes)) % blockBytes
 }
 
-/** "ustar" archives keep the first folders of a long path apart. */
+/**
+ * Returns the path in a header. The ustar format stores the leading directories of a long path in a
+ * separate prefix field.
+ */
 function headerPath(block: Buffer): string {
   const name = untilZero(block.subarray(0, 100)).toString('latin1')
   const isPosix = block.toString('latin1', 257, 263) === 'ustar\0'
@@ -298,7 +314,7 @@ function headerPath(block: Buffer): string {
   return prefix === '' ? name : `${prefix}/${name}`
 }
 
-/** Octal digits, or with the first bit set a number in base 256. */
+/** Reads a numeric field. It is octal, or base 256 if its first bit is set. */
 function readNumber(block: Buffer, at: number, length: number): number {
   const first = block[at] ?? 0
   if ((first & 0x80) === 0) {
@@ -309,7 +325,7 @@ function readNumber(block: Buffer, at: number, length: number): number {
     if (!/^[0-7]*$/.test(digits)) throw notTar(`${JSON.stringify(digits)} is no octal number`)
     return digits === '' ? 0 : Number.parseInt(digits, 8)
   }
-  // Negative ones count from the top: times before 1970, of which nothing here needs to know more.
+  // Negative numbers occur only as times before 1970, which are treated as 0.
   if ((first & 0x40) !== 0) return 0
   let value = first & 0x3f
   for (const byte of block.subarray(at + 1, at + length)) value = value * 256 + byte
@@ -317,7 +333,10 @@ function readNumber(block: Buffer, at: number, length: number): number {
   return value
 }
 
-/** Before any field is read: what is no archive at all shall not be called a wrong number. */
+/**
+ * Verifies the header checksum. This runs before any field is parsed, so that a file of another
+ * format gets a clear error.
+ */
 function checkSum(block: Buffer): void {
   const [, given = ''] = /^[ \0]*([0-7]*)/.exec(block.toString('latin1', 148, 156)) ?? []
   let sum = 8 * 0x20
@@ -327,7 +346,10 @@ function checkSum(block: Buffer): void {
   }
 }
 
-/** "LENGTH KEY=VALUE\n", where the length counts all of it. */
+/**
+ * Parses pax records of the form "LENGTH KEY=VALUE\n", where LENGTH is the size of the whole
+ * record.
+ */
 function* readRecords(content: Buffer): Generator<readonly [string, Buffer]> {
   let at = 0
   while (at < content.length) {

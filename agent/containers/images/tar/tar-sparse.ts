@@ -1,16 +1,16 @@
-// Sparse members of tar archives: files with holes, of which only the pieces between them are stored. GNU tar
-// has written the map of the pieces in four ways, and all are in use:
+// Reads the maps of sparse files in tar archives. Only the pieces between a file's holes are
+// stored. GNU tar has used four formats for the map of these pieces, and all are still in use:
 //
-//   old GNU   type S   four pieces in the header, more in blocks behind it
-//   pax 0.0   records  GNU.sparse.offset and .numbytes, one pair a piece
+//   old GNU   type S   four pieces in the header, and more in the following blocks
+//   pax 0.0   records  GNU.sparse.offset and .numbytes, one pair per piece
 //   pax 0.1   record   GNU.sparse.map = "offset,size,offset,size"
-//   pax 1.0   content  lines of digits in its first blocks: count, offset, size, offset, size, ...
+//   pax 1.0   content  lines of digits in the first blocks: count, offset, size, offset, size, ...
 
 import { CodedError } from '../../../../core/base/error.ts'
 
-/** A file's pieces, in the order of the file; what lies between them is zeros. */
+/** The stored pieces of a sparse file, in order. The gaps between them read as zeros. */
 export interface SparseMap {
-  /** Of the file with its holes. */
+  /** The size of the file, including its holes. */
   readonly size: number
   readonly parts: readonly SparsePart[]
 }
@@ -20,20 +20,20 @@ export interface SparsePart {
   readonly size: number
 }
 
-/** Reads a map that goes on in blocks of its own. */
+/** Reads a sparse map that continues in separate blocks. */
 export interface SparseReader {
-  /** True where those blocks count as content of the member. */
+  /** Whether the map's blocks count toward the member's size. */
   readonly isContent: boolean
-  /** Takes the next block; returns the map when it is whole. */
+  /** Consumes the next block, and returns the map once it is complete. */
   readonly take: (block: Buffer) => SparseMap | undefined
 }
 
-/** Real files have some thousands. */
+/** The limit on pieces in one file. Real files have a few thousand. */
 const partsMax = 1_000_000
-/** As many as 64 bits have. */
+/** The number of decimal digits in the largest 64-bit number. */
 const digitsMax = 20
 
-/** The map in a header of type S, or what reads the rest of it. */
+/** Returns the map in a header of type S, or a reader if the map continues in further blocks. */
 export function readOldMap(
   header: Buffer,
   readNumber: (block: Buffer, at: number, length: number) => number,
@@ -59,8 +59,9 @@ export function readOldMap(
 }
 
 /**
- * The map in pax records, or what reads it from the content; undefined for a member without one. `pairs`: what the
- * records of version 0.0 have said.
+ * Returns the map in pax records, or a reader if the map is stored in the content. Returns
+ * undefined if the member is not sparse. `pairs` contains the offsets and sizes from version 0.0
+ * records.
  */
 export function readPaxMap(
   text: (key: string) => string | undefined,
@@ -100,7 +101,10 @@ function partsOf(words: readonly string[]): readonly SparsePart[] {
   }))
 }
 
-/** In order, apart, and inside the file: whoever writes them need not look again. */
+/**
+ * Verifies that the pieces are in order, do not overlap and lie within the file, so that writers
+ * can rely on the map.
+ */
 function checkedMap(map: SparseMap): SparseMap {
   let end = 0
   for (const { offset, size } of map.parts) {
@@ -111,12 +115,12 @@ function checkedMap(map: SparseMap): SparseMap {
   throw badMap(`its pieces end at ${end}, the file at ${map.size}`)
 }
 
-/** The pieces of a map as they lie behind each other from `offset` on. */
+/** Returns the total size of the stored pieces. */
 export function storedBytes({ parts }: SparseMap): number {
   return parts.reduce((sum, { size }) => sum + size, 0)
 }
 
-/** Where a member's content goes on: each piece of it with its place in the file. */
+/** Maps the stored bytes of a sparse member to their positions in the file. */
 export class SparseCursor {
   readonly #parts: readonly SparsePart[]
   #at = 0
@@ -126,7 +130,7 @@ export class SparseCursor {
     this.#parts = parts
   }
 
-  /** Where the next byte belongs, and how many may follow it there. */
+  /** Returns the file offset of the next byte and the number of bytes left in its piece. */
   next(): SparsePart {
     let part = this.#parts[this.#at]
     while (part !== undefined && this.#done === part.size) {

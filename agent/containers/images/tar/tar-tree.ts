@@ -1,5 +1,5 @@
-// Files and folders -> a tar archive, for those whose files are not ours: they may change while we look. What went
-// away meanwhile is left out, and the rest goes on.
+// Packs an untrusted directory tree into a tar archive. The files may change while they are being
+// read, and files that disappear are skipped.
 
 import {
   closeSync,
@@ -18,8 +18,8 @@ import { type TarHead, tarHeader } from './tar-writer.ts'
 
 const chunkBytes = 256 * 1024
 /**
- * File systems whose files the kernel makes up for each reader: they say no length, and some do something when they are
- * read. Their f_type by statfs(2), as in linux/magic.h.
+ * The f_type values (see statfs(2) and linux/magic.h) of the kernel's virtual file systems. Their
+ * files report no size, and reading some of them has side effects.
  */
 const madeUp = {
   proc: 0x9fa0,
@@ -42,21 +42,25 @@ const madeUp = {
 } as const
 const madeUpTypes: ReadonlySet<number> = new Set(Object.values(madeUp))
 
-/** True for a folder of /proc, /sys and the like: there is nothing to copy, as with Docker. */
+/**
+ * Reports whether the directory is on a virtual file system such as /proc or /sys. As in Docker,
+ * its contents are not copied.
+ */
 export function isMadeUp(directory: LayerDirectory): boolean {
   return madeUpTypes.has(statfsSync(`/proc/self/fd/${directory.here.fd}`).type)
 }
 
 /**
- * A file or folder of the one that `folder` is in, with all that is in it, as members of an archive: there it
- * has the path. Without a name it is that folder itself. The end of the archive is the caller's to write.
+ * Packs the entry `name` of the current directory recursively, storing it under `path` in the
+ * archive. An empty name means the current directory itself. The caller must write the
+ * end-of-archive marker.
  */
 export function* packTree(
   directory: LayerDirectory,
   tree: {
     readonly name: string
     readonly path: string
-    /** Absent: each file's own. */
+    /** The owner to record for all files. By default, each file keeps its owner. */
     readonly owner?: { readonly uid: number; readonly gid: number }
   },
 ): Generator<Uint8Array> {
@@ -80,7 +84,8 @@ export function* packTree(
   } else if (stat.isFile()) yield* fileMember(directory.place(name), head)
   else if (stat.isDirectory()) {
     const here = partsOf(directory.path)
-    // A link that has taken its place since would lead anywhere in the container, without end.
+    // If a link has replaced the directory, it is skipped, because following it could recurse
+    // forever.
     if (name !== '' && !directory.step(name)) return
     yield tarHeader({ ...head, type: 'directory', path: `${path}/` })
     if (isMadeUp(directory)) return
@@ -99,7 +104,7 @@ function unlessGone<T>(read: () => T): T | undefined {
   try {
     return read()
   } catch (error) {
-    // EINVAL: the link has become something else.
+    // EINVAL means that the path is no longer a link.
     if (!['ENOENT', 'EINVAL'].includes(codeOf(error))) throw error
     return undefined
   }
@@ -111,7 +116,7 @@ function gone(): never {
 
 function* fileMember(place: Buffer, head: Omit<TarHead, 'type'>): Generator<Uint8Array> {
   const fd = openFile(place)
-  // It has become something else since.
+  // The path is no longer a regular file.
   if (fd === undefined) return
   try {
     const { size } = fstatSync(fd)
@@ -119,7 +124,8 @@ function* fileMember(place: Buffer, head: Omit<TarHead, 'type'>): Generator<Uint
     for (let left = size; left > 0; ) {
       const chunk = Buffer.alloc(Math.min(left, chunkBytes))
       const count = readSync(fd, chunk)
-      // It became shorter meanwhile: the header has its length already.
+      // If the file has shrunk, it is padded with zeros, because the header with its size was
+      // already written.
       yield count === 0 ? chunk : chunk.subarray(0, count)
       left -= count === 0 ? chunk.length : count
     }

@@ -1,16 +1,16 @@
-// Headers of tar archives, for those that we write: ustar, and GNU's way for names that are too long.
+// Writes tar headers in the ustar format, with the GNU extension for long names.
 
 import { paddingOf, type TarType } from './tar-reader.ts'
 
 export interface TarHead {
   readonly type: TarType
-  /** Each character is a byte (latin1), as with the reader. */
+  /** Each character represents one byte (latin1), as in tar-reader.ts. */
   readonly path: string
   readonly size?: number
   readonly mode?: number
   readonly uid?: number
   readonly gid?: number
-  /** Seconds since 1970. */
+  /** The modification time in seconds since 1970. */
   readonly mtime?: number
   readonly target?: string
 }
@@ -30,7 +30,7 @@ const letters: Readonly<Record<TarType, string>> = {
 /** Two empty blocks end an archive. */
 export const tarEnd = Buffer.alloc(2 * blockBytes)
 
-/** The header of a member; its content and padding follow. */
+/** Returns the header of a member. The caller writes the content and padding after it. */
 export function tarHeader(head: TarHead): Buffer {
   const { path, target = '' } = head
   return Buffer.concat([
@@ -40,7 +40,7 @@ export function tarHeader(head: TarHead): Buffer {
   ])
 }
 
-/** A whole member that is in memory. */
+/** Returns a complete archive member for a file that is in memory. */
 export function tarFile(path: string, content: Uint8Array): Buffer {
   const header = tarHeader({ type: 'file', path, size: content.length })
   return Buffer.concat([header, content, Buffer.alloc(paddingOf(content.length))])
@@ -72,7 +72,9 @@ function headerBlock(typeFlag: string, head: Omit<TarHead, 'type'>): Buffer {
   return block
 }
 
-/** Octal digits; a number that they do not hold is binary, marked by its first bit. */
+/**
+ * Writes a number in octal. If it does not fit, it is written in base 256 with the first bit set.
+ */
 function writeNumber(
   block: Buffer,
   value: number,

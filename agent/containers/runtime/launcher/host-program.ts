@@ -1,11 +1,12 @@
-// The host's files, as instructions of a program that starts a container. What a container needs of them is
-// gathered before any path of its own is looked at, and then the host is let go:
+// Emits the launcher instructions that access the host's files. The launcher collects all mount
+// sources and detaches the host's file system before it resolves any path of the container:
 //
-//   sources of mounts --bound--> 0, 1, 2, ... in a file system that only this process sees
-//     --> pivot_root --> bound from there to where the container has them --> that file system is gone
+//   mount sources --bind--> 0, 1, 2, ... in a private staging tmpfs
+//     --> pivot_root --> bind from there to the targets in the container --> staging tmpfs removed
 //
-// So whatever a path of the container leads to, it is something that the container has anyway. And a
-// mount is read-only before it is placed: it need not be found again by a path that may have changed.
+// A container path can therefore lead only to files that the container may access anyway. A mount
+// is made read-only before it is attached, so it never has to be looked up again through a path
+// that may have changed.
 
 import {
   MNT_DETACH,
@@ -24,26 +25,30 @@ import { makeReadOnly, mountOwn } from './own-program.ts'
 import type { InstructionOptions, ProgramBuilder } from './syscall-program.ts'
 import { here } from './syscalls.ts'
 
-/** What is mounted of the host. */
+/** A host path that is mounted in the container. */
 export interface HostSource {
   readonly source: string
-  /** Only this of it; no link on the way may lead out. */
+  /** A subpath of `source` to mount. Links in it must not lead outside `source`. */
   readonly beneath?: string
   readonly isFile: boolean
   readonly isReadOnly: boolean
-  /** With what is mounted inside the source. */
+  /** Whether mounts below the source are included. */
   readonly isRecursive: boolean
-  /** MS_SLAVE, for what the host mounts there later to be seen; absent: private. */
+  /**
+   * The propagation flag. MS_SLAVE makes later mounts on the host visible. The default is private.
+   */
   readonly propagation?: number
 }
 
 export interface ImageMountPlan {
-  /** Of the container: has upper, work and root. */
+  /** The container's directory, which contains upper, work and root. */
   readonly directory: string
-  /** Where the layers are, and their names in it, the top one first. */
+  /** The directory that contains all layers. `layers` lists names in it, top layer first. */
   readonly layersDirectory: string
   readonly layers: readonly string[]
-  /** Its own files are not needed after a loss of power: nothing waits for the disk then. */
+  /**
+   * Whether the container's files may be lost in a power failure. If so, overlayfs skips all syncs.
+   */
   readonly isDisposable: boolean
 }
 
@@ -54,20 +59,26 @@ const MS_SLAVE = 1 << 19
 /** Character device 1:3. */
 const nullDevice = (1 << 8) | 3
 
-/** Where what is gathered lies, the container's own /dev, and what is being fetched. */
+/**
+ * Fixed descriptor numbers for the staging tmpfs, the container's /dev, and the source that is
+ * being opened.
+ */
 const [gathered, dev, fetched] = [202, 203, 204]
 const gatheredName = '.mounts'
 const gatheredPath = `/proc/self/fd/${dev}/${gatheredName}`
 
-/** Path of the null device for masks, whatever the container's own has become. */
+/**
+ * The path of a private null device that is used to mask files. The container cannot have replaced
+ * it.
+ */
 export const emptyFile = `/proc/self/fd/${gathered}/null`
 
-/** Path of the source with that number, once it was gathered. */
+/** Returns the path of a mount source in the staging tmpfs. */
 export function sourcePath(index: number): string {
   return `/proc/self/fd/${gathered}/${index}`
 }
 
-/** Opens a path of the host, or with `from` one below that folder of the host. */
+/** Opens a path on the host, relative to the directory `from` if it is given. */
 export function openHost(
   program: ProgramBuilder,
   path: string,
@@ -77,7 +88,7 @@ export function openHost(
   program.callPath('openat', [from, program.text(path), flags | O_CLOEXEC, 0], common)
 }
 
-/** Writes a text into a file of the host that is there. */
+/** Writes text to an existing file on the host. */
 export function writeHost(
   program: ProgramBuilder,
   path: string,
@@ -90,12 +101,15 @@ export function writeHost(
   program.call('close', [fd], { onError: 'ignore' })
 }
 
-/** What is mounted from here on is seen by this process's namespace alone. */
+/** Stops later mounts from propagating out of this process's mount namespace. */
 export function leaveMounts(program: ProgramBuilder): void {
   program.callPath('mount', [0, program.text('/'), 0, MS_REC | MS_SLAVE, 0], { what: 'own mounts' })
 }
 
-/** The image's files and the container's own over them, at `root` in its folder. `isView`: only to be read. */
+/**
+ * Mounts the image and the writable layer at `root` in the container's directory. With `isView`,
+ * the mount is read-only.
+ */
 export function mountImage(
   program: ProgramBuilder,
   plan: ImageMountPlan & { readonly isView?: boolean },
@@ -103,7 +117,7 @@ export function mountImage(
   const { directory, layersDirectory, layers, isDisposable, isView = false } = plan
   const overlay = program.text('overlay')
   const path = program.text(`${directory}/root`)
-  // Relative to the layers' folder: the kernel takes a page of options.
+  // Layer paths are relative, because the kernel accepts only one page of mount options.
   program.callPath('chdir', [program.text(layersDirectory)])
   const lower = layers.map(escaped).join(':')
   const own = `${escaped(directory)}/upper`
@@ -112,7 +126,7 @@ export function mountImage(
     : `lowerdir=${lower},upperdir=${own},workdir=${escaped(directory)}/work`
   const places = isInUserNamespace() ? `${directories},userxattr` : directories
   const done = program.label()
-  // Without it the end of a container writes out all that this disk has not written yet.
+  // Without `volatile`, a container's exit would flush all pending writes of the whole disk.
   const options = program.text(`${places},volatile`)
   const first = { onError: 'ignore', onZero: done } as const
   if (isDisposable && !isView)
@@ -123,12 +137,15 @@ export function mountImage(
   program.place(done)
 }
 
-/** Commas and colons part the options of overlayfs. */
+/** Escapes commas and colons, which are separators in overlayfs options. */
 function escaped(path: string): string {
   return path.replace(/[\\,:]/g, (letter) => `\\${letter}`)
 }
 
-/** Brings the sources to where `sourcePath` says, while /dev is the launcher's alone. */
+/**
+ * Binds each source to its `sourcePath`. This must happen while only the launcher has access to
+ * /dev.
+ */
 export function gatherSources(program: ProgramBuilder, sources: readonly HostSource[]): void {
   const what = 'gathering what is mounted'
   const fd = program.variable()
@@ -137,13 +154,15 @@ export function gatherSources(program: ProgramBuilder, sources: readonly HostSou
   mountOwn(program, gatheredPath, { kind: 'tmpfs', flags: MS_NOSUID, options: 'mode=700' })
   openHost(program, gatheredPath, { flags: O_PATH, to: fd, what })
   hold(program, fd, gathered)
-  const isMapped = isInUserNamespace() // Then nobody makes devices, and the host's own is shown.
+  // A user namespace cannot create devices, so the host's /dev/null is used.
+  const isMapped = isInUserNamespace()
   const node = isMapped ? ([S_IFREG | 0o600, 0] as const) : ([S_IFCHR | 0o666, nullDevice] as const)
   program.callPath('mknodat', [gathered, program.text('null'), ...node], { what })
   const [directory, empty] = [program.text(`/proc/self/fd/${gathered}`), program.text(emptyFile)]
   const device = isMapped ? program.text('/dev/null') : empty
   program.callPath('mount', [device, empty, 0, MS_BIND, 0], { what })
-  // Else a source that has all of the host in it would have these once more. Not so what is in it.
+  // Otherwise a recursive bind of the host's root would include the staging tmpfs. Mounts inside
+  // the tmpfs can still be bound.
   program.callPath('mount', [0, directory, 0, MS_UNBINDABLE, 0], { what })
   sources.forEach((source, index) => {
     gather(program, source, index)
@@ -157,7 +176,7 @@ function gather(program: ProgramBuilder, plan: HostSource, index: number): void 
   openHost(program, source, { flags: O_PATH, to: fd, what })
   hold(program, fd, fetched)
   if (beneath !== undefined) {
-    // A container that has the same volume may be changing its links right now.
+    // Another container that shares the volume may be changing its links concurrently.
     const options = { to: fd, from: fetched, resolve: resolutions.beneath }
     openInside(program, beneath, { ...options, what: `volume subpath ${beneath}` })
     hold(program, fd, fetched)
@@ -172,7 +191,9 @@ function gather(program: ProgramBuilder, plan: HostSource, index: number): void 
   if (isReadOnly) makeReadOnly(program, sourcePath(index), { what, isRecursive })
 }
 
-/** The container's root becomes this process's, and the only one that its namespace has. */
+/**
+ * Switches to the container's root and detaches the host's file system from the mount namespace.
+ */
 export function leaveHost(program: ProgramBuilder): void {
   program.call('fchdir', [root])
   program.callPath('pivot_root', [program.text('.'), program.text('.')])
@@ -180,7 +201,7 @@ export function leaveHost(program: ProgramBuilder): void {
   program.callPath('chdir', [program.text('/')])
 }
 
-/** Nothing is left of what was gathered but what was mounted from there. */
+/** Removes the staging tmpfs. The mounts that were bound from it remain. */
 export function leaveSources(program: ProgramBuilder): void {
   const what = 'clearing /dev'
   program.callPath('umount2', [program.text(`/proc/self/fd/${gathered}`), MNT_DETACH], { what })

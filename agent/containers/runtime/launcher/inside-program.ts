@@ -1,11 +1,11 @@
-// Paths in a container, as instructions of a program that has the rights of the host's root. Whatever such a
-// path leads through (links of the image, of a volume that others change right now, of /proc), it ends
-// inside the container's root or is refused:
+// Emits the launcher instructions that resolve paths inside a container. The launcher runs as the
+// host's root, and the paths may contain links from the image, from /proc, or from a volume that is
+// being modified. Every path either resolves inside the container's root or is rejected:
 //
 //   /v/x/new --> openat2 in the root, no magic links --> a descriptor --> mkdirat, mount, fchdir
 //
-// Nothing else makes instructions that name such a path (scripts/test/tidy.ts). Before Linux 5.6 the kernel cannot
-// keep a path inside: it is walked part by part then, and a link in it is refused.
+// No other file may emit instructions for such paths (see scripts/test/tidy.ts). Linux before 5.6
+// has no openat2, so there a path is opened one component at a time and any link is rejected.
 
 import { posix } from 'node:path'
 import { defined } from '../../../../core/base/defined.ts'
@@ -30,50 +30,53 @@ import type {
 import { here, openFlags } from './syscalls.ts'
 
 export interface OpenOptions {
-  /** Where its descriptor goes. */
+  /** The variable that receives the descriptor. */
   readonly to: ProgramValue
-  /** Default: it is opened for its path alone. */
+  /** The open flags. The default is O_PATH. */
   readonly flags?: number
-  /** Below which open folder; absent: the container's root. */
+  /** The directory descriptor at which the lookup starts. The default is the container's root. */
   readonly from?: Argument
-  /** Default: `inRoot`. */
+  /** One of `resolutions`. The default is `inRoot`. */
   readonly resolve?: number
-  /** What it is for, as an error shall say. */
+  /** The description of this step in error messages. */
   readonly what: string
-  /** Absent: on fault. */
+  /** The label to jump to on failure. The default is `program.fault`. */
   readonly onError?: Label
 }
 
-/** Something that is there already, as one more mount. */
+/** Options for a bind mount. */
 export interface BindOptions {
   readonly source: string
   readonly isFile: boolean
   readonly what: string
-  /** Left out where its place is missing and cannot be made. */
+  /** Skips the mount if its target is missing and cannot be created. */
   readonly isOptional?: boolean
 }
 
-/** f_type of statfs(2). */
+/** The f_type that statfs(2) returns for procfs. */
 const procType = 0x9fa0
 const statfsBytes = 120
 const pathBytesMax = 4096
-/** The first byte of a path that is in view, as the last of four. */
+/** A 32-bit word whose last byte is "/", the first character of a reachable path. */
 const slashWord = 0x2f00_0000
 
-/** What becomes of links: RESOLVE_* of openat2(2). Those of /proc to open files are always refused. */
+/** The RESOLVE_* flags of openat2(2). Magic links in /proc are always rejected. */
 export const resolutions = {
-  /** Followed as in the container, whose root is the end of all. */
+  /** Links are resolved relative to the container's root. */
   inRoot: 0x10 | 2,
-  /** Followed unless they lead out. */
+  /** Links are followed unless they lead outside the starting directory. */
   beneath: 8 | 2,
 } as const
 
-/** Numbers above all that instructions open by themselves: the root, and what is mounted on next. */
+/**
+ * Fixed descriptor numbers for the root and the next mount target. They are above any number that
+ * the kernel assigns to the launcher.
+ */
 export const root = 200
 const target = 201
 const targetPath = `/proc/self/fd/${target}`
 
-/** From here on paths are those below this folder; absent: below the root of this process. */
+/** Opens the directory that later lookups treat as the root. The default is the process's root. */
 export function holdRoot(program: ProgramBuilder, path = '/'): void {
   hold(program, openRoot(program, path), root)
 }
@@ -88,13 +91,13 @@ function openRoot(program: ProgramBuilder, path: string): ProgramValue {
   return fd
 }
 
-/** Gives a descriptor a number that is known now. */
+/** Moves a descriptor to a fixed number. */
 export function hold(program: ProgramBuilder, fd: ProgramValue, place: number): void {
   program.call('dup3', [fd, place, O_CLOEXEC])
   program.call('close', [fd])
 }
 
-/** Opens what is there; links are followed as the container would follow them. */
+/** Opens an existing path, resolving links as the container would. */
 export function openInside(program: ProgramBuilder, path: string, options: OpenOptions): void {
   if (!program.canOpenInside) return openByParts(program, path, options)
   const { to, from = root, flags = O_PATH, resolve = resolutions.inRoot, what, onError } = options
@@ -104,7 +107,7 @@ export function openInside(program: ProgramBuilder, path: string, options: OpenO
   program.callPath('openat2', values, { to, what, onError: again })
   program.jump(done)
   program.place(again)
-  // While a folder is moved anywhere on the host, the kernel is not sure where ".." leads.
+  // Retry once, because a concurrent rename anywhere on the host can make openat2 fail on "..".
   program.callPath('openat2', values, { to, what, ...defined({ onError }) })
   program.place(done)
 }
@@ -128,7 +131,7 @@ function openByParts(
   })
 }
 
-/** Names from the root on. */
+/** Splits a path into its components, starting at the root. */
 function partsOf(path: string): readonly string[] {
   return posix
     .normalize(`/${path}`)
@@ -140,7 +143,7 @@ type ReachOptions = Pick<OpenOptions, 'what' | 'onError'> & {
   readonly isFile?: boolean
 }
 
-/** Makes what is missing of a path, and holds its end as `target`. */
+/** Creates the missing components of a path and opens the last one as the descriptor `target`. */
 function reach(program: ProgramBuilder, path: string, options: ReachOptions): void {
   const { isFile = false, ...common } = options
   const [missing, done] = [program.label(), program.label()]
@@ -154,7 +157,7 @@ function reach(program: ProgramBuilder, path: string, options: ReachOptions): vo
     const isLast = index === parts.length - 1
     const [call, mode] =
       isLast && isFile ? (['mknodat', S_IFREG | 0o644] as const) : (['mkdirat', 0o755] as const)
-    // What is there stays, also a link to nowhere: that is found out when it is opened.
+    // An existing entry is kept. If it is a dangling link, the open below fails.
     program.callPath(call, [target, program.text(name), mode, 0], { onError: 'ignore' })
     openInside(program, parts.slice(0, index + 1).join('/'), { ...common, to: fd })
     if (!isLast) hold(program, fd, target)
@@ -163,14 +166,17 @@ function reach(program: ProgramBuilder, path: string, options: ReachOptions): vo
   hold(program, fd, target)
 }
 
-/** Makes a folder with all above it that is missing. Where it cannot be, it is missed by its user. */
+/**
+ * Creates a directory and its missing parents. A failure is ignored here and shows up when the
+ * directory is used.
+ */
 export function makeDirectory(program: ProgramBuilder, path: string): void {
   const end = program.label()
   reach(program, path, { what: `folder ${path}`, onError: end })
   program.place(end)
 }
 
-/** Mounts a file system on a folder at the root that is the launcher's own affair: it is no link. */
+/** Mounts /proc, /dev or /sys. The mount point must not be a link. */
 export function mountTop(
   program: ProgramBuilder,
   name: 'proc' | 'dev' | 'sys',
@@ -186,7 +192,7 @@ export function mountTop(
   mountAt(program, targetPath, { ...plan, what })
 }
 
-/** Mounts a new file system where the user wants it. */
+/** Mounts a new file system at a path that the user specified. */
 export function mountInside(program: ProgramBuilder, path: string, plan: MountOptions): void {
   const what = `mount of ${plan.kind} on ${path}`
   reach(program, path, { what })
@@ -194,7 +200,7 @@ export function mountInside(program: ProgramBuilder, path: string, plan: MountOp
   mountAt(program, targetPath, { ...plan, what })
 }
 
-/** Shows the file or folder `source`, with what is mounted in it, where the user wants it. */
+/** Recursively bind-mounts the file or directory `source` at a path that the user specified. */
 export function bindInside(program: ProgramBuilder, path: string, plan: BindOptions): void {
   const { source, isFile, what, isOptional = false } = plan
   const done = program.label()
@@ -206,8 +212,8 @@ export function bindInside(program: ProgramBuilder, path: string, plan: BindOpti
 }
 
 /**
- * Links may have led to where a mount would change what the runtime itself, or a program that is
- * started later, takes for the kernel's word; or over the whole root.
+ * Rejects a mount target that resolves to the root or into /proc. A mount in /proc could forge
+ * kernel information that the runtime and later programs rely on.
  */
 function checkTarget(program: ProgramBuilder, path: string): void {
   const [inProc, isRoot, fine] = [program.label(), program.label(), program.label()]
@@ -225,14 +231,14 @@ function checkTarget(program: ProgramBuilder, path: string): void {
   program.place(fine)
 }
 
-/** Makes a device node; links may lead to its folder. */
+/** Creates a device node. The path of its directory may contain links. */
 export function makeDeviceInside(program: ProgramBuilder, node: DeviceNode): void {
   const { dir, base } = posix.parse(node.path)
   reach(program, dir, { what: `device ${node.path}` })
   makeDevice(program, { ...node, path: base, directory: target })
 }
 
-/** Hides what is there, as `mask` does. */
+/** Masks a path inside the container in the same way as `mask`. */
 export function maskInside(program: ProgramBuilder, path: string, empty: string): void {
   const [fd, failed, there, done] = [
     program.variable(),
@@ -252,14 +258,14 @@ export function maskInside(program: ProgramBuilder, path: string, empty: string)
   program.place(done)
 }
 
-/** The root can only be read; what is mounted in it is as it was. */
+/** Makes the root read-only, without affecting the mounts below it. */
 export function makeRootReadOnly(program: ProgramBuilder): void {
   makeReadOnly(program, `/proc/self/fd/${root}`, { what: 'read-only /' })
 }
 
 /**
- * Makes the folder the working folder of this process. All that was open before should be closed: what
- * is reached by a path then is the container's.
+ * Changes the working directory. The caller should first close all other descriptors, so that the
+ * path can reach only the container's files.
  */
 export function enterDirectory(
   program: ProgramBuilder,
@@ -268,14 +274,14 @@ export function enterDirectory(
 ): void {
   const options = { what: `chdir to ${path}`, ...defined({ onError }) }
   const [fd, first, done] = [program.variable(), program.variable(), program.label()]
-  // A limit of open files may be set by now, so no numbers of ours.
+  // The limit on open files may already apply, so the high fixed descriptor numbers cannot be used.
   const from = openRoot(program, '/')
   const flags = O_PATH | openFlags(program.processor).directory
   openInside(program, path, { ...options, from, to: fd, flags })
   program.call('fchdir', [fd], options)
   program.call('close', [fd])
   program.call('close', [from])
-  // The kernel says "(unreachable)/..." of a folder that is not below the root.
+  // getcwd returns "(unreachable)/..." for a directory outside the root.
   const name = program.space(8 + pathBytesMax) + 8
   program.call('getcwd', [name, pathBytesMax], options)
   program.load4(name - 3, { to: first })
@@ -284,7 +290,7 @@ export function enterDirectory(
   program.place(done)
 }
 
-/** Becomes the first of the programs that is there. Whoever is still here goes on at `fault`. */
+/** Executes the first of `paths` that exists. If that fails, execution continues at `fault`. */
 export function execInside(
   program: ProgramBuilder,
   paths: readonly string[],
@@ -301,7 +307,7 @@ export function execInside(
     const error = { onError: 'ignore', what, to: result } as const
     program.callPath('execve', [program.text(path), words, variables], error)
     program.subtract(result, -ENOENT, { onZero: next })
-    // Once more, for its error.
+    // The call is repeated so that its error is recorded.
     program.callPath('execve', [program.text(path), words, variables], { what })
     program.place(next)
   }

@@ -1,10 +1,10 @@
-// What a launcher keeps in its container's folder, and what its status file says.
+// Names the files that a launcher keeps in its container's directory, and parses its status file.
 
 import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import type { ContainerState } from '../container.ts'
 
-/** Names in the container's folder. */
+/** The file names in the container's directory. */
 export const launchFiles = {
   program: 'launcher',
   status: 'status',
@@ -12,12 +12,15 @@ export const launchFiles = {
   log: 'log',
 } as const
 
-/** Name of a log file by its age: 0 is the one that is written. */
+/** Returns the name of a log file by its age. Age 0 is the current file. */
 export function logName(age: number): string {
   return age === 0 ? launchFiles.log : `${launchFiles.log}.${age}`
 }
 
-/** What the status file says: eight bytes each. A later agent reads it too: only add at the end. */
+/**
+ * The fields of the status file, eight bytes each. Add new fields only at the end, because newer
+ * agents read the files of older launchers.
+ */
 export const statusWords = [
   ...(['phase', 'pid', 'startedSeconds', 'startedNs', 'wait', 'endedSeconds', 'endedNs'] as const),
   ...(['failedInstruction', 'failedResult', 'launcher', 'terminal'] as const),
@@ -27,7 +30,7 @@ export const phases = { running: 1, failed: 2, ended: 3 } as const
 
 export type LaunchStatus = Readonly<Record<(typeof statusWords)[number], bigint>>
 
-/** Undefined while the launcher has not said anything. */
+/** Reads the status file. Returns undefined if the launcher has not written it yet. */
 export function readStatus(directory: string): LaunchStatus | undefined {
   let bytes: Buffer
   try {
@@ -40,7 +43,7 @@ export function readStatus(directory: string): LaunchStatus | undefined {
   return Object.fromEntries(words) as LaunchStatus
 }
 
-/** The state of a container that runs. */
+/** Converts a launcher's status to the state of a running container. */
 export function runningState(status: LaunchStatus): ContainerState {
   return {
     status: 'running',
@@ -55,7 +58,10 @@ export function timeMs(seconds: bigint, nanoseconds: bigint): number {
   return Number(seconds) * 1_000 + Math.floor(Number(nanoseconds) / 1_000_000)
 }
 
-/** Of wait(2): the code, or 128 and the signal. */
+/**
+ * Converts a wait(2) status to an exit code, which is 128 plus the signal number for a killed
+ * process.
+ */
 export function exitCodeOf(wait: number): number {
   const signal = wait & 0x7f
   return signal === 0 ? (wait >> 8) & 0xff : 128 + signal

@@ -1,11 +1,12 @@
-// Launch: the program that starts a container, becomes the parent of its first process, writes its
-// log, and stays until it has ended. The agent may come and go meanwhile.
+// Generates the launcher, a small program that starts a container, is the parent of its main
+// process, and writes its log. The launcher runs until the container exits, even if the agent
+// restarts.
 //
-//   agent -- spawn --> launcher --+-- clone --> first process of the container: root, user, execve
+//   agent -- spawn --> launcher --+-- clone --> main process of the container: root, user, execve
 //                                 |                 stdout, stderr: pipes, or a terminal
-//                                 +-- status   written when it runs, when it could not, when it ended
-//                                 +-- bell     a fifo to the agent: a byte for each change, its end when we end
-//                                 +-- log      what it writes (log-program.ts)
+//                                 +-- status   written when the container starts, fails to start, or exits
+//                                 +-- bell     a FIFO to the agent: one byte per change, EOF when the launcher exits
+//                                 +-- log      the container's output (log-program.ts)
 
 import {
   AF_UNIX,
@@ -44,20 +45,25 @@ export interface LaunchPlan {
   readonly process: ProcessPlan
   /** Files that the container's processes write "0" into to join its cgroups. */
   readonly procsFiles: readonly string[]
-  /** Absent: the host's. */
+  /** By default, the container inherits the host's name. */
   readonly hostname?: string
   readonly domainname?: string
   readonly network: 'own' | 'host'
   readonly isTty: boolean
-  /** 'held' stays open and silent; 'given' is descriptor 4. */
+  /**
+   * With 'held', standard input stays open but receives no data. With 'given', it is descriptor 4.
+   */
   readonly input: 'none' | 'held' | 'given'
   readonly hasInit: boolean
-  /** Absent: nothing is written down. */
+  /** The log settings. Without them, the output is discarded. */
   readonly log?: LogPlan
   readonly processor?: Processor
 }
 
-/** Descriptors that the launcher is given: network namespace, input, the fifo, then what it only holds. */
+/**
+ * The launcher receives the network namespace, the input and the FIFO, followed by descriptors that
+ * it only keeps open.
+ */
 export const networkDescriptor = 3
 export const inputDescriptor = 4
 export const notifyDescriptor = 5
@@ -76,12 +82,12 @@ const TIOCSPTLCK = 0x4004_5431
 const TIOCGPTPEER = 0x5441
 const TIOCSCTTY = 0x540e
 const MSG_CMSG_CLOEXEC = 0x4000_0000
-/** An instruction and its result. */
+/** The size of a failure report, which contains an instruction address and its result. */
 const faultBytes = 16
-/** Descriptors that the launcher may have been given. */
+/** The most descriptors that a launcher can receive. */
 const givenMax = 64
 
-/** The program of a container. `given` is how many descriptors it gets. */
+/** Builds the launcher of a container. `given` is the number of descriptors that it receives. */
 export function launchProgram(plan: LaunchPlan, given: number): Program {
   const program = new ProgramBuilder(plan.processor)
   const { isTty, input, log } = plan
@@ -106,12 +112,13 @@ export function launchProgram(plan: LaunchPlan, given: number): Program {
   const flags = CLONE_NEWNS | CLONE_NEWUTS | CLONE_NEWIPC | CLONE_NEWPID | SIGCHLD
   program.call('clone', [flags, 0, 0, 0, 0], { to: status.pid, onZero: child })
 
-  // The launcher
+  // The following instructions run in the launcher.
   for (const { other } of [sync, ...streams]) program.call('close', [other])
   if (held !== undefined) program.call('close', [held.one])
   if (plan.network === 'own') program.call('close', [networkDescriptor])
   const [runs, failed] = [program.label(), program.label()]
-  // Nothing comes when execve closes the other end; a fault comes as its instruction and result.
+  // A successful execve closes the socket, so the read returns 0. On failure, the child sends the
+  // failed instruction and its result.
   const fault = status.failedInstruction.address
   if (isTty) receiveTerminal(program, { sync: sync.one, terminal: status.terminal, fault, failed })
   program.call('read', [sync.one, fault, faultBytes], { onZero: runs })
@@ -129,7 +136,7 @@ export function launchProgram(plan: LaunchPlan, given: number): Program {
   report('ended')
   program.call('exit_group', [0], { onError: 'ignore' })
 
-  // What fails in the launcher itself
+  // The following instructions handle a failure in the launcher or its child.
   program.place(program.fault)
   const ownFault = program.label()
   const role = program.variable()
@@ -142,7 +149,7 @@ export function launchProgram(plan: LaunchPlan, given: number): Program {
   report('failed')
   program.call('exit_group', [1], { onError: 'ignore' })
 
-  // The first process
+  // The following instructions run in the container's main process.
   program.place(child)
   program.subtract(1, 0, { to: role })
   becomeContainer(program, plan, {
@@ -155,7 +162,7 @@ export function launchProgram(plan: LaunchPlan, given: number): Program {
 
 type Status = Readonly<Record<(typeof statusWords)[number], ProgramValue>>
 
-/** Writes the status file, and a byte for the agent. */
+/** Writes the status file and sends one byte to notify the agent. */
 function reportPhase(
   program: ProgramBuilder,
   now: {
@@ -171,7 +178,10 @@ function reportPhase(
   program.call('write', [notifyDescriptor, phase.address, 1], { onError: 'ignore' })
 }
 
-/** A process of nobody's: no parent that waits, no terminal, no files of the agent. */
+/**
+ * Detaches the process from the agent with a fork and a new session, and closes the agent's other
+ * descriptors.
+ */
 export function leaveAgent(program: ProgramBuilder, given: number): void {
   const alone = program.label()
   program.call('clone', [SIGCHLD, 0, 0, 0, 0], { onZero: alone })
@@ -182,11 +192,11 @@ export function leaveAgent(program: ProgramBuilder, given: number): void {
   for (let fd = networkDescriptor; fd < Math.min(given, givenMax); fd++) {
     program.call('fcntl', [fd, F_SETFD, FD_CLOEXEC], { onError: 'ignore' })
   }
-  // What another part of the agent has forgotten to mark is not ours to hand on.
+  // Descriptors that the agent failed to mark close-on-exec must not leak into the container.
   closeFrom(program, given)
 }
 
-/** Two descriptors that belong together: the launcher keeps `one`, the container gets `other`. */
+/** Creates a pipe or socket pair. The launcher keeps `one`, and the container gets `other`. */
 function pair(
   program: ProgramBuilder,
   call: 'socketpair' | 'pipe2',
@@ -200,8 +210,6 @@ function pair(
   program.load4(ends.address + 4, { to: other })
   return { one, other }
 }
-
-// The container's side
 
 interface ChildEnds {
   readonly sync: ProgramValue
@@ -228,18 +236,21 @@ function becomeContainer(program: ProgramBuilder, plan: LaunchPlan, ends: ChildE
   if (domainname !== undefined) setName(program, 'setdomainname', domainname)
   if (plan.hasInit) takeProfile(program, process)
   takeContext(program, process, writeOwn)
-  // Not its input, which may be the host's own /dev/null.
+  // Standard input keeps its owner, because it may be the host's /dev/null.
   becomeUser(program, process, { streams: isTty ? [0, 1, 2] : [1, 2] })
   if (plan.hasInit) becomeInit(program, ends.sync)
   runProgram(program, process, { diesWithParent: true })
 }
 
-/** One more process of the container's cgroups. */
+/** Adds the process to one of the container's cgroups. */
 export function joinCgroup(program: ProgramBuilder, procsFile: string): void {
   writeHost(program, procsFile, { text: '0', what: `joining ${procsFile}` })
 }
 
-/** The agent's own is for the agent. Where nobody asks for one and it cannot be raised, it stays. */
+/**
+ * Sets the OOM score, so that the container does not inherit the agent's. A failure is ignored
+ * unless a score was requested.
+ */
 export function setOomScore(program: ProgramBuilder, { oomScoreAdj }: ProcessPlan): void {
   writeHost(program, '/proc/self/oom_score_adj', {
     text: String(oomScoreAdj ?? 0),
@@ -249,8 +260,8 @@ export function setOomScore(program: ProgramBuilder, { oomScoreAdj }: ProcessPla
 }
 
 /**
- * The next program that this process becomes, or one that it forks, has this profile of AppArmor. Said while we
- * have all rights, and of the host's /proc.
+ * Sets the AppArmor profile for the next execve of this process or its children. It must run while
+ * the process is still privileged and sees the host's /proc.
  */
 export function setProfile(program: ProgramBuilder, { profile }: ProcessPlan): void {
   if (profile === undefined) return
@@ -259,8 +270,9 @@ export function setProfile(program: ProgramBuilder, { profile }: ProcessPlan): v
 }
 
 /**
- * An init has it at once, for it becomes no other program, and what runs beside it may signal only its like.
- * Comes after the mounts, which it forbids; nothing is ever mounted in a container's /proc.
+ * Switches the init process to its AppArmor profile immediately. The init never calls execve, and
+ * processes can signal each other only within one profile. This must follow the mounts, which the
+ * profile forbids. The path is safe because users cannot mount in /proc.
  */
 function takeProfile(program: ProgramBuilder, { profile }: ProcessPlan): void {
   if (profile === undefined) return
@@ -276,8 +288,9 @@ function profileStep(name: string): string {
 }
 
 /**
- * This process has its SELinux context from here on, so it comes after the mounts. Not by execve: where that changes
- * the context, the kernel forgets the signal that ends a container with its launcher. `write`: by whose /proc it sees.
+ * Switches the process to its SELinux context. This must follow the mounts. The switch does not
+ * wait for execve, because a context change there clears the signal that kills the container with
+ * its launcher. `write` selects the host's or the container's /proc.
  */
 export function takeContext(
   program: ProgramBuilder,
@@ -304,7 +317,7 @@ function connectStreams(program: ProgramBuilder, { streams, input }: ChildEnds):
   })
 }
 
-/** A terminal of the container's own; its other end goes to the launcher. */
+/** Opens a terminal in the container and sends its master side to the launcher. */
 function openTerminal(program: ProgramBuilder, sync: ProgramValue): void {
   const { message, descriptor } = descriptorMessage(program, {
     address: program.words([0]),
@@ -313,12 +326,15 @@ function openTerminal(program: ProgramBuilder, sync: ProgramValue): void {
   const slave = openPty(program, descriptor)
   program.call('sendmsg', [sync, message, 0])
   program.call('close', [descriptor])
-  // Programs that write to the console reach the same one.
+  // Output to /dev/console goes to the same terminal.
   bindOwn(program, '/dev/pts/0', '/dev/console')
   useTerminal(program, slave)
 }
 
-/** Opens a pair in the container's devpts: the master into the variable, the slave returned. */
+/**
+ * Opens a pseudo-terminal in the container's devpts. Stores the master in `master` and returns the
+ * slave.
+ */
 export function openPty(program: ProgramBuilder, master: ProgramValue): ProgramValue {
   const slave = program.variable()
   const flags = O_RDWR | O_NOCTTY
@@ -328,13 +344,15 @@ export function openPty(program: ProgramBuilder, master: ProgramValue): ProgramV
   return slave
 }
 
-/** Makes it the terminal of this session, and of what it starts. */
+/** Makes the slave the session's controlling terminal and connects the standard streams to it. */
 export function useTerminal(program: ProgramBuilder, slave: ProgramValue): void {
   program.call('ioctl', [slave, TIOCSCTTY, 0])
   for (const fd of [0, 1, 2]) program.call('dup3', [slave, fd, 0])
 }
 
-/** One byte comes with the terminal; where it could not be made, a fault. */
+/**
+ * Receives the terminal's descriptor with a one-byte message. A longer message is a failure report.
+ */
 function receiveTerminal(
   program: ProgramBuilder,
   to: {
@@ -354,7 +372,7 @@ function receiveTerminal(
   program.load4(descriptor.address, { to: to.terminal })
 }
 
-/** A message with bytes and one descriptor (SCM_RIGHTS), as sendmsg and recvmsg take it. */
+/** Builds a msghdr for sendmsg or recvmsg that carries data and one descriptor (SCM_RIGHTS). */
 function descriptorMessage(
   program: ProgramBuilder,
   data: { readonly address: number; readonly length: number },
@@ -366,7 +384,7 @@ function descriptorMessage(
   return { message, descriptor: { address: control + 16 } }
 }
 
-// An init: it buries orphans, and hands signals on
+// The init process reaps orphaned processes and forwards signals.
 
 function becomeInit(program: ProgramBuilder, sync: ProgramValue): void {
   const [child, again, bury, end, killed]: Label[] = Array.from({ length: 5 }, () =>
@@ -380,7 +398,7 @@ function becomeInit(program: ProgramBuilder, sync: ProgramValue): void {
   program.call('clone', [SIGCHLD, 0, 0, 0, 0], { to: pid, onZero: child })
   const signal = program.variable()
   const facts = program.space(128)
-  // Or nobody would notice that execve has closed the other one.
+  // The init must close its copy, or the launcher would not notice the child's execve.
   program.call('close', [sync])
   program.call('close_range', [3, 0xffff_ffff, 0], { onError: 'ignore' })
   program.place(again)
@@ -390,7 +408,8 @@ function becomeInit(program: ProgramBuilder, sync: ProgramValue): void {
   program.jump(again)
   program.place(bury)
   program.subtract(0, 0, { to: facts + 16 })
-  // P_ALL; WNOHANG | WEXITED. Of siginfo: code at 8, pid at 16, status at 24.
+  // The arguments are P_ALL and WNOHANG | WEXITED. In siginfo, the code is at offset 8, the pid at
+  // 16 and the status at 24.
   program.call('waitid', [0, 0, facts, 5, 0], { onError: again })
   const [found, code, status] = [program.variable(), program.variable(), program.variable()]
   program.load4(facts + 16, { to: found, onZero: again })

@@ -1,4 +1,4 @@
-// The agent's side of a launcher (launch.ts): starts it, and reads its notifications.
+// Starts launchers (see launch.ts) and reads their notifications in the agent.
 
 import { closeSync, constants, openSync, rmSync, statSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
@@ -14,8 +14,8 @@ export interface NotifyFifo {
 }
 
 /**
- * Reads the fifo in a container's folder: each byte is a notification, and its end is the launcher's own,
- * however it came. None is passed on once it is closed.
+ * Reads the FIFO in a container's directory. Each byte signals a change, and EOF means that the
+ * launcher has exited. No callbacks run after `close`.
  */
 export function openNotifyFifo(
   directory: string,
@@ -38,9 +38,9 @@ export function openNotifyFifo(
 }
 
 /**
- * Opens the fifo if the launcher still has its other end; else undefined. That end is held until we
- * listen, so no notification is lost in between. Throws what the system says where it cannot
- * tell: the container may run.
+ * Opens the FIFO of a running launcher, or returns undefined if the launcher has exited. A write
+ * end is held until the reader is ready, so that no notification is lost. Other system errors are
+ * thrown, because the container may still be running.
  */
 export function findNotifyFifo(
   directory: string,
@@ -50,7 +50,7 @@ export function findNotifyFifo(
   try {
     fd = openSync(join(directory, launchFiles.notify), constants.O_WRONLY | constants.O_NONBLOCK)
   } catch (error) {
-    // Nobody reads there, or there never was a fifo.
+    // Either no launcher has the FIFO open, or the FIFO does not exist.
     if (codeOf(error) === 'ENXIO' || isAbsent(error)) return undefined
     throw error
   }
@@ -61,7 +61,10 @@ export function findNotifyFifo(
   }
 }
 
-/** Ends a launcher, and its container with it. False if the folder's is gone. */
+/**
+ * Kills a launcher, which also kills its container. Returns false if the launcher has already
+ * exited.
+ */
 export function endLauncher(directory: string): boolean {
   const pid = Number(readStatus(directory)?.launcher ?? 0)
   if (pid <= 1 || !isIn(pid, directory)) return false
@@ -69,7 +72,10 @@ export function endLauncher(directory: string): boolean {
   return true
 }
 
-/** A launcher stands in its folder. Its number alone may be another program's by now. */
+/**
+ * Reports whether the process has this working directory, as a launcher does. The process ID alone
+ * is not enough, because it may have been reused.
+ */
 function isIn(pid: number, directory: string): boolean {
   try {
     const [here, there] = [statSync(directory), statSync(`/proc/${pid}/cwd`)]
@@ -79,10 +85,13 @@ function isIn(pid: number, directory: string): boolean {
   }
 }
 
-/** Set where programs cannot run from the containers' folder. */
+/** Set when the containers' directory does not allow executing files. */
 let runsFromMemory = false
 
-/** Starts a launcher from its folder, or from memory where that is on a file system without programs. */
+/**
+ * Starts a launcher from a file in its directory, or from memory if the file system is mounted
+ * noexec.
+ */
 export function spawnLauncher(
   directory: string,
   bytes: Buffer,
@@ -102,7 +111,7 @@ export function spawnLauncher(
   return spawnFromMemory(bytes, descriptors)
 }
 
-/** A program that is in memory only; nobody can change it after this. */
+/** Starts an executable that exists only in memory, where it cannot be modified afterwards. */
 export function spawnFromMemory(bytes: Buffer, descriptors: readonly number[]): number {
   const { path, fd } = openProgramFile('skep')
   try {

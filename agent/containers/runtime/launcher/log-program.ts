@@ -1,11 +1,11 @@
-// The log of a container, as instructions of its launcher: what the container writes to its streams goes into
-// a file, each part with its time.
+// Emits the launcher instructions that write a container's output to its log file, with a timestamp
+// for each record.
 //
 //   log      | seconds 8 | ns 8 | length 4 | stream 4 | bytes |
 //
-// A log that is full is renamed (log.1, log.2, ...) and the oldest is overwritten; a record that did
-// not fit on the disk is cut off again, and lost: the container never waits for its disk. It does wait
-// for who must not miss a word (`run` in the foreground), and has the oldest file locked to read it.
+// A full log is rotated (log.1, log.2, ...), overwriting the oldest file. If the disk is full, the
+// record is dropped, so the container never waits for disk space. The container does wait for a
+// reader that must not miss output (`run` in the foreground) and has locked the oldest file.
 
 import { O_CLOEXEC, O_WRONLY } from '../../../../net/linux/constants.ts'
 import { headerBytes, readBytes } from '../log-record.ts'
@@ -14,9 +14,9 @@ import type { Label, ProgramBuilder, ProgramValue } from './syscall-program.ts'
 import { here } from './syscalls.ts'
 
 export interface LogPlan {
-  /** Of one file. */
+  /** The size limit of one log file. */
   readonly bytesMax: number
-  /** Full ones are kept beside the one that is written, up to this number in all. */
+  /** The total number of log files to keep, including the current file. */
   readonly filesMax: number
 }
 
@@ -31,25 +31,27 @@ const WNOHANG = 1
 const WEXITED = 4
 const WNOWAIT = 0x100_0000
 const siginfoBytes = 128
-/** Between two looks at whether a reader is done with a file. */
+/** The interval between checks of whether a reader has released a file. */
 const readerWaitNs = 5_000_000
 
-/** The file that is written now. */
+/** The current log file. */
 interface LogFile {
   readonly file: ProgramValue
   readonly size: ProgramValue
 }
 
-/** What was read, and the header that is written before it. */
+/** The addresses of a record's header and data. */
 interface LogRecord {
   readonly header: number
   readonly buffer: number
-  /** Both, as writev takes them. */
+  /** The iovec array for writev that covers the header and the data. */
   readonly parts: number
   readonly length: ProgramValue
 }
 
-/** Reads the streams until all have ended, and writes what comes; without a log nothing is kept. */
+/**
+ * Copies the streams to the log until all of them are closed. Without a log, the data is discarded.
+ */
 export function writeLog(
   program: ProgramBuilder,
   sources: readonly ProgramValue[],
@@ -65,7 +67,8 @@ export function writeLog(
   const parts = program.words([header, headerBytes, buffer, 0])
   const record = { header, buffer, parts, length: { address: parts + 24 } }
   sources.forEach((source, index) => {
-    // struct pollfd: descriptor, and in the upper half what we wait for.
+    // A struct pollfd has the descriptor in its lower half and the requested events in its upper
+    // half.
     program.subtract(source, -(POLLIN * 2 ** 32), { to: waiting + index * 8 })
   })
   program.place(again)
@@ -74,7 +77,8 @@ export function writeLog(
     const [next, end, cut, whole] = labels(program)
     const found = program.variable()
     program.load4(waiting + index * 8 + 4, { to: found })
-    // Only what we wait for stands there: nothing has come. 0 is a source that has ended.
+    // If only the requested events are set, no data has arrived. A value of 0 marks a closed
+    // source.
     program.subtract(found, POLLIN, { onZero: next, onError: next })
     const { length } = record
     program.call('read', [source, buffer, readBytes], { to: length, onError: end, onZero: end })
@@ -107,7 +111,7 @@ function openLog(program: ProgramBuilder, { file, size }: LogFile): void {
   program.call('lseek', [file, 0, SEEK_END], { to: size, onError: 'ignore' })
 }
 
-/** Writes what was read; what the disk had no room for is cut off again. */
+/** Writes one record. A partial write is undone by truncating the file. */
 function writeRecord(
   program: ProgramBuilder,
   record: LogFile & LogRecord & { readonly stream: number; readonly bytesMax: number },
@@ -149,7 +153,7 @@ function rotateLog(
   openLog(program, log)
 }
 
-/** Waits while somebody has the file locked and the container's first process lives. */
+/** Waits while a reader has the file locked and the container's main process is running. */
 function awaitReader(
   program: ProgramBuilder,
   { oldest, pid }: { readonly oldest: string; readonly pid: ProgramValue },
@@ -173,14 +177,14 @@ function awaitReader(
   program.call('nanosleep', [program.words([0, readerWaitNs]), 0], { onError: 'ignore' })
   const how = WEXITED | WNOHANG | WNOWAIT
   program.call('waitid', [P_PID, pid, end, how, 0], { onError: free })
-  // The signal's number stands first; none has come while the process lives.
+  // The first field of siginfo is the signal number, which stays 0 while the process is running.
   program.load4(end, { onZero: again })
   program.place(free)
   program.call('close', [file], { onError: 'ignore' })
   program.place(none)
 }
 
-/** The time now: seconds and nanoseconds, eight bytes each. */
+/** Stores the current time as seconds and nanoseconds, eight bytes each. */
 export function storeTime(program: ProgramBuilder, address: number): void {
   program.call('clock_gettime', [0, address])
 }

@@ -1,12 +1,12 @@
-// A container's file system, as instructions: its image, then all that is mounted into it, and nothing else to
-// be seen.
+// Emits the launcher instructions that build a container's file system from its image and mounts.
 //
-//   image at FOLDER/root --> its /proc, /sys and /dev --> sources of mounts gathered (host-program.ts)
-//     --> the host is let go --> cgroups --> mounts of the user --> masks
+//   image at DIRECTORY/root --> /proc, /sys and /dev --> mount sources collected (host-program.ts)
+//     --> host detached --> cgroups --> the user's mounts --> masks
 //
-// Paths of an image or a volume are not to be trusted: a folder may be a link that leads out, and a
-// container that shares the volume may make it one right now. So they are opened inside the container's
-// root alone (inside-program.ts), when nothing of the host is left to be reached.
+// Paths in an image or volume are untrusted. A directory may be a link that points outside, and
+// another container that shares the volume can create such a link at any time. These paths are
+// therefore opened only inside the container's root (see inside-program.ts), after the host has
+// been detached.
 
 import { posix } from 'node:path'
 import type { DeviceNode } from '../security/devices.ts'
@@ -45,7 +45,7 @@ import type { ProgramBuilder } from './syscall-program.ts'
 export interface BindPlan extends HostSource {
   readonly type: 'bind'
   readonly target: string
-  /** Left out where its target is missing and cannot be made. */
+  /** Skips the mount if its target is missing and cannot be created. */
   readonly isOptional?: boolean
 }
 
@@ -63,15 +63,15 @@ export type MountPlan = BindPlan | FileSystemPlan
 export interface RootPlan extends ImageMountPlan {
   readonly mounts: readonly MountPlan[]
   readonly devices: readonly DeviceNode[]
-  /** Mounts of the cgroup trees; seen by the container from its own root on. */
+  /** The cgroup version to mount. The container sees its own cgroup as the root. */
   readonly cgroupVersion: 1 | 2
-  /** Made if it is missing. */
+  /** The working directory, which is created if it is missing. */
   readonly workingDirectory: string
   readonly shmBytes: number
   readonly sysctls: Readonly<Record<string, string>>
   readonly isReadOnly: boolean
   readonly isPrivileged: boolean
-  /** Of /sys, unless it is privileged. */
+  /** The paths in /sys to hide, unless the container is privileged. */
   readonly maskedPaths: readonly string[]
   readonly hasMqueue: boolean
 }
@@ -90,7 +90,10 @@ export const mountFlags = {
 const { readOnly, noSuid, noDev, noExec } = mountFlags
 const unsafe = noSuid | noDev | noExec
 
-/** What a container must not see of the host, and what it must not change. As Docker has it. */
+/**
+ * The entries of /proc that are hidden or read-only in a container. The lists are the same as
+ * Docker's.
+ */
 const maskedProc = [
   ...['asound', 'acpi', 'interrupts', 'kcore', 'keys', 'latency_stats', 'timer_list'],
   ...['timer_stats', 'sched_debug', 'scsi'],
@@ -105,14 +108,15 @@ const deviceLinks = {
   ptmx: 'pts/ptmx',
 } as const
 
-/** Makes the root and goes into it; `insideDev` adds instructions once /dev is there. */
+/** Builds the container's root and switches to it. `insideDev` adds instructions that need /dev. */
 export function enterRoot(program: ProgramBuilder, plan: RootPlan, insideDev: () => void): void {
   const { directory, mounts, isPrivileged } = plan
   program.call('umask', [0])
   leaveMounts(program)
   mountImage(program, plan)
   holdRoot(program, `${directory}/root`)
-  // In a user namespace the kernel wants to see the host's beside these two.
+  // In a user namespace, the kernel allows these two mounts only while the host's /proc and /sys
+  // are visible.
   mountTop(program, 'proc', { kind: 'proc', flags: unsafe })
   mountTop(program, 'sys', { kind: 'sysfs', flags: unsafe | (isPrivileged ? 0 : readOnly) })
   mountTop(program, 'dev', { kind: 'tmpfs', flags: noSuid, options: 'mode=755,size=65536k' })
@@ -132,7 +136,7 @@ export function enterRoot(program: ProgramBuilder, plan: RootPlan, insideDev: ()
     for (const name of frozenProc) freeze(program, `/proc/${name}`)
   }
 
-  // From here on there are paths that others may have changed.
+  // The paths below are untrusted, because other containers may have changed them.
   for (const device of devicesOf(plan, { isInDev: false })) makeDeviceInside(program, device)
   for (const mount of mounts) {
     if (mount.type === 'bind') {
@@ -141,7 +145,7 @@ export function enterRoot(program: ProgramBuilder, plan: RootPlan, insideDev: ()
       bindInside(program, mount.target, { ...mount, source, what })
     } else mountInside(program, mount.target, mount)
   }
-  // The user may have mounted the host's.
+  // The masks come after the user's mounts, which may include the host's /sys.
   if (!isPrivileged) for (const path of plan.maskedPaths) maskInside(program, path, emptyFile)
   leaveSources(program)
   makeDirectory(program, plan.workingDirectory)
@@ -168,14 +172,15 @@ function fillDev(program: ProgramBuilder, plan: RootPlan): void {
   if (hasMqueue) mountOwn(program, '/dev/mqueue', { kind: 'mqueue', flags: unsafe })
 }
 
-/** In its own cgroup namespace the container sees its own limits, and no others. */
+/** Mounts the cgroup trees. The cgroup namespace shows the container only its own limits. */
 function mountCgroups(program: ProgramBuilder, { cgroupVersion, isPrivileged }: RootPlan): void {
   const directory = '/sys/fs/cgroup'
   const flags = unsafe | (isPrivileged ? 0 : readOnly)
   if (cgroupVersion === 2) return mountOwn(program, directory, { kind: 'cgroup2', flags })
   mountOwn(program, directory, { kind: 'tmpfs', flags: unsafe, options: 'mode=755' })
   for (const options of ['memory', 'cpu', 'cpuacct', 'pids']) {
-    // Some machines have two of them in one tree, which then has another name.
+    // The mount is optional, because some machines combine two controllers in one tree with a
+    // different name.
     const plan = { kind: 'cgroup', flags, options, isOptional: true }
     mountOwn(program, `${directory}/${options}`, plan)
   }

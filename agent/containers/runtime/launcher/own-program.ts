@@ -1,6 +1,6 @@
-// What a launcher has just mounted itself, as instructions: a container's /proc, /dev and /sys, before anybody else
-// has been there. No link of anybody else can be in them yet, so their paths are plain ones. From the first
-// mount of the user on that is over: inside-program.ts.
+// Emits launcher instructions for a container's newly mounted /proc, /dev and /sys. No other
+// process has had access to them yet, so they contain no untrusted links and plain paths are safe.
+// After the first user mount, inside-program.ts must be used instead.
 
 import { posix } from 'node:path'
 import {
@@ -16,13 +16,13 @@ import type { DeviceNode } from '../security/devices.ts'
 import type { ProgramBuilder } from './syscall-program.ts'
 import { here } from './syscalls.ts'
 
-/** A new file system. */
+/** Options for mounting a new file system. */
 export interface MountOptions {
   readonly kind: string
   readonly source?: string
   readonly flags: number
   readonly options?: string
-  /** Where the kernel has it not, there is none. */
+  /** Ignores a failure, for example if the kernel lacks the file system. */
   readonly isOptional?: boolean
 }
 
@@ -34,13 +34,13 @@ const MS_RDONLY = 1
 const MS_UNSAFE = 2 | 4 | 8
 const MS_REMOUNT = 32
 
-/** Mounts it on a folder, which is made unless the file system has it. */
+/** Mounts a file system, creating the mount point if necessary. */
 export function mountOwn(program: ProgramBuilder, path: string, plan: MountOptions): void {
   program.callPath('mkdirat', [here, program.text(path), 0o755], { onError: 'ignore' })
   mountAt(program, path, { ...plan, what: `mount of ${plan.kind} on ${path}` })
 }
 
-/** The same where something is already. */
+/** Mounts a file system on an existing path. */
 export function mountAt(
   program: ProgramBuilder,
   path: string,
@@ -53,14 +53,14 @@ export function mountAt(
   program.callPath('mount', [...values, text], { what, ...more })
 }
 
-/** Shows a file of these file systems at another place in them. */
+/** Bind-mounts a file to another path within /proc, /dev or /sys. */
 export function bindOwn(program: ProgramBuilder, source: string, path: string): void {
   const what = `mount of ${source} on ${path}`
   program.callPath('mknodat', [here, program.text(path), S_IFREG | 0o600, 0], { what })
   program.callPath('mount', [program.text(source), program.text(path), 0, MS_BIND, 0], { what })
 }
 
-/** Makes nodes in /dev, and the folders that they are in. */
+/** Creates device nodes and their parent directories in /dev. */
 export function makeDevices(program: ProgramBuilder, nodes: readonly DeviceNode[]): void {
   const made = new Set(['/dev'])
   const makeDirectory = (path: string): void => {
@@ -75,7 +75,10 @@ export function makeDevices(program: ProgramBuilder, nodes: readonly DeviceNode[
   }
 }
 
-/** Makes a node; `path` begins at the folder, and is one name where that is a container's. */
+/**
+ * Creates a device node relative to `directory`. In an untrusted directory, `path` must be a single
+ * name.
+ */
 export function makeDevice(
   program: ProgramBuilder,
   plan: DeviceNode & { readonly directory: number },
@@ -91,14 +94,14 @@ export function makeDevice(
   })
 }
 
-/** Makes a symbolic link. */
+/** Creates a symbolic link. */
 export function linkOwn(program: ProgramBuilder, path: string, to: string): void {
   program.callPath('symlinkat', [program.text(to), here, program.text(path)], {
     what: `link ${path}`,
   })
 }
 
-/** Writes a text into a file that is there. */
+/** Writes text to an existing file. */
 export function writeOwn(
   program: ProgramBuilder,
   path: string,
@@ -111,7 +114,9 @@ export function writeOwn(
   program.call('close', [fd])
 }
 
-/** Hides what is there: the null device `empty` over a file, an empty folder over a folder. */
+/**
+ * Hides a path by mounting the null device `empty` over a file, or an empty tmpfs over a directory.
+ */
 export function mask(
   program: ProgramBuilder,
   path: string,
@@ -126,7 +131,7 @@ export function mask(
   program.place(done)
 }
 
-/** What is there, if it is, can only be read: it is mounted on itself for that. */
+/** Makes a path read-only, if it exists, by bind-mounting it onto itself. */
 export function freeze(program: ProgramBuilder, path: string): void {
   const [at, what] = [program.text(path), `read-only ${path}`]
   const [result, failed, there, done] = [
@@ -146,7 +151,10 @@ export function freeze(program: ProgramBuilder, path: string): void {
   program.place(done)
 }
 
-/** What is mounted there can only be read; `isRecursive`: what is mounted in it too (Linux 5.12). */
+/**
+ * Makes a mount read-only. With `isRecursive`, the mounts below it are included, which needs Linux
+ * 5.12.
+ */
 export function makeReadOnly(
   program: ProgramBuilder,
   path: string,

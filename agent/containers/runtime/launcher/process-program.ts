@@ -1,9 +1,9 @@
-// The last steps before a program of the container runs, the same for its first process and for
-// those that are started in it later: where it is, who it is, what it may do, and then execve.
+// Emits the final steps before a program runs in a container: setting its directory, user and
+// privileges, and calling execve. The main process and exec processes share these steps.
 //
-// The order matters. What was open is closed before a path of the container is followed. The filter of
-// system calls comes while we may still set one, the capabilities go before the user does, and the
-// signal that ends the process with its parent comes last, since the kernel forgets it when the user
+// The order matters. Descriptors are closed before any container path is resolved. The seccomp
+// filter is installed while the process is still allowed to do so. Capabilities are dropped before
+// the user changes. The parent-death signal is set last, because the kernel clears it when the user
 // changes.
 
 import { ENOSYS, O_CLOEXEC, SIGKILL } from '../../../../net/linux/constants.ts'
@@ -19,39 +19,41 @@ import type { ProgramBuilder, ProgramValue } from './syscall-program.ts'
 /** A program to be run in a container. */
 export interface ProcessPlan {
   readonly args: readonly string[]
-  /** NAME=value, all of them. */
+  /** The complete environment, in the form NAME=value. */
   readonly env: readonly string[]
   readonly directory: string
-  /** Absent: 0, whatever the agent's own is. */
+  /** The default is 0, regardless of the agent's own value. */
   readonly oomScoreAdj?: number
   readonly uid: number
   readonly gid: number
   readonly groups: readonly number[]
   readonly limits: readonly ResourceLimit[]
   readonly capabilities: ReadonlySet<Capability>
-  /** The kernel's program (seccomp.ts); absent: all calls. */
+  /** The compiled seccomp filter (see seccomp.ts). Without it, all system calls are allowed. */
   readonly filter?: Buffer
   readonly hasNoNewPrivileges: boolean
-  /** Absent: none is to be set. */
+  /** The AppArmor profile to set, if any. */
   readonly profile?: ProcessProfile
-  /** Absent: the agent's. */
+  /** The SELinux context. By default, the process keeps the agent's context. */
   readonly selinuxContext?: string
 }
 
-/** A profile of AppArmor, and the folder in /proc where a process names its own. */
+/** An AppArmor profile, and the directory in /proc through which a process sets its profile. */
 export interface ProcessProfile {
   readonly name: string
   readonly directory: string
 }
 
-/** RLIMIT_*, in its own unit; -1 is none. */
+/** An RLIMIT_* value in the unit of its resource. -1 means unlimited. */
 export interface ResourceLimit {
   readonly resource: number
   readonly soft: number
   readonly hard: number
 }
 
-/** Where a fault is reported until the program runs: all above it is closed. */
+/**
+ * The descriptor on which failures are reported before execve. All higher descriptors are closed.
+ */
 export const controlDescriptor = 3
 const PR_SET_PDEATHSIG = 1
 const PR_SET_CAPS = 8
@@ -62,14 +64,20 @@ const signalSetBytes = 8
 const capabilityVersion = 0x2008_0522
 const SECCOMP_SET_MODE_FILTER = 1
 const KEYCTL_JOIN_SESSION_KEYRING = 1
-/** Where they must be closed one by one, before Linux 5.9: more than we and the agent's threads leak. */
+/**
+ * How many descriptors to close individually before Linux 5.9, which lacks close_range. The agent
+ * leaks fewer than this.
+ */
 const descriptorsMax = 1_024
 const defaultPath = '/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin'
 
-/** Signals that Node or the launcher ignores: programs expect the default. */
+/**
+ * The signals that Node or the launcher ignores. They are reset, because programs expect the
+ * default handlers.
+ */
 export const ignoredSignals = [1, 2, 3, 13, 15, 25, 32, 33] as const
 
-/** Sets what becomes of the signals: 0 the default, 1 ignored. */
+/** Sets the handlers of `ignoredSignals` to the default (0) or to ignore (1). */
 export function setSignals(program: ProgramBuilder, handler: 0 | 1): void {
   const action = program.words([handler, 0, 0, 0])
   for (const signal of ignoredSignals) {
@@ -77,7 +85,10 @@ export function setSignals(program: ProgramBuilder, handler: 0 | 1): void {
   }
 }
 
-/** Nothing of the agent's is open any more but the streams, and the control socket, which gets its number. */
+/**
+ * Moves the control socket to `controlDescriptor` and closes everything else except the standard
+ * streams.
+ */
 export function keepStreams(program: ProgramBuilder, control: ProgramValue): void {
   const same = program.label()
   const distance = program.variable()
@@ -88,7 +99,7 @@ export function keepStreams(program: ProgramBuilder, control: ProgramValue): voi
   closeFrom(program, controlDescriptor + 1)
 }
 
-/** Closes all descriptors from that one on. */
+/** Closes all descriptors from `first` upward. */
 export function closeFrom(program: ProgramBuilder, first: number): void {
   const [old, next, done] = [program.label(), program.label(), program.label()]
   program.call('close_range', [first, 0xffff_ffff, 0], { onError: old })
@@ -105,8 +116,8 @@ export function closeFrom(program: ProgramBuilder, first: number): void {
 }
 
 /**
- * Goes to its folder and becomes the user with the capabilities, behind the filter. The streams named
- * are pipes or a terminal of its own, and given to the user, who could not open /dev/stdout otherwise.
+ * Applies the working directory, user, capabilities and seccomp filter. The pipes or terminal in
+ * `streams` are given to the user, who could not open /dev/stdout otherwise.
  */
 export function becomeUser(
   program: ProgramBuilder,
@@ -127,12 +138,12 @@ export function becomeUser(
     program.call('prlimit64', [0, resource, values, 0], { what })
   }
   if (uid !== 0) {
-    // Terminals stay in their group.
+    // The group is left unchanged, so that a terminal stays in the tty group.
     for (const fd of streams) program.call('fchown', [fd, uid, -1], { onError: 'ignore' })
   }
   if (!hasNoNewPrivileges) setFilter(program, filter)
   for (const one of allCapabilities) {
-    // An older kernel does not know the newest.
+    // Errors are ignored, because older kernels do not know the newest capabilities.
     if (capabilities.has(one)) continue
     program.call('prctl', [PR_CAPBSET_DROP, capabilityNumber(one)], { onError: 'ignore' })
   }
@@ -148,12 +159,13 @@ export function becomeUser(
   header.writeUInt32LE(capabilityVersion)
   const sets = Buffer.alloc(24)
   capabilityWords(capabilities).forEach((word, index) => {
-    // Effective and permitted; nothing is inherited by what the program starts.
+    // Only the effective and permitted sets are filled. The inheritable set stays empty.
     sets.writeUInt32LE(uid === 0 ? word : 0, index * 12)
     sets.writeUInt32LE(uid === 0 ? word : 0, index * 12 + 4)
   })
   program.call('capset', [program.bytes(header), program.bytes(sets)])
-  // A file system of the network may keep root out, and let the user in.
+  // If chdir failed as root, try again as the user, because a network file system may deny access
+  // only to root.
   program.subtract(isThere, 1, { onZero: done })
   enterDirectory(program, directory)
   program.place(done)
@@ -162,20 +174,23 @@ export function becomeUser(
   setFilter(program, filter)
 }
 
-/** What the agent's keyring has is the agent's: a filter alone would keep the container from it. */
+/**
+ * Joins a new session keyring. Otherwise only seccomp would keep the container from reading the
+ * agent's keys.
+ */
 function leaveKeyring(program: ProgramBuilder): void {
   const [result, failed, done] = [program.variable(), program.label(), program.label()]
   const what = 'a keyring of its own'
   program.call('keyctl', [KEYCTL_JOIN_SESSION_KEYRING, 0], { to: result, what, onError: failed })
   program.jump(done)
   program.place(failed)
-  // A kernel without keyrings has none to share.
+  // ENOSYS is harmless, because a kernel without keyrings has no keys to leak.
   program.subtract(result, -ENOSYS, { onZero: done })
   program.jump(program.fault)
   program.place(done)
 }
 
-/** -1 is no limit. */
+/** Converts a limit to an unsigned word, so that -1 becomes RLIM_INFINITY. */
 function limitWord(value: number): bigint {
   return BigInt.asUintN(64, BigInt(value))
 }
@@ -187,8 +202,8 @@ function setFilter(program: ProgramBuilder, filter: Buffer | undefined): void {
 }
 
 /**
- * Becomes the program, found by PATH if its name has no slash. Whoever is still here goes on at
- * `fault`, with execve's error.
+ * Executes the program, searching PATH if its name has no slash. If execve fails, execution
+ * continues at `fault`.
  */
 export function runProgram(
   program: ProgramBuilder,

@@ -1,39 +1,43 @@
-// Syscall program: a table of instructions, mostly system calls, that becomes a static executable of a few
-// kilobytes.
+// Builds a static executable of a few kilobytes from a table of instructions, most of which are
+// system calls.
 //
-// What stands between the agent and a container must be small (one stays for each container), must
-// outlive the agent, and may not be Node: its process cannot fork by hand. So the agent writes it for
-// the purpose. It has an interpreter of 133 bytes, the same in all of them, that goes through the table:
+// The parent process of a container must be small and must outlive the agent. It cannot be Node,
+// which cannot safely fork. The agent therefore generates a program for each container. All of them
+// contain the same 133-byte interpreter, which executes the table:
 //
 //   instruction:  operation | six arguments | address of the result | next if negative | next if zero
 //
 //   operation >= 0: that system call       -1: first minus second       -2, -3: the number at an address
 //
-// Results are stored in variables; a variable that is an argument is copied into the instruction first.
-// After clone the child is the one that got zero, and both go on through the same table, each in its own
-// memory. The instruction that fails and its result are kept at the start of the data, for who reports them.
-//
 //   0x400000  header, interpreter                        0x501000  instructions
 //   0x10000000  failed instruction, its result, variables, texts          0x20000000  buffers, all zeros
+//
+// Results are stored in variables. A variable that is used as an argument is first copied into the
+// instruction. After clone, parent and child execute the same table in separate memory, and the
+// child sees the result zero. A failed instruction and its result are stored at the start of the
+// data segment for error reporting.
+//
+//   0x400000  header, interpreter                        0x501000  instructions
+//   0x10000000  failed instruction, its result, variables, strings        0x20000000  zeroed buffers
 
 import { assert } from '../../../../core/base/assert.ts'
 import { CodedError } from '../../../../core/base/error.ts'
 import { hasOpenat2 } from '../../../../net/linux/file.ts'
 import { ownProcessor, type Processor, syscallNumbers } from './syscalls.ts'
 
-/** A number that is known when the program runs: eight bytes at an address. */
+/** A 64-bit variable of the generated program, identified by its address. */
 export interface ProgramValue {
   readonly address: number
 }
 
-/** A place in the program. */
+/** A jump target in the generated program. */
 export interface Label {
   index: number | undefined
 }
 
 /**
- * System calls that follow a path, with the rights of the host's root: who makes one knows whose path it is
- * (scripts/test/tidy.ts has the list). A container's go by inside-program.ts.
+ * System calls that resolve a path with the privileges of the host's root. Only the files listed in
+ * scripts/test/tidy.ts may use them. Container paths must go through inside-program.ts.
  */
 export type PathCall =
   | 'chdir'
@@ -52,7 +56,7 @@ export type PathCall =
   | 'umount2'
   | 'unlinkat'
 
-/** Those that follow none. */
+/** System calls that do not resolve a path. */
 export type PlainCall =
   | 'capset'
   | 'clock_gettime'
@@ -105,18 +109,24 @@ export type PlainCall =
 export type Argument = number | bigint | ProgramValue
 
 export interface InstructionOptions {
-  /** Where the result goes; an address or a variable. */
+  /** The address or variable that receives the result. */
   readonly to?: ProgramValue | number
-  /** Where to go on when the result is negative. Absent: on fault; 'ignore': with the next instruction. */
+  /**
+   * The label to jump to if the result is negative. The default is `fault`, and 'ignore' continues
+   * with the next instruction.
+   */
   readonly onError?: Label | 'ignore'
   readonly onZero?: Label
-  /** What it is for, as an error shall say. */
+  /** The description of this step in error messages. */
   readonly what?: string
 }
 
 export interface Program {
   readonly bytes: Buffer
-  /** What the instruction at an address was for: the name of the call where nothing was said. */
+  /**
+   * Returns the description of the instruction at an address. The default description is the name
+   * of the system call.
+   */
   readonly stepAt: (address: number) => string
 }
 
@@ -137,7 +147,7 @@ const load4Operation = -2
 const load8Operation = -3
 
 interface Target {
-  /** e_machine. */
+  /** The e_machine value of the ELF header. */
   readonly machine: number
   readonly pageBytes: number
   readonly code: string
@@ -163,7 +173,7 @@ export const targets: Readonly<Record<Processor, Target>> = {
   },
 }
 
-/** Address where the failed instruction and its result are, 16 bytes. */
+/** The address of the 16 bytes that hold the failed instruction and its result. */
 export const failureAddress = dataBase
 
 /** Assembles a program, instruction by instruction. */
@@ -180,7 +190,7 @@ export class ProgramBuilder {
   readonly processor: Processor
   /** Whether the kernel has openat2 (Linux 5.6). */
   readonly canOpenInside: boolean
-  /** Where instructions go on that fail and say nothing of it. */
+  /** The default jump target for instructions that fail. */
   readonly fault: Label = { index: undefined }
 
   constructor(processor: Processor = ownProcessor(), canOpenInside: boolean = hasOpenat2()) {
@@ -189,12 +199,12 @@ export class ProgramBuilder {
     this.#numbers = syscallNumbers(processor)
   }
 
-  /** A variable with a first value. */
+  /** Allocates a variable with an initial value. */
   variable(value: number | bigint = 0): ProgramValue {
     return { address: this.words([value]) }
   }
 
-  /** Eight bytes each, one behind the other. */
+  /** Stores consecutive 64-bit words and returns their address. */
   words(values: readonly (number | bigint)[]): number {
     const bytes = Buffer.alloc(values.length * 8)
     values.forEach((value, index) => {
@@ -203,7 +213,7 @@ export class ProgramBuilder {
     return this.bytes(bytes)
   }
 
-  /** Bytes of data; their address. Throws too-large. */
+  /** Stores bytes in the data segment and returns their address. Throws too-large. */
   bytes(bytes: Uint8Array): number {
     const at = (this.#dataLength + 7) & ~7
     const end = at + bytes.length
@@ -217,7 +227,10 @@ export class ProgramBuilder {
     return dataBase + at
   }
 
-  /** A text with its end mark. Throws invalid-argument for one that would end earlier. */
+  /**
+   * Stores a NUL-terminated string and returns its address. Throws invalid-argument if the string
+   * contains a NUL.
+   */
   text(text: string): number {
     const known = this.#texts.get(text)
     if (known !== undefined) return known
@@ -229,12 +242,12 @@ export class ProgramBuilder {
     return address
   }
 
-  /** Addresses of texts with an end mark, as execve takes them. */
+  /** Stores a null-terminated array of string pointers for execve, and returns its address. */
   texts(texts: readonly string[]): number {
     return this.words([...texts.map((text) => this.text(text)), 0])
   }
 
-  /** Room that is zeros at first, and not in the file. */
+  /** Reserves zeroed memory that takes no space in the file, and returns its address. */
   space(bytes: number): number {
     const at = (this.#spaceLength + 15) & ~15
     this.#spaceLength = at + bytes
@@ -245,13 +258,13 @@ export class ProgramBuilder {
     return { index: undefined }
   }
 
-  /** The next instruction is where the label leads. */
+  /** Binds the label to the next instruction. */
   place(label: Label): void {
     assert(label.index === undefined, 'a label is placed once')
     label.index = this.#count
   }
 
-  /** A system call. */
+  /** Emits a system call. */
   call(name: PlainCall, values: readonly Argument[], options: InstructionOptions = {}): void {
     this.#call(name, values, options)
   }
@@ -266,17 +279,17 @@ export class ProgramBuilder {
     this.#add(number, values, { what: name, ...options })
   }
 
-  /** One minus the other: how to compare, to add, and to copy. */
+  /** Emits a subtraction, which also serves to compare, add and copy values. */
   subtract(one: Argument, other: Argument, options: InstructionOptions = {}): void {
     this.#add(subtractOperation, [one, other], { onError: 'ignore', ...options })
   }
 
-  /** The signed number of four bytes at an address. */
+  /** Emits a load of a signed 32-bit number. */
   load4(address: number, options: InstructionOptions = {}): void {
     this.#add(load4Operation, [address], { onError: 'ignore', ...options })
   }
 
-  /** The eight bytes at an address. */
+  /** Emits a load of a 64-bit word. */
   load8(address: number, options: InstructionOptions = {}): void {
     this.#add(load8Operation, [address], { onError: 'ignore', ...options })
   }
@@ -285,13 +298,14 @@ export class ProgramBuilder {
     this.subtract(0, 0, { onZero: label })
   }
 
-  /** As if a call had failed with the errno. */
+  /** Emits an instruction that always fails with the given errno. */
   fail(errno: number, what: string): void {
     this.subtract(0, errno, { onError: this.fault, what })
   }
 
   #add(what: number, values: readonly Argument[], options: InstructionOptions): void {
-    // The copies first, so that a label before this instruction leads to them.
+    // The instructions that copy variable arguments come first, so that a label before this call
+    // includes them.
     const variables = values.map((value) => typeof value === 'object')
     const own = this.#count + variables.filter((isVariable) => isVariable).length
     values.forEach((value, index) => {
@@ -330,7 +344,7 @@ export class ProgramBuilder {
     writeWord(this.#instructions, index * instructionBytes + word * 8, value)
   }
 
-  /** The executable. All labels that instructions lead to are placed by now. */
+  /** Builds the executable. All labels that are jump targets must have been placed. */
   build(): Program {
     for (const { at, label } of this.#jumps) {
       assert(label.index !== undefined, 'each label is placed')
@@ -378,7 +392,7 @@ interface Segment {
   readonly offset: number
   readonly address: number
   readonly length: number
-  /** In memory, when it is more than in the file. */
+  /** The segment's size in memory, if it is larger than in the file. */
   readonly room?: number
 }
 
@@ -386,7 +400,7 @@ function writeElfHeader(
   bytes: Buffer,
   elf: { readonly machine: number; readonly entry: number; readonly segmentCount: number },
 ): void {
-  // 64 bits, little-endian, version 1.
+  // The ELF identification declares a 64-bit, little-endian file of version 1.
   bytes.write('7f454c46020101', 0, 'hex')
   bytes.writeUInt16LE(2, 16)
   bytes.writeUInt16LE(elf.machine, 18)
@@ -408,7 +422,7 @@ function writeSegment(bytes: Buffer, at: number, segment: Segment, pageBytes: nu
   })
 }
 
-/** Numbers are exact up to 2^53; what is larger comes as a bigint. */
+/** Writes a 64-bit word. Values above 2^53 must be passed as a bigint. */
 function writeWord(bytes: Buffer, at: number, value: number | bigint): void {
   if (typeof value === 'bigint') {
     bytes.writeBigUInt64LE(BigInt.asUintN(64, value), at)

@@ -1,9 +1,12 @@
-// The numbers of system calls for programs of 32 bits, which the same kernel runs beside its own: those of x86 on
-// x86-64, those of arm on arm64. Only what a container may call, by Docker's list: all others are refused.
+// Lists the system call numbers for 32-bit programs: x86 on x86-64, and arm on arm64. It includes
+// only the calls in Docker's allow list, and containers are denied all other calls.
 //
-// Source: asm/unistd_32.h (x86), asm/unistd-eabi.h and asm/unistd.h (arm).
+// The numbers come from asm/unistd_32.h (x86), and from asm/unistd-eabi.h and asm/unistd.h (arm).
 
-/** "name:number on x86:number on arm"; the last two may be empty. */
+/**
+ * Each entry is "name:number on x86:number on arm". A number is empty if the architecture lacks the
+ * call.
+ */
 export const table32 = `
 restart_syscall:0:0 exit:1:1 fork:2:2 read:3:3 write:4:4 open:5:5 close:6:6 waitpid:7: creat:8:8
 link:9:9 unlink:10:10 execve:11:11 chdir:12:12 time:13: mknod:14:14 chmod:15:15 lchown:16:16

@@ -1,23 +1,23 @@
-// The numbers of Linux's system calls, on the two processors that we run on: what the launching
-// program calls, and what a seccomp filter lets through.
+// Lists the Linux system call numbers for the two supported architectures. The launcher and the
+// seccomp filters use them.
 //
-// Source: asm/unistd_64.h (x86-64), asm-generic/unistd.h (arm64). A call that is not here is refused in
-// containers. Add new ones in the order of their numbers, without gaps: what is above the last one does not exist
-// for a container.
+// The numbers come from asm/unistd_64.h (x86-64) and asm-generic/unistd.h (arm64). Containers are
+// denied any call that is not listed. Add new calls in numeric order and without gaps, because only
+// calls above the highest listed number return ENOSYS.
 
 import { CodedError } from '../../../../core/base/error.ts'
 import { table32 } from './syscalls-32.ts'
 
 export type Processor = 'x64' | 'arm64'
-/** What programs of 32 bits are made for. */
+/** The 32-bit architectures. */
 export type NarrowProcessor = 'x86' | 'arm'
-/** Each runs beside programs of 64 bits. */
+/** Maps each 64-bit architecture to the 32-bit architecture that it can also run. */
 export const narrowOf = { x64: 'x86', arm64: 'arm' } as const
 
-/** AT_FDCWD: names are relative to the working folder. */
+/** AT_FDCWD, which makes a path relative to the working directory. */
 export const here = -100
 
-/** O_DIRECTORY and O_NOFOLLOW, the flags of open(2) that have other numbers on another processor. */
+/** Returns the values of O_DIRECTORY and O_NOFOLLOW, which differ between architectures. */
 export function openFlags(processor: Processor): {
   readonly directory: number
   readonly noFollow: number
@@ -27,7 +27,10 @@ export function openFlags(processor: Processor): {
     : { directory: 0o40000, noFollow: 0o100000 }
 }
 
-/** "name:number on x86-64:number on arm64"; the last two may be empty. */
+/**
+ * Each entry is "name:number on x86-64:number on arm64". A number is empty if the architecture
+ * lacks the call.
+ */
 const table = `
 read:0:63 write:1:64 open:2: close:3:57 stat:4: fstat:5:80 lstat:6: poll:7: lseek:8:62
 mmap:9:222 mprotect:10:226 munmap:11:215 brk:12:214 rt_sigaction:13:134
@@ -113,7 +116,7 @@ type Numbers = ReadonlyMap<string, number>
 
 const known = new Map<Processor | NarrowProcessor, Numbers>()
 
-/** Name -> number, for one processor. */
+/** Returns the system call numbers of an architecture, by name. */
 export function syscallNumbers(processor: Processor | NarrowProcessor): Numbers {
   const found = known.get(processor)
   if (found !== undefined) return found
@@ -129,7 +132,7 @@ export function syscallNumbers(processor: Processor | NarrowProcessor): Numbers 
   return numbers
 }
 
-/** The processor of this machine. Throws unavailable for any other. */
+/** Returns this machine's architecture. Throws unavailable if it is not supported. */
 export function ownProcessor(): Processor {
   const { arch } = process
   if (arch === 'x64' || arch === 'arm64') return arch

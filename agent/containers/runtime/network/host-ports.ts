@@ -1,31 +1,38 @@
-// Ports of this host that containers publish: each is held by a socket that nobody connects to, so that no
-// other program takes it. The rules (network-rules.ts) lead what comes to the container.
+// Reserves the host ports that containers publish. Each port is bound by an idle socket, so that no
+// other program can take it. The firewall rules in network-rules.ts forward its traffic to the
+// container.
 
 import { CodedError } from '../../../../core/base/error.ts'
 import { openTcpListener, openUdpSocket } from '../../../../net/linux/sockets/socket.ts'
 import { checked, closeFd, hasErrno, libc } from '../../../../net/native/ffi.ts'
 import type { PublishedHostPort } from '../../container-config.ts'
 
-/** The number that was found for it is `publishedPort`. */
+/** A port whose `publishedPort` is the number that was actually reserved. */
 type TakenPort = PublishedHostPort & { readonly publishedPort: number }
 
-/** A port of this host that leads to a container. */
+/** A host port that is forwarded to a container. */
 export interface ForwardedPort {
   readonly port: TakenPort
   readonly address: string
 }
 
-/** Where the host chooses: as Docker, above the ports that are given out by services. */
+/**
+ * The range for automatically assigned ports. As in Docker, it lies above the range that is
+ * assigned to services.
+ */
 const dynamicPorts = { first: 32_768, last: 60_999 } as const
 const portTriesMax = 50
 
-/** A port that is taken: as long as the descriptor is open, nobody else gets it. */
+/** A port that stays reserved as long as the descriptor is open. */
 export interface HeldPort {
   readonly port: TakenPort
   readonly fd: number
 }
 
-/** Takes the ports that are published on this host. Throws conflict in Docker's words, and has none. */
+/**
+ * Reserves the published ports. If one is in use, releases the others and throws conflict with
+ * Docker's message.
+ */
 export function holdPorts(wanted: readonly PublishedHostPort[]): readonly HeldPort[] {
   const held: HeldPort[] = []
   try {
@@ -63,7 +70,7 @@ function holdPort(port: PublishedHostPort): HeldPort {
   throw new CodedError('resource-exhausted', 'no free port was found on this host')
 }
 
-/** The numbers that may be tried for it, in turn. */
+/** Yields the port numbers to try, in order. */
 function* numbersFor({ publishedPort = 0, lastPort }: PublishedHostPort): Iterable<number> {
   for (let port = publishedPort; port !== 0 && port <= (lastPort ?? publishedPort); port++)
     yield port
@@ -75,7 +82,10 @@ function* numbersFor({ publishedPort = 0, lastPort }: PublishedHostPort): Iterab
   }
 }
 
-/** Only then others cannot have its port. Nobody comes: the rules lead past it. */
+/**
+ * Starts listening, which is necessary to reserve a TCP port. No connection arrives, because the
+ * firewall rules redirect them.
+ */
 function listening(fd: number): number {
   try {
     checked('listen on a published port', libc().listen(fd, 1))
@@ -86,5 +96,5 @@ function listening(fd: number): number {
   }
 }
 
-/** One after the other, so that a port that was just let go is not given out at once. */
+/** Ports are assigned in rotation, so that a released port is not reused immediately. */
 let nextPort = 0

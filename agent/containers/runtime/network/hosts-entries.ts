@@ -1,8 +1,8 @@
-// Names on networks of this node alone: each container there finds the others in its /etc/hosts, by
-// name, alias and short id. Overlays have the agent's DNS instead.
+// Provides name resolution on node-local networks. Each container's /etc/hosts lists the other
+// containers by name, alias and short ID. Overlay networks use the agent's DNS server instead.
 //
-//   127.0.0.1  localhost ...         what it started with
-//   # neighbors ...                  from here on the agent's
+//   127.0.0.1  localhost ...         the entries written at startup
+//   # neighbors ...                  the agent maintains everything below this marker
 //   172.18.0.3  db database 4f0c1b2a99de
 
 import { closeSync, ftruncateSync, openSync, writeSync } from 'node:fs'
@@ -15,7 +15,7 @@ import type { Networks } from './networks.ts'
 const mark = '# neighbors, kept by the agent\n'
 const shortIdLength = 12
 
-/** What is asked of the containers: which there are, and when one of them has changed. */
+/** The part of `Containers` that this file uses. */
 interface ContainerList {
   readonly listen: (listener: () => void) => () => void
   readonly list: () => readonly {
@@ -25,7 +25,9 @@ interface ContainerList {
   readonly directoryOf: (id: string) => string
 }
 
-/** Keeps the names right from now on. Returns what ends it. */
+/**
+ * Updates the hosts files whenever a container changes. Returns a function that stops the updates.
+ */
 export function updateHostsEntries(
   containers: ContainerList,
   networks: Pick<Networks, 'locals'>,
@@ -41,7 +43,10 @@ export function updateHostsEntries(
   })
 }
 
-/** Lines of /etc/hosts, after a mark, for a container among these that run; '' for none. */
+/**
+ * Returns the marker and the /etc/hosts lines for a container's running neighbors, or '' if it has
+ * none.
+ */
 export function hostsEntries(
   own: ResolvedConfig,
   running: readonly ResolvedConfig[],
@@ -57,7 +62,7 @@ export function hostsEntries(
   return lines.length === 0 ? '' : `${mark}${lines.join('')}`
 }
 
-/** How a container is found on these networks. */
+/** Returns a container's /etc/hosts lines for the given networks. */
 function linesOf({ id, name, endpoints }: ResolvedConfig, networks: readonly string[]): string[] {
   return endpoints.flatMap(({ networkId, addresses, aliases = [] }) => {
     if (networkId === undefined || !networks.includes(networkId)) return []
@@ -67,8 +72,8 @@ function linesOf({ id, name, endpoints }: ResolvedConfig, networks: readonly str
 }
 
 /**
- * Changes what follows the mark, in the same file: the container has it mounted, and may write there
- * whatever it likes. One that has made it larger than any list of names looks after it alone.
+ * Replaces the text after the marker. The file is modified in place, because it is bind-mounted in
+ * the container. The container can write to it, so a file that has grown too large is left alone.
  */
 function writeTail(path: string, tail: string): void {
   const before = readList(path)

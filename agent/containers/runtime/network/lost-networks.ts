@@ -1,5 +1,5 @@
-// Networks whose list is lost, put together again from the containers that are on them: each knows its
-// addresses. Those of the cluster are left out, for it tells of them again.
+// Rebuilds a lost network list from the addresses of the stored containers. Overlay networks are
+// skipped, because the managers send them again.
 
 import {
   containsIp,
@@ -14,18 +14,21 @@ import {
 import type { ResolvedConfig } from '../container.ts'
 import { ownNetworkOn, type RuntimeNetwork } from './network.ts'
 
-/** A container as it was made. */
+/** The network settings with which a container was created. */
 export interface NetworkUser {
   readonly config: Pick<ResolvedConfig, 'endpoints' | 'createdAtMs'>
-  /** What its first network was called then; '' if nobody knows. */
+  /** The name of the container's first network at creation, or '' if it is unknown. */
   readonly network: string
 }
 
 type Subnet = RuntimeNetwork['subnets'][number]
 
-/** Of networks that people make for one node; the cluster's are shorter. */
+/** The length of a node-local network's ID. The IDs of overlay networks are shorter. */
 const localIdLength = 64
-/** What this runtime gives by itself, 172.17.0.0/16 to 172.31.0.0/16, and what people ask for mostly. */
+/**
+ * Matches the subnets that the runtime assigns automatically, 172.17.0.0/16 to 172.31.0.0/16. Other
+ * subnets are assumed to be /24.
+ */
 const givenPattern = /^172\.(1[7-9]|2\d|3[01])\./
 const prefixes = { given: 16, asked: 24 } as const
 
@@ -58,7 +61,7 @@ export function networksOf(users: readonly NetworkUser[]): readonly RuntimeNetwo
   })
 }
 
-/** The smallest likely subnet of IPv4 that has them all. */
+/** Guesses the smallest likely IPv4 subnet that contains all the addresses. */
 function subnetOfAll(addresses: readonly string[]): Subnet | undefined {
   const ips = addresses.map(parseIp).filter((ip): ip is Ip => ip?.version === 4)
   const [ip] = ips

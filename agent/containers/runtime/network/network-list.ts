@@ -1,5 +1,5 @@
-// Which networks this runtime knows, in memory and in one file. An agent that comes later knows by it
-// the subnet of the node's own network, and which bridges of the cluster's have this runtime's side.
+// Keeps the runtime's list of networks in memory and in one file. After a restart, the file tells
+// the agent the subnet of the default network and which overlays the runtime has set up.
 
 import type { NetworkId } from '../../../../core/base/id.ts'
 import type { DurableFiles } from '../../../storage/durable-files.ts'
@@ -8,7 +8,7 @@ import { type NetworkUser, networksOf } from './lost-networks.ts'
 import type { RuntimeNetwork } from './network.ts'
 
 export interface NetworkListOptions {
-  /** The file. */
+  /** The path of the file that stores the list. */
   readonly path: string
   readonly files: DurableFiles
 }
@@ -16,7 +16,7 @@ export interface NetworkListOptions {
 export class NetworkList {
   readonly #options: NetworkListOptions
   readonly #known = new Map<NetworkId | undefined, RuntimeNetwork>()
-  /** The file could not be read: containers may know of more. */
+  /** Whether the file was unreadable, so that containers may use networks that are not listed. */
   readonly #isLost: boolean
 
   constructor(options: NetworkListOptions) {
@@ -30,7 +30,7 @@ export class NetworkList {
     for (const network of networks) this.#known.set(network.id, network)
   }
 
-  /** By its id; undefined stands for the node's own. */
+  /** Returns a network by ID. An undefined ID selects the default network. */
   get(id: NetworkId | undefined): RuntimeNetwork | undefined {
     return this.#known.get(id)
   }
@@ -40,8 +40,8 @@ export class NetworkList {
   }
 
   /**
-   * The containers of this node as they are found at a start: lost networks are made of these. The
-   * node's own may be younger than the list on the disk.
+   * Rebuilds lost networks from the containers found at startup. The default network may be missing
+   * even from an intact file, because it is saved in the background.
    */
   recall(containers: readonly NetworkUser[]): void {
     const lost = networksOf(containers).filter(({ id }) => {
@@ -50,12 +50,15 @@ export class NetworkList {
     for (const network of lost) this.putSoon(network)
   }
 
-  /** On the disk when it resolves; as before when it throws disk-full. */
+  /**
+   * Stores a network and resolves when it is on disk. Throws disk-full and keeps the old entry if
+   * the write fails.
+   */
   async put(network: RuntimeNetwork): Promise<void> {
     await this.#set(network.id, network)
   }
 
-  /** The same for who cannot wait. */
+  /** Stores a network and writes the file in the background. */
   putSoon(network: RuntimeNetwork): void {
     this.#known.set(network.id, network)
     this.#options.files.writeSoon(this.#options.path, this.#text())

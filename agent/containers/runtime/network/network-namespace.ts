@@ -1,8 +1,9 @@
-// Network namespace of a container, and the veth pairs from there to the bridges of its networks.
+// Creates a container's network namespace and the veth pairs that connect it to the bridges of its
+// networks.
 //
-// The namespace is made by the agent before the container starts, and lives as long as one of its
-// processes; the veth pairs go with it, so there is nothing to be removed afterwards. Addresses are
-// what the container's folder says.
+// The agent creates the namespace before the container starts. The kernel removes it, with its veth
+// pairs, when the last process exits, so no cleanup is needed. The addresses come from the
+// container's stored config.
 
 import { CodedError } from '../../../../core/base/error.ts'
 import {
@@ -18,22 +19,22 @@ import { highestGroup } from '../../../../net/linux/user-namespace.ts'
 import { closeFd } from '../../../../net/native/ffi.ts'
 import { mtuOf, type RuntimeEndpoint } from './network.ts'
 
-/** Index of lo. */
+/** The interface index of lo. */
 const loopback = 1
 
 export interface NamespacePlan {
-  /** Of the container: its links are called by it. */
+  /** The container's ID, from which the names of its veth links are derived. */
   readonly id: string
   readonly endpoints: readonly RuntimeEndpoint[]
 }
 
 /**
- * A network namespace with its veth pairs; the descriptor is the caller's. Throws the
- * kernel's error; nothing is left then.
+ * Creates a network namespace with its veth pairs and returns a descriptor that the caller must
+ * close. Throws the kernel's error, and leaves nothing behind in that case.
  */
 export function openNetwork({ id, endpoints }: NamespacePlan): number {
   const fd = inNewNamespace(() => {
-    // Programs that are not root may answer on port 80 and ping, as with Docker.
+    // As in Docker, unprivileged programs may listen on low ports and use ping.
     setSysctl('net/ipv4/ip_unprivileged_port_start', '0')
     setSysctl('net/ipv4/ping_group_range', `0 ${highestGroup()}`)
     const netlink = new Netlink()
@@ -55,9 +56,9 @@ export function openNetwork({ id, endpoints }: NamespacePlan): number {
 interface VethPlan {
   readonly id: string
   readonly endpoint: RuntimeEndpoint
-  /** ethN in the container. */
+  /** The N in the container's interface name ethN. */
   readonly number: number
-  /** Of its namespace. */
+  /** The descriptor of the container's network namespace. */
   readonly fd: number
 }
 
@@ -73,7 +74,7 @@ function addVethPair({ id, endpoint, number, fd }: VethPlan): void {
       )
     }
     const name = `sv${id.slice(0, 11)}${number}`
-    // One of an earlier try whose namespace is not quite gone.
+    // The link may remain from an earlier attempt whose namespace is still being destroyed.
     outside.removeLink(name)
     const { index } = outside.addVeth({
       name,
@@ -83,9 +84,11 @@ function addVethPair({ id, endpoint, number, fd }: VethPlan): void {
       peerNamespaceFd: fd,
       peerMac: endpoint.mac,
     })
-    // A port of a bridge needs no address. With one, each would bring three routes, and tell all others of itself.
+    // A bridge port needs no address. With IPv6 enabled, each port would add three routes and send
+    // announcements to all other ports.
     setSysctl(`net/ipv6/conf/${name}/disable_ipv6`, '1')
-    // Should the bridge be lost; the kernel takes no alias for a link that is being made.
+    // The alias names the bridge, so that the port can be reattached if the bridge is recreated.
+    // The kernel ignores an alias at creation.
     outside.setLink({ index, alias: bridge, isUp: true })
   } finally {
     outside.close()
@@ -97,7 +100,7 @@ function setUp({ network, addresses }: RuntimeEndpoint, number: number): void {
   const netlink = new Netlink()
   try {
     const index = netlink.link(`eth${number}`)?.index ?? 0
-    // Or it would give itself an address, and programs would look for others in vain.
+    // Otherwise the interface would get a link-local address, and programs would try IPv6 in vain.
     if (addresses.every((address) => !address.includes(':'))) {
       setSysctl(`net/ipv6/conf/eth${number}/disable_ipv6`, '1')
     }
@@ -113,7 +116,7 @@ function setUp({ network, addresses }: RuntimeEndpoint, number: number): void {
     netlink.setLink({ index, isUp: true })
     for (const gateway of gateways) {
       const destination = gateway.includes(':') ? '::/0' : '0.0.0.0/0'
-      // The first network that leads outside has it.
+      // The first network that is not internal provides the default route.
       const isTaken = netlink
         .routes()
         .some((route) => route.destination === destination && route.gateway)
@@ -124,7 +127,7 @@ function setUp({ network, addresses }: RuntimeEndpoint, number: number): void {
   }
 }
 
-/** Puts a container that runs on one more network. Throws the kernel's error. */
+/** Connects a running container to another network. Throws the kernel's error. */
 export function connectContainer(pid: number, id: string, endpoint: RuntimeEndpoint): void {
   const fd = openNamespace(`/proc/${pid}/ns/net`)
   try {
@@ -137,7 +140,7 @@ export function connectContainer(pid: number, id: string, endpoint: RuntimeEndpo
   }
 }
 
-/** Removes its interface with these addresses. Fine when there is none. */
+/** Removes the container's interface that has these addresses, if there is one. */
 export function disconnectContainer(pid: number, addresses: readonly string[]): void {
   const fd = openNamespace(`/proc/${pid}/ns/net`)
   try {

@@ -1,7 +1,7 @@
-// Rules of the firewall (nftables) for containers of this node: masquerading, published ports, and what keeps
-// networks apart. All are in one table for each family. Published ports are elements of a map in it, bridges and
-// subnets of sets: a packet passes as many rules among a hundred networks as among two, and one more network is a few
-// elements more. Only a subnet of a new prefix length needs rules; then the tables are made anew.
+// Writes the nftables rules for this node's containers: masquerading, published ports and isolation
+// between networks. Each address family has one table. Ports are stored in maps, and bridges and
+// subnets in sets, so the number of rules does not grow with the number of networks. Only a new
+// prefix length needs new rules, and then the tables are rebuilt.
 
 import { firstIp, formatIp, parseCidr } from '../../../../core/base/address.ts'
 import { equal } from '../../../../core/base/equal.ts'
@@ -31,7 +31,7 @@ import type { ForwardedPort } from './host-ports.ts'
 import { type RuntimeNetwork, subnetsOf } from './network.ts'
 
 const where = { family: 'ip', table: 'skep-runtime' } as const
-/** What keeps networks apart, in both versions of IP. */
+/** The table that isolates networks, for both IPv4 and IPv6. */
 const both = { family: 'inet', table: 'skep-runtime' } as const
 const ports: NftSet = {
   ...where,
@@ -39,7 +39,7 @@ const ports: NftSet = {
   key: ['protocol', 'port'],
   data: ['ipv4', 'port'],
 }
-/** The same of ports on one address of this host. */
+/** The ports that are published on a single host address. */
 const addressPorts: NftSet = {
   ...where,
   set: 'address-ports',
@@ -50,10 +50,13 @@ const addressPorts: NftSet = {
 const bridges: NftSet = { ...where, set: 'bridges', key: ['interface'] }
 const bridgesOfBoth: NftSet = { ...bridges, ...both }
 const internal: NftSet = { ...both, set: 'internal', key: ['interface'] }
-/** Each bridge with itself. */
+/** Pairs each bridge with itself, to match traffic that stays within one network. */
 const within: NftSet = { ...both, set: 'within', key: ['interface', 'interface'] }
 
-/** Of the subnets of one prefix length that lead outside: their first addresses; and each with its bridge. */
+/**
+ * Returns two sets for the masqueraded subnets of one prefix length. `subnets` holds their network
+ * addresses, and `homes` pairs each address with its bridge.
+ */
 function subnetSets(prefix: number): { readonly subnets: NftSet; readonly homes: NftSet } {
   return {
     subnets: { ...where, set: `subnets-${prefix}`, key: ['ipv4'] },
@@ -62,8 +65,8 @@ function subnetSets(prefix: number): { readonly subnets: NftSet; readonly homes:
 }
 
 /**
- * Makes all rules anew: for these networks, with these ports. One step, so no packet falls between. Returns how
- * many there are.
+ * Replaces all rules in one transaction, so that no packet sees a partial state. Returns the number
+ * of rules.
  */
 export function writeRules(
   networks: readonly RuntimeNetwork[],
@@ -113,8 +116,9 @@ export function writeRules(
 }
 
 /**
- * From the networks that were written to these, in one step. False, and nothing has changed, where that takes other
- * rules. Throws the kernel's error where the sets are not as they were written.
+ * Updates the sets for a changed list of networks in one transaction. Returns false and changes
+ * nothing if the rules must be rebuilt. Throws the kernel's error if another program has modified
+ * the sets.
  */
 export function changeNetworks(
   before: readonly RuntimeNetwork[],
@@ -129,7 +133,7 @@ export function changeNetworks(
   return true
 }
 
-/** Whether an element of the one is the other's too. */
+/** Reports whether two networks have a set element in common. */
 function share(one: RuntimeNetwork, other: RuntimeNetwork): boolean {
   const isOfOther = (subnet: object): boolean =>
     masqueradedOf(other).some((each) => equal(each, subnet))
@@ -158,7 +162,7 @@ function networkElements(
   })
 }
 
-/** Its subnets that lead outside. */
+/** Returns the subnets of a network that are masqueraded. */
 const masqueradedOf = memoized((network: RuntimeNetwork) =>
   (network.isInternal ? [] : subnetsOf(network))
     .flatMap((subnet) => parseCidr(subnet) ?? [])
@@ -170,7 +174,7 @@ function prefixesOf(networks: readonly RuntimeNetwork[]): readonly number[] {
   return [...new Set(all)].sort((a, b) => a - b)
 }
 
-/** One port more, or less. */
+/** Adds or removes published ports. */
 export function changePorts(how: 'add' | 'delete', published: readonly ForwardedPort[]): void {
   if (published.length > 0) runNft(portElements(published, how))
 }
@@ -202,7 +206,7 @@ const natToFound: NftExpression = {
   port: 1,
 }
 
-/** Protocol and port lead to address and port. */
+/** Looks up the container's address and port by protocol and destination port. */
 const toPublished: readonly NftExpression[] = [
   { type: 'meta', key: 'l4Protocol', to: 0 },
   loadPort('destination', 1),
@@ -210,7 +214,9 @@ const toPublished: readonly NftExpression[] = [
   natToFound,
 ]
 
-/** ... and so do address, protocol and port. */
+/**
+ * Looks up the container's address and port by destination address, protocol and destination port.
+ */
 const toPublishedOnAddress: readonly NftExpression[] = [
   loadAddress({ version: 4, which: 'destination', to: 0 }),
   { type: 'meta', key: 'l4Protocol', to: 1 },
@@ -221,7 +227,10 @@ const toPublishedOnAddress: readonly NftExpression[] = [
 
 type AddRule = (chain: string, ...expressions: readonly NftExpression[]) => NftOperation
 
-/** Added first, so that there is one to be removed. */
+/**
+ * Returns the operations that recreate a table. It is added first, because deleting a missing table
+ * would fail.
+ */
 function anew(table: NftTable): readonly NftOperation[] {
   return [
     { type: 'add-table', ...table },
@@ -230,12 +239,12 @@ function anew(table: NftTable): readonly NftOperation[] {
   ]
 }
 
-/** What holds for all of them alike. */
+/** Returns the rules that apply to all bridges. */
 function bridgeRules(rule: AddRule): readonly NftOperation[] {
   const [from, to] = [inputInterfaceIn(bridges.set), outputInterfaceIn(bridges.set)]
   return [
     ...[bridges, bridgesOfBoth, internal, within].map(addSet),
-    // What listens on this host's loopback is not for containers.
+    // Containers must not reach services on the host's loopback address.
     rule('guard', ...destinationIp('127.0.0.0/8'), ...from, verdict('drop')),
     rule('apart', ...isWithin, verdict('accept')),
     rule('apart', ...from, ...to, verdict('drop')),
@@ -245,7 +254,10 @@ function bridgeRules(rule: AddRule): readonly NftOperation[] {
   ]
 }
 
-/** It leaves by the bridge that it came from. A name takes four slots. */
+/**
+ * Matches a packet that leaves through the bridge on which it arrived. An interface name occupies
+ * four registers.
+ */
 const isWithin: readonly NftExpression[] = [
   { type: 'meta', key: 'inputName', to: 0 },
   { type: 'meta', key: 'outputName', to: 4 },
@@ -263,7 +275,8 @@ function subnetRules(prefix: number, rule: AddRule): readonly NftOperation[] {
   return [
     ...[subnets, homes].map(addSet),
     rule('postrouting', ...isOurs, ...leaves, masquerade),
-    // From one container to another of the same network by a port of this host, and back that way.
+    // Masquerade hairpin traffic, so that replies between containers that use a published port also
+    // pass through the host.
     rule('postrouting', ...isOurs, ...destinationWasChanged, masquerade),
   ]
 }
@@ -274,12 +287,15 @@ function addSet(set: NftSet): NftOperation {
 
 const masquerade: NftExpression = { type: 'masquerade' }
 
-/** Less than were written where somebody has removed them: `nft flush ruleset` takes those of all programs. */
+/**
+ * Counts the installed rules. The count drops if another program removes them, for example with
+ * `nft flush ruleset`.
+ */
 export function ruleCount(): number {
   return countRules([where, both])
 }
 
-/** Takes all rules away: the agent leaves this machine. */
+/** Removes all of the runtime's rules when the agent is uninstalled. */
 export function removeRules(): void {
   runNft([where, both].flatMap((table) => anew(table).slice(0, 2)))
 }

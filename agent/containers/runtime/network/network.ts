@@ -1,9 +1,9 @@
-// Networks that containers of this node are on: their bridges, subnets and addresses.
+// Manages the bridges, subnets and addresses of this node's container networks.
 //
-//   eth0 of the container -- veth -- skep0 (the node's own network) ------- masquerade -- outside
-//   eth1                  -- veth -- sk-NETWORK (an overlay's bridge: the agent's overlay keeper)
+//   eth0 of the container -- veth -- skep0 (the default network) -- masquerade -- outside
+//   eth1                  -- veth -- sk-NETWORK (an overlay's bridge, managed by the overlay code)
 //
-// The container's side is in network-namespace.ts, masquerading in network-rules.ts.
+// network-namespace.ts sets up the container's side, and network-rules.ts sets up masquerading.
 
 import { formatIp, overlaps, parseCidr, parseIp } from '../../../../core/base/address.ts'
 import { CodedError } from '../../../../core/base/error.ts'
@@ -12,17 +12,17 @@ import { Netlink } from '../../../../net/linux/netlink/netlink.ts'
 import { RT_TABLE_MAIN } from '../../../../net/linux/netlink/route.ts'
 import { setSysctl } from '../../../../net/linux/sysctl.ts'
 
-/** A network that containers can be on. */
+/** A network that containers can join. */
 export interface RuntimeNetwork {
-  /** Absent for the node's own. */
+  /** The network's ID. The default network has none. */
   readonly id?: NetworkId
-  /** Somebody made it for this node alone; absent for overlays. */
+  /** The details of a node-local network that a user created. It is absent for overlays. */
   readonly local?: LocalNetwork
   readonly name: string
   readonly bridge: string
   readonly mtu: number
   readonly isInternal: boolean
-  /** CIDR, with the address of the bridge. */
+  /** The subnets in CIDR notation, each with the bridge's address as its gateway. */
   readonly subnets: readonly { readonly subnet: string; readonly gateway: string }[]
 }
 
@@ -30,27 +30,27 @@ export interface LocalNetwork {
   readonly createdAtMs: number
   readonly labels: Readonly<Record<string, string>>
   readonly options: Readonly<Record<string, string>>
-  /** CIDR: containers get addresses from here alone. */
+  /** The CIDR range from which container addresses are allocated. */
   readonly range?: string
 }
 
-/** A container's place on one. */
+/** A container's connection to a network. */
 export interface RuntimeEndpoint {
   readonly network: RuntimeNetwork
-  /** Without prefix, IPv4 first. */
+  /** The addresses without prefix length, IPv4 first. */
   readonly addresses: readonly string[]
   readonly mac: string
 }
 
-/** Of `docker network create --opt`. */
+/** The option of `docker network create --opt` that sets the MTU. */
 export const mtuOption = 'com.docker.network.driver.mtu'
 
-/** The node's own network, for containers that are on no other. */
+/** The bridge of the default network, which is used by containers that specify no network. */
 const ownBridge = 'skep0'
-/** The first of these that nobody on this host uses. */
+/** The candidate subnets for new networks. The first unused candidate is chosen. */
 const ownSubnets = [...Array.from({ length: 15 }, (_, index) => `172.${17 + index}`), '192.168']
 
-/** Makes the bridge ready for containers; false where it was. */
+/** Creates and configures a network's bridge. Reports whether anything had to be changed. */
 export function createBridgeNetwork(network: RuntimeNetwork): boolean {
   const { bridge, subnets, isInternal } = network
   const netlink = new Netlink()
@@ -59,13 +59,13 @@ export function createBridgeNetwork(network: RuntimeNetwork): boolean {
     const mtu = mtuOf(network, netlink)
     const found = netlink.link(bridge)
     const link = found ?? netlink.addBridge({ name: bridge, mac: '02:42:53:4b:45:50', mtu })
-    // Or a container could tell this host that it is its router.
+    // Otherwise a container could send router advertisements and become the host's router.
     isChanged = setSysctl(`net/ipv6/conf/${bridge}/accept_ra`, '0')
     for (const { subnet, gateway } of subnets) {
       const cidr = `${gateway}/${subnet.split('/')[1]}`
       if (netlink.ensureAddress({ index: link.index, cidr })) isChanged = true
     }
-    // The bridge of an overlay is the overlay keeper's.
+    // The overlay code manages the MTU of an overlay's bridge.
     const hasOtherMtu = !isOverlay(network) && link.mtu !== mtu
     if (!link.isUp || hasOtherMtu) {
       netlink.setLink({ index: link.index, isUp: true, ...(hasOtherMtu ? { mtu } : {}) })
@@ -75,7 +75,8 @@ export function createBridgeNetwork(network: RuntimeNetwork): boolean {
     netlink.close()
   }
   if (isInternal) return isChanged
-  // Clients on this host reach published ports at 127.0.0.1 too; the rules keep containers from it.
+  // This makes published ports reachable at 127.0.0.1. The firewall rules keep containers away from
+  // that address.
   return setSysctl(`net/ipv4/conf/${bridge}/route_localnet`, '1') || isChanged
 }
 
@@ -84,8 +85,8 @@ function isOverlay({ id, local }: RuntimeNetwork): boolean {
 }
 
 /**
- * The largest packet of a network. Where nobody has asked for one it is no larger than what this host's own
- * way outside takes: who answers a container may never hear that his packets are too large.
+ * Returns a network's MTU. Unless it was set explicitly, it is capped at the MTU of the host's
+ * default route, because a remote server may never learn that its packets are too large.
  */
 export function mtuOf(network: RuntimeNetwork, netlink: Netlink): number {
   const isAsked = isOverlay(network) || network.local?.options[mtuOption] !== undefined
@@ -98,7 +99,10 @@ export function mtuOf(network: RuntimeNetwork, netlink: Netlink): number {
   return Math.min(network.mtu, link?.mtu ?? network.mtu)
 }
 
-/** Ports of such a bridge that lost it: they name it as long as they live. Returns how many had. */
+/**
+ * Reattaches veth links that have lost their bridge, which each link names in its alias. Returns
+ * how many were reattached.
+ */
 export function attachPorts(bridges: readonly string[]): number {
   const netlink = new Netlink()
   try {
@@ -117,7 +121,10 @@ export function attachPorts(bridges: readonly string[]): number {
   }
 }
 
-/** Takes the host's addresses from an overlay's bridge; a bridge of the node alone goes altogether. */
+/**
+ * Removes the bridge of a node-local network. For an overlay, only removes the host's addresses
+ * from the bridge.
+ */
 export function removeBridgeNetwork(network: RuntimeNetwork): void {
   const netlink = new Netlink()
   try {
@@ -135,7 +142,7 @@ export function removeBridgeNetwork(network: RuntimeNetwork): void {
   }
 }
 
-/** The node's own network, on a subnet that leads nowhere yet. Throws failed-precondition. */
+/** Returns a default network on an unused subnet. Throws failed-precondition. */
 export function chooseOwnNetwork(others: readonly RuntimeNetwork[] = []): RuntimeNetwork {
   return ownNetworkOn(chooseSubnet(others))
 }
@@ -144,7 +151,10 @@ export function ownNetworkOn(subnet: RuntimeNetwork['subnets'][number]): Runtime
   return { name: 'bridge', bridge: ownBridge, mtu: 1500, isInternal: false, subnets: [subnet] }
 }
 
-/** One that no route of this host and none of these networks has. Throws failed-precondition. */
+/**
+ * Returns a subnet that overlaps neither the host's routes nor the given networks. Throws
+ * failed-precondition.
+ */
 export function chooseSubnet(others: readonly RuntimeNetwork[]): RuntimeNetwork['subnets'][number] {
   const netlink = new Netlink()
   try {
@@ -164,12 +174,12 @@ export function chooseSubnet(others: readonly RuntimeNetwork[]): RuntimeNetwork[
   }
 }
 
-/** Those of IPv4, in CIDR form. */
+/** Returns a network's IPv4 subnets in CIDR notation. */
 export function subnetsOf({ subnets }: RuntimeNetwork): readonly string[] {
   return subnets.map(({ subnet }) => subnet).filter((subnet) => !subnet.includes(':'))
 }
 
-/** True for two subnets in CIDR form that have an address in common. */
+/** Reports whether two subnets in CIDR notation overlap. */
 export function overlap(one: string, other: string): boolean {
   const [left, right] = [parseCidr(one), parseCidr(other)]
   return left !== undefined && right !== undefined && overlaps(left, right)
@@ -188,7 +198,7 @@ function rangeOf(cidr: string): Range {
   return { first, last: first + size - 1n }
 }
 
-/** The next address of a subnet that is not taken, from the one after `last` on. */
+/** Returns the next free address of a network, starting after `last`. */
 export function nextAddress(
   network: RuntimeNetwork,
   taken: ReadonlySet<string>,
@@ -211,7 +221,7 @@ export function nextAddress(
   )
 }
 
-/** Removes a link of this host. Fine when there is none. */
+/** Removes a link from this host, if it exists. */
 export function removeLink(name: string): void {
   const netlink = new Netlink()
   try {

@@ -1,4 +1,5 @@
-// Networks of this node: made in its kernel, listed on its disk, and who is on them.
+// Manages this node's networks. It configures them in the kernel, stores them on disk, and tracks
+// the running containers on each.
 
 import { existsSync, readFileSync } from 'node:fs'
 import { CodedError } from '../../../../core/base/error.ts'
@@ -30,17 +31,17 @@ import { NetworkList, type NetworkListOptions } from './network-list.ts'
 import { connectContainer, disconnectContainer, openNetwork } from './network-namespace.ts'
 import { changeNetworks, changePorts, ruleCount, writeRules } from './network-rules.ts'
 
-/** A network that somebody made for this node alone. */
+/** A node-local network that a user created. */
 export interface LocalRuntimeNetwork extends RuntimeNetwork {
   readonly id: NetworkId
   readonly local: LocalNetwork
 }
 
-/** What a container that starts gets. */
+/** The network resources of a starting container. */
 export interface OpenedNetwork {
-  /** Its namespace, the caller's to close; absent: the host's. */
+  /** The network namespace, which the caller must close. It is undefined for the host's network. */
   readonly networkFd: number | undefined
-  /** Hold its ports on this host for as long as they are open somewhere. */
+  /** The sockets that reserve the published ports for as long as any process keeps them open. */
   readonly portFds: readonly number[]
   readonly ports: readonly ForwardedPort[]
   readonly addresses: readonly string[]
@@ -48,27 +49,27 @@ export interface OpenedNetwork {
 }
 
 export interface NetworksOptions extends NetworkListOptions {
-  /** The way out of this host. */
+  /** Controls IP forwarding on this host. */
   readonly forwarding: Forwarding
   readonly resolvConf?: string
 }
 
-/** Where systemd keeps those that its resolver on loopback asks. */
+/** The file that lists the upstream servers of systemd-resolved. */
 const systemdResolvConf = '/run/systemd/resolve/resolv.conf'
-/** As Docker, for a host whose resolvers no container can reach. */
+/** As in Docker, these servers are used if containers cannot reach any of the host's resolvers. */
 const publicResolvers = ['8.8.8.8', '8.8.4.4']
 
 export class Networks {
   readonly #options: NetworksOptions
   readonly #list: NetworkList
-  /** Those whose bridge this process has made ready. */
+  /** The networks whose bridges this process has set up. */
   readonly #raised = new Set<NetworkId | undefined>()
-  /** Running containers: how many are on a network, and their ports. */
+  /** The running containers and their published ports. */
   readonly #running = new Map<string, { config: ResolvedConfig; ports: readonly ForwardedPort[] }>()
   readonly #lastAddresses = new Map<NetworkId | undefined, string>()
-  /** As they were written. */
+  /** The number of firewall rules that were last written. */
   #ruleCount = 0
-  /** Those that the rules have; undefined: not known. */
+  /** The networks that the firewall rules currently cover, or undefined if that is unknown. */
   #written: readonly RuntimeNetwork[] | undefined
 
   constructor(options: NetworksOptions) {
@@ -76,19 +77,19 @@ export class Networks {
     this.#list = new NetworkList(options)
   }
 
-  /** The containers of this node as they are found at a start: they may know of lost networks. */
+  /** Rebuilds lost networks from the containers found at startup. */
   recall(containers: readonly NetworkUser[]): void {
     this.#list.recall(containers)
   }
 
-  /** The overlays that have this runtime's side. */
+  /** Returns the overlays that are set up in this runtime. */
   overlays(): readonly NetworkId[] {
     return this.all().flatMap(({ id, local }) =>
       id === undefined || local !== undefined ? [] : [id],
     )
   }
 
-  /** Those that people made for this node alone. */
+  /** Returns the node-local networks that users created. */
   locals(): readonly LocalRuntimeNetwork[] {
     return this.all().flatMap((network) => {
       const { id, local } = network
@@ -96,7 +97,7 @@ export class Networks {
     })
   }
 
-  /** One of these by its id, its name, or the start of its id. */
+  /** Finds a node-local network by ID, name or unique ID prefix. */
   findLocal(term: string): LocalRuntimeNetwork | undefined {
     const all = this.locals()
     const whole = all.find(({ id, name }) => id === term || name === term)
@@ -114,8 +115,8 @@ export class Networks {
   }
 
   /**
-   * Makes a network of this node alone, or this runtime's side of an overlay, whose bridge stands; on
-   * the disk when it resolves. Fine when it is there. Nothing is left when it throws.
+   * Sets up a node-local network, or an overlay whose bridge exists, unless it is already set up.
+   * Resolves when the network is on disk. A failure leaves nothing behind.
    */
   async ensure(network: RuntimeNetwork): Promise<void> {
     const before = this.find(network.id)
@@ -145,14 +146,17 @@ export class Networks {
     this.#raised.delete(network.id)
   }
 
-  /** No container is left that needs them: this host gets back what it had, until the next one comes. */
+  /**
+   * Restores the host's forwarding settings if no container or overlay needs them. The next
+   * container enables them again.
+   */
   rest(): void {
     if (this.#running.size > 0 || this.overlays().length > 0) return
     this.#raised.clear()
     this.#options.forwarding.close()
   }
 
-  /** Fine when gone. Throws conflict while containers that run are on it, or that are to. */
+  /** Removes a network, if it exists. Throws conflict if any of the given containers uses it. */
   async remove(id: NetworkId, containers: readonly ResolvedConfig[]): Promise<void> {
     const network = this.find(id)
     if (network === undefined) return
@@ -165,7 +169,7 @@ export class Networks {
     await this.#list.remove(id).finally(() => this.#followRules())
   }
 
-  /** An address on the node's own network, or on that one, for a container that is being made. */
+  /** Allocates an address for a new container on the given network, or on the default network. */
   claim(containers: readonly ResolvedConfig[], id?: NetworkId): string {
     const taken = new Set<string>()
     for (const { endpoints } of containers) {
@@ -183,7 +187,10 @@ export class Networks {
     return found
   }
 
-  /** For who cannot wait: a container that is on it says where it was, should the list be lost. */
+  /**
+   * Sets up a network and saves it in the background. If that write is lost, the network can be
+   * rebuilt from its containers.
+   */
   #raiseSoon(network: RuntimeNetwork): void {
     if (this.#raised.has(network.id)) return
     this.#raise(network)
@@ -191,7 +198,10 @@ export class Networks {
     this.#followRules()
   }
 
-  /** Throws conflict for a port that is taken, and the kernel's errors; nothing is left then. */
+  /**
+   * Creates a container's network namespace and publishes its ports. Throws conflict for a port in
+   * use, or a kernel error. A failure leaves nothing behind.
+   */
   open(config: ResolvedConfig): OpenedNetwork {
     const resolvConf = this.#resolvConfOf(config)
     if (config.network === 'host') {
@@ -226,48 +236,55 @@ export class Networks {
     return { network, addresses, mac }
   }
 
-  /** Throws not-found. */
+  /** Returns a network by ID. Throws not-found. */
   #present(id: NetworkId): RuntimeNetwork {
     const network = this.find(id)
     if (network === undefined) {
       throw new CodedError('not-found', `network ${id} is not on this node`)
     }
-    // Nobody else raises it after a start of this machine.
+    // After a reboot, a node-local network is set up on first use.
     if (network.local !== undefined) this.#raiseSoon(network)
     return network
   }
 
-  /** Joins one more network; at once, if it runs. Throws not-found, and the kernel's errors. */
+  /**
+   * Prepares another network for a container, and connects the container immediately if it is
+   * running. Throws not-found or a kernel error.
+   */
   connect(config: ResolvedConfig, endpoint: ContainerEndpoint, pid: number): void {
     const place = this.#endpointOf(endpoint)
     if (pid !== 0) connectContainer(pid, config.id, place)
   }
 
-  /** Leaves it. */
+  /** Disconnects a running container from a network. */
   disconnect(endpoint: ContainerEndpoint, pid: number): void {
     if (pid !== 0) disconnectContainer(pid, endpoint.addresses)
   }
 
-  /** The container has ended. Fine when it was not open. */
+  /** Removes the port rules of an exited container, if it has any. */
   close(config: ResolvedConfig): void {
     const ports = this.#running.get(config.id)?.ports ?? []
     this.#running.delete(config.id)
     changePorts('delete', ports)
   }
 
-  /** One that an earlier agent has started. */
+  /** Registers a running container that an earlier agent process started. */
   adopt(config: ResolvedConfig, ports: readonly ForwardedPort[]): void {
     this.#running.set(config.id, { config, ports })
   }
 
-  /** All that run are known: the rules are made to fit. */
+  /** Rewrites the firewall rules once all running containers have been adopted. */
   settle(): void {
     if (this.all().length > 0) this.#writeRules()
   }
 
-  /** Puts back what other programs have taken from this host, and names it. Throws the kernel's errors. */
+  /**
+   * Restores settings that other programs have removed, and returns a description of each repair.
+   * Throws kernel errors.
+   */
   repair(): readonly string[] {
-    // An earlier agent has raised those of containers that were running.
+    // The networks of adopted containers were set up by an earlier agent, so they are not in
+    // `#raised` yet.
     const used = [...this.#running.values()].flatMap(({ config }) => config.endpoints)
     for (const { networkId } of used) {
       const network = this.find(networkId)
@@ -290,25 +307,27 @@ export class Networks {
     return true
   }
 
-  /** Lines for /etc/hosts, with this host's own address where they say `host-gateway`. */
+  /**
+   * Replaces `host-gateway` in /etc/hosts lines with this host's address on the default network.
+   */
   hostLines(lines: readonly string[]): readonly string[] {
     const address = (): string => this.#own().subnets[0]?.gateway ?? ''
     return lines.map((line) => line.replace(/^host-gateway(?=\s)/, address))
   }
 
-  /** The ports that a running container has on this host. */
+  /** Returns the host ports of a running container. */
   portsOf(id: string): readonly ForwardedPort[] {
     return this.#running.get(id)?.ports ?? []
   }
 
-  /** After a change of the networks. */
+  /** Updates the firewall rules after the networks have changed. */
   #followRules(): void {
     const [before, networks] = [this.#written, this.all()]
     try {
       const isWhole = before !== undefined && ruleCount() >= this.#ruleCount
       if (!isWhole || !changeNetworks(before, networks)) this.#written = undefined
     } catch (error) {
-      // Another program has been at the sets.
+      // Another program has modified the sets, so all rules are rewritten.
       if (!(error instanceof CodedError)) throw error
       this.#written = undefined
     }
@@ -324,7 +343,7 @@ export class Networks {
     this.#guard(networks)
   }
 
-  /** The rules have these networks now. */
+  /** Records the networks that the rules cover, and allows forwarding for their bridges. */
   #guard(networks: readonly RuntimeNetwork[]): void {
     this.#written = networks
     this.#options.forwarding.guard(
@@ -332,9 +351,10 @@ export class Networks {
     )
   }
 
-  // Names
-
-  /** On an overlay the agent answers at the gateway, until it does inside the container. */
+  /**
+   * Builds a container's resolv.conf. On an overlay it points to the gateway, where the agent
+   * serves DNS until it can do so inside the container.
+   */
   #resolvConfOf({ dns, endpoints, network }: ResolvedConfig): string {
     const gateways = endpoints.flatMap(({ networkId }) => {
       const found = networkId === undefined ? undefined : this.find(networkId)
@@ -359,7 +379,7 @@ function isOn({ endpoints }: ResolvedConfig, id: NetworkId): boolean {
   return endpoints.some(({ networkId }) => networkId === id)
 }
 
-/** Where this host reaches a container: on a network that leads outside. */
+/** Returns the container's IPv4 address on its first network that is not internal. */
 function reachedAt(endpoints: readonly RuntimeEndpoint[]): string | undefined {
   return endpoints
     .filter(({ network }) => !network.isInternal)
@@ -385,7 +405,10 @@ function hostResolvConf(path: string): ResolvConf {
   return parseResolvConf(existsSync(path) ? readFileSync(path, 'utf8') : '')
 }
 
-/** A container has a loopback of its own, where the host's resolver is not. */
+/**
+ * Returns DNS servers that a container can reach. Loopback addresses are excluded, because the
+ * container has its own loopback interface.
+ */
 function reachable(host: ResolvConf): readonly string[] {
   const isOutside = (address: string): boolean => !/^127\.|^::1$/.test(address)
   const own = host.resolvers.filter(isOutside)

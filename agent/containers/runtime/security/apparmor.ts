@@ -1,11 +1,12 @@
-// AppArmor: the profile that confines containers where the host has that security module. Without one of its own
-// a program in a container gets the host's profile for its path: mosquitto that of the host's mosquitto, and
-// then it may not read its own files.
+// Loads the AppArmor profile that confines containers. Without its own profile, a program in a
+// container would get the host's profile for its path. For example, mosquitto would get the host's
+// mosquitto profile and be unable to read its own files.
 //
-// The profile allows what Docker's does: all but mounts, and writing to /proc and /sys beyond what is the
-// container's own. The kernel keeps it until the next boot, or until somebody takes it away.
+// Like Docker's profile, this profile allows everything except mounts and writes to the parts of
+// /proc and /sys that belong to the host. The kernel keeps it until a reboot or until it is
+// unloaded.
 //
-// Source: apparmor.d(5), apparmor_parser(8); linux/security/apparmor.
+// See apparmor.d(5), apparmor_parser(8) and linux/security/apparmor.
 
 import { spawn, spawnSync } from 'node:child_process'
 import { existsSync } from 'node:fs'
@@ -17,43 +18,52 @@ import type { ResolvedConfig } from '../container.ts'
 import type { ProcessProfile } from '../launcher/process-program.ts'
 
 export const defaultProfile = 'skep-default'
-/** Some ask by name for what they would have anyway. */
+/** Some users request Docker's default profile by name. They get `defaultProfile` instead. */
 const dockersProfile = 'docker-default'
 
 export interface AppArmor {
   /**
-   * What a container's processes are confined by; undefined: nothing. Throws failed-precondition for a profile that
-   * was asked for by name on a host without AppArmor. `processFd`: it runs, and this is the folder of its first
-   * process in /proc. Where an agent without profiles has started that, another in the same container has none
-   * either: it could not send it a signal.
+   * Returns the profile for a container's process, or undefined if there is none. Throws
+   * failed-precondition if a named profile is requested on a host without AppArmor. For a running
+   * container, `processFd` is the /proc directory of its main process. If an older agent started
+   * that process unconfined, exec processes are unconfined too, so that they can signal it.
    */
   readonly profileOf: (config: AppArmorWish, processFd?: number) => ProcessProfile | undefined
-  /** Why containers are not confined, though this host could; undefined: they are, or it could not. */
+  /**
+   * Returns the reason why containers are unconfined although the host has AppArmor, or undefined
+   * if there is no problem.
+   */
   readonly lack: () => string | undefined
 }
 
 type AppArmorWish = Pick<ResolvedConfig, 'appArmorProfile' | 'isPrivileged'>
 
-/** What a machine has of it. */
+/** The AppArmor support of a machine. */
 export interface AppArmorHost {
   readonly isOn: boolean
-  /** In the folder of a process in /proc: where its profile is named. */
+  /** The subdirectory of /proc/PID that contains the process's profile. */
   readonly attributes: string
-  /** The kernel's list of those that are loaded. */
+  /** The path of the kernel's list of loaded profiles. */
   readonly profilesPath: string
   readonly parser: string | undefined
 }
 
 const securityDirectory = '/sys/kernel/security/apparmor'
-/** Since Linux 5.8 beside the older one, which other security modules may hold. */
+/**
+ * attr/apparmor exists since Linux 5.8. It is preferred, because another security module may own
+ * attr.
+ */
 const attributeDirectories = ['attr/apparmor', 'attr']
-/** Without it rules mean what the newest kernel makes of them. */
+/** Without a declared ABI, the meaning of the rules depends on the kernel version. */
 const abiFile = '/etc/apparmor.d/abi/3.0'
 const parsers = ['/usr/sbin/apparmor_parser', '/sbin/apparmor_parser']
 const parserFlags = ['--replace', '--skip-cache']
-/** The agent may stand still for so long; its watchdog allows 30 s. */
+/** The longest time that the parser may block the agent. The watchdog allows 30 s. */
 const parseMsMax = 20_000
-/** After a failure: each start and each health check would try again, and wait for that. */
+/**
+ * The delay before retrying a failed load. Without it, every start and health check would wait for
+ * another attempt.
+ */
 const retryMs = 60_000
 
 function thisHost(): AppArmorHost {
@@ -67,8 +77,8 @@ function thisHost(): AppArmorHost {
 }
 
 /**
- * This machine's. Its profile is being loaded when this returns: a small board takes a second for that, in which
- * its agent has other things to do. A container that comes sooner waits.
+ * Opens this machine's AppArmor support and starts loading the profile in the background, which
+ * takes a second on a small board. A container that starts earlier waits for the profile.
  */
 export function openAppArmor(
   { clock, log }: { readonly clock: Pick<Clock, 'steadyMs'>; readonly log: Log },
@@ -77,7 +87,10 @@ export function openAppArmor(
   let failure =
     parser === undefined ? 'apparmor_parser is missing: install the package apparmor' : undefined
   let failedAtMs = 0
-  /** Once in each process: an earlier agent may have loaded another text. */
+  /**
+   * Whether this process has loaded the profile. An earlier agent may have loaded a different
+   * version.
+   */
   let isFresh = false
   const loaded = (result: string | undefined): void => {
     if (result !== undefined && result !== failure) {
@@ -117,7 +130,7 @@ function notHere(name: string): CodedError {
   return new CodedError('failed-precondition', text)
 }
 
-/** Undefined when it is in the kernel; else why not. */
+/** Loads the profile synchronously. Returns the reason for a failure, or undefined on success. */
 function load(parser: string): string | undefined {
   const { status, error, stderr } = spawnSync(parser, parserFlags, {
     input: profileText({ hasAbi: existsSync(abiFile) }),
@@ -142,11 +155,12 @@ function startLoading(parser: string, done: (failure: string | undefined) => voi
   child.stderr.on('data', (bytes) => {
     text += bytes
   })
-  // A broken pipe explains less than the end of the program, which follows.
+  // A broken pipe is ignored, because the parser's exit status explains the failure better.
   child.stdin.on('error', () => undefined)
   child.on('error', ({ message }) => done(message))
   child.on('close', (code) => {
-    // It has not begun: that was told.
+    // A negative code means that the parser failed to start, which the 'error' handler has already
+    // reported.
     if (code === null || code >= 0) done(failureOf(code, text))
   })
   child.stdin.end(profileText({ hasAbi: existsSync(abiFile) }))

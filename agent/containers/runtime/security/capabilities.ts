@@ -1,11 +1,11 @@
-// Capabilities: the parts of root's power, by name, and which of them a container has.
+// Determines the Linux capabilities of a container.
 //
-// Source: linux/capability.h; the default is Docker's.
+// The names come from linux/capability.h, and the default set is the same as Docker's.
 
 import { readFileSync } from 'node:fs'
 import { CodedError } from '../../../../core/base/error.ts'
 
-/** In the order of their numbers. */
+/** The capability names, in the order of their numbers. */
 const names = [
   ...['CHOWN', 'DAC_OVERRIDE', 'DAC_READ_SEARCH', 'FOWNER', 'FSETID', 'KILL', 'SETGID', 'SETUID'],
   ...['SETPCAP', 'LINUX_IMMUTABLE', 'NET_BIND_SERVICE', 'NET_BROADCAST', 'NET_ADMIN', 'NET_RAW'],
@@ -31,8 +31,8 @@ export interface CapabilityRequest {
 }
 
 /**
- * What a container has: the default with those added and without those dropped, where ALL means
- * all of them. Throws invalid-argument for a name that there is not.
+ * Applies the added and dropped capabilities to the default set. ALL stands for every capability.
+ * Throws invalid-argument for an unknown name.
  */
 export function capabilitiesOf({
   add = [],
@@ -47,7 +47,7 @@ export function capabilitiesOf({
   return result
 }
 
-/** "CAP_NET_ADMIN", "net_admin" and "NET_ADMIN" are the same. */
+/** Parses a capability name. "CAP_NET_ADMIN", "net_admin" and "NET_ADMIN" are equivalent. */
 function parseCapability(text: string): Capability | 'ALL' {
   const name = text.toUpperCase().replace(/^CAP_/, '')
   const found = name === 'ALL' ? name : names.find((each) => each === name)
@@ -55,17 +55,17 @@ function parseCapability(text: string): Capability | 'ALL' {
   throw new CodedError('invalid-argument', `invalid capability: ${JSON.stringify(text)}`)
 }
 
-/** True for the word that stands for all of them. */
+/** Reports whether the name is ALL. */
 export function isAll(text: string): boolean {
   return parseCapability(text) === 'ALL'
 }
 
-/** Number of a capability in the kernel's sets. */
+/** Returns the bit number of a capability in the kernel's sets. */
 export function capabilityNumber(capability: Capability): number {
   return names.indexOf(capability)
 }
 
-/** The set as capset takes it: two words of 32 bits. */
+/** Encodes a set as the two 32-bit words that capset expects. */
 export function capabilityWords(set: ReadonlySet<Capability>): readonly [number, number] {
   let words = 0n
   for (const one of set) words |= 1n << BigInt(capabilityNumber(one))
@@ -73,8 +73,8 @@ export function capabilityWords(set: ReadonlySet<Capability>): readonly [number,
 }
 
 /**
- * Those that this process has and may hand on: a virtual server or an LXC container may lack some, of which root
- * there cannot give any away.
+ * Returns the capabilities that this process can pass on. On a virtual server or in an LXC
+ * container, even root may lack some.
  */
 export function ownCapabilities(
   status = readFileSync('/proc/self/status', 'utf8'),

@@ -1,4 +1,5 @@
-// Devices of a container: those that every program expects, and those it was given of the host's.
+// Determines the devices of a container: the standard devices, and any host devices that it was
+// given.
 
 import { readdirSync, statSync } from 'node:fs'
 import { CodedError, reasonOf } from '../../../../core/base/error.ts'
@@ -8,7 +9,7 @@ import type { ContainerDevice } from '../../container-config.ts'
 /** A node in the container's /dev. */
 export interface DeviceNode {
   readonly path: string
-  /** The host's own. */
+  /** The path of the device on the host. */
   readonly source: string
   readonly isBlock: boolean
   readonly major: number
@@ -20,7 +21,7 @@ export interface DeviceNode {
 
 const ownNumbers = { null: 3, zero: 5, full: 7, random: 8, urandom: 9 } as const
 
-/** What is in each /dev. */
+/** The devices that every container has. */
 export const usualDevices: readonly DeviceNode[] = [
   ...Object.entries(ownNumbers).map(([name, minor]) => node(`/dev/${name}`, 1, minor)),
   node('/dev/tty', 5, 0),
@@ -30,7 +31,10 @@ function node(path: string, major: number, minor: number): DeviceNode {
   return { path, source: path, isBlock: false, major, minor, mode: 0o666, uid: 0, gid: 0 }
 }
 
-/** Any node may be made, as Docker has it; used are only harmless ones, and terminals. */
+/**
+ * As in Docker, a container may create any device node, but may use only harmless devices and
+ * terminals.
+ */
 export const usualRules: readonly DeviceRule[] = [
   { kind: 'char', canMake: true, canUse: false },
   { kind: 'block', canMake: true, canUse: false },
@@ -43,7 +47,10 @@ function usable(major: number, minor: number): DeviceRule {
   return { kind: 'char', major, minor, canMake: true, canUse: true }
 }
 
-/** The nodes and rules of given devices. Throws invalid-argument for what is no device. */
+/**
+ * Returns the nodes and cgroup rules for the requested devices. Throws invalid-argument if a path
+ * is not a device.
+ */
 export function givenDevices(given: readonly ContainerDevice[]): {
   readonly nodes: readonly DeviceNode[]
   readonly rules: readonly DeviceRule[]
@@ -59,7 +66,7 @@ export function givenDevices(given: readonly ContainerDevice[]): {
   return { nodes: all.map(({ node }) => node), rules }
 }
 
-/** A folder stands for all devices in it. */
+/** Returns the device at a path, or all devices in it if the path is a directory. */
 function nodesAt(source: string, target: string): readonly DeviceNode[] {
   const isDirectory = statSync(source, { throwIfNoEntry: false })?.isDirectory() === true
   if (!isDirectory) return [nodeOf(source, target)]
@@ -69,7 +76,7 @@ function nodesAt(source: string, target: string): readonly DeviceNode[] {
   }))
 }
 
-/** All devices of this host: for privileged containers. */
+/** Returns all devices of this host, for privileged containers. */
 export function hostDevices(directory = '/dev'): readonly DeviceNode[] {
   return readdirSync(directory, { withFileTypes: true }).flatMap((entry) => {
     const path = `${directory}/${entry.name}`
@@ -87,7 +94,7 @@ function nodeOf(source: string, target: string): DeviceNode {
     const found = statSync(source)
     if (found.isBlockDevice() || found.isCharacterDevice()) {
       const { rdev, mode, uid, gid } = found
-      // As glibc packs them: twelve bits of the major number, the minor around them.
+      // In glibc's encoding, the minor number is split around the twelve bits of the major number.
       const major = (rdev >> 8) & 0xfff
       const minor = (rdev & 0xff) | ((rdev >> 12) & 0xfff00)
       const isBlock = found.isBlockDevice()

@@ -1,15 +1,14 @@
-// Seccomp: the system calls that a container may make, as a program for the kernel.
+// Compiles the seccomp filters that restrict a container's system calls.
 //
-// The default lets through what Docker's does: everything that this build knows by name, but for
-// what needs a capability that the container has not (the table below), and what no container
-// needs. A call that came to Linux later does not exist there (ENOSYS), so that libraries take an older one. A
-// profile in Docker's JSON takes its place.
+// The default filter matches Docker's. It allows every known call, except calls that need a
+// capability which the container lacks (see `gated`) and calls that no container needs. Newer calls
+// return ENOSYS, so that libraries fall back to older calls. A profile in Docker's JSON format
+// replaces the default.
 //
-//   32 bits?          -> the same policy by their numbers; with a profile of the user's: no call is there
-//   number in [a, b)? -> a tree of comparisons: some seven for each call -> action, or a look at the
-//                        arguments
+//   32-bit call?      -> the same policy with 32-bit numbers; with a custom profile, ENOSYS
+//   number in [a, b)? -> a binary search of about seven comparisons -> an action, or a check of the arguments
 //
-// Source: linux/seccomp.h, linux/bpf_common.h.
+// See linux/seccomp.h and linux/bpf_common.h.
 
 import { CodedError, reasonOf } from '../../../../core/base/error.ts'
 import { ENOSYS, EPERM } from '../../../../net/linux/constants.ts'
@@ -27,28 +26,34 @@ interface Condition {
   readonly index: number
   readonly operator: Operator
   readonly value: bigint
-  /** Of MASKED_EQ: what must be left of the argument under the mask `value`. */
+  /** For MASKED_EQ, the expected result of masking the argument with `value`. */
   readonly masked: bigint
 }
 
 interface CallRule {
   readonly action: number
-  /** All of them must hold. */
+  /** The rule applies only if all conditions hold. */
   readonly conditions: readonly Condition[]
 }
 
-/** What becomes of calls: those without a rule, and those whose rules do not hold, get the default. */
+/** The rules for each system call. A call that matches no rule gets the default action. */
 interface Policy {
   readonly defaultAction: number
   readonly rules: ReadonlyMap<number, readonly CallRule[]>
-  /** The newest call that the policy was made with: those above it are not refused, but do not exist. */
+  /**
+   * The highest call number that the policy knows. Higher numbers return ENOSYS instead of being
+   * denied.
+   */
   readonly last: number
 }
 
 const allowed = 0x7fff_0000
 const refusedWith = 0x0005_0000
 
-/** Calls that come with a capability; with any of them where it stands twice. */
+/**
+ * The calls that require a capability. If a call is listed under several capabilities, any one of
+ * them is enough.
+ */
 const gated: Readonly<Partial<Record<Capability, string>>> = {
   DAC_READ_SEARCH: 'open_by_handle_at',
   SYS_ADMIN: `
@@ -69,27 +74,34 @@ const gated: Readonly<Partial<Record<Capability, string>>> = {
   PERFMON: 'perf_event_open',
 }
 
-/** Not for containers at all: keys and modules of the host, its swap, calls that had holes. */
+/**
+ * The calls that are never allowed. They affect the host's keys, modules or swap, or have a history
+ * of vulnerabilities.
+ */
 const closed = `
   _sysctl add_key afs_syscall create_module get_kernel_syms getpmsg io_uring_enter io_uring_register
   io_uring_setup kexec_file_load kexec_load keyctl migrate_pages move_pages nfsservctl pivot_root
   putpmsg query_module request_key security swapoff swapon sysfs tuxcall uselib userfaultfd ustat
   vserver`
 
-/** Flags of clone that make namespaces. */
+/** The flags of clone that create namespaces. */
 const namespaceFlags = 0x7e02_0000n
 /**
- * Kinds of sockets that are refused: old networks, the kernel's ciphers (AF_ALG), the hypervisor (AF_VSOCK). On 32-bit
- * x86 socketcall makes them too, with the kind behind a pointer. It stays open, as Docker's does, for the C library
- * makes all sockets by it (moby/profiles, pull request 23): AppArmor and SELinux refuse the last two instead.
+ * The denied socket families: obsolete protocols, the kernel's ciphers (AF_ALG) and the hypervisor
+ * (AF_VSOCK). On 32-bit x86, socketcall can bypass this check because it passes the family through
+ * a pointer. As in Docker, socketcall stays allowed because the C library needs it (moby/profiles,
+ * pull request 23). AppArmor and SELinux deny AF_ALG and AF_VSOCK instead.
  */
 const closedFamilies = [12n, 19n, 20n, 23n, 25n, 34n, 37n, 38n, 40n]
-/** AF_MCTP, the last one that is known. */
+/** AF_MCTP is the highest known socket family. */
 const lastFamily = 45n
-/** What personality may set: nothing, short inodes, a kernel that calls itself 2.6; or asks. */
+/**
+ * The allowed arguments of personality: the default, PER_LINUX32, UNAME26, both combined, and a
+ * query.
+ */
 const personalities = [0n, 8n, 0x2_0000n, 0x2_0008n, 0xffff_ffffn]
 
-/** The filter of a container: instructions of eight bytes each. */
+/** Returns the default filter as BPF instructions of eight bytes each. */
 export function defaultFilter(options: {
   readonly processor: Processor
   readonly capabilities: ReadonlySet<Capability>
@@ -105,7 +117,7 @@ export function defaultFilter(options: {
   return filter
 }
 
-/** Most containers have the same capabilities. */
+/** Compiled filters are cached, because most containers have the same capabilities. */
 const filters = new Map<string, Buffer>()
 const filtersMax = 64
 
@@ -142,7 +154,8 @@ function defaultPolicy({
   })
   if (!capabilities.has('SYS_ADMIN')) {
     set('clone', when(0, 'MASKED_EQ', namespaceFlags))
-    // Its flags are behind a pointer, where no filter sees them: libraries then take clone.
+    // A filter cannot inspect the flags of clone3, which are behind a pointer. ENOSYS makes
+    // libraries fall back to clone.
     set('clone3', { action: refusedWith | ENOSYS, conditions: [] })
   }
   const numbers = [...syscallNumbers(processor).values()]
@@ -150,14 +163,14 @@ function defaultPolicy({
   return { defaultAction: refusedWith | EPERM, rules, last }
 }
 
-/** From here on arm has calls of its own. */
+/** The start of the system call numbers that are private to 32-bit arm. */
 const armPrivate = 0xf0000
 
 function words(text: string): readonly string[] {
   return text.split(/\s+/).filter((word) => word !== '')
 }
 
-// Profiles in Docker's JSON
+// The following code compiles profiles in Docker's JSON format.
 
 const actions: Readonly<Record<string, number>> = {
   SCMP_ACT_ALLOW: allowed,
@@ -169,13 +182,13 @@ const actions: Readonly<Record<string, number>> = {
   SCMP_ACT_LOG: 0x7ffc_0000,
 }
 
-/** Docker's names of processors. */
+/** Docker's names for the architectures. */
 const architectures = { x64: 'amd64', arm64: 'arm64' } as const
 const profileBytesMax = 1024 * 1024
 
 type Fields = Readonly<Record<string, unknown>>
 
-/** The filter of a custom profile. Throws invalid-argument with what is wrong in it. */
+/** Compiles a custom profile. Throws invalid-argument if the profile is invalid. */
 export function profileFilter(
   json: string,
   options: { readonly processor: Processor; readonly capabilities: ReadonlySet<Capability> },
@@ -210,11 +223,15 @@ export function profileFilter(
     }
   }
   const defaultAction = actionOf(profile['defaultAction'], profile['defaultErrnoRet'])
-  // By their numbers nothing could be refused that the table of 32 bits leaves out.
+  // Custom profiles allow no 32-bit calls, because the 32-bit table is incomplete and could not
+  // express all their denials.
   return compile({ defaultAction, rules, last: Math.max(...rules.keys()) }, { processor })
 }
 
-/** Excludes hold when any of their capabilities or processors is there. */
+/**
+ * Reports whether an `excludes` clause matches any of the container's capabilities or its
+ * architecture.
+ */
 function hasAny(
   value: unknown,
   options: { readonly processor: Processor; readonly capabilities: ReadonlySet<Capability> },
@@ -268,23 +285,25 @@ function badProfile(why: string): CodedError {
   return new CodedError('invalid-argument', `seccomp profile: ${why}`)
 }
 
-// The kernel's program
+// The following code generates BPF instructions.
 
-/** Of struct seccomp_data. */
+/** The field offsets in struct seccomp_data. */
 const numberOffset = 0
 const processorOffset = 4
 const argumentsOffset = 16
-/** AUDIT_ARCH_*. */
+/** The AUDIT_ARCH_* values. */
 const auditNumbers = {
   x64: 0xc000_003e,
   arm64: 0xc000_00b7,
   x86: 0x4000_0003,
   arm: 0x4000_0028,
 } as const
-/** Calls of the x32 interface, on x86-64. */
+/** The bit that marks calls of the x32 ABI on x86-64. */
 const x32Bit = 0x4000_0000
 
-/** BPF_LD|W|ABS, BPF_RET|K, BPF_JMP|JA, BPF_ALU|AND|K, and comparisons. */
+/**
+ * The opcodes BPF_LD|W|ABS, BPF_RET|K, BPF_JMP|JA and BPF_ALU|AND|K, followed by the comparisons.
+ */
 const load = 0x20
 const give = 0x06
 const skip = 0x05
@@ -335,7 +354,10 @@ function compile(
   return bytes
 }
 
-/** Numbers from `first` on, up to the next range, that get the same. */
+/**
+ * A run of call numbers that share the same instructions. It extends from `first` to the next
+ * range.
+ */
 interface Range {
   readonly first: number
   readonly body: readonly Instruction[]
@@ -361,7 +383,7 @@ function rangesOf({ defaultAction, rules, last }: Policy): readonly Range[] {
   return merged(ranges)
 }
 
-/** Neighbours that turned out the same. */
+/** Merges adjacent ranges that have the same instructions. */
 function merged(ranges: readonly Range[]): readonly Range[] {
   return ranges.filter(({ body }, index) => {
     const before = ranges[index - 1]
@@ -371,7 +393,7 @@ function merged(ranges: readonly Range[]): readonly Range[] {
 
 function isSame(left: readonly Instruction[], right: readonly Instruction[]): boolean {
   const key = (body: readonly Instruction[]): string => {
-    // What follows a certain verdict is never reached.
+    // Instructions after an unconditional return are unreachable, so they are not compared.
     const end = body.findIndex(({ code }) => code === give)
     return body[0]?.code === give ? String(body[0].value) : JSON.stringify([end, body])
   }
@@ -387,7 +409,7 @@ function tree(ranges: readonly Range[]): readonly Instruction[] {
   }
   const left = tree(ranges.slice(0, middle))
   const right = tree(ranges.slice(middle))
-  // A comparison jumps over 255 instructions at most.
+  // A conditional jump can skip at most 255 instructions.
   const head =
     left.length <= 255
       ? [one(comparisons.atLeast, pivot.first, left.length)]
@@ -395,7 +417,9 @@ function tree(ranges: readonly Range[]): readonly Instruction[] {
   return [...head, ...left, ...right]
 }
 
-/** Gives the action when all conditions hold; else goes on behind itself. */
+/**
+ * Compiles a rule. The code returns the action if all conditions hold, and falls through otherwise.
+ */
 function ruleBody({ action, conditions }: CallRule): readonly Instruction[] {
   let body: readonly Instruction[] = [one(give, action)]
   for (const condition of [...conditions].reverse()) {
@@ -404,7 +428,10 @@ function ruleBody({ action, conditions }: CallRule): readonly Instruction[] {
   return body
 }
 
-/** Arguments have 64 bits, and are looked at in halves. `over`: how much to skip where it fails. */
+/**
+ * Compiles a condition, comparing the 64-bit argument in two halves. `over` is the number of
+ * instructions to skip if the condition fails.
+ */
 function conditionBody(condition: Condition, over: number): readonly Instruction[] {
   const { index, operator, value, masked } = condition
   const low = argumentsOffset + index * 8

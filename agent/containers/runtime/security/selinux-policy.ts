@@ -1,11 +1,14 @@
-// The SELinux module, in CIL: one domain for all containers, about as wide as the AppArmor profile. Files keep
-// their labels, so it may use files of nearly all types; namespaces decide which of them it sees. It may not mount,
-// load kernel modules, write kernel parameters, change SELinux, or signal and trace processes of the host.
+// Generates the SELinux module in CIL. It defines one domain for all containers, with about the
+// same permissions as the AppArmor profile. Files are not relabelled, so the domain may use almost
+// all file types, and namespaces determine which files it sees. It may not mount, load kernel
+// modules, write kernel parameters, change SELinux, or signal or trace host processes.
 //
-// Policies differ in their classes and types. What one may lack stands in an `optional` block of its own, which is
-// dropped there; permissions are named by what is left out, so that those of later kernels are in.
+// Host policies differ in their classes and types. Each rule that might not apply is in its own
+// `optional` block, which SELinux drops if necessary. Permissions are specified by exclusion, so
+// that permissions added by later kernels are included.
 //
-// Source: the CIL reference guide; policy/modules/kernel of the reference policy and of Fedora's.
+// See the CIL reference guide, and policy/modules/kernel in the reference policy and in Fedora's
+// policy.
 
 import { crc32c } from '../../../storage/crc32c.ts'
 
@@ -14,12 +17,18 @@ export const containerType = 'skep_container_t'
 
 export interface PolicyModule {
   readonly text: string
-  /** Another name of the domain, which only this very text has: the kernel knows it if this one is loaded. */
+  /**
+   * An alias of the domain that is unique to this version of the module. It shows whether this
+   * version is loaded.
+   */
   readonly stamp: string
 }
 
 const fileClasses = ['file', 'dir', 'lnk_file', 'chr_file', 'blk_file', 'sock_file', 'fifo_file']
-/** Not alg and vsock: seccomp refuses them, but does not see which kind socketcall makes on 32-bit x86. */
+/**
+ * The alg and vsock families are omitted. Seccomp denies them too, but cannot inspect socketcall on
+ * 32-bit x86.
+ */
 const socketFamilies = `tcp udp rawip icmp sctp dccp packet key tun unix_stream unix_dgram netlink appletalk
   atmpvc atmsvc ax25 bluetooth caif can decnet ieee802154 ipx irda isdn iucv kcm llc mctp netrom nfc phonet pppox
   qipcrtr rds rose rxrpc smc tipc x25 xdp`
@@ -27,21 +36,30 @@ const netlinkFamilies = `route tcpdiag nflog xfrm selinux audit dnrt kobject_uev
   netfilter generic scsitransport rdma crypto`
 const otherClasses = `socket node netif peer packet association infiniband_pkey infiniband_endport fd sem msg msgq
   shm ipc key binder bpf perf_event anon_inode memfd_file dbus service nscd passwd`
-/** Left to namespaces, capabilities and seccomp. */
+/**
+ * The classes that the module does not restrict, because namespaces, capabilities and seccomp cover
+ * them.
+ */
 const openClasses = [
   ...socketFamilies.split(/\s+/).map((family) => `${family}_socket`),
   ...netlinkFamilies.split(/\s+/).map((family) => `netlink_${family}_socket`),
   ...otherClasses.split(/\s+/),
 ]
-/** The policy in the kernel and on the disk. */
+/** The types that protect the SELinux policy in the kernel and on disk. */
 const selinuxTypes = [
   ...['security_t', 'boolean_type', 'selinux_config_t', 'policy_config_t', 'semanage_store_t'],
   ...['semanage_var_lib_t', 'file_context_t', 'default_context_t'],
 ]
-/** Containers outlive their agent, and the next one may be started another way: their contexts must stay valid. */
+/**
+ * These roles are always allowed, so that running containers stay valid if the agent restarts under
+ * a different role.
+ */
 const usualRoles = ['system_r', 'unconfined_r', 'sysadm_r']
 
-/** For an agent of that role and type: only its processes may enter the domain. */
+/**
+ * Returns the module for an agent with the given role and type. Only processes of that type may
+ * enter the domain.
+ */
 export function policyModule(agent: {
   readonly role: string
   readonly type: string

@@ -1,10 +1,11 @@
-// SELinux: the context that confines containers where the host has that security module. Its domain comes with a
-// policy module (selinux-policy.ts), which stays on the host over reboots.
+// Confines containers with SELinux on hosts that use it. The container domain is defined by a
+// policy module (see selinux-policy.ts), which stays installed across reboots.
 //
-// To install one, semodule compiles the host's whole policy: minutes on a small board. So it runs beside the agent,
-// and only where the kernel does not know this module. Until it is in, containers run as the agent does.
+// To install a module, semodule compiles the host's whole policy, which takes minutes on a small
+// board. It therefore runs in the background, and only if the module is not loaded. Until then,
+// containers run in the agent's context.
 //
-// Source: semodule(8); linux/security/selinux.
+// See semodule(8) and linux/security/selinux.
 
 import { spawn } from 'node:child_process'
 import { existsSync, readdirSync } from 'node:fs'
@@ -19,14 +20,21 @@ import type { ResolvedConfig } from '../container.ts'
 import { containerType, moduleName, policyModule } from './selinux-policy.ts'
 
 export interface Selinux {
-  /** What the start of a container waits for, 20 s at most: the module is being installed. Undefined: nothing. */
+  /**
+   * While the module is being installed, returns a promise that delays container starts by at most
+   * 20 s. Otherwise returns undefined.
+   */
   readonly pending: () => Promise<void> | undefined
   /**
-   * The context of a container's processes; undefined: the agent's. `processFd`: it runs, and this is the folder of
-   * its first process in /proc. Others get what that has, or they could not signal each other.
+   * Returns the context for a container's process, or undefined to keep the agent's context. For a
+   * running container, `processFd` is the /proc directory of its main process. Exec processes get
+   * the same context, so that they can signal each other.
    */
   readonly contextOf: (config: SelinuxWish, processFd?: number) => string | undefined
-  /** Why containers are not confined, though this host could; undefined: they are, or it could not. */
+  /**
+   * Returns the reason why containers are unconfined although the host has SELinux, or undefined if
+   * there is no problem.
+   */
   readonly lack: (containers: readonly SelinuxContainer[]) => string | undefined
 }
 
@@ -38,12 +46,12 @@ interface SelinuxContainer {
 }
 
 export interface SelinuxOptions {
-  /** Of the runtime. */
+  /** The runtime's state directory. */
   readonly directory: string
   readonly clock: Pick<Clock, 'after' | 'sleep' | 'steadyMs'>
 }
 
-/** What a machine has of it. */
+/** The SELinux support of a machine. */
 export interface PolicyHost {
   readonly isOn: boolean
   readonly procDirectory: string
@@ -53,10 +61,10 @@ export interface PolicyHost {
 
 /** semodule names a module after its file. */
 const moduleFile = `${moduleName}.cil`
-/** From the agent's start on. */
+/** How long after the agent's startup containers wait for the module. */
 const holdMsMax = 20_000
 const semoduleMsMax = 30 * 60_000
-/** After a failure: a try may cost minutes of a processor. */
+/** The delay before retrying a failed installation, which may cost minutes of CPU time. */
 const retryMs = 60 * 60_000
 const lockWaitMs = 5_000
 const namesMax = 3
@@ -70,7 +78,10 @@ function thisHost(): PolicyHost {
   }
 }
 
-/** This machine's. Where the module is not loaded, it is being installed when this returns. */
+/**
+ * Opens this machine's SELinux support. If the module is not loaded, starts installing it in the
+ * background.
+ */
 export function openSelinux(
   { directory, clock, log }: SelinuxOptions & { readonly log: Log },
   host = thisHost(),
@@ -122,7 +133,10 @@ export function openSelinux(
   }
 }
 
-/** Those that were started without the module, by this agent or by an earlier one. */
+/**
+ * Returns a message about running containers that were started before the module was installed, if
+ * there are any.
+ */
 function describeEarlier(
   containers: readonly SelinuxContainer[],
   host: PolicyHost,
@@ -137,7 +151,10 @@ function describeEarlier(
   return `SELinux confines those that are older than its module ${moduleName} from their next start on ("agent service update --force SERVICE"): ${names.slice(0, namesMax).join(', ')}${more}`
 }
 
-/** Takes the module off this machine, once the runtime's containers have ended. Says so where it stays. */
+/**
+ * Removes the module after the runtime's containers have exited. Prints a message if the module
+ * must stay.
+ */
 export async function removeSelinuxModule(
   { directory, clock, say }: SelinuxOptions & { readonly say: (line: string) => void },
   host = thisHost(),
@@ -145,12 +162,14 @@ export async function removeSelinuxModule(
   const { procDirectory } = host
   const isLoaded =
     host.isOn && host.isValid(withType(readContext(`${procDirectory}/self`), containerType))
-  // With the file alone, the semodule of an agent that has just ended may be at it.
+  // If only the file exists, a semodule process from the agent that just exited may still be
+  // installing it.
   const wasTried = existsSync(join(directory, moduleFile)) && host.findSemodule() !== undefined
   if (!isLoaded && !wasTried) return
   const stays = (why: string): void =>
     say(`SELinux module ${moduleName} stays until "semodule --remove ${moduleName}": ${why}`)
-  // Without their domain another agent's containers could do nothing any more. A zombie has no command line.
+  // Removing the domain would break another agent's containers. Zombies are ignored, and are
+  // recognized by their empty command line.
   const pid = readdirSync(procDirectory).find((name) => {
     const path = join(procDirectory, name)
     return isOurs(readContext(path)) && readTextIfAny(`${path}/cmdline`) !== ''
@@ -159,7 +178,7 @@ export async function removeSelinuxModule(
   say(`Removing SELinux module ${moduleName}; a slow machine takes minutes for that.`)
   const done = new AbortController()
   try {
-    // Only the sleep keeps this process alive meanwhile.
+    // The sleep keeps this process alive while semodule runs.
     const alive = clock.sleep(3 * semoduleMsMax, done.signal)
     await Promise.race([runSemodule(['--remove', moduleName], { host, clock }), alive])
   } catch (error) {
@@ -169,7 +188,10 @@ export async function removeSelinuxModule(
   }
 }
 
-/** Waits while another program changes the policy. Throws with semodule's words; the policy is then untouched. */
+/**
+ * Runs semodule, retrying while another program holds the policy lock. On failure, throws
+ * semodule's message and leaves the policy unchanged.
+ */
 async function runSemodule(
   words: readonly string[],
   { host, clock }: Pick<SelinuxOptions, 'clock'> & { readonly host: PolicyHost },
@@ -186,7 +208,10 @@ async function runSemodule(
   }
 }
 
-/** Undefined when it has done that; else why not. An agent that ends neither waits for it nor ends it halfway. */
+/**
+ * Runs semodule once. Returns the reason for a failure, or undefined on success. If the agent
+ * exits, semodule continues on its own.
+ */
 function runOnce(program: string, words: readonly string[]): Promise<string | undefined> {
   const signal = AbortSignal.timeout(semoduleMsMax)
   const child = spawn(program, words, { stdio: ['ignore', 'ignore', 'pipe'], signal })
@@ -209,23 +234,29 @@ function runOnce(program: string, words: readonly string[]): Promise<string | un
   })
 }
 
-/** A sleep that does not keep the process alive. */
+/** Sleeps without keeping the process alive. */
 function passed(clock: Pick<Clock, 'after'>, ms: number): Promise<void> {
   return new Promise((resolve) => clock.after(ms, resolve))
 }
 
-/** Who was given the right to mount, or to load modules, could do so with earlier agents, and can with Docker. */
+/**
+ * Reports whether a container runs unconfined. Containers that may mount or load modules are
+ * exempt, because they can do so under Docker and older agents.
+ */
 function isExempt({ capabilityAdd, isPrivileged, isLabelDisabled }: SelinuxWish): boolean {
   const isTrusted = capabilityAdd.some((name) => /^(CAP_)?(ALL|SYS_ADMIN|SYS_MODULE)$/i.test(name))
   return isPrivileged || isTrusted || isLabelDisabled === true
 }
 
-/** USER:ROLE:TYPE:LEVEL of a process; '' where it is gone. */
+/** Returns a process's context as USER:ROLE:TYPE:LEVEL, or '' if the process has exited. */
 function readContext(processDirectory: string): string {
   return readTextIfAny(`${processDirectory}/attr/current`).replaceAll('\0', '').trim()
 }
 
-/** User and role stay, for policies let few domains change them. */
+/**
+ * Replaces the type in a context. The user and role are kept, because policies allow few domains to
+ * change them.
+ */
 function withType(context: string, type: string): string {
   return context.split(':').toSpliced(2, 1, type).join(':')
 }

@@ -1,4 +1,5 @@
-// Users of a container: names and numbers, by the lists in its own image. As Docker reads them.
+// Resolves user and group names from a container's own /etc/passwd and /etc/group, in the same way
+// as Docker.
 
 import { CodedError } from '../../../../core/base/error.ts'
 
@@ -9,7 +10,7 @@ export interface ContainerUser {
   readonly home: string
 }
 
-/** The texts of /etc/passwd and /etc/group; '' where there is none. */
+/** The contents of /etc/passwd and /etc/group. A missing file is ''. */
 export interface UserLists {
   readonly passwd: string
   readonly group: string
@@ -18,8 +19,8 @@ export interface UserLists {
 const idMax = 2 ** 31 - 1
 
 /**
- * "", "name", "uid", "name:group", "uid:gid", and more groups beside. Throws invalid-argument, in
- * Docker's words, for a name that the lists do not have.
+ * Resolves a user given as "", "name", "uid", "name:group" or "uid:gid", with the additional groups
+ * in `more`. Throws invalid-argument with Docker's message for an unknown name.
  */
 export function findUser(
   text: string,
@@ -43,7 +44,7 @@ export function findUser(
     if (isNumber(each)) return checkedId(each)
     throw unknown(`unable to find group ${each}: no matching entries in group file`)
   }
-  // Who names a group has that one, not the user's others.
+  // An explicit group replaces the user's group memberships.
   const own =
     groupName === '' && userName !== ''
       ? groups.filter(([, , , members = '']) => members.split(',').includes(userName))
@@ -53,13 +54,14 @@ export function findUser(
   return {
     uid: checkedId(uid),
     gid: ownGid,
-    // Its own one too: else a program that changes its group sheds what files refuse that group.
+    // The primary group is included, so that a setgid program cannot shed it to bypass permissions
+    // that deny that group.
     groups: [...new Set([ownGid, ...others])],
     home: home === '' ? '/' : home,
   }
 }
 
-/** Number -> name. */
+/** Returns the user names, indexed by user ID. */
 export function readUserNames(passwd: string): ReadonlyMap<number, string> {
   return new Map(rowsOf(passwd).map(([name = '', , uid]) => [Number(uid), name]))
 }

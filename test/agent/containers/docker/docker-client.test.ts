@@ -1,4 +1,5 @@
-// The client against a small engine of our own: versions, errors, an engine that goes away.
+// Tests the Docker client against a fake engine, covering API versions, errors and lost
+// connections.
 
 import { mkdtempSync, rmSync } from 'node:fs'
 import { createServer, type IncomingMessage, type Server, type ServerResponse } from 'node:http'
@@ -15,11 +16,11 @@ type Handle = (request: IncomingMessage, response: ServerResponse) => void
 interface FakeEngine {
   readonly client: DockerClient
   readonly server: Server
-  /** Method and path of each request but pings. */
+  /** The method and path of each request, except pings. */
   readonly asked: string[]
 }
 
-/** An engine that speaks the version and answers by `handle`. */
+/** Starts a fake engine that reports the given API version and responds with `handle`. */
 async function fakeEngine(
   t: Test,
   version: string | undefined,
@@ -65,7 +66,7 @@ t.test('the version is the lower of both, and asked once', async (t) => {
     await client.call(info, never)
     await client.call({ ...info, version: '1.45' }, never)
     const above = engine === '1.52' ? '1.45' : want
-    // Whose newest version is above ours may have dropped ours.
+    // A newer engine may have dropped the agent's version, so its minimum is queried first.
     const first = engine === '1.52' ? ['GET /version'] : []
     t.strictSame(asked, [...first, `GET /v${want}/info`, `GET /v${above}/info`])
   }
@@ -164,7 +165,7 @@ t.test('an engine that is not there, or goes away within an answer, is unavailab
   await t.rejects(reader.next(), { code: 'unavailable' })
   const asked = client.call(info, never)
   while (halves.length === 0) await new Promise(setImmediate)
-  // Long enough for the first bytes to be read: the answer has begun.
+  // Wait until the client has read the first bytes of the response.
   for (let turn = 0; turn < 20; turn++) await new Promise(setImmediate)
   halves.pop()?.destroy()
   await t.rejects(asked, { code: 'unavailable' })

@@ -1,4 +1,4 @@
-// Task -> create request: each field of a container spec, and what an old engine cannot do.
+// Tests how each field of a task becomes part of Docker's create request, including on old engines.
 
 import t from 'tap'
 import type { PlacedFile } from '../../../../agent/containers/container-config.ts'

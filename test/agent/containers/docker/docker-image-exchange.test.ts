@@ -1,4 +1,4 @@
-// An image of another node that the engine cannot load: each way in which engines say so is heard.
+// Tests that each way in which Docker reports a failed image load is detected.
 
 import { once } from 'node:events'
 import { mkdtempSync, rmSync } from 'node:fs'

@@ -1,4 +1,4 @@
-// What the engine says of a container and of itself, read into the port's words.
+// Tests the parsing of Docker's container and engine descriptions.
 
 import t from 'tap'
 import {

@@ -1,4 +1,4 @@
-// The engine's log stream, framed and not, cut anywhere.
+// Tests the parsing of Docker's framed and unframed log streams, split into chunks at any position.
 
 import t from 'tap'
 import {

@@ -1,4 +1,4 @@
-// Which engines and which tasks need a resolv.conf of ours.
+// Tests which Docker releases and tasks need a replacement resolv.conf.
 
 import t from 'tap'
 import {

@@ -1,4 +1,4 @@
-// What is in an archive of images, by its headers and documents alone.
+// Tests reading image archives from their headers and manifests.
 
 import {
   closeSync,
@@ -20,7 +20,7 @@ import { type TarMember, tarOf } from '../../../support/images/tar.ts'
 const directory = mkdtempSync(`${tmpdir()}/skep-archive-`)
 t.teardown(() => rmSync(directory, { recursive: true, force: true }))
 
-/** Writes pieces behind each other; a number is so many bytes that take no room. */
+/** Writes the pieces to a file in order. A number stands for a hole of that many bytes. */
 function fileOf(name: string, pieces: readonly (Uint8Array | number)[]) {
   const path = `${directory}/${name}`
   const fd = openSync(path, 'w')
@@ -34,7 +34,7 @@ function fileOf(name: string, pieces: readonly (Uint8Array | number)[]) {
   return { path, offset: 0, size: statSync(path).size }
 }
 
-/** Members without the archive's end. */
+/** Returns tar members without the end-of-archive marker. */
 const members = (...all: readonly TarMember[]) => tarOf(all).subarray(0, -1024)
 
 t.test('what is no archive is called that', async (t) => {
@@ -50,7 +50,8 @@ t.test('a layer of 9 GiB, as docker save and GNU tar write it', async (t) => {
   const path = 'layer/layer.tar'
   const manifest = JSON.stringify([{ Config: 'config.json', RepoTags: ['big:1'], Layers: [path] }])
   const heads = {
-    // The header cannot hold the size and says 0: the record in front of it counts.
+    // The size does not fit in the header, which contains 0. The preceding pax record has the real
+    // size.
     pax: members(
       { path: 'PaxHeaders.0/layer.tar', type: 'x', content: `19 size=${bytes}\n` },
       { path },

@@ -1,4 +1,4 @@
-// Files of an image in two layers, with links that would lead out of them.
+// Tests path lookups in a two-layer image whose links point outside it.
 
 import { mkdirSync, mkdtempSync, rmSync, symlinkSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'

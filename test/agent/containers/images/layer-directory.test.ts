@@ -1,4 +1,5 @@
-// Files below a folder that somebody else fills: links end inside, and only files are opened.
+// Tests access to an untrusted directory. Links must resolve inside it, and only regular files may
+// be opened.
 
 import { spawnSync } from 'node:child_process'
 import {

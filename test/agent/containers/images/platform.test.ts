@@ -1,4 +1,4 @@
-// Which image of an index runs on this machine.
+// Tests the selection of a platform from an image index.
 
 import t from 'tap'
 import {

@@ -1,5 +1,5 @@
-// What a cgroup of version 2 is asked for, in the words of the kernel's documents (cgroup-v2.rst), on a
-// tree of ordinary folders. test/e2e has the real thing, as far as a machine of version 1 has it.
+// Tests the files written for cgroup v2 (see cgroup-v2.rst in the kernel) on a tree of ordinary
+// directories. test/e2e covers real cgroups, as far as a cgroup v1 machine allows.
 
 import { mkdirSync, mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
@@ -10,7 +10,7 @@ import { present } from '../../../../core/base/assert.ts'
 
 const megabyte = 2 ** 20
 
-/** A root that offers these controllers, and has handed them down. */
+/** Creates a fake cgroup root in which these controllers are available and delegated. */
 function openTree(controllers: string): {
   readonly root: string
   readonly cgroups: Cgroups

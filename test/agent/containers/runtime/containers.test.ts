@@ -1,5 +1,5 @@
-// All containers of a node, without root and without a launcher: what is kept through power cuts, and how
-// those are taken over that an earlier agent has left.
+// Tests the container store without root or real launchers. It covers power failures and the
+// adoption of containers after an agent restart.
 
 import {
   closeSync,
@@ -39,7 +39,10 @@ function open(directory: string, disk: Disk = realDisk, log: Log = silent): Cont
   return openContainers({ directory, files, memoryDirectory: `${directory}-memory`, log })
 }
 
-/** The disk under test, with its folders also on the real one: that has the launcher's fifo. */
+/**
+ * Wraps a simulated disk so that directories are also created on the real disk, which holds the
+ * launcher's FIFO.
+ */
 function withDirectories(disk: Disk): Disk {
   return {
     ...disk,
@@ -141,7 +144,7 @@ t.test('a disk that is full leaves nothing of a container', async (t) => {
   containers.close()
 })
 
-/** What a launcher writes into its container's folder. */
+/** Writes a status file as a launcher would. */
 function writeStatus(
   directory: string,
   status: Partial<Readonly<Record<(typeof statusWords)[number], number>>>,
@@ -156,16 +159,16 @@ function writeStatus(
 interface Adopted {
   readonly containers: Containers
   readonly config: ResolvedConfig
-  /** Of the container. */
+  /** The container's directory. */
   readonly directory: string
   readonly events: ContainerEvent[]
-  /** Its launcher writes a byte into the fifo. */
+  /** Simulates a notification from the launcher. */
   readonly notify: () => void
-  /** Its launcher ends. */
+  /** Simulates the exit of the launcher. */
   readonly end: () => void
 }
 
-/** A container that ran when its agent ended, and the next agent; the launcher is this test. */
+/** Starts a new agent that adopts a running container. The test plays the launcher. */
 async function adopt(t: Test, name: string): Promise<Adopted> {
   const config = containerOf(1)
   const before = open(join(root, name))

@@ -1,4 +1,5 @@
-// What the disk of a manager that locks has of a task's container, and what each next agent makes of it.
+// Tests which parts of a task's container are on disk when autolock is enabled, and what a
+// restarted agent recovers.
 
 import { mkdtempSync, readdirSync, readFileSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
@@ -32,7 +33,7 @@ const task: ResolvedConfig = {
 }
 const request = { Env: [`WORD=${word}`], HostConfig: { Memory: 5 } }
 
-/** An agent that starts with this disk, and with what is in this machine's memory. */
+/** Simulates an agent that starts with this disk and the current tmpfs. */
 function start(disk: PowerDisk, isHiding = false) {
   const log = (): void => undefined
   const files = new DurableFiles({ disk, damages: new Damages({ disk, log }), log })
@@ -80,7 +81,7 @@ t.test('a manager locks later, and no more: the disk follows', async (t) => {
   t.notOk(hidden.isSettled(task))
   await containers.followHiding({ config: task, request })
   t.notOk(says(disk))
-  // An agent that was not there when the lock was taken away.
+  // This agent was not running when autolock was disabled.
   const next = start(disk.kill())
   t.notOk(next.hidden.isSettled(task))
   const kept = disk.kill()
@@ -116,7 +117,7 @@ t.test('a machine that is started anew has the rest, and says what is missing', 
   t.same(stored?.missing, missing)
   t.same(hidden.missingOf(task.id), missing)
   t.match(stored?.config, { id: task.id, name: task.name, env: [], command: [] })
-  // It stays so: half of it must never be taken for the whole.
+  // An incomplete config must never be saved as if it were complete.
   if (stored !== undefined) await containers.change(stored)
   t.notOk(isMemory(memoryDirectory))
 })
@@ -175,7 +176,7 @@ t.test('a disk that is full, or a container that just goes, ends no agent', asyn
     t.notMatch(readFileSync(join(place, staying.id, name), 'utf8'), word)
   }
   t.equal(logged.length, 1)
-  // Nor does it stay for good, since it has no folder to be removed.
+  // The container can still be removed although its directory is missing.
   await containers.remove(going.id, AbortSignal.timeout(10_000))
   t.same(
     containers.list().map(({ config }) => config.id),

@@ -1,4 +1,4 @@
-// Lines out of records, written here as a launcher writes them.
+// Tests reading log lines from records in the launcher's format.
 
 import { execFileSync } from 'node:child_process'
 import {
@@ -123,7 +123,7 @@ t.test('what a power cut has left in the middle is passed over', async (t) => {
   }
 })
 
-/** Lines of both streams, a hundred a second, each in two records. */
+/** Returns lines on both streams at a hundred per second, each split into two records. */
 function manyRecords(from: number, count: number): Buffer[] {
   return Array.from({ length: count }, (_, index) => {
     const [seconds, stream] = [
@@ -191,11 +191,12 @@ t.test('for the last lines of a long log only its end is read', async (t) => {
 t.test('a folder that vanishes while its log is opened leaves no file open', async (t) => {
   const directory = directoryWith(t, {})
   const path = join(directory, 'log')
-  // To open a FIFO takes until somebody opens its other end.
+  // Opening a FIFO blocks until its other end is opened.
   execFileSync('mkfifo', [path])
   const refused = t.rejects(linesOf(directory), { code: 'ENOENT' })
   await waitFor({ what: 'reader of the log', timeoutMs: 10_000, everyMs: 5 }, () => {
-    // Throws until somebody waits for it, who goes on after this turn.
+    // This throws until the reader is waiting. The reader continues only after this callback
+    // returns.
     closeSync(openSync(path, constants.O_WRONLY | constants.O_NONBLOCK))
     rmSync(directory, { recursive: true })
     return true

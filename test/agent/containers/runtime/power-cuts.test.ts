@@ -1,5 +1,5 @@
-// What the runtime without Docker keeps, through power cuts at every point: containers, volumes, networks
-// and images. Repeat one with SEED=n.
+// Tests that the embedded runtime's containers, volumes, networks and images survive a power
+// failure at any point. Set SEED=n to repeat one run.
 
 import t from 'tap'
 import { ImageIndex } from '../../../../agent/containers/images/image-index.ts'
@@ -96,7 +96,7 @@ async function openContainers(disk: Disk, log: Log): Promise<Driven> {
 
 const never = { end: undefined, isWanted: undefined, missing: [] }
 
-/** Each has a file that a container wrote there. */
+/** Opens a volume store whose volumes each receive a file, as if from a container. */
 async function openVolumesOn(disk: Disk, log: Log): Promise<Driven> {
   const clock = { nowMs: () => 5 }
   const volumes = openVolumes({ directory: '/runtime/volumes', files: filesOn(disk, log), clock })
@@ -154,7 +154,10 @@ async function openNetworks(disk: Disk, log: Log): Promise<Driven> {
   }
 }
 
-/** Layers are folders with a file; an image is there with all of its own, or not at all. */
+/**
+ * Opens an image index whose layers each contain one file. An image must have all its layers or be
+ * absent.
+ */
 async function openImages(disk: Disk, log: Log): Promise<Driven> {
   const directory = '/images'
   const damages = new Damages({ disk, log })

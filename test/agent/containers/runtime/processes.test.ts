@@ -1,4 +1,5 @@
-// Processes of containers, told from others by more than their numbers.
+// Tests that a container's processes are identified by more than their IDs, and how they are
+// listed.
 
 import { spawn } from 'node:child_process'
 import { once } from 'node:events'

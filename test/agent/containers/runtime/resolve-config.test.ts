@@ -1,4 +1,5 @@
-// Container config + image -> resolved config: whose word counts, and what is refused.
+// Tests how a container config is merged with its image's defaults, and which settings are
+// rejected.
 
 import t from 'tap'
 import type { ContainerConfig } from '../../../../agent/containers/container-config.ts'

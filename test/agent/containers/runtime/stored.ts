@@ -1,5 +1,5 @@
-// What tests put on a disk in the place of a runtime: containers that are only configured, images of one
-// layer with one file.
+// Test fixtures for the runtime's stored data: containers that are only configured, and images with
+// one layer and one file.
 
 import { digestOf, type ImageIndex } from '../../../../agent/containers/images/image-index.ts'
 import type { ResolvedConfig } from '../../../../agent/containers/runtime/container.ts'
@@ -51,7 +51,9 @@ export function containerOf(number: number): ResolvedConfig {
 
 type Given = Pick<ContainersOptions, 'directory' | 'files' | 'memoryDirectory' | 'log'>
 
-/** The containers of that folder, as an agent finds them; none of them is to be started, or stopped. */
+/**
+ * Opens the containers in a directory with stubbed dependencies. They cannot be started or stopped.
+ */
 export function openContainers(
   options: Given & {
     readonly after?: ContainersOptions['clock']['after']
@@ -75,7 +77,10 @@ export function openContainers(
   return new Containers({ ...parts, ...given } as ContainersOptions)
 }
 
-/** As the store does it: the layer is whole on the disk before the index names it. */
+/**
+ * Adds an image in the same order as the store, so that the layer is on disk before the index lists
+ * it.
+ */
 export async function addImage(options: {
   readonly disk: Disk
   readonly index: ImageIndex

@@ -1,5 +1,5 @@
-// Each small file of the runtime without Docker, spoilt in each way: whatever is wrong with one, its bytes
-// are kept, it is named, and everything else is there.
+// Damages each metadata file of the embedded runtime in many ways. The damaged file must be
+// preserved and reported, and all other data must stay available.
 
 import t from 'tap'
 import { ImageIndex } from '../../../../agent/containers/images/image-index.ts'
@@ -17,7 +17,7 @@ const clock = { nowMs: () => 5 }
 const layer = Buffer.from('a file of a layer')
 const written = Buffer.from('a file of a container')
 
-/** What an agent with these two containers, two volumes, a network and two images leaves. */
+/** Returns a disk with two containers, two volumes, a network and two images. */
 async function stage(): Promise<PowerDisk> {
   const disk = createPowerDisk()
   const parts = await open(disk)
@@ -83,7 +83,7 @@ async function open(disk: Disk) {
   const containers = new ContainerFiles('/runtime/containers', { files, hidden })
   const found = containers.open()
   networks.recall(found.containers.map(({ config }) => ({ config, network: 'own' })))
-  // What goes on by itself; nothing of it waits for more than the disk.
+  // Let the background work finish. It waits only for the simulated disk.
   for (let turn = 0; turn < 30; turn++) await new Promise((resolve) => setImmediate(resolve))
   return { damages, images, volumes, networks, containers, found, logged }
 }
@@ -119,14 +119,14 @@ const faults: Readonly<Record<string, Fault>> = {
   ...Object.fromEntries(texts.map((text) => [text, fill(() => Buffer.from(text))])),
 }
 
-/** Fine as it is, whatever it was. */
+/** Reports whether this replacement content happens to be valid for the file. */
 const isRight = (path: string, what: string): boolean =>
   (path.endsWith('request.json') && what.startsWith('{')) ||
   (path.endsWith('networks.json') && what === '[]')
-/** Written beside another one, or nothing but room. */
+/** Reports whether the file is only a backup copy or reserved space. */
 const isSpare = (path: string): boolean => /\/(index\.copy|reserve)$/.test(path)
 
-/** One of each kind. */
+/** One file of each kind. */
 const paths = [...(await stage()).files().keys()].filter(
   (path) => !/\/(file|fs)$|\/v2\/|\/0+2\//.test(path),
 )
@@ -159,7 +159,7 @@ for (const path of paths) {
         t.ok(all.includes(Buffer.from(bytes).toString('latin1')), `${each} is kept`)
       }
       if (!isSpare(path)) t.not(told, '[]', 'it is told')
-      // And the next start is an ordinary one.
+      // The next startup must work normally.
       const again = await open(disk)
       const isBack = isLost && spoilt !== disk
       t.equal(

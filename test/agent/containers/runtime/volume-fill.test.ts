@@ -1,4 +1,5 @@
-// An empty volume gets the image's files whole or not at all, also when the power has gone in between.
+// Tests that an empty volume receives either all of the image's files or none, even after a power
+// failure.
 
 import {
   mkdirSync,
@@ -26,7 +27,7 @@ symlinkSync('/etc/passwd', join(layer, 'data/link'))
 const place = { layers: [layer], path: '/data' }
 const all = ['link', 'one', 'sub', 'two']
 
-/** A volume's folder, with these files in it, also beside `_data`. */
+/** Creates a volume directory with these files, which may also be outside `_data`. */
 function volume(...files: readonly string[]): string {
   const path = mkdtempSync(join(directory, 'volume-'))
   mkdirSync(join(path, '_data'))

@@ -1,4 +1,4 @@
-// Volumes on a real disk: what goes, and what a container that cannot be read keeps from going.
+// Tests removing volumes on a real disk, and protecting the volumes of unreadable containers.
 
 import { mkdirSync, mkdtempSync, readdirSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'

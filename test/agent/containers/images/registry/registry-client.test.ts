@@ -1,4 +1,5 @@
-// What a registry may do to its client: lead it elsewhere, hand it nonsense, hang up. No secret follows.
+// Tests the client against registries that redirect, send invalid data or disconnect. Credentials
+// must never leak.
 
 import type { ServerResponse } from 'node:http'
 import t, { type Test } from 'tap'
@@ -16,7 +17,7 @@ function clientFor(t: Test): RegistryClient {
   return client
 }
 
-/** A registry that sends those without a token to /token, and answers there as it is told. */
+/** Starts a registry that sends unauthenticated clients to /token, where `token` responds. */
 async function guarded(t: Test, token: (response: ServerResponse) => void): Promise<TestRegistry> {
   const registry = await startRegistry(t, (request, response) => {
     if (request.url?.startsWith('/token') === true) {

@@ -1,4 +1,4 @@
-// Whom a registry leads to, what each of them is told, and what a refusal says.
+// Tests redirects, the credentials that each host receives, and the messages for error responses.
 
 import type { ServerResponse } from 'node:http'
 import t, { type Test } from 'tap'
@@ -24,7 +24,7 @@ const webOf = ({ host }: TestRegistry) => ({ domain: host, path: 'shop/web' })
 const bearerOf = (host: string | undefined, more = ''): string =>
   `Bearer realm="http://${host}/token",service="s"${more}`
 
-/** A registry that gives to whoever has its token, and that token to all. */
+/** Starts a registry that requires a token and issues it to everyone. */
 async function open(t: Test, more = ''): Promise<TestRegistry> {
   const registry = await startRegistry(t, ({ url, headers }, response) => {
     if (url?.startsWith('/token') === true) response.end('{"token":"T","refresh_token":"R"}')

@@ -1,4 +1,4 @@
-// How a registry is reached: by proxies, with certificates, without TLS, and by mirrors of Docker Hub.
+// Tests connections to registries through proxies and mirrors, with certificates, and without TLS.
 
 import { mkdirSync, mkdtempSync, rmSync, symlinkSync, writeFileSync } from 'node:fs'
 import { createServer as createHttp, type IncomingMessage, request } from 'node:http'
@@ -26,7 +26,7 @@ function clientFor(t: Test, options: Partial<RegistryHttpOptions> = {}): Registr
   return client
 }
 
-/** A proxy that leads all to one port of this machine, and the first lines that it was told. */
+/** Starts a proxy that forwards everything to one local port and records the request lines. */
 async function startProxy(t: Test, port: number, login = '') {
   const lines: string[] = []
   const isWelcome = (message: IncomingMessage): boolean => {
@@ -46,7 +46,7 @@ async function startProxy(t: Test, port: number, login = '') {
   proxy.on('connect', (message, socket) => {
     const refuse = (status: number): void => void socket.end(`HTTP/1.1 ${status} No\r\n\r\n`)
     if (!isWelcome(message)) return refuse(407)
-    // What is asked for by its port 443 is not there, unless the server speaks TLS.
+    // A tunnel to port 443 works only if the server behind the proxy supports TLS.
     const target = connect({ port }, () => {
       socket.write('HTTP/1.1 200 OK\r\n\r\n')
       target.pipe(socket).pipe(target)
@@ -64,7 +64,7 @@ async function startProxy(t: Test, port: number, login = '') {
 
 const portOf = ({ host }: TestRegistry): number => Number(host.split(':')[1])
 
-/** A folder like /etc/docker/certs.d, with these files for reg.example. */
+/** Creates a directory like /etc/docker/certs.d with these files for reg.example. */
 function certificates(t: Test, files: Readonly<Record<string, string>>): string {
   const directory = mkdtempSync(join(tmpdir(), 'skep-certs-'))
   t.teardown(() => rmSync(directory, { recursive: true }))
@@ -146,14 +146,17 @@ t.test('a proxy that refuses is named, with what it wants', async (t) => {
   const refused = new RegExp(`the proxy ${proxy.host} does not lead to reg.example: it answers 407`)
   await t.rejects(ask(proxy.host), { message: /HTTPS_PROXY=http:\/\/USER:PASSWORD@/ })
   await t.rejects(ask(`http://bob:wrong@${proxy.host}`), { message: refused })
-  // Past the proxy: what answers there speaks no TLS.
+  // The proxy accepts this request, but the server behind it does not support TLS.
   await t.rejects(ask(`bob:p%40ss@${proxy.host}`), { message: /server gave HTTP response/ })
   await t.rejects(ask('127.0.0.1:1'), {
     message: /proxy 127.0.0.1:1 refuses connections.*on the way to/,
   })
 })
 
-/** A server on this machine that is given the first bytes of each connection; returns HOST:PORT. */
+/**
+ * Starts a local server that passes the first bytes of each connection to `answer`. Returns its
+ * HOST:PORT.
+ */
 async function startListener(t: Test, answer: (socket: Socket, first: Buffer) => void) {
   const server = createServer((socket) => {
     socket.on('error', () => undefined)
@@ -180,7 +183,7 @@ t.test('a listed registry whose TLS has failed once is asked by TLS again', asyn
   registry.push('shop/web', '1', [layer])
   let isUp = false
   const host = await startListener(t, (socket, first) => {
-    // As servers answer plain text on their port for TLS.
+    // Real servers respond like this to plain HTTP on their TLS port.
     if (first.toString().startsWith('GET')) socket.end('HTTP/1.0 400 Bad Request\r\n\r\n')
     else if (isUp) {
       const target = connect({ host: '127.0.0.1', port: portOf(registry) })
@@ -194,7 +197,7 @@ t.test('a listed registry whose TLS has failed once is asked by TLS again', asyn
   await t.resolves(client.manifest(web(host), '1', nobody))
 })
 
-/** A SOCKS 5 proxy that wants a login, and leads all to one port. */
+/** Starts a SOCKS 5 proxy that requires credentials and forwards everything to one port. */
 async function startSocks(t: Test, port: number) {
   const asked: string[] = []
   const server = createServer(async (socket: Socket) => {
@@ -265,7 +268,7 @@ t.test('mirrors are asked before Docker Hub, without its login', async (t) => {
   const told = [empty, broken, good].flatMap(({ requests }) => requests)
   t.ok(told.every(({ headers }) => headers.authorization === undefined))
 
-  // The hub itself lies behind a proxy that is not there.
+  // Docker Hub itself is unreachable, because its proxy does not exist.
   const proxies = { https: '127.0.0.1:1' }
   const alone = clientFor(t, { mirrors: [`http://${broken.host}/`], proxies })
   await t.rejects(alone.manifest(image, '1', nobody), {
@@ -285,7 +288,7 @@ t.test('a mirror that does not know HEAD is not taken for one that fails', async
     })
     const digest = mirror.push('library/web', '1', [layer])
     const image = { domain: 'docker.io', path: 'library/web' }
-    // The hub itself lies behind a proxy that is not there.
+    // Docker Hub itself is unreachable, because its proxy does not exist.
     const proxies = { https: '127.0.0.1:1' }
     const client = clientFor(t, { mirrors: [`http://${mirror.host}/`], proxies })
     t.equal(await client.digestOf(image, '1', nobody), digest)
@@ -301,7 +304,7 @@ t.test('a mirror that sends something else is passed over', async (t) => {
   const good = await startRegistry(t)
   const digest = good.push('library/web', '1', [layer])
   const image = { domain: 'docker.io', path: 'library/web' }
-  // Docker Hub is asked instead; as it speaks no TLS here, that is where it ends.
+  // The client falls back to Docker Hub, and fails because the fake server does not support TLS.
   const proxy = await startProxy(t, portOf(good))
   const client = clientFor(t, { mirrors: [`http://${bad.host}/`], proxies: { https: proxy.host } })
   await t.rejects(client.manifest(image, digest, nobody), { code: 'unavailable' })

@@ -1,5 +1,5 @@
-// Launching programs, read as the kernel will: they can be written for both processors, and no path of a
-// container is followed before the host is let go, nor in any way but inside the container's root.
+// Inspects generated launchers. They must build for both architectures, and must resolve container
+// paths only inside the container's root, after the host has been detached.
 
 import fc from 'fast-check'
 import t from 'tap'
@@ -80,16 +80,16 @@ for (const processor of ['x64', 'arm64'] as const) {
 
 interface Call {
   readonly name: string
-  /** Texts for those that are one, else numbers; 0 for what is known later. */
+  /** The arguments as strings or numbers. An argument that is known only at run time is 0. */
   readonly args: readonly (number | string)[]
-  /** Of openat2: RESOLVE_*. */
+  /** The RESOLVE_* flags of an openat2 call. */
   readonly resolve: number
 }
 
 const names = new Map([...syscallNumbers('x64')].map(([name, number]) => [number, name]))
 const instructionBytes = 80
 
-/** The system calls of a program for x64, in their order. */
+/** Returns the system calls of an x64 program, in order. */
 function callsOf(bytes: Buffer): readonly Call[] {
   const segment = (index: number) => {
     const at = 64 + index * 56
@@ -113,7 +113,7 @@ function callsOf(bytes: Buffer): readonly Call[] {
   })
 }
 
-/** Paths that a container decides have this in them. */
+/** A marker that appears in every path that the container controls. */
 const mark = 'theirs'
 const theirPath = fc
   .array(fc.constantFrom(mark, `${mark}2`, '..', '.', 'proc', 'self', 'fd', '13'), { minLength: 1 })
@@ -127,7 +127,7 @@ const theirMount = fc
         : { type: 'file-system', kind: 'tmpfs', source: 'tmpfs', target, flags: 0, options: '' },
   )
 
-/** Steps of one name each, from a folder that is open. */
+/** The calls that are safe with a single name relative to an open directory. */
 const steps = ['mkdirat', 'mknodat', 'fchownat', 'symlinkat']
 const { noFollow } = openFlags('x64')
 

@@ -1,4 +1,4 @@
-// Programs that are in memory only, started on the real kernel.
+// Starts in-memory executables on the real kernel.
 
 import { closeSync, openSync, readFileSync } from 'node:fs'
 import t from 'tap'

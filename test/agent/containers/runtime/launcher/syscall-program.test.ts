@@ -1,5 +1,5 @@
-// Programs: instructions that call, compare, branch and fork, on this processor and, where there is an
-// emulator, on the other.
+// Runs generated programs that call, compare, branch and fork. The other architecture is tested too
+// if an emulator is installed.
 
 import { spawnSync } from 'node:child_process'
 import { mkdtempSync, rmSync, writeFileSync } from 'node:fs'

@@ -1,4 +1,5 @@
-// The list of neighbours at the end of a container's /etc/hosts, which the container may write to as well.
+// Tests the list of neighbors at the end of a container's /etc/hosts, a file that the container can
+// also modify.
 
 import { mkdirSync, mkdtempSync, readFileSync, rmSync, truncateSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'

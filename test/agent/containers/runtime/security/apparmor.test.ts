@@ -1,4 +1,4 @@
-// Loading the profile, with a parser of the test's own: few machines that run tests have AppArmor.
+// Tests loading the profile with a fake parser, because few test machines have AppArmor.
 
 import { existsSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
@@ -19,7 +19,10 @@ interface TestHost {
   readonly tries: () => number
 }
 
-/** A host whose parser runs these words after it has read the profile; PROFILES is the kernel's list. */
+/**
+ * Creates a host whose parser reads the profile and then runs the shell commands in `words`.
+ * $PROFILES is the kernel's list of profiles.
+ */
 function openHost(t: Test, words: string): TestHost {
   const directory = mkdtempSync(join(tmpdir(), 'skep-apparmor-'))
   t.teardown(() => rmSync(directory, { recursive: true }))
@@ -45,7 +48,7 @@ const wish = { isPrivileged: false }
 
 t.test('a profile that cannot be loaded holds up one start, and not each', async (t) => {
   const { appArmor, clock, logged, tries } = openHost(t, 'echo no such abi >&2; exit 1')
-  // One that is begun with the agent, and that of the first container.
+  // The parser runs once when the agent starts, and once for the first container.
   for (let start = 0; start < 5; start++) t.equal(appArmor.profileOf(wish), undefined)
   await waitFor({ what: 'both tries', timeoutMs: 10_000 }, () => tries() === 2)
   t.equal(appArmor.lack(), 'no AppArmor profile confines them: no such abi')

@@ -1,4 +1,4 @@
-// Filters, run by a few lines that do what the kernel does with them.
+// Runs seccomp filters in a small BPF interpreter that behaves like the kernel.
 
 import t from 'tap'
 import { syscallNumbers } from '../../../../../agent/containers/runtime/launcher/syscalls.ts'
@@ -11,7 +11,7 @@ import {
 const numbers = syscallNumbers('x64')
 const allow = 'allow'
 
-/** What becomes of a call. */
+/** Returns the filter's verdict for a system call. */
 function verdict(
   filter: Buffer,
   name: string | number,
@@ -73,7 +73,7 @@ t.test(
       ),
       ['lsm_list_modules', [], 'errno 1'],
       [400, [], 'errno 1'],
-      // Of a newer Linux: libraries then take an older one.
+      // A call from a newer kernel returns ENOSYS, so that libraries fall back to an older call.
       [600, [], 'errno 38'],
     ]
     for (const [name, args, want] of rows) t.equal(verdict(usual, name, args), want, String(name))
@@ -84,11 +84,11 @@ t.test('programs of 32 bits have the same calls by other numbers', async (t) => 
   const [x86, arm] = [0x4000_0003, 0x4000_0028]
   const onPi = defaultFilter({ processor: 'arm64', capabilities: capabilitiesOf({}) })
   const rows = [
-    // execve, mount, personality, clock_gettime64, add_key, and one of a newer Linux.
+    // The calls are execve, mount, clock_gettime64, add_key, and a call from a newer kernel.
     ...[...[[usual, 11, allow, x86] as const, [usual, 21, 'errno 1', x86] as const]],
     ...[...[[usual, 403, allow, x86] as const, [usual, 286, 'errno 1', x86] as const]],
     [usual, 600, 'errno 38', x86] as const,
-    // On arm cacheflush, and what lies before it.
+    // On arm, the calls are cacheflush and an unassigned number below it.
     ...[...[[onPi, 0xf0002, allow, arm] as const, [onPi, 0xf0000, 'errno 38', arm] as const]],
     [onPi, 1, 'errno 38', x86] as const,
   ]

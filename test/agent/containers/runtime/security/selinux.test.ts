@@ -1,5 +1,5 @@
-// Installing and removing the module, with a semodule of the test's own: few machines that run tests have SELinux.
-// What the module allows is tried in test/machines/selinux.ts.
+// Tests installing and removing the module with a fake semodule, because few test machines have
+// SELinux. test/machines/selinux.ts tests what the module allows.
 
 import { closeSync, mkdirSync, mkdtempSync, openSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
@@ -19,7 +19,10 @@ const confined = 'system_u:system_r:skep_container_t:s0-s0:c0.c1023'
 const wish = { isPrivileged: false, capabilityAdd: ['NET_ADMIN'] }
 const works = 'if [ $1 = --install ]; then cp $2 kernel; else rm kernel; fi'
 
-/** A host whose semodule runs these words; the file `kernel` is its loaded policy. */
+/**
+ * Creates a host whose semodule runs the shell commands in `words`. The file `kernel` represents
+ * the loaded policy.
+ */
 function openHost(t: Test, words: string, other: Partial<PolicyHost> = {}) {
   const directory = mkdtempSync(join(tmpdir(), 'skep-selinux-'))
   t.teardown(() => rmSync(directory, { recursive: true }))

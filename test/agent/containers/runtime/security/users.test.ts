@@ -1,4 +1,4 @@
-// Users and signals: what people write, read by the rules of Docker.
+// Tests that users and signals are parsed according to Docker's rules.
 
 import t from 'tap'
 import { findUser } from '../../../../../agent/containers/runtime/security/users.ts'
