@@ -106,8 +106,8 @@ export function createImagePulls(options: {
  */
 function notAsked({ spec }: Task, found: FoundImage | undefined): PullResult {
   if (found !== undefined) return {}
-  const why = 'no node has it, and the service asks no registry (pull policy "never")'
-  return { failure: `No such image: ${spec.container.image}: ${why}; load it on one` }
+  const why = 'no node has the image, and the pull policy "never" prevents pulling it'
+  return { failure: `No such image: ${spec.container.image}: ${why}; load the image on any node` }
 }
 
 /**

@@ -12,7 +12,7 @@ export async function* parseJsonLines(body: AsyncIterable<Uint8Array>): AsyncIte
   const error = (): Error =>
     new CodedError(
       'damaged-data',
-      `the engine sends a line of JSON over ${lineLengthMax} letters long`,
+      `Docker sent a JSON line of more than ${lineLengthMax} characters`,
     )
   for await (const line of readLines(body, { sizeMax: lineLengthMax, error })) {
     yield record(parseJson(line))

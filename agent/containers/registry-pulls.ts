@@ -52,7 +52,7 @@ export class RegistryPulls {
   ): Promise<PullResult> {
     const { domain } = wanted.image
     if (isHere && this.#isUnreachable(domain)) {
-      return { failure: `${domain} did not answer a short while ago` }
+      return { failure: `${domain} was unreachable a moment ago` }
     }
     const key = `${JSON.stringify(wanted.image)} ${wanted.auth ?? ''}`
     const pull = this.#pulls.get(key) ?? this.#begin(key, wanted)
@@ -65,7 +65,8 @@ export class RegistryPulls {
     } finally {
       leaving.abort()
       pull.waiters -= 1
-      if (pull.waiters === 0) pull.controller.abort(new CodedError('timeout', 'nobody waits'))
+      if (pull.waiters === 0)
+        pull.controller.abort(new CodedError('timeout', 'no task is waiting for this pull'))
     }
   }
 
@@ -81,7 +82,7 @@ export class RegistryPulls {
     const { clock, log } = this.#options
     await clock.sleep(patienceMs, leaving)
     if (pull.isAnswered || leaving.aborted) return await pull.result
-    const failure = `${image.domain} gave no answer in ${patienceMs / 1000} s`
+    const failure = `${image.domain} did not respond within ${patienceMs / 1000} seconds`
     if (!this.#isUnreachable(image.domain)) {
       log('info', 'image.local-used', { ...image, reason: failure })
     }

@@ -442,7 +442,7 @@ function missingError(
   name: string,
   code: 'unavailable' | 'failed-precondition' = 'unavailable',
 ): CodedError {
-  const text = `volume ${name} was on this node and is not there: mount its disk, or give it up with "agent volume rm -f ${name}"`
+  const text = `volume ${name} is missing from this node; check that its disk is mounted. If the data is permanently lost, run "agent volume rm -f ${name}" to start with an empty volume, WITHOUT THE EXISTING DATA`
   return new CodedError(code, text)
 }
 
@@ -450,8 +450,7 @@ function load(memory: VolumeMemory | undefined): {
   readonly known: readonly (readonly [string, KnownVolume])[]
   readonly givenUp: readonly string[]
 } {
-  const remedy =
-    'a volume that is missing now may be made anew, empty: look whether all disks are mounted'
+  const remedy = 'a missing volume may now be recreated empty; check that all disks are mounted'
   const found = memory?.files.read(memory.path, { parse, remedy })
   return found?.type === 'value' ? found.value : { known: [], givenUp: [] }
 }

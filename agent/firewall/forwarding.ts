@@ -141,8 +141,8 @@ export class Forwarding {
     return [
       ...(isClosed ? ['forwarding'] : []),
       ...(isBare ? [`table ${table.table}`] : []),
-      ...(isShut ? ["the way through another program's firewall"] : []),
-      ...(isTrusted ? [] : ["firewalld's trust in bridges of containers"]),
+      ...(isShut ? ["forwarding rules in another program's firewall"] : []),
+      ...(isTrusted ? [] : ["container bridges in firewalld's trusted zone"]),
     ]
   }
 

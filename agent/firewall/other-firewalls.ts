@@ -87,7 +87,7 @@ export function closedPorts(ports: readonly number[]): readonly string[] {
       .filter((port) => !named.some(([from, to]) => from <= port && port <= to))
       .map((port) => {
         const command = open(port)
-        return `no rule of this host's firewall names port ${port}: if others do not reach it, "${command}" opens it`
+        return `this host's firewall has no rule that allows port ${port}; if the port is unreachable, open it with "${command}"`
       })
   })
 }

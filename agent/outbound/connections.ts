@@ -131,7 +131,7 @@ export async function sendRequest(
   const call = request(url, { method, headers, agent: connection.agent, signal })
   if (silenceMsMax !== undefined) {
     call.setTimeout(silenceMsMax, () =>
-      call.destroy(new Error(`no byte for ${silenceMsMax / 1000} s`)),
+      call.destroy(new Error(`no data received for ${silenceMsMax / 1000} seconds`)),
     )
   }
   const response = new Promise<IncomingMessage>((resolve, reject) => {

@@ -46,7 +46,7 @@ export class Notifier {
     message: AlertMessage | undefined,
   ): Promise<TargetFault | undefined> {
     const url = URL.parse(urlOfTarget(target))
-    if (url === null) return { reason: 'its URL cannot be read', isRefusal: true }
+    if (url === null) return { reason: 'its URL is invalid', isRefusal: true }
     try {
       const request = requestOf(target.labels[alertLabel] ?? '', message)
       const { status } = await this.#http.send(url, { ...request, signal: this.#closing.signal })

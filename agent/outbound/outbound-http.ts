@@ -101,16 +101,17 @@ export class OutboundHttp {
     if (error instanceof CodedError) return error.message
     const code = codeOf(error)
     if (isUnknownSigner(code)) {
-      return `its certificate is not trusted; put its root into ${certificatesDirectory}/${url.host}/ca.crt`
+      return `its certificate is not trusted; copy its CA certificate to ${certificatesDirectory}/${url.host}/ca.crt`
     }
     if (code === 'CERT_HAS_EXPIRED' || code === 'CERT_NOT_YET_VALID') {
       const today = formatTime(this.#options.clock.nowMs()).slice(0, 'YYYY-MM-DD'.length)
-      return `its certificate is not valid on ${today}, which this manager's clock says it is`
+      return `its certificate is not valid on ${today}, the current date on this manager`
     }
-    if (code === 'ERR_TLS_CERT_ALTNAME_INVALID') return 'its certificate is for other names'
-    if (code === 'EPROTO' || code.startsWith('ERR_SSL_')) return 'the TLS handshake fails'
+    if (code === 'ERR_TLS_CERT_ALTNAME_INVALID')
+      return 'its certificate is not valid for this host name'
+    if (code === 'EPROTO' || code.startsWith('ERR_SSL_')) return 'the TLS handshake failed'
     const proxy = proxyFor(url, this.#options.proxies)
-    if (code === 'ERR_PROXY_TUNNEL') return `the proxy ${proxy?.host} does not lead there`
+    if (code === 'ERR_PROXY_TUNNEL') return `the proxy ${proxy?.host} did not connect to it`
     const reason = code === 'ETIMEDOUT' ? 'timeout' : shortReasonOf(error)
     return proxy === undefined ? reason : `proxy ${proxy.host}: ${reason}`
   }
@@ -127,7 +128,8 @@ async function readAnswer(
   }
   const body = await readText(answer, {
     sizeMax: answerBytesMax,
-    error: () => new CodedError('too-large', `it answers with over ${answerBytesMax / 1024} kB`),
+    error: () =>
+      new CodedError('too-large', `its response is larger than ${answerBytesMax / 1024} kB`),
   })
   return { status, headers, body }
 }

@@ -43,9 +43,9 @@ export function proxyFor(url: URL, settings: ProxySettings): URL | undefined {
   const proxy = URL.parse(hasScheme ? given : `http://${given}`)
   if (proxy !== null && isUsable(proxy)) return proxy
   const name = url.protocol === 'https:' ? 'HTTPS_PROXY' : 'HTTP_PROXY'
-  const text = `${name}=${withoutLogin(given)} is no proxy: use http://HOST:PORT, https:// or socks5://`
+  const text = `${name}=${withoutLogin(given)} is not a valid proxy; use http://HOST:PORT, https:// or socks5://`
   const help = /[%#/?].*@/.test(given.replace('://', ''))
-    ? '; in its login write % # / ? as %25 %23 %2F %3F'
+    ? '; in the credentials, write % # / ? as %25 %23 %2F %3F'
     : ''
   throw new CodedError('invalid-argument', text + help)
 }

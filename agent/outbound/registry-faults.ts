@@ -10,7 +10,7 @@ export interface Way {
   readonly proxy: URL | undefined
 }
 
-const isUnknown = 'nobody whom this machine trusts has signed its certificate'
+const isUnknown = 'its certificate is signed by an unknown authority'
 const certificates: Readonly<Record<string, string>> = {
   DEPTH_ZERO_SELF_SIGNED_CERT: isUnknown,
   SELF_SIGNED_CERT_IN_CHAIN: isUnknown,
@@ -30,31 +30,31 @@ const wantsCertificate = /ALERT_(CERTIFICATE_REQUIRED|BAD_CERTIFICATE|UNKNOWN_CA
 export function faultOf(error: unknown, { url, proxy }: Way): string {
   const code = codeOf(error)
   const directory = `${certificatesDirectory}/${url.host}`
-  const by = proxy === undefined ? '' : ` by the proxy ${proxy.host}`
+  const by = proxy === undefined ? '' : ` through the proxy ${proxy.host}`
   if (proxy !== undefined && code === 'ERR_PROXY_TUNNEL') return refusalOf(error, { url, proxy })
   const unreached = describeUnreached(code, { host: url.host, proxy: proxy?.host })
   if (unreached !== undefined) return unreached
   if (certificates[code] !== undefined) {
-    return `${url.host} is not trusted: ${certificates[code]}; put the CA's into ${directory}/ca.crt`
+    return `${url.host} is not trusted: ${certificates[code]}; copy the CA certificate to ${directory}/ca.crt`
   }
   if (expired[code] !== undefined) {
-    return `${url.host} is not trusted: ${expired[code]}, by this machine's clock`
+    return `${url.host} is not trusted: ${expired[code]}, according to this machine's clock`
   }
   if (code === 'ERR_TLS_CERT_ALTNAME_INVALID') {
-    return `${url.host} is not trusted: its certificate is for other names`
+    return `${url.host} is not trusted: its certificate is not valid for this host name`
   }
   if (wantsCertificate.test(code)) {
-    return `${url.host} ends the TLS handshake: if it wants a client's certificate, put client.cert and client.key into ${directory}`
+    return `${url.host} aborted the TLS handshake; if it requires a client certificate, put client.cert and client.key into ${directory}`
   }
   // A Skep node sends this alert for an unknown host name. The text is checked because the code is
   // only EPROTO if a write fails.
   if (reasonOf(error).includes('tlsv1 unrecognized name')) {
-    return `${url.host} leads to a server that does not know this name: check its address in DNS`
+    return `${url.host} resolves to a server that does not recognize this name; check its DNS record`
   }
   if (isPlainAnswer(error)) {
-    return `${url.host}: server gave HTTP response to HTTPS client: list it with --insecure-registry ${url.host} if that is meant`
+    return `${url.host}: server gave HTTP response to HTTPS client; to allow plain HTTP, use --insecure-registry ${url.host}`
   }
-  return `${url.host} does not answer${by}: ${reasonOf(error)}`
+  return `${url.host} did not respond${by}: ${reasonOf(error)}`
 }
 
 /** Reports whether the error code means that the certificate is signed by an untrusted CA. */
@@ -74,10 +74,12 @@ function refusalOf(error: unknown, { url, proxy }: { url: URL; proxy: URL }): st
   const status = Number((error as { readonly statusCode?: unknown }).statusCode)
   // Without a status, the proxy closed the connection, timed out, or uses another protocol.
   const why =
-    status > 0 ? `it answers ${status}` : 'it gives no answer in HTTP; check its port and scheme'
-  const what = `the proxy ${proxy.host} does not lead to ${url.host}: ${why}`
+    status > 0
+      ? `it responded with status ${status}`
+      : 'it sent no HTTP response; check its port and scheme'
+  const what = `the proxy ${proxy.host} did not connect to ${url.host}: ${why}`
   if (status !== 407) return what
   return proxy.username === ''
-    ? `${what}, for it wants a login: HTTPS_PROXY=http://USER:PASSWORD@${proxy.host}`
-    : `${what}, for it does not take the login in HTTPS_PROXY`
+    ? `${what} because it requires credentials; set HTTPS_PROXY=http://USER:PASSWORD@${proxy.host}`
+    : `${what} because it rejected the credentials in HTTPS_PROXY`
 }

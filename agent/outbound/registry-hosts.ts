@@ -71,7 +71,7 @@ export async function secureContextFor(
       ...(cert.length === 0 ? {} : { cert: [...cert], key: [...key] }),
     })
   } catch (cause) {
-    const text = `certificates of ${directory}/${url.host} cannot be used: ${reasonOf(cause)}`
+    const text = `the certificates in ${directory}/${url.host} cannot be used: ${reasonOf(cause)}`
     throw new CodedError('invalid-argument', text, { cause })
   }
 }
@@ -81,7 +81,9 @@ function readAuthorities(): Promise<readonly string[]> {
     const worker = startWorker('agent/outbound/authorities.worker.ts')
     worker.once('message', resolve)
     worker.once('error', reject)
-    worker.once('exit', () => reject(new CodedError('internal', 'no authorities could be read')))
+    worker.once('exit', () =>
+      reject(new CodedError('internal', 'the trusted CA certificates could not be read')),
+    )
   })
 }
 
@@ -112,7 +114,7 @@ function readGiven(directory: string): GivenFiles {
   const names = namesIn(directory)
   const read = (name: string): string => {
     if (!names.includes(name)) {
-      const text = `${directory} lacks ${name}: a client's certificate is NAME.cert with its NAME.key, and that of an authority ends in .crt`
+      const text = `${directory} lacks ${name}: a client certificate needs both NAME.cert and NAME.key, and a CA certificate must end in .crt`
       throw new CodedError('invalid-argument', text)
     }
     try {

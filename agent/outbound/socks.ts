@@ -18,8 +18,8 @@ const silenceMsMax = 30_000
 const byLogin = 2
 /** The meanings of the proxy's reply codes. */
 const refusals = [
-  ...['', 'it has failed', 'its rules forbid that', 'there is no way to that network'],
-  ...['there is no way to that host', 'that host refuses the connection', 'no answer in time'],
+  ...['', 'general proxy failure', 'its rules forbid the connection', 'the network is unreachable'],
+  ...['the host is unreachable', 'the host refused the connection', 'the connection timed out'],
 ]
 /** The length of an address, by address type. A domain name starts with its own length instead. */
 const addressBytes: Readonly<Record<number, number>> = { 1: 4, 4: 16 }
@@ -47,18 +47,18 @@ async function open(
 ): Promise<Socket> {
   const place = placeOf(proxy)
   const socket = dialTcp({ host: place.host, port: Number(place.port || usualPort) })
-  socket.setTimeout(silenceMsMax, () => socket.destroy(new Error('no answer in time')))
+  socket.setTimeout(silenceMsMax, () => socket.destroy(new Error('the connection timed out')))
   const fail = (why: string): CodedError =>
-    new CodedError('unavailable', `the proxy ${proxy.host} does not lead to ${host}: ${why}`)
+    new CodedError('unavailable', `the proxy ${proxy.host} did not connect to ${host}: ${why}`)
   try {
     await greet(socket, proxy, fail)
     const name = Buffer.from(host)
-    if (name.length > 255) throw fail('its name is over 255 bytes')
+    if (name.length > 255) throw fail('the host name is longer than 255 bytes')
     socket.write(
       Buffer.concat([Buffer.of(5, 1, 0, 3, name.length), name, Buffer.of(port >> 8, port & 255)]),
     )
     const [, status = 1, , type = 0] = await read(socket, 4)
-    if (status !== 0) throw fail(refusals[status] ?? `it answers ${status}`)
+    if (status !== 0) throw fail(refusals[status] ?? `it replied with code ${status}`)
     await read(socket, (addressBytes[type] ?? (await read(socket, 1))[0] ?? 0) + 2)
     return socket.setTimeout(0)
   } catch (error) {
@@ -75,16 +75,18 @@ async function greet(
   const hasLogin = username !== ''
   socket.write(hasLogin ? Buffer.of(5, 2, 0, byLogin) : Buffer.of(5, 1, 0))
   const [version, method] = await read(socket, 2)
-  if (version !== 5) throw fail('it does not speak SOCKS 5')
+  if (version !== 5) throw fail('it does not support SOCKS 5')
   if (method === 0) return
-  if (method !== byLogin || !hasLogin) throw fail('it wants a login: socks5://USER:PASSWORD@HOST')
+  if (method !== byLogin || !hasLogin)
+    throw fail('it requires credentials; use socks5://USER:PASSWORD@HOST')
   const parts = [username, password].map((part) => Buffer.from(decodeURIComponent(part)))
-  if (parts.some((part) => part.length > 255)) throw fail('its login is over 255 bytes')
+  if (parts.some((part) => part.length > 255))
+    throw fail('the user name or password is longer than 255 bytes')
   socket.write(
     Buffer.concat([Buffer.of(1), ...parts.flatMap((part) => [Buffer.of(part.length), part])]),
   )
   const [, status] = await read(socket, 2)
-  if (status !== 0) throw fail('it does not take the login')
+  if (status !== 0) throw fail('it rejected the credentials')
 }
 
 /**
@@ -95,7 +97,8 @@ async function read(socket: Socket, count: number): Promise<Buffer> {
   for (;;) {
     const bytes: Buffer | null = socket.read(count)
     if (bytes?.length === count) return bytes
-    if (socket.readableEnded || socket.destroyed) throw socket.errored ?? new Error('it hangs up')
+    if (socket.readableEnded || socket.destroyed)
+      throw socket.errored ?? new Error('it closed the connection')
     const { promise, resolve } = Promise.withResolvers<void>()
     const events = ['readable', 'end', 'close', 'error']
     for (const event of events) socket.once(event, resolve)

@@ -117,7 +117,7 @@ export class DockerClient {
     if (isOlder(version, apiVersionMin)) {
       throw new CodedError(
         'engine',
-        `the engine at ${this.socketPath} speaks API ${version}, this agent needs ${apiVersionMin} or newer: upgrade Docker`,
+        `Docker at ${this.socketPath} supports API ${version}, but this agent needs ${apiVersionMin} or newer; upgrade Docker`,
       )
     }
     this.#engineVersionMin = isOlder(dockerVersionMax, version)
@@ -206,14 +206,17 @@ export class DockerClient {
       throw this.#failure(error, signal)
     })
     if (bytes.length > answerBytesMax) {
-      const text = `${method} ${path}: the engine's answer is over ${answerBytesMax} bytes`
+      const text = `${method} ${path}: Docker's response is larger than ${answerBytesMax} bytes`
       throw new CodedError('engine', text)
     }
     const body = bytes.toString('utf8')
     const value = parseJson(body)
     if (body === '' || value !== undefined) return value
     const start = body.slice(0, 80).toWellFormed()
-    throw new CodedError('engine', `${method} ${path}: the engine's answer is no JSON: ${start}`)
+    throw new CodedError(
+      'engine',
+      `${method} ${path}: Docker's response is not valid JSON: ${start}`,
+    )
   }
 
   async *#read(body: AsyncIterable<Uint8Array>, signal: AbortSignal): AsyncIterable<Uint8Array> {
@@ -235,18 +238,18 @@ export class DockerClient {
     const name = text(fields['code'])
     // The request was invalid, so nothing was sent.
     if (name === 'UND_ERR_INVALID_ARG' || name.startsWith('ERR_INVALID_')) {
-      return new CodedError('invalid-argument', `no request for the engine: ${reasonOf(error)}`)
+      return new CodedError('invalid-argument', `invalid request for Docker: ${reasonOf(error)}`)
     }
     if (name === 'UND_ERR_HEADERS_TIMEOUT' || name === 'UND_ERR_BODY_TIMEOUT') {
       return new CodedError(
         'timeout',
-        `the engine at ${this.socketPath} gave no answer in ${quickTimeoutMs / 1000} s: see its log`,
+        `Docker at ${this.socketPath} did not respond within ${quickTimeoutMs / 1000} seconds; check Docker's log`,
         { cause: error },
       )
     }
     return new CodedError(
       'unavailable',
-      `the engine at ${this.socketPath} does not answer (${systemWords(name) ?? reasonOf(error)}): start Docker, or name its socket with --docker-host`,
+      `cannot connect to Docker at ${this.socketPath} (${systemWords(name) ?? reasonOf(error)}); start Docker, or specify its socket with --docker-host`,
       { cause: error },
     )
   }
@@ -257,7 +260,8 @@ export class DockerClient {
     const message = text(record(parseJson(body))['message'])
     return new CodedError(
       codeOf(answer.statusCode),
-      message || `${request.method} ${request.path}: the engine answered ${answer.statusCode}`,
+      message ||
+        `${request.method} ${request.path}: Docker responded with status ${answer.statusCode}`,
       { detail: { status: answer.statusCode } },
     )
   }
@@ -279,7 +283,7 @@ async function* readable(source: AsyncIterable<Uint8Array>): AsyncIterable<Uint8
     yield* source
   } catch (error) {
     if (error instanceof CodedError) throw error
-    const text = `what is for the engine cannot be read: ${reasonOf(error)}`
+    const text = `cannot read the data to send to Docker: ${reasonOf(error)}`
     throw new CodedError('invalid-argument', text, { cause: error })
   }
 }

@@ -199,7 +199,7 @@ class DockerExecutor {
       endpoints.map(async ({ networkId, addresses, mac }) => {
         const helper = networkId && (await this.#networks.find(networkId, signal))
         if (helper === undefined) {
-          throw new CodedError('not-found', `network ${networkId} is not on this node`)
+          throw new CodedError('not-found', `network ${networkId} does not exist on this node`)
         }
         return { ...helper, addresses, ...(mac === '' ? {} : { mac }) }
       }),
@@ -249,7 +249,7 @@ class DockerExecutor {
     if (found.nodeId !== this.#options.nodeId || found.taskId !== task.id) {
       throw new CodedError(
         'conflict',
-        `container ${name} is there and not this task's: rename or remove it (docker rm -f ${name})`,
+        `a container named ${name} already exists and does not belong to this task; rename it with "docker rename ${name} NEW_NAME"`,
       )
     }
     this.#containerIds.set(task.id, found.id)
@@ -268,7 +268,7 @@ class DockerExecutor {
     const names = [...secrets.map((s) => s.secretName), ...configs.map((c) => c.configName)]
     throw new CodedError(
       'not-supported',
-      `task ${task.id} needs ${names.join(', ')}: this node has no place for secrets and configs`,
+      `task ${task.id} needs ${names.join(', ')}, but this node has no directory for secrets and configs`,
     )
   }
 
@@ -524,14 +524,14 @@ function checkNoHostPorts([port]: ContainerConfig['ports']): void {
   if (port === undefined) return
   throw new CodedError(
     'failed-precondition',
-    `port ${port.targetPort}/${port.protocol} cannot be published in mode host: all networks of the task are internal; publish it in mode ingress, or add a network that is not internal`,
+    `port ${port.targetPort}/${port.protocol} cannot be published in host mode because all networks of the task are internal; publish it in ingress mode, or add a network that is not internal`,
   )
 }
 
 const neverAborted = new AbortController().signal
 
 function missing(taskId: TaskId): CodedError {
-  return new CodedError('not-found', `no container of task ${taskId} on this node`)
+  return new CodedError('not-found', `task ${taskId} has no container on this node`)
 }
 
 /** Returns the request with the image replaced by its local name. */

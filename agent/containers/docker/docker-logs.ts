@@ -51,7 +51,10 @@ export async function* parseFrames(
     const entries: LogEntry[] = []
     for (const { stream, bytes } of decoder.push(chunk)) {
       if (stream === 'system')
-        throw new CodedError('damaged-data', 'an error in place of a log line')
+        throw new CodedError(
+          'damaged-data',
+          'the log stream contains an error instead of a log line',
+        )
       entries.push(parseLine(bytes, stream))
     }
     if (entries.length > 0) yield entries
@@ -97,7 +100,10 @@ function nextPiece(line: Uint8Array): number {
   if (data.length < pieceBytes + timeBytesMax) return 0
   if (startsWithTime(data.subarray(pieceBytes))) return line.length - data.length + pieceBytes
   if (line.length <= lineBytesMax) return 0
-  throw new CodedError('damaged-data', `no log of a terminal: ${line.length} bytes without a time`)
+  throw new CodedError(
+    'damaged-data',
+    `invalid terminal log: ${line.length} bytes without a timestamp`,
+  )
 }
 
 /**

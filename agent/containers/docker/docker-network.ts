@@ -278,7 +278,7 @@ export class HelperNetworks {
         if (!hasCode(error, 'conflict') || name === names.at(-1)) throw error
       }
     }
-    throw new CodedError('internal', `no name for network ${plan.name}`)
+    throw new CodedError('internal', `no name is available for network ${plan.name}`)
   }
 
   async #delete(engineId: string, signal: AbortSignal): Promise<void> {

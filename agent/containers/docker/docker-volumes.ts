@@ -35,7 +35,10 @@ export function dockerVolumes(client: DockerClient): VolumeSource {
       const answer = await client.call({ method: 'POST', path: '/volumes/create', body }, signal)
       const [made] = found(answer)
       if (made?.name === name) return made
-      throw new CodedError('engine', `the engine has made another volume than ${name}`)
+      throw new CodedError(
+        'engine',
+        `Docker created a volume with a different name instead of ${name}`,
+      )
     },
     remove: async (name, signal) => {
       try {

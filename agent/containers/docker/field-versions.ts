@@ -117,6 +117,6 @@ export function requireFields(
   const needs = lost.map(({ field, version }) => `${field} needs API ${version}`).join(', ')
   throw new CodedError(
     'not-supported',
-    `${needs}; this node's engine speaks ${engine}: upgrade it, or leave the field out`,
+    `${needs}, but Docker on this node supports only API ${engine}; upgrade Docker, or omit the field`,
   )
 }

@@ -53,7 +53,7 @@ export async function awaitSwarmContainers(
     if (clock.steadyMs() > deadlineMs) {
       throw new CodedError(
         'failed-precondition',
-        `${first.what} is in use by ${first.container} of the Docker Swarm on this node: remove that service there (docker service rm)`,
+        `${first.what} is in use by ${first.container} of the Docker Swarm on this node; stop its service in Swarm with "docker service scale SERVICE=0" or "docker service rm"`,
       )
     }
     await clock.sleep(lookMs, signal)

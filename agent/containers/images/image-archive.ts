@@ -64,7 +64,7 @@ export async function readArchive(
     const index = await files.json('index.json')
     if (index === undefined) {
       throw bad(
-        'it has neither manifest.json nor index.json: for an archive of plain files use agent image import',
+        'it has neither manifest.json nor index.json; to import an archive of plain files, use "agent image import"',
       )
     }
     return await readLayout(files, record(index))
@@ -139,25 +139,25 @@ class ArchiveFiles {
     const range = this.present(name)
     const { offset, size, holes } = range
     if (size > documentBytesMax)
-      throw bad(`${name} has ${size} bytes, ${documentBytesMax} are allowed`)
+      throw bad(`${name} has ${size} bytes, but the limit is ${documentBytesMax}`)
     if (holes !== undefined) return buffer(readRange(range))
     const bytes = Buffer.alloc(size)
     const { bytesRead } = await this.#file.read(bytes, 0, size, offset)
-    if (bytesRead < size) throw bad('it breaks off')
+    if (bytesRead < size) throw bad('it is truncated')
     return bytes
   }
 
   async json(name: string): Promise<unknown> {
     if (this.range(name) === undefined) return undefined
     const value = parseJson((await this.read(name)).toString('utf8'))
-    if (value === undefined) throw bad(`${name} is no JSON`)
+    if (value === undefined) throw bad(`${name} is not valid JSON`)
     return value
   }
 
   /** Reads a blob of the OCI layout and verifies its digest. */
   async blob(digest: string): Promise<Buffer> {
     const bytes = await this.read(blobName(digest))
-    if (digestOf(bytes) !== digest) throw bad(`the file of ${digest} is not what its name says`)
+    if (digestOf(bytes) !== digest) throw bad(`blob ${digest} does not match its digest`)
     return bytes
   }
 }
@@ -173,7 +173,8 @@ async function readTable(
   let at = offset
   const reader = new TarReader({
     entry: (entry) => {
-      if (table.size >= filesMax) throw bad(`it has over ${filesMax} files: it is no image`)
+      if (table.size >= filesMax)
+        throw bad(`it has more than ${filesMax} files, which is too many for an image`)
       const name = posix.normalize(Buffer.from(entry.path, 'latin1').toString('utf8'))
       if (entry.type === 'file') table.set(name, placeOf(entry, at + block.length))
       else if (entry.type === 'symlink' || entry.type === 'hard-link') {
@@ -188,7 +189,8 @@ async function readTable(
     const { bytesRead } = await file.read(block, 0, block.length, at)
     reader.push(block.subarray(0, bytesRead))
     at += block.length + reader.skipContent()
-    if (bytesRead < block.length || at > end) throw bad('it breaks off: fetch or write it again')
+    if (bytesRead < block.length || at > end)
+      throw bad('it is truncated; download or create it again')
     if (reader.isEnded) break
   }
   return table
@@ -261,7 +263,7 @@ async function findManifest(files: ArchiveFiles, digest: string): Promise<JsonRe
     if (!isIndex(document)) return document
     next = choosePlatform(document, files.architecture).digest
   }
-  throw bad(`its indexes lead through over ${indexDepthMax} others`)
+  throw bad(`its indexes are nested too deeply (the limit is ${indexDepthMax} levels)`)
 }
 
 function blobName(digest: string): string {
@@ -274,5 +276,5 @@ function nameOf(name: string): string[] {
 }
 
 function bad(why: string): CodedError {
-  return new CodedError('invalid-argument', `the archive holds no image that can be read: ${why}`)
+  return new CodedError('invalid-argument', `cannot read an image from the archive: ${why}`)
 }

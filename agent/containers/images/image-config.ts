@@ -69,13 +69,13 @@ export function parseImageDocument(source: string): ImageDocument {
   if (wrong !== undefined || rootfs['type'] !== 'layers') {
     throw new CodedError(
       'invalid-argument',
-      `the image's configuration lists no layers by their digests${wrong === undefined ? '' : ` (${JSON.stringify(wrong)})`}: build it again with a current builder`,
+      `the image configuration does not list its layers by digest${wrong === undefined ? '' : ` (${JSON.stringify(wrong)})`}; rebuild the image with a current builder`,
     )
   }
   if (diffIds.length > layersMax) {
     throw new CodedError(
       'too-large',
-      `the image has ${diffIds.length} layers, ${layersMax} are allowed: join some of its build steps`,
+      `the image has ${diffIds.length} layers, but the limit is ${layersMax}; combine some of its build steps`,
     )
   }
   return {

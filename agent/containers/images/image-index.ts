@@ -149,7 +149,8 @@ export class ImageIndex {
    */
   async #read(): Promise<{ readonly saved: JsonRecord; readonly isWhole: boolean }> {
     const path = `${this.#directory}/index`
-    const remedy = 'its copy is used; an image that this does not name is to be brought again'
+    const remedy =
+      'the backup copy of the index is used instead; pull or load any missing images again'
     let index: StateFile | undefined
     try {
       index = await loadState(this.#disk, path)
@@ -162,7 +163,7 @@ export class ImageIndex {
     // The copy is written after the index. If both are absent, the store is new.
     const isNew = index !== undefined && copy?.type === 'absent'
     if (index !== undefined && !isNew) {
-      this.#damages.report({ path, reason: 'it is gone', remedy })
+      this.#damages.report({ path, reason: 'the file is missing', remedy })
     }
     return { saved: record(copy?.type === 'value' ? copy.value : undefined), isWhole: isNew }
   }
@@ -176,7 +177,8 @@ export class ImageIndex {
     try {
       return (await this.#disk.list(path)).filter((name) => directoryPattern.test(name))
     } catch (error) {
-      const remedy = 'containers of these images may not start until it can be read'
+      const remedy =
+        'containers that use these images may fail to start until the directory is readable'
       this.#damages.report({ path, reason: reasonOf(error), remedy })
       return undefined
     }
@@ -184,9 +186,13 @@ export class ImageIndex {
 
   async #setStrangersAside(): Promise<void> {
     const directory = `${this.#directory}/layers`
-    const remedy = 'remove it when all images are there that you need'
+    const remedy = 'check that none of your images is missing, and then delete it'
     for (const name of await this.rubbish()) {
-      const damage = { path: `${directory}/${name}`, reason: 'no index names this layer', remedy }
+      const damage = {
+        path: `${directory}/${name}`,
+        reason: 'the index does not list this layer',
+        remedy,
+      }
       await this.#damages.setAside(damage, `${directory}.damaged`).catch(() => undefined)
     }
   }
@@ -199,7 +205,7 @@ export class ImageIndex {
       const document = parseImageDocument(Buffer.from(await this.source(id)).toString('utf8'))
       const missing = document.diffIds.find((diffId) => !this.layers.has(diffId))
       diffIds = [...document.diffIds]
-      if (missing !== undefined) throw new Error(`its layer ${missing} is gone`)
+      if (missing !== undefined) throw new Error(`its layer ${missing} is missing`)
       const { isKept, isNamed, isPushed, usedAtMs } = row
       const rest = {
         isKept: isKept === true,
@@ -211,7 +217,7 @@ export class ImageIndex {
     } catch (error) {
       this.#lost.set(id, { row, references, diffIds })
       const name = references[0] ?? id
-      const remedy = `load or pull ${name} again, or give it up: agent image rm ${name}`
+      const remedy = `load or pull ${name} again, or remove the image with "agent image rm ${name}"`
       this.#damages.report({ path: `image ${name}`, reason: reasonOf(error), remedy })
     }
   }
@@ -220,8 +226,8 @@ export class ImageIndex {
   async source(id: string): Promise<Uint8Array> {
     const bytes = await readWhole(this.#disk, this.#documentPath(id))
     if (bytes !== undefined && digestOf(bytes) === id) return bytes
-    const why = bytes === undefined ? 'is gone' : 'was changed'
-    throw new CodedError('damaged-data', `the configuration of ${id} ${why}: load it again`)
+    const why = bytes === undefined ? 'is missing' : 'was modified'
+    throw new CodedError('damaged-data', `the configuration of ${id} ${why}; load the image again`)
   }
 
   /**
@@ -400,7 +406,10 @@ export class ImageIndex {
 
   #holderPath(id: string, holder: string): string {
     if (!/^[\w-][\w.-]{0,127}$/.test(holder)) {
-      throw new CodedError('invalid-argument', `${JSON.stringify(holder)} cannot hold an image`)
+      throw new CodedError(
+        'invalid-argument',
+        `${JSON.stringify(holder)} is not a valid name for the holder of an image`,
+      )
     }
     return `${this.#directory}/holders/${hexOf(id)}.${holder}`
   }

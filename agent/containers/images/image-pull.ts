@@ -132,7 +132,10 @@ async function forThisMachine(
     access,
   )
   if (!isIndex(manifest.json)) return manifest
-  throw new CodedError('not-supported', `${formatImage(image)} is an index of indexes`)
+  throw new CodedError(
+    'not-supported',
+    `${formatImage(image)} has nested image indexes, which are not supported`,
+  )
 }
 
 function descriptorOf(value: unknown): Descriptor {
@@ -140,7 +143,7 @@ function descriptorOf(value: unknown): Descriptor {
   if (digestPattern.test(digest) && Number.isSafeInteger(size) && size >= 0) return { digest, size }
   throw new CodedError(
     'invalid-argument',
-    `the image's manifest names a blob as ${JSON.stringify(value)}: a digest of sha256 and a size are needed`,
+    `the image manifest contains the invalid blob descriptor ${JSON.stringify(value)}: a sha256 digest and a size are required`,
   )
 }
 

@@ -87,7 +87,7 @@ async function* fileContent(path: string, size: number): AsyncGenerator<Uint8Arr
     for (let left = size; left > 0; ) {
       const { bytesRead, buffer } = await file.read(Buffer.alloc(Math.min(left, chunkBytes)))
       if (bytesRead === 0) {
-        throw new CodedError('damaged-data', `${path} was ${size} bytes long and is shorter now`)
+        throw new CodedError('damaged-data', `${path} was truncated: it should have ${size} bytes`)
       }
       left -= bytesRead
       yield buffer.subarray(0, bytesRead)

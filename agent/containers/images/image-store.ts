@@ -433,7 +433,7 @@ export class ImageStore {
     if (diffIds.length !== layers.length) {
       throw new CodedError(
         'invalid-argument',
-        `the image has ${layers.length} layers, its configuration names ${diffIds.length}`,
+        `the image has ${layers.length} layers, but its configuration lists ${diffIds.length}`,
       )
     }
     const unpin = this.#layers.pin(diffIds)
@@ -500,7 +500,7 @@ export class ImageStore {
       if (!isDiskFull(error)) throw error
       await this.#collector.makeRoom()
       if (error instanceof CodedError) throw error
-      const text = `no room for the image in ${this.#options.directory} (${reasonOf(error)}): ${makeRoom}`
+      const text = `not enough disk space for the image in ${this.#options.directory} (${reasonOf(error)}); ${makeRoom}`
       throw new CodedError('disk-full', text, { cause: error })
     }
   }

@@ -93,7 +93,7 @@ export class LayerDirectory {
       }
       const target = this.#enter(name, make)
       if (target === undefined) continue
-      if (++links > linksMax) throw refused(`${parts.join('/')}: its symbolic links are a loop`)
+      if (++links > linksMax) throw refused(`${parts.join('/')}: symbolic links form a loop`)
       if (target.startsWith('/')) this.#backTo(0)
       ahead.unshift(...partsOf(target))
     }
@@ -140,7 +140,7 @@ export class LayerDirectory {
 
   #checkDepth(): void {
     if (this.#steps.length < depthMax) return
-    throw refused(`${this.path}: more than ${depthMax} folders in each other`)
+    throw refused(`${this.path}: directories are nested more than ${depthMax} levels deep`)
   }
 
   #open(name: string, place: string | Buffer): Step {
@@ -153,7 +153,9 @@ export class LayerDirectory {
       return readlinkSync(this.place(name), 'latin1')
     } catch (error) {
       if (codeOf(error) !== 'EINVAL') throw error
-      throw refused(`${[...this.#steps.map((step) => step.name), name].join('/')} is no folder`)
+      throw refused(
+        `${[...this.#steps.map((step) => step.name), name].join('/')} is not a directory`,
+      )
     }
   }
 
@@ -224,7 +226,10 @@ function readText(fd: number | undefined, path: string): string {
   try {
     const { size } = fstatSync(fd)
     if (size > textBytesMax) {
-      throw new CodedError('too-large', `${path} has ${size} bytes, at most ${textBytesMax}`)
+      throw new CodedError(
+        'too-large',
+        `${path} has ${size} bytes, but the limit is ${textBytesMax}`,
+      )
     }
     const bytes = Buffer.alloc(size)
     return bytes.toString('utf8', 0, readSync(fd, bytes, 0, size, 0))
@@ -263,7 +268,7 @@ function findBelow(root: string, path: string): number | undefined {
 }
 
 function missing(name: string): never {
-  throw new CodedError('not-found', `${name} is not there`)
+  throw new CodedError('not-found', `${name} does not exist`)
 }
 
 /**
@@ -278,7 +283,7 @@ export function removeTree(place: string | Buffer, depth = 0): void {
     if (codeOf(error) === 'ENOENT') return
     if (codeOf(error) !== 'EISDIR') throw error
   }
-  if (depth >= depthMax) throw refused(`more than ${depthMax} folders in each other`)
+  if (depth >= depthMax) throw refused(`directories are nested more than ${depthMax} levels deep`)
   const fd = openSync(place, directoryFlags)
   try {
     const here = `/proc/self/fd/${fd}`

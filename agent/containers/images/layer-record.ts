@@ -108,7 +108,11 @@ export function* readLayerRecord(path: string): Generator<RecordRow> {
       else if (kind === kinds.content) {
         const size = Number(body.readBigUInt64LE(body.length - 8))
         yield { type: 'content', path: body.toString('latin1', 0, body.length - 8), size }
-      } else throw new CodedError('damaged-data', `${path}: an unknown entry: load the image again`)
+      } else
+        throw new CodedError(
+          'damaged-data',
+          `${path} contains an unknown entry; load the image again`,
+        )
     }
   }
 }

@@ -117,7 +117,7 @@ export class LayerWriter implements TarHandler {
     this.#endFile()
     this.#count(entry)
     const parts = partsOf(entry.path)
-    if (parts.includes('..')) throw refused(entry, 'its name leads out of the layer')
+    if (parts.includes('..')) throw refused(entry, 'the path points outside the layer')
     const name = parts.pop()
     this.#directory.go(parts, (part) => {
       mkdirSync(this.#directory.place(part), 0o755)
@@ -128,7 +128,7 @@ export class LayerWriter implements TarHandler {
     else if (name.startsWith(whiteoutPrefix)) this.#hide(name.slice(whiteoutPrefix.length))
     else this.#make(name, entry)
     if (entry.size > 0 && this.#file === undefined) {
-      throw refused(entry, 'a whiteout has no content')
+      throw refused(entry, 'a whiteout must not have content')
     }
   }
 
@@ -165,13 +165,10 @@ export class LayerWriter implements TarHandler {
     this.#entries += 1
     this.#sizeBytes += entry.size
     if (this.#entries > entriesMax) {
-      throw new CodedError('too-large', `the layer has over ${entriesMax} files, the most allowed`)
+      throw new CodedError('too-large', `the layer exceeds the limit of ${entriesMax} files`)
     }
     if (this.#sizeBytes > bytesMax) {
-      throw new CodedError(
-        'too-large',
-        `the layer unpacks to over ${bytesMax} bytes, the most allowed`,
-      )
+      throw new CodedError('too-large', `the unpacked layer exceeds the limit of ${bytesMax} bytes`)
     }
     const usedBytes = this.#sizeBytes + this.#entries * entryBytes
     if (usedBytes < this.#lookAtBytes) return
@@ -264,11 +261,11 @@ export class LayerWriter implements TarHandler {
     if (target === undefined || parts.includes('..')) {
       throw refused(
         entry,
-        `it is a link to ${JSON.stringify(entry.target)}, which is not in the layer`,
+        `it links to ${JSON.stringify(entry.target)}, which is outside the layer`,
       )
     }
     const missing = (): never => {
-      throw refused(entry, `it is a link to ${entry.target}, which is not there`)
+      throw refused(entry, `it links to ${entry.target}, which does not exist`)
     }
     const find = (): { readonly from: Buffer; readonly there: Stats } | undefined => {
       this.#targets.go(parts, missing)
@@ -317,7 +314,7 @@ export class LayerWriter implements TarHandler {
   }
 
   #dressDirectory(entry: TarEntry): void {
-    if (entry.type !== 'directory') throw refused(entry, 'the layer itself is a folder')
+    if (entry.type !== 'directory') throw refused(entry, 'the root of a layer must be a directory')
     const step = this.#directory.here
     this.#implied.delete(this.#directory.path)
     dress(step.fd, entry)
@@ -343,7 +340,10 @@ function lengthen(fd: number, entry: TarEntry, size: number): void {
     ftruncateSync(fd, size)
   } catch (error) {
     if (codeOf(error) !== 'EFBIG') throw error
-    throw refused(entry, `${size} bytes with its holes are more than this file system takes`)
+    throw refused(
+      entry,
+      `the sparse file has ${size} bytes, which is too large for this file system`,
+    )
   }
 }
 

@@ -27,7 +27,7 @@ export function parsePlatform(name: string): ImagePlatform {
   if (os === 'linux' && /^\w+$/.test(architecture) && words.length <= 3) {
     return platformOf({ platform: { os, architecture, variant } })
   }
-  const text = `platform ${JSON.stringify(name)}: linux/ARCHITECTURE[/VARIANT] is expected`
+  const text = `invalid platform ${JSON.stringify(name)}: expected linux/ARCHITECTURE[/VARIANT]`
   throw new CodedError('bad-request', text)
 }
 
@@ -73,6 +73,7 @@ export function choosePlatform(
     const all = rows
       .map((row) => formatPlatform(platformOf(row)))
       .filter((name) => !name.startsWith('unknown'))
+    // core/spec/pull-faults.ts parses this message, also in older releases.
     throw new CodedError(
       'not-found',
       `no matching manifest for ${typeof asked === 'string' ? `linux/${asked}` : formatPlatform(asked)} in the manifest list entries: there is ${all.join(', ') || 'none'}`,

@@ -19,7 +19,8 @@ const lookBytes = 32 * 1024 * 1024
 const freeBytesMost = 512 * 1024 * 1024
 const freeShareMin = 0.05
 /** The remedy in messages about a full disk. */
-export const makeRoom = 'make room, with agent image prune --all for example'
+export const makeRoom =
+  'free some disk space, or delete all images that no container uses with "agent image prune --all"'
 
 /**
  * Writes a stream to a new file, and decompresses it if `isPlain` is set. Throws disk-full,
@@ -100,7 +101,7 @@ export async function checkRoom(directory: string, comingBytes: number): Promise
 }
 
 export function noRoom(directory: string, freeBytes: number, leastBytes: number): CodedError {
-  const text = `no room on the disk of ${directory}: ${freeBytes} bytes free, ${leastBytes} have to remain beside the image`
+  const text = `not enough disk space in ${directory}: ${freeBytes} bytes are free, and ${leastBytes} must remain free after the image is stored`
   return new CodedError('disk-full', `${text}: ${makeRoom}`)
 }
 

@@ -30,5 +30,5 @@ export function storeImages(images: ImageStore): LocalImages {
 
 /** Returns the error for a worker that sent an image other than the requested image. */
 export function notWhatWasAsked(id: string): CodedError {
-  return new CodedError('permission-denied', `a node has sent ${id}, which was not asked for`)
+  return new CodedError('permission-denied', `a node sent ${id} instead of the requested image`)
 }

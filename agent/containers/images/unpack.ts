@@ -118,7 +118,8 @@ function answerOf(worker: Worker, job: UnpackJob, signal: AbortSignal): Promise<
     }
     const take = (answer: UnpackAnswer): void => settle(() => resolve(answer))
     const fail = (error: unknown): void => settle(() => reject(error))
-    const vanish = (): void => fail(new CodedError('unavailable', 'unpacking was ended'))
+    const vanish = (): void =>
+      fail(new CodedError('unavailable', 'the thread that unpacks layers exited unexpectedly'))
     const abort = (): void => fail(signal.reason)
     worker.on('message', take).on('error', fail).on('exit', vanish)
     signal.addEventListener('abort', abort, { once: true })

@@ -80,7 +80,7 @@ async function unpack(job: Extract<UnpackJob, { type: 'unpack' }>): Promise<Unpa
   if (job.diffId !== undefined && job.diffId !== diffId) {
     throw new CodedError(
       'damaged-data',
-      `the layer unpacks to ${diffId}, but the image says ${job.diffId}: it is not what was built; fetch it again, or ask who made it`,
+      `the layer has digest ${diffId}, but the image expects ${job.diffId}: the layer is corrupt; fetch the image again, or contact its publisher`,
     )
   }
   if (!recorder.isWhole) await keepArchive(job)
@@ -110,7 +110,7 @@ function failureOf(error: unknown, job: UnpackJob): UnpackAnswer {
   const errno = codeOf(error)
   const reason = reasonOf(error)
   if (errno === 'ENOSPC' || errno === 'EDQUOT') {
-    const message = `no room to unpack the image (${reason}): ${makeRoom}`
+    const message = `not enough disk space to unpack the image (${reason}); ${makeRoom}`
     return { type: 'failed', code: 'disk-full', message }
   }
   return { type: 'failed', code: 'internal', message: `${job.type}: ${reason}` }

@@ -57,7 +57,7 @@ async function* readPieces({
       for (let left = part.size; left > 0; ) {
         const bytes = Buffer.alloc(Math.min(left, chunkBytes))
         const { bytesRead } = await file.read(bytes, 0, bytes.length, stored)
-        if (bytesRead === 0) throw new CodedError('damaged-data', `${path} is shorter than it was`)
+        if (bytesRead === 0) throw new CodedError('damaged-data', `${path} was truncated`)
         yield bytes.subarray(0, bytesRead)
         stored += bytesRead
         left -= bytesRead
@@ -108,15 +108,15 @@ async function unpackWith(program: string, debianPackage: string): Promise<Duple
   const { connectProgram } = await import('../../base/child.ts')
   return connectProgram([program, '-dcq'], (reason) => {
     if (!(reason instanceof Error)) {
-      return new CodedError('damaged-data', `${broken} (${program} ended with code ${reason})`)
+      return new CodedError('damaged-data', `${broken} (${program} exited with code ${reason})`)
     }
-    const text = `the archive is compressed with ${program}, and this machine has no program of that name`
-    const help = `install it (Debian: ${debianPackage}), or write the archive with gzip or zstd`
+    const text = `the archive is compressed with ${program}, but that program is not installed`
+    const help = `install it (Debian: ${debianPackage}), or compress the archive with gzip or zstd`
     return new CodedError('not-supported', `${text}: ${help}`, { cause: reason })
   })
 }
 
-const broken = 'the archive breaks off or is damaged: fetch or write it again'
+const broken = 'the archive is truncated or damaged; download or create it again'
 
 /**
  * Converts a decompression error to a message for the user. Other errors are returned unchanged.
@@ -127,8 +127,9 @@ export function unpackFailure(error: unknown): unknown {
   }
   const code = String(error.code)
   if (code === 'ZSTD_error_frameParameter_windowTooLarge') {
-    const text = 'the archive is compressed with a window of over 128 MiB (zstd --long or --ultra)'
-    return new CodedError('not-supported', `${text}: compress it with --long=27 at most`)
+    const text =
+      'the archive is compressed with a window larger than 128 MiB (zstd --long or --ultra)'
+    return new CodedError('not-supported', `${text}; compress it with --long=27 or less`)
   }
   if (!code.startsWith('Z_') && !code.startsWith('ZSTD_')) return error
   return new CodedError('damaged-data', `${broken} (${code})`, { cause: error })

@@ -127,7 +127,7 @@ export function openCgroups(): Cgroups {
   const mounted = find()
   if (mounted !== undefined) return mounted
   const remedy = `mount -t cgroup2 none ${usualDirectory}`
-  const text = `no cgroups are mounted, so no container can be limited${reason}: ${remedy}`
+  const text = `no cgroups are mounted${reason}, so containers cannot be limited; mount them with "${remedy}"`
   throw new CodedError('unavailable', text)
 }
 
@@ -171,7 +171,7 @@ function firstVersion(trees: ReadonlyMap<string, string>): Cgroups {
   const devicesTree = trees.get('devices')
   const filter =
     devicesTree === undefined
-      ? 'all devices: their cgroup controller is not mounted'
+      ? 'access to devices cannot be restricted: the devices cgroup controller is not mounted'
       : tryFilter(devicesTree, denyAll)
   return {
     version: 1,
@@ -373,7 +373,7 @@ function tryFilter(root: string, denyAll: (path: string) => void): string | unde
     denyAll(trial)
     return undefined
   } catch (error) {
-    return `containers cannot make devices, for they cannot be kept from the host's: ${reasonOf(error)}`
+    return `containers cannot create device nodes, because access to the host's devices cannot be restricted: ${reasonOf(error)}`
   } finally {
     removeAll([trial])
   }
@@ -400,7 +400,7 @@ function apply(directory: string, { controller, file, value, isOptional }: Setti
   try {
     writeFileSync(path, value)
   } catch (error) {
-    const text = `${controller} limit ${value} (${file}): ${shortReasonOf(error)}`
+    const text = `cannot set the ${controller} limit ${value} (${file}): ${shortReasonOf(error)}`
     throw new CodedError('failed-precondition', text, { cause: error })
   }
 }
@@ -408,7 +408,7 @@ function apply(directory: string, { controller, file, value, isOptional }: Setti
 /** Instructions for enabling a controller that the kernel supports but has disabled. */
 const remedies: Readonly<Partial<Record<Controller, string>>> = {
   memory:
-    'put cgroup_enable=memory on the command line of the kernel (Raspberry Pi: /boot/firmware/cmdline.txt) and restart this machine',
+    'add cgroup_enable=memory to the kernel command line (Raspberry Pi: /boot/firmware/cmdline.txt) and reboot',
 }
 
 function lacksOf(offers: (controller: Controller) => boolean): readonly string[] {
@@ -416,7 +416,7 @@ function lacksOf(offers: (controller: Controller) => boolean): readonly string[]
     .filter((controller) => !offers(controller))
     .map((controller) => {
       const remedy = remedies[controller]
-      const text = `limits of ${controller} do not hold: there is no cgroup controller for it`
+      const text = `${controller} limits are not enforced because the cgroup controller is unavailable`
       return remedy === undefined ? text : `${text}; ${remedy}`
     })
 }

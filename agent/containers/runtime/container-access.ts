@@ -70,7 +70,7 @@ export class ContainerAccess {
   terminal({ config, state }: HeldContainer): ContainerTerminal {
     const status = readStatus(this.#options.directoryOf(config.id))
     if (!config.isTty || state.status !== 'running' || status === undefined) {
-      const text = `container ${config.name} has no terminal, or does not run`
+      const text = `container ${config.name} has no terminal or is not running`
       throw new CodedError('failed-precondition', text)
     }
     const { launcher: pid, terminal: fd } = status

@@ -114,12 +114,12 @@ export class ContainerFiles {
     const found = this.#files.look(this.#path(id, 'config'), (text) => {
       const config = parseContainer(text)
       if (config.id === id) return config
-      throw new Error(`it is of container ${config.id}`)
+      throw new Error(`it belongs to container ${config.id}`)
     })
     const hasFiles =
       found.type === 'absent' && this.#files.list(`${this.at(id)}/upper`)?.length !== 0
     if (!hasFiles) return found
-    return { type: 'damaged', reason: 'its config.json is gone', isUnread: false }
+    return { type: 'damaged', reason: 'its config.json is missing', isUnread: false }
   }
 
   /**
@@ -130,12 +130,13 @@ export class ContainerFiles {
     const path = this.at(id)
     const { damages } = this.#files
     if (isUnread) {
-      const remedy = 'the container does not run; it is looked at again when the agent is restarted'
+      const remedy =
+        'the container is not running; the agent tries to read it again at its next restart'
       damages.report({ path, reason, remedy })
       return
     }
     const remedy =
-      'it does not run any more; what it has written is in its folder upper: make it anew, and copy what you need'
+      'the container can no longer run; create a new container, and copy the files that you need from the "upper" subdirectory'
     damages.setAside({ path, reason, remedy }, `${this.#directory}.damaged`).catch(() => undefined)
   }
 
@@ -143,15 +144,15 @@ export class ContainerFiles {
     const { id, name } = open
     const request = this.#files.read(this.#path(id, 'request'), {
       parse: parseRequest,
-      remedy: `its restart policy is lost: docker update --restart always ${name}, if that was it`,
+      remedy: `the container's restart policy is lost; set it again, for example with "docker update --restart always ${name}"`,
     })
     const end = this.#files.read(this.#path(id, 'end'), {
       parse: parseState,
-      remedy: `how container ${name} has ended is not known any more`,
+      remedy: `the exit status of container ${name} is lost`,
     })
     const wanted = this.#files.read(this.#path(id, 'wanted'), {
       parse: parseWanted,
-      remedy: `container ${name} is taken for one that is to run`,
+      remedy: `the agent assumes that container ${name} should be running`,
     })
     return {
       ...this.#hidden.recall(open, request.type === 'value' ? request.value : {}),
@@ -261,5 +262,5 @@ export class ContainerFiles {
 
 function parseWanted(text: string): boolean {
   if (text === 'yes' || text === 'no') return text === 'yes'
-  throw new Error('it says neither yes nor no')
+  throw new Error('it contains neither "yes" nor "no"')
 }

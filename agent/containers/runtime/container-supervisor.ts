@@ -207,7 +207,7 @@ export class ContainerSupervisor {
     if (held.state.status !== 'running') return undefined
     if (status !== undefined && phase === phases.ended) return this.#endedState(held, status)
     if (!isGone) return undefined
-    const error = 'the process that kept the container was killed, and the container with it'
+    const error = 'the container was killed because its launcher process was killed'
     const end = { status: 'ended' as const, pid: 0, exitCode: 128 + SIGKILL, error }
     return { ...held.state, ...end, endedAtMs: this.#options.clock.nowMs() }
   }
@@ -337,7 +337,7 @@ export class ContainerSupervisor {
     const directory = this.#options.files.at(config.id)
     const status = readStatus(directory)
     if (missing.length > 0 && status === undefined) {
-      const error = `this machine was started anew, and its manager is locked: ${missing.join(', ')} gone`
+      const error = `this machine was rebooted, and with autolock enabled the container's ${missing.join(', ')} had been kept only in memory`
       this.#endedUnseen(held, { ...createdState, exitCode: lostExitCode, error })
       return
     }
@@ -352,7 +352,7 @@ export class ContainerSupervisor {
     // A live launcher proves that the machine has not rebooted, even if the boot file is missing.
     const isAlive = this.#listen(held)
     if (!isAlive && readTextIfAny(join(directory, 'boot')) !== this.#bootId) {
-      const error = 'this machine was started anew'
+      const error = 'this machine was rebooted'
       this.#endedUnseen(held, { ...held.state, error, exitCode: lostExitCode })
       return
     }

@@ -346,7 +346,7 @@ export class Containers {
     checkIdle(held)
     const missing = this.#hidden.missingOf(held.config.id)
     if (missing.length > 0) {
-      const text = `container ${held.config.name} cannot be started: with this machine's last start went its ${missing.join(', ')}, which the disk of a manager that locks does not have`
+      const text = `container ${held.config.name} cannot be started: with autolock enabled, its ${missing.join(', ')} had been kept only in memory, and this machine has rebooted since`
       throw new CodedError('failed-precondition', text)
     }
     held.isStarting = true
@@ -404,7 +404,10 @@ export class Containers {
     if (held === undefined) return
     const { hasVolumes = false, isForced = true } = options
     if (!isForced && (held.isStarting || held.state.status === 'running')) {
-      throw new CodedError('conflict', `container ${id} runs: stop it first, or force its removal`)
+      throw new CodedError(
+        'conflict',
+        `container ${id} is running; stop it first, or force its removal`,
+      )
     }
     await this.stop(id, { graceMs: 0, stopSignal: SIGKILL, signal })
     held.removing ??= this.#remove(held, hasVolumes).catch((error: unknown) => {

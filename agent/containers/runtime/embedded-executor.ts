@@ -158,7 +158,7 @@ class EmbeddedExecutor {
     if (secrets.length === 0 && configs.length === 0) return []
     const { files } = this.#options
     if (files !== undefined) return files.place(task)
-    throw new CodedError('not-supported', 'this node has no place for secrets and configs')
+    throw new CodedError('not-supported', 'this node has no directory for secrets and configs')
   }
 
   async #start(task: Task, signal: AbortSignal): Promise<Started> {
@@ -209,7 +209,7 @@ class EmbeddedExecutor {
   #mustFind(id: TaskId): string {
     const found = this.#find(id)
     if (found !== undefined) return found.config.id
-    throw new CodedError('not-found', `no container of task ${id} on this node`)
+    throw new CodedError('not-found', `task ${id} has no container on this node`)
   }
 
   #startedOf({ config, state }: Container): Started {

@@ -186,7 +186,7 @@ function socketsOf(ends: readonly (End | undefined)[]): readonly (Socket | undef
       if (end !== undefined && !made.has(end.fd)) closeSync(end.fd)
     }
     for (const socket of made.values()) socket.destroy()
-    const text = `the streams of a program cannot be opened: ${reasonOf(error)}`
+    const text = `cannot open the program's standard streams: ${reasonOf(error)}`
     throw new CodedError('unavailable', text, { cause: error })
   }
 }
@@ -221,7 +221,7 @@ class HelperControl {
     socket.on('error', () => undefined)
     socket.on('close', () => {
       const result = this.#result()
-      this.#terminal.reject(new CodedError('engine', result.error ?? 'it has ended'))
+      this.#terminal.reject(new CodedError('engine', result.error ?? 'the program has exited'))
       end.resolve(result)
     })
   }
@@ -272,7 +272,7 @@ const words: Readonly<Record<string, string>> = {
   EACCES: 'permission denied',
   ENOEXEC: 'exec format error',
   ENOTDIR: 'not a directory',
-  ELOOP: 'a link on the way is refused',
+  ELOOP: 'the path contains a symbolic link that is not allowed',
 }
 
 /** Describes the step that failed and the reason, using Docker's wording for well-known errors. */

@@ -129,7 +129,7 @@ function capabilitiesFor(
   const { capabilityAdd: add, capabilityDrop: drop } = config
   const missing = [...capabilitiesOf({ add, drop: ['ALL'] })].find((each) => !own.has(each))
   if (missing !== undefined && !add.some(isAll)) {
-    const text = `capability ${missing}: this machine has not got it itself, and cannot give it to a container`
+    const text = `capability ${missing} cannot be given to a container because the agent does not have it on this machine`
     throw new CodedError('failed-precondition', text)
   }
   // MKNOD is dropped if access to devices cannot be restricted.
@@ -315,7 +315,7 @@ function mountOf(mount: ContainerMount, context: PlanContext): MountPlan {
       const isFile = isFileAt(source, canMakeSource)
       const flag = propagation === undefined ? undefined : propagations[propagation]
       if (propagation !== undefined && flag === undefined) {
-        const text = `bind propagation ${propagation}: this node's runtime has private and slave`
+        const text = `bind propagation ${propagation} is not supported: the embedded runtime supports only private and slave`
         throw new CodedError('not-supported', text)
       }
       return {
@@ -375,7 +375,7 @@ function isFileInside(directory: string, subpath: string): boolean {
   const isOut = path.startsWith('/') || path.split('/')[0] === '..'
   const found = isOut ? undefined : statBelow(directory, path)
   if (found !== undefined) return !found.isDirectory()
-  const why = isOut ? 'it leads out of the volume' : 'no such file or directory'
+  const why = isOut ? 'it points outside the volume' : 'no such file or directory'
   throw new CodedError('invalid-argument', `volume subpath ${subpath}: ${why}`)
 }
 
@@ -484,13 +484,16 @@ export function logOf({
 }: Pick<ResolvedConfig, 'log'>): LogPlan | undefined {
   if (driver === 'none') return undefined
   if (!['', 'json-file', 'local'].includes(driver)) {
-    const text = `logger: no log driver named '${driver}' is registered: this node's runtime has json-file, local and none`
+    const text = `logger: no log driver named '${driver}' is registered: the embedded runtime supports json-file, local and none`
     throw new CodedError('invalid-argument', text)
   }
   const { 'max-size': size, 'max-file': files } = options
   const filesMax = files === undefined ? defaultLog.filesMax : Number(files)
   if (!Number.isInteger(filesMax) || filesMax < 1 || filesMax > logFilesMax) {
-    throw new CodedError('invalid-argument', `log-opt max-file=${files}: 1 to ${logFilesMax}`)
+    throw new CodedError(
+      'invalid-argument',
+      `invalid log-opt max-file=${files}: expected a number from 1 to ${logFilesMax}`,
+    )
   }
   return { bytesMax: size === undefined ? defaultLog.bytesMax : parseSize(size), filesMax }
 }
@@ -499,5 +502,8 @@ function parseSize(text: string): number {
   const match = /^(\d+)([kmg]?)b?$/i.exec(text)
   const bytes = Number(match?.[1]) * (sizeUnits[match?.[2]?.toLowerCase() ?? ''] ?? Number.NaN)
   if (bytes > 0) return bytes
-  throw new CodedError('invalid-argument', `log-opt max-size=${text}: a size, as 10m`)
+  throw new CodedError(
+    'invalid-argument',
+    `invalid log-opt max-size=${text}: expected a size such as 10m`,
+  )
 }

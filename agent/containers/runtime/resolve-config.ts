@@ -254,6 +254,6 @@ function checkSupported({ privileges = {}, isolation }: ContainerConfig): void {
 function notSupported(what: string): CodedError {
   return new CodedError(
     'not-supported',
-    `${what}: not on this node, whose containers run without an engine; place the service on nodes with Docker (constraint node.labels)`,
+    `${what}: not supported by the embedded runtime on this node; use a node.labels constraint to run the service on nodes with Docker`,
   )
 }

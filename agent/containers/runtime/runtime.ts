@@ -157,11 +157,11 @@ async function makeVolumes(
     const asked = mounts.find(({ type, target }) => type === 'volume' && target === mount.target)
     const { driver, labels = {} } = asked?.volume ?? {}
     if (driver !== undefined && driver.name !== '' && driver.name !== 'local') {
-      const text = `volume driver ${driver.name}: this node's runtime has only local`
+      const text = `volume driver ${driver.name} is not supported: the embedded runtime has only the local driver`
       throw new CodedError('not-supported', text)
     }
     if (Object.keys(driver?.options ?? {}).length > 0) {
-      const text = `options of volume ${mount.name}: this node's runtime has plain folders only; mount the device on the host and bind it`
+      const text = `volume ${mount.name} has driver options, which the embedded runtime does not support; mount the device on the host and use a bind mount`
       throw new CodedError('not-supported', text)
     }
     const isAnonymous = (asked?.source ?? '') === ''

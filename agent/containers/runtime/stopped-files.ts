@@ -97,7 +97,7 @@ export async function viewFiles(plan: ImageMountPlan, spawn: SpawnInMemory): Pro
   }
   closeSync(hold.write)
   const why = instruction < 0 ? 'killed' : describeFault(program, instruction, result)
-  throw new CodedError('engine', `the files of the container cannot be shown: ${why}`)
+  throw new CodedError('engine', `cannot access the files of the container: ${why}`)
 }
 
 function viewProgram(plan: ImageMountPlan): Program {

@@ -101,7 +101,7 @@ export function parseContainer(text: string): ResolvedConfig {
 export function parseRequest(text: string): Readonly<Record<string, unknown>> {
   const found: unknown = JSON.parse(text)
   if (isRecord(found)) return found
-  throw new Error('it is no record')
+  throw new Error('it is not a JSON object')
 }
 
 export function parseState(text: string): ContainerState {
@@ -110,7 +110,7 @@ export function parseState(text: string): ContainerState {
 
 export function parseNetworks(text: string): readonly RuntimeNetwork[] {
   const value: unknown = JSON.parse(text)
-  if (!Array.isArray(value)) throw new Error('it is no list')
+  if (!Array.isArray(value)) throw new Error('it is not a JSON array')
   return value.map((each) => {
     const found = checkShape(network, each)
     for (const place of found.subnets) checkShape(subnet, place)
@@ -121,10 +121,10 @@ export function parseNetworks(text: string): readonly RuntimeNetwork[] {
 
 /** Returns the value if it has the given shape, and throws otherwise. */
 export function checkShape<T>(shape: Shape<T>, value: unknown): T {
-  if (!isRecord(value)) throw new Error('it is no record')
+  if (!isRecord(value)) throw new Error('it is not a JSON object')
   for (const [name, kind] of Object.entries(shape) as [string, Kind][]) {
     if (isOfKind(kind, value[name])) continue
-    throw new Error(`its field ${name} is missing, or no ${kind}`)
+    throw new Error(`its field ${name} is missing or is not of type ${kind}`)
   }
   return value as T
 }

@@ -26,7 +26,7 @@ export function openTerminal(fd: number): ContainerTerminal {
       const size = Buffer.alloc(8)
       size.writeUInt16LE(rows, 0)
       size.writeUInt16LE(columns, 2)
-      checked('size of a terminal', libc().ioctl(fd, TIOCSWINSZ, size))
+      checked('resizing the terminal', libc().ioctl(fd, TIOCSWINSZ, size))
     },
   }
 }

@@ -99,7 +99,7 @@ function move(from: string, to: string): void {
       return renameSync(from, to)
     }
     if (!hasErrno(error, 'EXDEV')) throw error
-    const text = `${to}: something is mounted on the folder of the volume, so it cannot be filled from the image: mount the volume with nocopy`
+    const text = `${to}: the volume cannot be filled from the image because its directory is a mount point; mount the volume with nocopy`
     throw new CodedError('failed-precondition', text)
   }
 }
@@ -116,7 +116,7 @@ async function copyDirectory(source: ImageEntry, target: string, budget: Budget)
     if (--budget.left < 0) {
       throw new CodedError(
         'too-large',
-        `${budget.path} of the image has more than ${filesMax} files: mount the volume with nocopy`,
+        `${budget.path} in the image has more than ${filesMax} files, which is too many to copy; mount the volume with nocopy`,
       )
     }
     await copyEntry(entry, join(target, name), budget)

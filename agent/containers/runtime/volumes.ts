@@ -76,7 +76,7 @@ export function openVolumes({ directory, files, clock }: VolumesOptions): Volume
    */
   const look = (name: string): Volume | undefined => {
     const path = join(pathOf(name), 'volume.json')
-    const remedy = 'the files of the volume are all there, its labels are not'
+    const remedy = "the volume's files are intact, but its labels are lost"
     const found = files.read(path, { parse: parseVolume, remedy })
     if (found.type === 'value') return { ...found.value, name }
     const isLeftover =
@@ -178,6 +178,6 @@ function checkedName(name: string): string {
   if (namePattern.test(name)) return name
   throw new CodedError(
     'invalid-argument',
-    `volume name ${JSON.stringify(name)}: 2 to 255 of [a-zA-Z0-9_.-], the first a letter or digit`,
+    `invalid volume name ${JSON.stringify(name)}: use 2 to 255 characters from [a-zA-Z0-9_.-], starting with a letter or digit`,
   )
 }

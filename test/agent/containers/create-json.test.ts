@@ -68,7 +68,7 @@ const config: Omit<ContainerConfig, 'files'> = {
   logDriver: { name: 'json-file', options: { 'max-size': '1m' } },
 }
 
-t.test('what a container is asked to be comes back from the create request', async (t) => {
+t.test('a container config survives formatting and parsing as a create request', async (t) => {
   const request = formatCreateRequest({ ...config, files: [] })
   const context = { name: 'web', exposedPorts: [], placeOn: () => undefined }
   t.strictSame(parseCreateRequest(request, context), { ...config, files: [] })

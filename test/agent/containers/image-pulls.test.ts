@@ -70,49 +70,49 @@ function fixture(): Fixture {
 
 const failed = async (): Promise<PullOutcome> => ({ failure: 'no such host', isUnreachable: true })
 
-t.test('a tag is asked of its registry even if the image is here', async (t) => {
+t.test('a tag is pulled even if the image is present', async (t) => {
   const { pulls, here, pulled } = fixture()
   here.set('web:1', id)
   t.same(await pulls.ensure(makeTask({ image: 'web:1' }), signal), {})
   t.same(pulled, ['web:1'])
 })
 
-t.test('an image that is here by its digest is not pulled', async (t) => {
+t.test('an image that is named by digest is not pulled if it is present', async (t) => {
   const { pulls, here, pulled } = fixture()
   here.set(id, id)
   t.same(await pulls.ensure(makeTask({ image: `web:1@${id}` }), signal), { name: id })
   t.same(pulled, [])
 })
 
-t.test('a service says by its pull policy when a registry is asked', async (t) => {
+t.test("a service's pull policy decides when the registry is queried", async (t) => {
   const labelled = (policy: string) =>
     makeTask({ image: 'web:1' }, { serviceLabels: { 'skep.pull': policy } })
   for (const policy of ['missing', 'never']) {
     const made = fixture()
     made.here.set('web:1', id)
-    t.same(await made.pulls.ensure(labelled(policy), signal), {}, `${policy}: it is here`)
+    t.same(await made.pulls.ensure(labelled(policy), signal), {}, `${policy}: the image is present`)
     t.same(made.pulled, [])
   }
   const made = fixture()
   await made.pulls.ensure(labelled('missing'), signal)
-  t.same(made.pulled, ['web:1'], 'missing: it is not here')
+  t.same(made.pulled, ['web:1'], 'missing: the image is absent')
   const other = fixture()
   t.match(await other.pulls.ensure(labelled('never'), signal), {
-    failure: /^No such image: web:1: no node has it/,
+    failure: /^No such image: web:1: no node has the image/,
   })
   other.elsewhere.set('web:1', id)
   t.same(await other.pulls.ensure(labelled('never'), signal), { name: 'web:1' })
   t.same(other.pulled, [])
 })
 
-t.test('tasks that want the same image share one pull', async (t) => {
+t.test('tasks that need the same image share one pull', async (t) => {
   const { pulls, pulled } = fixture()
   const tasks = [1, 2, 3].map(() => makeTask({ image: 'web:1' }))
   await Promise.all(tasks.map((task) => pulls.ensure(task, signal)))
   t.equal(pulled.length, 1)
 })
 
-t.test('a registry that did not answer is left alone for a minute', async (t) => {
+t.test('an unreachable registry is skipped for a minute', async (t) => {
   const made = fixture()
   made.here.set('web:1', id)
   made.answer = failed
@@ -127,13 +127,15 @@ t.test('a registry that did not answer is left alone for a minute', async (t) =>
   t.equal(made.pulled.length, 2)
 })
 
-t.test('a registry that says nothing holds nobody up whose image is here', async (t) => {
+t.test('an unresponsive registry does not block a task whose image is present', async (t) => {
   const made = fixture()
   made.here.set('web:1', id)
   made.answer = () => new Promise(() => {})
   made.isLate = true
   const task = makeTask({ image: 'web:1' }, { imageId: id })
-  t.same(await made.pulls.ensure(task, signal), { failure: 'docker.io gave no answer in 3 s' })
+  t.same(await made.pulls.ensure(task, signal), {
+    failure: 'docker.io did not respond within 3 seconds',
+  })
 })
 
 t.test('without a registry the image comes from another node', async (t) => {
@@ -143,16 +145,19 @@ t.test('without a registry the image comes from another node', async (t) => {
   t.same(await made.pulls.ensure(makeTask({ image: 'web:1' }), signal), { name: 'web:1' })
 })
 
-t.test('without a registry a name means what it did when the service was made', async (t) => {
-  const made = fixture()
-  made.answer = failed
-  made.here.set('web:1', otherId)
-  made.elsewhere.set(id, id)
-  const task = makeTask({ image: 'web:1' }, { imageId: id })
-  t.same(await made.pulls.ensure(task, signal), { name: id })
-})
+t.test(
+  'without a registry, a name refers to the image with which the service was created',
+  async (t) => {
+    const made = fixture()
+    made.answer = failed
+    made.here.set('web:1', otherId)
+    made.elsewhere.set(id, id)
+    const task = makeTask({ image: 'web:1' }, { imageId: id })
+    t.same(await made.pulls.ensure(task, signal), { name: id })
+  },
+)
 
-t.test('a pull that nobody waits for any more is given up', async (t) => {
+t.test('a pull is aborted when no task waits for it any more', async (t) => {
   const made = fixture()
   const begun = Promise.withResolvers<AbortSignal>()
   made.answer = (signal) => {

@@ -3,7 +3,7 @@
 import t from 'tap'
 import { discardedSettings } from '../../../agent/containers/standalone-endpoint.ts'
 
-t.test('settings that do nothing are named, empty ones are not', async (t) => {
+t.test('ignored settings are listed unless they are empty', async (t) => {
   const given = { IPAMConfig: { LinkLocalIPs: ['fe80::7'] }, GwPriority: -1, DriverOpts: { a: '' } }
   t.strictSame(discardedSettings(given), ['LinkLocalIPs', 'GwPriority', 'DriverOpts'])
   for (const empty of [

@@ -126,9 +126,12 @@ function taskWith(name: string, isNew = true): Task {
   return makeTask({ image: 'db', mounts }, { volumes: [{ name, isNew }] })
 }
 
-const missing = { code: 'unavailable', message: /was on this node and is not there/ }
+const missing = {
+  code: 'unavailable',
+  message: /is missing from this node; check that its disk is mounted/,
+}
 
-t.test('a volume is made with leave only, and the leave is good for one time', async (t) => {
+t.test('a volume is created only with permission, which is valid once', async (t) => {
   const node = new TestNode(t)
   await t.rejects(node.place(taskWith('db', false)), missing)
   t.notOk(existsSync(node.at('db')))
@@ -145,22 +148,25 @@ t.test('a volume is made with leave only, and the leave is good for one time', a
   await node.place(taskWith('db'))
 })
 
-t.test('without its disk a node makes nothing, and goes on once it is mounted', async (t) => {
-  const node = new TestNode(t)
-  await node.place(taskWith('db'))
-  writeFileSync(join(node.at('db'), 'table'), 'honey')
-  node.reboot({ hasDisk: false })
-  t.same(await node.look(), { names: [], missing: ['db'] })
-  await t.rejects(node.place(taskWith('db')), missing)
-  await t.rejects(node.place(taskWith('other')), missing, 'nor what it never had')
-  node.mount()
-  t.same(await node.look(), { names: ['db'], missing: [] })
-  await node.place(taskWith('db', false))
-  t.same(readdirSync(node.at('db')), ['table'])
-  await node.place(taskWith('other'))
-})
+t.test(
+  'a node without its disk creates no volumes, and recovers when the disk is mounted',
+  async (t) => {
+    const node = new TestNode(t)
+    await node.place(taskWith('db'))
+    writeFileSync(join(node.at('db'), 'table'), 'honey')
+    node.reboot({ hasDisk: false })
+    t.same(await node.look(), { names: [], missing: ['db'] })
+    await t.rejects(node.place(taskWith('db')), missing)
+    await t.rejects(node.place(taskWith('other')), missing, 'new volumes are not created either')
+    node.mount()
+    t.same(await node.look(), { names: ['db'], missing: [] })
+    await node.place(taskWith('db', false))
+    t.same(readdirSync(node.at('db')), ['table'])
+    await node.place(taskWith('other'))
+  },
+)
 
-t.test('what no task has had is missed too, unless its owner has removed it', async (t) => {
+t.test('an unclaimed volume is reported as missing unless its owner removed it', async (t) => {
   const node = new TestNode(t)
   node.make('db')
   writeFileSync(join(node.at('db'), 'table'), 'honey')
@@ -175,10 +181,10 @@ t.test('what no task has had is missed too, unless its owner has removed it', as
   t.same(await node.look(), { names: [], missing: ['db'] })
   await t.rejects(node.place(taskWith('db')), missing)
   node.reboot()
-  t.same((await node.keeper.look(signal)).present, present, 'the same one')
+  t.same((await node.keeper.look(signal)).present, present, 'it is the same volume')
   node.remove('db')
   node.make('db')
-  t.same(await node.look(), { names: ['db'], missing: [] }, 'removed and made anew')
+  t.same(await node.look(), { names: ['db'], missing: [] }, 'the volume was removed and recreated')
   t.notSame((await node.keeper.look(signal)).present, present)
   node.remove('db')
   t.same(await node.look(), { names: [], missing: [] })
@@ -188,7 +194,7 @@ t.test('what no task has had is missed too, unless its owner has removed it', as
   t.ok(existsSync(node.at('db')))
 })
 
-t.test('an engine that keeps its volumes elsewhere now makes no empty one', async (t) => {
+t.test('no empty volume is created after the engine changes its data directory', async (t) => {
   const node = new TestNode(t)
   await node.place(taskWith('db'))
   writeFileSync(join(node.at('db'), 'table'), 'honey')
@@ -199,7 +205,7 @@ t.test('an engine that keeps its volumes elsewhere now makes no empty one', asyn
   t.notOk(existsSync(node.at('db')))
 })
 
-t.test('a mount point without its disk is no volume', async (t) => {
+t.test('a mount point without its disk does not count as the volume', async (t) => {
   const node = new TestNode(t)
   await node.place(taskWith('db'))
   writeFileSync(join(node.at('db'), 'table'), 'honey')
@@ -213,7 +219,7 @@ t.test('a mount point without its disk is no volume', async (t) => {
   await node.place(taskWith('db', false))
 })
 
-t.test('who empties a volume has it all the same', async (t) => {
+t.test('a volume that was emptied in place still counts as present', async (t) => {
   const node = new TestNode(t)
   await node.place(taskWith('spool'))
   writeFileSync(join(node.at('spool'), 'mail'), 'honey')
@@ -224,20 +230,23 @@ t.test('who empties a volume has it all the same', async (t) => {
   await node.place(taskWith('spool', false))
 })
 
-t.test('what a person has removed is made anew, whatever managers know', async (t) => {
-  const node = new TestNode(t)
-  await node.place(taskWith('db'))
-  node.remove('db')
-  await node.keeper.forget(['db'])
-  node.reboot()
-  t.same(await node.look(), { names: ['db'], missing: [] })
-  await node.place(taskWith('db', false))
-  t.ok(existsSync(node.at('db')))
-  node.remove('db')
-  await t.rejects(node.place(taskWith('db', false)), missing, 'once')
-})
+t.test(
+  'a volume that the user removed is recreated without permission from the managers',
+  async (t) => {
+    const node = new TestNode(t)
+    await node.place(taskWith('db'))
+    node.remove('db')
+    await node.keeper.forget(['db'])
+    node.reboot()
+    t.same(await node.look(), { names: ['db'], missing: [] })
+    await node.place(taskWith('db', false))
+    t.ok(existsSync(node.at('db')))
+    node.remove('db')
+    await t.rejects(node.place(taskWith('db', false)), missing, 'once')
+  },
+)
 
-t.test('an engine that makes a volume anew by itself is found out', async (t) => {
+t.test('a volume that the engine silently recreated is detected', async (t) => {
   const node = new TestNode(t)
   const { signal } = new AbortController()
   const placed = await node.keeper.place(taskWith('db'), signal)
@@ -249,24 +258,27 @@ t.test('an engine that makes a volume anew by itself is found out', async (t) =>
   t.notOk(existsSync(node.at('db')))
 })
 
-t.test('changes are told, and a disk that is mounted behind the engine', async (t) => {
-  const node = new TestNode(t)
-  await node.place(taskWith('db'))
-  writeFileSync(join(node.at('db'), 'table'), 'honey')
-  node.reboot({ hasDisk: false })
-  const stop = new AbortController()
-  // The keeper's own timers do not keep a process alive.
-  const awake = setInterval(() => undefined, 1_000)
-  t.teardown(() => {
-    stop.abort()
-    clearInterval(awake)
-  })
-  const told = node.keeper.watch(stop.signal)[Symbol.asyncIterator]()
-  const next = async () => (await told.next()).value
-  t.match(await next(), { names: [], missing: ['db'] })
-  node.make('new')
-  t.match(await next(), { names: ['new'], missing: ['db'] })
-  rmSync(node.at('new'), { recursive: true })
-  node.mount()
-  t.match(await next(), { names: ['db', 'new'], missing: [] })
-})
+t.test(
+  'watch reports changes, including a disk that was mounted without the engine noticing',
+  async (t) => {
+    const node = new TestNode(t)
+    await node.place(taskWith('db'))
+    writeFileSync(join(node.at('db'), 'table'), 'honey')
+    node.reboot({ hasDisk: false })
+    const stop = new AbortController()
+    // The keeper's own timers do not keep a process alive.
+    const awake = setInterval(() => undefined, 1_000)
+    t.teardown(() => {
+      stop.abort()
+      clearInterval(awake)
+    })
+    const told = node.keeper.watch(stop.signal)[Symbol.asyncIterator]()
+    const next = async () => (await told.next()).value
+    t.match(await next(), { names: [], missing: ['db'] })
+    node.make('new')
+    t.match(await next(), { names: ['new'], missing: ['db'] })
+    rmSync(node.at('new'), { recursive: true })
+    node.mount()
+    t.match(await next(), { names: ['db', 'new'], missing: [] })
+  },
+)

@@ -49,21 +49,24 @@ function open(t: Test, options: Partial<NotifierOptions> = {}) {
   return { notifier, tell, time }
 }
 
-t.test('a message arrives with its text as text, and a login as RFC 7617 has it', async (t) => {
-  let seen: unknown
-  const server = createServer(async (request, response) => {
-    seen = { url: request.url, headers: request.headers, body: await text(request) }
-    response.end()
-  })
-  const url = `http://phil:p%40ss@${await listen(t, server)}/topic?a=b\n`
-  t.equal(await open(t).tell(url, 'ntfy'), undefined)
-  t.match(seen, {
-    url: '/topic?a=b',
-    body: message.text,
-    headers: { authorization: `Basic ${btoa('phil:p@ss')}`, 'x-title': /^=\?UTF-8/ },
-  })
-  t.notMatch(JSON.stringify(seen), 'x-email')
-})
+t.test(
+  'a message is delivered without header injection, with credentials as in RFC 7617',
+  async (t) => {
+    let seen: unknown
+    const server = createServer(async (request, response) => {
+      seen = { url: request.url, headers: request.headers, body: await text(request) }
+      response.end()
+    })
+    const url = `http://phil:p%40ss@${await listen(t, server)}/topic?a=b\n`
+    t.equal(await open(t).tell(url, 'ntfy'), undefined)
+    t.match(seen, {
+      url: '/topic?a=b',
+      body: message.text,
+      headers: { authorization: `Basic ${btoa('phil:p@ss')}`, 'x-title': /^=\?UTF-8/ },
+    })
+    t.notMatch(JSON.stringify(seen), 'x-email')
+  },
+)
 
 const answers: readonly [string, Handler, unknown][] = [
   ['answers 204', (_, response) => response.writeHead(204).end(), undefined],
@@ -90,7 +93,7 @@ const answers: readonly [string, Handler, unknown][] = [
   ],
 ]
 for (const [name, handle, want] of answers) {
-  t.test(`a target that ${name} is asked once`, async (t) => {
+  t.test(`a target that ${name} receives exactly one request`, async (t) => {
     let count = 0
     const server = createServer(handle).on('request', () => count++)
     t.same(await open(t).tell(`http://${await listen(t, server)}/s3cr3t`), want)
@@ -98,7 +101,7 @@ for (const [name, handle, want] of answers) {
   })
 }
 
-t.test('one that delays is given 20 s, and holds up no other', async (t) => {
+t.test('a slow target times out after 20 s and does not delay other targets', async (t) => {
   const slow = createServer()
   const quick = createServer((_, response) => response.end())
   const { tell, time } = open(t)
@@ -116,7 +119,7 @@ t.test('one that delays is given 20 s, and holds up no other', async (t) => {
   await once(request.socket, 'close')
 })
 
-t.test('closing ends what is on its way; a closed port is a reason', async (t) => {
+t.test('closing aborts pending requests, and a closed port is reported', async (t) => {
   const server = createServer()
   const url = `http://${await listen(t, server)}/`
   const { notifier, tell } = open(t)
@@ -128,7 +131,7 @@ t.test('closing ends what is on its way; a closed port is a reason', async (t) =
   t.same(await open(t).tell(url), { reason: 'connection refused', isRefusal: false })
 })
 
-t.test('HTTPS is told once its root is trusted, and the reason has no host', async (t) => {
+t.test('HTTPS works once the CA is trusted, and the error omits the host name', async (t) => {
   const place = await listen(
     t,
     createSecureServer(testServer, (_, response) => response.end()),
@@ -136,14 +139,14 @@ t.test('HTTPS is told once its root is trusted, and the reason has no host', asy
   const certificatesDirectory = scratchDirectory(t)
   const { tell } = open(t, { certificatesDirectory })
   const reason =
-    'its certificate is not trusted; put its root into /etc/docker/certs.d/HOST:PORT/ca.crt'
+    'its certificate is not trusted; copy its CA certificate to /etc/docker/certs.d/HOST:PORT/ca.crt'
   t.same(await tell(`https://${place}/s3cr3t`), { reason, isRefusal: false })
   mkdirSync(`${certificatesDirectory}/${place}`)
   writeFileSync(`${certificatesDirectory}/${place}/ca.crt`, testAuthority)
   t.equal(await tell(`https://${place}/s3cr3t`), undefined)
 })
 
-t.test('a proxy is asked in the place of the target, and its refusal shows no URL', async (t) => {
+t.test('requests go through the proxy, and its errors do not reveal the URL', async (t) => {
   const asked: unknown[] = []
   const proxy = createServer((request, response) => {
     asked.push(request.url)
@@ -156,7 +159,7 @@ t.test('a proxy is asked in the place of the target, and its refusal shows no UR
   const { tell } = open(t, { proxies: { http: place, https: place } })
   t.equal(await tell('http://hook.invalid/s3cr3t'), undefined)
   t.match(await tell('https://hook.invalid/s3cr3t'), {
-    reason: `the proxy ${place} does not lead there`,
+    reason: `the proxy ${place} did not connect to it`,
   })
   t.same(asked, ['http://hook.invalid/s3cr3t', 'hook.invalid:443'])
 })

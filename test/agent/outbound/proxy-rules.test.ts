@@ -5,7 +5,7 @@ import { proxyFor, proxySettingsOf } from '../../../agent/outbound/proxy-rules.t
 
 const proxy = 'http://proxy.example:3128'
 
-t.test('what NO_PROXY names is asked directly, and this machine always', async (t) => {
+t.test('hosts in NO_PROXY and loopback addresses bypass the proxy', async (t) => {
   const cases: readonly (readonly [string, string, boolean])[] = [
     ['', 'https://reg.example/v2/', true],
     ['', 'https://localhost:5000', false],
@@ -36,7 +36,7 @@ t.test('what NO_PROXY names is asked directly, and this machine always', async (
   }
 })
 
-t.test('a proxy is named with its scheme or without, by either variable', async (t) => {
+t.test('a proxy may omit its scheme, and its variable may be in upper or lower case', async (t) => {
   const url = new URL('https://reg.example')
   const find = (env: Readonly<Record<string, string>>): string | undefined =>
     proxyFor(url, proxySettingsOf(env))?.href
@@ -50,7 +50,7 @@ t.test('a proxy is named with its scheme or without, by either variable', async 
   ]) {
     t.throws(() => find({ HTTPS_PROXY: value ?? '' }), {
       code: 'invalid-argument',
-      message: `HTTPS_PROXY=${shown} is no proxy: use http://HOST:PORT, https:// or socks5://`,
+      message: `HTTPS_PROXY=${shown} is not a valid proxy; use http://HOST:PORT, https:// or socks5://`,
     })
   }
 })

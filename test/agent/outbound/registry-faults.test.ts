@@ -6,7 +6,7 @@ import { type AddressInfo, createServer } from 'node:net'
 import t from 'tap'
 import { faultOf } from '../../../agent/outbound/registry-faults.ts'
 
-t.test("a server that does not know the name is told of without OpenSSL's text", async (t) => {
+t.test("an unrecognized server name is reported without OpenSSL's text", async (t) => {
   // This is the fatal alert unrecognized_name (RFC 8446, 6).
   const alert = Uint8Array.of(21, 3, 3, 0, 2, 2, 112)
   const server = createServer((socket) => socket.once('data', () => socket.end(alert)))
@@ -16,6 +16,6 @@ t.test("a server that does not know the name is told of without OpenSSL's text",
   const [error] = await once(get(url, { agent: false }), 'error')
   t.equal(
     faultOf(error, { url, proxy: undefined }),
-    `${url.host} leads to a server that does not know this name: check its address in DNS`,
+    `${url.host} resolves to a server that does not recognize this name; check its DNS record`,
   )
 })

@@ -33,7 +33,7 @@ export async function* readChunks(
   try {
     yield* answer
   } catch (error) {
-    const reason = `${domain} broke off: ${reasonOf(error)}`
+    const reason = `the connection to ${domain} was interrupted: ${reasonOf(error)}`
     throw new CodedError('unavailable', reason, { cause: error })
   }
 }
@@ -51,7 +51,7 @@ export async function readAll(
   return await readBytes(readChunks(answer, domain), {
     sizeMax: bytesMax,
     error: () =>
-      new CodedError('too-large', `a registry sends over ${bytesMax} bytes where fewer belong`),
+      new CodedError('too-large', `the registry's response exceeds the limit of ${bytesMax} bytes`),
   })
 }
 
@@ -81,6 +81,7 @@ export function refusal(from: Repository, name: string, refused: Refusal): Coded
   // OAuth reports an invalid refresh token with status 400 (RFC 6749, 5.2).
   const isBadGrant = status === 400 && Buffer.from(refused.bytes).includes('"invalid_grant"')
   if ((status === 401 || isBadGrant) && login === 'refused') {
+    // core/spec/pull-faults.ts matches the phrase "does not take the login", also in older releases.
     const text = `${host} does not take the login${because || ': unauthorized'}: log in again`
     return new CodedError('unauthenticated', text)
   }
@@ -95,10 +96,10 @@ export function refusal(from: Repository, name: string, refused: Refusal): Coded
   }
   if (status === 429) {
     const [wait, remedy] = [waitOf(answer), login === 'none' ? ', or log in' : '']
-    const text = `${host} limits how often it is asked${because}; try again ${wait}${remedy}`
+    const text = `the rate limit of ${host} was exceeded${because}; try again ${wait}${remedy}`
     return new CodedError('resource-exhausted', text)
   }
-  return new CodedError('unavailable', `${host} answers ${status}${because}`, {
+  return new CodedError('unavailable', `${host} responded with status ${status}${because}`, {
     detail: { status },
   })
 }
@@ -146,13 +147,13 @@ function waitOf({ headers }: IncomingMessage): string {
 export function wrongDigest(from: Repository, wanted: string, found: string): CodedError {
   return new CodedError(
     'damaged-data',
-    `${from.domain} was asked for ${wanted} of ${nameOf(from)} and sent ${found}: the registry, or somebody on the way to it, is not to be trusted`,
+    `${from.domain} sent ${found} instead of ${wanted} for ${nameOf(from)}: the data was corrupted or tampered with, in the registry or in transit`,
   )
 }
 
 export function tooMuch(from: Repository, blob: Descriptor): CodedError {
   return new CodedError(
     'damaged-data',
-    `${from.domain} sends more than the ${blob.size} bytes that ${blob.digest} has`,
+    `${from.domain} sent more than the expected ${blob.size} bytes for ${blob.digest}`,
   )
 }

@@ -91,7 +91,7 @@ export class RegistryClient {
     if (json['schemaVersion'] !== 2) {
       throw new CodedError(
         'not-supported',
-        `${nameOf(from)} has a manifest of a kind that Docker no longer reads either (schema ${String(json['schemaVersion'])}): push it again with a current Docker`,
+        `${nameOf(from)} has an obsolete manifest format that Docker no longer supports either (schema ${String(json['schemaVersion'])}); push it again with a current version of Docker`,
       )
     }
     return { digest, mediaType, bytes, json }
@@ -180,7 +180,7 @@ export class RegistryClient {
           into.onBytes(at)
         }
         if (at < blob.size) {
-          throw new CodedError('unavailable', `${from.domain} ended in the middle`)
+          throw new CodedError('unavailable', `the download from ${from.domain} was incomplete`)
         }
       }
       const digest = `sha256:${Buffer.from(hash.digest()).toString('hex')}`
@@ -205,7 +205,7 @@ export class RegistryClient {
     if (answer.statusCode === 200 && at > 0) {
       answer.destroy()
       await into.file.truncate(0)
-      throw new CodedError('unavailable', `${from.domain} cannot go on in the middle of a blob`)
+      throw new CodedError('unavailable', `${from.domain} does not support resuming a download`)
     }
     return answer
   }

@@ -86,7 +86,7 @@ export class RegistryHttp {
     if (known !== undefined) return known.url
     const url = URL.parse(`https://${host}/v2/`)
     if (url === null) {
-      const text = `${JSON.stringify(host)} is no registry: HOST or HOST:PORT is expected, the port at most 65535`
+      const text = `invalid registry ${JSON.stringify(host)}: expected HOST or HOST:PORT, with a port of at most 65535`
       throw new CodedError('bad-request', text)
     }
     const connection = await this.#connections.get(url, signal)
@@ -111,7 +111,9 @@ export class RegistryHttp {
       return undefined
     } catch (error) {
       signal.throwIfAborted()
-      return error instanceof CodedError ? error.message : `no answer within ${probeMsMax / 1000} s`
+      return error instanceof CodedError
+        ? error.message
+        : `no response within ${probeMsMax / 1000} seconds`
     }
   }
 
@@ -145,7 +147,7 @@ export class RegistryHttp {
     const roots = this.#forgetRoots(url)
     const fault = faultOf(cause, { url, proxy })
     const others = roots.flatMap((root) => root.fault ?? []).filter((each) => each !== fault)
-    const text = [fault, ...others.map((each) => `by TLS: ${each}`)]
+    const text = [fault, ...others.map((each) => `over TLS: ${each}`)]
     return new CodedError('unavailable', text.join('; '), { cause })
   }
 
@@ -157,7 +159,7 @@ export class RegistryHttp {
 }
 
 export function tooManyRedirects({ host }: URL): CodedError {
-  return new CodedError('unavailable', `${host} redirects over ${redirectsMax} times`)
+  return new CodedError('unavailable', `${host} redirected more than ${redirectsMax} times`)
 }
 
 /** Applies the list of insecure registries to a host. Throws unavailable if its name cannot be resolved. */
@@ -197,16 +199,13 @@ function checkTarget(
     const what =
       host === first.host
         ? `${protocol}//${host} is not encrypted`
-        : `${first.host} leads to ${protocol}//${host}, which is not encrypted`
-    throw new CodedError(
-      'forbidden',
-      `${what}: list it with --insecure-registry ${host} if that is meant`,
-    )
+        : `${first.host} refers to ${protocol}//${host}, which is not encrypted`
+    throw new CodedError('forbidden', `${what}; to allow it, use --insecure-registry ${host}`)
   }
   if (hasForm) {
     throw new CodedError(
       'forbidden',
-      `${first.host} sends the login on to ${protocol}//${host}, for which it is not meant: log in there`,
+      `${first.host} redirects the login to ${protocol}//${host}, which must not receive these credentials; log in to that host instead`,
     )
   }
 }
@@ -217,5 +216,8 @@ function targetOf({ headers, statusCode }: IncomingMessage, from: URL): URL {
   const place = location === '' ? null : URL.parse(location, from)
   if (place?.protocol === 'https:' || place?.protocol === 'http:') return place
   const target = JSON.stringify(location)
-  throw new CodedError('unavailable', `${from.host} answers ${statusCode} and leads to ${target}`)
+  throw new CodedError(
+    'unavailable',
+    `${from.host} responded with status ${statusCode} and the invalid redirect target ${target}`,
+  )
 }

@@ -154,6 +154,6 @@ async function refusalOf(
   })
   const isDenied = answer.statusCode === 401 || answer.statusCode === 403
   if (!hasLogin || !isElsewhere || !isDenied) return error
-  const text = `${first.host} leads to ${url.host}, for which its login is not meant: log in there, and name the image by that host`
+  const text = `${first.host} redirects to ${url.host}, which must not receive these credentials; log in to that host and use it in the image name`
   return new CodedError(error.code, `${error.message}; ${text}`)
 }

@@ -83,7 +83,8 @@ export class RegistryTokens {
     }
     const { realm = '', service = '' } = challenge.fields
     const place = URL.parse(realm)
-    if (place === null) throw new CodedError('unavailable', `${url.host} names no token service`)
+    if (place === null)
+      throw new CodedError('unavailable', `${url.host} did not specify a valid token service`)
     const scope = scopeOf(url, challenge.fields['scope'])
     const asked = new URLSearchParams({ service, scope })
     // A login requests a refresh token, which can be stored and later revoked.
@@ -92,13 +93,14 @@ export class RegistryTokens {
     const answer = await this.#ask(place, asked, { credentials, signal })
     const bytes = await readAll(answer, place.host)
     if (answer.statusCode !== 200) {
-      const host = place.host === url.host ? url.host : `${place.host}, which ${url.host} names,`
+      const host =
+        place.host === url.host ? url.host : `${place.host} (the token service of ${url.host})`
       const login = credentials === undefined ? 'none' : 'refused'
       throw refusal(from, '', { answer, bytes, host, login })
     }
     const body = record(parseJson(bytes.toString('utf8')))
     const token = text(body['token']) || text(body['access_token'])
-    if (token === '') throw new CodedError('unavailable', `${place.host} gives no token`)
+    if (token === '') throw new CodedError('unavailable', `${place.host} did not return a token`)
     const authorization = this.#bearer(token, number(body['expires_in']) || tokenSeconds)
     return { ...authorization, identityToken: text(body['refresh_token']) }
   }
@@ -131,7 +133,7 @@ export class RegistryTokens {
    */
   #bearer(token: string, seconds: number): Authorization {
     if (!/^[\x21-\x7e]+$/.test(token)) {
-      throw new CodedError('unavailable', 'the token for the registry is malformed: log in again')
+      throw new CodedError('unavailable', 'the registry token is malformed; log in again')
     }
     return { header: `Bearer ${token}`, untilMs: this.#clock.steadyMs() + seconds * 900 }
   }

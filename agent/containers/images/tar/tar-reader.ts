@@ -151,7 +151,7 @@ export class TarReader {
   finish(): void {
     const isWithin = this.#contentLeft + this.#paddingLeft + this.#blockFilled > 0
     if (isWithin || this.#pax.size > 0 || this.#mapped !== undefined) {
-      throw notTar('it breaks off in the middle of a file: fetch or write it again')
+      throw notTar('it is truncated in the middle of a file; download or create it again')
     }
   }
 
@@ -193,7 +193,7 @@ export class TarReader {
     this.#additionBytes += size
     if (this.#additionBytes > additionBytesMax) {
       throw notTar(
-        `${this.#additionBytes} bytes of names and attributes for one file, ${additionBytesMax} allowed`,
+        `one file has ${this.#additionBytes} bytes of names and attributes, but the limit is ${additionBytesMax}`,
       )
     }
     this.#addition = { type, parts: [] }
@@ -224,7 +224,7 @@ export class TarReader {
     const type = types[flag]
     const path = this.#name('GNU.sparse.name', () => this.#name('path', () => headerPath(block)))
     if (type === undefined) {
-      throw notTar(`${path}: members of type ${JSON.stringify(flag)} are not read`)
+      throw notTar(`${path}: members of type ${JSON.stringify(flag)} are not supported`)
     }
     // Old archives mark a directory only by a trailing slash.
     const isDirectory = type === 'directory' || (type === 'file' && path.endsWith('/'))
@@ -258,7 +258,7 @@ export class TarReader {
 
   #takeMap({ entry, map }: { readonly entry: TarEntry; readonly map: SparseReader }): void {
     if (map.isContent) {
-      if (this.#contentLeft < blockBytes) throw notTar(`${entry.path}: its map breaks off`)
+      if (this.#contentLeft < blockBytes) throw notTar(`${entry.path}: its sparse map is truncated`)
       this.#contentLeft -= blockBytes
     }
     const whole = map.take(this.#block)
@@ -270,7 +270,9 @@ export class TarReader {
   #beginSparse(entry: TarEntry, sparse: SparseMap): void {
     const size = this.#contentLeft
     if (storedBytes(sparse) !== size) {
-      throw notTar(`${entry.path}: ${size} bytes are stored, its map has ${storedBytes(sparse)}`)
+      throw notTar(
+        `${entry.path}: ${size} bytes are stored, but its sparse map lists ${storedBytes(sparse)}`,
+      )
     }
     this.#handler.entry({ ...entry, size, sparse })
   }
@@ -287,7 +289,8 @@ export class TarReader {
     const value = Number(given.toString('latin1'))
     const isFine =
       Number.isFinite(value) && (key === 'mtime' || (Number.isSafeInteger(value) && value >= 0))
-    if (!isFine) throw notTar(`${key} ${JSON.stringify(given.toString('latin1'))} is no number`)
+    if (!isFine)
+      throw notTar(`${key} ${JSON.stringify(given.toString('latin1'))} is not a valid number`)
     return value
   }
 
@@ -322,7 +325,7 @@ function readNumber(block: Buffer, at: number, length: number): number {
       .toString('latin1', at, at + length)
       .replaceAll('\0', ' ')
       .trim()
-    if (!/^[0-7]*$/.test(digits)) throw notTar(`${JSON.stringify(digits)} is no octal number`)
+    if (!/^[0-7]*$/.test(digits)) throw notTar(`${JSON.stringify(digits)} is not an octal number`)
     return digits === '' ? 0 : Number.parseInt(digits, 8)
   }
   // Negative numbers occur only as times before 1970, which are treated as 0.
@@ -342,7 +345,7 @@ function checkSum(block: Buffer): void {
   let sum = 8 * 0x20
   for (let at = 0; at < blockBytes; at++) if (at < 148 || at >= 156) sum += block[at] ?? 0
   if (given === '' || sum !== Number.parseInt(given, 8)) {
-    throw notTar('it is no tar archive, or damaged: fetch or write it again')
+    throw notTar('it is damaged or is not a tar archive; download or create it again')
   }
 }
 

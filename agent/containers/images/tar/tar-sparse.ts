@@ -86,7 +86,7 @@ function contentReader(size: number): SparseReader {
     if (!isFine) throw badMap(`it has ${JSON.stringify(numbers[0] ?? rest.slice(0, 20))} pieces`)
     if (numbers.length < 1 + 2 * count) {
       if ([...lines, rest].every(({ length }) => length <= digitsMax)) return undefined
-      throw badMap(`it has a number of over ${digitsMax} digits`)
+      throw badMap(`it has a number with more than ${digitsMax} digits`)
     }
     return checkedMap({ size, parts: partsOf(numbers.slice(1, 1 + 2 * count)) })
   }
@@ -112,7 +112,7 @@ function checkedMap(map: SparseMap): SparseMap {
     end = offset + size
   }
   if (Number.isSafeInteger(map.size) && end <= map.size) return map
-  throw badMap(`its pieces end at ${end}, the file at ${map.size}`)
+  throw badMap(`its pieces end at offset ${end}, but the file size is ${map.size}`)
 }
 
 /** Returns the total size of the stored pieces. */
@@ -147,6 +147,6 @@ export class SparseCursor {
 }
 
 function badMap(why: string): CodedError {
-  const text = `the archive cannot be read: the map of a sparse file is wrong: ${why}`
+  const text = `the archive cannot be read: the map of a sparse file is invalid: ${why}`
   return new CodedError('invalid-argument', text)
 }

@@ -111,7 +111,7 @@ function unlessGone<T>(read: () => T): T | undefined {
 }
 
 function gone(): never {
-  throw new CodedError('not-found', 'a folder went away while it was copied')
+  throw new CodedError('not-found', 'a directory was removed while it was being copied')
 }
 
 function* fileMember(place: Buffer, head: Omit<TarHead, 'type'>): Generator<Uint8Array> {

@@ -103,7 +103,9 @@ export function writeHost(
 
 /** Stops later mounts from propagating out of this process's mount namespace. */
 export function leaveMounts(program: ProgramBuilder): void {
-  program.callPath('mount', [0, program.text('/'), 0, MS_REC | MS_SLAVE, 0], { what: 'own mounts' })
+  program.callPath('mount', [0, program.text('/'), 0, MS_REC | MS_SLAVE, 0], {
+    what: 'isolating the mount namespace',
+  })
 }
 
 /**
@@ -147,7 +149,7 @@ function escaped(path: string): string {
  * /dev.
  */
 export function gatherSources(program: ProgramBuilder, sources: readonly HostSource[]): void {
-  const what = 'gathering what is mounted'
+  const what = 'preparing the mount sources'
   const fd = program.variable()
   openHost(program, 'dev', { from: root, flags: O_PATH, to: fd, what })
   hold(program, fd, dev)
@@ -197,7 +199,9 @@ function gather(program: ProgramBuilder, plan: HostSource, index: number): void 
 export function leaveHost(program: ProgramBuilder): void {
   program.call('fchdir', [root])
   program.callPath('pivot_root', [program.text('.'), program.text('.')])
-  program.callPath('umount2', [program.text('.'), MNT_DETACH], { what: 'letting go of the host' })
+  program.callPath('umount2', [program.text('.'), MNT_DETACH], {
+    what: "detaching the host's file system",
+  })
   program.callPath('chdir', [program.text('/')])
 }
 

@@ -172,7 +172,7 @@ function reach(program: ProgramBuilder, path: string, options: ReachOptions): vo
  */
 export function makeDirectory(program: ProgramBuilder, path: string): void {
   const end = program.label()
-  reach(program, path, { what: `folder ${path}`, onError: end })
+  reach(program, path, { what: `directory ${path}`, onError: end })
   program.place(end)
 }
 

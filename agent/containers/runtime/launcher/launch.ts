@@ -225,7 +225,9 @@ function becomeContainer(program: ProgramBuilder, plan: LaunchPlan, ends: ChildE
   for (const path of procsFiles) joinCgroup(program, path)
   program.call('unshare', [CLONE_NEWCGROUP])
   if (network === 'own') {
-    program.call('setns', [networkDescriptor, CLONE_NEWNET], { what: 'entering the network' })
+    program.call('setns', [networkDescriptor, CLONE_NEWNET], {
+      what: 'entering the network namespace',
+    })
   }
   if (!isTty) connectStreams(program, ends)
   keepStreams(program, ends.sync)
@@ -393,7 +395,7 @@ function becomeInit(program: ProgramBuilder, sync: ProgramValue): void {
   if (!child || !again || !bury || !end || !killed) return
   const all = program.words([-1])
   const pid = program.variable()
-  program.call('prctl', [1, 9], { what: 'end with the launcher' })
+  program.call('prctl', [1, 9], { what: 'setting the parent-death signal' })
   program.call('rt_sigprocmask', [2, all, 0, 8])
   program.call('clone', [SIGCHLD, 0, 0, 0, 0], { to: pid, onZero: child })
   const signal = program.variable()

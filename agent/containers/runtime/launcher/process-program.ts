@@ -180,7 +180,7 @@ export function becomeUser(
  */
 function leaveKeyring(program: ProgramBuilder): void {
   const [result, failed, done] = [program.variable(), program.label(), program.label()]
-  const what = 'a keyring of its own'
+  const what = 'creating a session keyring'
   program.call('keyctl', [KEYCTL_JOIN_SESSION_KEYRING, 0], { to: result, what, onError: failed })
   program.jump(done)
   program.place(failed)

@@ -218,7 +218,7 @@ export class ProgramBuilder {
     const at = (this.#dataLength + 7) & ~7
     const end = at + bytes.length
     if (end > dataBytesMax) {
-      const text = `the program that starts it would have over ${dataBytesMax} bytes of data: make its arguments, variables and seccomp profile shorter`
+      const text = `the container's launcher would exceed ${dataBytesMax} bytes of data; shorten the arguments, environment variables or seccomp profile`
       throw new CodedError('too-large', text)
     }
     if (end > this.#data.length) this.#data = grown(this.#data, end)
@@ -332,7 +332,7 @@ export class ProgramBuilder {
     const index = this.#count
     this.#count += 1
     if (this.#count > instructionsMax) {
-      const text = `the program that starts it would have over ${instructionsMax} steps: give it fewer mounts and devices`
+      const text = `the container's launcher would exceed ${instructionsMax} steps; use fewer mounts and devices`
       throw new CodedError('too-large', text)
     }
     const end = this.#count * instructionBytes

@@ -138,6 +138,6 @@ export function ownProcessor(): Processor {
   if (arch === 'x64' || arch === 'arm64') return arch
   throw new CodedError(
     'unavailable',
-    `containers run on x64 and arm64, and this machine is ${arch}`,
+    `containers can run only on x64 and arm64, but this machine is ${arch}`,
   )
 }

@@ -47,7 +47,7 @@ export function holdPorts(wanted: readonly PublishedHostPort[]): readonly HeldPo
 function holdPort(port: PublishedHostPort): HeldPort {
   const { protocol, hostAddress: host = '0.0.0.0', publishedPort = 0, lastPort } = port
   if (protocol === 'sctp') {
-    const text = `port ${port.targetPort}/sctp cannot be published on this node: its runtime has tcp and udp`
+    const text = `port ${port.targetPort}/sctp cannot be published on this node: the embedded runtime supports only tcp and udp`
     throw new CodedError('not-supported', text)
   }
   for (const number of numbersFor(port)) {

@@ -23,7 +23,7 @@ export class NetworkList {
     this.#options = options
     const { path, files } = options
     const remedy =
-      'networks were made anew as their containers tell; labels and options of docker network create are lost'
+      'the networks were rebuilt from the settings of their containers; the labels and options from "docker network create" are lost'
     const found = files.read(path, { parse: parseNetworks, remedy })
     this.#isLost = found.type === 'damaged'
     const networks = found.type === 'value' ? found.value : []

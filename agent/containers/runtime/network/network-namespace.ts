@@ -70,7 +70,7 @@ function addVethPair({ id, endpoint, number, fd }: VethPlan): void {
     if (master === undefined) {
       throw new CodedError(
         'failed-precondition',
-        `network ${network}: there is no bridge ${bridge}`,
+        `network ${network}: bridge ${bridge} does not exist`,
       )
     }
     const name = `sv${id.slice(0, 11)}${number}`

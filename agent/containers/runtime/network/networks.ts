@@ -240,7 +240,7 @@ export class Networks {
   #present(id: NetworkId): RuntimeNetwork {
     const network = this.find(id)
     if (network === undefined) {
-      throw new CodedError('not-found', `network ${id} is not on this node`)
+      throw new CodedError('not-found', `network ${id} does not exist on this node`)
     }
     // After a reboot, a node-local network is set up on first use.
     if (network.local !== undefined) this.#raiseSoon(network)
@@ -295,7 +295,7 @@ export class Networks {
     const ports = raised.length === 0 ? 0 : attachPorts(raised.map(({ bridge }) => bridge))
     return [
       ...changed,
-      ...(ports === 0 ? [] : [`${ports} ports of bridges`]),
+      ...(ports === 0 ? [] : [`${ports} bridge ports`]),
       ...(this.#mendRules() ? ['table skep-runtime'] : []),
       ...this.#options.forwarding.repair(),
     ]
@@ -390,14 +390,14 @@ function reachedAt(endpoints: readonly RuntimeEndpoint[]): string | undefined {
 function noWayIn({ targetPort, protocol }: PortConfig): never {
   throw new CodedError(
     'failed-precondition',
-    `port ${targetPort}/${protocol} cannot be published in mode host: all networks of the task are internal; publish it in mode ingress, or add a network that is not internal`,
+    `port ${targetPort}/${protocol} cannot be published in host mode because all networks of the task are internal; publish it in ingress mode, or add a network that is not internal`,
   )
 }
 
 function noRules(): CodedError {
   return new CodedError(
     'failed-precondition',
-    'no port can be published in mode host on this node: its kernel has no nf_tables; publish it in mode ingress',
+    'ports cannot be published in host mode on this node because its kernel has no nf_tables; publish them in ingress mode',
   )
 }
 

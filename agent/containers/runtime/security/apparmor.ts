@@ -85,7 +85,7 @@ export function openAppArmor(
   { isOn, attributes, profilesPath, parser }: AppArmorHost = thisHost(),
 ): AppArmor {
   let failure =
-    parser === undefined ? 'apparmor_parser is missing: install the package apparmor' : undefined
+    parser === undefined ? 'apparmor_parser is missing; install the package apparmor' : undefined
   let failedAtMs = 0
   /**
    * Whether this process has loaded the profile. An earlier agent may have loaded a different
@@ -121,12 +121,12 @@ export function openAppArmor(
       return { name: isFree ? 'unconfined' : name, directory: `/proc/self/${attributes}` }
     },
     lack: () =>
-      isOn && failure !== undefined ? `no AppArmor profile confines them: ${failure}` : undefined,
+      isOn && failure !== undefined ? `not confined by an AppArmor profile: ${failure}` : undefined,
   }
 }
 
 function notHere(name: string): CodedError {
-  const text = `AppArmor profile ${name}: this host has no AppArmor; leave it out, or place the container on one that has`
+  const text = `AppArmor profile ${name} cannot be applied because this host has no AppArmor; omit the profile, or run the container on a host with AppArmor`
   return new CodedError('failed-precondition', text)
 }
 
@@ -142,7 +142,8 @@ function load(parser: string): string | undefined {
 
 function failureOf(status: number | null, words: string): string | undefined {
   if (status === 0) return undefined
-  const end = status === null ? `was ended after ${parseMsMax / 1000} s` : `ended with ${status}`
+  const end =
+    status === null ? `was killed after ${parseMsMax / 1000} seconds` : `exited with code ${status}`
   return words.trim() || `apparmor_parser ${end}`
 }
 

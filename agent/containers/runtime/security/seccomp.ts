@@ -272,13 +272,13 @@ function parsed(json: string): unknown {
 
 function fieldsOf(value: unknown, what: string): Fields {
   if (typeof value === 'object' && value !== null && !Array.isArray(value)) return value as Fields
-  throw badProfile(`${what} is no object`)
+  throw badProfile(`${what} is not an object`)
 }
 
 function listOf(value: unknown): readonly unknown[] {
   if (value === null) return []
   if (Array.isArray(value)) return value
-  throw badProfile(`${JSON.stringify(value)} is no list`)
+  throw badProfile(`${JSON.stringify(value)} is not a list`)
 }
 
 function badProfile(why: string): CodedError {
@@ -342,7 +342,9 @@ function compile(
     ...[...own, ...other],
   ]
   if (instructions.length > instructionsMax) {
-    throw badProfile(`${instructions.length} instructions, at most ${instructionsMax}`)
+    throw badProfile(
+      `it compiles to ${instructions.length} instructions, but the limit is ${instructionsMax}`,
+    )
   }
   const bytes = Buffer.alloc(instructions.length * 8)
   for (const [index, { code, ifTrue, ifFalse, value }] of instructions.entries()) {

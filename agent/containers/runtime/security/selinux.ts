@@ -99,7 +99,8 @@ export function openSelinux(
     try {
       writeVolatile(join(directory, moduleFile), text)
       await runSemodule(['--install', join(directory, moduleFile)], { host, clock })
-      if (!isLoaded()) throw new Error(`the kernel refuses ${withType(own, containerType)}`)
+      if (!isLoaded())
+        throw new Error(`the kernel rejects the context ${withType(own, containerType)}`)
       failure = undefined
       log('info', 'selinux.installed', { module: moduleName })
     } catch (error) {
@@ -128,7 +129,7 @@ export function openSelinux(
       if (ensure()) return describeEarlier(containers, host)
       const why =
         installing === undefined ? `cannot be installed: ${failure?.text}` : 'is being installed'
-      return `SELinux does not confine them, they run as ${type} like the agent: its module ${moduleName} ${why}`
+      return `not confined by SELinux, and running as ${type} like the agent: the module ${moduleName} ${why}`
     },
   }
 }
@@ -148,7 +149,7 @@ function describeEarlier(
   })
   if (names.length === 0) return undefined
   const more = names.length > namesMax ? ` and ${names.length - namesMax} more` : ''
-  return `SELinux confines those that are older than its module ${moduleName} from their next start on ("agent service update --force SERVICE"): ${names.slice(0, namesMax).join(', ')}${more}`
+  return `containers that started before the SELinux module ${moduleName} was installed are unconfined until they restart ("agent service update --force SERVICE"): ${names.slice(0, namesMax).join(', ')}${more}`
 }
 
 /**
@@ -167,7 +168,9 @@ export async function removeSelinuxModule(
   const wasTried = existsSync(join(directory, moduleFile)) && host.findSemodule() !== undefined
   if (!isLoaded && !wasTried) return
   const stays = (why: string): void =>
-    say(`SELinux module ${moduleName} stays until "semodule --remove ${moduleName}": ${why}`)
+    say(
+      `The SELinux module ${moduleName} was not removed: ${why}. Remove it later with "semodule --remove ${moduleName}".`,
+    )
   // Removing the domain would break another agent's containers. Zombies are ignored, and are
   // recognized by their empty command line.
   const pid = readdirSync(procDirectory).find((name) => {
@@ -175,7 +178,7 @@ export async function removeSelinuxModule(
     return isOurs(readContext(path)) && readTextIfAny(`${path}/cmdline`) !== ''
   })
   if (pid !== undefined) return stays(`process ${pid} runs as ${containerType}`)
-  say(`Removing SELinux module ${moduleName}; a slow machine takes minutes for that.`)
+  say(`Removing SELinux module ${moduleName}. This can take several minutes on a slow machine.`)
   const done = new AbortController()
   try {
     // The sleep keeps this process alive while semodule runs.
@@ -198,7 +201,7 @@ async function runSemodule(
 ): Promise<void> {
   const program = host.findSemodule()
   if (program === undefined)
-    throw new Error('semodule is missing: install the package policycoreutils')
+    throw new Error('semodule is missing; install the package policycoreutils')
   const endMs = clock.steadyMs() + semoduleMsMax
   for (;;) {
     const failure = await runOnce(program, words)
@@ -217,7 +220,9 @@ function runOnce(program: string, words: readonly string[]): Promise<string | un
   const child = spawn(program, words, { stdio: ['ignore', 'ignore', 'pipe'], signal })
   return new Promise((resolve) => {
     child.on('error', ({ message }) => {
-      resolve(signal.aborted ? `semodule was ended after ${semoduleMsMax / 1000} s` : message)
+      resolve(
+        signal.aborted ? `semodule was killed after ${semoduleMsMax / 1000} seconds` : message,
+      )
     })
     let text = ''
     child.stderr.on('data', (bytes) => {
@@ -226,7 +231,7 @@ function runOnce(program: string, words: readonly string[]): Promise<string | un
     child.on('close', (code, killer) => {
       const said = text.trim().replace(/\s+/g, ' ')
       resolve(
-        code === 0 ? undefined : `semodule ended with ${code ?? killer}${said && `: ${said}`}`,
+        code === 0 ? undefined : `semodule exited with ${code ?? killer}${said && `: ${said}`}`,
       )
     })
     child.unref()

@@ -51,7 +51,7 @@ async function fakeEngine(
 
 const info = { method: 'GET', path: '/info' } as const
 
-t.test('the version is the lower of both, and asked once', async (t) => {
+t.test('the client uses the lower of both API versions and negotiates it once', async (t) => {
   const rows = [
     { engine: '1.24', want: '1.24' },
     { engine: '1.41', want: '1.41' },
@@ -72,7 +72,7 @@ t.test('the version is the lower of both, and asked once', async (t) => {
   }
 })
 
-t.test('what an engine is set up with is asked once, and again of its next start', async (t) => {
+t.test('engine information is cached until the engine restarts', async (t) => {
   const { client, asked } = await fakeEngine(t, '1.44', (_request, response) =>
     response.end('{"DockerRootDir":"/srv"}'),
   )
@@ -83,7 +83,7 @@ t.test('what an engine is set up with is asked once, and again of its next start
   t.equal(asked.length, 2)
 })
 
-t.test('an engine that no longer speaks our version is asked in its oldest', async (t) => {
+t.test("the client uses the engine's minimum API version if its own is too old", async (t) => {
   const { client, asked } = await fakeEngine(t, '1.54', (_request, response) =>
     response.end('{"MinAPIVersion":"1.50"}'),
   )
@@ -91,15 +91,15 @@ t.test('an engine that no longer speaks our version is asked in its oldest', asy
   t.strictSame(asked, ['GET /version', 'GET /v1.50/info'])
 })
 
-t.test('an engine that is too old is refused by name', async (t) => {
+t.test('an engine that is too old is rejected with the required version', async (t) => {
   const { client } = await fakeEngine(t, '1.23', (_request, response) => response.end('{}'))
   await t.rejects(client.call(info, never), {
     code: 'engine',
-    message: /speaks API 1.23, this agent needs 1.24 or newer: upgrade Docker/,
+    message: /supports API 1.23, but this agent needs 1.24 or newer; upgrade Docker/,
   })
 })
 
-t.test('queries and bodies', async (t) => {
+t.test('query parameters and JSON bodies are encoded correctly', async (t) => {
   let body = ''
   const { client, asked } = await fakeEngine(t, '1.41', (request, response) => {
     request.on('data', (chunk) => {
@@ -115,7 +115,7 @@ t.test('queries and bodies', async (t) => {
   t.strictSame(asked, [`POST /v1.41/x?name=a%20b&all=true&filters=${filters}`])
 })
 
-t.test("refusals carry the engine's words", async (t) => {
+t.test("error responses keep the engine's message", async (t) => {
   const rows = [
     { status: 400, code: 'invalid-argument' },
     { status: 404, code: 'not-found' },
@@ -134,24 +134,25 @@ t.test("refusals carry the engine's words", async (t) => {
   })
   await t.rejects(client.call(info, never), {
     code: 'engine',
-    message: 'GET /info: the engine answered 502',
+    message: 'GET /info: Docker responded with status 502',
   })
 })
 
-t.test('an answer that is no JSON is an error, an empty one is none', async (t) => {
+t.test('a response with invalid JSON is an error, but an empty response is not', async (t) => {
   const { client } = await fakeEngine(t, '1.41', (request, response) => {
     response.end(request.url?.endsWith('info') === true ? 'hello' : '')
   })
-  await t.rejects(client.call(info, never), { code: 'engine', message: /no JSON: hello/ })
+  await t.rejects(client.call(info, never), { code: 'engine', message: /not valid JSON: hello/ })
   t.equal(await client.call({ method: 'POST', path: '/start' }, never), undefined)
 })
 
-t.test('an engine that is not there, or goes away within an answer, is unavailable', async (t) => {
+t.test('an engine that is missing or disconnects during a response is unavailable', async (t) => {
   const absent = new DockerClient('/no/such/socket')
   t.teardown(() => absent.close())
   await t.rejects(absent.call(info, never), {
     code: 'unavailable',
-    message: /\/no\/such\/socket does not answer \(no such file or directory\): start Docker/,
+    message:
+      /cannot connect to Docker at \/no\/such\/socket \(no such file or directory\); start Docker/,
   })
   const halves: ServerResponse[] = []
   const { client } = await fakeEngine(t, '1.41', (_request, response) => {
@@ -171,7 +172,7 @@ t.test('an engine that is not there, or goes away within an answer, is unavailab
   await t.rejects(asked, { code: 'unavailable' })
 })
 
-t.test('who gives up gets the reason that was given', async (t) => {
+t.test("an aborted call rejects with the signal's reason", async (t) => {
   const { client } = await fakeEngine(t, '1.41', (_request, response) => void response.write(' '))
   const controller = new AbortController()
   const asked = client.call(info, controller.signal)
@@ -193,7 +194,7 @@ t.test('slow calls do not wait for one another', async (t) => {
   await Promise.all(slow)
 })
 
-t.test('what never ends is given up', async (t) => {
+t.test('an endless response is rejected at the size limit', async (t) => {
   const { client } = await fakeEngine(t, '1.44', (_request, response) => {
     const more = (): void => {
       while (!response.destroyed && response.write(Buffer.alloc(1_000_000, 'x')));
@@ -201,15 +202,18 @@ t.test('what never ends is given up', async (t) => {
     response.on('drain', more)
     more()
   })
-  await t.rejects(client.call(info, never), { code: 'engine', message: /is over 67108864 bytes/ })
+  await t.rejects(client.call(info, never), {
+    code: 'engine',
+    message: /is larger than 67108864 bytes/,
+  })
   const { body } = await client.stream({ method: 'GET', path: '/events' }, never)
   const read = async (): Promise<void> => {
     for await (const _line of parseJsonLines(body));
   }
-  await t.rejects(read(), { code: 'damaged-data', message: /a line of JSON over/ })
+  await t.rejects(read(), { code: 'damaged-data', message: /a JSON line of more than/ })
 })
 
-t.test('what cannot be sent says nothing of the engine', async (t) => {
+t.test('a request that cannot be sent is not reported as an engine failure', async (t) => {
   const { client } = await fakeEngine(t, '1.44', (request, response) => {
     request.resume().on('end', () => response.end('{}'))
   })
@@ -220,7 +224,7 @@ t.test('what cannot be sent says nothing of the engine', async (t) => {
   }
   await t.rejects(client.slowCall({ ...load, source: broken() }, never), {
     code: 'invalid-argument',
-    message: /cannot be read: no such file/,
+    message: /cannot read the data to send to Docker: no such file/,
   })
   const headers = { 'x-registry-auth': 'a\nb' }
   await t.rejects(client.call({ ...info, headers }, never), { code: 'invalid-argument' })

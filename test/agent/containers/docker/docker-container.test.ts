@@ -31,7 +31,7 @@ function hostConfig(task: Task, engineVersion?: string): JsonRecord {
   return record(bodyOf(task, engineVersion)['HostConfig'])
 }
 
-t.test('a plain task asks for little', async (t) => {
+t.test('a minimal task produces a minimal request', async (t) => {
   const task = makeTask({ image })
   const request = containerOf(task, {
     engineVersion: '1.41',
@@ -80,7 +80,7 @@ t.test('a task of a global service is named after its node', async (t) => {
   t.equal(name, `web.${testNode}.${task.id}`)
 })
 
-t.test('labels of the user cannot replace those that find the container', async (t) => {
+t.test("user labels cannot override the agent's labels", async (t) => {
   const task = makeTask({
     image,
     labels: { 'skep.node': 'other', 'com.docker.swarm.task.id': 'x', a: 'b' },
@@ -119,29 +119,29 @@ const minute = 60 * nsPerSecond
 
 const rows: readonly Row[] = [
   {
-    name: 'command replaces the entrypoint, arguments the command',
+    name: 'the command becomes Entrypoint and the arguments become Cmd',
     container: { command: ['sh'], args: ['-c', 'x'] },
     want: { Entrypoint: ['sh'], Cmd: ['-c', 'x'] },
   },
   {
-    name: 'arguments alone',
+    name: 'arguments without a command keep the entrypoint',
     container: { args: ['x'] },
     want: { Entrypoint: undefined, Cmd: ['x'] },
   },
   {
-    name: 'environment, folder, user, groups',
+    name: 'the environment, directory, user and groups are passed on',
     container: { env: ['A=1', 'B'], dir: '/srv', user: '1000:1000', groups: ['audio'] },
     want: { Env: ['A=1', 'B'], WorkingDir: '/srv', User: '1000:1000' },
     wantHost: { GroupAdd: ['audio'] },
   },
   {
-    name: 'terminal, input, host name, read-only',
+    name: 'the terminal, input, host name and read-only settings are passed on',
     container: { tty: true, openStdin: true, hostname: 'bee', readOnly: true },
     want: { Tty: true, OpenStdin: true, Hostname: 'bee' },
     wantHost: { ReadonlyRootfs: true },
   },
   {
-    name: 'stop signal and grace, rounded up',
+    name: 'the stop signal is passed on and the grace period is rounded up',
     container: { stopSignal: 'SIGQUIT', stopGraceNs: 1.2 * nsPerSecond },
     want: { StopSignal: 'SIGQUIT', StopTimeout: 2 },
   },
@@ -169,17 +169,17 @@ const rows: readonly Row[] = [
     },
   },
   {
-    name: 'lines of a hosts file',
+    name: 'hosts file lines become ExtraHosts entries',
     container: { hosts: ['10.0.0.9 db db.local', '::1 six'] },
     wantHost: { ExtraHosts: ['db:10.0.0.9', 'db.local:10.0.0.9', 'six:::1'] },
   },
   {
-    name: 'name servers',
+    name: 'the DNS settings are passed on',
     container: { dns: { nameservers: ['9.9.9.9'], search: ['a.b'], options: ['ndots:1'] } },
     wantHost: { Dns: ['9.9.9.9'], DnsSearch: ['a.b'], DnsOptions: ['ndots:1'] },
   },
   {
-    name: 'init, sysctls, capabilities, ulimits, oom score',
+    name: 'init, sysctls, capabilities, ulimits and the OOM score are passed on',
     container: {
       init: true,
       sysctls: { 'net.core.somaxconn': '1024' },
@@ -198,7 +198,7 @@ const rows: readonly Row[] = [
     },
   },
   {
-    name: 'limits and reservations',
+    name: 'resource limits and reservations are passed on',
     spec: {
       resources: {
         limits: { nanoCpus: 5e8, memoryBytes: 64e6, pids: 9 },
@@ -217,7 +217,7 @@ const rows: readonly Row[] = [
     },
   },
   {
-    name: 'swap without end; a reservation above the limit is the limit',
+    name: 'swap can be unlimited, and a reservation is capped at the limit',
     spec: {
       resources: {
         limits: { memoryBytes: 64e6 },
@@ -228,12 +228,12 @@ const rows: readonly Row[] = [
     wantHost: { MemorySwap: -1, MemoryReservation: 64e6 },
   },
   {
-    name: 'swap says nothing without a memory limit',
+    name: 'swap is ignored without a memory limit',
     spec: { resources: { swapBytes: 16e6 } },
     wantHost: { MemorySwap: undefined },
   },
   {
-    name: 'log driver',
+    name: 'the log driver is passed on',
     spec: { logDriver: { name: 'json-file', options: { 'max-size': '1m' } } },
     wantHost: { LogConfig: { Type: 'json-file', Config: { 'max-size': '1m' } } },
   },
@@ -261,7 +261,7 @@ const rows: readonly Row[] = [
     },
   },
   {
-    name: 'seccomp off; the default needs no option',
+    name: 'unconfined seccomp needs an option, but default AppArmor does not',
     container: { privileges: { seccomp: { mode: 'unconfined' }, appArmor: { mode: 'default' } } },
     wantHost: { SecurityOpt: ['seccomp=unconfined'] },
   },
@@ -325,7 +325,7 @@ for (const { name, container, spec, want = {}, wantHost = {} } of rows) {
   })
 }
 
-t.test('ports of mode host are bound, those of ingress are not', async (t) => {
+t.test('host-mode ports are bound, but ingress ports are not', async (t) => {
   const ports: readonly PortConfig[] = [
     { protocol: 'tcp', targetPort: 80, publishedPort: 8080, publishMode: 'host' },
     { protocol: 'udp', targetPort: 53, publishMode: 'host' },
@@ -350,7 +350,7 @@ const places = [
 ]
 
 t.test(
-  'a task is created on its first overlay, by newer engines on all, with its own MACs',
+  'a container is created on its first overlay, or on all overlays with newer engines',
   async (t) => {
     const context = { files: [], endpoints: places }
     const old = containerOf(makeTask({ image }), { ...context, engineVersion: '1.43' }).body
@@ -369,13 +369,13 @@ t.test(
   },
 )
 
-t.test('name servers of the spec win', async (t) => {
+t.test("the spec's DNS servers override the gateway", async (t) => {
   const task = makeTask({ image, dns: { nameservers: ['9.9.9.9'], search: [], options: [] } })
   const context = { engineVersion: '1.44', files: [], endpoints: places }
   t.strictSame(record(containerOf(task, context).body['HostConfig'])['Dns'], ['9.9.9.9'])
 })
 
-t.test('files of the node are mounted read-only', async (t) => {
+t.test('secrets and configs are mounted read-only', async (t) => {
   const files = [{ source: '/run/x/key', target: '/run/secrets/key' }]
   const { body } = containerOf(makeTask({ image }), {
     engineVersion: '1.41',
@@ -387,12 +387,12 @@ t.test('files of the node are mounted read-only', async (t) => {
   ])
 })
 
-t.test('a field that the engine is too old for is refused by name', async (t) => {
+t.test('a field that the engine does not support is rejected and named', async (t) => {
   const health = { startIntervalNs: nsPerSecond }
   t.throws(() => bodyOf(makeTask({ image, health }), '1.43'), {
     code: 'not-supported',
     message:
-      "Healthcheck.StartInterval needs API 1.44; this node's engine speaks 1.43: upgrade it, or leave the field out",
+      'Healthcheck.StartInterval needs API 1.44, but Docker on this node supports only API 1.43; upgrade Docker, or omit the field',
   })
   t.match(bodyOf(makeTask({ image, health }), '1.44'), { Healthcheck: {} })
   const mounts = [{ type: 'volume', source: 'v', target: '/v', volume: { subpath: 'a' } }] as const
@@ -401,7 +401,7 @@ t.test('a field that the engine is too old for is refused by name', async (t) =>
   t.equal(containerOf(makeTask({ image, mounts }), context).version, '1.45')
 })
 
-t.test('an older engine is asked for mounts in its own words', async (t) => {
+t.test('mounts are converted to Binds and Tmpfs where the engine needs that', async (t) => {
   const mounts = [
     {
       type: 'bind',
@@ -425,7 +425,7 @@ t.test('an older engine is asked for mounts in its own words', async (t) => {
   })
   const newer = hostConfig(task, '1.48')
   t.match(newer['Mounts'], [{ Type: 'bind' }, { Type: 'tmpfs', Target: '/tmp' }])
-  t.match(newer['Tmpfs'], { '/run': /uid=5/ }, 'engines take no uid among the options of a mount')
+  t.match(newer['Tmpfs'], { '/run': /uid=5/ }, 'Docker does not accept uid as an option in Mounts')
   const guarded = { createMountpoint: true, readOnlyForceRecursive: true }
   const other = makeTask({
     image,

@@ -21,7 +21,7 @@ const failures = [
 ]
 
 for (const line of failures) {
-  t.test(`a load that fails by ${Object.keys(line)} leaves no image`, async (t) => {
+  t.test(`a load that reports a failure in ${Object.keys(line)} leaves no image`, async (t) => {
     const directory = mkdtempSync(join(tmpdir(), 'skep-exchange-'))
     const asked: string[] = []
     const engine = createServer((request, response) => {

@@ -40,7 +40,7 @@ const running = {
 const overlay = asId<NetworkId>('network000000000000000001')
 const overlayOf: OverlayOf = (engineId) => (engineId === 'e1' ? overlay : undefined)
 
-t.test('a running container: ports once, IPv4 before IPv6', async (t) => {
+t.test('a running container lists each port once, and IPv4 addresses before IPv6', async (t) => {
   t.strictSame(existing(parseInspect(running), overlayOf), {
     taskId: 't1',
     containerId: 'c1',
@@ -60,7 +60,7 @@ t.test('a running container: ports once, IPv4 before IPv6', async (t) => {
   })
 })
 
-t.test('an ended one tells how', async (t) => {
+t.test('an exited container reports its exit status', async (t) => {
   const State = { Status: 'exited', Pid: 0, ExitCode: 137, OOMKilled: true, Error: 'boom' }
   t.strictSame(existing(parseInspect({ ...running, State }), overlayOf), {
     taskId: 't1',
@@ -71,14 +71,14 @@ t.test('an ended one tells how', async (t) => {
   })
 })
 
-t.test('states of the engine', async (t) => {
+t.test("Docker's container states map to created, running and ended", async (t) => {
   const rows = { created: 'created', paused: 'running', restarting: 'running', dead: 'ended' }
   for (const [Status, want] of Object.entries(rows)) {
     t.equal(parseInspect({ ...running, State: { Status } }).state, want)
   }
 })
 
-t.test('a health check, and one that is switched off', async (t) => {
+t.test('a health check is detected unless it is disabled', async (t) => {
   const withTest = (Test: unknown): boolean =>
     parseInspect({ Config: { Healthcheck: { Test } } }).started.hasHealthCheck
   t.ok(withTest(['CMD', 'true']))
@@ -88,13 +88,13 @@ t.test('a health check, and one that is switched off', async (t) => {
   t.equal(parseInspect({ ...running, State }).health, 'unhealthy')
 })
 
-t.test('what is no answer of an engine reads as empty', async (t) => {
+t.test('a malformed response is parsed as an empty container', async (t) => {
   for (const answer of [null, [], 'x', { State: 7, NetworkSettings: { Ports: [] } }]) {
     t.match(parseInspect(answer), { id: '', taskId: '', nodeId: '', isTty: false })
   }
 })
 
-t.test('a node describes itself, plugins sorted by type and name', async (t) => {
+t.test('the node description is parsed, with plugins sorted by type and name', async (t) => {
   const info = {
     Name: 'n1',
     Architecture: 'x86_64',
@@ -138,7 +138,7 @@ t.test('a node describes itself, plugins sorted by type and name', async (t) => 
   })
 })
 
-t.test('the root of containers is another user where an engine maps users', async (t) => {
+t.test('container root maps to another host user with userns-remap', async (t) => {
   const SecurityOptions = ['name=seccomp,profile=builtin', 'name=userns']
   const remapped = { SecurityOptions, DockerRootDir: '/var/lib/docker/100000.100001' }
   t.same(containerRootOf(remapped), { uid: 100000, gid: 100001 })

@@ -41,7 +41,7 @@ async function read(logs: AsyncIterable<readonly LogEntry[]>): Promise<readonly 
   return shown
 }
 
-t.test('frames, wherever the stream is cut', async (t) => {
+t.test('frames are parsed regardless of chunk boundaries', async (t) => {
   const bytes = Buffer.concat([
     frame(1, `${time}  out  two spaces\n`),
     frame(2, `${later} a=b,c=d%20e err\n`),
@@ -56,7 +56,7 @@ t.test('frames, wherever the stream is cut', async (t) => {
   }
 })
 
-t.test('bytes that are no UTF-8 stay what they are', async (t) => {
+t.test('bytes that are not valid UTF-8 are preserved', async (t) => {
   const head = frame(1, `${time}  `)
   const bytes = Buffer.concat([head, Uint8Array.of(0xff, 0x00, 0xfe)])
   bytes.writeUInt32BE(bytes.length - 8, 4)
@@ -65,7 +65,7 @@ t.test('bytes that are no UTF-8 stay what they are', async (t) => {
   }
 })
 
-t.test('a stream that ends within a frame, or is none, is damaged', async (t) => {
+t.test('a truncated or invalid stream is reported as damaged', async (t) => {
   const bytes = frame(1, `${time}  x\n`)
   await t.rejects(read(parseFrames(chunks(bytes.subarray(0, 20), 20))), { code: 'damaged-data' })
   await t.rejects(read(parseFrames(chunks(Buffer.from('HTTP/1.1 200 OK'), 15))), {
@@ -73,7 +73,7 @@ t.test('a stream that ends within a frame, or is none, is damaged', async (t) =>
   })
 })
 
-t.test('lines of a terminal', async (t) => {
+t.test('terminal output is split into lines', async (t) => {
   const bytes = Buffer.from(`${time}  one\r\n${later}  two\r\n`)
   for (const size of [1, 10, bytes.length]) {
     t.strictSame(await read(parseLines(chunks(bytes, size))), [
@@ -83,7 +83,7 @@ t.test('lines of a terminal', async (t) => {
   }
 })
 
-t.test('a long line of a terminal comes in pieces with times of their own', async (t) => {
+t.test('a long terminal line is split into pieces with their own timestamps', async (t) => {
   const piece = 'x'.repeat(16 * 1024)
   const bytes = Buffer.from(`${time}  ${piece}${later}  rest\r\n`)
   t.strictSame(await read(parseLines(chunks(bytes, 1000))), [
@@ -92,7 +92,7 @@ t.test('a long line of a terminal comes in pieces with times of their own', asyn
   ])
 })
 
-t.test('a terminal that never ends its line is read as it speaks', async (t) => {
+t.test('terminal output without newlines is streamed instead of buffered', async (t) => {
   const piece = `${time}  ${'x'.repeat(16 * 1024)}`
   let most = 0
   async function* endless(): AsyncIterable<Uint8Array> {
@@ -107,7 +107,7 @@ t.test('a terminal that never ends its line is read as it speaks', async (t) => 
   t.ok(most < 10 * piece.length, `${most} bytes were held`)
 })
 
-t.test('the query', async (t) => {
+t.test('log options become query parameters', async (t) => {
   const all = { stdout: true, stderr: false, follow: true }
   t.strictSame(logQuery(all), { ...all, timestamps: true, details: true, tail: 'all' })
   const some = logQuery({ ...all, tail: 0, sinceMs: 1_795_365_240_007, untilMs: 5 })

@@ -37,14 +37,14 @@ function fileOf(name: string, pieces: readonly (Uint8Array | number)[]) {
 /** Returns tar members without the end-of-archive marker. */
 const members = (...all: readonly TarMember[]) => tarOf(all).subarray(0, -1024)
 
-t.test('what is no archive is called that', async (t) => {
+t.test('a file that is not a tar archive is reported as such', async (t) => {
   for (const [name, first] of Object.entries({ program: '\x7fELF', text: 'FROM web\n' })) {
     const file = fileOf(name, [Buffer.alloc(2048, `${first}9\x18 `)])
-    await t.rejects(readArchive(file), { message: /it is no tar archive, or damaged/ }, name)
+    await t.rejects(readArchive(file), { message: /it is damaged or is not a tar archive/ }, name)
   }
 })
 
-t.test('a layer of 9 GiB, as docker save and GNU tar write it', async (t) => {
+t.test('a 9 GiB layer is read in the formats of docker save and GNU tar', async (t) => {
   const bytes = 9 * 1024 ** 3
   const source = configOf([Buffer.from('x')])
   const path = 'layer/layer.tar'
@@ -69,44 +69,41 @@ t.test('a layer of 9 GiB, as docker save and GNU tar write it', async (t) => {
   }
 })
 
-t.test(
-  'of an OCI layout that lists one image for several machines, the one for this',
-  async (t) => {
-    const blobs: TarMember[] = []
-    const put = (value: object | Uint8Array) => {
-      const content = value instanceof Uint8Array ? value : Buffer.from(JSON.stringify(value))
-      const digest = digestOf(content)
-      blobs.push({ path: `blobs/${digest.replace(':', '/')}`, content })
-      return { digest, size: content.length }
-    }
-    const imageFor = (architecture: string, name: string, os = 'linux') => ({
-      ...put({ config: put(configOf([], { Labels: { architecture } })), layers: [] }),
-      platform: { os, architecture },
-      annotations: { 'org.opencontainers.image.ref.name': name },
-    })
-    const other = architectureName() === 'amd64' ? 'aarch64' : 'x86_64'
-    const manifests = [
-      imageFor(architectureName(), 'web:1'),
-      imageFor(other, 'web:1'),
-      imageFor('unknown', 'web:1', 'unknown'),
-      imageFor(other, 'other:1'),
-    ]
-    const index = { path: 'index.json', content: JSON.stringify({ manifests }) }
-    const images = await readArchive(fileOf('several', [tarOf([...blobs, index])]))
-    t.strictSame(
-      images.map(({ source, references }) => [
-        JSON.parse(Buffer.from(source).toString()).config.Labels.architecture,
-        ...references,
-      ]),
-      [
-        [architectureName(), 'web:1'],
-        [other, 'other:1'],
-      ],
-    )
-  },
-)
+t.test("this machine's platform is selected from a multi-platform OCI layout", async (t) => {
+  const blobs: TarMember[] = []
+  const put = (value: object | Uint8Array) => {
+    const content = value instanceof Uint8Array ? value : Buffer.from(JSON.stringify(value))
+    const digest = digestOf(content)
+    blobs.push({ path: `blobs/${digest.replace(':', '/')}`, content })
+    return { digest, size: content.length }
+  }
+  const imageFor = (architecture: string, name: string, os = 'linux') => ({
+    ...put({ config: put(configOf([], { Labels: { architecture } })), layers: [] }),
+    platform: { os, architecture },
+    annotations: { 'org.opencontainers.image.ref.name': name },
+  })
+  const other = architectureName() === 'amd64' ? 'aarch64' : 'x86_64'
+  const manifests = [
+    imageFor(architectureName(), 'web:1'),
+    imageFor(other, 'web:1'),
+    imageFor('unknown', 'web:1', 'unknown'),
+    imageFor(other, 'other:1'),
+  ]
+  const index = { path: 'index.json', content: JSON.stringify({ manifests }) }
+  const images = await readArchive(fileOf('several', [tarOf([...blobs, index])]))
+  t.strictSame(
+    images.map(({ source, references }) => [
+      JSON.parse(Buffer.from(source).toString()).config.Labels.architecture,
+      ...references,
+    ]),
+    [
+      [architectureName(), 'web:1'],
+      [other, 'other:1'],
+    ],
+  )
+})
 
-t.test('a layer is found by hard links, symbolic ones, and one behind the other', async (t) => {
+t.test('a layer is found through hard links, symbolic links and chains of links', async (t) => {
   const Layers = ['a', 'b', 'c', 'd', 'e'].map((name) => `${name}/layer.tar`)
   const archive = tarOf([
     { path: './a/layer.tar', content: 'x' },
@@ -122,13 +119,15 @@ t.test('a layer is found by hard links, symbolic ones, and one behind the other'
   t.strictSame(offsets, [512, 512, 512, 512, undefined])
 })
 
-t.test('what describes one file is not held without end', async (t) => {
+t.test('the metadata of a single member is limited in size', async (t) => {
   const pax = (content: string): TarMember => ({ path: 'pax', type: 'x', content })
   const digits = { path: 'a', content: `1\n${'0'.repeat(5_000)}` }
   const line = tarOf([pax('22 GNU.sparse.major=1\n'), digits])
-  await t.rejects(readArchive(fileOf('line', [line])), { message: /a number of over 20 digits/ })
+  await t.rejects(readArchive(fileOf('line', [line])), {
+    message: /a number with more than 20 digits/,
+  })
   const long = pax(`600000 comment=${'x'.repeat(599_984)}\n`)
   await t.rejects(readArchive(fileOf('records', [tarOf([long, long, { path: 'a' }])])), {
-    message: /1200000 bytes of names and attributes for one file/,
+    message: /one file has 1200000 bytes of names and attributes/,
   })
 })

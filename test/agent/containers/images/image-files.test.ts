@@ -28,7 +28,7 @@ symlinkSync('/var/lib', join(top, 'data'))
 symlinkSync('ring', join(top, 'ring'))
 const layers = [top, base]
 
-t.test('the topmost layer counts, and links stay inside', async (t) => {
+t.test('the topmost layer wins, and links stay inside the image', async (t) => {
   t.equal(readTextInImage(layers, '/etc/passwd'), 'new')
   t.equal(readTextInImage(layers, 'etc/../etc/group'), 'base')
   t.same([...namesIn(findInImage(layers, 'etc')?.places ?? [])].sort(), [
@@ -39,7 +39,7 @@ t.test('the topmost layer counts, and links stay inside', async (t) => {
   }
 })
 
-t.test('a path leads to where it can be made', async (t) => {
+t.test('a missing path resolves to the location where it can be created', async (t) => {
   for (const [path, want] of [
     ['/etc/resolv.conf', '/run/systemd/resolv.conf'],
     ['/data/new/deep', '/var/lib/new/deep'],

@@ -44,7 +44,7 @@ for (const [name, target] of [
   symlinkSync(target, join(root, 'etc', name))
 }
 
-t.test('links are followed inside the folder', async (t) => {
+t.test('links are resolved inside the directory', async (t) => {
   for (const name of ['near', 'absolute', 'chain', 'folder/deep/passwd', '../etc/near']) {
     t.equal(readTextBelow(root, `etc/${name}`), 'inside', name)
   }
@@ -56,7 +56,7 @@ t.test('links are followed inside the folder', async (t) => {
   t.equal(statBelow(root, 'etc/up'), undefined)
 })
 
-t.test('a device is not opened, nor read what is too large', async (t) => {
+t.test('devices are not opened, and oversized files are not read', async (t) => {
   t.equal(openFile('/dev/null'), undefined)
   t.equal(readTextBelow('/dev', 'null'), '')
   writeFileSync(join(root, 'etc/large'), '')
@@ -64,7 +64,7 @@ t.test('a device is not opened, nor read what is too large', async (t) => {
   t.throws(() => readTextBelow(root, 'etc/large'), { code: 'too-large' })
 })
 
-t.test('a link to a folder is none to step into', async (t) => {
+t.test('step does not follow a link to a directory', async (t) => {
   const way = new LayerDirectory(root, { isChanged: false })
   t.teardown(() => way.close())
   t.equal(way.step('etc'), true)
@@ -72,7 +72,7 @@ t.test('a link to a folder is none to step into', async (t) => {
   t.equal(way.path, 'etc')
 })
 
-t.test('what goes takes nothing along that its links lead to', async (t) => {
+t.test('removeTree does not remove the targets of links', async (t) => {
   const gone = join(directory, 'gone')
   mkdirSync(join(gone, 'a/b'), { recursive: true })
   writeFileSync(join(gone, 'a/b/file'), '')
@@ -87,5 +87,5 @@ t.test('what goes takes nothing along that its links lead to', async (t) => {
   let deep = gone
   for (let depth = 0; depth < 210; depth++) deep += '/d'
   mkdirSync(deep, { recursive: true })
-  t.throws(() => removeTree(gone), { message: /folders in each other/ })
+  t.throws(() => removeTree(gone), { message: /directories are nested more than/ })
 })

@@ -19,7 +19,7 @@ function chosen(...rows: readonly Row[]): string {
   return choosePlatform({ manifests }).digest
 }
 
-t.test('an image for this machine, else one of 32 bits that it runs too', async (t) => {
+t.test('the native platform is preferred, with a 32-bit platform as the fallback', async (t) => {
   const own = architectureName()
   const narrow: readonly Row[] = own === 'amd64' ? [['386']] : [['arm', 'v7']]
   const worse: readonly Row[] = own === 'amd64' ? [] : [['arm', 'v5']]
@@ -31,13 +31,13 @@ t.test('an image for this machine, else one of 32 bits that it runs too', async 
   })
 })
 
-t.test('a machine by another of its names, and its first variant', async (t) => {
+t.test('alternative architecture names and default variants are recognized', async (t) => {
   const names: readonly Row[] =
     architectureName() === 'amd64' ? [['x86_64'], ['amd64', 'v1']] : [['aarch64'], ['arm64', '8']]
   for (const row of names) t.equal(chosen(['s390x'], row), row.join(''))
 })
 
-t.test('the platform that somebody names', async (t) => {
+t.test('an explicit platform is parsed, selected and checked', async (t) => {
   const arm = parsePlatform('linux/arm/v7')
   t.same(arm, { os: 'linux', architecture: 'arm', variant: 'v7' })
   t.same(parsePlatform('x86_64'), { os: 'linux', architecture: 'amd64', variant: '' })

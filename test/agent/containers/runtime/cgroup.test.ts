@@ -25,7 +25,7 @@ function openTree(controllers: string): {
   return { root, cgroups: present(cgroupsIn(`cgroup2 ${root} cgroup2 rw 0 0\n`), 'cgroups') }
 }
 
-t.test('limits become the files of version 2', async (t) => {
+t.test('limits are written to the cgroup v2 files', async (t) => {
   const { root, cgroups } = openTree('cpuset cpu io memory pids\n')
   const limits = {
     nanoCpus: 1_500_000_000,
@@ -49,23 +49,20 @@ t.test('limits become the files of version 2', async (t) => {
   })
 })
 
-t.test(
-  'a container runs without the limits that its node cannot set, and it is said',
-  async (t) => {
-    const { root, cgroups } = openTree('cpu pids\n')
-    t.match(cgroups.lacks[0], /^limits of memory do not hold: .*cgroup_enable=memory/)
-    t.same(cgroups.offers('memory'), false)
-    const limits = { memoryBytes: megabyte, memoryReservationBytes: megabyte, pids: 5 }
-    cgroups.make({ id: 'c2', limits })
-    t.same(readdirSync(join(root, 'skep/c2')), ['pids.max'], 'what can be limited is')
-    t.same(cgroups.discarded(limits), [
-      'memory limit discarded: this node has no cgroup controller for it',
-    ])
-    t.same(cgroups.discarded({ pids: 5 }), [])
-  },
-)
+t.test('limits that the node cannot enforce are skipped and reported', async (t) => {
+  const { root, cgroups } = openTree('cpu pids\n')
+  t.match(cgroups.lacks[0], /^memory limits are not enforced .*cgroup_enable=memory/)
+  t.same(cgroups.offers('memory'), false)
+  const limits = { memoryBytes: megabyte, memoryReservationBytes: megabyte, pids: 5 }
+  cgroups.make({ id: 'c2', limits })
+  t.same(readdirSync(join(root, 'skep/c2')), ['pids.max'], 'the supported limit is applied')
+  t.same(cgroups.discarded(limits), [
+    'memory limit discarded: this node has no cgroup controller for it',
+  ])
+  t.same(cgroups.discarded({ pids: 5 }), [])
+})
 
-t.test('cgroups that a container has made go with its own', async (t) => {
+t.test('nested cgroups are removed with their container', async (t) => {
   const { root, cgroups } = openTree('pids\n')
   mkdirSync(join(root, 'skep/c3/system.slice/cron.service'), { recursive: true })
   t.equal(cgroups.remove('c3'), true)
@@ -75,7 +72,7 @@ t.test('cgroups that a container has made go with its own', async (t) => {
 const ownCgroup = /^0::(.+)$/m.exec(readFileSync('/proc/self/cgroup', 'utf8'))?.[1] ?? ''
 
 t.test(
-  'a container that hands controllers on is entered where its first process is',
+  "exec joins the main process's cgroup if the container delegates controllers",
   { skip: ownCgroup === '' && 'no cgroup2' },
   async (t) => {
     const { root, cgroups } = openTree('pids\n')

@@ -53,7 +53,7 @@ function withDirectories(disk: Disk): Disk {
   }
 }
 
-t.test('what was answered is there after any loss of power', async (t) => {
+t.test('acknowledged changes survive a power failure at any point', async (t) => {
   const first = Number(process.env['SEED'] ?? 1)
   for (let seed = first; seed < first + (process.env['SEED'] === undefined ? 3 : 1); seed++) {
     const directory = join(root, `cuts-${seed}`)
@@ -97,7 +97,7 @@ t.test('what was answered is there after any loss of power', async (t) => {
   }
 })
 
-t.test('a container is found by name, id, and the beginning of an id', async (t) => {
+t.test('a container is found by name, ID or ID prefix', async (t) => {
   const containers = open(join(root, 'find'))
   const ids = ['aa1', 'aa2', 'bb1'].map((begin) => begin.padEnd(64, '0'))
   for (const [index, id] of ids.entries()) {
@@ -115,7 +115,7 @@ t.test('a container is found by name, id, and the beginning of an id', async (t)
   containers.close()
 })
 
-t.test('a name is taken from the moment that its container is being made', async (t) => {
+t.test('a name is reserved as soon as its container is being created', async (t) => {
   const containers = open(join(root, 'names'))
   const made = containers.create(containerOf(1))
   const other = { ...containerOf(2), name: 'c1' }
@@ -129,7 +129,7 @@ t.test('a name is taken from the moment that its container is being made', async
   containers.close()
 })
 
-t.test('a disk that is full leaves nothing of a container', async (t) => {
+t.test('a creation that fails on a full disk leaves nothing behind', async (t) => {
   const full: Disk = {
     ...realDisk,
     open: async () => {
@@ -194,40 +194,37 @@ async function adopt(t: Test, name: string): Promise<Adopted> {
   }
 }
 
-t.test(
-  'a container that runs goes on under the next agent, which is told of its end',
-  async (t) => {
-    const { containers, config, directory, events, notify, end } = await adopt(t, 'adopted')
-    const running = { status: 'running', pid: process.pid, startedAtMs: 5_000 }
-    t.match(containers.find(config.id)?.state, running)
-    writeStatus(directory, {
-      phase: phases.ended,
-      startedSeconds: 5,
-      wait: 3 << 8,
-      endedSeconds: 9,
-    })
-    notify()
-    const ended = { status: 'ended', pid: 0, exitCode: 3, startedAtMs: 5_000, endedAtMs: 9_000 }
-    t.match(await containers.wait(config.id, soon()), ended)
-    t.same(
-      events.map(({ type }) => type),
-      ['ended'],
-    )
-    end()
-    const next = open(join(root, 'adopted'))
-    t.match(next.find(config.id)?.state, ended, 'the agent after that one knows it too')
-    next.close()
-  },
-)
+t.test('a new agent adopts a running container and is notified of its exit', async (t) => {
+  const { containers, config, directory, events, notify, end } = await adopt(t, 'adopted')
+  const running = { status: 'running', pid: process.pid, startedAtMs: 5_000 }
+  t.match(containers.find(config.id)?.state, running)
+  writeStatus(directory, {
+    phase: phases.ended,
+    startedSeconds: 5,
+    wait: 3 << 8,
+    endedSeconds: 9,
+  })
+  notify()
+  const ended = { status: 'ended', pid: 0, exitCode: 3, startedAtMs: 5_000, endedAtMs: 9_000 }
+  t.match(await containers.wait(config.id, soon()), ended)
+  t.same(
+    events.map(({ type }) => type),
+    ['ended'],
+  )
+  end()
+  const next = open(join(root, 'adopted'))
+  t.match(next.find(config.id)?.state, ended, 'the exit state survives another restart')
+  next.close()
+})
 
-t.test('a launcher that was killed has taken its container with it', async (t) => {
+t.test('a container counts as killed if its launcher was killed', async (t) => {
   const { containers, config, end } = await adopt(t, 'killed')
   end()
   const state = await containers.wait(config.id, soon())
-  t.match(state, { status: 'ended', exitCode: 137, error: /process that kept .* was killed/ })
+  t.match(state, { status: 'ended', exitCode: 137, error: /its launcher process was killed/ })
 })
 
-t.test('what ran when the machine went down has ended, nobody knows how', async (t) => {
+t.test('a container that was running before a reboot has exit code 255', async (t) => {
   const config = containerOf(1)
   const before = open(join(root, 'reboot'))
   await before.create(config)
@@ -236,6 +233,6 @@ t.test('what ran when the machine went down has ended, nobody knows how', async 
   writeFileSync(join(before.directoryOf(config.id), 'boot'), 'an earlier one')
   const containers = open(join(root, 'reboot'))
   const state = containers.find(config.id)?.state
-  t.match(state, { status: 'ended', exitCode: 255, error: 'this machine was started anew' })
+  t.match(state, { status: 'ended', exitCode: 255, error: 'this machine was rebooted' })
   containers.close()
 })

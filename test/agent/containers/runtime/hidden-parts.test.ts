@@ -54,7 +54,7 @@ async function make(disk: PowerDisk, isHiding: boolean, config = task) {
 const says = (disk: PowerDisk): boolean =>
   [...disk.files().values()].some((bytes) => Buffer.from(bytes).includes(word))
 
-t.test('the disk never has it, and the next agent knows all of it', async (t) => {
+t.test('sensitive parts never reach the disk, but a restarted agent recovers them', async (t) => {
   const disk = createPowerDisk()
   const { containers } = await make(disk, true)
   t.notOk(says(disk))
@@ -62,17 +62,17 @@ t.test('the disk never has it, and the next agent knows all of it', async (t) =>
   t.notOk(says(disk))
   const { stored, hidden } = start(disk.kill(), true)
   t.match(stored, { config: { ...task, name: 'other' }, request, missing: [] })
-  t.ok(hidden.isSettled(task), 'nothing is written anew at a start')
+  t.ok(hidden.isSettled(task), 'nothing needs to be rewritten at startup')
 })
 
-t.test('what has nothing to hide keeps what was asked for, too', async (t) => {
+t.test('a container without sensitive parts also keeps its create request', async (t) => {
   const disk = createPowerDisk()
   const plain = { ...containerOf(2), labels: { [taskLabel]: 't2' } }
   await make(disk, true, plain)
   t.match(start(disk.kill(), true).stored, { config: plain, request, missing: [] })
 })
 
-t.test('a manager locks later, and no more: the disk follows', async (t) => {
+t.test('the files on disk are updated when autolock is enabled or disabled', async (t) => {
   const disk = createPowerDisk()
   const { containers, hidden } = await make(disk, false)
   t.ok(says(disk))
@@ -92,7 +92,7 @@ t.test('a manager locks later, and no more: the disk follows', async (t) => {
   t.match(start(kept.kill()).stored, { config: task, request, missing: [] })
 })
 
-t.test('cut off anywhere while it is hidden, the next agent finds out and goes on', async (t) => {
+t.test('a restarted agent detects an interrupted removal of sensitive parts', async (t) => {
   const disk = createPowerDisk()
   const { containers, hidden } = await make(disk, false)
   const found: PowerDisk[] = []
@@ -108,7 +108,7 @@ t.test('cut off anywhere while it is hidden, the next agent finds out and goes o
   t.ok(found.length > 2)
 })
 
-t.test('a machine that is started anew has the rest, and says what is missing', async (t) => {
+t.test('after a reboot the harmless parts remain and the lost parts are listed', async (t) => {
   const disk = createPowerDisk()
   await make(disk, true)
   eraseMemory(memoryDirectory)
@@ -122,7 +122,7 @@ t.test('a machine that is started anew has the rest, and says what is missing', 
   t.notOk(isMemory(memoryDirectory))
 })
 
-t.test('what is removed is gone from memory, also when the agent ended in between', async (t) => {
+t.test('a removed container is deleted from the tmpfs, even after a crash', async (t) => {
   const disk = createPowerDisk()
   const { containers } = await make(disk, true)
   t.same(readdirSync(memoryDirectory), [task.id])
@@ -135,7 +135,7 @@ t.test('what is removed is gone from memory, also when the agent ended in betwee
   t.same(readdirSync(memoryDirectory), [])
 })
 
-t.test('a disk that is full, or a container that just goes, ends no agent', async (t) => {
+t.test('a full disk or a vanished container does not crash the agent', async (t) => {
   const place = join(directory, 'containers')
   let isFull = false
   const disk: Disk = {

@@ -52,7 +52,7 @@ async function linesOf(directory: string, options: Partial<LogOptions> = {}): Pr
   return lines
 }
 
-t.test('lines are put together, each with the time of its beginning', async (t) => {
+t.test('lines are assembled from records and get the time of their first record', async (t) => {
   const directory = directoryWith(t, {
     'log.1': [record(1, 'out', 'one\ntwo\nhal')],
     log: [record(2, 'err', 'oops\n'), record(3, 'out', 'f\n\nrest')],
@@ -73,7 +73,7 @@ t.test('lines are put together, each with the time of its beginning', async (t) 
   t.same(await linesOf(directory, { untilMs: 1_500 }), ['01 out one$', '01 out two$'])
 })
 
-t.test('a long line comes in pieces of 16 KiB', async (t) => {
+t.test('a long line is split into pieces of 16 KiB', async (t) => {
   const directory = directoryWith(t, { log: [record(1, 'out', `${'x'.repeat(40_000)}\n`)] })
   t.same(
     (await linesOf(directory)).map((line) => line.length - '01 out '.length),
@@ -81,14 +81,14 @@ t.test('a long line comes in pieces of 16 KiB', async (t) => {
   )
 })
 
-t.test('half a record at the end is no line yet', async (t) => {
+t.test('an incomplete record at the end is not returned', async (t) => {
   const directory = directoryWith(t, {
     log: [record(1, 'out', 'a\n'), record(2, 'out', 'b\n').subarray(0, 25)],
   })
   t.same(await linesOf(directory), ['01 out a$'])
 })
 
-t.test('a follower goes on through a change of files', async (t) => {
+t.test('a follower continues across a log rotation', async (t) => {
   const directory = directoryWith(t, { log: [record(1, 'out', 'a\n')] })
   let isRunning = true
   const seen: string[] = []
@@ -105,7 +105,7 @@ t.test('a follower goes on through a change of files', async (t) => {
   t.same(seen, ['a', 'b', 'c'])
 })
 
-t.test('what a power cut has left in the middle is passed over', async (t) => {
+t.test('data corrupted by a power failure is skipped', async (t) => {
   const minute = 1_699_999_980
   const before = record(minute + 1, 'out', 'a\n')
   const after = record(minute + 9, 'err', 'b\n')
@@ -135,7 +135,7 @@ function manyRecords(from: number, count: number): Buffer[] {
   })
 }
 
-t.test('the last lines are those that reading all would end with', async (t) => {
+t.test('tail and since return the same lines as a full read', async (t) => {
   const printed = Buffer.concat(manyRecords(9_000, 1_500))
   const printedRecords = Array.from({ length: Math.ceil(printed.length / 5_000) }, (_, at) =>
     record(1_030, 'out', printed.subarray(at * 5_000, (at + 1) * 5_000)),
@@ -174,7 +174,7 @@ t.test('the last lines are those that reading all would end with', async (t) => 
   ])
 })
 
-t.test('for the last lines of a long log only its end is read', async (t) => {
+t.test('only the end of a long log is read for its last lines', async (t) => {
   const directory = directoryWith(t, {
     'log.1': manyRecords(1_000, 20_000),
     log: manyRecords(1_200, 20_000),
@@ -188,26 +188,29 @@ t.test('for the last lines of a long log only its end is read', async (t) => {
   }
 })
 
-t.test('a folder that vanishes while its log is opened leaves no file open', async (t) => {
-  const directory = directoryWith(t, {})
-  const path = join(directory, 'log')
-  // Opening a FIFO blocks until its other end is opened.
-  execFileSync('mkfifo', [path])
-  const refused = t.rejects(linesOf(directory), { code: 'ENOENT' })
-  await waitFor({ what: 'reader of the log', timeoutMs: 10_000, everyMs: 5 }, () => {
-    // This throws until the reader is waiting. The reader continues only after this callback
-    // returns.
-    closeSync(openSync(path, constants.O_WRONLY | constants.O_NONBLOCK))
-    rmSync(directory, { recursive: true })
-    return true
-  })
-  await refused
-  const open = readdirSync('/proc/self/fd').flatMap((fd) => {
-    const target = linkOf(`/proc/self/fd/${fd}`)
-    return target.startsWith(directory) ? [target] : []
-  })
-  t.same(open, [])
-})
+t.test(
+  'no file stays open if the directory is removed while the log is being opened',
+  async (t) => {
+    const directory = directoryWith(t, {})
+    const path = join(directory, 'log')
+    // Opening a FIFO blocks until its other end is opened.
+    execFileSync('mkfifo', [path])
+    const refused = t.rejects(linesOf(directory), { code: 'ENOENT' })
+    await waitFor({ what: 'reader of the log', timeoutMs: 10_000, everyMs: 5 }, () => {
+      // This throws until the reader is waiting. The reader continues only after this callback
+      // returns.
+      closeSync(openSync(path, constants.O_WRONLY | constants.O_NONBLOCK))
+      rmSync(directory, { recursive: true })
+      return true
+    })
+    await refused
+    const open = readdirSync('/proc/self/fd').flatMap((fd) => {
+      const target = linkOf(`/proc/self/fd/${fd}`)
+      return target.startsWith(directory) ? [target] : []
+    })
+    t.same(open, [])
+  },
+)
 
 function linkOf(path: string): string {
   try {

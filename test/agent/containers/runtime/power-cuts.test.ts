@@ -192,7 +192,7 @@ const parts: Readonly<Record<string, DriveOptions['open']>> = {
 }
 
 for (const [what, open] of Object.entries(parts)) {
-  t.test(`${what} are there after any loss of power`, async (t) => {
+  t.test(`${what} survive a power failure at any point`, async (t) => {
     let cuts = 0
     for (let seed = firstSeed; seed < firstSeed + seeds; seed++) {
       const life = await drive({ open, seed, operations: 12 })

@@ -6,14 +6,14 @@ import { once } from 'node:events'
 import t from 'tap'
 import { openProcess, readProcesses } from '../../../../agent/containers/runtime/processes.ts'
 
-t.test('a process that is none of the container is not entered', async (t) => {
+t.test('a process that does not belong to the container cannot be opened', async (t) => {
   const id = 'c'.repeat(64)
   for (const pid of [process.pid, 2 ** 22 + 1]) {
     t.throws(() => openProcess(pid, id), { code: 'conflict', message: /is not running/ })
   }
 })
 
-t.test('of a long command the beginning is shown', async (t) => {
+t.test('a long command line is truncated', async (t) => {
   const child = spawn('sleep', ['100', '0'.repeat(100_000)])
   t.teardown(() => child.kill('SIGKILL'))
   await once(child, 'spawn')

@@ -41,7 +41,7 @@ const rows: readonly {
   readonly want: Partial<ResolvedConfig>
 }[] = [
   {
-    name: 'what is not asked for is as the image says',
+    name: 'unspecified fields come from the image',
     container: {},
     want: {
       entrypoint: ['/entry'],
@@ -56,7 +56,7 @@ const rows: readonly {
     },
   },
   {
-    name: 'a size of 0 is none',
+    name: 'a shared memory size of 0 selects the default',
     container: { shmBytes: 0 },
     want: { shmBytes: 64 * 1024 * 1024 },
   },
@@ -71,12 +71,12 @@ const rows: readonly {
     want: { entrypoint: ['sh'], command: [] },
   },
   {
-    name: 'an empty command takes the entrypoint away',
+    name: 'an empty command clears the entrypoint',
     container: { command: [''], args: ['x'] },
     want: { entrypoint: [], command: ['x'] },
   },
   {
-    name: 'a health check takes from the image what it leaves out',
+    name: 'a health check inherits unspecified fields from the image',
     container: { health: { intervalNs: 1e9, retries: 0 } },
     want: { health: { test: ['CMD', 'check'], intervalNs: 1e9, retries: 3 } },
   },
@@ -90,12 +90,12 @@ for (const { name, container, want } of rows) {
   })
 }
 
-t.test('NONE is no health check', async (t) => {
+t.test('the test NONE disables the health check', async (t) => {
   t.notOk('health' in resolve({ health: { test: ['NONE'] } }))
 })
 
 t.test(
-  'a folder that the image wants kept is a volume, unless something is mounted there',
+  "an image's VOLUME path becomes a volume unless the spec mounts something there",
   async (t) => {
     const volume = { type: 'volume', target: '/data', isReadOnly: false }
     t.strictSame(resolve({}).mounts, [{ ...volume, name: `${id.slice(0, 32)}-image-0` }])
@@ -105,7 +105,7 @@ t.test(
 )
 
 t.test(
-  'on no other network it gets an address of the node, and keeps a MAC that was asked for',
+  'a container without networks gets an address on the default network and keeps its MAC',
   async (t) => {
     const addresses = ['172.17.0.9']
     t.strictSame(resolve({}).endpoints, [{ addresses, mac: '02:42:ac:11:00:09' }])
@@ -121,7 +121,7 @@ t.test('label=disable is kept with the container', async (t) => {
   t.equal(resolve({}).isLabelDisabled, undefined)
 })
 
-t.test('what only an engine can do is refused by name', async (t) => {
+t.test('settings that only Docker supports are rejected and named', async (t) => {
   const refused: readonly (readonly [string, Partial<ContainerSpec>])[] = [
     ['SELinux labels', { privileges: { seLinux: { user: 'u' } } }],
     ['credential specs', { privileges: { credentialSpec: { config: 'x' } } }],

@@ -151,21 +151,21 @@ for (const path of paths) {
       t.match(networks.get(networkId), { name: 'own', subnets: [{ subnet: '172.18.0.0/16' }] })
       t.equal(images.images.size, isImage ? 1 : 2)
       t.same(await images.rubbish(), [])
-      t.same(images.unusedLayers(), [], 'also those of an image that cannot be read')
+      t.same(images.unusedLayers(), [], 'the layers of an unreadable image are kept too')
       await images.save()
       const all = [...disk.files().values()].map((bytes) => Buffer.from(bytes).toString('latin1'))
       for (const [each, bytes] of before) {
         if (isSpare(each)) continue
         t.ok(all.includes(Buffer.from(bytes).toString('latin1')), `${each} is kept`)
       }
-      if (!isSpare(path)) t.not(told, '[]', 'it is told')
+      if (!isSpare(path)) t.not(told, '[]', 'the damage is reported')
       // The next startup must work normally.
       const again = await open(disk)
       const isBack = isLost && spoilt !== disk
       t.equal(
         again.found.containers.length,
         isLost && !isBack ? 1 : 2,
-        'one that was whole is back',
+        'an intact container is available again',
       )
       t.equal(again.volumes.list().length, 2)
       t.same(await again.images.rubbish(), [])
@@ -173,7 +173,7 @@ for (const path of paths) {
   })
 }
 
-t.test('a folder that cannot be listed may have anything in it', async (t) => {
+t.test('nothing is deleted when a directory cannot be listed', async (t) => {
   const id = containerOf(1).id
   const directories = ['', `/${id}/upper`].map((name) => `/runtime/containers${name}`)
   const parts = ['volumes', 'images', 'images/layers', 'images/holders']

@@ -43,7 +43,7 @@ function filesOf(path: string): readonly string[] {
 }
 
 t.test(
-  'it has the files, and the mode of their folder; one that has something stays',
+  "an empty volume gets the image's files and mode, and a used volume is unchanged",
   async (t) => {
     const path = volume()
     await Promise.all([fillVolume(path, place), fillVolume(path, place)])
@@ -60,14 +60,14 @@ t.test(
   },
 )
 
-t.test('one whose filling was cut off is filled', async (t) => {
+t.test('a volume is filled after an interrupted copy', async (t) => {
   const path = volume('filling/half')
   await fillVolume(path, place)
   t.same(filesOf(path), all)
   t.same(readdirSync(path), ['_data'])
 })
 
-t.test('one that was cut off while the files moved gets the rest, and loses nothing', async (t) => {
+t.test('an interrupted move is completed without overwriting files', async (t) => {
   const path = volume('filled/one', 'filled/two')
   writeFileSync(join(path, '_data/one'), 'of a container')
   await fillVolume(path, { ...place, path: '/nothing' })
@@ -76,7 +76,7 @@ t.test('one that was cut off while the files moved gets the rest, and loses noth
   t.same(readdirSync(path), ['_data'])
 })
 
-t.test('one that something is mounted on is refused, and left as it is', async (t) => {
+t.test('a volume that is a mount point is rejected and left unchanged', async (t) => {
   const path = volume()
   const data = join(path, '_data')
   mountTmpfs(data)

@@ -16,7 +16,7 @@ const log = (): void => undefined
 const files = new DurableFiles({ disk, damages: new Damages({ disk, log }), log })
 const common = { createdAtMs: 5, labels: {}, options: {}, isAnonymous: false }
 
-t.test('one with the longest name that there can be goes, too', async (t) => {
+t.test('a volume with the longest allowed name can be removed', async (t) => {
   const place = join(directory, 'volumes')
   const volumes = openVolumes({ directory: place, files, clock: { nowMs: () => 5 } })
   const name = 'v'.repeat(255)
@@ -25,7 +25,7 @@ t.test('one with the longest name that there can be goes, too', async (t) => {
   t.same(readdirSync(place), [])
 })
 
-t.test('any volume may be of a container that cannot be read', async (t) => {
+t.test('any named volume may belong to an unreadable container', async (t) => {
   const place = join(directory, 'containers')
   const { id } = containerOf(7)
   const open = () =>
@@ -39,7 +39,7 @@ t.test('any volume may be of a container that cannot be read', async (t) => {
   t.notOk(containers.isOfDamaged({ name: 'f'.repeat(64), isAnonymous: true }))
 })
 
-t.test('one that is asked for while it goes is there afterwards', async (t) => {
+t.test('a volume that is requested during its removal exists afterwards', async (t) => {
   const place = join(directory, 'again')
   const volumes = openVolumes({ directory: place, files, clock: { nowMs: () => 5 } })
   const volume = { ...common, name: 'db' }
@@ -49,7 +49,7 @@ t.test('one that is asked for while it goes is there afterwards', async (t) => {
   t.same(readdirSync(join(place, 'db')).sort(), ['_data', 'volume.json'])
 })
 
-t.test('a container that is being made has its volumes already', async (t) => {
+t.test('a container that is being created already counts as a user of its volumes', async (t) => {
   const seen: string[] = []
   let isFull = true
   const hold = (): void => {
@@ -74,26 +74,29 @@ t.test('a container that is being made has its volumes already', async (t) => {
   containers.close()
 })
 
-t.test('a container goes, and all hear of it, though its volume cannot', async (t) => {
-  const { id } = containerOf(9)
-  const name = `${id.slice(0, 32)}-0`
-  const logged: string[] = []
-  const containers = openContainers({
-    directory: join(directory, 'going'),
-    files,
-    memoryDirectory: join(directory, 'm'),
-    log: (_level, event) => void logged.push(event),
-    volumes: {
-      fill: async () => undefined,
-      find: () => ({ ...common, name, isAnonymous: true }),
-      remove: () => Promise.reject(new Error('something is mounted there')),
-    },
-  })
-  const mount = { type: 'volume', name, target: '/db', isReadOnly: false } as const
-  await containers.create({ ...containerOf(9), mounts: [mount] })
-  const told: string[] = []
-  containers.listen(({ type }) => void told.push(type))
-  await containers.remove(id, AbortSignal.timeout(10_000), { hasVolumes: true })
-  t.same([told, logged], [['removed'], ['volume.not-removed']])
-  containers.close()
-})
+t.test(
+  'a container is removed and listeners are notified even if its volume cannot be removed',
+  async (t) => {
+    const { id } = containerOf(9)
+    const name = `${id.slice(0, 32)}-0`
+    const logged: string[] = []
+    const containers = openContainers({
+      directory: join(directory, 'going'),
+      files,
+      memoryDirectory: join(directory, 'm'),
+      log: (_level, event) => void logged.push(event),
+      volumes: {
+        fill: async () => undefined,
+        find: () => ({ ...common, name, isAnonymous: true }),
+        remove: () => Promise.reject(new Error('something is mounted there')),
+      },
+    })
+    const mount = { type: 'volume', name, target: '/db', isReadOnly: false } as const
+    await containers.create({ ...containerOf(9), mounts: [mount] })
+    const told: string[] = []
+    containers.listen(({ type }) => void told.push(type))
+    await containers.remove(id, AbortSignal.timeout(10_000), { hasVolumes: true })
+    t.same([told, logged], [['removed'], ['volume.not-removed']])
+    containers.close()
+  },
+)

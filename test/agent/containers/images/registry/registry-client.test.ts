@@ -32,7 +32,7 @@ async function guarded(t: Test, token: (response: ServerResponse) => void): Prom
   return registry
 }
 
-t.test('no secret follows a redirect to another host', async (t) => {
+t.test('credentials are not sent to another host after a redirect', async (t) => {
   const layer = Buffer.from('layer')
   for (const status of [302, 307, 308]) {
     for (const identityToken of ['', 'refresh-me']) {
@@ -50,7 +50,11 @@ t.test('no secret follows a redirect to another host', async (t) => {
       const asked = clientFor(t).manifest(from, '1', { credentials, signal })
       const isForm = identityToken !== '' && status >= 307
       if (isForm) {
-        await t.rejects(asked, { code: 'forbidden', message: /for which it is not meant/ }, name)
+        await t.rejects(
+          asked,
+          { code: 'forbidden', message: /which must not receive these credentials/ },
+          name,
+        )
       } else await t.resolves(asked, name)
       t.equal(thief.requests.length, isForm ? 0 : 1, name)
       for (const { line, headers } of thief.requests) {
@@ -62,14 +66,18 @@ t.test('no secret follows a redirect to another host', async (t) => {
   }
 })
 
-t.test('an answer that leads nowhere, and a token that is none, are refused by name', async (t) => {
+t.test('invalid redirects and malformed tokens are rejected with a clear message', async (t) => {
   for (const location of [undefined, '', 'http://[', 'ftp://127.0.0.1/x', 'javascript:0']) {
     const registry = await guarded(t, (response) => {
       response.writeHead(307, location === undefined ? {} : { Location: location }).end()
     })
     const from = { ...repository, domain: registry.host }
     const asked = clientFor(t).manifest(from, '1', { credentials: login, signal })
-    await t.rejects(asked, { code: 'unavailable', message: /leads to/ }, String(location))
+    await t.rejects(
+      asked,
+      { code: 'unavailable', message: /invalid redirect target/ },
+      String(location),
+    )
   }
   const registry = await guarded(t, (response) => response.end('{"token":"a\\r\\nb: c"}'))
   const from = { ...repository, domain: registry.host }
@@ -77,7 +85,7 @@ t.test('an answer that leads nowhere, and a token that is none, are refused by n
   await t.rejects(asked, { code: 'unavailable', message: /log in again/ })
 })
 
-t.test('a registry that hangs up in the middle of a document is unavailable', async (t) => {
+t.test('a registry that disconnects in the middle of a manifest is unavailable', async (t) => {
   const registry = await startRegistry(t, (request, response) => {
     if (request.url === '/v2/') return false
     response.writeHead(200, { 'Content-Length': 100 }).write('{')
@@ -86,5 +94,5 @@ t.test('a registry that hangs up in the middle of a document is unavailable', as
   })
   const from = { ...repository, domain: registry.host }
   const asked = clientFor(t).manifest(from, '1', { credentials: undefined, signal })
-  await t.rejects(asked, { code: 'unavailable', message: /broke off/ })
+  await t.rejects(asked, { code: 'unavailable', message: /was interrupted/ })
 })

@@ -36,7 +36,7 @@ async function open(t: Test, more = ''): Promise<TestRegistry> {
   return registry
 }
 
-t.test('who a registry leads to gets a token of its own, and never the login', async (t) => {
+t.test('the target of a redirect receives its own token and never the credentials', async (t) => {
   for (const status of [302, 307, 308]) {
     const moved = await open(t)
     const old = await startRegistry(t, ({ url }, response) => {
@@ -53,7 +53,7 @@ t.test('who a registry leads to gets a token of its own, and never the login', a
   }
 })
 
-t.test('a login that is wanted by another host is not given away', async (t) => {
+t.test('credentials are not sent to another host that requests them', async (t) => {
   const thief = await startRegistry(t, (_, response) => {
     response.writeHead(401, { 'WWW-Authenticate': 'Basic realm="x"' }).end()
     return true
@@ -64,17 +64,17 @@ t.test('a login that is wanted by another host is not given away', async (t) => 
   })
   await t.rejects(clientFor(t).manifest(webOf(registry), '1', { credentials: ann, signal }), {
     code: 'not-found',
-    message: `${registry.host} leads to ${thief.host}, for which its login is not meant`,
+    message: `${registry.host} redirects to ${thief.host}, which must not receive these credentials`,
   })
   t.ok(thief.requests.every(({ headers }) => headers.authorization === undefined))
 })
 
-t.test('a token is asked for in our own words, whatever scope a registry names', async (t) => {
+t.test('the token scope is derived from the URL, not from the challenge', async (t) => {
   const registry = await open(t, ',scope="repository:user/image:pull"')
   const client = clientFor(t)
   await client.manifest(webOf(registry), '1', nobody)
   const kept = await client.logIn(registry.host, { credentials: ann, signal })
-  t.equal(kept, 'R', 'an identity token in place of the password')
+  t.equal(kept, 'R', 'the login returns an identity token')
   registry.push('team/v2/web', '1', [layer])
   await client.manifest({ domain: registry.host, path: 'team/v2/web' }, '1', nobody)
   const asked = registry.requests.map(({ line }) => line).filter((line) => line.includes('/token'))
@@ -85,14 +85,14 @@ t.test('a token is asked for in our own words, whatever scope a registry names',
   ])
 })
 
-t.test('what a registry or its token service refuses by is told as it is', async (t) => {
+t.test('errors from a registry or its token service are reported with their reasons', async (t) => {
   const hub =
     '{"errors":[{"code":"TOOMANYREQUESTS","message":"You have reached your pull rate limit."}]}'
   const date = 'Mon, 21 Dec 2026 01:00:00 GMT'
   type Case = readonly [number, string, object, object]
   const cases: readonly Case[] = [
-    [503, '', {}, { code: 'unavailable', message: /answers 503$/ }],
-    [502, '<html>x</html>', {}, { code: 'unavailable', message: /answers 502$/ }],
+    [503, '', {}, { code: 'unavailable', message: /responded with status 503$/ }],
+    [502, '<html>x</html>', {}, { code: 'unavailable', message: /responded with status 502$/ }],
     [429, hub, { 'Retry-After': 300 }, { code: 'resource-exhausted', message: /limit.*in 5m0s/ }],
     [
       429,
@@ -136,7 +136,7 @@ t.test('what a registry or its token service refuses by is told as it is', async
   }
 })
 
-t.test('a login that is taken and may not see an image is not called wrong', async (t) => {
+t.test('valid credentials without access to an image are not reported as invalid', async (t) => {
   const refuse = async (error: string): Promise<TestRegistry> =>
     await startRegistry(t, ({ url, headers }, response) => {
       if (url?.startsWith('/token') === true) response.end('{"token":"T"}')
@@ -153,7 +153,7 @@ t.test('a login that is taken and may not see an image is not called wrong', asy
   await t.rejects(ask('invalid_token'), { code: 'unauthenticated' })
 })
 
-t.test('a connection that is closed while it lies idle costs no failure', async (t) => {
+t.test('a request is retried if the server has closed an idle connection', async (t) => {
   const served = new Set<object>()
   const registry = await startRegistry(t, ({ socket }, response) => {
     if (served.has(socket)) socket.destroy()
@@ -164,17 +164,17 @@ t.test('a connection that is closed while it lies idle costs no failure', async 
   const client = clientFor(t)
   for (let time = 0; time < 3; time++) await client.manifest(webOf(registry), '1', nobody)
   t.equal(served.size, 3)
-  t.equal(registry.requests.length, 5, 'the used ones were tried first')
+  t.equal(registry.requests.length, 5, 'the idle connections were tried first')
 })
 
-t.test('a small blob that is missing is told as missing', async (t) => {
+t.test('a missing configuration blob is reported as not found', async (t) => {
   const registry = await startRegistry(t)
   const blob = { digest: digestOf(Buffer.from('x')), size: 1 }
   const asked = clientFor(t).document(webOf(registry), blob, nobody)
   await t.rejects(asked, { code: 'not-found', message: /manifest unknown/ })
 })
 
-t.test('a registry that does not know HEAD is asked for the manifest instead', async (t) => {
+t.test('digestOf returns undefined if the registry does not support HEAD', async (t) => {
   for (const status of [400, 405, 500, 501]) {
     const registry = await startRegistry(t, ({ method }, response) => {
       if (method === 'HEAD') response.writeHead(status).end()
@@ -184,7 +184,7 @@ t.test('a registry that does not know HEAD is asked for the manifest instead', a
   }
 })
 
-t.test('an identity token that has expired is a login that is not taken', async (t) => {
+t.test('an expired identity token is reported as rejected credentials', async (t) => {
   const registry = await startRegistry(t, ({ url, headers }, response) => {
     const body = '{"error":"invalid_grant","error_description":"token expired"}'
     if (url === '/token') response.writeHead(400).end(body)
@@ -198,7 +198,7 @@ t.test('an identity token that has expired is a login that is not taken', async 
   })
 })
 
-t.test('nobody is told to log in at a store of blobs that is down', async (t) => {
+t.test('an unavailable blob store does not cause advice to log in', async (t) => {
   const store = await startRegistry(t, (_, response) => {
     response.writeHead(503).end()
     return true
@@ -208,11 +208,11 @@ t.test('nobody is told to log in at a store of blobs that is down', async (t) =>
     return true
   })
   await t.rejects(clientFor(t).manifest(webOf(registry), '1', { credentials: ann, signal }), {
-    message: /answers 503$/,
+    message: /responded with status 503$/,
   })
 })
 
-t.test('redirects have an end also where each host makes a challenge', async (t) => {
+t.test('redirects are limited even if each host sends a challenge', async (t) => {
   let first = await open(t)
   for (let count = 0; count < 8; count++) {
     const { host } = first
@@ -225,6 +225,6 @@ t.test('redirects have an end also where each host makes a challenge', async (t)
     })
   }
   await t.rejects(clientFor(t).manifest(webOf(first), '1', nobody), {
-    message: /redirects over 5 times/,
+    message: /redirected more than 5 times/,
   })
 })

@@ -96,11 +96,12 @@ t.test('a registry without TLS is used on port 80, however it is listed', async 
   const proxy = await startProxy(t, portOf(registry))
   const unlisted = clientFor(t, { proxies: { http: proxy.host, https: proxy.host } })
   await t.rejects(unlisted.manifest(web('reg.example'), '1', nobody), {
-    message: /server gave HTTP response to HTTPS client: list it with --insecure-registry reg/,
+    message:
+      /server gave HTTP response to HTTPS client; to allow plain HTTP, use --insecure-registry reg/,
   })
 })
 
-t.test('certificates are found where docker has them', async (t) => {
+t.test("certificates are read from Docker's certs.d layout", async (t) => {
   const tls = { ...testServer, ca: testAuthority, requestCert: true, rejectUnauthorized: true }
   const registry = await startRegistry(t, undefined, tls)
   registry.push('shop/web', '1', [layer])
@@ -114,7 +115,7 @@ t.test('certificates are found where docker has them', async (t) => {
   }
   const own = { 'client.cert': testClient.cert, 'client.key': testClient.key }
   await t.resolves(ask({ 'ca.crt': testAuthority, ...own }))
-  await t.rejects(ask(own), { message: /nobody whom this machine trusts.*reg\.example\/ca\.crt/ })
+  await t.rejects(ask(own), { message: /signed by an unknown authority.*reg\.example\/ca\.crt/ })
   await t.rejects(ask({ 'ca.crt': testAuthority }), {
     message: /client\.cert and client\.key into/,
   })
@@ -129,21 +130,26 @@ t.test('certificates are found where docker has them', async (t) => {
   })
 })
 
-t.test('a registry that is not there is said once not to answer', async (t) => {
-  await t.rejects(clientFor(t).manifest(web('127.0.0.1:1'), '1', nobody), {
-    message: /^127\.0\.0\.1:1 refuses connections: check that it runs, and its port$/,
-  })
-  await t.rejects(clientFor(t).manifest(web('reg:99999'), '1', nobody), {
-    message: /^"reg:99999" is no registry: HOST or HOST:PORT/,
-  })
-})
+t.test(
+  'an unreachable registry is reported once, and an invalid address is rejected',
+  async (t) => {
+    await t.rejects(clientFor(t).manifest(web('127.0.0.1:1'), '1', nobody), {
+      message: /^127\.0\.0\.1:1 refuses connections: check that it runs, and its port$/,
+    })
+    await t.rejects(clientFor(t).manifest(web('reg:99999'), '1', nobody), {
+      message: /^invalid registry "reg:99999": expected HOST or HOST:PORT/,
+    })
+  },
+)
 
-t.test('a proxy that refuses is named, with what it wants', async (t) => {
+t.test('an error from a proxy names the proxy and the remedy', async (t) => {
   const registry = await startRegistry(t)
   const proxy = await startProxy(t, portOf(registry), 'bob:p@ss')
   const ask = (https: string) =>
     clientFor(t, { proxies: { https } }).manifest(web('reg.example'), '1', nobody)
-  const refused = new RegExp(`the proxy ${proxy.host} does not lead to reg.example: it answers 407`)
+  const refused = new RegExp(
+    `the proxy ${proxy.host} did not connect to reg.example: it responded with status 407`,
+  )
   await t.rejects(ask(proxy.host), { message: /HTTPS_PROXY=http:\/\/USER:PASSWORD@/ })
   await t.rejects(ask(`http://bob:wrong@${proxy.host}`), { message: refused })
   // The proxy accepts this request, but the server behind it does not support TLS.
@@ -167,7 +173,7 @@ async function startListener(t: Test, answer: (socket: Socket, first: Buffer) =>
   return `127.0.0.1:${(server.address() as AddressInfo).port}`
 }
 
-t.test('a proxy that cannot be used is told in our words, without its password', async (t) => {
+t.test('an unusable proxy is reported clearly and without its password', async (t) => {
   const host = await startListener(t, (socket) => socket.end('SSH-2.0-OpenSSH\r\n\r\n'))
   for (const password of ['secret', 'secret%', 'secret#1', 'secret/1']) {
     const client = clientFor(t, { proxies: { https: `http://bob:${password}@${host}` } })
@@ -178,7 +184,7 @@ t.test('a proxy that cannot be used is told in our words, without its password',
   }
 })
 
-t.test('a listed registry whose TLS has failed once is asked by TLS again', async (t) => {
+t.test('TLS is tried again for an insecure registry after one failure', async (t) => {
   const registry = await startRegistry(t, undefined, testServer)
   registry.push('shop/web', '1', [layer])
   let isUp = false
@@ -222,7 +228,7 @@ async function startSocks(t: Test, port: number) {
   return { host: `127.0.0.1:${(server.address() as AddressInfo).port}`, asked }
 }
 
-t.test('a SOCKS proxy leads to registries, with TLS and without', async (t) => {
+t.test('registries are reachable through a SOCKS proxy, with and without TLS', async (t) => {
   const registry = await startRegistry(t, undefined, testServer)
   registry.push('shop/web', '1', [layer])
   const socks = await startSocks(t, portOf(registry))
@@ -237,7 +243,9 @@ t.test('a SOCKS proxy leads to registries, with TLS and without', async (t) => {
   }
   await t.resolves(ask('ann:pw'))
   t.strictSame(socks.asked, ['reg.example:443'])
-  await t.rejects(ask('ann:no'), { message: /does not lead to reg.example: it does not take the/ })
+  await t.rejects(ask('ann:no'), {
+    message: /did not connect to reg.example: it rejected the credentials/,
+  })
 
   const plain = await startRegistry(t)
   plain.push('shop/web', '1', [layer])
@@ -248,7 +256,7 @@ t.test('a SOCKS proxy leads to registries, with TLS and without', async (t) => {
   t.equal(other.asked.at(-1), 'reg.example:80')
 })
 
-t.test('mirrors are asked before Docker Hub, without its login', async (t) => {
+t.test('mirrors are tried before Docker Hub and do not receive its credentials', async (t) => {
   const empty = await startRegistry(t)
   const broken = await startRegistry(t, (_, response) => {
     response.writeHead(500).end()
@@ -264,7 +272,7 @@ t.test('mirrors are asked before Docker Hub, without its login', async (t) => {
     t.equal(found.digest, digest)
   }
   const counts = [empty, broken, good].map(({ requests }) => requests.length)
-  t.strictSame(counts, [2, 1, 2], 'one that fails rests')
+  t.strictSame(counts, [2, 1, 2], 'a failing mirror is suspended')
   const told = [empty, broken, good].flatMap(({ requests }) => requests)
   t.ok(told.every(({ headers }) => headers.authorization === undefined))
 
@@ -273,14 +281,16 @@ t.test('mirrors are asked before Docker Hub, without its login', async (t) => {
   const alone = clientFor(t, { mirrors: [`http://${broken.host}/`], proxies })
   await t.rejects(alone.manifest(image, '1', nobody), {
     code: 'unavailable',
-    message: new RegExp(`^mirror ${broken.host}: .* answers 500; .*registry-1.docker.io`),
+    message: new RegExp(
+      `^mirror ${broken.host}: .* responded with status 500; .*registry-1.docker.io`,
+    ),
   })
   const elsewhere = clientFor(t, { mirrors })
   await t.rejects(elsewhere.manifest(web(empty.host), '1', nobody), { code: 'not-found' })
   t.equal(good.requests.length, 2, 'other registries have no mirrors')
 })
 
-t.test('a mirror that does not know HEAD is not taken for one that fails', async (t) => {
+t.test('a mirror that does not support HEAD is not treated as failing', async (t) => {
   for (const status of [405, 501]) {
     const mirror = await startRegistry(t, ({ method }, response) => {
       if (method === 'HEAD') response.writeHead(status).end()
@@ -296,7 +306,7 @@ t.test('a mirror that does not know HEAD is not taken for one that fails', async
   }
 })
 
-t.test('a mirror that sends something else is passed over', async (t) => {
+t.test('a mirror that sends the wrong content is skipped', async (t) => {
   const bad = await startRegistry(t, (_, response) => {
     response.end('{"schemaVersion":2}')
     return true
@@ -311,7 +321,7 @@ t.test('a mirror that sends something else is passed over', async (t) => {
   t.strictSame(proxy.lines, ['CONNECT registry-1.docker.io:443'])
 })
 
-t.test("dockerd's settings of registries hold too", async (t) => {
+t.test("dockerd's registry settings are applied", async (t) => {
   const directory = mkdtempSync(join(tmpdir(), 'skep-settings-'))
   t.teardown(() => rmSync(directory, { recursive: true }))
   const path = join(directory, 'daemon.json')

@@ -71,7 +71,7 @@ const plan: LaunchPlan = {
 }
 
 for (const processor of ['x64', 'arm64'] as const) {
-  t.test(`a launcher for ${processor}`, async (t) => {
+  t.test(`a launcher for ${processor} is smaller than 192 KiB`, async (t) => {
     const pipes = launchProgram({ ...plan, processor }, 6).bytes
     const terminal = launchProgram({ ...plan, processor, isTty: true }, 6).bytes
     for (const bytes of [pipes, terminal]) t.ok(bytes.length < 192 * 1024, String(bytes.length))
@@ -133,7 +133,7 @@ const { noFollow } = openFlags('x64')
 
 for (const canOpenInside of [true, false]) {
   const kernel = canOpenInside ? 'openat2' : 'a kernel without openat2'
-  t.test(`paths of a container are followed inside it alone, by ${kernel}`, async (t) => {
+  t.test(`container paths are resolved only inside the container, with ${kernel}`, async (t) => {
     const paths = { directory: theirPath, mounts: fc.array(theirMount, { maxLength: 4 }) }
     fc.assert(
       fc.property(fc.record(paths), ({ directory, mounts }) => {

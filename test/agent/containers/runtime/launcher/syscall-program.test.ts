@@ -61,6 +61,6 @@ for (const processor of ['x64', 'arm64'] as const) {
   })
 }
 
-t.test('a text with a zero byte is refused', async (t) => {
+t.test('a string with a NUL byte is rejected', async (t) => {
   t.throws(() => new ProgramBuilder('x64').text('a\0b'), { code: 'invalid-argument' })
 })

@@ -25,7 +25,7 @@ function container(id: string, address: string): Container {
   return { config, state: { status: 'running', pid: 1, exitCode: 0, isOomKilled: false } }
 }
 
-t.test('names are kept, but not read back from a file of any size', async (t) => {
+t.test('hosts files are updated, but an oversized file is not read', async (t) => {
   const [one, two] = [container('one', '10.0.0.1'), container('two', '10.0.0.2')]
   truncateSync(join(directory, 'two/hosts'), 2 ** 40)
   const listeners: ((event: ContainerEvent) => void)[] = []

@@ -46,12 +46,12 @@ function openHost(t: Test, words: string): TestHost {
 
 const wish = { isPrivileged: false }
 
-t.test('a profile that cannot be loaded holds up one start, and not each', async (t) => {
+t.test('a profile that cannot be loaded delays only one container start', async (t) => {
   const { appArmor, clock, logged, tries } = openHost(t, 'echo no such abi >&2; exit 1')
   // The parser runs once when the agent starts, and once for the first container.
   for (let start = 0; start < 5; start++) t.equal(appArmor.profileOf(wish), undefined)
   await waitFor({ what: 'both tries', timeoutMs: 10_000 }, () => tries() === 2)
-  t.equal(appArmor.lack(), 'no AppArmor profile confines them: no such abi')
+  t.equal(appArmor.lack(), 'not confined by an AppArmor profile: no such abi')
   t.same(logged, ['apparmor.not-loaded {"error":"no such abi"}'])
   await waitFor({ what: 'one more after a minute', timeoutMs: 10_000 }, () => {
     clock.nowMs += 60_000
@@ -62,13 +62,13 @@ t.test('a profile that cannot be loaded holds up one start, and not each', async
   t.equal(tries(), 3)
 })
 
-t.test('a parser that says nothing is told by its exit code', async (t) => {
+t.test('a parser that fails without output is reported with its exit code', async (t) => {
   const { appArmor } = openHost(t, 'exit 3')
   appArmor.profileOf(wish)
-  t.match(appArmor.lack(), /apparmor_parser ended with 3$/)
+  t.match(appArmor.lack(), /apparmor_parser exited with code 3$/)
 })
 
-t.test('what somebody has taken out of the kernel is loaded again', async (t) => {
+t.test('a profile that was unloaded is loaded again', async (t) => {
   const { appArmor, profilesPath, tries } = openHost(t, 'echo "skep-default (enforce)" >$PROFILES')
   const confined = { name: 'skep-default', directory: '/proc/self/attr' }
   t.same(appArmor.profileOf(wish), confined)

@@ -47,7 +47,7 @@ function verdict(
 const usual = defaultFilter({ processor: 'x64', capabilities: capabilitiesOf({}) })
 
 t.test(
-  'the default lets through what programs need, and nothing that makes an escape',
+  'the default filter allows ordinary calls and denies calls that enable an escape',
   async (t) => {
     const rows: readonly (readonly [string | number, readonly bigint[], string])[] = [
       ...(['read', 'openat', 'execve', 'futex', 'epoll_wait', 'chroot', 'ptrace'] as const).map(
@@ -80,7 +80,7 @@ t.test(
   },
 )
 
-t.test('programs of 32 bits have the same calls by other numbers', async (t) => {
+t.test('32-bit programs get the same policy with their own call numbers', async (t) => {
   const [x86, arm] = [0x4000_0003, 0x4000_0028]
   const onPi = defaultFilter({ processor: 'arm64', capabilities: capabilitiesOf({}) })
   const rows = [
@@ -97,7 +97,7 @@ t.test('programs of 32 bits have the same calls by other numbers', async (t) => 
   }
 })
 
-t.test('a capability opens its calls', async (t) => {
+t.test('a capability allows the calls that need it', async (t) => {
   const capabilities = capabilitiesOf({
     add: ['SYS_ADMIN'],
     drop: ['chroot', 'CAP_SYS_CHROOT'].slice(1),
@@ -109,7 +109,7 @@ t.test('a capability opens its calls', async (t) => {
   t.equal(verdict(filter, 'chroot'), 'errno 1')
 })
 
-t.test("a profile in Docker's JSON", async (t) => {
+t.test("a profile in Docker's JSON format is compiled and validated", async (t) => {
   const options = { processor: 'x64', capabilities: capabilitiesOf({}) } as const
   const args = (op: string, value: number): object[] => [{ index: 1, op: `SCMP_CMP_${op}`, value }]
   const profile = {
@@ -148,7 +148,7 @@ t.test("a profile in Docker's JSON", async (t) => {
   for (const [text, message] of [
     ['{', /seccomp profile/],
     ['{"defaultAction":"X"}', /action "X"/],
-    ['{"defaultAction":"SCMP_ACT_ALLOW","syscalls":4}', /4 is no list/],
+    ['{"defaultAction":"SCMP_ACT_ALLOW","syscalls":4}', /4 is not a list/],
   ] as const) {
     t.throws(() => profileFilter(text, options), { code: 'invalid-argument', message })
   }

@@ -91,7 +91,7 @@ t.test('the module is installed once, and the next agent finds it', async (t) =>
   t.equal(tries(), 1)
 })
 
-t.test('a module with another text is replaced', async (t) => {
+t.test('a different version of the module is replaced', async (t) => {
   const { selinux, at, logged } = await openInstalled(t)
   writeFileSync(at('kernel'), '(type skep_container_t)')
   t.equal(selinux.contextOf(wish), undefined)
@@ -99,7 +99,7 @@ t.test('a module with another text is replaced', async (t) => {
   t.equal(selinux.contextOf(wish), confined)
 })
 
-t.test('a slow semodule holds containers back for 20 s, then they run as the agent', async (t) => {
+t.test('a slow semodule delays containers for 20 s, and then they run unconfined', async (t) => {
   const host = openHost(t, `while [ -e tried -a ! -e go ]; do sleep 0.05; done; ${works}`)
   const selinux = host.open()
   host.pass(19_000)
@@ -107,7 +107,7 @@ t.test('a slow semodule holds containers back for 20 s, then they run as the age
   host.pass(1_000)
   await selinux.pending()
   t.equal(selinux.contextOf(wish), undefined)
-  t.match(selinux.lack([]), /as initrc_t like the agent: its module skep is being installed$/)
+  t.match(selinux.lack([]), /as initrc_t like the agent: the module skep is being installed$/)
   writeFileSync(host.at('go'), '')
   await host.logged(1)
   t.equal(selinux.contextOf(wish), confined)
@@ -115,11 +115,11 @@ t.test('a slow semodule holds containers back for 20 s, then they run as the age
 })
 
 for (const { words, want, other } of [
-  { words: 'echo bad rule >&2; exit 1', want: 'semodule ended with 1: bad rule' },
-  { words: 'true', want: `the kernel refuses ${confined}` },
+  { words: 'echo bad rule >&2; exit 1', want: 'semodule exited with 1: bad rule' },
+  { words: 'true', want: `the kernel rejects the context ${confined}` },
   { words: '', want: 'semodule is missing', other: { findSemodule: () => undefined } },
 ]) {
-  t.test(`"${want}" is told, and tried again after an hour`, async (t) => {
+  t.test(`"${want}" is reported, and the installation is retried after an hour`, async (t) => {
     const { open, logged, pass } = openHost(t, words, other)
     const selinux = open()
     await logged(1)
@@ -131,7 +131,7 @@ for (const { words, want, other } of [
   })
 }
 
-t.test('another program that changes the policy is waited for', async (t) => {
+t.test('the installation waits while another program holds the policy lock', async (t) => {
   const locked = 'touch free; echo Could not get direct transaction lock >&2; exit 1'
   const { open, pass, said } = openHost(t, `[ -e free ] || { ${locked}; }; ${works}`)
   open()
@@ -142,34 +142,40 @@ t.test('another program that changes the policy is waited for', async (t) => {
   t.same(said, ['selinux.installed'])
 })
 
-t.test('a container from before the module is named, and exec there is like it', async (t) => {
-  const { selinux, addProcess } = await openInstalled(t)
-  const containers = [agents, confined].map((context, pid) => {
-    const fd = openSync(addProcess(`${pid}`, context), 'r')
-    t.equal(selinux.contextOf(wish, fd) ?? agents, context)
-    closeSync(fd)
-    return { config: { ...wish, name: `web.${pid}` }, state: { status: 'running', pid } }
-  })
-  t.match(selinux.lack(containers), /older than its module .*: web\.0$/)
-})
+t.test(
+  'a container started before the module is reported, and exec uses its context',
+  async (t) => {
+    const { selinux, addProcess } = await openInstalled(t)
+    const containers = [agents, confined].map((context, pid) => {
+      const fd = openSync(addProcess(`${pid}`, context), 'r')
+      t.equal(selinux.contextOf(wish, fd) ?? agents, context)
+      closeSync(fd)
+      return { config: { ...wish, name: `web.${pid}` }, state: { status: 'running', pid } }
+    })
+    t.match(selinux.lack(containers), /started before the SELinux module .*: web\.0$/)
+  },
+)
 
-t.test('the module is removed, but not from under a container', async (t) => {
+t.test('the module is removed only when no container uses it', async (t) => {
   const { addProcess, at, remove, said } = await openInstalled(t)
   const running = addProcess('7', confined)
   await remove()
-  t.match(said.at(-1), /stays .*: process 7 runs as skep_container_t$/)
+  t.match(said.at(-1), /was not removed: process 7 runs as skep_container_t\. Remove it later/)
   rmSync(running, { recursive: true })
   await remove()
   t.equal(readTextIfAny(at('kernel')), '')
 })
 
-t.test('a removal that fails names the command', async (t) => {
+t.test('a failed removal suggests the command to run', async (t) => {
   const { remove, said } = await openInstalled(t, '[ $1 = --install ] && cp $2 kernel')
   await remove()
-  t.match(said.at(-1), 'stays until "semodule --remove skep": semodule ended with 1')
+  t.match(
+    said.at(-1),
+    'was not removed: semodule exited with 1. Remove it later with "semodule --remove skep".',
+  )
 })
 
-t.test('without SELinux nothing is done or said', async (t) => {
+t.test('without SELinux nothing is installed or reported', async (t) => {
   const { open, remove, said, tries } = openHost(t, works, { isOn: false })
   const selinux = open()
   await remove()

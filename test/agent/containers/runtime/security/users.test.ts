@@ -26,7 +26,7 @@ t.test('users are found as Docker finds them', async (t) => {
   t.throws(() => findUser('4294967295', lists), { message: /must be in range/ })
 })
 
-t.test('signals by name and number', async (t) => {
+t.test('signals are parsed by name and by number', async (t) => {
   const given = ['', 'SIGTERM', 'quit', '9', 'SIGRTMIN+3', 'RTMAX-1']
   t.same(given.map(parseSignal), [undefined, 15, 3, 9, 37, 63])
   for (const text of ['SIGNOPE', '0', '65', 'RTMAX+1']) {
