@@ -1,11 +1,15 @@
-// HTTP and HTTPS requests to ACME servers and the targets of alerts. They use the same authorities and proxies as image
-// pulls, but the certificate is always verified. Responses are limited in size and time, and redirects are not followed.
+// Sends HTTP and HTTPS requests to ACME servers and alert targets. They use the same CA
+// certificates and proxies as image pulls, but the server's certificate is always verified.
+// Responses are limited in size and time, and redirects are not followed.
 //
-// To trust a private authority, install its root certificate on each manager in one of these places:
+// To trust a private CA, install its root certificate on each manager in one of these places:
+//
 //   - the machine's trust store (update-ca-certificates, update-ca-trust, SSL_CERT_FILE) or the file that
 //     NODE_EXTRA_CA_CERTS names. Both are read once, so the agent must be restarted.
 //   - /etc/docker/certs.d/HOST[:PORT]/ca.crt, which takes effect at the next attempt.
-// Proxies come from the agent's HTTPS_PROXY, HTTP_PROXY and NO_PROXY, or from "proxies" in /etc/docker/daemon.json.
+//
+// Proxies come from the agent's HTTPS_PROXY, HTTP_PROXY and NO_PROXY, or from "proxies" in
+// /etc/docker/daemon.json.
 
 import type { IncomingHttpHeaders, IncomingMessage } from 'node:http'
 import { CodedError, shortReasonOf } from '../../core/base/error.ts'
@@ -97,16 +101,17 @@ export class OutboundHttp {
     if (error instanceof CodedError) return error.message
     const code = codeOf(error)
     if (isUnknownSigner(code)) {
-      return `its certificate is not trusted; put its root into ${certificatesDirectory}/${url.host}/ca.crt`
+      return `its certificate is not trusted; copy its CA certificate to ${certificatesDirectory}/${url.host}/ca.crt`
     }
     if (code === 'CERT_HAS_EXPIRED' || code === 'CERT_NOT_YET_VALID') {
       const today = formatTime(this.#options.clock.nowMs()).slice(0, 'YYYY-MM-DD'.length)
-      return `its certificate is not valid on ${today}, which this manager's clock says it is`
+      return `its certificate is not valid on ${today}, the current date on this manager`
     }
-    if (code === 'ERR_TLS_CERT_ALTNAME_INVALID') return 'its certificate is for other names'
-    if (code === 'EPROTO' || code.startsWith('ERR_SSL_')) return 'the TLS handshake fails'
+    if (code === 'ERR_TLS_CERT_ALTNAME_INVALID')
+      return 'its certificate is not valid for this host name'
+    if (code === 'EPROTO' || code.startsWith('ERR_SSL_')) return 'the TLS handshake failed'
     const proxy = proxyFor(url, this.#options.proxies)
-    if (code === 'ERR_PROXY_TUNNEL') return `the proxy ${proxy?.host} does not lead there`
+    if (code === 'ERR_PROXY_TUNNEL') return `the proxy ${proxy?.host} did not connect to it`
     const reason = code === 'ETIMEDOUT' ? 'timeout' : shortReasonOf(error)
     return proxy === undefined ? reason : `proxy ${proxy.host}: ${reason}`
   }
@@ -123,7 +128,8 @@ async function readAnswer(
   }
   const body = await readText(answer, {
     sizeMax: answerBytesMax,
-    error: () => new CodedError('too-large', `it answers with over ${answerBytesMax / 1024} kB`),
+    error: () =>
+      new CodedError('too-large', `its response is larger than ${answerBytesMax / 1024} kB`),
   })
   return { status, headers, body }
 }

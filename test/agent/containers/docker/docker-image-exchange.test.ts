@@ -1,4 +1,4 @@
-// An image of another node that the engine cannot load: each way in which engines say so is heard.
+// Tests that each way in which Docker reports a failed image load is detected.
 
 import { once } from 'node:events'
 import { mkdtempSync, rmSync } from 'node:fs'
@@ -21,7 +21,7 @@ const failures = [
 ]
 
 for (const line of failures) {
-  t.test(`a load that fails by ${Object.keys(line)} leaves no image`, async (t) => {
+  t.test(`a load that reports a failure in ${Object.keys(line)} leaves no image`, async (t) => {
     const directory = mkdtempSync(join(tmpdir(), 'skep-exchange-'))
     const asked: string[] = []
     const engine = createServer((request, response) => {

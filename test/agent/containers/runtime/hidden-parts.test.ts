@@ -1,4 +1,5 @@
-// What the disk of a manager that locks has of a task's container, and what each next agent makes of it.
+// Tests which parts of a task's container are on disk when autolock is enabled, and what a
+// restarted agent recovers.
 
 import { mkdtempSync, readdirSync, readFileSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
@@ -32,7 +33,7 @@ const task: ResolvedConfig = {
 }
 const request = { Env: [`WORD=${word}`], HostConfig: { Memory: 5 } }
 
-/** An agent that starts with this disk, and with what is in this machine's memory. */
+/** Simulates an agent that starts with this disk and the current tmpfs. */
 function start(disk: PowerDisk, isHiding = false) {
   const log = (): void => undefined
   const files = new DurableFiles({ disk, damages: new Damages({ disk, log }), log })
@@ -53,7 +54,7 @@ async function make(disk: PowerDisk, isHiding: boolean, config = task) {
 const says = (disk: PowerDisk): boolean =>
   [...disk.files().values()].some((bytes) => Buffer.from(bytes).includes(word))
 
-t.test('the disk never has it, and the next agent knows all of it', async (t) => {
+t.test('sensitive parts never reach the disk, but a restarted agent recovers them', async (t) => {
   const disk = createPowerDisk()
   const { containers } = await make(disk, true)
   t.notOk(says(disk))
@@ -61,17 +62,17 @@ t.test('the disk never has it, and the next agent knows all of it', async (t) =>
   t.notOk(says(disk))
   const { stored, hidden } = start(disk.kill(), true)
   t.match(stored, { config: { ...task, name: 'other' }, request, missing: [] })
-  t.ok(hidden.isSettled(task), 'nothing is written anew at a start')
+  t.ok(hidden.isSettled(task), 'nothing needs to be rewritten at startup')
 })
 
-t.test('what has nothing to hide keeps what was asked for, too', async (t) => {
+t.test('a container without sensitive parts also keeps its create request', async (t) => {
   const disk = createPowerDisk()
   const plain = { ...containerOf(2), labels: { [taskLabel]: 't2' } }
   await make(disk, true, plain)
   t.match(start(disk.kill(), true).stored, { config: plain, request, missing: [] })
 })
 
-t.test('a manager locks later, and no more: the disk follows', async (t) => {
+t.test('the files on disk are updated when autolock is enabled or disabled', async (t) => {
   const disk = createPowerDisk()
   const { containers, hidden } = await make(disk, false)
   t.ok(says(disk))
@@ -80,7 +81,7 @@ t.test('a manager locks later, and no more: the disk follows', async (t) => {
   t.notOk(hidden.isSettled(task))
   await containers.followHiding({ config: task, request })
   t.notOk(says(disk))
-  // An agent that was not there when the lock was taken away.
+  // This agent was not running when autolock was disabled.
   const next = start(disk.kill())
   t.notOk(next.hidden.isSettled(task))
   const kept = disk.kill()
@@ -91,7 +92,7 @@ t.test('a manager locks later, and no more: the disk follows', async (t) => {
   t.match(start(kept.kill()).stored, { config: task, request, missing: [] })
 })
 
-t.test('cut off anywhere while it is hidden, the next agent finds out and goes on', async (t) => {
+t.test('a restarted agent detects an interrupted removal of sensitive parts', async (t) => {
   const disk = createPowerDisk()
   const { containers, hidden } = await make(disk, false)
   const found: PowerDisk[] = []
@@ -107,7 +108,7 @@ t.test('cut off anywhere while it is hidden, the next agent finds out and goes o
   t.ok(found.length > 2)
 })
 
-t.test('a machine that is started anew has the rest, and says what is missing', async (t) => {
+t.test('after a reboot the harmless parts remain and the lost parts are listed', async (t) => {
   const disk = createPowerDisk()
   await make(disk, true)
   eraseMemory(memoryDirectory)
@@ -116,12 +117,12 @@ t.test('a machine that is started anew has the rest, and says what is missing', 
   t.same(stored?.missing, missing)
   t.same(hidden.missingOf(task.id), missing)
   t.match(stored?.config, { id: task.id, name: task.name, env: [], command: [] })
-  // It stays so: half of it must never be taken for the whole.
+  // An incomplete config must never be saved as if it were complete.
   if (stored !== undefined) await containers.change(stored)
   t.notOk(isMemory(memoryDirectory))
 })
 
-t.test('what is removed is gone from memory, also when the agent ended in between', async (t) => {
+t.test('a removed container is deleted from the tmpfs, even after a crash', async (t) => {
   const disk = createPowerDisk()
   const { containers } = await make(disk, true)
   t.same(readdirSync(memoryDirectory), [task.id])
@@ -134,7 +135,7 @@ t.test('what is removed is gone from memory, also when the agent ended in betwee
   t.same(readdirSync(memoryDirectory), [])
 })
 
-t.test('a disk that is full, or a container that just goes, ends no agent', async (t) => {
+t.test('a full disk or a vanished container does not crash the agent', async (t) => {
   const place = join(directory, 'containers')
   let isFull = false
   const disk: Disk = {
@@ -175,7 +176,7 @@ t.test('a disk that is full, or a container that just goes, ends no agent', asyn
     t.notMatch(readFileSync(join(place, staying.id, name), 'utf8'), word)
   }
   t.equal(logged.length, 1)
-  // Nor does it stay for good, since it has no folder to be removed.
+  // The container can still be removed although its directory is missing.
   await containers.remove(going.id, AbortSignal.timeout(10_000))
   t.same(
     containers.list().map(({ config }) => config.id),

@@ -1,4 +1,4 @@
-// How a registry is reached: by proxies, with certificates, without TLS, and by mirrors of Docker Hub.
+// Tests connections to registries through proxies and mirrors, with certificates, and without TLS.
 
 import { mkdirSync, mkdtempSync, rmSync, symlinkSync, writeFileSync } from 'node:fs'
 import { createServer as createHttp, type IncomingMessage, request } from 'node:http'
@@ -26,7 +26,7 @@ function clientFor(t: Test, options: Partial<RegistryHttpOptions> = {}): Registr
   return client
 }
 
-/** A proxy that leads all to one port of this machine, and the first lines that it was told. */
+/** Starts a proxy that forwards everything to one local port and records the request lines. */
 async function startProxy(t: Test, port: number, login = '') {
   const lines: string[] = []
   const isWelcome = (message: IncomingMessage): boolean => {
@@ -46,7 +46,7 @@ async function startProxy(t: Test, port: number, login = '') {
   proxy.on('connect', (message, socket) => {
     const refuse = (status: number): void => void socket.end(`HTTP/1.1 ${status} No\r\n\r\n`)
     if (!isWelcome(message)) return refuse(407)
-    // What is asked for by its port 443 is not there, unless the server speaks TLS.
+    // A tunnel to port 443 works only if the server behind the proxy supports TLS.
     const target = connect({ port }, () => {
       socket.write('HTTP/1.1 200 OK\r\n\r\n')
       target.pipe(socket).pipe(target)
@@ -64,7 +64,7 @@ async function startProxy(t: Test, port: number, login = '') {
 
 const portOf = ({ host }: TestRegistry): number => Number(host.split(':')[1])
 
-/** A folder like /etc/docker/certs.d, with these files for reg.example. */
+/** Creates a directory like /etc/docker/certs.d with these files for reg.example. */
 function certificates(t: Test, files: Readonly<Record<string, string>>): string {
   const directory = mkdtempSync(join(tmpdir(), 'skep-certs-'))
   t.teardown(() => rmSync(directory, { recursive: true }))
@@ -96,11 +96,12 @@ t.test('a registry without TLS is used on port 80, however it is listed', async 
   const proxy = await startProxy(t, portOf(registry))
   const unlisted = clientFor(t, { proxies: { http: proxy.host, https: proxy.host } })
   await t.rejects(unlisted.manifest(web('reg.example'), '1', nobody), {
-    message: /server gave HTTP response to HTTPS client: list it with --insecure-registry reg/,
+    message:
+      /server gave HTTP response to HTTPS client; to allow plain HTTP, use --insecure-registry reg/,
   })
 })
 
-t.test('certificates are found where docker has them', async (t) => {
+t.test("certificates are read from Docker's certs.d layout", async (t) => {
   const tls = { ...testServer, ca: testAuthority, requestCert: true, rejectUnauthorized: true }
   const registry = await startRegistry(t, undefined, tls)
   registry.push('shop/web', '1', [layer])
@@ -114,7 +115,7 @@ t.test('certificates are found where docker has them', async (t) => {
   }
   const own = { 'client.cert': testClient.cert, 'client.key': testClient.key }
   await t.resolves(ask({ 'ca.crt': testAuthority, ...own }))
-  await t.rejects(ask(own), { message: /nobody whom this machine trusts.*reg\.example\/ca\.crt/ })
+  await t.rejects(ask(own), { message: /signed by an unknown authority.*reg\.example\/ca\.crt/ })
   await t.rejects(ask({ 'ca.crt': testAuthority }), {
     message: /client\.cert and client\.key into/,
   })
@@ -129,31 +130,39 @@ t.test('certificates are found where docker has them', async (t) => {
   })
 })
 
-t.test('a registry that is not there is said once not to answer', async (t) => {
-  await t.rejects(clientFor(t).manifest(web('127.0.0.1:1'), '1', nobody), {
-    message: /^127\.0\.0\.1:1 refuses connections: check that it runs, and its port$/,
-  })
-  await t.rejects(clientFor(t).manifest(web('reg:99999'), '1', nobody), {
-    message: /^"reg:99999" is no registry: HOST or HOST:PORT/,
-  })
-})
+t.test(
+  'an unreachable registry is reported once, and an invalid address is rejected',
+  async (t) => {
+    await t.rejects(clientFor(t).manifest(web('127.0.0.1:1'), '1', nobody), {
+      message: /^127\.0\.0\.1:1 refuses connections: check that it runs, and its port$/,
+    })
+    await t.rejects(clientFor(t).manifest(web('reg:99999'), '1', nobody), {
+      message: /^invalid registry "reg:99999": expected HOST or HOST:PORT/,
+    })
+  },
+)
 
-t.test('a proxy that refuses is named, with what it wants', async (t) => {
+t.test('an error from a proxy names the proxy and the remedy', async (t) => {
   const registry = await startRegistry(t)
   const proxy = await startProxy(t, portOf(registry), 'bob:p@ss')
   const ask = (https: string) =>
     clientFor(t, { proxies: { https } }).manifest(web('reg.example'), '1', nobody)
-  const refused = new RegExp(`the proxy ${proxy.host} does not lead to reg.example: it answers 407`)
+  const refused = new RegExp(
+    `the proxy ${proxy.host} did not connect to reg.example: it responded with status 407`,
+  )
   await t.rejects(ask(proxy.host), { message: /HTTPS_PROXY=http:\/\/USER:PASSWORD@/ })
   await t.rejects(ask(`http://bob:wrong@${proxy.host}`), { message: refused })
-  // Past the proxy: what answers there speaks no TLS.
+  // The proxy accepts this request, but the server behind it does not support TLS.
   await t.rejects(ask(`bob:p%40ss@${proxy.host}`), { message: /server gave HTTP response/ })
   await t.rejects(ask('127.0.0.1:1'), {
     message: /proxy 127.0.0.1:1 refuses connections.*on the way to/,
   })
 })
 
-/** A server on this machine that is given the first bytes of each connection; returns HOST:PORT. */
+/**
+ * Starts a local server that passes the first bytes of each connection to `answer`. Returns its
+ * HOST:PORT.
+ */
 async function startListener(t: Test, answer: (socket: Socket, first: Buffer) => void) {
   const server = createServer((socket) => {
     socket.on('error', () => undefined)
@@ -164,7 +173,7 @@ async function startListener(t: Test, answer: (socket: Socket, first: Buffer) =>
   return `127.0.0.1:${(server.address() as AddressInfo).port}`
 }
 
-t.test('a proxy that cannot be used is told in our words, without its password', async (t) => {
+t.test('an unusable proxy is reported clearly and without its password', async (t) => {
   const host = await startListener(t, (socket) => socket.end('SSH-2.0-OpenSSH\r\n\r\n'))
   for (const password of ['secret', 'secret%', 'secret#1', 'secret/1']) {
     const client = clientFor(t, { proxies: { https: `http://bob:${password}@${host}` } })
@@ -175,12 +184,12 @@ t.test('a proxy that cannot be used is told in our words, without its password',
   }
 })
 
-t.test('a listed registry whose TLS has failed once is asked by TLS again', async (t) => {
+t.test('TLS is tried again for an insecure registry after one failure', async (t) => {
   const registry = await startRegistry(t, undefined, testServer)
   registry.push('shop/web', '1', [layer])
   let isUp = false
   const host = await startListener(t, (socket, first) => {
-    // As servers answer plain text on their port for TLS.
+    // Real servers respond like this to plain HTTP on their TLS port.
     if (first.toString().startsWith('GET')) socket.end('HTTP/1.0 400 Bad Request\r\n\r\n')
     else if (isUp) {
       const target = connect({ host: '127.0.0.1', port: portOf(registry) })
@@ -194,7 +203,7 @@ t.test('a listed registry whose TLS has failed once is asked by TLS again', asyn
   await t.resolves(client.manifest(web(host), '1', nobody))
 })
 
-/** A SOCKS 5 proxy that wants a login, and leads all to one port. */
+/** Starts a SOCKS 5 proxy that requires credentials and forwards everything to one port. */
 async function startSocks(t: Test, port: number) {
   const asked: string[] = []
   const server = createServer(async (socket: Socket) => {
@@ -219,7 +228,7 @@ async function startSocks(t: Test, port: number) {
   return { host: `127.0.0.1:${(server.address() as AddressInfo).port}`, asked }
 }
 
-t.test('a SOCKS proxy leads to registries, with TLS and without', async (t) => {
+t.test('registries are reachable through a SOCKS proxy, with and without TLS', async (t) => {
   const registry = await startRegistry(t, undefined, testServer)
   registry.push('shop/web', '1', [layer])
   const socks = await startSocks(t, portOf(registry))
@@ -234,7 +243,9 @@ t.test('a SOCKS proxy leads to registries, with TLS and without', async (t) => {
   }
   await t.resolves(ask('ann:pw'))
   t.strictSame(socks.asked, ['reg.example:443'])
-  await t.rejects(ask('ann:no'), { message: /does not lead to reg.example: it does not take the/ })
+  await t.rejects(ask('ann:no'), {
+    message: /did not connect to reg.example: it rejected the credentials/,
+  })
 
   const plain = await startRegistry(t)
   plain.push('shop/web', '1', [layer])
@@ -245,7 +256,7 @@ t.test('a SOCKS proxy leads to registries, with TLS and without', async (t) => {
   t.equal(other.asked.at(-1), 'reg.example:80')
 })
 
-t.test('mirrors are asked before Docker Hub, without its login', async (t) => {
+t.test('mirrors are tried before Docker Hub and do not receive its credentials', async (t) => {
   const empty = await startRegistry(t)
   const broken = await startRegistry(t, (_, response) => {
     response.writeHead(500).end()
@@ -261,23 +272,25 @@ t.test('mirrors are asked before Docker Hub, without its login', async (t) => {
     t.equal(found.digest, digest)
   }
   const counts = [empty, broken, good].map(({ requests }) => requests.length)
-  t.strictSame(counts, [2, 1, 2], 'one that fails rests')
+  t.strictSame(counts, [2, 1, 2], 'a failing mirror is suspended')
   const told = [empty, broken, good].flatMap(({ requests }) => requests)
   t.ok(told.every(({ headers }) => headers.authorization === undefined))
 
-  // The hub itself lies behind a proxy that is not there.
+  // Docker Hub itself is unreachable, because its proxy does not exist.
   const proxies = { https: '127.0.0.1:1' }
   const alone = clientFor(t, { mirrors: [`http://${broken.host}/`], proxies })
   await t.rejects(alone.manifest(image, '1', nobody), {
     code: 'unavailable',
-    message: new RegExp(`^mirror ${broken.host}: .* answers 500; .*registry-1.docker.io`),
+    message: new RegExp(
+      `^mirror ${broken.host}: .* responded with status 500; .*registry-1.docker.io`,
+    ),
   })
   const elsewhere = clientFor(t, { mirrors })
   await t.rejects(elsewhere.manifest(web(empty.host), '1', nobody), { code: 'not-found' })
   t.equal(good.requests.length, 2, 'other registries have no mirrors')
 })
 
-t.test('a mirror that does not know HEAD is not taken for one that fails', async (t) => {
+t.test('a mirror that does not support HEAD is not treated as failing', async (t) => {
   for (const status of [405, 501]) {
     const mirror = await startRegistry(t, ({ method }, response) => {
       if (method === 'HEAD') response.writeHead(status).end()
@@ -285,7 +298,7 @@ t.test('a mirror that does not know HEAD is not taken for one that fails', async
     })
     const digest = mirror.push('library/web', '1', [layer])
     const image = { domain: 'docker.io', path: 'library/web' }
-    // The hub itself lies behind a proxy that is not there.
+    // Docker Hub itself is unreachable, because its proxy does not exist.
     const proxies = { https: '127.0.0.1:1' }
     const client = clientFor(t, { mirrors: [`http://${mirror.host}/`], proxies })
     t.equal(await client.digestOf(image, '1', nobody), digest)
@@ -293,7 +306,7 @@ t.test('a mirror that does not know HEAD is not taken for one that fails', async
   }
 })
 
-t.test('a mirror that sends something else is passed over', async (t) => {
+t.test('a mirror that sends the wrong content is skipped', async (t) => {
   const bad = await startRegistry(t, (_, response) => {
     response.end('{"schemaVersion":2}')
     return true
@@ -301,14 +314,14 @@ t.test('a mirror that sends something else is passed over', async (t) => {
   const good = await startRegistry(t)
   const digest = good.push('library/web', '1', [layer])
   const image = { domain: 'docker.io', path: 'library/web' }
-  // Docker Hub is asked instead; as it speaks no TLS here, that is where it ends.
+  // The client falls back to Docker Hub, and fails because the fake server does not support TLS.
   const proxy = await startProxy(t, portOf(good))
   const client = clientFor(t, { mirrors: [`http://${bad.host}/`], proxies: { https: proxy.host } })
   await t.rejects(client.manifest(image, digest, nobody), { code: 'unavailable' })
   t.strictSame(proxy.lines, ['CONNECT registry-1.docker.io:443'])
 })
 
-t.test("dockerd's settings of registries hold too", async (t) => {
+t.test("dockerd's registry settings are applied", async (t) => {
   const directory = mkdtempSync(join(tmpdir(), 'skep-settings-'))
   t.teardown(() => rmSync(directory, { recursive: true }))
   const path = join(directory, 'daemon.json')

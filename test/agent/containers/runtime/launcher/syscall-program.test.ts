@@ -1,5 +1,5 @@
-// Programs: instructions that call, compare, branch and fork, on this processor and, where there is an
-// emulator, on the other.
+// Runs generated programs that call, compare, branch and fork. The other architecture is tested too
+// if an emulator is installed.
 
 import { spawnSync } from 'node:child_process'
 import { mkdtempSync, rmSync, writeFileSync } from 'node:fs'
@@ -61,6 +61,6 @@ for (const processor of ['x64', 'arm64'] as const) {
   })
 }
 
-t.test('a text with a zero byte is refused', async (t) => {
+t.test('a string with a NUL byte is rejected', async (t) => {
   t.throws(() => new ProgramBuilder('x64').text('a\0b'), { code: 'invalid-argument' })
 })

@@ -1,4 +1,4 @@
-// Filters, run by a few lines that do what the kernel does with them.
+// Runs seccomp filters in a small BPF interpreter that behaves like the kernel.
 
 import t from 'tap'
 import { syscallNumbers } from '../../../../../agent/containers/runtime/launcher/syscalls.ts'
@@ -11,7 +11,7 @@ import {
 const numbers = syscallNumbers('x64')
 const allow = 'allow'
 
-/** What becomes of a call. */
+/** Returns the filter's verdict for a system call. */
 function verdict(
   filter: Buffer,
   name: string | number,
@@ -47,7 +47,7 @@ function verdict(
 const usual = defaultFilter({ processor: 'x64', capabilities: capabilitiesOf({}) })
 
 t.test(
-  'the default lets through what programs need, and nothing that makes an escape',
+  'the default filter allows ordinary calls and denies calls that enable an escape',
   async (t) => {
     const rows: readonly (readonly [string | number, readonly bigint[], string])[] = [
       ...(['read', 'openat', 'execve', 'futex', 'epoll_wait', 'chroot', 'ptrace'] as const).map(
@@ -73,22 +73,22 @@ t.test(
       ),
       ['lsm_list_modules', [], 'errno 1'],
       [400, [], 'errno 1'],
-      // Of a newer Linux: libraries then take an older one.
+      // A call from a newer kernel returns ENOSYS, so that libraries fall back to an older call.
       [600, [], 'errno 38'],
     ]
     for (const [name, args, want] of rows) t.equal(verdict(usual, name, args), want, String(name))
   },
 )
 
-t.test('programs of 32 bits have the same calls by other numbers', async (t) => {
+t.test('32-bit programs get the same policy with their own call numbers', async (t) => {
   const [x86, arm] = [0x4000_0003, 0x4000_0028]
   const onPi = defaultFilter({ processor: 'arm64', capabilities: capabilitiesOf({}) })
   const rows = [
-    // execve, mount, personality, clock_gettime64, add_key, and one of a newer Linux.
+    // The calls are execve, mount, clock_gettime64, add_key, and a call from a newer kernel.
     ...[...[[usual, 11, allow, x86] as const, [usual, 21, 'errno 1', x86] as const]],
     ...[...[[usual, 403, allow, x86] as const, [usual, 286, 'errno 1', x86] as const]],
     [usual, 600, 'errno 38', x86] as const,
-    // On arm cacheflush, and what lies before it.
+    // On arm, the calls are cacheflush and an unassigned number below it.
     ...[...[[onPi, 0xf0002, allow, arm] as const, [onPi, 0xf0000, 'errno 38', arm] as const]],
     [onPi, 1, 'errno 38', x86] as const,
   ]
@@ -97,7 +97,7 @@ t.test('programs of 32 bits have the same calls by other numbers', async (t) => 
   }
 })
 
-t.test('a capability opens its calls', async (t) => {
+t.test('a capability allows the calls that need it', async (t) => {
   const capabilities = capabilitiesOf({
     add: ['SYS_ADMIN'],
     drop: ['chroot', 'CAP_SYS_CHROOT'].slice(1),
@@ -109,7 +109,7 @@ t.test('a capability opens its calls', async (t) => {
   t.equal(verdict(filter, 'chroot'), 'errno 1')
 })
 
-t.test("a profile in Docker's JSON", async (t) => {
+t.test("a profile in Docker's JSON format is compiled and validated", async (t) => {
   const options = { processor: 'x64', capabilities: capabilitiesOf({}) } as const
   const args = (op: string, value: number): object[] => [{ index: 1, op: `SCMP_CMP_${op}`, value }]
   const profile = {
@@ -148,7 +148,7 @@ t.test("a profile in Docker's JSON", async (t) => {
   for (const [text, message] of [
     ['{', /seccomp profile/],
     ['{"defaultAction":"X"}', /action "X"/],
-    ['{"defaultAction":"SCMP_ACT_ALLOW","syscalls":4}', /4 is no list/],
+    ['{"defaultAction":"SCMP_ACT_ALLOW","syscalls":4}', /4 is not a list/],
   ] as const) {
     t.throws(() => profileFilter(text, options), { code: 'invalid-argument', message })
   }

@@ -1,4 +1,4 @@
-// Users and signals: what people write, read by the rules of Docker.
+// Tests that users and signals are parsed according to Docker's rules.
 
 import t from 'tap'
 import { findUser } from '../../../../../agent/containers/runtime/security/users.ts'
@@ -26,7 +26,7 @@ t.test('users are found as Docker finds them', async (t) => {
   t.throws(() => findUser('4294967295', lists), { message: /must be in range/ })
 })
 
-t.test('signals by name and number', async (t) => {
+t.test('signals are parsed by name and by number', async (t) => {
   const given = ['', 'SIGTERM', 'quit', '9', 'SIGRTMIN+3', 'RTMAX-1']
   t.same(given.map(parseSignal), [undefined, 15, 3, 9, 37, 63])
   for (const text of ['SIGNOPE', '0', '65', 'RTMAX+1']) {
